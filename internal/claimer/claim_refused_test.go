@@ -204,3 +204,22 @@ func TestRejectionsWithGoodClaimsInBetweenDoNotStopTheirTask(t *testing.T) { // 
 	r.Ends(85, rebase.StatusSucceeded)
 	require.Empty(t, r.Log.Matching("ERROR", "rejects the claims of a task"))
 }
+
+// The search needs a free slot. Another task has enough jobs to take each slot that becomes free.
+func TestARejectedJobIsFoundWhileAnotherTaskHasABacklog(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.EnqueueMany("x", 12, nil)
+	r.EnqueueMany("busy", 100, nil)
+	r.Exec(rejections["trigger"])
+	w := r.Worker(&rebase.WorkerOptions{Concurrency: 1})
+	for _, task := range []string{"x", "busy"} {
+		w.Register(task, func(context.Context, *rebase.Job) error {
+			harness.Pause(5 * time.Millisecond) // the slot is still taken when the claimer plans again
+			return nil
+		}, &rebase.TaskOptions{LaneConcurrency: 100}) // claims nothing ahead
+	}
+	r.Start(w)
+	r.Ends(12, rebase.StatusSucceeded)
+	require.Less(t, r.Count("task = 'busy' and started_at < (select started_at from rebase.jobs where id = 12)"), 30, "the tasks take turns")
+}

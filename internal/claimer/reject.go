@@ -18,7 +18,7 @@ import (
 
 // One claim statement changes many rows, so the database rejects all of it because of a single job: a constraint
 // or a trigger of the application objects, or a unique index over running jobs. The claimer then claims each task
-// alone. For a task that is still rejected, it lists the jobs that the claim would take, and claims them in parts
+// alone, in small steps. If a step is rejected, it lists the jobs that the step would take, and claims them in parts
 // until the rejected jobs are alone. It sets these aside (package aside), and claims leave them out.
 //
 // If the database rejects mostRejected parts in a row and accepts none, the reason is not a single job. The whole task
@@ -26,6 +26,9 @@ import (
 
 const (
 	mostRejected = 40
+	// step is the size of a search's claims. The claim of a part locks all jobs of its step, so a large step makes each part
+	// slow. A step has more jobs than can be set aside, so that it also includes others.
+	step = aside.Limit + 28
 	// siftTurn is the time after which the other tasks may claim again.
 	siftTurn = 50 * time.Millisecond
 )
@@ -50,21 +53,33 @@ func (k search) isolate(p *plan, cause error) error {
 			return err
 		}
 	}
-	var rejected []*task
-	for _, t := range p.tasks {
-		if err := k.claimOrSift(k.alone(t), func(*plan) error { rejected = append(rejected, t); return nil }); err != nil {
-			return err
-		}
-	}
-	for _, t := range rejected {
-		if err := k.sift(k.alone(t)); err != nil {
-			return err
-		}
+	if err := k.inSteps(p); err != nil {
+		return err
 	}
 	if k.progress() == before {
 		return cause
 	}
 	k.d.Wake("")
+	return nil
+}
+
+// inSteps repeats a claim in steps, with at least one for each task. It sifts a rejected step immediately: the
+// other tasks would take all free slots, and the search needs one.
+func (k search) inSteps(p *plan) error {
+	room := p.room
+	for i, t := range p.tasks {
+		for want, one := p.wants[i], k.alone(t); one != nil; one = k.alone(t) {
+			if err := k.claimOrSift(one, func(*plan) error { room = 0; return k.sift(one) }); err != nil {
+				return err
+			}
+			if k.claims.few {
+				break
+			}
+			if want, room = want-one.room, room-one.room; min(want, room) <= 0 {
+				break
+			}
+		}
+	}
 	return nil
 }
 
@@ -96,9 +111,13 @@ func (k search) planOf(match func(*task) bool) *plan {
 	return one
 }
 
-// alone plans a claim of one task.
+// alone plans a step of one task.
 func (k search) alone(t *task) *plan {
-	return k.planOf(func(o *task) bool { return o == t })
+	p := k.planOf(func(o *task) bool { return o == t })
+	if p != nil {
+		p.room = min(p.room, step)
+	}
+	return p
 }
 
 // claimOrSift claims, and calls sift if the database rejects the claim.
@@ -115,16 +134,22 @@ func (k search) claimOrSift(p *plan, sift func(*plan) error) error {
 
 // sift claims the jobs of a plan in parts, and sets those aside that the database rejects.
 func (k search) sift(p *plan) error {
-	if p == nil {
-		return nil
-	}
 	left, err := k.candidates(p)
 	if err != nil {
 		return err
 	}
 	var alone []aside.Job
 	began, t, claimed := time.Now(), p.tasks[0], false
+	// A rejection is expensive, because pgx then prepares the statements again. So a part is halved without a claim if it must
+	// contain the reason: it is the whole step, or the other half was accepted.
+	guilty := 1 // the number of parts that are left when such a part is the first
+	if len(left) > 1 {
+		guilty = 0
+	}
 	for len(left) > 0 && err == nil {
+		if len(left) == guilty && len(left[0]) > 1 {
+			left.Refused()
+		}
 		if time.Since(began) > siftTurn {
 			select {
 			case <-k.Stop:
@@ -144,9 +169,10 @@ func (k search) sift(p *plan) error {
 			err = cause
 		default:
 			text := payload.Storable(advice.Add(cause).Error(), 300)
+			guilty = len(left)
 			j, one := left.Refused()
 			if one {
-				alone = append(alone, aside.Job{ID: j.ID, Task: j.Task, Error: text})
+				alone, guilty = append(alone, aside.Job{ID: j.ID, Task: j.Task, Error: text}), 0
 			}
 			if j.Tries > 0 {
 				continue // this rejection was expected, and proves nothing about the task

@@ -6,6 +6,8 @@ package behaviour_test
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -42,38 +44,58 @@ func BenchmarkClaimAndFail500(b *testing.B) {
 	require.Equal(b, n, harness.NewRigOn(b, pool).Count("status = 'pending' and attempts = 1 and jsonb_array_length(history) = 1 and run_at > now()"))
 }
 
-// A worker runs 10,000 jobs of three tasks, without and with a job whose claim the database rejects.
+// A worker runs 10,000 jobs of three tasks, with and without one more job whose claim the database rejects. Both runs have the
+// rule, and their order alternates. The result is the median of the quotients of their rates.
 func BenchmarkRunWithARejectedJob(b *testing.B) {
-	for rejected := range 2 {
-		b.Run(fmt.Sprintf("rejected=%d", rejected), func(b *testing.B) {
-			for b.Loop() {
-				b.StopTimer()
-				r := harness.NewRig(b)
-				r.Exec(harness.PoisonFunction + fmt.Sprintf(`create trigger poison before update on rebase.jobs for each row when (old.id = %d) execute function poison('P0001')`, 5*rejected))
-				harness.EnqueueMany(b, r.Pool, "a", 3400, nil)
-				harness.EnqueueMany(b, r.Pool, "b", 3300, nil)
-				harness.EnqueueMany(b, r.Pool, "c", 3300, nil)
-				var n atomic.Int64
-				done := make(chan struct{})
-				w := r.Worker(&rebase.WorkerOptions{Concurrency: 50})
-				for _, task := range []string{"a", "b", "c"} {
-					w.Register(task, func(context.Context, *rebase.Job) error {
-						if n.Add(1) == int64(10_000-rejected) {
-							close(done)
-						}
-						return nil
-					}, nil)
+	for _, rule := range []struct{ name, sql string }{
+		{"constraint", `alter table rebase.jobs add check (id <> JOB or status = 'pending')`},
+		{"trigger", harness.PoisonFunction + `create trigger poison before update on rebase.jobs for each row when (old.id = JOB) execute function poison('P0001')`},
+		{"index", `insert into rebase.jobs (id, task) values (-1, 'other');
+			create unique index on rebase.jobs ((true)) where id = -1 or id = JOB and status = 'running'`},
+	} {
+		for _, id := range []int{5, 5000} { // in the first claim, which is small, and in a large one
+			b.Run(fmt.Sprintf("%s/job=%d", rule.name, id), func(b *testing.B) {
+				var quotients []float64
+				for b.Loop() {
+					var took [2]time.Duration
+					for i := range 2 {
+						rejected := (i + len(quotients)) % 2
+						took[rejected] = runGoodJobs(b, strings.ReplaceAll(rule.sql, "JOB", fmt.Sprint(id*rejected)), rejected)
+					}
+					quotients = append(quotients, float64(took[0])/float64(took[1]))
 				}
-				b.StartTimer()
-				s := r.Start(w)
-				<-done
-				b.StopTimer()
-				require.NoError(b, s.Stop())
-				b.StartTimer()
-			}
-			b.ReportMetric(float64(10_000*b.N)/b.Elapsed().Seconds(), "jobs/s")
-		})
+				slices.Sort(quotients)
+				b.ReportMetric(quotients[len(quotients)/2], "×")
+			})
+		}
 	}
+}
+
+// runGoodJobs returns the time from the start of a worker to the last of 10,000 handlers.
+func runGoodJobs(b *testing.B, rule string, rejected int) time.Duration {
+	r := harness.NewRig(b)
+	defer r.Pool.Reset()
+	r.Exec(`alter table rebase.jobs set (autovacuum_enabled = off);` + rule) // it would disturb a later run
+	harness.EnqueueMany(b, r.Pool, "a", 3400+rejected, nil)
+	harness.EnqueueMany(b, r.Pool, "b", 3300, nil)
+	harness.EnqueueMany(b, r.Pool, "c", 3300, nil)
+	var n atomic.Int64
+	done := make(chan struct{})
+	w := r.Worker(&rebase.WorkerOptions{Concurrency: 50})
+	for _, task := range []string{"a", "b", "c"} {
+		w.Register(task, func(context.Context, *rebase.Job) error {
+			if n.Add(1) == 10_000 {
+				close(done)
+			}
+			return nil
+		}, nil)
+	}
+	began := time.Now()
+	s := r.Start(w)
+	<-done
+	took := time.Since(began)
+	require.NoError(b, s.Stop())
+	return took
 }
 
 // A hundred lanes of four jobs each, as many of a lane at the same time as its limit allows:
