@@ -76,6 +76,7 @@ func benchmarkPublish(b *testing.B, subscriptions int) {
 	require.NoError(b, err)
 	var n atomic.Int64
 	b.SetParallelism(8)
+	b.ResetTimer()
 	b.RunParallel(func(p *testing.PB) {
 		for p.Next() {
 			require.NoError(b, pgx.BeginFunc(b.Context(), pool, func(tx pgx.Tx) error {
@@ -85,6 +86,7 @@ func benchmarkPublish(b *testing.B, subscriptions int) {
 			n.Add(1)
 		}
 	})
+	b.StopTimer()
 	b.ReportMetric(float64(n.Load())/b.Elapsed().Seconds(), "events/s")
 	require.EqualValues(b, n.Load()*int64(subscriptions), harness.NewRigOn(b, pool).Count("true"))
 }
@@ -99,6 +101,7 @@ func benchmarkSameKey(b *testing.B, opts rebase.EnqueueOptions) {
 	r.Handle("index", nil, func(context.Context, *rebase.Job) error { runs.Add(1); return nil })
 	opts.IdempotencyKey = "k"
 	b.SetParallelism(8)
+	b.ResetTimer()
 	b.RunParallel(func(p *testing.PB) {
 		for p.Next() {
 			require.NoError(b, pgx.BeginFunc(b.Context(), r.Pool, func(tx pgx.Tx) error {
