@@ -58,6 +58,7 @@ func (r *Recorder) Trust() bool {
 
 // Statements are the statements of this package, by their names, for tests of their plans.
 var Statements = map[string]string{
-	"succeedSQL": succeedSQL, "succeedFreeSQL": succeedFreeSQL, "recordSQL": recordSQL, "overSQL": overSQL, "strayedSQL": strayedSQL, "renewJobsSQL": renewJobsSQL,
+	"succeedSQL": succeedSQL, "succeedRangeSQL": succeedRangeSQL, "succeedFreeSQL": succeedFreeSQL,
+	"recordSQL": recordSQL, "overSQL": overSQL, "strayedSQL": strayedSQL, "renewJobsSQL": renewJobsSQL,
 	"renewClaimsSQL": renewClaimsSQL, "heartbeatSQL": heartbeatSQL, "holdLaneSQL": holdSQL, "unheldSQL": unheldSQL, "completeTxSQL": CompleteTxSQL,
 }

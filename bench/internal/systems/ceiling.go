@@ -8,6 +8,7 @@ package systems
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -57,7 +58,7 @@ func (c *ceilingClient) Work(ctx context.Context, w Worker, h Handler) (func() e
 			return []any{token, "ceiling", "300 s", false, []string{task}, []string{""}, []int32{int32(n)}, []time.Time{from.at}, []int64{from.id}, int64(n)}
 		},
 		result: func(b *pgx.Batch, t taken) *pgx.QueuedQuery {
-			q := b.Queue(succeedSQL, t.ids, t.token, "0 s")
+			q := b.Queue(succeedSQL, slices.Min(t.ids), t.token, "0 s", slices.Max(t.ids))
 			b.Queue(overSQL, []int64{t.token}, server)
 			return q
 		},

@@ -7,7 +7,7 @@ import (
 )
 
 // The ceiling uses the statements of a worker.
-var claimSQL, succeedSQL, overSQL = claimer.Statements["claimSQL"], recorder.Statements["succeedSQL"], recorder.Statements["overSQL"]
+var claimSQL, succeedSQL, overSQL = claimer.Statements["claimSQL"], recorder.Statements["succeedRangeSQL"], recorder.Statements["overSQL"]
 
 const (
 	beginSQL    = `begin isolation level read committed read write`

@@ -293,6 +293,10 @@ var PlanWants = map[string]PlanWant{
 		Args:    func(f *PlanTable) string { return f.Running + ", (" + f.Tokens + ")[1], '1 s'" },
 		Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 2500,
 	},
+	"succeedRangeSQL": {
+		Args:    func(f *PlanTable) string { return "1, (" + f.Tokens + ")[1], '1 s', 500" },
+		Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 2500,
+	},
 	"succeedFreeSQL": {
 		Args:    func(f *PlanTable) string { return f.Running + ", " + f.Tokens + ", '1 s'" },
 		Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 2500,

@@ -1,0 +1,32 @@
+package recorder_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// Successes with consecutive ids are written as a range. A job of the same claim between two ranges has the same fence, and
+// must keep running.
+func TestRangesOfResultsLeaveOutJobsThatStillRunOrAreLost(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.EnqueueMany("x", 500, nil)
+	s := harness.NewStepper(t, r.Pool, nil, "x")
+	holds, err := s.Claim("x", 500, false, false)
+	require.NoError(t, err)
+	require.Len(t, holds, 500)
+	for _, h := range holds {
+		s.Begin(h)
+		if id := h.ID; id != 1 && id != 200 && id != 400 {
+			s.Finish(h, nil)
+		}
+	}
+	r.Lose(300)
+	require.NoError(t, s.Record())
+	require.Equal(t, 496, r.Count("status = 'succeeded'"))
+	require.Equal(t, 3, r.Count("status = 'running' and id in (1, 200, 400)"))
+	require.Equal(t, 1, r.Count("finished_at is null and id = 300"))
+}
