@@ -67,8 +67,7 @@ type Recorder struct {
 	last     turn
 	beatSaid bool // that a heartbeat was refused
 
-	freeUntil time.Time     // results pass over locked rows
-	freeFor   time.Duration // the last such time; 0: no row was locked lately
+	free fallback
 
 	mu      sync.Mutex // guards the following fields
 	beat    time.Time  // the last turn of the loop; zero: none yet

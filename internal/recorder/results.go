@@ -135,9 +135,6 @@ func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, e
 	case pg.IsLockTimeout(err) && r.rowIsLocked(round):
 		return true, nil
 	case err == nil:
-		if !round.Free {
-			r.freeFor = 0
-		}
 		r.most.Grow(n, time.Since(began), r.Lease.Round(), 4*roundRows)
 		if round.Replaced {
 			r.Seen()

@@ -73,7 +73,7 @@ func (r *Recorder) succeed(round *dispatch.Round) []pg.Statement {
 		round.Succeeded += rows.CommandTag().RowsAffected()
 		return rows.Err()
 	}
-	if round.Free = time.Now().Before(r.freeUntil) || len(byClaim) > 1 && len(ids) < fewJobs*len(byClaim); round.Free {
+	if round.Free = time.Now().Before(r.free.until) || len(byClaim) > 1 && len(ids) < fewJobs*len(byClaim); round.Free {
 		return []pg.Statement{{SQL: succeedFreeSQL, Args: []any{ids, fences, ago}, Rows: count}}
 	}
 	all := make([]pg.Statement, 0, len(byClaim))
@@ -113,8 +113,24 @@ func (r *Recorder) rowIsLocked(round *dispatch.Round) bool {
 	if round.Free || len(round.Quick) == 0 {
 		return false
 	}
-	r.freeFor = min(max(2*r.freeFor, time.Second), time.Minute)
-	r.freeUntil = time.Now().Add(r.freeFor)
+	r.free.begin(time.Now())
 	r.d.PutBack(round, true)
 	return true
+}
+
+// A fallback is the time in which results pass over locked rows.
+type fallback struct {
+	until time.Time
+	span  time.Duration
+}
+
+// begin starts a fallback after a lock timeout. It lasts 1 s, or twice as long as the last one if that ended recently. Rounds that
+// succeeded in between do not shorten it: on a busy server, some rounds also wait for the lock that extends the table, and each timeout
+// wastes a round and writes an error into the server's log.
+func (f *fallback) begin(now time.Time) {
+	if now.Sub(f.until) > 10*time.Second {
+		f.span = 0
+	}
+	f.span = min(max(2*f.span, time.Second), time.Minute)
+	f.until = now.Add(f.span)
 }
