@@ -90,6 +90,12 @@ returning id, (
   from (select task from pg_catalog.unnest($1::pg_catalog.text[]) as one(task) group by task) t
 )`
 
+// insertDefaultManySQL is for the usual batch: jobs of one task without options. It needs one array instead of seven.
+const insertDefaultManySQL = `
+insert into rebase.jobs (task, payload)
+select $1::pg_catalog.text, pg_catalog.unnest($2::pg_catalog.text[])::pg_catalog.jsonb
+returning id, (select pg_catalog.count(rebase.wake($1, 0)))`
+
 // duplicatesSQL relies on jobs_key. It is a statement of its own, because the snapshot of the insert can be older than
 // the commit of the other job.
 const duplicatesSQL = `
@@ -199,32 +205,44 @@ func (j *Job) isDefault(notify int32) bool {
 }
 
 func insertMany(ctx context.Context, db pg.Querier, jobs []Job, notify int32) error {
+	sql, args := manyStatement(jobs, notify)
+	rows, err := db.Query(ctx, sql, args...)
+	if err != nil {
+		return err
+	}
+	if sql == insertManySQL {
+		return readKeyed(rows, jobs)
+	}
+	return readPlain(rows, jobs)
+}
+
+// manyStatement returns the cheapest statement that can insert the jobs.
+func manyStatement(jobs []Job, notify int32) (sql string, args []any) {
 	n := len(jobs)
-	tasks, lanes, payloads, delays := make([]string, n), make([]string, n), make([]string, n), make([]string, n)
+	payloads, usual := make([]string, n), n > 0
+	for i := range jobs {
+		payloads[i], usual = jobs[i].Payload, usual && jobs[i].isDefault(notify) && jobs[i].Task == jobs[0].Task
+	}
+	if usual {
+		return insertDefaultManySQL, []any{jobs[0].Task, payloads}
+	}
+	tasks, lanes, delays := make([]string, n), make([]string, n), make([]string, n)
 	metas, keys, hashes := make([]*string, n), make([]*string, n), make([]*string, n)
 	runAts, max := make([]*time.Time, n), make([]int32, n)
 	keyed := false
 	for i := range jobs {
 		j := &jobs[i]
-		tasks[i], lanes[i], payloads[i], delays[i] = j.Task, j.Lane, j.Payload, j.delay
+		tasks[i], lanes[i], delays[i] = j.Task, j.Lane, j.delay
 		metas[i], keys[i], runAts[i], max[i] = j.Meta, j.key, j.runAt, j.MaxAttempts
 		hashes[i], keyed = j.hash, keyed || j.hash != nil
 		if j.chosen != nil { // the statements take the sign, which costs other batches no parameter
 			max[i] = -max[i]
 		}
 	}
-	sql, args := insertPlainManySQL, []any{tasks, lanes, payloads, metas, runAts, delays, max, notify}
 	if keyed {
-		sql, args = insertManySQL, []any{tasks, lanes, payloads, metas, runAts, delays, max, keys, hashes, notify}
+		return insertManySQL, []any{tasks, lanes, payloads, metas, runAts, delays, max, keys, hashes, notify}
 	}
-	rows, err := db.Query(ctx, sql, args...)
-	if err != nil {
-		return err
-	}
-	if keyed {
-		return readKeyed(rows, jobs)
-	}
-	return readPlain(rows, jobs)
+	return insertPlainManySQL, []any{tasks, lanes, payloads, metas, runAts, delays, max, notify}
 }
 
 func readKeyed(rows pgx.Rows, jobs []Job) error {

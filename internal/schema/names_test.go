@@ -196,7 +196,9 @@ func inTransactions(t *testing.T, q *rebase.Queue, pool *pgxpool.Pool, taken int
 		require.NoError(t, tx.QueryRow(ctx, `select rebase.enqueue('dead', '{"a": 1}')`).Scan(&c))
 		var n, d int64
 		require.NoError(t, tx.QueryRow(ctx, `select ord, id from rebase.enqueue_many('[{"task": "later", "delay": "1 h"}]')`).Scan(&n, &d))
-		ids = []int64{a.ID, b[0].ID, c, d}
+		usual, err := q.EnqueueManyTx(ctx, tx, []rebase.Item{{Task: "unserved", Payload: `\'"{,}`}, {Task: "unserved"}})
+		require.NoError(t, err)
+		ids = []int64{a.ID, b[0].ID, c, d, usual[0].ID, usual[1].ID}
 		return nil
 	}))
 	db := stdlib.OpenDBFromPool(pool)

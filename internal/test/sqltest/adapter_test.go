@@ -192,3 +192,21 @@ func TestEachSavepointTakesBackItsOwnJobs(t *testing.T) {
 		require.Zero(t, count(t, pool, "true"))
 	})
 }
+
+// A batch of one task without options has a statement of its own.
+func TestABatchWithoutOptionsKeepsItsOrderAndItsTexts(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, _ *pgxpool.Pool, q *rebase.Queue, begin func() (rebase.SQLTx, func() error, func() error)) {
+		texts := []string{"z", `quote " \ {,} ' é`, "NULL", ""}
+		var items []rebase.Item
+		for _, text := range texts {
+			items = append(items, hello.Item(text, nil))
+		}
+		tx, commit, _ := begin()
+		made, err := q.EnqueueManyTx(t.Context(), rebase.SQL(tx), items)
+		require.NoError(t, err)
+		require.Equal(t, []rebase.Enqueued{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}}, made)
+		require.Equal(t, texts, rebasetest.Payloads(t, rebase.SQL(tx), hello))
+		require.NoError(t, commit())
+	})
+}
