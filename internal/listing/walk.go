@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
+	"reflect"
 	"slices"
 	"time"
 
@@ -75,6 +76,24 @@ var (
   where j.id < $13::bigint and` + filterSQL, last: `
   order by j.id + 0 desc limit $16`}
 
+	// newestIndexed replaces newestUnfinished if these indexes serve the whole filter except the status. It sorts index entries
+	// instead of rows, and reads rows only until the page is full.
+	newestIndexed = walk{name: 'U', shortcut: newestUnfinished.shortcut, ids: `
+  select j.id
+  from (
+    select j.id + 0 as id
+    from (
+      select j.id from rebase.jobs j where j.finished_at is null and j.crashes = 0` + unfinishedSQL + `
+      union all
+      select j.id from rebase.jobs j where j.finished_at is null and j.crashes <> 0` + unfinishedSQL + `
+    ) j
+    where j.id + 0 < $13::bigint
+    order by 1 desc
+  ) i
+  cross join lateral (select j.id, j.status from rebase.jobs j where j.id = i.id limit 1) j
+  where ($1::text = '' or j.status = $1::text)`, last: `
+  order by i.id desc limit $16`}
+
 	// newestRunning relies on the claims, which contain the ids of all running jobs.
 	newestRunning = walk{name: 'R', ids: `
   select j.id from rebase.claims k cross join lateral unnest(k.ids) j (id) where j.id < $13::bigint`}
@@ -99,10 +118,18 @@ func (f *Filter) walks() []walk {
 			oldest, newest = []walk{finished, dead}, newestEnded
 		}
 	}
-	if f.Newest {
-		return []walk{newest}
+	if !f.Newest {
+		return oldest
 	}
-	return oldest
+	if newest.name == newestIndexed.name && f.onlyTaskAndLane() {
+		newest = newestIndexed
+	}
+	return []walk{newest}
+}
+
+// onlyTaskAndLane reports whether the filter selects by nothing but the status, the task and the lane.
+func (f *Filter) onlyTaskAndLane() bool {
+	return reflect.DeepEqual(*f, Filter{Status: f.Status, Task: f.Task, Lane: f.Lane, Newest: f.Newest, Unfinished: f.Unfinished})
 }
 
 // passed reports whether a walk by id has left the time in which the selected jobs were created. Ids are in the order of the

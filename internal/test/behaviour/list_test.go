@@ -247,10 +247,10 @@ func TestAListingReadsLittleMoreThanItShows(t *testing.T) {
 			require.Len(t, d.Listed(f), 50)
 			d.Pool.Reset()
 			require.Eventually(t, func() bool { return read()-before >= 50 }, harness.Patience, 10*time.Millisecond)
-			if most := 500; f.Newest && f.Status == rebase.StatusPending {
-				require.Less(t, read()-before, 10_000+most, "all pending jobs, and no history")
+			if f.Newest && f.Status == rebase.StatusPending {
+				require.LessOrEqual(t, read()-before, 10_000+400+2*50, "all pending jobs, the newest 400 jobs, the page twice, and no other history")
 			} else {
-				require.Less(t, read()-before, most)
+				require.Less(t, read()-before, 500)
 			}
 		})
 	}
@@ -330,4 +330,26 @@ func TestAJobOfAnUnknownZoneCanBeLookedAt(t *testing.T) {
 	n, err := d.Q.Redrive(t.Context(), rebase.Filter{}, 0)
 	require.NoError(t, err)
 	require.Equal(t, 3, n)
+}
+
+// The newest jobs belong to another task, so the listing must sort the whole backlog. It sorts index entries.
+func TestTheNewestJobsOfAnOldBacklogAreFoundWithoutItsRows(t *testing.T) {
+	t.Parallel()
+	d := harness.NewDesk(t)
+	d.Exec(`alter table rebase.jobs set (autovacuum_enabled = off)`)
+	d.Exec(`insert into rebase.jobs (task, run_at, crashes, status, fence)
+		select case when i <= 5000 then 'old' else 'new' end, now() - i % 7 * interval '1 s', (i = 4998)::int,
+			case i when 4999 then 'running' else 'pending' end, (i = 4999)::int
+		from generate_series(1, 6000) i`)
+	require.Eventually(t, func() bool { // a transaction of another test can keep the rows from becoming visible to all
+		d.Exec(`vacuum analyze rebase.jobs`)
+		return harness.Tell[bool](d, `select relallvisible = relpages from pg_class where oid = 'rebase.jobs'::regclass`)
+	}, harness.Patience, 10*time.Millisecond)
+	require.Equal(t, []int64{5000, 4998, 4997}, d.Listed(rebase.Filter{Newest: true, Status: rebase.StatusPending, Task: "old", Limit: 3}))
+	d.Pool.Reset() // a backend that ends reports what it has read
+	fetched := func() int {
+		return harness.Tell[int](d, `select idx_tup_fetch::int from pg_stat_user_tables where relid = 'rebase.jobs'::regclass`)
+	}
+	require.Eventually(t, func() bool { return fetched() > 0 }, harness.Patience, 10*time.Millisecond)
+	require.Less(t, fetched(), 500)
 }
