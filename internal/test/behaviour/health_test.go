@@ -7,6 +7,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -161,12 +162,13 @@ func TestLiveIsRedWhenTheLoopStandsStill(t *testing.T) {
 	t.Parallel()
 	p := newPatient(t, harness.NewRig(t), 0)
 	p.ready()
-	steps.Of(p.w).Age(time.Hour)
-	code, body := p.get("/live")
-	require.Equal(t, 503, code)
-	require.Contains(t, body, "has not continued")
-	code, _ = p.get("/ready")
-	require.Equal(t, 503, code)
+	for _, path := range []string{"/live", "/ready"} {
+		p.Until(func() bool { // the loop is still running, and its next turn undoes Age
+			steps.Of(p.w).Age(time.Hour)
+			code, body := p.get(path)
+			return code == 503 && strings.Contains(body, "has not continued")
+		}, path+" reports the loop")
+	}
 }
 
 // A database that is away makes the worker not ready, and leaves it alive.
