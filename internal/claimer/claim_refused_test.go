@@ -125,8 +125,7 @@ func TestRunOnceRunsTheOthersAndReturnsTheErrorOfARejectedClaim(t *testing.T) {
 	require.Equal(t, 19, n)
 }
 
-// The rate of the others is that of a queue without a rejected job: 90 % or more. See the benchmark; this test only
-// proves that no job waits for the rejected one.
+// This test only proves that no job waits for the rejected one. BenchmarkRunWithARejectedJob measures the rate of the others.
 func TestARejectedClaimDelaysNoJobThatIsEnqueuedLater(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

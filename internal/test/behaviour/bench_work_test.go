@@ -53,26 +53,30 @@ func BenchmarkRunWithARejectedJob(b *testing.B) {
 		{"index", `insert into rebase.jobs (id, task) values (-1, 'other');
 			create unique index on rebase.jobs ((true)) where id = -1 or id = JOB and status = 'running'`},
 	} {
-		for _, id := range []int{5, 5000} { // in the first claim, which is small, and in a large one
-			b.Run(fmt.Sprintf("%s/job=%d", rule.name, id), func(b *testing.B) {
-				var quotients []float64
-				for b.Loop() {
-					var took [2]time.Duration
-					for i := range 2 {
-						rejected := (i + len(quotients)) % 2
-						took[rejected] = runGoodJobs(b, strings.ReplaceAll(rule.sql, "JOB", fmt.Sprint(id*rejected)), rejected)
-					}
-					quotients = append(quotients, float64(took[0])/float64(took[1]))
-				}
-				slices.Sort(quotients)
-				b.ReportMetric(quotients[len(quotients)/2], "×")
-			})
+		for _, work := range []time.Duration{0, 2 * time.Millisecond} {
+			for _, id := range []int{5, 5000} { // in the first claim, which is small, and in a large one
+				b.Run(fmt.Sprintf("%s/work=%v/job=%d", rule.name, work, id), func(b *testing.B) { benchmarkRejected(b, rule.sql, id, work) })
+			}
 		}
 	}
 }
 
+func benchmarkRejected(b *testing.B, rule string, id int, work time.Duration) {
+	var quotients []float64
+	for b.Loop() {
+		var took [2]time.Duration
+		for i := range 2 {
+			rejected := (i + len(quotients)) % 2
+			took[rejected] = runGoodJobs(b, strings.ReplaceAll(rule, "JOB", fmt.Sprint(id*rejected)), rejected, work)
+		}
+		quotients = append(quotients, float64(took[0])/float64(took[1]))
+	}
+	slices.Sort(quotients)
+	b.ReportMetric(quotients[len(quotients)/2], "×")
+}
+
 // runGoodJobs returns the time from the start of a worker to the last of 10,000 handlers.
-func runGoodJobs(b *testing.B, rule string, rejected int) time.Duration {
+func runGoodJobs(b *testing.B, rule string, rejected int, work time.Duration) time.Duration {
 	r := harness.NewRig(b)
 	defer r.Pool.Reset()
 	r.Exec(`alter table rebase.jobs set (autovacuum_enabled = off);` + rule) // it would disturb a later run
@@ -84,6 +88,9 @@ func runGoodJobs(b *testing.B, rule string, rejected int) time.Duration {
 	w := r.Worker(&rebase.WorkerOptions{Concurrency: 50})
 	for _, task := range []string{"a", "b", "c"} {
 		w.Register(task, func(context.Context, *rebase.Job) error {
+			if work > 0 {
+				harness.Pause(work)
+			}
 			if n.Add(1) == 10_000 {
 				close(done)
 			}
