@@ -19,7 +19,7 @@ func (r *rig) underWay(addr string) (id int64, stop func() error) {
 	r.t.Helper()
 	d := r.to(addr, &webhook.Options{Timeout: 60 * time.Second})
 	id = r.send(d).JobID
-	w := rebase.NewWorker(r.q, &rebase.WorkerOptions{ShutdownTimeout: 600 * time.Millisecond})
+	w := rebase.NewWorker(r.q, &rebase.WorkerOptions{ShutdownTimeout: 3 * time.Second}) // a third of it is left for the result
 	d.Register(w)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
