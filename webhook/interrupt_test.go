@@ -19,7 +19,7 @@ func (r *rig) underWay(addr string) (id int64, stop func() error) {
 	r.t.Helper()
 	d := r.to(addr, &webhook.Options{Timeout: 60 * time.Second})
 	id = r.send(d).JobID
-	w := rebase.NewWorker(r.q, &rebase.WorkerOptions{ShutdownTimeout: 3 * time.Second}) // a third of it is left for the result
+	w := rebase.NewWorker(r.q, &rebase.WorkerOptions{ShutdownTimeout: 600 * time.Millisecond})
 	d.Register(w)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -30,8 +30,7 @@ func (r *rig) underWay(addr string) (id int64, stop func() error) {
 }
 
 // A request that a shutdown interrupted does not count as an attempt, and is repeated immediately.
-func TestAShutdownUsesNoAttempt(t *testing.T) {
-	t.Parallel()
+func TestAShutdownUsesNoAttempt(t *testing.T) { // not parallel, because the shutdown leaves 200 ms for the result
 	r := newRig(t)
 	id, stop := r.underWay(dead(t))
 	require.NoError(t, stop())

@@ -62,10 +62,10 @@ var (
 
 	// newestUnfinished relies on the same indexes and sorts all unfinished jobs that the filter selects. The sum in its order keeps
 	// the planner from searching the whole history by the primary key. A large backlog usually includes the newest jobs, so
-	// the shortcut first examines eight pages of jobs by the primary key.
+	// the shortcut first examines seven pages of jobs by the primary key.
 	newestUnfinished = walk{name: 'U', shortcut: `
   select j.id
-  from (select * from rebase.jobs j where j.id < $13::bigint order by j.id desc limit 8 * $16::bigint) j
+  from (select * from rebase.jobs j where j.id < $13::bigint order by j.id desc limit 7 * $16::bigint) j
   where j.finished_at is null and` + filterSQL, ids: `
   select j.id
   from (

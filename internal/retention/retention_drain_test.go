@@ -1,7 +1,12 @@
 package retention_test
 
+// Deleting what is old doesn't slow down what is due. The same number of jobs is
+// drained with nothing to delete and with many expired rows. Ordinarily the test is small and
+// requires only that both get done; REBASE_LONG=1 measures a million rows and compares.
+
 import (
 	"context"
+	"os"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,7 +19,7 @@ import (
 
 // drained runs n jobs to their end alongside old expired rows and returns how many it did in a
 // second, and how many old rows were left then.
-func drained(t testing.TB, n, old int) (rate float64, left int) {
+func drained(t *testing.T, n, old int) (rate float64, left int) {
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '4 days' - i * interval '1 ms' from generate_series(1, $1::int) i`, old)
 	r.Exec(`insert into rebase.jobs (task) select 'x' from generate_series(1, $1::int)`, n)
@@ -39,7 +44,7 @@ func drained(t testing.TB, n, old int) (rate float64, left int) {
 	}
 	rate = float64(n) / time.Since(start).Seconds()
 	left = r.Count("task = 'old'")
-	if old <= fewOld {
+	if os.Getenv("REBASE_LONG") == "" {
 		r.Until(func() bool { return r.Count("task = 'old'") == 0 }, "all that has expired is gone")
 	}
 	require.NoError(t, s.Stop())
@@ -47,31 +52,16 @@ func drained(t testing.TB, n, old int) (rate float64, left int) {
 	return rate, left
 }
 
-// fewOld rows are deleted soon enough to wait for it.
-const fewOld = 5_000
-
-func TestJobsRunWhileOldRowsAreDeleted(t *testing.T) {
-	t.Parallel()
-	drained(t, 3_000, fewOld)
-}
-
-// The test is not parallel, because it fills the table in a long transaction.
-func TestOldRowsAreDeletedDuringALongDrain(t *testing.T) {
-	if !harness.Long() {
-		t.Skip("takes a minute: set REBASE_LONG=1")
+func TestDrainingKeepsItsPaceWhileOldRowsAreDeleted(t *testing.T) {
+	if os.Getenv("REBASE_LONG") == "" {
+		t.Parallel()
+		rate, _ := drained(t, 3_000, 5_000)
+		require.Positive(t, rate)
+		return
 	}
-	_, left := drained(t, 2_000_000, 1_000_000)
-	require.Less(t, left, 1_000_000)
-}
-
-// The result is the rate of a drain with expired rows, divided by the rate without them. It should be at least 0.8.
-func BenchmarkDrainWhileOldRowsAreDeleted(b *testing.B) {
-	var rates [2]float64
-	for b.Loop() {
-		for i := range rates {
-			rate, _ := drained(b, 2_000_000, i*1_000_000)
-			rates[i] += rate
-		}
-	}
-	b.ReportMetric(rates[1]/rates[0], "×")
+	without, _ := drained(t, 2_000_000, 0)
+	with, left := drained(t, 2_000_000, 1_000_000)
+	t.Logf("%.0f jobs/s with nothing to delete, %.0f jobs/s beside the deleting of %d rows: %.2f", without, with, 1_000_000-left, with/without)
+	require.Less(t, left, 1_000_000, "some were deleted meanwhile")
+	require.GreaterOrEqual(t, with/without, 0.8)
 }

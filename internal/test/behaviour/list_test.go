@@ -247,10 +247,10 @@ func TestAListingReadsLittleMoreThanItShows(t *testing.T) {
 			require.Len(t, d.Listed(f), 50)
 			d.Pool.Reset()
 			require.Eventually(t, func() bool { return read()-before >= 50 }, harness.Patience, 10*time.Millisecond)
-			if f.Newest && f.Status == rebase.StatusPending {
-				require.LessOrEqual(t, read()-before, 10_000+400+2*50, "all pending jobs, the newest 400 jobs, the page twice, and no other history")
+			if most := 500; f.Newest && f.Status == rebase.StatusPending {
+				require.Less(t, read()-before, 10_000+most, "all pending jobs, and no history")
 			} else {
-				require.Less(t, read()-before, 500)
+				require.Less(t, read()-before, most)
 			}
 		})
 	}
