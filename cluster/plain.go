@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"regexp"
 	"strconv"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/payload"
 )
 
 // A plain is a fixed list of databases that do not know each other. Finding a node needs no database, so it works while any
@@ -19,8 +19,6 @@ type plain struct {
 	list   []member
 	placer func(context.Context, any) (string, error)
 }
-
-var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 
 // New returns a cluster of plain databases. It does no I/O. place returns the name of the node that has the rows of a key.
 // If place is nil, Node returns an error.
@@ -42,12 +40,13 @@ func New(nodes []*Node, place func(ctx context.Context, key any) (string, error)
 }
 
 func (p *plain) add(n *Node) error {
-	switch {
-	case n == nil || n.Pool == nil:
+	if n == nil || n.Pool == nil {
 		return errors.New("it has no pool")
-	case !validName.MatchString(n.Name):
-		return fmt.Errorf("the name %q must have 1 to 63 letters, digits, dots, hyphens and underscores, and begin with a letter or a digit", n.Name)
-	case n.Queue == nil:
+	}
+	if reason := payload.CheckNode(n.Name); reason != "" {
+		return fmt.Errorf("the name %q is invalid: %s", n.Name, reason)
+	}
+	if n.Queue == nil {
 		n.Queue = rebase.New(n.Pool, &rebase.Options{Logger: slog.Default().With("node", n.Name)})
 	}
 	if pool, _ := bridge.Queue(n.Queue); pool.Pool != n.Pool {

@@ -3,11 +3,12 @@ package input
 import (
 	"cmp"
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rebasejobs/rebase/internal/payload"
 )
 
 // The flags that name a database or a cluster. Flags take precedence over the environment. Errors do not quote a value of --nodes,
@@ -43,23 +44,24 @@ func (t Target) Cluster(env func(string) string) (table string, nodes []Node, er
 	return table, nodes, err
 }
 
-// nodeValue accepts the names that cluster.New does not panic on. It requires a URL. With key=value pairs, a part of an address could be mistaken for a name.
-var nodeValue = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._-]{0,62})=(postgres(?:ql)?://.*)$`)
-
+// parseNodes requires URLs. With key=value pairs, a part of an address could be mistaken for a name.
 func parseNodes(field string, values []string) (nodes []Node, err error) {
 	for _, value := range values {
-		m := nodeValue.FindStringSubmatch(value)
-		if m == nil {
-			return nil, Invalid(field, "(not shown)", "want NAME=URL, and not key=value pairs. A name has up to 63 letters, digits, '.', '_' and '-', and begins with a letter or a digit")
+		name, address, _ := strings.Cut(value, "=")
+		if !strings.HasPrefix(address, "postgres://") && !strings.HasPrefix(address, "postgresql://") {
+			return nil, Invalid(field, "(not shown)", "want NAME=URL, and not key=value pairs")
 		}
-		if slices.ContainsFunc(nodes, func(n Node) bool { return n.Name == m[1] }) {
-			return nil, Invalid(field, m[1], "this name occurs twice")
+		if reason := payload.CheckNode(name); reason != "" {
+			return nil, Invalid(field, "(not shown)", "want NAME=URL: "+reason)
 		}
-		config, err := parseAddress(field+": node "+m[1], m[2])
+		if slices.ContainsFunc(nodes, func(n Node) bool { return n.Name == name }) {
+			return nil, Invalid(field, name, "this name occurs twice")
+		}
+		config, err := parseAddress(field+": node "+name, address)
 		if err != nil {
 			return nil, err
 		}
-		nodes = append(nodes, Node{m[1], config})
+		nodes = append(nodes, Node{name, config})
 	}
 	return nodes, nil
 }
