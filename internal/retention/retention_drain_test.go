@@ -1,8 +1,7 @@
 package retention_test
 
-// Deleting what is old doesn't slow down what is due. The same number of jobs is
-// drained with nothing to delete and with many expired rows. Ordinarily the test is small and
-// requires only that both get done; REBASE_LONG=1 measures a million rows and compares.
+// Deleting old jobs leaves most of the time to due jobs. With REBASE_LONG=1, a test also logs the rates of a drain with nothing
+// to delete and with a million expired rows.
 
 import (
 	"context"
@@ -52,7 +51,7 @@ func drained(t *testing.T, n, old int) (rate float64, left int) {
 	return rate, left
 }
 
-func TestDrainingKeepsItsPaceWhileOldRowsAreDeleted(t *testing.T) {
+func TestJobsRunWhileOldRowsAreDeleted(t *testing.T) {
 	if os.Getenv("REBASE_LONG") == "" {
 		t.Parallel()
 		rate, _ := drained(t, 3_000, 5_000)
@@ -63,5 +62,21 @@ func TestDrainingKeepsItsPaceWhileOldRowsAreDeleted(t *testing.T) {
 	with, left := drained(t, 2_000_000, 1_000_000)
 	t.Logf("%.0f jobs/s with nothing to delete, %.0f jobs/s beside the deleting of %d rows: %.2f", without, with, 1_000_000-left, with/without)
 	require.Less(t, left, 1_000_000, "some were deleted meanwhile")
-	require.GreaterOrEqual(t, with/without, 0.8)
+}
+
+// A busy machine can only lengthen the rests, so the bound holds at any speed.
+func TestASweepRestsNineTimesAsLongAsABatchTook(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '4 days' - i * interval '1 ms' from generate_series(1, 2000) i`)
+	r.Exec(`create table batches (at timestamptz)`)
+	r.Exec(`create function slow() returns trigger language plpgsql as $$ begin
+		if exists (select from gone) then insert into public.batches values (clock_timestamp()); perform pg_sleep(0.05); end if;
+		return null;
+	end $$`)
+	r.Exec(`create trigger slow after delete on rebase.jobs referencing old table as gone for each statement execute function slow()`)
+	r.Handle("x", nil, harness.Succeed)
+	r.Until(func() bool { return r.Count("task = 'old'") == 0 }, "all are gone")
+	shortest := harness.Ask[time.Duration](r, `select min(gap) from (select at - lag(at) over (order by at) from batches) b (gap)`)
+	require.GreaterOrEqual(t, shortest, 10*50*time.Millisecond)
 }
