@@ -11,7 +11,6 @@ package floor
 import (
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
@@ -34,6 +33,8 @@ const (
 	from  = 500 * time.Microsecond // a check that takes longer makes a floor
 	until = 250 * time.Microsecond // one that takes less removes it
 	probe = 20 * time.Millisecond  // between the checks of a busy lane without a floor
+	// longestPause is the maximum time between checks. A job below a floor waits no longer than for the longest poll.
+	longestPause = 30 * time.Second
 
 	// Gap is the shortest time between the checks of a lane with a floor.
 	Gap = 5 * time.Millisecond
@@ -49,8 +50,15 @@ type Floor struct {
 	rows    int   // claimed since the last check
 	claims  int64 // Lanes.claims at the last check
 	checked time.Time
-	cost    time.Duration // of the last check, on the server
+	costs   [2]time.Duration // of the last two checks, on the server
 }
+
+// cost returns the time that a check takes. The shorter of the last two counts, because the machine may have been busy.
+func (f *Floor) cost() time.Duration { return min(f.costs[0], f.costs[1]) }
+
+// pause returns the time between two checks of the given cost. Checks use a twentieth of the recorder's time: results wait for
+// them, and every worker checks the same heads. Under an old snapshot, a check takes longer with each job that ends.
+func pause(cost time.Duration) time.Duration { return min(20*cost, longestPause) }
 
 // InUse reports whether the lane has a floor.
 func (f *Floor) InUse() bool { return f.set }
@@ -88,11 +96,11 @@ func (f *Floor) Due() time.Time {
 	case f.rows == 0:
 		return time.Time{}
 	case f.set:
-		return f.checked.Add(max(Gap, loop.Pause(f.cost)))
+		return f.checked.Add(max(Gap, pause(f.cost())))
 	case f.rows < 1000:
 		return time.Time{}
 	}
-	return f.checked.Add(max(probe, loop.Pause(f.cost)))
+	return f.checked.Add(max(probe, pause(f.cost())))
 }
 
 // Check begins a check. It returns the key below which to search for a job, and whether that is a floor.
@@ -106,7 +114,7 @@ func (f *Floor) Check(now time.Time) (below Key, isFloor bool) {
 
 // Checked ends a check, with the first job that was found. If it is below the floor, Checked lowers the floor and returns true.
 func (f *Floor) Checked(found *Key, isFloor bool, cost time.Duration) (lower bool) {
-	f.cost = cost
+	f.costs = [2]time.Duration{cost, f.costs[0]}
 	switch {
 	case cost > from:
 		f.set = true

@@ -130,13 +130,13 @@ func (l *Lanes) due(now time.Time) (due []head, next time.Time) {
 	next = now.Add(checkPause)
 	var all time.Duration // the cost of checking all floors
 	for _, f := range l.floors {
-		all += f.cost
+		all += f.cost()
 	}
 	for lane, f := range l.floors {
 		when := f.Due()
 		if when.IsZero() && f.claims != l.claims && f.Start() != Lowest {
 			// The lane is quiet, perhaps because its jobs are below the floor. No poll finds them while other lanes have jobs.
-			when = f.checked.Add(max(time.Second, loop.Pause(all)))
+			when = f.checked.Add(max(time.Second, pause(f.cost()), loop.Pause(all)))
 		}
 		switch {
 		case when.IsZero():
