@@ -11,14 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// PoolAs returns a pool whose sessions have a new role with the grants that docs/deploying.md lists for the given roles.
-func PoolAs(t testing.TB, owner *pgxpool.Pool, documented ...string) *pgxpool.Pool {
+// Role creates a role with the grants that docs/deploying.md lists for the given roles, and returns its name.
+func Role(t testing.TB, owner *pgxpool.Pool, documented ...string) string {
 	exec := func(sql string) {
 		_, err := owner.Exec(context.WithoutCancel(t.Context()), sql)
 		require.NoError(t, err)
 	}
-	config := owner.Config()
-	role := pgx.Identifier{documented[0] + "_" + config.ConnConfig.Database}.Sanitize() // roles belong to the whole server
+	name := documented[0] + "_" + owner.Config().ConnConfig.Database // roles belong to the whole server
+	role := pgx.Identifier{name}.Sanitize()
 	exec("create role " + role)
 	t.Cleanup(func() { exec("drop owned by " + role + "; drop role " + role) })
 	page, err := os.ReadFile(Root("docs/deploying.md"))
@@ -29,6 +29,12 @@ func PoolAs(t testing.TB, owner *pgxpool.Pool, documented ...string) *pgxpool.Po
 		grants, _, _ := strings.Cut(rest, "```")
 		exec(strings.ReplaceAll(grants, " TO "+kind+";", " TO "+role+";"))
 	}
+	return name
+}
+
+// PoolAs returns a pool whose sessions have a new [Role].
+func PoolAs(t testing.TB, owner *pgxpool.Pool, documented ...string) *pgxpool.Pool {
+	config, role := owner.Config(), pgx.Identifier{Role(t, owner, documented...)}.Sanitize()
 	config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, "set role "+role)
 		return err

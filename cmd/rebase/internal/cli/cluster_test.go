@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -106,6 +107,28 @@ func TestCommandsReportARemovedNode(t *testing.T) {
 	}
 	require.Regexp(t, `^\{"node":"eu","address":null,"state":"active","up":true,"jobs_left":null,"problem":null}
 \{"node":"us","address":null,"state":"removed","up":null,"jobs_left":null,"problem":"The node at `, eu.settled(1, "nodes", "--json").out)
+}
+
+func TestTheDocumentedOperatorWorksOnAllNodes(t *testing.T) {
+	t.Parallel()
+	eu, us := newDesk(t), newDesk(t)
+	eu.settled(0, "migrate", "--nodes", eu.as("eu"), "--nodes", us.as("us"))
+	role := func(d *desk) string { return harness.Role(t, d.pool, "operator") }
+	home := role(eu)
+	eu.setNodes("eu="+eu.urlAs(home), "us="+us.urlAs(role(us)))
+
+	r := eu.settled(6, "pause", "mail")
+	require.Contains(t, r.err, "permission denied for schema rebase_cluster")
+	require.True(t, eu.isPaused("mail") && us.isPaused("mail"), "the list of nodes is not needed for a change")
+
+	eu.exec(fmt.Sprintf(`grant usage on schema rebase_cluster to %s; grant select on rebase_cluster.nodes to %[1]s`, home))
+	eu.enqueue("mail", nil)
+	id := us.enqueue("mail", nil)
+	for _, args := range [][]string{{"resume", "mail"}, {"cancel", fmt.Sprint(id), "--node", "us"}, {"stats"}, {"health"}, {"nodes"}} {
+		require.Empty(t, eu.settled(0, args...).err, args)
+	}
+	require.False(t, eu.isPaused("mail") || us.isPaused("mail"))
+	require.Equal(t, 1, us.count(`status = 'cancelled'`))
 }
 
 func TestEachCommandWorksOnTheNamedNodeOnly(t *testing.T) {

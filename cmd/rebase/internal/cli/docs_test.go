@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -23,13 +22,12 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/cli"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/termpic"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // This test creates docs/cli.md and its pictures from the output of the commands on a queue with running workers. `go test
 // -run Documents -update ./internal/cli` writes the files. Without -update, the test compares them with the output, without
 // numbers and times.
-
-var update = flag.Bool("update", false, "write docs/cli.md and its pictures")
 
 const docs = "../../../../docs"
 
@@ -230,7 +228,7 @@ func TestDocumentsShowWhatTheCommandsPrint(t *testing.T) {
 	files["cli.md"] = s.manual()
 	for name, made := range files {
 		path := filepath.Join(docs, name)
-		if *update {
+		if *harness.Update {
 			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 			require.NoError(t, os.WriteFile(path, []byte(made), 0o644))
 		}

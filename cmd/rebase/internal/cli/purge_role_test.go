@@ -12,6 +12,16 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
+// urlAs returns the address of the desk's database for sessions with the given role.
+func (d *desk) urlAs(role string) string {
+	address, err := url.Parse(pgtest.URL(d.t, d.pool))
+	require.NoError(d.t, err)
+	query := address.Query()
+	query.Set("role", role)
+	address.RawQuery = query.Encode()
+	return address.String()
+}
+
 // A grant on all tables does not cover the tables of later migrations.
 func TestPurgeWithoutAccessToDetailsDeletesOnlyPlainJobs(t *testing.T) {
 	t.Parallel()
@@ -22,12 +32,7 @@ func TestPurgeWithoutAccessToDetailsDeletesOnlyPlainJobs(t *testing.T) {
 	role := "purger_" + d.pool.Config().ConnConfig.Database // roles belong to the whole server
 	d.exec(fmt.Sprintf(`create role %s; grant usage on schema rebase to %[1]s; grant select, update, delete on rebase.jobs to %[1]s`, role))
 	defer d.exec(fmt.Sprintf(`drop owned by %s; drop role %[1]s`, role))
-	address, err := url.Parse(pgtest.URL(t, d.pool))
-	require.NoError(t, err)
-	query := address.Query()
-	query.Set("role", role)
-	address.RawQuery = query.Encode()
-	r := d.run("purge", "--older-than", "1m", "--yes", "--database-url", address.String())
+	r := d.run("purge", "--older-than", "1m", "--yes", "--database-url", d.urlAs(role))
 	require.Equal(t, "deleted 2 jobs\n", r.out, r.err)
 	require.Zero(t, r.code)
 	require.Contains(t, r.err, "cannot read rebase.details")
