@@ -123,14 +123,15 @@ const hurrySQL = `update rebase.jobs set run_at = now() where status = 'pending'
 // patience is three fallback polls.
 const patience = 90 * time.Second
 
-// Settle sends the missing signals and retries blocking dead letters, until the workers have left nothing. It gives up only if the
-// leftovers stop shrinking, so a slow machine causes no violation.
+// Settle sends the missing signals and retries or deletes blocking dead letters, until the workers have left nothing. It gives up
+// only if the leftovers stop shrinking, so a slow machine causes no violation.
 func (l *Load) Settle(ctx context.Context) (err error) {
 	random, fewest := rand.New(rand.NewPCG(0, 0)), math.MaxInt
 	for end := time.Now().Add(patience); fewest > 0 && time.Now().Before(end); {
 		// The next turn repeats a call that fails.
 		_, _ = l.owner.Exec(ctx, hurrySQL)
 		_ = l.unblock(ctx)
+		_, _ = l.owner.Exec(ctx, deleteDisplacedSQL)
 		for range 10 {
 			_, _ = l.signal(ctx, random)
 		}

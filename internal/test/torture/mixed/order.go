@@ -121,6 +121,12 @@ func (l *Load) operateOrdered(ctx context.Context, r *rand.Rand) (what string, e
 	return what, err
 }
 
+// The job that has taken the key of a dead letter may wait for that dead letter, which then cannot be retried.
+const deleteDisplacedSQL = `
+delete from rebase.jobs d
+where d.dead and d.task = 'ordered'
+and exists (select from rebase.jobs j where j.task = d.task and j.idempotency_key = d.idempotency_key and j.finished_at is null)`
+
 // unblock retries the dead letters that other jobs may wait for.
 func (l *Load) unblock(ctx context.Context) (err error) {
 	for _, task := range awaitable {

@@ -2,7 +2,9 @@ create view mixed.checked as
 table mixed.checked_keys union all table mixed.checked_order union all table mixed.checked_limits union all table mixed.checked_steps;
 
 create view mixed.leftovers (rule, job, wrong, text) as
-select 'leftovers', id, finished_at is null, format('%s is %s, due at %s: %s', task, status, run_at, payload) from rebase.jobs
+select 'leftovers', id, finished_at is null, format('%s is %s, due at %s, with key %L: %s; dead letters: %s', task, status, run_at, idempotency_key, payload,
+  (select string_agg(format('%s with key %L: %s', d.id, d.idempotency_key, d.payload), ', ') from rebase.jobs d where d.dead and d.task = 'ordered'))
+from rebase.jobs
 union all
 select 'leftovers', job, true, 'a nudge' from rebase.nudges
 union all
