@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -207,9 +208,12 @@ var sicknesses = map[string]func(*scene) sickness{
 		return sickness{want: health.Finding{Kind: health.KindLocked, Level: health.Act, Task: "mail", Job: id, Status: pending, Sentence: "has locked its row"}}
 	},
 	"a worker has lost its connections": func(s *scene) sickness {
-		far, proxy := s.Behind()
+		far, proxy := s.BehindWith(func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["application_name"] = "far" })
 		s.run(sceneOn(s.t, far).worker(5, "mail", harness.Succeed, nil))
+		const connected = `select exists (select from pg_stat_activity where datname = current_database() and application_name = 'far')`
+		require.True(s.t, harness.Ask[bool](s.Rig, connected))
 		harness.Kill(proxy)
+		s.Until(func() bool { return !harness.Ask[bool](s.Rig, connected) }, "no claim that was already sent can take the jobs")
 		id := s.due("mail", "", 2)[0]
 		return sickness{
 			want:   health.Finding{Kind: health.KindStalled, Level: health.Act, Task: "mail", Job: id, Status: pending, Sentence: "No slot is busy", Next: "Restart"},
