@@ -33,7 +33,7 @@ const (
 	from  = 500 * time.Microsecond // a check that takes longer makes a floor
 	until = 250 * time.Microsecond // one that takes less removes it
 	probe = 20 * time.Millisecond  // between the checks of a busy lane without a floor
-	// longestPause is the maximum time between checks. A job below a floor waits no longer than for the longest poll.
+	// longestPause is the maximum time between the checks of a busy lane. It equals the maximum time between polls.
 	longestPause = 30 * time.Second
 
 	// Gap is the shortest time between the checks of a lane with a floor.
