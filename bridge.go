@@ -43,7 +43,7 @@ func init() {
 func (r *run) parts() *bridge.Run {
 	return &bridge.Run{
 		Dispatcher: r.dispatcher, Reach: r.reach, Results: r.results, Claimer: r.claimer, Recorder: r.recorder, Listener: r.listener,
-		Reaper: r.reaper, Lost: r.lost, Firer: r.firer, Keeper: r.keeper, Call: r.call,
+		Reaper: r.reaper, Lost: r.lost, Firer: r.firer, Releaser: r.releaser, Call: r.call,
 		Job: func(a *dispatch.Attempt) any { return r.jobOf(a) },
 		Judge: func(cause error, a *dispatch.Attempt, err error) dispatch.Outcome {
 			if cause == ErrTimeout {

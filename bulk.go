@@ -209,7 +209,7 @@ func (b *bulk) change(ctx context.Context, f *listing.Filter, ids []int64) error
 		if !isTaken(err) && !isOfRow(err) {
 			return err
 		}
-		switch id, alone := p.Refused(); {
+		switch id, alone := p.Rejected(); {
 		case !alone, isKeyTaken(err):
 		case isTaken(err):
 			b.skipped = append(b.skipped, id)

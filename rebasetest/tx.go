@@ -207,7 +207,7 @@ func followTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, a *dispatch.Attem
 
 // upkeepTx does the work of a worker between attempts: it makes parents due, and applies the task's replacements.
 func upkeepTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, task string) error {
-	if err := execAll(ctx, tx, run.Keeper.InTx()...); err != nil {
+	if err := execAll(ctx, tx, run.Releaser.InTx()...); err != nil {
 		return err
 	}
 	return takeOver(ctx, tx, task)

@@ -138,7 +138,7 @@ func (w *Writer) Do(ctx context.Context, now time.Time) error {
 		w.pruned, statements = now, append(statements, pg.Statement{SQL: pruneSQL})
 	}
 	err := w.Session.Round(ctx, w.Lease.Round(), statements...)
-	if !pg.IsRefused(err) {
+	if !pg.IsRejected(err) {
 		clear(w.sums) // also if the outcome is unknown: a run must not count twice
 		w.said = false
 		return err

@@ -40,7 +40,7 @@ type Run struct {
 	Reaper     *reaper.Reaper
 	Lost       *reaper.Lost
 	Firer      *schedules.Firer
-	Keeper     *details.Keeper
+	Releaser   *details.Releaser
 
 	// Job returns the *rebase.Job that the handler of an attempt gets.
 	Job func(a *dispatch.Attempt) any

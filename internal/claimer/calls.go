@@ -83,7 +83,7 @@ func (k *Claimer) answer(answers []string) error {
 		return nil
 	}
 	err := k.session.Round(k.Base, k.Lease.Round(), pg.Statement{SQL: answerSQL, Args: []any{answers}})
-	if err != nil && !pg.IsRefused(err) {
+	if err != nil && !pg.IsRejected(err) {
 		return fmt.Errorf("answer: %w", err)
 	}
 	return nil

@@ -181,7 +181,7 @@ func (k *Claimer) Run() {
 		if k.Failed(err) {
 			return
 		}
-		k.Reach.TakeTurn(&again, k.Stop)
+		k.Reach.WaitToRedial(&again, k.Stop)
 	}
 }
 

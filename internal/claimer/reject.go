@@ -35,7 +35,7 @@ const (
 // server that is read-only and one without resources are not such errors.
 func rejectsJobs(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pg.IsRefused(err) && len(pgErr.Code) == 5 && !slices.Contains([]string{"25", "40", "53", "55", "57"}, pgErr.Code[:2])
+	return ok && pg.IsRejected(err) && len(pgErr.Code) == 5 && !slices.Contains([]string{"25", "40", "53", "55", "57"}, pgErr.Code[:2])
 }
 
 // A sifter finds the jobs that the database rejects.
@@ -146,7 +146,7 @@ func (k sifter) sift(p *plan) error {
 	}
 	for len(left) > 0 && err == nil {
 		if len(left) == guilty && len(left[0]) > 1 {
-			left.Refused()
+			left.Rejected()
 		}
 		if time.Since(began) > siftTurn {
 			select {
@@ -168,7 +168,7 @@ func (k sifter) sift(p *plan) error {
 		default:
 			text := payload.Storable(pg.Advise(cause).Error(), 300)
 			guilty = len(left)
-			j, one := left.Refused()
+			j, one := left.Rejected()
 			if one {
 				alone, guilty = append(alone, rejected.Job{ID: j.ID, Task: j.Task, Error: text}), 0
 			}

@@ -41,7 +41,7 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 		s.By(now.Add(sweepGap))
 		return fmt.Errorf("delete the buckets of idle lanes: %w", err)
 	case n == sweepRows:
-		s.By(loop.Rest(now))
+		s.By(loop.Cooldown(now))
 	case us != nil:
 		s.By(now.Add(pg.Microseconds(us) + sweepGap))
 	}

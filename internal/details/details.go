@@ -2,7 +2,7 @@
 //
 // The table rebase.details has a row for each such job, and the column detailed of rebase.jobs refers to it. A job that waits for its
 // children is parked: it is due at the end of time. The database decides when it becomes due; see the migration that creates
-// rebase.nudges. A Keeper only runs the passes.
+// rebase.nudges. A Releaser only runs the passes.
 package details
 
 import (

@@ -63,7 +63,7 @@ func waits(list []*dispatch.Attempt) []pg.Statement {
 }
 
 // Ended returns the statements that follow the results of a round. They store the waits and what the handlers have set last, and a pass follows.
-func (k *Keeper) Ended(list []*dispatch.Attempt) (all []pg.Statement) {
+func (k *Releaser) Ended(list []*dispatch.Attempt) (all []pg.Statement) {
 	if !k.Features().Details {
 		return nil
 	}

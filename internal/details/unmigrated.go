@@ -50,7 +50,7 @@ select rebase.wake(t.task, $1::int) from (select distinct due.task from due) t`
 }
 
 // releaseAll makes all ready parents due. It leaves no work for another turn.
-func (k *Keeper) releaseAll(ctx context.Context, now time.Time) (more bool, err error) {
+func (k *Releaser) releaseAll(ctx context.Context, now time.Time) (more bool, err error) {
 	k.By(now.Add(k.Lease.Period()))
 	if !k.Features().Details {
 		return false, nil
@@ -58,7 +58,7 @@ func (k *Keeper) releaseAll(ctx context.Context, now time.Time) (more bool, err 
 	var ready []int64
 	err = k.Session.Round(ctx, k.Lease.Round(), pg.Statement{SQL: `select array(` + readySQL + `)`, Rows: pg.Scan(&ready)})
 	k.mu.Lock()
-	k.rest = loop.Rest(now)
+	k.rest = loop.Cooldown(now)
 	k.mu.Unlock()
 	if err != nil || len(ready) == 0 {
 		return false, err

@@ -122,7 +122,7 @@ func (l *Listener) Run() {
 			useless++
 			continue
 		}
-		l.Reach.TakeTurn(&again, l.Quit)
+		l.Reach.WaitToRedial(&again, l.Quit)
 	}
 }
 

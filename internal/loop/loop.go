@@ -123,9 +123,9 @@ func Backoff(n int) time.Duration { return min(time.Second<<min(n, 10), time.Min
 // time. Slow ones use up to a third, because jobs wait for them, and a busy machine makes every statement slow.
 func Pause(took time.Duration) time.Duration { return min(20*took, time.Second+2*took) }
 
-// Rest returns the time at which maintenance that began at a given time may continue. Maintenance uses at most a tenth of its
-// loop's time, even while other work is always waiting. The rest has no upper limit, so use Pause if jobs wait for the next turn.
-func Rest(began time.Time) time.Time {
+// Cooldown returns the time at which maintenance that began at a given time may continue. Maintenance uses at most a tenth of its
+// loop's time, even while other work is always waiting. The cooldown has no upper limit, so use Pause if jobs wait for its end.
+func Cooldown(began time.Time) time.Time {
 	took := time.Since(began)
 	return began.Add(took + max(20*time.Millisecond, 9*took))
 }

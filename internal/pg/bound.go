@@ -50,9 +50,9 @@ func InParts[T any](rows []T, send func([]T) error, refused func(T, error)) erro
 		err := send(parts[0])
 		if err == nil {
 			parts.Done()
-		} else if !IsRefused(err) {
+		} else if !IsRejected(err) {
 			return err
-		} else if one, alone := parts.Refused(); alone {
+		} else if one, alone := parts.Rejected(); alone {
 			refused(one, err)
 		}
 	}
@@ -62,8 +62,8 @@ func InParts[T any](rows []T, send func([]T) error, refused func(T, error)) erro
 // Done removes the first part, which was written.
 func (p *Parts[T]) Done() { *p = (*p)[1:] }
 
-// Refused halves the first part, which was rejected. If it has a single row, Refused removes and returns it.
-func (p *Parts[T]) Refused() (one T, alone bool) {
+// Rejected halves the first part, which was rejected. If it has a single row, Refused removes and returns it.
+func (p *Parts[T]) Rejected() (one T, alone bool) {
 	list := (*p)[0]
 	if n := len(list) / 2; n > 0 {
 		(*p)[0] = list[n:]

@@ -66,8 +66,8 @@ func IsUnsent(err error) bool {
 	return ok
 }
 
-// IsRefused reports whether the database rejected a statement and the connection still works.
-func IsRefused(err error) bool {
+// IsRejected reports whether the database rejected a statement and the connection still works.
+func IsRejected(err error) bool {
 	_, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && !IsLost(err)
 }

@@ -13,7 +13,7 @@ import (
 // A Reach records whether the two connections of a worker reach the database. It logs each change once, and spaces out the
 // attempts to connect.
 type Reach struct {
-	Claims, Results Line
+	Claims, Results ConnState
 
 	log    *slog.Logger
 	worker string
@@ -27,8 +27,8 @@ type Reach struct {
 	returned   chan struct{}
 }
 
-// A Line is the state of one connection.
-type Line struct {
+// A ConnState is the state of one connection.
+type ConnState struct {
 	reach  *Reach
 	away   bool
 	err    error // the last error, if away
@@ -44,15 +44,15 @@ func NewReach(log *slog.Logger, worker string, back func()) *Reach {
 }
 
 // Away reports whether the connection does not reach the database.
-func (l *Line) Away() bool {
+func (l *ConnState) Away() bool {
 	l.reach.mu.Lock()
 	defer l.reach.mu.Unlock()
 	return l.away
 }
 
-// Refusal returns the database's own error, with the next step. It returns nil if the connection works, or if the database
+// Rejection returns the database's own error, with the next step. It returns nil if the connection works, or if the database
 // did not answer.
-func (l *Line) Refusal() error {
+func (l *ConnState) Rejection() error {
 	l.reach.mu.Lock()
 	defer l.reach.mu.Unlock()
 	if pgErr, ok := errors.AsType[*pgconn.PgError](l.err); ok && l.away {
@@ -71,7 +71,7 @@ func (r *Reach) Cut() time.Time {
 // Report records the result of a round that began at a given time. A round that failed on an open connection is not an outage
 // yet, because that connection may have been broken for long: the next round must fail as well. A round that began before the
 // other connection's last success may only have waited for the end of an outage. One such round does not count.
-func (l *Line) Report(began time.Time, err error) {
+func (l *ConnState) Report(began time.Time, err error) {
 	r := l.reach
 	r.mu.Lock()
 	// Behind such a pooler, rounds fail and succeed in turn. One message is enough.
@@ -140,10 +140,10 @@ func (r *Redial) Next() time.Duration {
 // Reset begins again with the shortest pause, after a success.
 func (r *Redial) Reset() { r.failures = 0 }
 
-// TakeTurn waits before a loop tries the database again. The first attempt after a broken connection follows immediately.
+// WaitToRedial waits before a loop tries the database again. The first attempt after a broken connection follows immediately.
 // After that, the loops take turns, so that a process connects about twice a second during an outage, and work resumes
 // within a second after it. When one loop has succeeded, the others follow immediately.
-func (r *Reach) TakeTurn(again *Redial, done <-chan struct{}) {
+func (r *Reach) WaitToRedial(again *Redial, done <-chan struct{}) {
 	r.mu.Lock()
 	returned, wait := r.returned, again.Next()
 	if again.failures > 1 {

@@ -51,7 +51,7 @@ func redials(outage time.Duration) (times []time.Time) {
 		loops.Go(func() {
 			var again pg.Redial
 			for !loop.Ended(context.Background(), end) {
-				r.TakeTurn(&again, end)
+				r.WaitToRedial(&again, end)
 				mu.Lock()
 				times = append(times, time.Now())
 				mu.Unlock()

@@ -81,7 +81,7 @@ func (o *Orphans) Do(ctx context.Context, now time.Time) error {
 		o.Log.Error("rebase: found running jobs without a claim; they are taken back unless a worker renews them", "claims", found, "worker", o.Worker)
 	}
 	if n == orphanPage {
-		o.Set(loop.Rest(now))
+		o.Set(loop.Cooldown(now))
 		return nil
 	}
 	*k = orphanKey{}

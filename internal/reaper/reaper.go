@@ -311,10 +311,10 @@ func (r *Reaper) takeBack(ctx context.Context) error {
 			f.parts.Done()
 			f.refused = 0
 			continue
-		case !pg.IsRefused(err):
+		case !pg.IsRejected(err):
 			return err
 		}
-		if one, alone := f.parts.Refused(); alone {
+		if one, alone := f.parts.Rejected(); alone {
 			f.kept = append(f.kept, keptJob{one.id, err})
 		}
 		if f.refused++; f.refused == f.most {
@@ -328,7 +328,7 @@ func (r *Reaper) takeBack(ctx context.Context) error {
 		return nil
 	}
 	err := r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: emptyClaimsSQL, Args: []any{f.tokens}})
-	if pg.IsRefused(err) {
+	if pg.IsRejected(err) {
 		r.Log.Error("rebase: deleting rows of rebase.claims failed; retrying", "error", err, "worker", r.Worker)
 		return nil
 	}
@@ -365,7 +365,7 @@ func (r *Reaper) takePart(ctx context.Context, jobs []held) error {
 	}
 	r.report(taken)
 	err = r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: expiredCountSQL, Args: []any{len(taken)}})
-	if pg.IsRefused(err) { // another session has locked the count, which is not important enough for a failure
+	if pg.IsRejected(err) { // another session has locked the count, which is not important enough for a failure
 		r.Log.Warn("rebase: expired leases could not be counted", "count", len(taken), "error", err, "worker", r.Worker)
 		return nil
 	}

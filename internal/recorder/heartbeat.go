@@ -60,7 +60,7 @@ func (r *Recorder) sendBeat(ctx context.Context, more ...pg.Statement) (refused,
 		more, held = append(more, st...), held || h
 	}
 	err = r.session.Round(ctx, r.Lease.Round(), append(more, r.heartbeat())...)
-	if err != nil && !pg.IsRefused(err) {
+	if err != nil && !pg.IsRejected(err) {
 		return nil, err
 	}
 	for _, rider := range r.Riders {

@@ -46,7 +46,7 @@ func (r *Recorder) hold(ctx context.Context, list []*dispatch.Attempt) error {
 			a.Outcome.Held = a.Outcome.Hold > 0 // a result that is sent again must not extend the pause
 		}
 	}
-	if pg.IsRefused(err) {
+	if pg.IsRejected(err) {
 		r.Log.Warn("rebase: a rate limit could not be recorded; other jobs of its lane may begin too early", "task", tasks[0], "error", err, "worker", r.Worker)
 		return nil
 	}

@@ -104,7 +104,7 @@ func (r *Recorder) Run() {
 			r.Reach.Results.Report(began, err)
 			r.distrust()
 			r.Lost(err)
-			r.Reach.TakeTurn(&again, r.Quit)
+			r.Reach.WaitToRedial(&again, r.Quit)
 		case err != nil:
 			r.Log.Error("rebase: a statement of the worker failed", "error", pg.Advise(err), "worker", r.Worker)
 			loop.Sleep(again.Next(), r.Quit)

@@ -89,7 +89,7 @@ func (r *Recorder) extend(ctx context.Context, n *renewal) error {
 		n.strays = nil
 		sent := time.Now()
 		err := r.session.Round(ctx, r.Lease.Round(), all...)
-		if last := len(all) - 1; last > 0 && pg.IsRefused(err) {
+		if last := len(all) - 1; last > 0 && pg.IsRejected(err) {
 			all = all[:last]
 			continue
 		}

@@ -166,7 +166,7 @@ func (r *Recorder) unwritten(round *dispatch.Round, n int, err error) error {
 		r.Log.Error("rebase: recording a result failed; retrying", "job_id", a.ID, "task", a.Task, "error", err, "worker", r.Worker)
 		r.Refused(a.ID, err)
 	}
-	if pg.IsRefused(err) {
+	if pg.IsRejected(err) {
 		return nil // the next attempt is planned
 	}
 	return err

@@ -129,7 +129,7 @@ func (r *Replacer) plan(began time.Time, walking, remain bool) {
 }
 
 func restAfter(began time.Time) time.Time {
-	return loop.Earlier(loop.Rest(began), time.Now().Add(idlePause))
+	return loop.Earlier(loop.Cooldown(began), time.Now().Add(idlePause))
 }
 
 // currentSQL lets the claims of its transaction take the jobs $1, even if newer rows have arrived.
@@ -146,7 +146,7 @@ func (r *Replacer) BeforeClaim(ctx context.Context, s *pg.Session) ([]pg.Stateme
 		return nil, nil
 	}
 	jobs, err := r.claims.turn(ctx, r.db(s))
-	if errors.Is(err, errBusy) || pg.IsRefused(err) { // the duty reports refusals
+	if errors.Is(err, errBusy) || pg.IsRejected(err) { // the duty reports refusals
 		err = nil
 	}
 	if r.claimsRun++; len(jobs) > 0 && r.claimsRun < claimsInARow {

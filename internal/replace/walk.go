@@ -134,9 +134,9 @@ func (w *walk) turn(ctx context.Context, db DB) (jobs []int64, err error) {
 				continue
 			}
 			w.parts = append(w.parts, behind)
-		case pg.IsRefused(err):
+		case pg.IsRejected(err):
 			w.refused = true
-			if k, alone := w.parts.Refused(); alone && !pg.IsLockTimeout(err) {
+			if k, alone := w.parts.Rejected(); alone && !pg.IsLockTimeout(err) {
 				w.report(k.task, err)
 			}
 		default:

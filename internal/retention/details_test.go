@@ -101,10 +101,10 @@ func TestASweepThatHasDeletedJobsRequestsAPass(t *testing.T) {
 	require.NoError(t, s.ReadSchema())
 	require.NoError(t, s.Keep())
 	require.NoError(t, s.Purge())
-	require.False(t, s.Keeper.Pending(), "no job was old")
+	require.False(t, s.Releaser.Pending(), "no job was old")
 
 	r.Exec(`update rebase.jobs set finished_at = now() - interval '4 days'`)
 	require.NoError(t, s.Purge())
 	require.Zero(t, r.Jobs())
-	require.True(t, s.Keeper.Pending())
+	require.True(t, s.Releaser.Pending())
 }

@@ -158,7 +158,7 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 	}
 	s.few, s.refused = len(p.stuck) > 0, 0
 	s.parts.Done()
-	s.Set(loop.Rest(now))
+	s.Set(loop.Cooldown(now))
 	return nil
 }
 
@@ -198,9 +198,9 @@ func (s *Sweep) deleteKeys(ctx context.Context, now time.Time) error {
 	err := s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: expiredKeysSQL, Args: []any{keyRows}, Rows: pg.Scan(&n)})
 	if n == keyRows {
 		s.keys = true
-		s.Set(loop.Rest(now))
+		s.Set(loop.Cooldown(now))
 	}
-	if pg.IsRefused(err) {
+	if pg.IsRejected(err) {
 		return nil
 	}
 	return err
@@ -212,14 +212,14 @@ func (s *Sweep) end(ctx context.Context, now time.Time) error {
 		s.Log.Error("rebase: many old jobs can't be deleted", "jobs", s.stuck, "worker", s.Worker)
 	}
 	if s.pass = newPass(!s.dead); s.dead {
-		s.Set(loop.Rest(now))
+		s.Set(loop.Cooldown(now))
 		return nil
 	}
 	s.Set(now.Add(Period))
 	if s.keys = s.Keys(); s.keys {
-		s.Set(loop.Rest(now))
+		s.Set(loop.Cooldown(now))
 	}
-	if err := s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: deadWorkersSQL}); err != nil && !pg.IsRefused(err) {
+	if err := s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: deadWorkersSQL}); err != nil && !pg.IsRejected(err) {
 		return err
 	}
 	return nil
@@ -241,7 +241,7 @@ func (s *Sweep) failed(ctx context.Context, began time.Time, err error) error {
 		return err
 	}
 	n := len(s.parts[0])
-	one, alone := s.parts.Refused()
+	one, alone := s.parts.Rejected()
 	if alone {
 		s.cannotDelete(one, err)
 	}

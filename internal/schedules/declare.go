@@ -38,11 +38,11 @@ func (f *Firer) tend(ctx context.Context, now time.Time) (done bool, err error) 
 		ids = f.IDs
 	}
 	left, err := f.declare(ctx, ids)
-	if all && (err == nil || pg.IsRefused(err)) {
+	if all && (err == nil || pg.IsRejected(err)) {
 		err = cmp.Or(f.bringBack(ctx), err)
 	}
 	f.retryAt = now.Add(time.Since(began) + fireRetry)
-	if err != nil && !pg.IsRefused(err) {
+	if err != nil && !pg.IsRejected(err) {
 		return false, err
 	}
 	f.left = left
@@ -119,11 +119,11 @@ func (f *Firer) runApart(ctx context.Context, statements []pg.Statement) (left [
 		if refusal = f.Session.Round(ctx, f.Lease.Round(), list...); refusal == nil {
 			todo.Done()
 			continue
-		} else if !pg.IsRefused(refusal) {
+		} else if !pg.IsRejected(refusal) {
 			return nil, refusal
 		}
 		f.apart.Shrink(len(todo[0]))
-		if one, alone := todo.Refused(); alone {
+		if one, alone := todo.Rejected(); alone {
 			bad = append(bad, one)
 			if err == nil || pg.IsLockTimeout(err) {
 				err = refusal
@@ -183,7 +183,7 @@ func (f *Firer) bringBack(ctx context.Context) error {
 		slot, at := p.Next(now.UTC().Add(-p.offset))
 		statements = append(statements, pg.Statement{SQL: sql, Args: []any{s.ID, pg.Time(slot), pg.Time(at), s.Version}})
 	}
-	if _, err := f.runApart(ctx, statements); err != nil && !pg.IsRefused(err) { // locked by another session: again in a minute
+	if _, err := f.runApart(ctx, statements); err != nil && !pg.IsRejected(err) { // locked by another session: again in a minute
 		return err
 	}
 	return nil

@@ -253,7 +253,7 @@ func (f *Firer) limit() time.Duration {
 // refused returns all errors except refusals. A refusal is due to a single row: it is logged once a minute and tried again,
 // and must not delay the recorder's other work.
 func (f *Firer) refused(err error, now time.Time) error {
-	if err == nil || f.Once || !pg.IsRefused(err) {
+	if err == nil || f.Once || !pg.IsRejected(err) {
 		return err
 	}
 	if now.Sub(f.refusalSaid) >= firePeriod {
@@ -305,7 +305,7 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 		switch {
 		case err == nil:
 			good, all, l.more = good[n:], all && moved, l.more || round.more
-		case !pg.IsRefused(err):
+		case !pg.IsRejected(err):
 			return false, err
 		case n > 1 || f.most == 0:
 			f.most.Shrink(n)

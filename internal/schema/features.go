@@ -122,7 +122,7 @@ func (w *Watch) Do(ctx context.Context, now time.Time) error {
 	}
 	w.Set(now.Add(time.Minute))
 	err := w.Session.Transaction(ctx, w.Lease.Round(), func(ctx context.Context, tx pgx.Tx) error { return w.Read(ctx, tx) })
-	if pg.IsRefused(err) {
+	if pg.IsRejected(err) {
 		return nil
 	}
 	return err

@@ -31,7 +31,7 @@ func TestAChildThatUsesCompleteTxReleasesItsParentWhenItsHandlerReturns(t *testi
 	require.NoError(t, harness.Complete(t.Context(), r, h.Job(), true))
 	s.Finish(h, nil)
 	require.NoError(t, s.Record())
-	require.True(t, s.Keeper.Pending(), "the parent needs no poll")
+	require.True(t, s.Releaser.Pending(), "the parent needs no poll")
 	require.NoError(t, s.Keep())
 	require.Equal(t, 1, r.Count(`id = $1 and run_at <= now()`, parent))
 }

@@ -168,7 +168,7 @@ func (s *Stepper) TakeOverIsDue() bool { return duty[*replace.Replacer](s).Due(t
 
 // Keep stores progress, and runs one pass.
 func (s *Stepper) Keep() error {
-	return errors.Join(duty[*details.Reporter](s).Do(s.ctx, time.Now()), s.Keeper.Do(s.ctx, time.Now()))
+	return errors.Join(duty[*details.Reporter](s).Do(s.ctx, time.Now()), s.Releaser.Do(s.ctx, time.Now()))
 }
 
 // Reap takes back the jobs of all claims whose lease has ended.

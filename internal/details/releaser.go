@@ -13,7 +13,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A keeper runs passes until no nudge is left. It begins when its worker has ended a job with details, or when a poll of the claimer
+// A releaser runs passes until no nudge is left. It begins when its worker has ended a job with details, or when a poll of the claimer
 // has seen a nudge. Any other session that inserts a nudge wakes the task of the waiting job, as an enqueue does. So the proofs of the
 // packages listener and wakeup also cover nudges: no open transaction is missed, and one worker of a fleet answers.
 
@@ -42,8 +42,8 @@ type Config struct {
 	Features   func() *schema.Features
 }
 
-// A Keeper is a duty of the recorder. It makes parked jobs due.
-type Keeper struct {
+// A Releaser is a duty of the recorder. It makes parked jobs due.
+type Releaser struct {
 	*loop.Timer
 	Config
 	most      pg.Bound
@@ -57,13 +57,13 @@ type Keeper struct {
 	rest    time.Time  // no turn begins before
 }
 
-// New returns a keeper whose first turn is due.
-func New(c Config) *Keeper {
-	return &Keeper{Config: c, Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), nudged: true}
+// New returns a releaser whose first turn is due.
+func New(c Config) *Releaser {
+	return &Releaser{Config: c, Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), nudged: true}
 }
 
 // Nudged requests a pass.
-func (k *Keeper) Nudged() {
+func (k *Releaser) Nudged() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.nudged = true
@@ -71,7 +71,7 @@ func (k *Keeper) Nudged() {
 }
 
 // Changed requests a pass after the recorder's next round, which may end the jobs. It returns statements for the end of that round.
-func (k *Keeper) Changed(ids []int64) []pg.Statement {
+func (k *Releaser) Changed(ids []int64) []pg.Statement {
 	if len(ids) == 0 {
 		return nil
 	}
@@ -83,14 +83,14 @@ func (k *Keeper) Changed(ids []int64) []pg.Statement {
 }
 
 // Pending reports whether a job may be about to become due. RunOnce and a shutdown wait for it, but not for long locks.
-func (k *Keeper) Pending() bool {
+func (k *Releaser) Pending() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.nudged || k.working
 }
 
 // Do takes one turn.
-func (k *Keeper) Do(ctx context.Context, now time.Time) error {
+func (k *Releaser) Do(ctx context.Context, now time.Time) error {
 	k.mu.Lock()
 	k.Set(loop.Never)
 	k.nudged, k.working = false, true
@@ -114,12 +114,12 @@ func (k *Keeper) Do(ctx context.Context, now time.Time) error {
 	return err
 }
 
-func (k *Keeper) slowDown() { k.pause = min(max(2*k.pause, shortestPause), longestPause) }
+func (k *Releaser) slowDown() { k.pause = min(max(2*k.pause, shortestPause), longestPause) }
 
 const passSQL = `select taken, released, put_off from rebase.pass($1::int, coalesce($2::bigint[], '{}'), $3::int, $4::boolean)`
 
 // pass runs one pass, and reports whether another one must follow. It halves a pass that the database refuses.
-func (k *Keeper) pass(ctx context.Context, now time.Time) (more bool, err error) {
+func (k *Releaser) pass(ctx context.Context, now time.Time) (more bool, err error) {
 	if now.Before(k.omitUntil) {
 		k.By(k.omitUntil)
 	} else {
@@ -132,9 +132,9 @@ func (k *Keeper) pass(ctx context.Context, now time.Time) (more bool, err error)
 		pg.Statement{SQL: passSQL, Args: []any{most, k.omitted, k.Notify, true}, Rows: pg.Scan(&taken, &released, &putOff)},
 		pg.Statement{SQL: NudgedSQL, Rows: pg.Scan(&left)})
 	switch {
-	case pg.IsRefused(err) && most == 1:
+	case pg.IsRejected(err) && most == 1:
 		return k.omitFirst(ctx, err)
-	case pg.IsRefused(err):
+	case pg.IsRejected(err):
 		k.most.Shrink(most)
 		return true, nil
 	case err != nil:
@@ -155,7 +155,7 @@ func (k *Keeper) pass(ctx context.Context, now time.Time) (more bool, err error)
 const firstSQL = `select n.job from rebase.nudges n where n.job <> all(coalesce($1::bigint[], '{}')) order by n.id limit 1`
 
 // omitFirst leaves the job of the first nudge out of the next passes, so that it does not delay the others.
-func (k *Keeper) omitFirst(ctx context.Context, refusal error) (more bool, err error) {
+func (k *Releaser) omitFirst(ctx context.Context, refusal error) (more bool, err error) {
 	var job int64
 	err = k.Session.Round(ctx, k.Lease.Round(), pg.Statement{SQL: firstSQL, Args: []any{k.omitted}, Rows: pg.Scan(&job)})
 	if err != nil || job == 0 {
@@ -171,7 +171,7 @@ func (k *Keeper) omitFirst(ctx context.Context, refusal error) (more bool, err e
 	return true, nil
 }
 
-func (k *Keeper) logRefusal(job int64, err error) {
+func (k *Releaser) logRefusal(job int64, err error) {
 	k.Log.Error("rebase: making a parked job due failed; retrying", "job_id", job, "error", err, "worker", k.Worker)
 }
 
@@ -188,7 +188,7 @@ with recursive passes (taken, put_off) as (
 select count(*) from passes`
 
 // InTx returns the statements that make the ready jobs of a test's transaction due. They take no lock that other tests need.
-func (k *Keeper) InTx() []pg.Statement {
+func (k *Releaser) InTx() []pg.Statement {
 	switch f := k.Features(); {
 	case f.Nudges:
 		return []pg.Statement{{SQL: allPassesSQL, Args: []any{k.Notify}}}
