@@ -21,7 +21,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 	"github.com/rebasejobs/rebase/internal/test/wire"
 )
 
@@ -50,7 +50,7 @@ func TestJobsThatAreCommittedAreNotReportedAsAnError(t *testing.T) {
 	for _, items := range [][]rebase.Item{{{Task: "t", Options: harness.Keyed("k")}, {Task: "t"}}, {{Task: "t", Options: harness.Keyed("k")}}} {
 		ctx, cancel := context.WithCancel(t.Context())
 		mine := d.Another(func(cfg *pgxpool.Config) {
-			cfg.ConnConfig.Tracer = &endsAt{sql: steps.Statements()["duplicatesSQL"], end: cancel}
+			cfg.ConnConfig.Tracer = &endsAt{sql: stepper.Statements()["duplicatesSQL"], end: cancel}
 		})
 		before := d.Jobs()
 		done, err := mine.Q.EnqueueMany(ctx, items)

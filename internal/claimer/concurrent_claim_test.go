@@ -13,7 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // hostileSettings are settings of a role or pool that a worker must not depend on.
@@ -94,7 +94,7 @@ func TestConcurrentClaimsNeverGetMoreThanAskedAndNoJobTwice(t *testing.T) {
 }
 
 // claimAll claims n at a time until nothing is left.
-func claimAll(s *steps.Stepper, n int, got chan<- int64) error {
+func claimAll(s *stepper.Stepper, n int, got chan<- int64) error {
 	for {
 		holds, err := s.Claim("count", n, true, false)
 		switch {
@@ -148,7 +148,7 @@ func TestAResultStandsWhenItsJobIsClaimedAgainBeforeTheReply(t *testing.T) {
 	require.NoError(t, err)
 	s.Begin(first[0])
 	s.Finish(first[0], rebase.Snooze(0))
-	var second []steps.Hold
+	var second []stepper.Hold
 	require.NoError(t, s.RecordLate(func() {
 		second = harness.ClaimNow(t, pool, s)
 		require.False(t, first[0].Settled(), "only the reply settles the attempt")
@@ -173,7 +173,7 @@ func TestALostReplyOfAJobThatIsClaimedAgainLeavesTheSecondAttemptAlone(t *testin
 	require.NoError(t, err)
 	s.Begin(first[0])
 	s.Finish(first[0], rebase.Snooze(0))
-	var second []steps.Hold
+	var second []stepper.Hold
 	require.NoError(t, s.RecordLate(func() {
 		second = harness.ClaimNow(t, pool, s)
 		s.Begin(second[0])

@@ -17,7 +17,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // holdSnapshot keeps dead rows from being removed until it is released.
@@ -179,7 +179,7 @@ func TestAStragglerBelowTheFloorOfABusyLaneRunsWithinABound(t *testing.T) {
 			fed += int64(len(harness.EnqueueMany(t, pool, "floored", 5000, nil)))
 		}
 	}
-	for deadline := time.Now().Add(time.Minute); !steps.Of(w).FloorInUse("floored", ""); feed() {
+	for deadline := time.Now().Add(time.Minute); !stepper.Of(w).FloorInUse("floored", ""); feed() {
 		require.True(t, time.Now().Before(deadline), "no floor")
 	}
 	tx, err := pool.Begin(t.Context())

@@ -16,7 +16,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 const day = 24 * time.Hour
@@ -82,10 +82,10 @@ func TestWorkStartsTheSeriesAnew(t *testing.T) {
 	began := make(chan int64, 1)
 	w.Register("a", func(_ context.Context, job *rebase.Job) error { began <- job.ID; return nil }, nil)
 	r.Start(w)
-	r.Until(func() bool { return steps.Of(w).UntilLook() > 500*time.Millisecond }, "polls become less frequent")
+	r.Until(func() bool { return stepper.Of(w).UntilLook() > 500*time.Millisecond }, "polls become less frequent")
 	id := harness.One(t)(r.Elsewhere(rebase.Never).Enqueue(t.Context(), "a", nil, nil))
 	require.Equal(t, id, harness.Await(t, began))
-	r.Until(func() bool { d := steps.Of(w).UntilLook(); return d > 0 && d <= 200*time.Millisecond }, "the series begins again")
+	r.Until(func() bool { d := stepper.Of(w).UntilLook(); return d > 0 && d <= 200*time.Millisecond }, "the series begins again")
 }
 
 // With a live LISTEN the worker polls every 30 s. Until no earlier transaction can still be

@@ -14,7 +14,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 var hourly = rebase.Rate{Jobs: 1, Per: time.Hour}
@@ -78,7 +78,7 @@ func TestTheRateOfALaneHoldsOverAllWorkers(t *testing.T) {
 // asleepForLong waits until the worker plans neither a claim nor a poll, except for the fallback. A recheck would come within a second.
 func asleepForLong(r *harness.Rig, w *rebase.Worker) {
 	r.T.Helper()
-	in := steps.Of(w)
+	in := stepper.Of(w)
 	r.Until(func() bool { return in.Asleep() && in.UntilLook() > harness.Soon }, "the worker sleeps")
 }
 

@@ -24,7 +24,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // The plans on the server that all tests use. The test is not parallel: filling the table is a long transaction, and no worker on
@@ -85,7 +85,7 @@ func newPlanner(t *testing.T, pool *pgxpool.Pool) *harness.Planner {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close(context.Background()) })
 	p := &harness.Planner{Conn: conn}
-	for name, sql := range steps.Statements() {
+	for name, sql := range stepper.Statements() {
 		_, err := conn.Exec(t.Context(), "prepare "+name+" as "+sql)
 		require.NoError(t, err, name)
 		require.Contains(t, harness.PlanWants, name)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // Jobs whose worker died run one at a time at first, but one that goes on for long does not
@@ -55,7 +55,7 @@ func TestAfterASuspendTheLeasesAreRenewedFirst(t *testing.T) {
 	s := r.Start(w)
 	harness.Await(t, began)
 	before := r.Job(id).LockedUntil
-	steps.Of(w).Suspend(time.Minute)
+	stepper.Of(w).Suspend(time.Minute)
 	r.Until(func() bool { return r.Job(id).LockedUntil.After(*before) }, "the lease was not renewed")
 	r.Until(func() bool { return len(r.Log.Matching("the machine was suspended")) > 0 }, "the worker has not logged the suspension")
 	close(release)

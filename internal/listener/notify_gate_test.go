@@ -15,7 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // The locks, one for each bucket of its tasks, are held while the worker is asleep and
@@ -44,7 +44,7 @@ func TestABusyWorkerHoldsNoLocks(t *testing.T) {
 	}, nil)
 	r.Start(w)
 	t.Cleanup(func() { close(finish) })
-	r.Until(steps.Of(w).Asleep, "the worker is asleep")
+	r.Until(stepper.Of(w).Asleep, "the worker is asleep")
 	require.Positive(t, r.Locks())
 
 	r.EnqueueMany("a", 2, nil)
@@ -59,7 +59,7 @@ func TestABusyWorkerHoldsNoLocks(t *testing.T) {
 	require.Equal(t, third, harness.Await(t, begun), "a freed slot finds it without a NOTIFY")
 	finish <- struct{}{}
 	finish <- struct{}{}
-	r.Until(steps.Of(w).Asleep, "the worker is asleep again")
+	r.Until(stepper.Of(w).Asleep, "the worker is asleep again")
 	require.Positive(t, r.Locks())
 }
 
@@ -160,8 +160,8 @@ func TestManySleepersShareOneJob(t *testing.T) {
 		all = append(all, w)
 	}
 	for _, w := range all {
-		r.Until(steps.Of(w).Asleep, "all sleep")
-		steps.Of(w).RenewNow() // it counts its peers
+		r.Until(stepper.Of(w).Asleep, "all sleep")
+		stepper.Of(w).RenewNow() // it counts its peers
 	}
 	for range 20 {
 		id := harness.One(t)(r.Elsewhere(rebase.Gated).Enqueue(t.Context(), "a", nil, nil))

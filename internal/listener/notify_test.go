@@ -13,7 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // A sleeping worker starts a job immediately, whichever process commits it.
@@ -89,7 +89,7 @@ func TestARetryNeedsNoNotify(t *testing.T) {
 		return nil
 	}, nil)
 	r.Start(w)
-	r.Until(func() bool { return steps.Of(w).UntilLook() > time.Minute }, "the worker rests")
+	r.Until(func() bool { return stepper.Of(w).UntilLook() > time.Minute }, "the worker rests")
 	r.Enqueue("a", nil)
 	first := harness.Await(t, began)
 	second := harness.Await(t, began)

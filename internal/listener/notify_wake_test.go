@@ -13,7 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // Retry, Redrive and a resumed task wake a worker in another process.
@@ -111,7 +111,7 @@ func TestACancelElsewhereReachesARunningHandler(t *testing.T) {
 		return ctx.Err()
 	}, nil)
 	r.Start(w)
-	r.Until(steps.Of(w).Asleep, "the worker receives notifications")
+	r.Until(stepper.Of(w).Asleep, "the worker receives notifications")
 	id := r.Enqueue("a", nil)
 	require.Equal(t, id, harness.Await(t, begun))
 	asked := time.Now()

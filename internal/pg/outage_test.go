@@ -20,7 +20,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // Restarts under load, also by an immediate stop, as in a crash of the server.
@@ -212,7 +212,7 @@ func TestAConnectionThatBrokeWhileIdleIsNoSlowRetention(t *testing.T) {
 	far, proxy := harness.NewRig(t).Behind()
 	w := far.Worker(nil)
 	w.Register("a", harness.Succeed, nil)
-	s := steps.NewStepper(t.Context(), w)
+	s := stepper.NewStepper(t.Context(), w)
 	t.Cleanup(s.Close)
 	require.NoError(t, s.Renew())
 	proxy.Cut()

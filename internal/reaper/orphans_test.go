@@ -11,7 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // orphan makes a running row without a claim.
@@ -22,7 +22,7 @@ func orphan(d *harness.Rig, crashes int, lockedUntil string) int64 {
 }
 
 // adopts puts orphans into the ledger, and takes them back when their minute is over.
-func adopts(d *harness.Rig, t *testing.T, s *steps.Stepper) {
+func adopts(d *harness.Rig, t *testing.T, s *stepper.Stepper) {
 	require.NoError(t, s.Orphans(t.Context()))
 	d.Exec(`update rebase.claims set locked_until = now() - interval '1 s' where token = 77`)
 	require.NoError(t, s.Reap())
@@ -39,7 +39,7 @@ func TestOrphansArePutBackAndNothingElse(t *testing.T) {
 	d.Exec(`update rebase.jobs set crashes = 1 where id = $1`, kept[2])
 	before := harness.List[string](d, `select j::text from rebase.jobs j where id = any($1) order by id`, kept)
 
-	s := steps.NewStepper(t.Context(), rebase.NewWorker(d.Q, nil))
+	s := stepper.NewStepper(t.Context(), rebase.NewWorker(d.Q, nil))
 	t.Cleanup(s.Close)
 	adopts(d, t, s)
 	require.Equal(t, found, harness.List[int64](d, `select id from rebase.jobs
@@ -62,7 +62,7 @@ func TestAnOrphanGetsNoMoreAttemptsThanItHas(t *testing.T) {
 	d.Exec(`update rebase.jobs set started_at = null where id = $1`, ahead)
 	d.Exec(`update rebase.jobs set history = '7' where id = $1`, odd)
 	w := r.Worker(nil)
-	s := steps.NewStepper(t.Context(), w)
+	s := stepper.NewStepper(t.Context(), w)
 	t.Cleanup(s.Close)
 	adopts(d, t, s)
 	for _, id := range append(last, odd) {
@@ -84,7 +84,7 @@ func TestOrphansAreFoundBehindManyJobs(t *testing.T) {
 	d := harness.NewRig(t)
 	d.Exec(`insert into rebase.jobs (task, run_at) select 'a', now() + interval '1 day' from generate_series(1, 45000)`)
 	id := orphan(d, 0, "null")
-	s := steps.NewStepper(t.Context(), rebase.NewWorker(d.Q, nil))
+	s := stepper.NewStepper(t.Context(), rebase.NewWorker(d.Q, nil))
 	t.Cleanup(s.Close)
 	adopts(d, t, s)
 	require.Equal(t, rebase.StatusPending, d.Status(id))
@@ -97,7 +97,7 @@ func TestAnOrphanThatIsLockedIsNotWaitedFor(t *testing.T) {
 	d := harness.NewRigOn(t, r.Pool)
 	ids := []int64{orphan(d, 0, "null"), orphan(d, 1, "null")}
 	release := r.Hold(ids[0])
-	s := steps.NewStepper(t.Context(), rebase.NewWorker(d.Q, nil))
+	s := stepper.NewStepper(t.Context(), rebase.NewWorker(d.Q, nil))
 	t.Cleanup(s.Close)
 	adopts(d, t, s)
 	require.Equal(t, rebase.StatusRunning, d.Status(ids[0]))

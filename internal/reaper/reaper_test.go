@@ -11,7 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // The jobs of workers that died come back, and only those. A worker that died is
@@ -111,7 +111,7 @@ func TestAReaperThatStallsTouchesNoLiveLease(t *testing.T) {
 			r := harness.NewRig(t)
 			r.Enqueue("x", nil)
 			r.Crash("x", nil, harness.Always)
-			reaper := steps.NewReaper(r.Worker(nil))
+			reaper := stepper.NewReaper(r.Worker(nil))
 			defer reaper.Close()
 			tokens, err := reaper.Look(t.Context(), time.Hour)
 			require.NoError(t, err)
@@ -130,7 +130,7 @@ func TestAReaperWithoutAnUnbrokenPeriodLeavesClaimsAlone(t *testing.T) {
 	r := harness.NewRig(t)
 	r.Enqueue("x", nil)
 	r.Crash("x", nil, harness.Always)
-	reaper := steps.NewReaper(r.Worker(nil))
+	reaper := stepper.NewReaper(r.Worker(nil))
 	defer reaper.Close()
 	tokens, err := reaper.Look(t.Context(), 99*time.Second) // the lease is 5 min, its third 100 s
 	require.NoError(t, err)
@@ -199,7 +199,7 @@ func TestATaskThatNobodyServesIsWarnedOfOnce(t *testing.T) {
 	r := harness.NewRig(t)
 	id := r.Enqueue("misspelt", nil)
 	r.Exec("update rebase.jobs set run_at = now() - interval '1 minute'")
-	look := steps.NewReaper(r.Worker(nil))
+	look := stepper.NewReaper(r.Worker(nil))
 	defer look.Close()
 	for range 3 {
 		require.NoError(t, look.Unserved(t.Context()))

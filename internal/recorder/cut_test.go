@@ -24,7 +24,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // cuts are errors of a connection that broke without a word.
@@ -53,7 +53,7 @@ var failures = map[string]error{
 
 // finishAll gives the stepper one job a task, with one attempt each, whose handler returns the
 // error, and has it record what it will.
-func finishAll(t *testing.T, r *harness.Rig, s *steps.Stepper, errs map[string]error) map[string]int64 {
+func finishAll(t *testing.T, r *harness.Rig, s *stepper.Stepper, errs map[string]error) map[string]int64 {
 	ids := map[string]int64{}
 	for name, err := range errs {
 		ids[name] = r.Enqueue("x", &rebase.EnqueueOptions{MaxAttempts: 1})

@@ -10,7 +10,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // Guarantee 5: a row whose renewal the database refuses costs no other job its lease.
@@ -119,7 +119,7 @@ func TestARefusedRenewalEndsNoLease(t *testing.T) {
 			bad := c.ids[2]
 			require.Empty(t, r.Log.Matching("WARN rebase:"))
 			require.Empty(t, r.Log.Matching("ERROR rebase:"))
-			require.False(t, steps.Of(c.w).Trusted().IsZero())
+			require.False(t, stepper.Of(c.w).Trusted().IsZero())
 			release()
 			over()
 			r.Until(func() bool { return r.Count("id = $1 and locked_until > clock_timestamp()", bad) == 1 }, "it is renewed")

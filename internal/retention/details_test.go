@@ -9,7 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // A job that has ended stays as long as its parent will read its result. All others go together with their details.
@@ -96,7 +96,7 @@ func TestASweepThatHasDeletedJobsRequestsAPass(t *testing.T) {
 	r := harness.NewRig(t)
 	r.Enqueue("entry", &rebase.EnqueueOptions{Sequence: "account"})
 	require.Equal(t, 1, r.Once("entry", nil, harness.Succeed))
-	s := steps.NewStepper(t.Context(), r.Worker(nil))
+	s := stepper.NewStepper(t.Context(), r.Worker(nil))
 	defer s.Close()
 	require.NoError(t, s.ReadSchema())
 	require.NoError(t, s.Keep())

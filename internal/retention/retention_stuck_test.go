@@ -16,7 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // old makes n jobs that succeeded long ago, by twos in the same instant, and one dead letter.
@@ -214,7 +214,7 @@ func TestRetentionDeletesInAHostileSession(t *testing.T) {
 	for _, archive := range []func(context.Context, pgx.Tx, []*rebase.Job) error{nil, func(context.Context, pgx.Tx, []*rebase.Job) error { return nil }} {
 		w := rebase.NewWorker(rebase.New(evil, nil), &rebase.WorkerOptions{Retention: rebase.Retention{Archive: archive}})
 		w.Register("x", harness.Succeed, nil)
-		s := steps.NewStepper(t.Context(), w)
+		s := stepper.NewStepper(t.Context(), w)
 		require.NoError(t, s.Purge())
 		s.Close()
 		require.Equal(t, []int64{7}, harness.List[int64](d, `select id from rebase.jobs`))

@@ -13,7 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // Jobs that ended long ago are deleted; nothing else ever is.
@@ -114,7 +114,7 @@ func TestArchiveAndTriggersRunUnderTheSettingsOfTheApplication(t *testing.T) {
 		aged(r, "1 year")
 		w := rebase.NewWorker(rebase.New(pool, nil), &rebase.WorkerOptions{Retention: rebase.Retention{Archive: archive}})
 		w.Register("other", harness.Succeed, nil)
-		s := steps.NewStepper(t.Context(), w)
+		s := stepper.NewStepper(t.Context(), w)
 		require.NoError(t, s.Purge())
 		s.Close()
 		require.Zero(t, r.Count("finished_at is not null"))
@@ -205,14 +205,14 @@ func TestAnArchiveThatLeavesRowsOpenIsTold(t *testing.T) {
 }
 
 // purger is a worker that is stepped, with this archive.
-func purger(r *harness.Rig, opts *rebase.WorkerOptions, archive func(context.Context, pgx.Tx, []*rebase.Job) error) *steps.Stepper {
+func purger(r *harness.Rig, opts *rebase.WorkerOptions, archive func(context.Context, pgx.Tx, []*rebase.Job) error) *stepper.Stepper {
 	if opts == nil {
 		opts = &rebase.WorkerOptions{}
 	}
 	opts.Retention.Archive = archive
 	w := r.Worker(opts)
 	w.Register("other", harness.Succeed, nil)
-	s := steps.NewStepper(r.T.Context(), w)
+	s := stepper.NewStepper(r.T.Context(), w)
 	r.T.Cleanup(s.Close)
 	return s
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // The slots of the time in which a schedule was broken are fired or missed, whichever way it is
@@ -20,10 +20,10 @@ import (
 func TestSlotsOfABrokenScheduleAreFiredOrMissedWhoeverHealsIt(t *testing.T) {
 	t.Parallel()
 	s := rebase.Schedule{ID: "a", Cron: "0 * * * *", Task: "t"}
-	for how, heal := range map[string]func(*harness.Rig) *steps.Firer{
-		"a look at the table": func(r *harness.Rig) *steps.Firer { return firer(r) },
-		"a declaration":       func(r *harness.Rig) *steps.Firer { return firer(r, s) },
-		"SetSchedule":         func(r *harness.Rig) *steps.Firer { set(r, s); return firer(r) },
+	for how, heal := range map[string]func(*harness.Rig) *stepper.Firer{
+		"a look at the table": func(r *harness.Rig) *stepper.Firer { return firer(r) },
+		"a declaration":       func(r *harness.Rig) *stepper.Firer { return firer(r, s) },
+		"SetSchedule":         func(r *harness.Rig) *stepper.Firer { set(r, s); return firer(r) },
 	} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
@@ -45,7 +45,7 @@ func TestSlotsOfABrokenScheduleAreFiredOrMissedWhoeverHealsIt(t *testing.T) {
 
 // late is the schedule with an id that gives it an offset near the end of its window.
 func late(s rebase.Schedule) rebase.Schedule {
-	for i := 0; steps.ScheduleOffset(s) < s.Window*99/100; i++ {
+	for i := 0; stepper.ScheduleOffset(s) < s.Window*99/100; i++ {
 		s.ID = fmt.Sprint("late", i)
 	}
 	return s
@@ -98,7 +98,7 @@ func TestAWiderWindowFiresNoSlotFromBeforeTheSchedule(t *testing.T) {
 	for _, s := range []rebase.Schedule{wide, narrow, wide} {
 		set(r, s)
 		require.NoError(t, f.Tend(t.Context()))
-		require.Equal(t, slot.Add(steps.ScheduleOffset(s)), state(r, wide.ID).NextRunAt)
+		require.Equal(t, slot.Add(stepper.ScheduleOffset(s)), state(r, wide.ID).NextRunAt)
 	}
 	// After it the clock is still seen to be set back.
 	r.Exec(`update rebase.schedules set next_slot = next_slot + interval '3 days', next_run_at = next_run_at + interval '3 days'`)

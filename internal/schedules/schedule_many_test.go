@@ -18,7 +18,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schedules"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // 20 workers at the same time, 60 schedules with five missed slots each, half of them declared
@@ -35,7 +35,7 @@ func TestTwentyWorkersMakeOneJobASlot(t *testing.T) {
 		s.ID = fmt.Sprintf("set-%02d", i)
 		set(r, s)
 	}
-	firers := make([]*steps.Firer, 20)
+	firers := make([]*stepper.Firer, 20)
 	for i := range firers {
 		firers[i] = firer(r, declared...)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // minutely is a schedule that is due at every minute.
@@ -47,18 +47,18 @@ func shift(r *harness.Rig, d time.Duration) {
 }
 
 // firer steps a worker that declares the schedules.
-func firer(r *harness.Rig, declared ...rebase.Schedule) *steps.Firer {
+func firer(r *harness.Rig, declared ...rebase.Schedule) *stepper.Firer {
 	w := r.Worker(nil)
 	for _, s := range declared {
 		w.Schedule(s)
 	}
-	f := steps.NewFirer(r.T.Context(), w)
+	f := stepper.NewFirer(r.T.Context(), w)
 	r.T.Cleanup(f.Close)
 	return f
 }
 
 // duty lets the firer do what it has to now.
-func duty(r *harness.Rig, f *steps.Firer) {
+func duty(r *harness.Rig, f *stepper.Firer) {
 	r.T.Helper()
 	_, err := f.Duty(r.T.Context(), time.Now())
 	require.NoError(r.T, err)
@@ -113,7 +113,7 @@ func TestDeclaredScheduleIsWrittenByRunAndNotBefore(t *testing.T) {
 	require.True(t, s.NextRunAt.After(harness.Ask[time.Time](r, `select now()`)))
 	paris, err := time.LoadLocation("Europe/Paris")
 	require.NoError(t, err)
-	slot := s.NextRunAt.Add(-steps.ScheduleOffset(s.Schedule)).In(paris)
+	slot := s.NextRunAt.Add(-stepper.ScheduleOffset(s.Schedule)).In(paris)
 	require.Equal(t, "02:30:00", slot.Format(time.TimeOnly))
 }
 
@@ -139,7 +139,7 @@ func TestLastLiveDeclarationWins(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	old, young := firer(r, minutely("a")), firer(r, rebase.Schedule{ID: "a", Cron: "@hourly", Task: "report"})
-	for _, f := range []*steps.Firer{old, young} {
+	for _, f := range []*stepper.Firer{old, young} {
 		require.NoError(t, f.Appear(t.Context()))
 	}
 	r.Exec(`update rebase.workers set started_at = started_at - interval '1 hour' where id = $1`, old.Name())
@@ -159,16 +159,16 @@ func TestVersionsThatStartTogetherDoNotTakeTurns(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	a, b := firer(r, minutely("a")), firer(r, rebase.Schedule{ID: "a", Cron: "@hourly", Task: "report"})
-	for _, f := range []*steps.Firer{a, b} {
+	for _, f := range []*stepper.Firer{a, b} {
 		require.NoError(t, f.Appear(t.Context()))
 	}
 	r.Exec(`update rebase.workers set started_at = now()`)
-	for _, f := range []*steps.Firer{a, b, a, b} {
+	for _, f := range []*stepper.Firer{a, b, a, b} {
 		require.NoError(t, f.Tend(t.Context()))
 	}
 	version := func() int { return harness.Ask[int](r, `select version::int from rebase.schedules`) }
 	before := version()
-	for _, f := range []*steps.Firer{a, b, b, a} {
+	for _, f := range []*stepper.Firer{a, b, b, a} {
 		require.NoError(t, f.Tend(t.Context()))
 	}
 	require.Equal(t, before, version())
@@ -216,9 +216,9 @@ func TestEditedTimeOfDayCountsFromTomorrow(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	noon := instant(t, "2026-05-06T12:00:00Z")
-	require.NoError(t, steps.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 10 * * *", Task: "t"}, noon))
+	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 10 * * *", Task: "t"}, noon))
 	require.Equal(t, instant(t, "2026-05-07T10:00:00Z"), state(r, "a").NextRunAt)
-	require.NoError(t, steps.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 11 * * *", Task: "t"}, noon))
+	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 11 * * *", Task: "t"}, noon))
 	require.Equal(t, instant(t, "2026-05-07T11:00:00Z"), state(r, "a").NextRunAt)
 }
 
@@ -230,13 +230,13 @@ func TestUnchangedDeclarationDoesNotMoveTheSlot(t *testing.T) {
 	s := rebase.Schedule{ID: "a", Cron: "0 10 * * *", Task: "t"}
 	slot := instant(t, "2026-05-06T10:00:00Z")
 	for _, now := range []time.Time{slot.Add(-time.Hour), slot.Add(-time.Second), slot, slot.Add(time.Second)} {
-		require.NoError(t, steps.SetScheduleAt(t.Context(), r.Pool, s, now))
+		require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, s, now))
 		require.Equal(t, slot, state(r, "a").NextRunAt, now)
 	}
 	require.Equal(t, 1, harness.Ask[int](r, `select version::int from rebase.schedules`), "nothing was written")
 	s.Payload, s.Window = 1, time.Hour
-	require.NoError(t, steps.SetScheduleAt(t.Context(), r.Pool, s, slot.Add(time.Second)))
-	require.Equal(t, slot.Add(steps.ScheduleOffset(s)), state(r, "a").NextRunAt, "a new window moves the firing, not the slot")
+	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, s, slot.Add(time.Second)))
+	require.Equal(t, slot.Add(stepper.ScheduleOffset(s)), state(r, "a").NextRunAt, "a new window moves the firing, not the slot")
 
 	set(r, minutely("b"))
 	r.Due("b", 0)
@@ -250,9 +250,9 @@ func TestDailyThatBecomesWeekdaysSkipsTheWeekend(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	friday := instant(t, "2026-05-08T12:00:00Z")
-	require.NoError(t, steps.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 9 * * *", Task: "t"}, friday))
+	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 9 * * *", Task: "t"}, friday))
 	require.Equal(t, instant(t, "2026-05-09T09:00:00Z"), state(r, "a").NextRunAt)
-	require.NoError(t, steps.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 9 * * 1-5", Task: "t"}, friday))
+	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 9 * * 1-5", Task: "t"}, friday))
 	require.Equal(t, instant(t, "2026-05-11T09:00:00Z"), state(r, "a").NextRunAt)
 }
 
@@ -265,7 +265,7 @@ func TestWindowSpreadsSchedulesEvenly(t *testing.T) {
 		var tenths [10]int
 		for i := range 1000 {
 			s := rebase.Schedule{ID: fmt.Sprintf(format, i), Cron: "0 * * * *", Task: "t", Window: 300 * time.Second}
-			offset := steps.ScheduleOffset(s)
+			offset := stepper.ScheduleOffset(s)
 			require.GreaterOrEqual(t, offset, time.Duration(0))
 			require.Less(t, offset, s.Window)
 			tenths[offset*10/s.Window]++
@@ -274,12 +274,12 @@ func TestWindowSpreadsSchedulesEvenly(t *testing.T) {
 			require.Less(t, math.Abs(float64(n-100)), 50.0, "%s: %v", format, tenths)
 		}
 	}
-	require.Equal(t, 88817*time.Millisecond, steps.ScheduleOffset(rebase.Schedule{ID: "job-0001", Window: 300 * time.Second}), "a stable function of the id")
+	require.Equal(t, 88817*time.Millisecond, stepper.ScheduleOffset(rebase.Schedule{ID: "job-0001", Window: 300 * time.Second}), "a stable function of the id")
 
 	s := rebase.Schedule{ID: "job-0001", Cron: "* * * * *", Task: "t", Window: 300 * time.Second}
 	set(r, s)
 	next := state(r, s.ID).NextRunAt
-	require.Equal(t, steps.ScheduleOffset(s)%time.Minute, next.Sub(next.Truncate(time.Minute)))
+	require.Equal(t, stepper.ScheduleOffset(s)%time.Minute, next.Sub(next.Truncate(time.Minute)))
 	r.Due(s.ID, 2)
 	r.Fired()
 	var job *rebase.Job

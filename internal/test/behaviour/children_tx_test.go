@@ -11,11 +11,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // handling begins a job of the task part. The test then acts as its handler.
-func handling(r *harness.Rig) (*steps.Stepper, steps.Hold) {
+func handling(r *harness.Rig) (*stepper.Stepper, stepper.Hold) {
 	s, h := begun(r, "part")
 	require.NoError(r.T, s.Call(r.T.Context(), h.Attempt)) // connects the job to its worker
 	return s, h

@@ -15,7 +15,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // 's events: each of a job's life arrives in order, and the function that they are
@@ -85,14 +85,14 @@ func TestAClaimThatOvertakesTheReplyToAResultIsToldAfterIt(t *testing.T) {
 			pool := pgtest.New(t)
 			w := rebase.NewWorker(rebase.New(pool, &rebase.Options{Logger: harness.Quiet(), OnEvent: d.note}), nil)
 			w.Register("count", harness.Succeed, nil)
-			s := steps.NewStepper(t.Context(), w)
+			s := stepper.NewStepper(t.Context(), w)
 			t.Cleanup(s.Close)
 			id := harness.EnqueueMany(t, pool, "count", 1, nil)[0]
 			first, err := s.Claim("count", 1, true, false)
 			require.NoError(t, err)
 			s.Begin(first[0])
 			s.Finish(first[0], rebase.Snooze(0))
-			var second []steps.Hold
+			var second []stepper.Hold
 			require.NoError(t, s.RecordLate(func() { second = harness.ClaimNow(t, pool, s) }, c.unheard))
 			s.Begin(second[0])
 			s.Finish(second[0], nil)

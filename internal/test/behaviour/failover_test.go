@@ -13,7 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // An asynchronous standby that takes over lacks what the old primary committed last. Here SQL takes
@@ -40,7 +40,7 @@ func TestAWorkerThatClaimsAgainWhatAFailoverLostEndsItsFirstRun(t *testing.T) {
 	s := r.Start(w)
 	id := r.Enqueue("x", nil)
 	stale := harness.Await(t, runs)
-	steps.Of(w).HoldsOfAnotherServer()
+	stepper.Of(w).HoldsOfAnotherServer()
 	r.Exec(`
 with gone as (delete from rebase.claims)
 update rebase.jobs set status = 'pending', fence = 0, attempts = 0, runs = 0, locked_by = null, locked_until = null, started_at = null where id = $1`, id)

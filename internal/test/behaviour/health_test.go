@@ -16,7 +16,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // A patient is a running worker of two slots whose handlers hang until they are released.
@@ -164,7 +164,7 @@ func TestLiveIsRedWhenTheLoopStandsStill(t *testing.T) {
 	p.ready()
 	for _, path := range []string{"/live", "/ready"} {
 		p.Until(func() bool { // the loop is still running, and its next turn undoes Age
-			steps.Of(p.w).Age(time.Hour)
+			stepper.Of(p.w).Age(time.Hour)
 			code, body := p.get(path)
 			return code == 503 && strings.Contains(body, "has not continued")
 		}, path+" reports the loop")
@@ -178,7 +178,7 @@ func TestADatabaseThatIsAwayIsNoReasonToRestart(t *testing.T) {
 	p := newPatient(t, far, 0)
 	p.ready()
 	harness.Kill(proxy)
-	steps.Of(p.w).RenewNow()
+	stepper.Of(p.w).RenewNow()
 	p.Until(func() bool { return p.w.Ready(t.Context()) != nil }, "it is not ready")
 	require.ErrorContains(t, p.w.Ready(t.Context()), "can't be reached")
 	code, _ := p.get("/live")

@@ -13,7 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 const day = 24 * time.Hour
@@ -190,7 +190,7 @@ func TestRunOnceReturnsWhileAServiceRefusesCalls(t *testing.T) {
 }
 
 // begun claims and starts the only due job of the task.
-func begun(r *harness.Rig, task string) (*steps.Stepper, steps.Hold) {
+func begun(r *harness.Rig, task string) (*stepper.Stepper, stepper.Hold) {
 	r.T.Helper()
 	s := harness.NewStepper(r.T, r.Pool, nil, task)
 	require.NoError(r.T, s.ReadSchema())

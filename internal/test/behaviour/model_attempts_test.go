@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // enqueue makes n jobs at the same time; a key that an unfinished job has is a duplicate.
@@ -114,7 +114,7 @@ func (m *model) ready(task string, minCrashes int) (ids []int64) {
 	return ids
 }
 
-func (m *model) claimed(rt *rapid.T, w int, h steps.Hold) {
+func (m *model) claimed(rt *rapid.T, w int, h stepper.Hold) {
 	j := m.jobs[h.Job().ID]
 	require.False(rt, m.limited(j), "a limit forbids %v", j)
 	j.status, j.fence, j.started = rebase.StatusRunning, h.Job().Fence, !h.Ahead()
@@ -161,28 +161,28 @@ func (m *model) loseClaim(rt *rapid.T) {
 }
 
 // drawHold chooses a job of some worker that matches.
-func (m *model) drawHold(rt *rapid.T, match func(steps.Hold) bool) (int, steps.Hold, bool) {
+func (m *model) drawHold(rt *rapid.T, match func(stepper.Hold) bool) (int, stepper.Hold, bool) {
 	w := rapid.IntRange(0, 1).Draw(rt, "worker")
-	var fit []steps.Hold
+	var fit []stepper.Hold
 	for _, h := range m.holds[w] {
 		if match(h) {
 			fit = append(fit, h)
 		}
 	}
 	if len(fit) == 0 {
-		return w, steps.Hold{}, false
+		return w, stepper.Hold{}, false
 	}
 	return w, fit[rapid.IntRange(0, len(fit)-1).Draw(rt, "hold")], true
 }
 
 // valid reports whether the attempt still holds its job.
-func (m *model) valid(h steps.Hold) bool {
+func (m *model) valid(h stepper.Hold) bool {
 	j := m.jobs[h.Job().ID]
 	return j != nil && j.fence == h.Job().Fence
 }
 
 func (m *model) begin(rt *rapid.T) {
-	if w, h, ok := m.drawHold(rt, steps.Hold.Waiting); ok {
+	if w, h, ok := m.drawHold(rt, stepper.Hold.Waiting); ok {
 		m.workers[w].Begin(h)
 	}
 }
@@ -192,7 +192,7 @@ func (m *model) renew(rt *rapid.T) {
 	w := rapid.IntRange(0, 1).Draw(rt, "worker")
 	require.NoError(rt, m.workers[w].Renew())
 	require.NoError(rt, m.workers[w].Record()) // the ledger's rows
-	m.holds[w] = slices.DeleteFunc(m.holds[w], func(h steps.Hold) bool {
+	m.holds[w] = slices.DeleteFunc(m.holds[w], func(h stepper.Hold) bool {
 		j := m.jobs[h.Job().ID]
 		gone := j == nil || j.fence != h.Job().Fence && j.fence != -h.Job().Fence
 		if !gone && !h.Waiting() && j.status == rebase.StatusRunning {
@@ -206,7 +206,7 @@ func (m *model) renew(rt *rapid.T) {
 // finish ends an attempt, of whatever worth it still is: a zombie's result is dropped.
 // Sometimes the reply is lost, and the result is sent again.
 func (m *model) finish(rt *rapid.T, returned error) {
-	w, h, ok := m.drawHold(rt, func(h steps.Hold) bool { return !h.Waiting() })
+	w, h, ok := m.drawHold(rt, func(h stepper.Hold) bool { return !h.Waiting() })
 	if !ok {
 		return
 	}
@@ -227,8 +227,8 @@ func (m *model) finish(rt *rapid.T, returned error) {
 	m.drop(w, h)
 }
 
-func (m *model) drop(w int, h steps.Hold) {
-	m.holds[w] = slices.DeleteFunc(m.holds[w], func(x steps.Hold) bool { return x == h })
+func (m *model) drop(w int, h stepper.Hold) {
+	m.holds[w] = slices.DeleteFunc(m.holds[w], func(x stepper.Hold) bool { return x == h })
 }
 
 // end is what an outcome does to a row.

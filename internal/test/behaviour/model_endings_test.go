@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 func isSnooze(err error) bool    { return strings.HasPrefix(err.Error(), "rebase: snoozed") }
@@ -26,7 +26,7 @@ func isSetback(err error) bool {
 // complete uses CompleteTx and commits or rolls back; then the handler returns nil or an
 // error.
 func (m *model) complete(rt *rapid.T) {
-	w, h, ok := m.drawHold(rt, func(h steps.Hold) bool { return !h.Waiting() })
+	w, h, ok := m.drawHold(rt, func(h stepper.Hold) bool { return !h.Waiting() })
 	if !ok {
 		return
 	}
@@ -72,7 +72,7 @@ func (m *model) complete(rt *rapid.T) {
 }
 
 // finishStale: an attempt that has lost its job changes nothing.
-func (m *model) finishStale(rt *rapid.T, w int, h steps.Hold, returned error) {
+func (m *model) finishStale(rt *rapid.T, w int, h stepper.Hold, returned error) {
 	m.workers[w].Finish(h, returned)
 	require.NoError(rt, m.workers[w].Record())
 	require.True(rt, h.Settled())
@@ -86,7 +86,7 @@ func (m *model) forgetLost(w int) {
 			j.started = true
 		}
 	}
-	m.holds[w] = slices.DeleteFunc(m.holds[w], steps.Hold.Settled)
+	m.holds[w] = slices.DeleteFunc(m.holds[w], stepper.Hold.Settled)
 }
 
 // giveBack is the first step of a shutdown: what waits goes back, its attempt unused.
@@ -101,7 +101,7 @@ func (m *model) release(rt *rapid.T, w int) {
 	}
 	m.workers[w].Release()
 	require.NoError(rt, m.workers[w].Record())
-	m.holds[w] = slices.DeleteFunc(m.holds[w], steps.Hold.Settled)
+	m.holds[w] = slices.DeleteFunc(m.holds[w], stepper.Hold.Settled)
 }
 
 // reap lets the leases of one worker run out; the other, or itself, takes its jobs back

@@ -20,7 +20,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // Any sequence of operations by two workers, users and
@@ -124,8 +124,8 @@ type model struct {
 	t       *testing.T
 	pool    *pgxpool.Pool
 	q       *rebase.Queue
-	workers []*steps.Stepper
-	holds   [][]steps.Hold // of each worker: not settled
+	workers []*stepper.Stepper
+	holds   [][]stepper.Hold // of each worker: not settled
 	jobs    map[int64]*modelJob
 	lost    [][]int64 // of each worker: jobs in claims whose reply was lost
 	cut     [2]bool   // of each worker: its connection has broken
@@ -148,7 +148,7 @@ func newModel(rt *rapid.T, t *testing.T, pool *pgxpool.Pool, roles modelRoles) *
 	require.NoError(rt, err)
 	opts := &rebase.Options{Logger: harness.Quiet()}
 	q := rebase.New(roles.operator, opts)
-	m := &model{rt: rt, t: t, pool: pool, roles: roles, q: q, jobs: map[int64]*modelJob{}, holds: make([][]steps.Hold, 2), lost: make([][]int64, 2)}
+	m := &model{rt: rt, t: t, pool: pool, roles: roles, q: q, jobs: map[int64]*modelJob{}, holds: make([][]stepper.Hold, 2), lost: make([][]int64, 2)}
 	m.producer = rebase.New(roles.producer, opts)
 	m.parents, m.parked, m.unique = map[int64]int64{}, map[int64]bool{}, map[string]*modelJob{}
 	m.limits, m.next = map[string]rebase.Limits{}, map[modelKey]*modelReplacement{}
@@ -160,7 +160,7 @@ func newModel(rt *rapid.T, t *testing.T, pool *pgxpool.Pool, roles modelRoles) *
 		for _, task := range modelTasks {
 			w.Register(task, harness.Succeed, nil)
 		}
-		m.workers = append(m.workers, steps.NewStepper(t.Context(), w))
+		m.workers = append(m.workers, stepper.NewStepper(t.Context(), w))
 		require.NoError(rt, m.workers[i].ReadSchema())
 	}
 	return m

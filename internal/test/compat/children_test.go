@@ -16,7 +16,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // families is a queue in which parents and children have the task "job". The table releases has a row for each time that a parent became due.
@@ -65,11 +65,11 @@ func (f *families) handle(ctx context.Context, job *rebase.Job) error {
 // live is the life of a mortal worker. It runs jobs until none is due or running. After every 20th child of all such workers, it dies
 // when the child's end is committed, before it checks the parent.
 func (f *families) live(ctx context.Context) (died bool, err error) {
-	s := steps.NewStepper(ctx, harness.NewWorker(f.T, f.Pool, 1, "job", f.handle, nil))
+	s := stepper.NewStepper(ctx, harness.NewWorker(f.T, f.Pool, 1, "job", f.handle, nil))
 	defer s.Close()
 	err = s.ReadSchema()
 	for left := true; left && err == nil; {
-		var holds []steps.Hold
+		var holds []stepper.Hold
 		if holds, err = s.Claim("job", 1, false, false); err != nil {
 			break
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
@@ -122,14 +122,14 @@ func field(err error) any {
 
 // A worker runs with default options.
 type worker struct {
-	steps.Inside
+	stepper.Inside
 	*harness.Running
 }
 
 func start(r *harness.Rig, h rebase.Handler) worker {
 	w := r.Worker(nil)
 	w.Register(task, h, nil)
-	return worker{steps.Of(w), r.Start(w)}
+	return worker{stepper.Of(w), r.Start(w)}
 }
 
 // settled waits until the job waits, no nudge is left, and the worker sleeps.

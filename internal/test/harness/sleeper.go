@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // Soon is far below the poll interval of a sleeper and far above what a slow machine needs.
@@ -34,7 +34,7 @@ func (r *Rig) Elsewhere(mode rebase.NotifyMode) *rebase.Queue {
 
 // A Sleeper is a running worker that reports which jobs it has begun.
 type Sleeper struct {
-	steps.Inside
+	stepper.Inside
 	*Running
 	R     *Rig
 	Began chan int64
@@ -50,7 +50,7 @@ func (r *Rig) Sleeper(opts *rebase.WorkerOptions, tasks ...string) *Sleeper {
 
 // Drowsy is sleeper without the wait.
 func (r *Rig) Drowsy(opts *rebase.WorkerOptions, tasks ...string) *Sleeper {
-	s := &Sleeper{Inside: steps.Of(r.Worker(opts)), R: r, Began: make(chan int64, 10_000)}
+	s := &Sleeper{Inside: stepper.Of(r.Worker(opts)), R: r, Began: make(chan int64, 10_000)}
 	for _, task := range tasks {
 		s.Register(task, func(_ context.Context, job *rebase.Job) error {
 			s.Began <- job.ID

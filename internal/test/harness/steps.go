@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/steps"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // WithSettings makes a second pool on the same database.
@@ -94,18 +94,18 @@ func Unfinished(t testing.TB, pool *pgxpool.Pool) (n int) {
 }
 
 // NewStepper is an engine without loops for the tasks.
-func NewStepper(t testing.TB, pool *pgxpool.Pool, opts *rebase.TaskOptions, tasks ...string) *steps.Stepper {
+func NewStepper(t testing.TB, pool *pgxpool.Pool, opts *rebase.TaskOptions, tasks ...string) *stepper.Stepper {
 	w := rebase.NewWorker(rebase.New(pool, &rebase.Options{Logger: Quiet()}), nil)
 	for _, task := range tasks {
 		w.Register(task, Succeed, opts)
 	}
-	s := steps.NewStepper(t.Context(), w)
+	s := stepper.NewStepper(t.Context(), w)
 	t.Cleanup(s.Close)
 	return s
 }
 
 // ClaimNow claims the one job, which is due a moment later.
-func ClaimNow(t *testing.T, pool *pgxpool.Pool, s *steps.Stepper) []steps.Hold {
+func ClaimNow(t *testing.T, pool *pgxpool.Pool, s *stepper.Stepper) []stepper.Hold {
 	_, err := pool.Exec(t.Context(), "update rebase.jobs set run_at = now()")
 	require.NoError(t, err)
 	holds, err := s.Claim("count", 1, true, false)
@@ -181,7 +181,7 @@ func Always(*rebase.Job) bool { return true }
 // Reap takes back expired claims, as a process does that has been able to renew for long enough.
 func (r *Rig) Reap() {
 	r.T.Helper()
-	reaper := steps.NewReaper(r.Worker(nil))
+	reaper := stepper.NewReaper(r.Worker(nil))
 	defer reaper.Close()
 	tokens, err := reaper.Look(r.T.Context(), 365*24*time.Hour)
 	require.NoError(r.T, err)
@@ -189,7 +189,7 @@ func (r *Rig) Reap() {
 }
 
 // ReapAll takes all turns of one reap, and returns how many there were.
-func (r *Rig) ReapAll(s *steps.Stepper) (turns int) {
+func (r *Rig) ReapAll(s *stepper.Stepper) (turns int) {
 	r.T.Helper()
 	for more := true; more; turns++ {
 		var err error
@@ -199,8 +199,8 @@ func (r *Rig) ReapAll(s *steps.Stepper) (turns int) {
 	return turns
 }
 
-func (r *Rig) Stepper() *steps.Stepper {
-	s := steps.NewStepper(r.T.Context(), r.Worker(nil))
+func (r *Rig) Stepper() *stepper.Stepper {
+	s := stepper.NewStepper(r.T.Context(), r.Worker(nil))
 	r.T.Cleanup(s.Close)
 	return s
 }

@@ -1,6 +1,6 @@
-// Package steps lets tests inspect a running worker, and take the steps of a worker that does not run, one at a time. Each step
+// Package stepper lets tests inspect a running worker, and take the steps of a worker that does not run, one at a time. Each step
 // is a call of a function that the loops of a worker also call. Only the order is the test's.
-package steps
+package stepper
 
 import (
 	"time"
