@@ -53,17 +53,17 @@ func (k *Claimer) statement(v claimsql.Variant, b *batch, q *claimsql.Query, arg
 func (k *Claimer) variant() claimsql.Variant {
 	k.d.Lock()
 	defer k.d.Unlock()
-	f := k.Features()
-	v := claimsql.Variant{
-		Options: claimsql.Options{Details: f.Details, Conditions: f.Conditions, Replacements: f.Replacements, Limits: f.Limits, DueIndex: f.DueIndex},
-		Except:  k.aside.IDs(time.Now()),
-	}
+	v := claimsql.Variant{Options: optionsOf(k.Features()), Except: k.aside.IDs(time.Now())}
 	for _, t := range k.tasks {
 		if t.MaxAttempts != 0 {
 			v.Tasks, v.MaxAttempts = append(v.Tasks, t.Name), append(v.MaxAttempts, t.MaxAttempts)
 		}
 	}
 	return v
+}
+
+func optionsOf(f *schema.Features) claimsql.Options {
+	return claimsql.Options{Details: f.Details, Conditions: f.Conditions, Replacements: f.Replacements, Limits: f.Limits, DueIndex: f.DueIndex}
 }
 
 // round runs the statements in one transaction.

@@ -7,6 +7,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/claimer/claimsql"
 	"github.com/rebasejobs/rebase/internal/dispatch"
 	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a worker.
@@ -77,10 +78,17 @@ func (k *Claimer) Rescues() int {
 	return k.rescues
 }
 
-// Statements are the statements of this package, by their names, for tests of their plans.
-var Statements = func() map[string]string {
-	v := claimsql.Variant{Options: claimsql.Options{Replacements: true, Limits: true, Details: true, Conditions: true, DueIndex: true, LaneRates: true}}
-	all := map[string]string{"openSQL": claimsql.Open, "sweepBucketsSQL": claimsql.Sweep}
+// Statements are the statements of this package for the newest schema, by their names, for tests of their plans.
+var Statements = StatementsFor(&schema.Features{Replacements: true, Limits: true, Details: true, Conditions: true, DueIndex: true, LaneRates: true})
+
+// StatementsFor returns the statements that a worker sends to a schema with these features.
+func StatementsFor(f *schema.Features) map[string]string {
+	v := claimsql.Variant{Options: optionsOf(f)}
+	v.LaneRates = f.LaneRates
+	all := map[string]string{"openSQL": claimsql.Open}
+	if f.LaneRates {
+		all["sweepBucketsSQL"] = claimsql.Sweep
+	}
 	for name, q := range map[string]*claimsql.Query{
 		"claimSQL": claimsql.Claim, "claimCountedSQL": claimsql.ClaimCounted, "claimIsolatedSQL": claimsql.ClaimIsolated,
 		"probeSQL": claimsql.Probe, "recentSQL": claimsql.Recent, "surveySQL": claimsql.Survey, "pollSQL": claimsql.Poll, "headSQL": claimsql.Head,
@@ -88,4 +96,4 @@ var Statements = func() map[string]string {
 		all[name] = v.Statement(q).SQL
 	}
 	return all
-}()
+}
