@@ -45,6 +45,13 @@ func (k *Claimer) ratesLanes(t *task) bool {
 	return (t.LaneRate > 0 || t.overridden) && k.Features().LaneRates
 }
 
+// needsFreeSlot reports whether the next claim of the task would take tokens. No token is returned, so its jobs must start immediately.
+// Jobs that are claimed ahead would take each slot before them.
+func (k *Claimer) needsFreeSlot(t *task) bool {
+	mayHaveRate := t.Rate > 0 || t.LaneRate > 0 || t.overridden
+	return mayHaveRate && k.counts(t) && !t.rests() && t.line.len() > 0 && t.RoomLocked() > 0
+}
+
 func (t *task) rests() bool { return !t.until.IsZero() }
 
 // stopAt records why a claim has stopped. tokens is the time until there are tokens.

@@ -194,6 +194,7 @@ func (k *Claimer) wants() *plan {
 	}
 	p := &plan{free: k.d.FreeLocked(), named: len(k.named) > 0}
 	isolatedDue := slices.ContainsFunc(k.tasks, (*task).isolatedDue)
+	claimsAhead := !isolatedDue && !k.d.IsolatedLocked() && !slices.ContainsFunc(k.tasks, k.needsFreeSlot)
 	ahead, gone := 0, 0
 	order := slices.Clone(k.tasks)
 	if p.named {
@@ -206,7 +207,7 @@ func (k *Claimer) wants() *plan {
 			continue
 		}
 		extra := 0
-		if !isolatedDue && !k.d.IsolatedLocked() { // an isolated job may kill the process
+		if claimsAhead {
 			extra = k.ahead(t)
 		}
 		if extra > 0 {

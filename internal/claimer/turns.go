@@ -34,6 +34,9 @@ type part struct {
 func (k *Claimer) statements(v claimsql.Variant, p *plan) (batches []*batch, statements []pg.Statement) {
 	k.d.Lock()
 	defer k.d.Unlock()
+	if slices.ContainsFunc(p.tasks, k.needsFreeSlot) { // a search has found its jobs since the plan was made
+		p.room = min(p.room, p.free)
+	}
 	room := p.room
 	if p.isolated != nil {
 		b := &batch{isolated: true, counted: true, wanted: 1, parts: []part{{task: p.isolated, want: 1}}}
