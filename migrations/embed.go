@@ -3,6 +3,9 @@
 // in rebase.migrations, so Migrate goes on where goose has stopped. Not the other
 // way round: goose keeps a record of its own.
 //
+// The directory schema of the repository contains the present definitions, with
+// their comments. Its README explains how to write a new file from them.
+//
 // A file, once released, is never changed. A new file may only add: an older
 // binary goes on working as long as the new row's min_reader is not above the
 // newest version that it knows.

@@ -13,8 +13,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg/sqltx"
 )
 
-// A handler stores its steps and waits through the application's pool. Each call is one round trip to a function of the migration that
-// creates rebase.steps. The statements work under any search_path.
+// A handler stores its steps and waits through the application's pool. Each call is one round trip to a function of schema/steps.sql.
+// The statements work under any search_path.
 
 // LostState is the SQLSTATE with which these functions report that the attempt no longer holds its job.
 const LostState = "RB001"

@@ -1,0 +1,260 @@
+-- Sequence and After: jobs that wait for the earlier jobs of their sequence, or for other jobs. Read passes.sql first. It defines parked
+-- jobs, nudges and passes.
+--
+-- Each such job is inserted parked, even into an empty sequence, with a row in rebase.conditions. Only a pass makes it due. The head of a
+-- sequence is its job with the smallest place. The head has the turn from its release until it leaves the sequence.
+--
+-- When a job of a sequence ends:
+--   1. Trigger. The statement that sets finished_at fires rebase_changed. A failed attempt that will be retried does not set it, so the
+--      job keeps the turn.
+--   2. Nudge. rebase.changed inserts the job's id into rebase.nudges, in the same transaction. The next job is still parked at the commit.
+--   3. Wake. If the attempt has recorded its own result, its worker runs a pass next, and no worker is notified for the sequence. After any
+--      other end, such as a cancellation, an expired lease or a deletion, rebase.wake_waiters wakes the task of the next job. The poll of
+--      the woken worker finds the nudge. So does the next poll of any worker, if the first one dies.
+--   4. Pass. rebase.pass deletes the nudge, and calls rebase.advance_sequences. A job that has succeeded, is cancelled or is deleted leaves
+--      its sequence: its place becomes null. A dead letter keeps its place, and blocks the sequence until it is retried or deleted.
+--   5. Turn. If the head is now a parked job, rebase.release locks it, and rebase.ready checks that its dependencies have succeeded. The
+--      head gets the turn: its place becomes minus its id.
+--   6. Release. The same statement sets run_at to the present, or to the job's own start if that is later. rebase.wake notifies the
+--      workers of its task, and one of them claims it like any other job.
+--
+-- A retried dead letter is parked again, keeps its place, and is released by the next pass. A retried job that had left its sequence gets
+-- its id as its place, and waits for the job that has the turn.
+
+-- One row for each job that has a sequence or dependencies, or has waited for a signal. Older releases do not know this table, so only
+-- a pass deletes its rows. A pass therefore still finds the sequence of a deleted job.
+create table rebase.conditions (
+  id       bigint primary key, -- of the job, which is marked as detailed
+  place    bigint,             -- in the sequence: the job's id, negative while it has the turn, and null when it has left
+  due      timestamptz,        -- while parked: the earliest start; with awaits: the run_at with which the job began to wait
+  parked   boolean not null default false, -- the job has a sequence or dependencies, and only a pass may make it due
+  failed   boolean not null default false, -- the job has a place and is a dead letter
+  sequence text collate "C",
+  after    bigint[],
+  awaits   text collate "C"    -- the signal that ends the job's wait; '' for the end of its children
+) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
+
+-- The first entry of a sequence is its head. A job that commits late can have a smaller id than the job with the turn, so the turn
+-- is stored. Only passes give it, one at a time. With one value for the turn and a unique index, each turn would read the entries of all
+-- earlier ones while a snapshot is held.
+create index conditions_place on rebase.conditions (sequence, place) where place is not null;
+-- The dead letters that block their sequences.
+create index conditions_failed on rebase.conditions (sequence) where failed;
+
+-- One row for each element of conditions.after. Only passes change these rows. The two indexes have no column in common, so each lookup
+-- can use only one of them. The table contains only ids, so every role may read it.
+create table rebase.dependencies (
+  job     bigint,
+  awaited bigint not null,
+  n       integer,
+  wakes   boolean not null default false, -- the worker of the awaited job may not know that the end of that job needs a pass
+  outcome text collate "C",               -- of the awaited job: succeeded, cancelled or deleted; null while it can still succeed
+  primary key (job, n)
+) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
+grant select on rebase.dependencies to public;
+
+create index dependencies_awaited on rebase.dependencies (awaited, outcome);
+
+-- Inserts the dependencies of a new job, and a nudge for a job that begins to wait. The statement that writes the row wakes a worker,
+-- or is that of a worker.
+create or replace function rebase.condition_set() returns trigger
+  language plpgsql security definer
+  set search_path = pg_catalog, pg_temp
+as $$
+begin
+  if tg_op = 'INSERT' and new.after is not null then
+    insert into rebase.dependencies (job, awaited, n) select new.id, a.id, a.n from unnest(new.after) with ordinality a (id, n);
+  end if;
+  insert into rebase.nudges (job) values (new.id);
+  return null;
+end
+$$;
+revoke all on function rebase.condition_set from public;
+
+create or replace trigger rebase_inserted after insert on rebase.conditions for each row execute function rebase.condition_set();
+
+create or replace trigger rebase_awaits after update of awaits on rebase.conditions
+  for each row when (new.awaits is not null) execute function rebase.condition_set();
+
+-- Parks a job again that RunNow or Replace, of any release, has made due before its turn.
+create or replace function rebase.keep_parked() returns trigger
+  language plpgsql security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set plan_cache_mode = force_generic_plan
+as $$
+begin
+  if (select c.parked from rebase.conditions c where c.id = new.id) then
+    update rebase.jobs j set run_at = old.run_at where j.id = new.id;
+  end if;
+  return null;
+end
+$$;
+revoke all on function rebase.keep_parked from public;
+
+-- rebase.release sets rebase.releasing.
+create or replace trigger rebase_unparked after update of run_at on rebase.jobs
+  for each row when (new.detailed and old.run_at = '9999-12-31 00:00Z' and new.run_at <> old.run_at and old.finished_at is null
+    and current_setting('rebase.releasing', true) is distinct from 'true')
+  execute function rebase.keep_parked();
+
+-- Copies the status of the jobs into their places. It returns the parked heads of their sequences, and the jobs whose rows are locked. It
+-- reads the status again under the lock, which rebase.reopen also takes.
+create or replace function rebase.advance_sequences(ids bigint[], out heads bigint[], out locked bigint[])
+  language plpgsql
+as $$
+declare
+  names text[]; free bigint[];
+begin
+  with member as materialized (
+    select i.id, c.sequence, c.place is not null and (j.status is null or j.status in ('succeeded', 'cancelled') or c.failed <> (j.status = 'failed')) as stale
+    from unnest(ids) i (id)
+    cross join lateral (select p.sequence, p.place, p.failed from rebase.conditions p where p.id = i.id limit 1) c
+    left join lateral (select p.status from rebase.jobs p where p.id = i.id limit 1) j on true
+    where c.sequence is not null
+  ), tried as materialized (
+    select m.id, (select true from rebase.conditions p where p.id = m.id for update skip locked) as held from member m where m.stale
+  )
+  select (select array_agg(distinct m.sequence) from member m), array_agg(t.id) filter (where t.held), array_agg(t.id) filter (where t.held is null)
+  from tried t into names, free, locked;
+  if names is null then
+    return;
+  end if;
+
+  update rebase.conditions c
+  set (place, failed) = (
+    select case when j.status in ('pending', 'running', 'failed') then c.place end, coalesce(j.status = 'failed', false)
+    from (select) one
+    left join lateral (select p.status from rebase.jobs p where p.id = c.id limit 1) j on true)
+  where c.id = any(free);
+
+  heads := array(
+    select h.id
+    from unnest(names) s (name)
+    cross join lateral (
+      select p.id, p.parked from rebase.conditions p where p.sequence = s.name collate "C" and p.place is not null order by p.place limit 1) h
+    where h.parked);
+end
+$$;
+revoke all on function rebase.advance_sequences from public;
+
+-- Marks the jobs as detailed, so that their ends and deletions insert nudges. It returns those that are locked.
+create or replace function rebase.mark(ids bigint[]) returns bigint[]
+  language plpgsql
+as $$
+declare
+  free bigint[]; locked bigint[];
+begin
+  with tried as materialized (
+    select i.id, (select true from rebase.jobs p where p.id = i.id for no key update skip locked) as held from unnest(ids) i (id)
+  )
+  select array_agg(t.id) filter (where t.held), array_agg(t.id) filter (where t.held is null) from tried t into free, locked;
+  update rebase.jobs j set detailed = true where j.id = any(free);
+  return locked;
+end
+$$;
+revoke all on function rebase.mark from public;
+
+-- Copies the outcomes of the jobs for which these jobs wait. Success is final; the other outcomes follow a Retry. It returns the waiting
+-- jobs that need another pass. A dead letter has no outcome, so its dependents continue to wait.
+--
+-- A job that is not marked as detailed ends without a nudge. So the mark comes first, and a later statement reads the status: either that
+-- statement sees the end, or the end fires the trigger.
+create or replace function rebase.copy_outcomes(waiting bigint[], mode integer) returns bigint[]
+  language plpgsql
+as $$
+declare
+  later bigint[];
+begin
+  perform rebase.mark(array(
+    select distinct e.awaited
+    from unnest(waiting) i (id)
+    cross join lateral (select p.awaited, p.outcome from rebase.dependencies p where p.job = i.id offset 0) e
+    where e.outcome is distinct from 'succeeded'
+    and (select p.detailed is null and p.status not in ('succeeded', 'cancelled') from rebase.jobs p where p.id = e.awaited)));
+
+  with edge as materialized (
+    select e.ctid, i.id, e.outcome as copied, j.detailed, j.status = 'running' and mode <> 2 and not e.wakes as wakes,
+      case when j.status is null then 'deleted' when j.status in ('succeeded', 'cancelled') then j.status end as outcome
+    from unnest(waiting) i (id)
+    cross join lateral (select p.ctid, p.awaited, p.outcome, p.wakes from rebase.dependencies p where p.job = i.id offset 0) e
+    left join lateral (select p.status, p.detailed from rebase.jobs p where p.id = e.awaited limit 1) j on true
+    where e.outcome is distinct from 'succeeded'
+  ), copied as (
+    -- No join with edge: a plan that was made for a small table would read a whole index.
+    update rebase.dependencies e
+    set (outcome, wakes) = (
+      select case when j.status is null then 'deleted' when j.status in ('succeeded', 'cancelled') then j.status end,
+        coalesce(j.status = 'running', false) and mode <> 2
+      from (select) one
+      left join lateral (select p.status from rebase.jobs p where p.id = e.awaited limit 1) j on true)
+    where e.ctid = any(array(select edge.ctid from edge where edge.wakes or edge.outcome is distinct from edge.copied))
+  )
+  select array_agg(edge.id) from edge where edge.outcome is null and edge.detailed is null into later;
+  return later;
+end
+$$;
+revoke all on function rebase.copy_outcomes from public;
+
+-- Cancels those of the jobs that wait for a cancelled or deleted job, and returns those that are locked. Unlike rebase.cancel, it needs
+-- one statement for all jobs, and an enqueue with Replace that waits for such a job survives it. Each cancellation inserts a nudge, so the
+-- next pass continues with the dependents of these jobs.
+create or replace function rebase.cancel_dependents(waiting bigint[]) returns bigint[]
+  language plpgsql
+as $$
+declare
+  reasons jsonb; free bigint[]; locked bigint[];
+begin
+  with doomed as materialized (
+    select i.id, format('it waited for job %s, which was %s', e.awaited, e.outcome) as reason,
+      (select true from rebase.jobs p where p.id = i.id for no key update skip locked) as held
+    from unnest(waiting) i (id)
+    cross join lateral (
+      select x.* from (select p.awaited, p.outcome from rebase.dependencies p where p.job = i.id offset 0) x
+      where x.outcome <> 'succeeded' limit 1) e
+    where (select p.status from rebase.jobs p where p.id = i.id) = 'pending'
+  )
+  select jsonb_object_agg(d.id, d.reason), array_agg(d.id) filter (where d.held), array_agg(d.id) filter (where d.held is null)
+  from doomed d into reasons, free, locked;
+
+  update rebase.jobs j
+  set status = 'cancelled', fence = 0, finished_at = statement_timestamp(), updated_at = statement_timestamp(), last_error = reasons ->> j.id::text,
+    history = (case when jsonb_typeof(j.history) is distinct from 'array' then '[]' when jsonb_array_length(j.history) >= 20 then j.history - 0 else j.history end) ||
+      jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', j.started_at, 'ended_at', statement_timestamp(),
+        'worker', j.locked_by, 'outcome', 'cancelled', 'error', reasons ->> j.id::text)
+  where j.id = any(free) and j.status = 'pending';
+  return locked;
+end
+$$;
+revoke all on function rebase.cancel_dependents from public;
+
+-- Settles the dependencies of the pending jobs, and at most "most" dependencies on the jobs that are over: succeeded, cancelled or
+-- deleted. It returns the waiting jobs, and those that need another pass because of a lock. New nudges cover the rest of a wide fan-out.
+create or replace function rebase.settle_dependencies(pending bigint[], over bigint[], most integer, mode integer, out waiting bigint[], out locked bigint[])
+  language plpgsql
+as $$
+declare
+  found_jobs bigint[];
+begin
+  found_jobs := array(
+    select e.job
+    from unnest(over) i (id)
+    cross join lateral (select p.job from rebase.dependencies p where p.awaited = i.id and p.outcome is null offset 0) e
+    limit most);
+  select array_agg(w.id) into waiting
+  from (
+    select unnest(found_jobs)
+    union
+    select i.id from unnest(pending) i (id) where (select true from rebase.dependencies p where p.job = i.id limit 1)
+  ) w (id);
+  if waiting is null then
+    return;
+  end if;
+  locked := rebase.copy_outcomes(waiting, mode);
+  locked := locked || rebase.cancel_dependents(waiting);
+  if cardinality(found_jobs) = most then
+    insert into rebase.nudges (job)
+    select i.id from unnest(over) i (id) where (select true from rebase.dependencies p where p.awaited = i.id and p.outcome is null limit 1);
+  end if;
+end
+$$;
+revoke all on function rebase.settle_dependencies from public;

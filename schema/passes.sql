@@ -1,0 +1,274 @@
+-- How a waiting job becomes due. One mechanism serves children, sequences, dependencies and signals, for every role and every release.
+--
+--   parked  A parked job is pending, and its run_at is '9999-12-31 00:00Z', so no claim takes it.
+--   nudge   A nudge means: check this job, and the jobs that wait for it. A trigger inserts it in the transaction that changes the job.
+--   pass    A pass deletes nudges, and releases the waiting jobs whose conditions hold: it makes them due.
+--
+-- Workers run the passes; see Releaser in internal/details. A worker begins when it has ended a job that is marked as detailed, or when its
+-- poll has found a nudge, and continues until no nudge is left. Any other session that inserts a nudge wakes the task of a waiting job.
+-- order.sql follows the end of a job in a sequence step by step.
+--
+-- A pass waits for no row. It skips a locked job, and inserts a new nudge for it. The functions without settings run under those of
+-- rebase.pass or rebase.changed. Each subquery can use only one index, so a plan that was made for small tables also fits large ones.
+
+-- The table contains only ids, so every role may read it.
+create table rebase.nudges (
+  id  bigint generated always as identity,
+  job bigint,
+  primary key (id, job) -- ids begin again after logical replication, which does not copy sequences
+) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 500, autovacuum_vacuum_cost_delay = 0, vacuum_truncate = false);
+grant select on rebase.nudges to public;
+
+-- Inserts a nudge when a job that is marked as detailed ends, is retried or is deleted, and makes sure that a worker runs a pass.
+create or replace function rebase.changed() returns trigger
+  language plpgsql security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
+as $$
+begin
+  if tg_op = 'TRUNCATE' then
+    -- The ids may begin again. These tables cannot be truncated here if the statement also names them.
+    delete from rebase.conditions;
+    delete from rebase.dependencies;
+    delete from rebase.steps;
+    insert into rebase.nudges (job) select d.id from rebase.details d;
+    return null;
+  end if;
+  insert into rebase.nudges (job) values (old.id);
+  if tg_op = 'DELETE' then
+    -- The details stay until the pass, because Retention.Archive still reads them. The parent is unknown after that.
+    with marked as (
+      update rebase.details d set ended = true where d.id = old.id and not d.ended returning d.parent
+    )
+    insert into rebase.nudges (job) select marked.parent from marked where marked.parent is not null;
+  elsif new.finished_at is null then -- a retry
+    perform rebase.reopen(new.id, old.status = 'succeeded', new.run_at = '9999-12-31 00:00Z');
+  elsif new.fence < 0 and new.fence = -old.fence then
+    -- An attempt has ended its job, and its worker runs the pass. So CompleteTx does not notify, and its transaction can be prepared. The
+    -- exception is a job that got a dependent job while it was running.
+    perform rebase.wake((select j.task from rebase.jobs j where j.id = e.job), 0)
+    from (select p.job, p.wakes from rebase.dependencies p where p.awaited = old.id and p.outcome is null limit 20) e
+    where e.wakes;
+    return null;
+  end if;
+  perform rebase.wake_waiters(old.id);
+  return null;
+end
+$$;
+revoke all on function rebase.changed from public;
+
+-- Claims and renewals do not set finished_at. A BEFORE trigger would lock each updated row before it checks the condition.
+create or replace trigger rebase_changed after update of finished_at on rebase.jobs
+  for each row when (new.detailed and (new.finished_at is null) <> (old.finished_at is null)) execute function rebase.changed();
+
+create or replace trigger rebase_deleted after delete on rebase.jobs
+  for each row when (old.detailed) execute function rebase.changed();
+
+create or replace trigger rebase_truncated after truncate on rebase.jobs execute function rebase.changed();
+
+-- Wakes the tasks of the jobs that wait for this job: its parent, the next job in its sequence, and at most 20 dependents. It also wakes
+-- the job's own task if the job waits for children. One worker is enough, because its poll finds all nudges. The setting rebase.notify is
+-- the mode of rebase.wake.
+create or replace function rebase.wake_waiters(job bigint) returns void
+  language plpgsql
+as $$
+declare
+  mode constant integer := case current_setting('rebase.notify', true) when '2' then 2 when '1' then 1 else 0 end;
+begin
+  if mode <> 2 then
+    perform rebase.wake(j.task, mode)
+    from (
+      select unnest(rebase.waiters(array[job]))
+      union all
+      select n.id
+      from (select p.sequence, p.place from rebase.conditions p where p.id = job limit 1) c
+      cross join lateral (select p.id from rebase.conditions p where p.sequence = c.sequence and p.place > c.place order by p.place limit 1) n
+      union all
+      (select p.job from rebase.dependencies p where p.awaited = wake_waiters.job and p.outcome is null limit 20)
+    ) w (id)
+    cross join lateral (select p.task from rebase.jobs p where p.id = w.id limit 1) j;
+  end if;
+end
+$$;
+revoke all on function rebase.wake_waiters from public;
+
+-- Resets a job that is pending again after its end. A pass could do this too late, because a claim or another pass may come first.
+--
+-- The job loses its result and its progress. If it had succeeded, it also loses its checkpoint and its steps. It is parked if it has a
+-- sequence, dependencies or unfinished children, and keeps the turn if it has it. "parked" means that its run_at is already that of a parked job.
+create or replace function rebase.reopen(job bigint, succeeded boolean, parked boolean) returns void
+  language plpgsql
+as $$
+declare
+  -- The same statement may have reopened children whose details do not show this yet.
+  children constant boolean := exists (
+    select from rebase.details c
+    where c.parent = job and (select j.finished_at is null from rebase.jobs j where j.id = c.id));
+  its_parent bigint; parks boolean;
+begin
+  update rebase.conditions c
+  set parked = c.sequence is not null or c.after is not null, failed = false, due = null, awaits = null,
+    place = case when c.sequence is not null then coalesce(c.place, c.id) end
+  where c.id = job
+  returning c.parked into parks;
+  update rebase.details d
+  set ended = false, result = null, progress = null, saved = case when not succeeded then d.saved end, waits = children or d.waits and parked
+  where d.id = job
+  returning d.parent into its_parent;
+  if (parks or found and children) and not parked then
+    update rebase.jobs j set run_at = '9999-12-31 00:00Z' where j.id = job;
+  end if;
+  if succeeded then
+    delete from rebase.steps e where e.job = reopen.job;
+  end if;
+  perform from rebase.details d where d.id = its_parent for key share; -- see rebase.release
+end
+$$;
+revoke all on function rebase.reopen from public;
+
+-- One pass over at most "most" of the oldest nudges, except those of the jobs "omitted". It needs READ COMMITTED. mode is as in rebase.wake.
+-- It returns the numbers of the nudges that it has taken, of the jobs that it has released, and of the jobs that it has put off with a new nudge.
+--
+-- Two passes that mark the last two children do not see each other's marks, so a pass runs alone; taken is -1 if another one is running.
+-- Only a transaction whose jobs no other session can see may pass false for "alone".
+create or replace function rebase.pass(most integer, omitted bigint[], mode integer, alone boolean, out taken integer, out released integer, out put_off integer)
+  language plpgsql strict security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set enable_bitmapscan = off set jit = off set plan_cache_mode = force_generic_plan
+as $$
+declare
+  ids bigint[]; pending bigint[]; over bigint[]; deleted bigint[]; unmarked bigint[];
+  heads bigint[]; candidates bigint[]; later bigint[];
+begin
+  -- This check replaces a grant, which existing scripts for roles do not contain.
+  if not has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), 'rebase.jobs', 'update') then
+    raise exception 'rebase.pass needs the privilege to update rebase.jobs' using errcode = 'insufficient_privilege';
+  end if;
+  taken := -1; released := 0; put_off := 0;
+  if (case when alone then not pg_try_advisory_xact_lock(7239, 0) end) then
+    return;
+  end if;
+
+  -- This and all later statements see the changes that were committed with these nudges.
+  with gone as (
+    delete from rebase.nudges x
+    where x.ctid = any(array(select n.ctid from rebase.nudges n where n.job <> all(omitted) order by n.id limit most for update skip locked))
+    returning x.job
+  )
+  select coalesce(sum(i.nudges), 0), array_agg(i.id), array_agg(i.id) filter (where j.status = 'pending'),
+    array_agg(i.id) filter (where j.status is null or j.status in ('succeeded', 'cancelled')),
+    array_agg(i.id) filter (where j.status is null), array_agg(i.id) filter (where j.status is not null and j.detailed is null)
+  from (select gone.job, count(*) from gone group by gone.job) i (id, nudges)
+  left join lateral (select p.status, p.detailed from rebase.jobs p where p.id = i.id limit 1) j on true
+  into taken, ids, pending, over, deleted, unmarked;
+  if taken = 0 then
+    return;
+  end if;
+
+  -- Copy the present status of the nudged jobs into the details, the sequences and the dependencies. "later" collects the locked jobs.
+  later := rebase.copy_status(ids);
+  if unmarked is not null then -- a plain job has got a signal, which must be deleted with it
+    later := later || rebase.mark(unmarked);
+  end if;
+  select s.heads, later || s.locked from rebase.advance_sequences(ids) s into heads, later;
+  select s.waiting, later || s.locked from rebase.settle_dependencies(pending, over, least(most, 500), mode) s into candidates, later;
+  if deleted is not null then
+    delete from rebase.conditions c where c.id = any(deleted);
+    delete from rebase.dependencies e where e.job = any(deleted);
+    delete from rebase.steps e where e.job = any(deleted);
+  end if;
+
+  -- Release the heads of the sequences, and the ready jobs among the dependents, the parents and the jobs that await a signal.
+  candidates := array(
+    select unnest(candidates || rebase.waiters(ids))
+    union
+    select i.id from unnest(pending) i (id) where (select c.awaits from rebase.conditions c where c.id = i.id) is not null);
+  select r.released, later || r.locked
+  from rebase.release(array(select unnest(heads) union select unnest(rebase.ready(candidates))), mode) r into released, later;
+  if later <> '{}' then
+    insert into rebase.nudges (job) select distinct unnest(later);
+    get diagnostics put_off = row_count;
+  end if;
+end
+$$;
+grant execute on function rebase.pass to public;
+
+-- Returns those of the jobs that are waiting although all their conditions hold:
+--   sequence      the job is the head
+--   dependencies  all of them have succeeded
+--   children      all of them have ended, in any way
+--   signal        a signal with the awaited name is stored
+-- A job that waits for a signal is not parked. It is waiting while its run_at is still the deadline that conditions.due records.
+create or replace function rebase.ready(ids bigint[]) returns bigint[]
+  language plpgsql stable
+as $$
+begin
+  return array(
+    select i.id
+    from unnest(ids) i (id)
+    cross join lateral (select p.status, p.run_at from rebase.jobs p where p.id = i.id limit 1) j
+    left join lateral (select p.waits from rebase.details p where p.id = i.id limit 1) d on true
+    left join lateral (select p.parked, p.sequence, p.after, p.awaits, p.due from rebase.conditions p where p.id = i.id limit 1) c on true
+    cross join lateral (
+      select d.waits and j.run_at = '9999-12-31 00:00Z' as parent, case when c.due = j.run_at and c.due > statement_timestamp() then c.awaits end as awaits
+    ) w
+    where j.status = 'pending' and (c.parked or w.parent or w.awaits is not null) and case
+      when c.parked and c.sequence is not null and i.id <> (
+        select h.id from rebase.conditions h where h.sequence = c.sequence and h.place is not null order by h.place limit 1) then false
+      when c.parked and c.after is not null and (
+        select bool_or(e.outcome is distinct from 'succeeded') from rebase.dependencies e where e.job = i.id) then false
+      -- Children mostly end in order, so details_open has its dead entries at the front. With an equality, the primary key would also
+      -- provide the order.
+      when w.parent or w.awaits = '' then (
+        select k.id from rebase.details k
+        where k.parent between i.id and i.id and not k.ended
+        order by k.parent desc, k.id desc limit 1) is null
+      when w.awaits is not null then (
+        select e.n from rebase.steps e where e.job = i.id and e.kind = 'signal' and e.name = w.awaits limit 1) is not null
+      else true
+      end);
+end
+$$;
+revoke all on function rebase.ready from public;
+
+-- Makes those of the jobs due that are ready, gives each its turn, and wakes their tasks. It returns their number, and the jobs that are
+-- locked. It locks all the jobs, so most of them should be ready.
+--
+-- It checks the conditions under the locks. A statement that changes a condition holds the lock of its job, and a retry of a child holds
+-- that of its parent's details. So such a change is either seen, or follows the release.
+create or replace function rebase.release(ids bigint[], mode integer, out released integer, out locked bigint[])
+  language plpgsql
+as $$
+declare
+  free bigint[]; tasks text[];
+begin
+  with tried as materialized (
+    select i.id, (select true from rebase.jobs p where p.id = i.id for no key update skip locked)
+      and ((select true from rebase.details p where p.id = i.id) is null
+        or (select true from rebase.details p where p.id = i.id for update skip locked)) as held
+    from unnest(ids) i (id)
+  )
+  select array_agg(t.id) filter (where t.held), array_agg(t.id) filter (where t.held is null) from tried t into free, locked;
+  released := 0;
+  if free is null then
+    return;
+  end if;
+  free := rebase.ready(free);
+  perform set_config('rebase.releasing', 'true', true); -- spares each job the trigger rebase_unparked
+  with parents as (
+    update rebase.details d set waits = false where d.id = any(free)
+  ), turns as (
+    update rebase.conditions c set parked = false, awaits = null, due = null, place = case when c.place is not null then -c.id end
+    where c.id = any(free)
+  ), made as (
+    update rebase.jobs j
+    set run_at = greatest(statement_timestamp(), (select case when c.parked then c.due end from rebase.conditions c where c.id = j.id))
+    where j.id = any(free)
+    returning j.task
+  )
+  select count(*), array_agg(distinct made.task) from made into released, tasks;
+  perform set_config('rebase.releasing', '', true);
+  perform rebase.wake(t.task, mode) from unnest(tasks) t (task);
+end
+$$;
+revoke all on function rebase.release from public;
