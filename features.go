@@ -67,7 +67,7 @@ func (q *Queue) readable(ctx context.Context) (schema.Access, error) {
 
 // checkTables returns a *SchemaError if the jobs need a table that does not exist. The transaction remains usable.
 func (q *Queue) checkTables(ctx context.Context, tx pg.Querier, jobs []*insert.Job, event bool) error {
-	reason, err := q.tables.Missing(ctx, tx, jobs, event)
+	reason, err := insert.MissingTable(ctx, tx, &q.tables, jobs, event)
 	if reason != "" {
 		return &SchemaError{Supports: schema.NewestVersion(), Reason: reason}
 	}

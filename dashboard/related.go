@@ -47,8 +47,6 @@ const (
 	parentsSQL    = `select d.id, d.parent from rebase.details d where d.id = any($1::bigint[]) and d.parent is not null`
 	dependentsSQL = `select p.id, d.job from unnest($1::bigint[]) p (id) cross join lateral (select x.job from rebase.dependencies x where x.awaited = p.id limit 200) d`
 
-	// canDependSQL is needed because only passes use that table, so the role of a worker cannot read it.
-	canDependSQL = `select coalesce(has_table_privilege(to_regclass('rebase.dependencies'), 'select'), false)`
 	// urgentSQL chooses the jobs that an operator most likely wants to see. Deleted jobs are not among them.
 	urgentSQL = `
 select j.id
@@ -113,11 +111,10 @@ func (v *view) edgeStatements(ctx context.Context) (earlier, later []string, err
 	if access.Can("select", schema.Conditions) {
 		earlier = append(earlier, afterSQL)
 	}
-	var can bool
-	if err = v.Pool.Read(ctx, pg.Statement{SQL: canDependSQL, Rows: pg.Scan(&can)}); can {
+	if access.Can("select", schema.Dependencies) {
 		later = append(later, dependentsSQL)
 	}
-	return earlier, later, err
+	return earlier, later, nil
 }
 
 // extend appends a column with the jobs for which those of the last column wait or, unless back is set, that wait for them.

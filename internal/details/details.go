@@ -48,7 +48,8 @@ set result = excluded.result, saved = null`
 // SavedSQL returns the checkpoint of a job.
 const SavedSQL = `select (select saved from rebase.details where id = $1)`
 
-// ReadSQL returns the details of the jobs $1, and whether the role can also run ConditionsSQL.
+// ReadSQL returns the details of the jobs $1, and whether the role can also run ConditionsSQL. Reading a schema.Access for this would cost
+// each page of a listing another round trip.
 const ReadSQL = `
 select i.id, coalesce(d.parent, 0), d.result, d.progress,
   (select pg_catalog.has_table_privilege(pg_catalog.to_regclass('rebase.conditions'), 'select') is true)

@@ -153,9 +153,6 @@ func (s *Steps) savepoint(ctx context.Context, f func(context.Context, pgx.Tx) (
 // SignalSQL sends the signal $2 with the value $3 to the job $1. $4 is the NotifyMode.
 const SignalSQL = `select rebase.signal($1::pg_catalog.int8, $2::pg_catalog.text, $3::pg_catalog.text::pg_catalog.jsonb, $4::pg_catalog.int4)`
 
-// HasSignalsSQL reports whether SignalSQL can run, and whether the pass knows signals.
-const HasSignalsSQL = `select pg_catalog.to_regclass('rebase.conditions') is not null`
-
 // ListSQL returns the steps, waits and signals of the job $1 in the order of their times. A value of more than $2 bytes is null.
 const ListSQL = `
 select e.kind, e.name, e.at, e.deadline, e.sleeps, e.value is not null, coalesce(octet_length(v.text), 0), case when octet_length(v.text) <= $2 then v.text end

@@ -69,20 +69,17 @@ func (k *Releaser) releaseAll(ctx context.Context, now time.Time) (more bool, er
 	}, k.logRefusal)
 }
 
-// unmigratedSQL returns a row on schemas 9 and 10: whether the role can read the details, and whether it can update them.
-const unmigratedSQL = `
-select has_table_privilege(t, 'select'), has_table_privilege(t, 'update')
-from to_regclass('rebase.details') t
-where t is not null and to_regclass('rebase.nudges') is null`
-
 // Reopen returns the statements that do the work of rebase.reopen on schemas 9 and 10. They follow a statement that has made some jobs of
 // the SQL array ids pending again. whole is false if the role lacks a privilege for one of them.
-func Reopen(ctx context.Context, pool pg.Pool, ids string, args ...any) (all []pg.Statement, whole bool, err error) {
-	var unmigrated, reads, updates bool
-	err = pool.Read(ctx, pg.Statement{SQL: unmigratedSQL, Rows: pg.Each(func() { unmigrated = true }, &reads, &updates)})
-	if err != nil || !reads {
-		return nil, !unmigrated, err
+func Reopen(a schema.Access, ids string, args ...any) (all []pg.Statement, whole bool) {
+	unmigrated := a.Has(schema.Details) && !a.Has(schema.Nudges)
+	if !unmigrated {
+		return nil, true
 	}
+	if !a.Can("select", schema.Details) {
+		return nil, false
+	}
+	updates := a.Can("update", schema.Details)
 	reopened := `d.id = any(` + ids + `) and (select j.status = 'pending' and j.updated_at = now() from rebase.jobs j where j.id = d.id)`
 	if updates {
 		all = append(all, pg.Statement{Args: args, SQL: `
@@ -93,5 +90,5 @@ where ` + reopened})
 	return append(all, pg.Statement{Args: args, SQL: `
 update rebase.jobs t
 set run_at = ` + schema.Parked + `
-where t.id = any(array(select d.id from rebase.details d where d.waits and ` + reopened + ` and ` + awaitsSQL + `))`}), updates, nil
+where t.id = any(array(select d.id from rebase.details d where d.waits and ` + reopened + ` and ` + awaitsSQL + `))`}), updates
 }

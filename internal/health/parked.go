@@ -42,14 +42,6 @@ func (st *state) blockedSequences(ctx context.Context) (list []Finding, err erro
 	return list, nil
 }
 
-// readableSQL reports whether the table $1 exists and the role can read it. schema.Access lists only the tables that workers need.
-const readableSQL = `select coalesce(has_table_privilege(to_regclass($1::text), 'select'), false)`
-
-func (st *state) readable(ctx context.Context, table string) (ok bool, err error) {
-	err = st.reader.Pool.Read(ctx, pg.Statement{SQL: readableSQL, Args: []any{table}, Rows: pg.Scan(&ok)})
-	return ok, err
-}
-
 // hasParked reports whether a job may be parked.
 func (st *state) hasParked() bool {
 	return slices.ContainsFunc(st.Tasks, func(t rebase.TaskStats) bool { return t.Parked > 0 || t.Capped })
@@ -81,8 +73,8 @@ func (st *state) failedDependencies(ctx context.Context) (list []Finding, _ erro
 	if st.DeadLetters == 0 || !st.hasParked() {
 		return nil, nil
 	}
-	if ok, err := st.readable(ctx, "rebase.dependencies"); !ok {
-		return nil, err
+	if !st.access.Can("select", schema.Dependencies) {
+		return nil, nil
 	}
 	jobs, err := rows[awaited](ctx, st, awaitedSQL, rebase.BlockedCap, shown)
 	for _, a := range jobs {
@@ -122,8 +114,8 @@ const stillNudgedSQL = `select exists (select from rebase.nudges n where n.id = 
 // unreleased reports nudges that no worker reads. A pass also inserts nudges for old jobs, and the next pass deletes them within
 // milliseconds. Therefore a nudge counts only if it is still there a moment later.
 func (st *state) unreleased(ctx context.Context) ([]Finding, error) {
-	if ok, err := st.readable(ctx, "rebase.nudges"); !ok {
-		return nil, err
+	if !st.access.Can("select", schema.Nudges) {
+		return nil, nil
 	}
 	var nudge, job int64
 	var since time.Time

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/listing"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // An Operator takes over rows before an operation, so that the operation selects and changes jobs with their newest fields.
@@ -19,38 +20,18 @@ type Operator struct {
 	Warned *sync.Once // of a role that cannot read the rows
 }
 
-// access is what the schema has and the role may do.
-type access struct {
-	applies   bool // the schema has the table, and the role may change jobs
-	reads     bool // the role may read the rows and the claims
-	functions bool // the schema has the functions for operators
-	writes    bool // the role can do without them
-	details   bool
-}
-
-const accessSQL = `
-select r is not null and has_any_column_privilege('rebase.jobs', 'update'),
-  (has_table_privilege(r, 'select') and has_table_privilege('rebase.claims', 'select')) is true,
-  to_regproc('rebase.apply_replacements') is not null,
-  (has_table_privilege(r, 'update') and has_table_privilege(r, 'delete')) is true,
-  (has_table_privilege(d, 'select') and has_table_privilege(d, 'update')) is true
-from to_regclass('rebase.replacements') r, to_regclass('rebase.details') d`
-
-func (a *access) read() pg.Statement {
-	return pg.Statement{SQL: accessSQL, Rows: pg.Scan(&a.applies, &a.reads, &a.functions, &a.writes, &a.details)}
-}
-
 // keyOfSQL relies on the primary key.
 const keyOfSQL = `select j.task, coalesce(encode(j.key_hash, 'hex'), '') from rebase.jobs j where j.id = $1::bigint`
 
-// Job takes over the rows of a job's key.
-func (o Operator) Job(ctx context.Context, id int64) error {
-	var a access
+// Job takes over the rows of a job's key. It returns the access that it has read for this.
+func (o Operator) Job(ctx context.Context, id int64) (schema.Access, error) {
+	var a schema.Access
 	var task, hash string
-	if err := o.Pool.Read(ctx, a.read(), pg.Statement{SQL: keyOfSQL, Args: []any{id}, Rows: pg.Scan(&task, &hash)}); err != nil || hash == "" {
-		return err
+	err := o.Pool.Read(ctx, a.Read(), pg.Statement{SQL: keyOfSQL, Args: []any{id}, Rows: pg.Scan(&task, &hash)})
+	if err != nil || hash == "" {
+		return a, err
 	}
-	return o.takeOver(ctx, a, task, hash)
+	return a, o.takeOver(ctx, a, task, hash)
 }
 
 const cancelSQL = `select rebase.cancel_replacements(` + listing.Locked + `, $1::text, $2::jsonb, $3::boolean)`
@@ -58,11 +39,11 @@ const cancelSQL = `select rebase.cancel_replacements(` + listing.Locked + `, $1:
 // Selected takes over the rows of all keys that the filter may select. An operation that ends jobs must send the returned statements
 // after it has locked them. They delete the remaining rows of these jobs if the filter also selects the rows.
 func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.Statement, err error) {
-	var a access
-	if err := o.Pool.Read(ctx, a.read()); err != nil {
+	var a schema.Access
+	if err := o.Pool.Read(ctx, a.Read()); err != nil {
 		return nil, err
 	}
-	if a.functions {
+	if a.HasFunction(schema.ApplyReplacements) {
 		// The job that follows a running one has the same key, but not its status, id, error, payload, family or sequence.
 		// The command line adds the ids of its preview to the other fields.
 		onlyIDs := f.IDs != nil && f.Task == "" && f.Lane == "" && f.Meta == nil
@@ -72,19 +53,19 @@ func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.
 	return cancel, o.takeOver(ctx, a, f.Task, hex.EncodeToString(f.KeyHash))
 }
 
-func (o Operator) takeOver(ctx context.Context, a access, task, hash string) error {
-	db := DB{Round: o.Pool.Try, Details: a.details, Notify: o.Notify}
+func (o Operator) takeOver(ctx context.Context, a schema.Access, task, hash string) error {
+	db := DB{Round: o.Pool.Try, Details: a.Can("select update", schema.Details), Notify: o.Notify}
 	switch {
-	case !a.applies:
+	case !a.Has(schema.Replacements) || !a.CanChangeJobs():
 		return nil
-	case !a.reads:
+	case !a.Can("select", schema.Replacements) || !a.Can("select", schema.Claims):
 		o.Warned.Do(func() {
 			o.Log.Warn("rebase: the role cannot read rebase.replacements or rebase.claims; operations ignore enqueues that replace jobs")
 		})
 		return nil
-	case a.functions:
+	case a.HasFunction(schema.ApplyReplacements):
 		db.Mode = Function
-	case !a.writes:
+	case !a.Can("update delete", schema.Replacements):
 		return o.warn(ctx)
 	}
 	var once sync.Once

@@ -31,59 +31,38 @@ type Features struct {
 	Missing string
 }
 
-// featuresSQL returns for each of the tables $1 whether it exists, and those of the privileges $2 that the role lacks.
-const featuresSQL = `
-select t.name, pg_catalog.to_regclass(pg_catalog.concat('rebase.', t.name)) is not null,
-  pg_catalog.array_to_string(array(
-    select p.name
-    from pg_catalog.unnest(pg_catalog.string_to_array(t.wanted, ' ')) p (name)
-    where not pg_catalog.has_table_privilege(pg_catalog.to_regclass(pg_catalog.concat('rebase.', t.name)), p.name)
-  ), ', ')
-from rows from (pg_catalog.unnest($1::pg_catalog.text[]), pg_catalog.unnest($2::pg_catalog.text[])) t (name, wanted)`
-
-// dueIndexSQL ignores an index that is still being built.
-const dueIndexSQL = `
-select exists (
-  select from pg_catalog.pg_index i
-  where i.indexrelid operator(pg_catalog.=) pg_catalog.to_regclass('rebase.jobs_due') and i.indisvalid
-)`
-
 // FeaturesOf returns the features that the role can use.
 func FeaturesOf(ctx context.Context, db pg.Querier) (Features, error) {
-	const all = "select insert update delete"
-	tables := []string{"subscriptions", "replacements", "keys", "limits", "buckets", "details", "nudges", "lane_buckets", "conditions", "steps", "activity"}
-	rows, err := db.Query(ctx, featuresSQL, tables, []string{"select insert delete", all, all, all, all, all, "select", all, all, all, all})
+	a, err := AccessIn(ctx, db)
 	if err != nil {
 		return Features{}, err
 	}
-	var name, lacks string // no array: the transaction may be of database/sql
-	var exists bool
+	return a.Features(), nil
+}
+
+// Features returns the features that a worker with this access can use.
+func (a Access) Features() Features {
 	var missing []string
-	usable := map[string]bool{}
-	_, err = pgx.ForEachRow(rows, []any{&name, &exists, &lacks}, func() error {
-		usable[name] = exists && lacks == ""
-		if lacks != "" {
-			missing = append(missing, lacks+" on rebase."+name)
+	usable := map[Table]bool{}
+	for _, t := range tables {
+		usable[t.name] = a.Can(t.worker, t.name)
+		if a.Has(t.name) && !usable[t.name] {
+			missing = append(missing, strings.Join(a.lacking(t.worker, t.name), ", ")+" on rebase."+string(t.name))
 		}
-		return nil
-	})
-	var dueIndex bool
-	if err == nil {
-		err = db.QueryRow(ctx, dueIndexSQL).Scan(&dueIndex)
 	}
 	return Features{
-		DueIndex:     dueIndex,
-		Topics:       usable["subscriptions"],
-		Replacements: usable["replacements"] && usable["keys"],
-		Limits:       usable["limits"] && usable["buckets"],
-		Details:      usable["details"],
-		Nudges:       usable["nudges"],
-		LaneRates:    usable["limits"] && usable["buckets"] && usable["lane_buckets"],
-		Conditions:   usable["details"] && usable["conditions"],
-		Steps:        usable["details"] && usable["conditions"] && usable["steps"],
-		Activity:     usable["activity"],
+		Topics:       usable[Subscriptions],
+		Replacements: usable[Replacements] && usable[Keys],
+		Limits:       usable[Limits] && usable[Buckets],
+		Details:      usable[Details],
+		Nudges:       usable[Nudges],
+		LaneRates:    usable[Limits] && usable[Buckets] && usable[LaneBuckets],
+		Conditions:   usable[Details] && usable[Conditions],
+		Steps:        usable[Details] && usable[Conditions] && usable[Steps],
+		Activity:     usable[Activity],
+		DueIndex:     a.exists("jobs_due"),
 		Missing:      strings.Join(missing, "; "),
-	}, err
+	}
 }
 
 // A Watch is a duty of the recorder. While the role cannot use all features, it reads them again each minute: another process may migrate
@@ -93,22 +72,36 @@ type Watch struct {
 	Session *pg.Session
 	Lease   lease.Lease
 
-	now atomic.Pointer[Features]
+	latest atomic.Pointer[reading]
+}
+
+// A reading is the result of one call of Read.
+type reading struct {
+	access   Access
+	features Features
 }
 
 // Features returns the features. Before the first call of Read, there are none.
 func (w *Watch) Features() *Features {
-	if f := w.now.Load(); f != nil {
-		return f
+	if r := w.latest.Load(); r != nil {
+		return &r.features
 	}
 	return new(Features)
 }
 
+// Access returns the access from which the features are derived.
+func (w *Watch) Access() Access {
+	if r := w.latest.Load(); r != nil {
+		return r.access
+	}
+	return Access{}
+}
+
 // Read reads the features.
 func (w *Watch) Read(ctx context.Context, db pg.Querier) error {
-	f, err := FeaturesOf(ctx, db)
+	a, err := AccessIn(ctx, db)
 	if err == nil {
-		w.now.Store(&f)
+		w.latest.Store(&reading{access: a, features: a.Features()})
 	}
 	return err
 }
