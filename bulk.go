@@ -17,65 +17,98 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Operations that change all jobs of a Filter. Each lists ids, and changes the jobs of a page in one short transaction. No
+// Operations that change all jobs of a Filter. Each lists ids, and changes a batch of jobs in one short transaction. No
 // statement waits for a lock: the operation returns to locked jobs at its end.
+//
+// Most jobs change while the listing continues. Jobs that wait for each other change after it, in a listing.Order, so that no
+// commit releases a selected job.
 
 // bulkRows is the maximum number of jobs in one transaction.
 const bulkRows = 500
 
-// lockPatience is the time without progress after which an operation leaves the jobs that are still locked.
-const lockPatience = time.Second
+// lockWait is the time without progress after which an operation leaves the jobs that are still locked.
+const lockWait = time.Second
 
 // A bulk changes the jobs that a listing returns.
 type bulk struct {
 	q       *Queue
-	call    string // in errors
-	changes string // an SQL condition on j: the jobs that the operation can change
-	deletes bool
-	ends    bool           // the jobs, and therefore their replacements
-	first   []pg.Statement // follow the lock in its transaction
+	call    string         // the name of the operation in errors
+	changes string         // an SQL condition on j: the jobs that the operation can change
+	deletes bool           // the operation deletes the jobs
+	ends    bool           // the operation ends the jobs, and therefore their replacements
+	reopens bool           // the operation makes finished jobs pending
+	first   []pg.Statement // statements between the lock and sql, in their transaction
 	sql     string         // changes the jobs listing.Locked, and returns their number and another value
-	args    []any
-	count   string         // follows sql, and corrects its number; may be ""
-	also    []pg.Statement // follow sql in its transaction
-	after   func()         // called after each commit; may be nil
-	limit   int            // of changed jobs; 0 or less: none
-	sort    func([]int64)  // orders the jobs before the first change; if nil, they change while they are listed
+	args    []any          // the arguments of sql
+	count   string         // a statement that follows sql and corrects its number; may be ""
+	also    []pg.Statement // statements that follow sql in its transaction
+	after   func()         // called after each commit
+	limit   int            // the maximum number of jobs to change; if 0 or less, there is no limit
 
-	n       int     // jobs that were changed
-	refused error   // of the first job that the database refused to change
-	stuck   []int64 // jobs that the database refused to change
-	skipped []int64 // locked jobs to return to
-	locked  []int64 // jobs that stayed locked
+	order     *listing.Order
+	remainder *listing.Remainder // contains rejected, skipped and spared
+	n         int                // the number of jobs that were changed
+	rejection error              // the error of the first job in rejected
+	rejected  []int64            // jobs whose change the database has rejected
+	skipped   []int64            // jobs that another transaction had locked
+	spared    []int64            // jobs whose end would release a job of the remainder
 }
 
 // all changes the jobs that the filter selects, and returns their number.
 func (b *bulk) all(ctx context.Context, f *listing.Filter, from *listing.Place) (int, error) {
-	cancel, err := b.q.replacements().Selected(ctx, f)
-	if err != nil {
-		return 0, fmt.Errorf("rebase: %s: %w", b.call, err)
-	}
-	if b.ends {
-		b.first = cancel
-	}
-	if b.ends && f.Sequence != "" && from == nil {
-		f.Newest = true // the end of an older job would start the next one
-	}
-	if b.ends && f.Family != 0 {
-		err = b.downwards(ctx, *f, from)
-	} else {
-		err = b.listed(ctx, f, from)
-	}
-	if n := listing.Skipped(ctx); n != nil {
-		*n += len(b.locked)
-	} else if len(b.locked) > 0 {
-		b.q.log.Warn("rebase: an operation has skipped jobs because other transactions have locked them",
-			"operation", b.call, "jobs", len(b.locked), "job_ids", idList(b.locked))
+	err := b.prepare(ctx, f)
+	if err == nil {
+		err = b.run(ctx, f, from)
 	}
 	if err != nil {
 		err = fmt.Errorf("rebase: %s: %w", b.call, err)
+	} else if b.room() > 0 {
+		b.reportLocked(ctx)
 	}
-	return b.n, errors.Join(err, b.refused)
+	return b.n, errors.Join(err, b.rejection)
+}
+
+// prepare applies the replacements of the selected jobs, and chooses the order.
+func (b *bulk) prepare(ctx context.Context, f *listing.Filter) error {
+	cancelReplacements, err := b.q.replacements().Selected(ctx, f)
+	if err != nil {
+		return err
+	}
+	switch {
+	case b.ends:
+		b.first = cancelReplacements
+		b.order, err = listing.Ending(ctx, b.q.pool)
+	case b.reopens:
+		b.order, err = listing.Reopening(ctx, b.q.pool)
+	default:
+		b.order = new(listing.Order)
+	}
+	return err
+}
+
+func (b *bulk) run(ctx context.Context, f *listing.Filter, from *listing.Place) error {
+	b.remainder = b.order.Remainder()
+	linked, err := b.changeListed(ctx, f, from)
+	if err != nil {
+		return err
+	}
+	// A worker may have released a job during the listing. Its new run time can be in the part that the listing had already read.
+	if linked && b.ends && b.room() > 0 {
+		if _, err := b.changeListed(ctx, f, from); err != nil {
+			return err
+		}
+	}
+	return b.revisit(ctx, f)
+}
+
+// reportLocked reports the jobs that stayed locked.
+func (b *bulk) reportLocked(ctx context.Context) {
+	if n := listing.Skipped(ctx); n != nil {
+		*n += len(b.skipped)
+	} else if len(b.skipped) > 0 {
+		b.q.log.Warn("rebase: an operation has skipped jobs because other transactions have locked them",
+			"operation", b.call, "jobs", len(b.skipped), "job_ids", idList(b.skipped))
+	}
 }
 
 // room returns the size of the next batch, or 0 at the limit.
@@ -86,64 +119,37 @@ func (b *bulk) room() int {
 	return min(bulkRows, b.limit-b.n)
 }
 
-// downwards ends a family generation by generation. It leaves the descendants of a job that it could not change, because their
-// end would start that job.
-func (b *bulk) downwards(ctx context.Context, f listing.Filter, from *listing.Place) (err error) {
-	root, named, only := f.Family, f.IDs != nil, slices.Sorted(slices.Values(f.IDs))
-	f.Family = 0
-	for level := []int64{root}; len(level) > 0 && b.room() > 0; {
-		if f.IDs = level; named {
-			f.IDs = listing.Among(level, only)
-		}
-		if err := b.listed(ctx, &f, from); err != nil {
-			return err
-		}
-		left := map[int64]bool{}
-		for _, id := range slices.Concat(b.locked, b.stuck) {
-			left[id] = true
-		}
-		level = slices.DeleteFunc(level, func(id int64) bool { return left[id] })
-		if level, err = listing.Generation(ctx, b.q.pool, root, level); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// listed changes the jobs in the order of their listing, or in that of b.sort.
-func (b *bulk) listed(ctx context.Context, f *listing.Filter, from *listing.Place) error {
-	var ids []int64
-	for row, err := range listing.Read(ctx, b.q.pool, f, from, listing.Reader[Status]{Size: bulkRows, Columns: `j.status`, Read: readStatus}) {
+// changeListed lists the jobs once and changes them. It reports whether some of them were linked.
+func (b *bulk) changeListed(ctx context.Context, f *listing.Filter, from *listing.Place) (bool, error) {
+	keepsFamily := b.deletes && f.Family != 0 // the listing finds descendants through jobs that the operation deletes
+	var batch, linked []int64
+	for row, err := range listing.Read(ctx, b.q.pool, f, from, b.order.Reader(bulkRows)) {
 		if err != nil {
-			return err
+			return false, err
 		}
-		if ids = append(ids, row.Place.ID); !b.enough(len(ids)) {
+		switch id := row.Place.ID; {
+		case b.remainder.Has(id):
+		case row.Job.Linked || keepsFamily:
+			if b.order.Add(id, row.Job) {
+				linked = append(linked, id)
+			}
+		default:
+			batch = append(batch, id)
+		}
+		if len(batch) < b.room() {
 			continue
 		}
-		if err := b.changeAll(ctx, f, ids); err != nil || b.room() == 0 {
-			return err
+		if err := b.changeAll(ctx, f, batch); err != nil || b.room() == 0 {
+			return false, err
 		}
-		ids = nil
+		batch = nil
 	}
-	if err := b.changeAll(ctx, f, ids); err != nil {
-		return err
-	}
-	return b.revisit(ctx, f)
-}
-
-// enough reports whether n listed jobs are changed before the listing continues.
-func (b *bulk) enough(n int) bool {
-	if b.sort == nil {
-		return n >= b.room()
-	}
-	return b.limit > 0 && n >= b.limit-b.n
+	b.order.Sort(linked)
+	return len(linked) > 0, b.changeAll(ctx, f, append(batch, linked...))
 }
 
 // changeAll changes the jobs in batches, up to the limit.
 func (b *bulk) changeAll(ctx context.Context, f *listing.Filter, ids []int64) error {
-	if b.sort != nil {
-		b.sort(ids)
-	}
 	for len(ids) > 0 && b.room() > 0 {
 		n := min(len(ids), b.room())
 		if err := b.change(ctx, f, ids[:n]); err != nil {
@@ -158,66 +164,121 @@ func (b *bulk) changeAll(ctx context.Context, f *listing.Filter, ids []int64) er
 // not an error, so it stops before a deadline of ctx would make them one.
 func (b *bulk) revisit(ctx context.Context, f *listing.Filter) error {
 	const firstPause = 5 * time.Millisecond
-	slices.Sort(b.skipped)
-	b.skipped = slices.Compact(b.skipped)
+	pause := firstPause
 	progress := time.Now()
-	for pause, last := firstPause, false; len(b.skipped) > 0 && !last; pause = min(2*pause, lockPatience/8) {
-		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < pause+lockPatience/4 {
-			break
+	for len(b.skipped) > 0 && b.room() > 0 {
+		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < pause+lockWait/4 {
+			return nil
 		}
 		loop.Sleep(pause, ctx.Done())
-		ids, before := b.skipped, len(b.skipped)
-		b.skipped, last = nil, time.Since(progress) > lockPatience
-		if err := b.changeAll(ctx, f, ids); err != nil || b.room() == 0 {
+		lastTry := time.Since(progress) > lockWait
+		ids := b.takeSkipped()
+		if err := b.changeAll(ctx, f, ids); err != nil {
 			return err
 		}
-		if len(b.skipped) < before {
-			progress, pause, last = time.Now(), firstPause, false
+		if len(b.skipped)+len(b.spared) < len(ids) {
+			progress = time.Now()
+			pause = firstPause
+		} else if lastTry {
+			return nil
 		}
+		pause = min(2*pause, lockWait/8)
 	}
-	b.locked, b.skipped = append(b.locked, b.skipped...), nil
 	return nil
 }
 
-// change changes the jobs, and returns an error if the others cannot be changed either. It halves a batch that is refused.
+// takeSkipped removes the skipped and the spared jobs from the remainder, and returns them in order.
+func (b *bulk) takeSkipped() []int64 {
+	ids := slices.Concat(b.skipped, b.spared)
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+	b.order.Sort(ids)
+	b.skipped = nil
+	b.spared = nil
+	b.remainder = b.order.Remainder()
+	b.remainder.Add(b.rejected...)
+	return ids
+}
+
+// change changes a batch of jobs, and returns an error if other batches cannot be changed either. It halves a batch that the
+// database rejects.
 func (b *bulk) change(ctx context.Context, f *listing.Filter, ids []int64) error {
+	ids = b.changeable(ids)
 	if len(ids) == 0 {
 		return nil
 	}
-	for p := (pg.Parts[int64]{ids}); len(p) > 0; {
-		var n, asked int
-		var skipped []int64
-		began := time.Now()
-		all := append([]pg.Statement{f.Lock(p[0], b.changes, b.deletes, &skipped)}, b.first...)
-		if b.deletes {
-			all = append(all, pg.Statement{SQL: cancelKeyedSQL})
+	waiters := b.order.Waiters(ids)
+	skipped, err := b.commit(ctx, f, ids, waiters)
+	if err == nil {
+		b.skip(skipped...)
+		if slices.ContainsFunc(waiters, b.remainder.Has) { // the transaction has changed nothing
+			return b.change(ctx, f, ids)
 		}
-		all = append(all, pg.Statement{SQL: b.sql, Args: b.args, Rows: pg.Scan(&n, &asked)})
-		if b.count != "" {
-			all = append(all, pg.Statement{SQL: b.count, Rows: pg.Scan(&n)})
-		}
-		err := b.q.pool.Try(ctx, append(all, b.also...)...)
-		if err == nil {
-			p.Done()
-			b.n, b.skipped = b.n+n, append(b.skipped, skipped...)
-			if b.after != nil {
-				b.after()
-			}
-			loop.Sleep(time.Since(began)/2, ctx.Done()) // leaves the server to the workers
-			continue
-		}
-		if !isTaken(err) && !isOfRow(err) {
+		return nil
+	}
+	switch {
+	case !isTaken(err) && !isOfRow(err):
+		return err
+	case len(ids) > 1:
+		half := len(ids) / 2
+		if err := b.change(ctx, f, ids[:half]); err != nil {
 			return err
 		}
-		switch id, alone := p.Rejected(); {
-		case !alone, isKeyTaken(err):
-		case isTaken(err):
-			b.skipped = append(b.skipped, id)
-		default:
-			b.stuck, b.refused = append(b.stuck, id), cmp.Or(b.refused, fmt.Errorf("rebase: %s: job %d: %w", b.call, id, err))
-		}
+		return b.change(ctx, f, ids[half:])
+	case isKeyTaken(err):
+	case isTaken(err):
+		b.skip(ids[0])
+	default:
+		b.reject(ids[0], err)
 	}
 	return nil
+}
+
+// changeable returns the jobs that are not in the remainder, and spares those that it waits for.
+func (b *bulk) changeable(ids []int64) (free []int64) {
+	for _, id := range ids {
+		switch {
+		case b.remainder.Has(id):
+		case b.remainder.WaitsFor(id):
+			b.spared = append(b.spared, id)
+			b.remainder.Add(id)
+		default:
+			free = append(free, id)
+		}
+	}
+	return free
+}
+
+func (b *bulk) skip(ids ...int64) {
+	b.skipped = append(b.skipped, ids...)
+	b.remainder.Add(ids...)
+}
+
+func (b *bulk) reject(id int64, err error) {
+	b.rejected = append(b.rejected, id)
+	b.remainder.Add(id)
+	b.rejection = cmp.Or(b.rejection, fmt.Errorf("rebase: %s: job %d: %w", b.call, id, err))
+}
+
+// commit changes the jobs in one transaction, and returns those that were locked. If one of the waiters is locked, it changes no job.
+func (b *bulk) commit(ctx context.Context, f *listing.Filter, ids, waiters []int64) (skipped []int64, err error) {
+	var n, asked int
+	began := time.Now()
+	all := append([]pg.Statement{f.Lock(ids, waiters, b.changes, b.deletes, &skipped)}, b.first...)
+	if b.deletes {
+		all = append(all, pg.Statement{SQL: cancelKeyedSQL})
+	}
+	all = append(all, pg.Statement{SQL: b.sql, Args: b.args, Rows: pg.Scan(&n, &asked)})
+	if b.count != "" {
+		all = append(all, pg.Statement{SQL: b.count, Rows: pg.Scan(&n)})
+	}
+	if err := b.q.pool.Try(ctx, append(all, b.also...)...); err != nil {
+		return nil, err
+	}
+	b.n += n
+	b.after()
+	loop.Sleep(time.Since(began)/2, ctx.Done()) // leaves the server to the workers
+	return skipped, nil
 }
 
 // isTaken reports whether another transaction has the row or the key of a job. The codes are lock_not_available and
@@ -298,9 +359,11 @@ select count(*), (select count(asked.answer) from asked) from w`
 // oldest dead letters that the filter selects, at most limit. If limit is zero or negative, there is no limit. An
 // empty filter selects all dead letters.
 //
-// If the filter's Status is StatusCancelled, Redrive takes cancelled jobs instead. It changes them in the order of their
-// ids, so that Sequence and After keep their order. With Family, it changes the newest first, so that parents wait for their
-// children. Any Status other than these two is a *PayloadError.
+// If the filter's Status is StatusCancelled, Redrive takes cancelled jobs instead. Any Status other than these two is a
+// *PayloadError.
+//
+// Parents follow the other jobs, so that they wait for their children again. Cancelled jobs with Sequence or After come
+// last, in the order of their ids. A limit takes the first jobs of this order.
 //
 // Redrive takes only jobs that had ended before it began, and each of them once. It skips a job if an unfinished job
 // has its idempotency key, or if another transaction keeps the row or the key locked; see CancelAll. If the database
@@ -324,14 +387,7 @@ func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err er
 	if f.Limit > 0 && (limit <= 0 || f.Limit < limit) {
 		limit = f.Limit
 	}
-	b := &bulk{q: q, call: "redrive", changes: `j.finished_at is not null`, sql: redriveSQL, args: []any{int32(q.notify)}, after: q.Wake, limit: limit}
-	if f.Status == StatusCancelled { // the order of their ends is that of CancelAll
-		b.sort = func(ids []int64) {
-			if slices.Sort(ids); f.Family != 0 {
-				slices.Reverse(ids)
-			}
-		}
-	}
+	b := &bulk{q: q, call: "redrive", changes: `j.finished_at is not null`, reopens: true, sql: redriveSQL, args: []any{int32(q.notify)}, after: q.Wake, limit: limit}
 	if b.also, err = q.reopen(ctx, listing.Locked); err != nil {
 		return 0, fmt.Errorf("rebase: redrive: %w", err)
 	}
@@ -382,10 +438,14 @@ select count(*) + (select count(*) from keyed where keyed.done), (select count(t
 // job, CancelAll cancels both, provided that the filter selects the enqueue's Lane and Meta. A filter by status, error,
 // payload, family or sequence, or by ids alone, selects only the running job, unless it also has an IdempotencyKey.
 //
+// CancelAll ends each job before the jobs that it waits for, so it starts none of the selected jobs: a sequence ends from its last
+// job, and a parent ends before its children. Such jobs follow all others, and change only after CancelAll has listed all
+// jobs. A Limit takes the first jobs of this order.
+//
 // CancelAll takes only jobs that existed when it began. It returns to jobs that another transaction has locked, and logs
-// a warning if some stay locked for a second. With Family, it also leaves the descendants of such a job. If the
-// database refuses to change a job, the others are still cancelled, and the error names the job. Each commit covers at
-// most 500 jobs. If ctx ends, committed changes remain.
+// a warning if some stay locked for a second. If the database rejects the change of a job, CancelAll continues, and the
+// error names the job. In both cases, the jobs that such a job waits for also stay. Each commit covers at most 500 jobs.
+// If ctx ends, committed changes remain.
 func (q *Queue) CancelAll(ctx context.Context, f Filter, reason string) (int, error) {
 	l, from, _, err := q.selected(ctx, "cancel", f, StatusPending, StatusRunning)
 	if err != nil {

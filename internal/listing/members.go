@@ -31,9 +31,9 @@ select d.id
 from unnest($1::bigint[]) p (id)
 cross join lateral (select d.id from rebase.details d where d.parent = p.id offset 0) d`
 
-// Generation returns the children of the parents, which belong to the family of root. The result never contains root: any id is
+// generation returns the children of the parents, which belong to the family of root. The result never contains root: any id is
 // accepted as a parent, so the links can form a cycle.
-func Generation(ctx context.Context, pool pg.Pool, root int64, parents []int64) (children []int64, err error) {
+func generation(ctx context.Context, pool pg.Pool, root int64, parents []int64) (children []int64, err error) {
 	for part := range slices.Chunk(parents, stretch) {
 		ids, err := readIDs(ctx, pool, childrenSQL, part)
 		if err != nil {
@@ -71,7 +71,7 @@ func (f *Filter) members(ctx context.Context, pool pg.Pool) ([]int64, error) {
 		return ids, err
 	}
 	named, err := f.named(ctx, pool)
-	return Among(named, ids), err
+	return among(named, ids), err
 }
 
 // named returns the ids that IDs, Parent and Family select, in ascending order.
@@ -81,12 +81,12 @@ func (f *Filter) named(ctx context.Context, pool pg.Pool) (ids []int64, err erro
 		var family []int64
 		for level := []int64{f.Family}; len(level) > 0; {
 			family = append(family, level...)
-			if level, err = Generation(ctx, pool, f.Family, level); err != nil {
+			if level, err = generation(ctx, pool, f.Family, level); err != nil {
 				return nil, err
 			}
 		}
 		if f.IDs != nil {
-			family = Among(family, ids)
+			family = among(family, ids)
 		}
 		ids = family
 	}
@@ -100,8 +100,8 @@ func (f *Filter) named(ctx context.Context, pool pg.Pool) (ids []int64, err erro
 	return slices.Compact(ids), err
 }
 
-// Among returns those of the ids that are in sorted. The result is not nil.
-func Among(ids, sorted []int64) []int64 {
+// among returns those of the ids that are in sorted. The result is not nil.
+func among(ids, sorted []int64) []int64 {
 	found := []int64{}
 	for _, id := range ids {
 		if _, ok := slices.BinarySearch(sorted, id); ok {

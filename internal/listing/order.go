@@ -1,0 +1,230 @@
+package listing
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// The end of a job releases the jobs that wait for it. So an operation ends each job before the jobs that it waits for, and makes
+// jobs pending again in the reverse order.
+//
+// Ids give this order without a search of the graph. A follower is a job that waits for Sequence or After. It waits only for older jobs,
+// or for the head of its sequence. A parent waits only for newer jobs, and a child is never a follower. So the followers end first, from
+// the newest. The other jobs end after them, from the oldest.
+
+// Links are the relations of a job that determine its place in an Order.
+type Links struct {
+	Linked bool // the job must not change before the operation has listed all its jobs
+
+	follower bool
+	sequence string
+	after    []int64
+	parent   int64
+}
+
+// An Order sorts the jobs of one operation. The zero Order links no jobs.
+type Order struct {
+	columns string // of the job j: the fields of Links
+	reopens bool   // the operation makes finished jobs pending
+	links   map[int64]Links
+	parents map[int64]bool // of the jobs in links
+}
+
+// These expressions rely on the primary keys, on dependencies_awaited and on details_parent. Only a detailed job has rows in
+// rebase.details and rebase.conditions, but a pass marks an awaited job later.
+const (
+	placedSequenceSQL = `case when j.detailed then (select c.sequence from rebase.conditions c where c.id = j.id and c.place is not null) end`
+	openAfterSQL      = `case when j.detailed and j.finished_at is null then (select c.after from rebase.conditions c where c.id = j.id) end`
+	followsSQL        = `case when j.detailed then (
+    select coalesce(c.place > 0, c.after is not null and j.finished_at is null) from rebase.conditions c where c.id = j.id) end`
+	followedSQL = `case when j.detailed and j.status = 'cancelled' then (
+    select c.sequence is not null or c.after is not null from rebase.conditions c where c.id = j.id) end`
+	awaitedSQL     = `(select true from rebase.dependencies e where e.awaited = j.id and e.outcome is null limit 1)`
+	openParentSQL  = `case when j.detailed then (select d.parent from rebase.details d where d.id = j.id and not d.ended) end`
+	waitsSQL       = `case when j.detailed then (select d.waits from rebase.details d where d.id = j.id) end`
+	hasChildrenSQL = `(select true from rebase.details d where d.parent = j.id limit 1)`
+	inFamilySQL    = `(select d.waits or d.parent is not null from rebase.details d where d.id = j.id)`
+)
+
+// linkColumns are SQL expressions for the fields of Links. A job is also linked if it is a follower, or has a sequence or a parent.
+type linkColumns struct{ linked, follower, sequence, after, parent string }
+
+func (c linkColumns) sql() string {
+	return cmp.Or(c.linked, `false`) + `, ` + cmp.Or(c.follower, `false`) + `, ` + cmp.Or(c.sequence, `''`) + `, ` +
+		cmp.Or(c.after, `null::bigint[]`) + `, ` + cmp.Or(c.parent, `0`)
+}
+
+// Ending returns the order in which jobs are cancelled or deleted.
+func Ending(ctx context.Context, pool pg.Pool) (*Order, error) {
+	access, err := schema.AccessOf(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	c := linkColumns{linked: `false`}
+	if access.Can("select", schema.Details) {
+		c.linked = waitsSQL
+		c.parent = openParentSQL
+	}
+	if access.Can("select", schema.Conditions) {
+		c.linked += ` or ` + awaitedSQL
+		c.follower = followsSQL
+		c.sequence = placedSequenceSQL
+		c.after = openAfterSQL
+	} else {
+		c.follower = possibleFollower(access, `j.finished_at is null`)
+	}
+	return &Order{columns: c.sql()}, nil
+}
+
+// Reopening returns the order in which dead letters and cancelled jobs are made pending. A dead letter keeps its place in its
+// sequence, so only a cancelled job counts as a follower.
+func Reopening(ctx context.Context, pool pg.Pool) (*Order, error) {
+	access, err := schema.AccessOf(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	var c linkColumns
+	if access.Can("select", schema.Details) {
+		c.linked = hasChildrenSQL
+	}
+	if access.Can("select", schema.Conditions) {
+		c.follower = followedSQL
+	} else {
+		c.follower = possibleFollower(access, `j.status = 'cancelled'`)
+	}
+	return &Order{columns: c.sql(), reopens: true}, nil
+}
+
+// possibleFollower is for a role that cannot read the conditions. It selects the jobs with the status that may be followers.
+func possibleFollower(access schema.Access, status string) string {
+	switch {
+	case !access.Has(schema.Conditions):
+		return `false`
+	case access.Can("select", schema.Details):
+		return `j.detailed and ` + status + ` and ` + inFamilySQL + ` is not true`
+	}
+	return `j.detailed and ` + status
+}
+
+// Reader returns a reader of the links of jobs.
+func (o *Order) Reader(size int) Reader[Links] {
+	return Reader[Links]{Size: size, Columns: cmp.Or(o.columns, linkColumns{}.sql()), Read: readLinks}
+}
+
+func readLinks(rows pgx.Rows, first int) (Links, error) {
+	r := pg.NewRow(rows, first)
+	var l Links
+	l.Linked = r.Bool()
+	l.follower = r.Bool()
+	l.sequence = r.Text(nil)
+	r.Scan(&l.after)
+	l.parent = r.Int()
+	l.Linked = l.Linked || l.follower || l.sequence != "" || l.parent != 0
+	return l, r.Err
+}
+
+// Add records the links of a job, and reports whether the job is new.
+func (o *Order) Add(id int64, l Links) bool {
+	if o.links == nil {
+		o.links = map[int64]Links{}
+		o.parents = map[int64]bool{}
+	}
+	_, known := o.links[id]
+	o.links[id] = l
+	o.parents[l.parent] = true
+	return !known
+}
+
+// Sort puts the jobs into the order in which the operation must change them.
+func (o *Order) Sort(ids []int64) {
+	if len(o.links) == 0 {
+		return
+	}
+	for i, id := range ids { // negated, followers come first and the newest leads
+		if o.links[id].follower {
+			ids[i] = -id
+		}
+	}
+	slices.Sort(ids)
+	for i, id := range ids {
+		ids[i] = max(id, -id)
+	}
+	if o.reopens {
+		slices.Reverse(ids)
+	}
+}
+
+// Waiters returns those of the jobs that may be released if a later job of the order ends without them.
+func (o *Order) Waiters(ids []int64) (waiters []int64) {
+	if o.reopens {
+		return nil
+	}
+	for _, id := range ids {
+		if o.links[id].follower || o.parents[id] {
+			waiters = append(waiters, id)
+		}
+	}
+	return waiters
+}
+
+// SortForEnding puts the linked ones of the jobs into the order of Ending. They follow the other jobs, which keep their order.
+func SortForEnding(ctx context.Context, pool pg.Pool, ids []int64) ([]int64, error) {
+	o, err := Ending(ctx, pool)
+	if err != nil {
+		return nil, err
+	}
+	var linked []int64
+	for row, err := range Read(ctx, pool, &Filter{IDs: ids}, nil, o.Reader(memberPage)) {
+		if err != nil {
+			return nil, err
+		}
+		if row.Job.Linked && o.Add(row.Place.ID, row.Job) {
+			linked = append(linked, row.Place.ID)
+		}
+	}
+	o.Sort(linked)
+	others := slices.DeleteFunc(slices.Clone(ids), func(id int64) bool { return o.links[id].Linked })
+	return append(others, linked...), nil
+}
+
+// A Remainder contains the jobs that an operation has not ended. The jobs that they wait for must also stay.
+type Remainder struct {
+	order     *Order
+	jobs      map[int64]bool
+	awaited   map[int64]bool
+	sequences map[string]bool
+}
+
+// Remainder returns an empty Remainder.
+func (o *Order) Remainder() *Remainder {
+	return &Remainder{order: o, jobs: map[int64]bool{}, awaited: map[int64]bool{}, sequences: map[string]bool{}}
+}
+
+// Add records that the jobs stay.
+func (r *Remainder) Add(ids ...int64) {
+	for _, id := range ids {
+		l := r.order.links[id]
+		r.jobs[id] = true
+		if l.sequence != "" {
+			r.sequences[l.sequence] = true
+		}
+		for _, awaited := range l.after {
+			r.awaited[awaited] = true
+		}
+	}
+}
+
+// Has reports whether the job stays.
+func (r *Remainder) Has(id int64) bool { return r.jobs[id] }
+
+// WaitsFor reports whether a job that stays waits for this one, which must be later in the order.
+func (r *Remainder) WaitsFor(id int64) bool {
+	l := r.order.links[id]
+	return r.awaited[id] || r.sequences[l.sequence] || r.jobs[l.parent]
+}
