@@ -84,23 +84,45 @@ func TimedOut(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)
 }
 
-// narrowed is the maximum number of jobs that an action changes if the database cannot apply the selection alone.
+// Linked reports whether a job may wait for another one, or belongs to a parent. An operation must get such jobs in one call, because
+// it chooses their order.
+func Linked(j *rebase.Job) bool {
+	related := j.Sequence != "" || len(j.After) > 0 || j.Parent != 0 || j.Parked()
+	return related && j.Status != rebase.StatusSucceeded
+}
+
+// narrowed is the maximum number of jobs that an action changes if the database cannot apply the selection alone. It does not
+// apply to linked jobs.
 const narrowed = 1000
 
 // Narrow returns the filter for an action. It replaces a selection by the ids of its jobs if it has a State, or if Redact may hide
 // the text that it searches. If more is true, the ids may not be all.
 func (r *Reader) Narrow(ctx context.Context, f Selection) (_ rebase.Filter, more bool, err error) {
 	texts := f.Lane+f.Sequence+f.IdempotencyKey+f.EventKey+f.PayloadContains+f.ErrorContains != "" || f.Meta != nil
-	if f.State == "" && (r.Redact == nil || !texts) {
+	mayBeHidden := r.Redact != nil && texts
+	if f.State == "" && !mayBeHidden {
 		return f.Filter, false, nil
 	}
-	s := new(Found)
-	if err := r.Search(ctx, s, f, narrowed); err != nil {
-		return f.Filter, false, err
+	byID := rebase.Filter{IDs: []int64{}, Status: f.Status, Family: f.Family, Sequence: f.Sequence}
+	linked := false
+	for {
+		s := new(Found)
+		err := r.Search(ctx, s, f, narrowed)
+		if err != nil && linked && TimedOut(ctx, err) {
+			return byID, true, nil
+		}
+		if err != nil {
+			return f.Filter, false, err
+		}
+		for _, j := range s.Jobs {
+			byID.IDs = append(byID.IDs, j.ID)
+			linked = linked || Linked(j)
+		}
+		more = s.Next != ""
+		timedOut := s.Last != 0
+		if !more || !linked || timedOut {
+			return byID, more, nil
+		}
+		f.Cursor = s.Next
 	}
-	ids := []int64{}
-	for _, j := range s.Jobs {
-		ids = append(ids, j.ID)
-	}
-	return rebase.Filter{IDs: ids, Status: f.Status, Family: f.Family, Sequence: f.Sequence}, s.Next != "", nil
 }

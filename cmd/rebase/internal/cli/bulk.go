@@ -15,6 +15,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/listing"
+	"github.com/rebasejobs/rebase/internal/selection"
 )
 
 // The commands that change the jobs that a filter selects. Such a command searches for the jobs, shows their number and some of
@@ -60,55 +61,86 @@ const (
 // found are the jobs that a search has found.
 type found struct {
 	ids      []int64
-	parents  []int64 // that wait for their children
+	parents  []int64 // the jobs that wait for their children
+	linked   bool    // some of the jobs may wait for each other
 	tasks    map[string]int
 	examples []*rebase.Job
-	batches  []rebase.Filter // each selects its jobs by id, and has the conditions of the search
+	groups   []rebase.Filter // one for each status; each selects its jobs by id, and has the conditions of the search
 }
 
-func (b *bulk) find(ctx context.Context, s *search, limit int) (*found, error) {
-	f := &found{tasks: map[string]int{}}
+// find searches for the next jobs. If patient, it continues a search for linked jobs that takes too long, because these must change together.
+func (b *bulk) find(ctx context.Context, s *search, limit int, patient bool) (*found, error) {
+	f := &found{tasks: map[string]int{}, linked: s.Filter.Family != 0}
 	wanted := s.flags.Wanted()
 	// If the command takes all statuses, a job may change from one to another. For Redrive, no status means only dead letters.
 	every := b.name != "redrive" && (wanted[0] == "" || len(wanted) == len(b.statuses))
 	seen := map[int64]bool{} // a job that is postponed during the search appears again
-	err := s.Each(ctx, limit, func(j *rebase.Job) error {
+	visit := func(j *rebase.Job) error {
 		if seen[j.ID] {
 			return nil
 		}
 		seen[j.ID] = true
-		if j.WaitsForChildren() {
-			f.parents = append(f.parents, j.ID)
-		}
-		f.ids = append(f.ids, j.ID)
-		f.tasks[j.Task]++
-		if len(f.examples) < bulkExamples {
-			f.examples = append(f.examples, j)
-		}
+		f.add(j)
 		status := j.Status
 		if every {
 			status = ""
 		}
-		f.batches = b.batched(f.batches, s.Filter, status, j.ID)
+		f.groups = b.grouped(f.groups, s.Filter, status, j.ID)
 		return nil
-	})
-	return f, err
+	}
+	for {
+		place := s.Filter.Cursor
+		err := s.Each(ctx, max(limit-len(f.ids), 0), visit)
+		advanced := database.TooLong(err) && s.Filter.Cursor != place
+		complete := limit > 0 && len(f.ids) >= limit
+		if !patient || !f.linked || !advanced || complete {
+			return f, err
+		}
+	}
 }
 
-// batched adds a job to the last batch, or to a new one with the conditions of the search. A batch has one status, which the library
-// checks again. Pending jobs are found first, so no later batch can start one of them.
-func (b *bulk) batched(batches []rebase.Filter, search rebase.Filter, status rebase.Status, id int64) []rebase.Filter {
-	// The library must get these jobs together, because it chooses their order.
-	whole := search.Family != 0 || search.Sequence != "" || b.name == "redrive" && status == rebase.StatusCancelled
-	if n := len(batches); n > 0 && batches[n-1].Status == status && (whole || len(batches[n-1].IDs) < bulkBatch) {
-		batches[n-1].IDs = append(batches[n-1].IDs, id)
-		return batches
+func (f *found) add(j *rebase.Job) {
+	f.ids = append(f.ids, j.ID)
+	f.tasks[j.Task]++
+	f.linked = f.linked || selection.Linked(j)
+	if j.WaitsForChildren() {
+		f.parents = append(f.parents, j.ID)
 	}
-	search.Status, search.IDs, search.Limit, search.Cursor = status, []int64{id}, 0, ""
-	if b.name == "delete" && len(batches) > 0 {
-		search.Family = 0 // an earlier batch may delete the links of the family
+	if len(f.examples) < bulkExamples {
+		f.examples = append(f.examples, j)
 	}
-	return append(batches, search)
+}
+
+// grouped adds a job to the last group, or to a new one with the conditions of the search. A group has one status, which the library
+// checks again. Pending jobs are found first, so no later group can start one of them.
+func (b *bulk) grouped(groups []rebase.Filter, search rebase.Filter, status rebase.Status, id int64) []rebase.Filter {
+	if n := len(groups); n > 0 && groups[n-1].Status == status {
+		groups[n-1].IDs = append(groups[n-1].IDs, id)
+		return groups
+	}
+	search.Status = status
+	search.IDs = []int64{id}
+	search.Limit = 0
+	search.Cursor = ""
+	if b.name == "delete" && len(groups) > 0 {
+		search.Family = 0 // an earlier group may delete the links of the family
+	}
+	return append(groups, search)
+}
+
+// batches returns the filters for the calls of the library. The library must get linked jobs together, because it chooses their order.
+func (f *found) batches() (batches []rebase.Filter) {
+	if f.linked {
+		return f.groups
+	}
+	for _, group := range f.groups {
+		for ids := range slices.Chunk(group.IDs, bulkBatch) {
+			batch := group
+			batch.IDs = ids
+			batches = append(batches, batch)
+		}
+	}
+	return batches
 }
 
 func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Filter) error {
@@ -117,7 +149,7 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 		return err
 	}
 	parked := b.restrict(s)
-	f, err := b.find(ctx, s, flags.Limit)
+	f, err := b.find(ctx, s, flags.Limit, a.yes && !a.dryRun)
 	switch {
 	case err != nil && (s.Last == nil || s.Filter.Family != 0 || !database.TooLong(err)):
 		return err
@@ -215,7 +247,7 @@ func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (tota
 			return total, n, refused
 		}
 		place := s.Filter.Cursor
-		f, err = b.find(ctx, s, max(limit-n, 0))
+		f, err = b.find(ctx, s, max(limit-n, 0), true)
 		if err != nil && (!database.TooLong(err) || s.Filter.Cursor == place) {
 			return total, n, errors.Join(err, refused)
 		}
@@ -227,7 +259,7 @@ func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (tota
 func (a *app) changeFound(ctx context.Context, b *bulk, s *search, f *found) (n int, refused error) {
 	bar := a.Bar()
 	defer bar.Clear()
-	for i, batch := range f.batches {
+	for i, batch := range f.batches() {
 		if i > 0 {
 			bar.Show(float64(n)/float64(len(f.ids)), fmt.Sprintf("%s of %s %s", terminal.Number(n), terminal.Number(len(f.ids)), b.done))
 		}

@@ -122,6 +122,11 @@ func (a *app) change(ctx context.Context, d *database.DB, c change, args []strin
 			return err
 		}
 	}
+	if c.ends() && len(ids) > 1 {
+		if ids, err = d.SortForEnding(ctx, ids); err != nil {
+			return err
+		}
+	}
 	code := exit.OK
 	for _, id := range ids {
 		err := a.changeOne(ctx, d, c, id)

@@ -69,6 +69,13 @@ func (d *DB) Children(ctx context.Context, id int64) (listing.Children, error) {
 	return listing.CountChildren(ctx, pg.Pool{Pool: d.Pool}, id)
 }
 
+// SortForEnding returns the jobs in an order in which the end of one starts none of the others.
+func (d *DB) SortForEnding(ctx context.Context, ids []int64) ([]int64, error) {
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	return listing.SortForEnding(ctx, pg.Pool{Pool: d.Pool}, ids)
+}
+
 // Dependents returns the jobs that a worker cancels if the given jobs are cancelled or deleted.
 func (d *DB) Dependents(ctx context.Context, ids []int64) (dependents []int64, capped bool, err error) {
 	ctx, cancel := d.Limit(ctx)

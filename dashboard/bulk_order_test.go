@@ -1,0 +1,19 @@
+package dashboard_test
+
+import (
+	"net/url"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+)
+
+// The database cannot apply a state, so the dashboard passes ids. With only the first 1,000, the action would start the next job.
+func TestAnActionOnAStateTakesAllJobsOfASequence(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.EnqueueMany("a", 1010, &rebase.EnqueueOptions{Sequence: "s"})
+	s.confirm("confirm?do=cancel&of=" + url.QueryEscape("task=a&status=pending&state=scheduled"))
+	require.Zero(t, s.Count(`status = 'pending'`))
+}
