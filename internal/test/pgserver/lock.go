@@ -3,7 +3,6 @@
 package pgserver
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,20 +11,30 @@ import (
 	"time"
 )
 
-// Lock creates a file and waits for its exclusive lock, until ctx ends. Closing the file releases the lock.
-func Lock(ctx context.Context, path string) (*os.File, error) {
+// TryLock creates a file and takes its exclusive lock. Closing the file releases the lock. If another process holds the lock,
+// the error matches syscall.EWOULDBLOCK.
+func TryLock(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
 	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", path, err), f.Close())
+	}
+	return f, nil
+}
+
+// Lock is like TryLock, but waits for the lock until ctx ends.
+func Lock(ctx context.Context, path string) (*os.File, error) {
 	for {
-		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-		if err == nil {
-			return f, nil
+		f, err := TryLock(path)
+		if !errors.Is(err, syscall.EWOULDBLOCK) {
+			return f, err
 		}
-		if ctx.Err() != nil || !errors.Is(err, syscall.EWOULDBLOCK) {
-			return nil, errors.Join(fmt.Errorf("lock %s: %w", path, cmp.Or(ctx.Err(), err)), f.Close())
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("lock %s: %w", path, ctx.Err())
+		case <-time.After(20 * time.Millisecond):
 		}
-		time.Sleep(20 * time.Millisecond)
 	}
 }

@@ -13,4 +13,6 @@ type run struct{}
 
 func currentRun() (run, bool) { return run{}, false }
 
-func (run) server(context.Context) (string, error) { return "", errors.ErrUnsupported }
+func (run) server(context.Context) (string, func() error, error) {
+	return "", nil, errors.ErrUnsupported
+}

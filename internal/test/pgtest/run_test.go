@@ -129,19 +129,19 @@ func requireGone(t *testing.T, port uint16) {
 	require.Eventually(t, func() bool { return !listening(port) }, 30*time.Second, 20*time.Millisecond)
 }
 
-func TestBinariesOfOneRunShareAServerThatDiesWithTheRun(t *testing.T) {
+func TestBinariesThatRunTogetherHaveSeparateServersThatEndWithTheRun(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	needsBinaries(t)
-	// Two at the same time, as go test does with packages.
-	run := startChild(t, nil, fakeGo(t), "-c", `"$0" "$@" & "$0" "$@"; wait`, os.Args[0])
+	// Two at the same time, as go test does with packages. Both wait for the end of the shell's input.
+	run := startChild(t, nil, fakeGo(t), "-c", `exec 3<&0; "$0" "$@" <&3 & "$0" "$@"; wait`, os.Args[0])
 	first, second := run.url(t), run.url(t)
-	require.Equal(t, first.Port, second.Port)
-	require.NotEqual(t, first.Database, second.Database)
+	require.NotEqual(t, first.Port, second.Port)
 	require.Len(t, runDirs(t, run.cmd.Process.Pid), 1)
 
 	require.NoError(t, run.cmd.Process.Kill(), "SIGKILL, as a timeout of CI does")
 	requireGone(t, first.Port)
+	requireGone(t, second.Port)
 	require.Eventually(t, func() bool { return len(runDirs(t, run.cmd.Process.Pid)) == 0 }, 30*time.Second, 20*time.Millisecond)
 	require.NoError(t, run.input.Close())
 }

@@ -1,13 +1,13 @@
 //go:build unix
 
-// One server for all test binaries of a `go test` run. They are separate
-// processes, at the same time and one after the other. They have the same
-// parent, the go command. So the run is keyed by the parent's pid and start
-// time, and the server's owner is the parent: it lives as long as the run does,
-// even if the run is killed.
+// The servers of a `go test` run. A test binary has a server to itself, so that the open transactions, the locks and the
+// connections of one package do not affect another. When the binary ends, the next one gets its server, because starting a
+// server takes longer than the tests of many packages. A run thus has as many servers as it runs packages at the same time.
 //
-// The run's directory holds a lock file and the server's address. The process
-// that gets the lock and finds no address starts the server.
+// The binaries have the same parent, the go command. So the run is keyed by the parent's pid and start time, and the
+// parent owns the servers: they end with the run, even if the run is killed.
+//
+// The run's directory has a lock file and an address for each server. A binary holds one of these locks until it ends.
 
 package pgtest
 
@@ -61,28 +61,46 @@ func commandName(pid int) string {
 	return filepath.Base(strings.TrimSpace(string(out)))
 }
 
-// server returns the address of the run's server and starts it if no process has.
-func (r run) server(ctx context.Context) (url string, err error) {
+// server returns the address of a server that no other binary uses until release is called or this process ends.
+func (r run) server(ctx context.Context) (url string, release func() error, err error) {
 	if err := r.makeDir(); err != nil {
-		return "", err
+		return "", nil, err
 	}
-	lock, err := pgserver.Lock(ctx, filepath.Join(r.dir, "lock"))
+	number, lock, err := r.reserve()
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
-	defer lock.Close() // gives the lock back
-	address := filepath.Join(r.dir, "url")
-	content, err := os.ReadFile(address)
+	url, err = r.address(ctx, number)
+	if err != nil {
+		return "", nil, errors.Join(err, lock.Close())
+	}
+	return url, lock.Close, nil
+}
+
+// reserve locks the first server that is not in use, and returns its number.
+func (r run) reserve() (number int, lock *os.File, err error) {
+	for number = 0; ; number++ {
+		lock, err = pgserver.TryLock(filepath.Join(r.dir, fmt.Sprint("lock-", number)))
+		if !errors.Is(err, syscall.EWOULDBLOCK) {
+			return number, lock, err
+		}
+	}
+}
+
+// address returns the address of a reserved server. It starts the server if no earlier binary has.
+func (r run) address(ctx context.Context, number int) (string, error) {
+	file := filepath.Join(r.dir, fmt.Sprint("url-", number))
+	content, err := os.ReadFile(file)
 	// The end of the line proves that its writer was not killed halfway.
 	if url, whole := strings.CutSuffix(string(content), "\n"); err == nil && whole {
 		return url, nil
 	}
-	// Not stopped by us: it is the run's.
-	url, _, err = pgserver.Any(ctx, pgserver.Config{Owner: r.pid, AlsoRemove: r.dir})
+	// The server belongs to the run, so this process does not stop it.
+	url, _, err := pgserver.Any(ctx, pgserver.Config{Owner: r.pid, AlsoRemove: r.dir})
 	if err != nil {
 		return "", err
 	}
-	return url, os.WriteFile(address, []byte(url+"\n"), 0o600)
+	return url, os.WriteFile(file, []byte(url+"\n"), 0o600)
 }
 
 // makeDir makes the run's directory, or accepts the one that is there if it is

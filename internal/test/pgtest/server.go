@@ -25,7 +25,7 @@ type server struct {
 	url      string       // of a database that exists, for making others
 	foreign  bool         // the user's: remove everything at the end
 	mainRuns bool         // Main will call close
-	stop     func() error // nil unless the server is this process's alone
+	release  func() error // stops the server, or leaves it to the run's next binary; nil if foreign
 
 	templateOnce sync.Once // guards the two below
 	templateName string
@@ -60,11 +60,11 @@ func find(ctx context.Context) (*server, error) {
 		return &server{url: url, foreign: true}, nil
 	}
 	if run, ok := currentRun(); ok {
-		url, err := run.server(ctx)
-		return &server{url: url}, err
+		url, release, err := run.server(ctx)
+		return &server{url: url, release: release}, err
 	}
 	url, stop, err := pgserver.Any(ctx, pgserver.Config{})
-	return &server{url: url, stop: stop}, err
+	return &server{url: url, release: stop}, err
 }
 
 // close takes back what this process alone has made on or for the server.
@@ -78,8 +78,8 @@ func (s *server) close() error {
 			err = s.drop(ctx, s.templateName)
 		}
 	}
-	if s.stop != nil {
-		err = errors.Join(err, s.stop())
+	if s.release != nil {
+		err = errors.Join(err, s.release())
 	}
 	return err
 }
