@@ -152,14 +152,18 @@ func (r *Rig) Ends(id int64, status rebase.Status) *rebase.Job {
 	return r.Job(id)
 }
 
-// Until polls until ok returns true. Use it for a condition that only the table or a counter shows.
+// Until polls until ok returns true. Use it for a condition that only the table or a counter shows. The pauses grow with the
+// wait, so that the queries of tests that wait do not slow down those that work.
 func (r *Rig) Until(ok func() bool, format string, args ...any) {
 	r.T.Helper()
-	for deadline := time.Now().Add(Patience); !ok(); {
-		require.Truef(r.T, time.Now().Before(deadline), "waited in vain until "+format, args...)
+	began := time.Now()
+	for !ok() {
+		waited := time.Since(began)
+		require.Lessf(r.T, waited, Patience, "waited in vain until "+format, args...)
+		pause := min(5*time.Millisecond+waited/8, 50*time.Millisecond)
 		select {
 		case <-r.T.Context().Done():
-		case <-time.After(5 * time.Millisecond):
+		case <-time.After(pause):
 		}
 	}
 }

@@ -61,9 +61,28 @@ func (r *Rig) Drowsy(opts *rebase.WorkerOptions, tasks ...string) *Sleeper {
 	return s
 }
 
+// Sleeps waits until the worker is asleep, as WaitForSleep does.
 func (s *Sleeper) Sleeps() {
 	s.R.T.Helper()
-	s.R.Until(s.Asleep, "the worker is asleep")
+	s.R.WaitForSleep(s.Worker)
+}
+
+// WaitForSleep waits until the worker holds its locks and has polled since it took them.
+//
+// The worker continues to poll until all older transactions of the server have ended, including those of other tests.
+// Such a poll can hide a lost wake-up, so WaitForSleep also waits for that, but only for a second. A test that requires
+// that the worker does not poll calls pgtest.Alone, and waits for Asleep.
+func (r *Rig) WaitForSleep(w *rebase.Worker) {
+	r.T.Helper()
+	inside := stepper.Of(w)
+	began := time.Now()
+	r.Until(func() bool {
+		if inside.Asleep() {
+			return true
+		}
+		polled := inside.Locked() && inside.UntilLook() > 0
+		return polled && time.Since(began) > time.Second
+	}, "the worker is asleep")
 }
 
 // Reaps makes the worker take back the jobs of all expired claims. One request is not enough, because a heartbeat or a turn of

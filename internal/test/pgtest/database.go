@@ -1,6 +1,5 @@
-// Making and dropping databases. Every step uses a connection of its own to the
-// maintenance database: connecting costs a few milliseconds, and nothing is left
-// open that a leak test would find.
+// Making and dropping databases. The connections that do this are reused, because a new backend costs as much as the
+// statement. They have no goroutines, so a leak test does not find them.
 
 package pgtest
 
@@ -68,11 +67,38 @@ func (s *server) drop(ctx context.Context, name string) error {
 
 // admin runs f with a connection to the database that s.url names.
 func (s *server) admin(ctx context.Context, f func(*pgx.Conn) error) error {
-	conn, err := pgx.Connect(ctx, s.url)
+	conn, err := s.connect(ctx)
 	if err != nil {
 		return fmt.Errorf("pgtest: %w", err)
 	}
-	return errors.Join(f(conn), conn.Close(context.WithoutCancel(ctx)))
+	if err := f(conn); err != nil {
+		return errors.Join(err, conn.Close(context.WithoutCancel(ctx)))
+	}
+	select {
+	case s.idle <- conn:
+		return nil
+	default:
+		return conn.Close(context.WithoutCancel(ctx))
+	}
+}
+
+// connect returns an idle connection, or else a new one.
+func (s *server) connect(ctx context.Context) (*pgx.Conn, error) {
+	select {
+	case conn := <-s.idle:
+		return conn, nil
+	default:
+		return pgx.Connect(ctx, s.url)
+	}
+}
+
+// disconnect closes the idle connections.
+func (s *server) disconnect(ctx context.Context) (err error) {
+	for len(s.idle) > 0 {
+		conn := <-s.idle
+		err = errors.Join(err, conn.Close(ctx))
+	}
+	return err
 }
 
 // persist executes a statement that fails while another session is connected to

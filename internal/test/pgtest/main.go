@@ -9,10 +9,14 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"strconv"
 	"testing"
 
 	"go.uber.org/goleak"
 )
+
+// parallelTests is the default of -parallel.
+const parallelTests = 12
 
 // Main runs the tests and ends the process with their exit code, or with 1 if
 // they passed but goroutines or files of the server remain.
@@ -27,9 +31,11 @@ func Main(m *testing.M, leaks ...string) {
 	chosen := false
 	flag.Visit(func(f *flag.Flag) { chosen = chosen || f.Name == "test.parallel" })
 	if !chosen {
-		_ = flag.Set("test.parallel", "12") // a number is valid
+		_ = flag.Set("test.parallel", strconv.Itoa(parallelTests)) // a number is valid
 	}
 	mainRuns.Store(true)
+	// A wait for other packages must not count against the deadline of a test.
+	_, _ = reserved() // the first test that needs a server reports the error
 	code := m.Run()
 	if s := started.Load(); s != nil {
 		if err := s.close(); err != nil {
@@ -51,21 +57,34 @@ func Main(m *testing.M, leaks ...string) {
 	os.Exit(code)
 }
 
-// Proofs is Main for packages whose tests take minutes, because they kill processes and wait for leases. They run in ./check, and
-// if -run chooses some of them.
+// Proofs is Main for packages whose tests all take long, for example because they kill processes and wait for leases. They
+// run in ./check, and if -run chooses some of them.
 func Proofs(m *testing.M) {
 	flag.Parse()
-	if os.Getenv("REBASE_CHECK") == "" && flag.Lookup("test.run").Value.String() == "" {
-		fmt.Println("skipped: these tests take minutes, and run in ./check")
+	if !Thorough() {
+		fmt.Println("skipped: these tests take long, and run in ./check")
 		os.Exit(0)
 	}
 	Main(m)
 }
 
-// InCheck skips a test that takes long, except in ./check and if -run chooses it.
+// InCheck skips a test that is slow or statistical, except in ./check and if -run chooses it.
 func InCheck(t testing.TB) {
 	t.Helper()
-	if os.Getenv("REBASE_CHECK") == "" && flag.Lookup("test.run").Value.String() == "" {
-		t.Skip("takes long, and runs in ./check")
+	if !Thorough() {
+		t.Skip("runs in ./check")
 	}
+}
+
+// Thorough reports whether the tests of ./check run.
+func Thorough() bool {
+	chosen := flag.Lookup("test.run").Value.String() != ""
+	return chosen || os.Getenv("REBASE_CHECK") != ""
+}
+
+// Alone replaces t.Parallel in a test that needs the server to itself. The open transactions of other databases keep dead
+// rows visible and workers polling, and their changes of the catalog make sessions read it again. A test that is not parallel
+// is alone, because each package has its own server. If the test also calls t.Parallel, it panics.
+func Alone(t testing.TB) {
+	t.Setenv("REBASE_TEST_ALONE", "1") // package testing forbids this in a parallel test
 }

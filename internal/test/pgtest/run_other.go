@@ -9,10 +9,8 @@ import (
 	"errors"
 )
 
-type run struct{}
+type place struct{}
 
-func currentRun() (run, bool) { return run{}, false }
+func reserve() (*place, error) { return nil, nil }
 
-func (run) server(context.Context) (string, func() error, error) {
-	return "", nil, errors.ErrUnsupported
-}
+func (*place) server(context.Context) (string, error) { return "", errors.ErrUnsupported }

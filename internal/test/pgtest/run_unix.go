@@ -19,9 +19,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 )
@@ -61,42 +63,49 @@ func commandName(pid int) string {
 	return filepath.Base(strings.TrimSpace(string(out)))
 }
 
-// server returns the address of a server that no other binary uses until release is called or this process ends.
-func (r run) server(ctx context.Context) (url string, release func() error, err error) {
+// A place is the right to use one of the run's servers. The process keeps it until it ends.
+type place struct {
+	run    run
+	number int
+	lock   *os.File // never closed; the reference prevents that the garbage collector closes it
+}
+
+// reserve returns the first free place of the run, or nil if this process is not part of a run.
+//
+// There are two places for each core. Further packages wait here, because each one runs many tests at the same time: more of
+// them would finish no sooner, and would delay each other's round trips by seconds.
+func reserve() (*place, error) {
+	r, ok := currentRun()
+	if !ok {
+		return nil, nil
+	}
 	if err := r.makeDir(); err != nil {
-		return "", nil, err
+		return nil, err
 	}
-	number, lock, err := r.reserve()
-	if err != nil {
-		return "", nil, err
-	}
-	url, err = r.address(ctx, number)
-	if err != nil {
-		return "", nil, errors.Join(err, lock.Close())
-	}
-	return url, lock.Close, nil
-}
-
-// reserve locks the first server that is not in use, and returns its number.
-func (r run) reserve() (number int, lock *os.File, err error) {
-	for number = 0; ; number++ {
-		lock, err = pgserver.TryLock(filepath.Join(r.dir, fmt.Sprint("lock-", number)))
-		if !errors.Is(err, syscall.EWOULDBLOCK) {
-			return number, lock, err
+	for {
+		for number := range 2 * runtime.GOMAXPROCS(0) {
+			lock, err := pgserver.TryLock(filepath.Join(r.dir, fmt.Sprint("lock-", number)))
+			if err == nil {
+				return &place{run: r, number: number, lock: lock}, nil
+			}
+			if !errors.Is(err, syscall.EWOULDBLOCK) {
+				return nil, err
+			}
 		}
+		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// address returns the address of a reserved server. It starts the server if no earlier binary has.
-func (r run) address(ctx context.Context, number int) (string, error) {
-	file := filepath.Join(r.dir, fmt.Sprint("url-", number))
+// server returns the address of the place's server. It starts the server if no earlier binary has.
+func (p *place) server(ctx context.Context) (string, error) {
+	file := filepath.Join(p.run.dir, fmt.Sprint("url-", p.number))
 	content, err := os.ReadFile(file)
 	// The end of the line proves that its writer was not killed halfway.
 	if url, whole := strings.CutSuffix(string(content), "\n"); err == nil && whole {
 		return url, nil
 	}
 	// The server belongs to the run, so this process does not stop it.
-	url, _, err := pgserver.Any(ctx, pgserver.Config{Owner: r.pid, AlsoRemove: r.dir})
+	url, _, err := pgserver.Any(ctx, pgserver.Config{Owner: p.run.pid, AlsoRemove: p.run.dir})
 	if err != nil {
 		return "", err
 	}

@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 )
 
@@ -22,10 +24,11 @@ const findTimeout = 9 * time.Minute
 
 // server is the PostgreSQL server that this process makes its databases on.
 type server struct {
-	url      string       // of a database that exists, for making others
-	foreign  bool         // the user's: remove everything at the end
-	mainRuns bool         // Main will call close
-	release  func() error // stops the server, or leaves it to the run's next binary; nil if foreign
+	url      string         // of a database that exists, for making others
+	foreign  bool           // the user's: remove everything at the end
+	mainRuns bool           // Main will call close
+	stop     func() error   // nil unless the server ends with this process
+	idle     chan *pgx.Conn // connections to url that are not in use
 
 	templateOnce sync.Once // guards the two below
 	templateName string
@@ -51,35 +54,52 @@ var theServer = sync.OnceValue(func() *server {
 		os.Exit(1)
 	}
 	s.mainRuns = mainRuns.Load()
+	s.idle = make(chan *pgx.Conn, parallelTests)
 	started.Store(s)
 	return s
 })
 
+// reserved returns this process's place among the servers of its run. It is nil if the process needs none, or is not part
+// of a run. The first call may wait for other packages.
+var reserved = sync.OnceValues(func() (*place, error) {
+	if namedServer() != "" {
+		return nil, nil
+	}
+	return reserve()
+})
+
+func namedServer() string { return os.Getenv("REBASE_TEST_DATABASE_URL") }
+
 func find(ctx context.Context) (*server, error) {
-	if url := os.Getenv("REBASE_TEST_DATABASE_URL"); url != "" {
+	if url := namedServer(); url != "" {
 		return &server{url: url, foreign: true}, nil
 	}
-	if run, ok := currentRun(); ok {
-		url, release, err := run.server(ctx)
-		return &server{url: url, release: release}, err
+	place, err := reserved()
+	if err != nil {
+		return nil, err
+	}
+	if place != nil {
+		url, err := place.server(ctx)
+		return &server{url: url}, err
 	}
 	url, stop, err := pgserver.Any(ctx, pgserver.Config{})
-	return &server{url: url, release: stop}, err
+	return &server{url: url, stop: stop}, err
 }
 
 // close takes back what this process alone has made on or for the server.
 func (s *server) close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), dropTimeout)
+	defer cancel()
 	var err error
 	if s.foreign {
-		ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
-		defer cancel()
 		s.templateOnce.Do(func() {}) // no test makes one from here on
 		if s.templateName != "" {
 			err = s.drop(ctx, s.templateName)
 		}
 	}
-	if s.release != nil {
-		err = errors.Join(err, s.release())
+	err = errors.Join(err, s.disconnect(ctx))
+	if s.stop != nil {
+		err = errors.Join(err, s.stop())
 	}
 	return err
 }

@@ -1,6 +1,6 @@
 // The template: a database with rebase's schema, made by Migrate itself, that
 // every test's database is a copy of. On a private server there is one for all
-// processes of a run, named after the migrations' content. It is ready once
+// processes that use it in turn, named after the migrations' content. It is ready once
 // it accepts no connections. One statement sets this mark at the end, so a
 // half-made template is never used.
 //
@@ -25,9 +25,6 @@ import (
 	"github.com/rebasejobs/rebase/migrations"
 )
 
-// templateLock is the advisory lock that making a template holds.
-const templateLock = 7236_0001
-
 // template returns the template's name, or "" if there is none. The first call
 // of a process makes it, if no other process has.
 func (s *server) template() (string, error) {
@@ -45,8 +42,8 @@ func (s *server) template() (string, error) {
 	return s.templateName, s.templateErr
 }
 
-// sharedTemplate returns the private server's template, made by whichever
-// process comes first.
+// sharedTemplate returns the private server's template, which the first
+// process that uses the server makes.
 func (s *server) sharedTemplate(ctx context.Context) (string, error) {
 	hash, err := migrationsHash()
 	if err != nil {
@@ -54,10 +51,6 @@ func (s *server) sharedTemplate(ctx context.Context) (string, error) {
 	}
 	name := "rebase_template_" + hash
 	return name, s.admin(ctx, func(conn *pgx.Conn) error {
-		// Of the session: closing the connection gives it back.
-		if _, err := conn.Exec(ctx, "select pg_advisory_lock($1)", templateLock); err != nil {
-			return err
-		}
 		var ready bool
 		err := conn.QueryRow(ctx, "select exists (select from pg_database where datname = $1 and not datallowconn)", name).Scan(&ready)
 		if err != nil || ready {
