@@ -48,11 +48,11 @@ func reader(tx pgx.Tx) pg.Reader {
 
 // takeOver applies the task's enqueues with Replace or Debounce to its jobs.
 func takeOver(ctx context.Context, tx pgx.Tx, task string) error {
-	features, err := schema.FeaturesOf(ctx, tx)
-	if err != nil || !features.Replacements {
+	access, err := schema.AccessIn(ctx, tx)
+	if err != nil || !access.Features().Replacements {
 		return err
 	}
-	db := replace.DB{Mode: replace.Test, Details: features.Details, Round: func(ctx context.Context, all ...pg.Statement) error {
+	db := replace.DB{InTest: true, Access: access, Round: func(ctx context.Context, all ...pg.Statement) error {
 		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return execAll(ctx, tx, all...) })
 	}}
 	var refused error

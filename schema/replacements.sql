@@ -119,18 +119,22 @@ revoke all on function rebase.require_operator from public;
 
 -- Takes one step for the given keys: it makes their jobs or, without make, changes their waiting jobs. It does nothing unless it gets
 -- the lock. behind lists the positions of the keys that need another step, and jobs the ids of the jobs. Both are JSON.
-create or replace function rebase.apply_replacements(tasks text[], hashes bytea[], mode integer, make boolean, out locked boolean, out behind text, out jobs text)
+--
+-- Only a transaction whose jobs no other session can see may pass false for "alone", and so skip the lock.
+create or replace function rebase.apply_keys(tasks text[], hashes bytea[], mode integer, make boolean, alone boolean, out locked boolean, out behind text, out jobs text)
   language plpgsql volatile security definer
   set search_path = pg_catalog, pg_temp
 as $$
 #variable_conflict use_column
 declare
-  unused text;
+  unused   text;
+  replaced bigint[];
 begin
   perform rebase.require_operator();
 
+  -- The statements pass their results on in settings of the transaction: rebase.replace, rebase.behind, rebase.parked and rebase.replaced.
   -- The lock needs a statement of its own. With an older snapshot, an older payload could overwrite a newer one.
-  select set_config('rebase.replace', pg_try_advisory_xact_lock(7238, 0)::text, true)::boolean
+  select set_config('rebase.replace', (case when alone is false then true else pg_try_advisory_xact_lock(7238, 0) end)::text, true)::boolean
   into locked;
 
   -- The oldest rows of each key become one: the newest of them, with the earliest times and the last lane that was named.
@@ -194,6 +198,7 @@ begin
     return;
   end if;
 
+  -- The jobs that are parked for their children.
   select set_config('rebase.parked', array(
     select j.id
     from rows from (unnest($1::text[]), unnest($2::bytea[])) as u (task, hash)
@@ -247,26 +252,28 @@ begin
   from (select c.task from changed c group by c.task) t
   into jobs, unused, unused;
 
-  -- The checkpoint and the progress belong to the old payload.
-  update rebase.details d
-  set saved = null, progress = null
-  where d.id = any(current_setting('rebase.replaced')::bigint[]) and (d.saved is not null or d.progress is not null)
-  ;
+  -- The checkpoint, the progress, the steps and the waits belong to the old payload. Signals stay.
+  replaced := current_setting('rebase.replaced');
+  if replaced = '{}' then
+    return;
+  end if;
+  update rebase.details d set saved = null, progress = null where d.id = any(replaced) and (d.saved is not null or d.progress is not null);
+  delete from rebase.steps e where e.job = any(replaced) and e.kind > 'signal';
+  if found then
+    update rebase.conditions c set awaits = null where c.id = any(replaced) and c.awaits is not null;
+  end if;
+end
+$$;
+grant execute on function rebase.apply_keys to public;
 
-  -- So do the steps and waits. Signals stay. Only a block can name tables that the schema may lack.
-  do $forget$
-  declare
-    ids constant bigint[] := current_setting('rebase.replaced');
-  begin
-    if ids <> '{}' and has_table_privilege(to_regclass('rebase.steps'), 'delete') and has_table_privilege(to_regclass('rebase.conditions'), 'update') then
-      delete from rebase.steps e where e.job = any(ids) and e.kind > 'signal';
-      if found then
-        update rebase.conditions c set awaits = null where c.id = any(ids) and c.awaits is not null;
-      end if;
-    end if;
-  end
-  $forget$
-  ;
+-- rebase.apply_keys with the lock. Workers and operators call it. A further parameter would need a second function with this name, and
+-- released binaries would then find neither.
+create or replace function rebase.apply_replacements(tasks text[], hashes bytea[], mode integer, make boolean, out locked boolean, out behind text, out jobs text)
+  language plpgsql volatile security definer
+  set search_path = pg_catalog, pg_temp
+as $$
+begin
+  select k.locked, k.behind, k.jobs from rebase.apply_keys(tasks, hashes, mode, make, true) k into locked, behind, jobs;
 end
 $$;
 grant execute on function rebase.apply_replacements to public;

@@ -7,6 +7,8 @@
 //   - If it is running, the newest row stays in the table until the attempt has ended.
 //   - If it has ended, the rows become a new job. The ended job does not change.
 //
+// The function rebase.apply_replacements in schema/replacements.sql has the rules. This package finds the keys, and calls it.
+//
 // One session at a time does this, under an advisory lock. Waiting jobs are changed and new jobs are made in two transactions. In one,
 // enqueues would become the victims of deadlocks, because "do nothing" also waits for rows that are being updated.
 package replace
@@ -16,58 +18,25 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"io/fs"
-	"strings"
 
 	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/migrations"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
-
-// The statements of the function rebase.apply_replacements, whose migration explains them.
-var (
-	lockSQL    = statement("lock")
-	foldSQL    = statement("fold")
-	makeSQL    = statement("make")
-	parkedSQL  = statement("parked")
-	changeSQL  = statement("change")
-	restartSQL = statement("restart")
-	forgetSQL  = statement("forget")
-)
-
-// statement returns a marked statement of the migration.
-func statement(name string) string {
-	files, _ := fs.Glob(migrations.FS, "*_replacements.sql") // the pattern is valid
-	text, err := migrations.FS.ReadFile(files[0])
-	_, rest, _ := strings.Cut(string(text), "-- begin "+name)
-	sql, _, found := strings.Cut(rest, "-- end "+name)
-	if err != nil || !found {
-		panic("rebase: " + files[0] + " has no statement " + name)
-	}
-	return sql
-}
 
 const (
-	functionSQL = `select * from rebase.apply_replacements($1::text[], $2::bytea[], $3::int, $4::boolean)`
-	unlockedSQL = `select set_config('rebase.replace', 'true', true)::boolean`
+	applySQL = `select * from rebase.apply_replacements($1::text[], $2::bytea[], $3::int, $4::boolean)`
+	// applyUnlockedSQL takes no lock, which the transaction of a test would hold until its end.
+	applyUnlockedSQL = `select * from rebase.apply_keys($1::text[], $2::bytea[], $3::int, $4::boolean, false)`
 	// hurrySQL precedes the steps after a refusal. An open transaction may have hundreds of the keys, and each of them is tried alone.
 	hurrySQL = `select set_config('lock_timeout', '2', true)`
 )
 
-// A Mode is the way in which a session takes over rows.
-type Mode int
-
-const (
-	Direct   Mode = iota // with its own privileges, on any schema that has the table
-	Function             // with the privileges of the schema's owner
-	Test                 // like Direct, but without the lock, which the transaction of a test would hold until its end
-)
-
 // A DB takes over rows.
 type DB struct {
-	Round   func(context.Context, ...pg.Statement) error // runs one transaction
-	Mode    Mode
-	Details bool  // the role can use rebase.details
-	Notify  int32 // the NotifyMode
+	Round  func(context.Context, ...pg.Statement) error // runs one transaction
+	Access schema.Access                                // selects the statements
+	InTest bool                                         // Round runs in the transaction of a test, which must not keep the lock
+	Notify int32                                        // the NotifyMode
 	// Left reports whether the caller is this worker, and has ended its attempt of the job. It is nil outside a worker.
 	Left func(worker string, job int64) bool
 }
@@ -85,7 +54,7 @@ var errBusy = errors.New("another session holds the lock for replacements")
 func (db DB) apply(ctx context.Context, keys []key, hurry bool) (jobs []int64, behind []key, err error) {
 	var out outcome
 	var all []pg.Statement
-	if hurry && db.Mode != Test {
+	if hurry && !db.InTest {
 		all = append(all, pg.Statement{SQL: hurrySQL})
 	}
 	if err := db.Round(ctx, append(all, db.statements(keys, &out)...)...); err != nil {
@@ -114,20 +83,13 @@ func (db DB) statements(keys []key, out *outcome) []pg.Statement {
 		tasks[i] = k.task
 		hashes[i], _ = hex.DecodeString(k.hash) // the database has encoded it
 	}
-	args, lock := []any{tasks, hashes, db.Notify, keys[0].free}, lockSQL
-	switch db.Mode {
-	case Function:
-		return []pg.Statement{{SQL: functionSQL, Args: args, Rows: pg.Scan(&out.locked, &out.behind, &out.jobs)}}
-	case Test:
-		lock = unlockedSQL
+	args := []any{tasks, hashes, db.Notify, keys[0].free}
+	function, sql := schema.ApplyReplacements, applySQL
+	if db.InTest {
+		function, sql = schema.ApplyKeys, applyUnlockedSQL
 	}
-	all := []pg.Statement{{SQL: lock, Rows: pg.Scan(&out.locked)}, {SQL: foldSQL, Args: args[:2], Rows: pg.Scan(&out.behind)}}
-	if keys[0].free {
-		return append(all, pg.Statement{SQL: makeSQL, Args: args[:3], Rows: pg.Scan(&out.jobs, new(int64))})
+	if !db.Access.CanCall(function) {
+		return db.unmigrated(tasks, hashes, keys[0].free, out)
 	}
-	change := pg.Statement{SQL: changeSQL, Args: args[:3], Rows: pg.Scan(&out.jobs, new(int64), new(string))}
-	if !db.Details {
-		return append(all, change)
-	}
-	return append(all, pg.Statement{SQL: parkedSQL, Args: args[:2]}, change, pg.Statement{SQL: restartSQL}, pg.Statement{SQL: forgetSQL})
+	return []pg.Statement{{SQL: sql, Args: args, Rows: pg.Scan(&out.locked, &out.behind, &out.jobs)}}
 }

@@ -54,7 +54,7 @@ func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.
 }
 
 func (o Operator) takeOver(ctx context.Context, a schema.Access, task, hash string) error {
-	db := DB{Round: o.Pool.Try, Details: a.Can("select update", schema.Details), Notify: o.Notify}
+	db := DB{Round: o.Pool.Try, Access: a, Notify: o.Notify}
 	switch {
 	case !a.Has(schema.Replacements) || !a.CanChangeJobs():
 		return nil
@@ -63,9 +63,7 @@ func (o Operator) takeOver(ctx context.Context, a schema.Access, task, hash stri
 			o.Log.Warn("rebase: the role cannot read rebase.replacements or rebase.claims; operations ignore enqueues that replace jobs")
 		})
 		return nil
-	case a.HasFunction(schema.ApplyReplacements):
-		db.Mode = Function
-	case !a.Can("update delete", schema.Replacements):
+	case !a.HasFunction(schema.ApplyReplacements) && !a.Can("update delete", schema.Replacements):
 		return o.warn(ctx)
 	}
 	var once sync.Once

@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // A worker takes over rows in two places: in a duty of the recorder, and immediately before a claim. It does neither until a poll, a
@@ -34,7 +35,7 @@ type Config struct {
 	Session *pg.Session
 	Changed loop.Signal          // wakes a RunOnce that waits
 	Wake    func()               // jobs may be due
-	Details func() bool          // the schema has checkpoints
+	Access  func() schema.Access // the worker's latest reading of the catalog
 	Holds   func(job int64) bool // the worker has an attempt of the job that it has not ended
 }
 
@@ -68,8 +69,8 @@ func logRefusal(log *slog.Logger, task string, err error, more ...any) {
 
 func (r *Replacer) db(s *pg.Session) DB {
 	return DB{
-		Round:   func(ctx context.Context, all ...pg.Statement) error { return s.Round(ctx, r.Lease.Round(), all...) },
-		Details: r.Details(), Notify: r.Notify,
+		Round:  func(ctx context.Context, all ...pg.Statement) error { return s.Round(ctx, r.Lease.Round(), all...) },
+		Access: r.Access(), Notify: r.Notify,
 		Left: func(worker string, job int64) bool { return worker == r.Worker && !r.Holds(job) },
 	}
 }

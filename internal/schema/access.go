@@ -65,9 +65,10 @@ type Function string
 // The functions of an Access.
 const (
 	ApplyReplacements Function = "apply_replacements" // and rebase.cancel_replacements
+	ApplyKeys         Function = "apply_keys"
 )
 
-var functions = []Function{ApplyReplacements}
+var functions = []Function{ApplyReplacements, ApplyKeys}
 
 // An Access describes the objects that exist, and the privileges that the role has on them. In the zero value, none exists.
 type Access struct {

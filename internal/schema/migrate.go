@@ -191,7 +191,8 @@ from (values
   (17, pg_catalog.to_regclass('rebase.steps') is not null),
   (18, pg_catalog.to_regclass('rebase.conditions') is not null),
   (19, pg_catalog.to_regproc('rebase.enqueue_parked') is not null),
-  (20, pg_catalog.to_regclass('rebase.activity') is not null)
+  (20, pg_catalog.to_regclass('rebase.activity') is not null),
+  (21, pg_catalog.to_regproc('rebase.apply_keys') is not null)
 ) v (version, there)
 where v.there and pg_catalog.to_regclass('rebase.jobs') is not null`).Scan(&version)
 	return version, err

@@ -1,0 +1,112 @@
+package replace_test
+
+// Which code applies replacements: the schema's function wherever it exists, and otherwise the statements of its first version.
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/rebasetest"
+)
+
+const task rebase.Task[int] = "t"
+
+// withReplacement returns a schema of the version, with a waiting job whose payload is 1, and a replacement whose payload is 2.
+func withReplacement(t *testing.T, version int) *harness.Rig {
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	r.MigrateTo(version)
+	r.Exec(`select rebase.replace('t', 'k', '1'), rebase.replace('t', 'k', '2')`)
+	return r
+}
+
+// payloadsOfARun returns the payloads that a worker runs.
+func payloadsOfARun(r *harness.Rig) (payloads []string) {
+	r.Once("t", &rebase.WorkerOptions{Concurrency: 1}, func(_ context.Context, job *rebase.Job) error {
+		payloads = append(payloads, string(job.Payload))
+		return nil
+	})
+	return payloads
+}
+
+// nextVersionSQL replaces a function, as a later migration could. The new version changes each replacement's payload to 3.
+const nextVersionSQL = `
+alter function rebase.%[1]s rename to previous;
+create function rebase.%[1]s(text[], bytea[], integer, boolean %[2]s, out locked boolean, out behind text, out jobs text)
+  language sql security definer
+begin atomic
+  update rebase.replacements set payload = '3';
+  select * from rebase.previous($1, $2, $3, $4 %[3]s);
+end`
+
+func TestAWorkerCallsTheFunctionOfTheSchema(t *testing.T) {
+	t.Parallel()
+	for _, version := range []int{13, schema.NewestVersion()} {
+		r := withReplacement(t, version)
+		r.Exec(fmt.Sprintf(nextVersionSQL, "apply_replacements", "", ""))
+		require.Equal(t, []string{"3"}, payloadsOfARun(r), "version %d", version)
+	}
+}
+
+func TestAWorkerAppliesReplacementsOnSchemasWithoutTheFunction(t *testing.T) {
+	t.Parallel()
+	for _, version := range []int{7, 12} {
+		require.Equal(t, []string{"2"}, payloadsOfARun(withReplacement(t, version)), "version %d", version)
+	}
+}
+
+func TestAWorkerAppliesReplacementsWithTheDocumentedGrants(t *testing.T) {
+	t.Parallel()
+	for _, change := range []string{`select`, `revoke execute on function rebase.apply_replacements from public`} {
+		r := withReplacement(t, schema.NewestVersion())
+		r.Exec(change)
+		worker := harness.NewRigOn(t, harness.PoolAs(t, r.Pool, "worker"))
+		require.Equal(t, []string{"2"}, payloadsOfARun(worker), change)
+	}
+}
+
+func TestAReaderCannotApplyReplacementsWithoutTheLock(t *testing.T) {
+	t.Parallel()
+	_, err := harness.PoolAs(t, pgtest.New(t), "reader").Exec(t.Context(), `select rebase.apply_keys('{}', '{}', 0, false, false)`)
+	harness.RequireState(t, err, "42501")
+}
+
+// payloadInATest returns the payload that package rebasetest runs in the transaction.
+func payloadInATest(t *testing.T, r *harness.Rig, tx pgx.Tx) (payload int) {
+	w := r.Worker(nil)
+	task.Handle(w, func(_ context.Context, _ *rebase.Job, n int) error {
+		payload = n
+		return nil
+	}, nil)
+	rebasetest.WorkOne(t, tx, w, task)
+	return payload
+}
+
+func TestATestCallsTheFunctionOfTheSchema(t *testing.T) {
+	t.Parallel()
+	r := withReplacement(t, schema.NewestVersion())
+	r.Exec(fmt.Sprintf(nextVersionSQL, "apply_keys", ", boolean", ", $5"))
+	require.Equal(t, 3, payloadInATest(t, r, r.Begin(pgx.TxOptions{})))
+}
+
+func TestATestDoesNotNeedTheLock(t *testing.T) {
+	t.Parallel()
+	for _, version := range []int{12, 20, schema.NewestVersion()} {
+		r := withReplacement(t, version)
+		var locked bool
+		err := r.Begin(pgx.TxOptions{}).QueryRow(t.Context(), `select pg_try_advisory_xact_lock(`+schema.ReplaceLock+`, 0)`).Scan(&locked)
+		require.NoError(t, err)
+		require.True(t, locked)
+		require.Equal(t, 2, payloadInATest(t, r, r.Begin(pgx.TxOptions{})), "version %d", version)
+		if version >= 13 {
+			require.False(t, harness.Ask[bool](r, `select locked from rebase.apply_replacements('{t}', '{k}', 0, false)`), "workers need it")
+		}
+	}
+}
