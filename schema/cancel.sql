@@ -1,4 +1,5 @@
 -- Cancelling one job. Two statements cancel many jobs in the same way: cancelAllSQL in bulk.go, and rebase.cancel_dependents in order.sql.
+-- TestAllWaysToCancelLeaveTheSameRow compares the three.
 
 -- Ends a job that has not ended. It returns the status that it found, and whether it changed the job. It returns no row if the job does not
 -- exist. It has the privileges of its caller.
@@ -20,7 +21,7 @@ begin atomic
     update rebase.jobs j
     set status = 'cancelled', fence = 0, finished_at = statement_timestamp(), updated_at = statement_timestamp(), locked_until = null,
       last_error = coalesce(nullif(left(cancel.reason, 4000), ''), j.last_error),
-      history = (case when jsonb_array_length(j.history) >= 20 then j.history - 0 else coalesce(j.history, '[]') end) ||
+      history = (case when jsonb_typeof(j.history) is distinct from 'array' then '[]' when jsonb_array_length(j.history) >= 20 then j.history - 0 else j.history end) ||
         jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', j.started_at, 'ended_at', statement_timestamp(),
           'worker', j.locked_by, 'outcome', 'cancelled', 'error', left(cancel.reason, 500))
     from old
