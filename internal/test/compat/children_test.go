@@ -131,7 +131,7 @@ func TestEachParentRunsOnceAfterItsChildrenAlthoughWorkersDieBeforeTheyCheckIt(t
 	f.requireOnceAndNeverEarly(parents)
 }
 
-// Two of the 8 workers are of a release. The first release checks no parent, and the last one does so without nudges.
+// Two of the 8 workers are of a release. The first release checks no parent, and the second one does so without nudges.
 func TestWorkersOfTwoReleasesRunEachParentAfterItsChildren(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

@@ -1,6 +1,7 @@
-// Package compat tests that workers of each release and of today's code share one database.
+// Package compat tests that workers of each release and of today's code share one database. Tests that build programs run only in
+// ./check, or if -run chooses them.
 //
-// testdata has the sources of the releases. After a release, add them, and extend commands and eachRelease:
+// testdata has the sources of the releases. After a release, add them, and extend commands and releases:
 //
 //	git archive TAG go.mod go.sum ':(glob)*.go' api migrations internal webhook ':(exclude,glob)**/*_test.go' ':(exclude)internal/test' |
 //	  gzip -9n > internal/test/compat/testdata/TAG.tar.gz
@@ -11,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -28,15 +30,24 @@ import (
 )
 
 const (
-	firstRelease = "1374a41"
-	lastRelease  = "4046b22"
-	today        = "today"
+	firstRelease  = "1374a41"
+	secondRelease = "4046b22"
+	thirdRelease  = "2c15613"
+	today         = "today"
 )
 
-func TestMain(m *testing.M) { pgtest.Proofs(m) }
+func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // commands lists the programs that are built with each library.
-var commands = map[string][]string{firstRelease: {"worker", "fill"}, lastRelease: {"worker", "fill", "features", "operate"}, today: {"worker"}}
+var commands = map[string][]string{
+	firstRelease:  {"worker", "fill"},
+	secondRelease: {"worker", "fill", "features", "operate"},
+	thirdRelease:  {"worker", "fill", "features", "operate", "flows"},
+	today:         {"worker", "flows"},
+}
+
+// releases are in the order of their age.
+var releases = []string{firstRelease, secondRelease, thirdRelease}
 
 // built contains the programs by library and name. Each library is compiled once, because the build cache cannot serve a new directory.
 var built = struct {
@@ -80,7 +91,12 @@ func compileLocked(t *testing.T, release string) {
 
 // eachRelease runs the test for each release.
 func eachRelease(t *testing.T, test func(t *testing.T, release string)) {
-	for _, release := range []string{firstRelease, lastRelease} {
+	eachSince(t, firstRelease, test)
+}
+
+// eachSince runs the test for a release and for each later one.
+func eachSince(t *testing.T, oldest string, test func(t *testing.T, release string)) {
+	for _, release := range releases[slices.Index(releases, oldest):] {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			test(t, release)
@@ -111,9 +127,9 @@ func released(t *testing.T, release string) (module string) {
 }
 
 // run runs a program to its end.
-func run(t *testing.T, program string, pool *pgxpool.Pool) {
+func run(t *testing.T, program string, pool *pgxpool.Pool, args ...string) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), program)
+	cmd := exec.CommandContext(t.Context(), program, args...)
 	cmd.Env = append(os.Environ(), "DATABASE_URL="+pgtest.URL(t, pool))
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, string(out))
@@ -158,6 +174,7 @@ func until(t *testing.T, pool *pgxpool.Pool, condition string) {
 
 // Guarantee 5: a live worker keeps its jobs, whichever release the reapers have. The handlers take five leases.
 func TestWorkersOfTwoReleasesKeepTheirLongJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
 		last, current := programs(t, release)
@@ -177,6 +194,7 @@ func TestWorkersOfTwoReleasesKeepTheirLongJobs(t *testing.T) {
 
 // Guarantee 5: the jobs of a killed worker come back, whichever release takes them back.
 func TestEachReleaseTakesBackTheJobsOfTheOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
 		last, current := programs(t, release)
@@ -197,6 +215,7 @@ func TestEachReleaseTakesBackTheJobsOfTheOther(t *testing.T) {
 
 // An event is an ordinary job for a worker that does not know topics: none is lost, and none runs twice.
 func TestWorkersOfTwoReleasesRunTheJobsOfAnEventOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
 		last, current := programs(t, release)
@@ -232,6 +251,7 @@ func TestWorkersOfTwoReleasesRunTheJobsOfAnEventOnce(t *testing.T) {
 // Each change of a document enqueues a job with its key and Replace. Workers of both releases run the jobs, and one of them is killed
 // every second. For each document, a run that has succeeded began after the last change was committed, and no two runs overlap.
 func TestWorkersOfTwoReleasesSeeTheLastChangeOfEachKey(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
 		last, current := programs(t, release)

@@ -14,10 +14,15 @@ import (
 	"github.com/rebasejobs/rebase/webhook"
 )
 
-func TestTheDataOfAllFeaturesOfTheLastReleaseWorksAfterTheMigration(t *testing.T) {
+func TestTheDataOfAllFeaturesOfAReleaseWorksAfterTheMigration(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
+	eachSince(t, secondRelease, useFeatures)
+}
+
+func useFeatures(t *testing.T, release string) {
 	r, ctx := harness.NewRigOn(t, pgtest.Empty(t)), t.Context()
-	run(t, build(t, lastRelease, "features"), r.Pool)
+	run(t, build(t, release, "features"), r.Pool)
 	require.NoError(t, r.Q.Migrate(ctx))
 
 	require.Equal(t, 4, r.Once("job", nil, func(ctx context.Context, job *rebase.Job) error {
@@ -59,11 +64,12 @@ func TestTheDataOfAllFeaturesOfTheLastReleaseWorksAfterTheMigration(t *testing.T
 }
 
 // The worker runs during the migration. Its families do not need a new worker, and its nudges do no harm when one starts.
-func TestTheLastReleaseFinishesFamiliesAloneOnTheNewSchema(t *testing.T) {
+func TestTheSecondReleaseFinishesFamiliesAloneOnTheNewSchema(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
-	run(t, build(t, lastRelease, "features"), r.Pool)
-	start(t, build(t, lastRelease, "worker"), r.Pool, "job")
+	run(t, build(t, secondRelease, "features"), r.Pool)
+	start(t, build(t, secondRelease, "worker"), r.Pool, "job")
 	const done = "bool_and(status = 'succeeded') filter (where task = 'job')"
 	until(t, r.Pool, done) // includes its first sweep
 	require.NoError(t, r.Q.Migrate(t.Context()))

@@ -1,6 +1,6 @@
 package compat
 
-// The last release does not know Sequence and After. It runs and ends such jobs, and a worker of today makes them due.
+// The second release does not know Sequence and After. It runs and ends such jobs, and a worker of today makes them due.
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // recordClaims fills the table claimed with each claim, and the number of older jobs in its lane that had not succeeded.
@@ -48,33 +49,44 @@ func requireOrder(r *harness.Rig) {
 }
 
 func TestWorkersOfTwoReleasesKeepSequencesAndDependencies(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
-	r, last := harness.NewRig(t), build(t, lastRelease, "worker")
+	eachSince(t, secondRelease, shareChains)
+}
+
+func shareChains(t *testing.T, release string) {
+	r, old := harness.NewRig(t), build(t, release, "worker")
 	recordClaims(r)
 	for i := range 8 {
-		chain(r, fmt.Sprint(i), i%2 == 0, "last", "both", "both", "today", "last", "last", "both")
+		chain(r, fmt.Sprint(i), i%2 == 0, "old", "both", "both", "today", "old", "old", "both")
 	}
-	start(t, last, r.Pool, "last")
-	start(t, last, r.Pool, "both")
+	start(t, old, r.Pool, "old")
+	start(t, old, r.Pool, "both")
 	r.Handle("both", nil, harness.Succeed)
 	r.Handle("today", nil, harness.Succeed)
 	requireOrder(r)
 }
 
 func TestOneWorkerOfTodayIsEnoughWhateverItsTask(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
-	start(t, build(t, lastRelease, "worker"), r.Pool, "last")
-	chain(r, "sequence", true, "last", "last", "last")
-	chain(r, "after", false, "last", "last", "last")
-	r.Ends(harness.One(t)(r.Q.Enqueue(t.Context(), "last", 5, nil)), rebase.StatusSucceeded)
-	require.Equal(t, 5, r.Count(`run_at > now()`), "the last release makes none of them due")
+	start(t, build(t, secondRelease, "worker"), r.Pool, "old")
+	chain(r, "sequence", true, "old", "old", "old")
+	chain(r, "after", false, "old", "old", "old")
+	r.Ends(harness.One(t)(r.Q.Enqueue(t.Context(), "old", 5, nil)), rebase.StatusSucceeded)
+	require.Equal(t, 5, r.Count(`run_at > now()`), "the second release makes none of them due")
 	r.Handle("other", &rebase.WorkerOptions{PollInterval: 50 * time.Millisecond}, harness.Succeed)
 	until(t, r.Pool, "bool_and(status = 'succeeded')")
 }
 
-func TestTheOperationsOfTheLastReleaseKeepTheOrder(t *testing.T) {
+func TestTheOperationsOfAReleaseKeepTheOrder(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
+	eachSince(t, secondRelease, operateOnChains)
+}
+
+func operateOnChains(t *testing.T, release string) {
 	r := harness.NewRig(t)
 	recordClaims(r)
 	for _, sequence := range []bool{true, false} {
@@ -84,9 +96,9 @@ func TestTheOperationsOfTheLastReleaseKeepTheOrder(t *testing.T) {
 	require.Equal(t, 2, r.Once("job", nil, func(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) }))
 	require.Equal(t, 3, r.Count(`status = 'cancelled'`), "the last job of the chain with After follows its dependency")
 
-	run(t, build(t, lastRelease, "operate"), r.Pool)
+	run(t, build(t, release, "operate"), r.Pool)
 	require.Equal(t, 8, r.Count(`status = 'pending'`))
 	require.Equal(t, 1, r.Count(`run_at <= now()`), "only the first job of the chain with After has no condition")
-	start(t, build(t, lastRelease, "worker"), r.Pool, "job")
+	start(t, build(t, release, "worker"), r.Pool, "job")
 	requireOrder(r)
 }

@@ -3,10 +3,12 @@ package compat
 import (
 	"io/fs"
 	"os"
-	"strings"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // eachFile calls f with the released text and today's text of each file that matches the pattern.
@@ -28,34 +30,20 @@ func TestReleasedMigrationsAreUnchanged(t *testing.T) {
 	t.Parallel()
 	same := func(name, then, now string) { require.Equal(t, then, now, name) }
 	eachFile(t, firstRelease, "migrations/*.sql", same)
-	eachFile(t, lastRelease, "migrations/*.sql", same)
-	eachFile(t, lastRelease, "webhook/internal/table/migrations/*.sql", same)
-}
-
-// apiLines returns the lines without their alignment. A member begins with its declaration, because types have members of the same name.
-func apiLines(text string) map[string]bool {
-	lines, declaration := map[string]bool{}, ""
-	for line := range strings.Lines(text) {
-		words := strings.Join(strings.Fields(line), " ")
-		switch {
-		case words == "" || strings.HasPrefix(words, "//"):
-		case strings.HasPrefix(line, "\t"):
-			lines[declaration+" "+words] = true
-		default:
-			declaration, lines[words] = words, true
-		}
+	for _, release := range releases[1:] {
+		eachFile(t, release, "migrations/*.sql", same)
+		eachFile(t, release, "webhook/internal/table/migrations/*.sql", same)
 	}
-	return lines
 }
 
 func TestNoLineOfTheReleasedAPIIsLost(t *testing.T) {
 	t.Parallel()
-	eachFile(t, lastRelease, "api/*.txt", func(name, then, now string) {
-		today := apiLines(now)
-		for line := range apiLines(then) {
-			if !today[line] {
-				t.Errorf("%s has lost: %s", name, line)
+	eachSince(t, secondRelease, func(t *testing.T, release string) {
+		eachFile(t, release, "api/*.txt", func(name, then, now string) {
+			today := harness.APILines(now)
+			for _, line := range harness.APILines(then) {
+				require.True(t, slices.Contains(today, line), "%s has lost: %s", name, line)
 			}
-		}
+		})
 	})
 }

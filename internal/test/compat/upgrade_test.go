@@ -26,6 +26,7 @@ func rows(t *testing.T, pool *pgxpool.Pool, sql string) []string {
 // The last release has filled and used a database. The current one migrates it, works next to the last one, is rolled back, and works again.
 // Nothing is lost, and no manual step is needed.
 func TestADatabaseOfTheLastReleaseCanBeUpgradedRolledBackAndUpgradedAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
 		fill, last, current := build(t, release, "fill"), build(t, release, "worker"), build(t, today, "worker")

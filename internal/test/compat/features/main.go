@@ -1,5 +1,5 @@
-// Command features leaves data of the features that commit 4046b22 has added. A test builds it with the library of that commit. The task
-// "job" is left to command worker.
+// Command features leaves data of the features that commit 4046b22 has added. Tests build it with the library of that commit and of
+// later ones. The task "job" is left to command worker.
 package main
 
 import (

@@ -1,5 +1,5 @@
 // Command operate calls RunNow and Redrive for all jobs, and Retry for the cancelled ones. It also reads all jobs. A test builds it with
-// the library of commit 4046b22.
+// the libraries of commits 4046b22 and 2c15613.
 package main
 
 import (
