@@ -13,6 +13,7 @@ import (
 	"go/parser"
 	"go/printer"
 	"go/token"
+	"go/types"
 	"os"
 	"path/filepath"
 	"slices"
@@ -43,12 +44,31 @@ func TestTheExportedAPIIsTheRecordedOne(t *testing.T) {
 	}
 }
 
-// exportedAPI prints every exported declaration of the package, sorted, without comments.
-func exportedAPI(t *testing.T, dir string) string {
-	fset := token.NewFileSet()
+// A program can combine an older prom or otel with a newer root module. So the internal names that they use must stay like exported ones.
+func TestTheInternalNamesThatNestedModulesUseAreRecordedAndUnchanged(t *testing.T) {
+	t.Parallel()
+	recorded, err := os.ReadFile("api/internal_health.txt")
+	require.NoError(t, err)
+	require.Subset(t, harness.APILines(exportedAPI(t, "internal/health")), harness.APILines(string(recorded)))
+
+	for _, f := range slices.Concat(parsePackage(t, token.NewFileSet(), "prom"), parsePackage(t, token.NewFileSet(), "otel")) {
+		for _, spec := range f.Imports {
+			if _, name, ok := strings.Cut(spec.Path.Value, "rebasejobs/rebase/internal/"); ok {
+				require.Equal(t, `health"`, name, "the names of this package are not recorded")
+			}
+		}
+		for n := range ast.Preorder(f) {
+			if s, ok := n.(*ast.SelectorExpr); ok && types.ExprString(s.X) == "health" {
+				require.Regexp(t, `(?m)^(func |type |\t)`+s.Sel.Name+`\b`, string(recorded), "add the name to api/internal_health.txt")
+			}
+		}
+	}
+}
+
+// parsePackage returns the files of a package, without its tests.
+func parsePackage(t *testing.T, fset *token.FileSet, dir string) (files []*ast.File) {
 	found, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	require.NoError(t, err)
-	var files []*ast.File
 	for _, path := range found {
 		if !strings.HasSuffix(path, "_test.go") {
 			f, err := parser.ParseFile(fset, path, nil, parser.SkipObjectResolution)
@@ -57,7 +77,13 @@ func exportedAPI(t *testing.T, dir string) string {
 		}
 	}
 	require.NotEmpty(t, files, "no package in "+dir)
-	p, err := doc.NewFromFiles(fset, files, dir)
+	return files
+}
+
+// exportedAPI prints every exported declaration of the package, sorted, without comments.
+func exportedAPI(t *testing.T, dir string) string {
+	fset := token.NewFileSet()
+	p, err := doc.NewFromFiles(fset, parsePackage(t, fset, dir), dir)
 	require.NoError(t, err)
 	var decls []string
 	add := func(d ast.Decl) {

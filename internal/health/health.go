@@ -5,8 +5,7 @@
 // limited number of entries of an index. It treats a table that the schema lacks, or that the role cannot read, as empty. Jobs that wait on
 // purpose are not a finding: those that are due later, parked, or under a rate.
 //
-// The module prom can be older than this one. It uses [Operator], [Check], and the level, kind and task of findings, so these must
-// not change.
+// The module prom can be older than this one. The names that it uses are in api/internal_health.txt, and must not change.
 //
 // [Workers] and [CountDeliveries] read the state of each worker and of each endpoint of webhooks.
 package health
