@@ -46,8 +46,8 @@ func reader(tx pgx.Tx) pg.Reader {
 	}
 }
 
-// takeOver applies the task's enqueues with Replace or Debounce to its jobs.
-func takeOver(ctx context.Context, tx pgx.Tx, task string) error {
+// applyReplacements applies the task's enqueues with Replace or Debounce to its jobs.
+func applyReplacements(ctx context.Context, tx pgx.Tx, task string) error {
 	access, err := schema.AccessIn(ctx, tx)
 	if err != nil || !access.Features().Replacements {
 		return err
@@ -55,7 +55,7 @@ func takeOver(ctx context.Context, tx pgx.Tx, task string) error {
 	db := replace.DB{InTest: true, Access: access, Round: func(ctx context.Context, all ...pg.Statement) error {
 		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return execAll(ctx, tx, all...) })
 	}}
-	var refused error
-	_, err = db.All(ctx, task, "", func(_ string, err error) { refused = err })
-	return errors.Join(err, refused)
+	var rejected error
+	_, err = db.All(ctx, task, "", func(_ string, err error) { rejected = err })
+	return errors.Join(err, rejected)
 }

@@ -30,7 +30,7 @@ import (
 // jobsTx returns the task's jobs as the transaction sees them, in the order of their ids, with the fields of their replacements.
 func jobsTx(ctx context.Context, tx pgx.Tx, task string) (jobs []*rebase.Job, err error) {
 	err = undone(ctx, tx, func() (err error) {
-		if err = takeOver(ctx, tx, task); err == nil {
+		if err = applyReplacements(ctx, tx, task); err == nil {
 			jobs, err = readJobs(ctx, tx, `select `+schema.JobView+` from rebase.jobs j where j.task = $1 order by j.id`, task)
 		}
 		return err
@@ -85,7 +85,7 @@ func workTx(ctx context.Context, tx pgx.Tx, w *rebase.Worker, task string, id in
 	if err := upkeepTx(ctx, tx, run, task); err != nil {
 		return nil, fmt.Errorf("claim: %w", err)
 	}
-	if err := checkTurn(ctx, tx, id); err != nil {
+	if err := checkNotParked(ctx, tx, id); err != nil {
 		return nil, err
 	}
 	a, err := claimTx(ctx, tx, run, task, id)
@@ -115,8 +115,8 @@ func workTx(ctx context.Context, tx pgx.Tx, w *rebase.Worker, task string, id in
 	return result, nil
 }
 
-// checkTurn returns an error if the job is parked for Sequence or After. As with RunNow, a parent can start early.
-func checkTurn(ctx context.Context, tx pgx.Tx, id int64) error {
+// checkNotParked returns an error if the job is parked for Sequence or After. As with RunNow, a parent can start early.
+func checkNotParked(ctx context.Context, tx pgx.Tx, id int64) error {
 	if id == 0 {
 		return nil
 	}
@@ -210,7 +210,7 @@ func upkeepTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, task string) erro
 	if err := execAll(ctx, tx, run.Releaser.InTx()...); err != nil {
 		return err
 	}
-	return takeOver(ctx, tx, task)
+	return applyReplacements(ctx, tx, task)
 }
 
 // answerTx returns the result of a job whose row no longer has the claim's token.

@@ -27,8 +27,8 @@ const (
 	shortestPause = 2 * time.Millisecond
 	longestPause  = time.Second
 
-	omitFor     = 10 * time.Second // until nudges that the database has refused are tried again
-	manyOmitted = 100              // from here on, the database probably refuses every pass
+	omitFor     = 10 * time.Second // until nudges that the database has rejected are tried again
+	manyOmitted = 100              // from here on, the database probably rejects every pass
 )
 
 // Config contains what the duties of this package need from their worker.
@@ -48,106 +48,106 @@ type Releaser struct {
 	Config
 	most      pg.Bound
 	pause     time.Duration // after the last pass; zero if it made progress
-	omitted   []int64       // jobs whose nudges the database refuses
+	omitted   []int64       // jobs whose nudges the database rejects
 	omitUntil time.Time
 
-	mu      sync.Mutex // guards the following fields
-	nudged  bool       // since the last turn began
-	working bool       // a turn is running, or has left work
-	rest    time.Time  // no turn begins before
+	mu       sync.Mutex // guards the following fields
+	nudged   bool       // since the last slice began
+	working  bool       // a slice is running, or has left work
+	cooldown time.Time  // no slice begins before this time
 }
 
-// New returns a releaser whose first turn is due.
+// New returns a releaser whose first slice is due.
 func New(c Config) *Releaser {
 	return &Releaser{Config: c, Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), nudged: true}
 }
 
 // Nudged requests a pass.
-func (k *Releaser) Nudged() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.nudged = true
-	k.By(time.Now().Add(max(time.Until(k.rest), 0)))
+func (r *Releaser) Nudged() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.nudged = true
+	r.By(time.Now().Add(max(time.Until(r.cooldown), 0)))
 }
 
 // Changed requests a pass after the recorder's next round, which may end the jobs. It returns statements for the end of that round.
-func (k *Releaser) Changed(ids []int64) []pg.Statement {
+func (r *Releaser) Changed(ids []int64) []pg.Statement {
 	if len(ids) == 0 {
 		return nil
 	}
-	k.Nudged()
-	if f := k.Features(); f.Details && !f.Nudges {
+	r.Nudged()
+	if f := r.Features(); f.Details && !f.Nudges {
 		return []pg.Statement{{SQL: endedSQL, Args: []any{ids}}}
 	}
 	return nil
 }
 
 // Pending reports whether a job may be about to become due. RunOnce and a shutdown wait for it, but not for long locks.
-func (k *Releaser) Pending() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.nudged || k.working
+func (r *Releaser) Pending() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.nudged || r.working
 }
 
-// Do takes one turn.
-func (k *Releaser) Do(ctx context.Context, now time.Time) error {
-	k.mu.Lock()
-	k.Set(loop.Never)
-	k.nudged, k.working = false, true
-	k.mu.Unlock()
-	turn := k.pass
-	if !k.Features().Nudges {
-		turn = k.releaseAll
+// Do runs one slice.
+func (r *Releaser) Do(ctx context.Context, now time.Time) error {
+	r.mu.Lock()
+	r.Set(loop.Never)
+	r.nudged, r.working = false, true
+	r.mu.Unlock()
+	slice := r.pass
+	if !r.Features().Nudges {
+		slice = r.releaseAll
 	}
-	more, err := turn(ctx, now)
+	more, err := slice(ctx, now)
 	if err != nil {
 		more = true
-		k.slowDown()
+		r.slowDown()
 	}
 	if more {
-		k.By(time.Now().Add(k.pause))
+		r.By(time.Now().Add(r.pause))
 	}
-	k.mu.Lock()
-	k.working = more && k.pause < longestPause
-	k.mu.Unlock()
-	k.Dispatcher.Changed.Set()
+	r.mu.Lock()
+	r.working = more && r.pause < longestPause
+	r.mu.Unlock()
+	r.Dispatcher.Changed.Set()
 	return err
 }
 
-func (k *Releaser) slowDown() { k.pause = min(max(2*k.pause, shortestPause), longestPause) }
+func (r *Releaser) slowDown() { r.pause = min(max(2*r.pause, shortestPause), longestPause) }
 
 const passSQL = `select taken, released, put_off from rebase.pass($1::int, coalesce($2::bigint[], '{}'), $3::int, $4::boolean)`
 
-// pass runs one pass, and reports whether another one must follow. It halves a pass that the database refuses.
-func (k *Releaser) pass(ctx context.Context, now time.Time) (more bool, err error) {
-	if now.Before(k.omitUntil) {
-		k.By(k.omitUntil)
+// pass runs one pass, and reports whether another one must follow. It halves a pass that the database rejects.
+func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err error) {
+	if now.Before(r.omitUntil) {
+		r.By(r.omitUntil)
 	} else {
-		k.omitted = nil
+		r.omitted = nil
 	}
 	var taken, released, putOff int
-	most := k.most.Of(passRows)
+	most := r.most.Of(passRows)
 	var left bool // also the nudges that this pass has inserted
-	err = k.Session.Round(ctx, k.Lease.Round(),
-		pg.Statement{SQL: passSQL, Args: []any{most, k.omitted, k.Notify, true}, Rows: pg.Scan(&taken, &released, &putOff)},
+	err = r.Session.Round(ctx, r.Lease.Round(),
+		pg.Statement{SQL: passSQL, Args: []any{most, r.omitted, r.Notify, true}, Rows: pg.Scan(&taken, &released, &putOff)},
 		pg.Statement{SQL: NudgedSQL, Rows: pg.Scan(&left)})
 	switch {
 	case pg.IsRejected(err) && most == 1:
-		return k.omitFirst(ctx, err)
+		return r.omitFirst(ctx, err)
 	case pg.IsRejected(err):
-		k.most.Shrink(most)
+		r.most.Shrink(most)
 		return true, nil
 	case err != nil:
 		return true, err
 	}
 	if released > 0 {
-		k.Dispatcher.Wake("")
+		r.Dispatcher.Wake("")
 	}
-	k.most.Grow(taken, time.Since(now), k.Lease.Round(), passRows)
+	r.most.Grow(taken, time.Since(now), r.Lease.Round(), passRows)
 	if taken != 0 && taken <= putOff {
-		k.slowDown()
+		r.slowDown()
 	} else {
-		k.pause = 0
+		r.pause = 0
 	}
 	return taken != 0 && left, nil
 }
@@ -155,24 +155,24 @@ func (k *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 const firstSQL = `select n.job from rebase.nudges n where n.job <> all(coalesce($1::bigint[], '{}')) order by n.id limit 1`
 
 // omitFirst leaves the job of the first nudge out of the next passes, so that it does not delay the others.
-func (k *Releaser) omitFirst(ctx context.Context, refusal error) (more bool, err error) {
+func (r *Releaser) omitFirst(ctx context.Context, rejection error) (more bool, err error) {
 	var job int64
-	err = k.Session.Round(ctx, k.Lease.Round(), pg.Statement{SQL: firstSQL, Args: []any{k.omitted}, Rows: pg.Scan(&job)})
+	err = r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: firstSQL, Args: []any{r.omitted}, Rows: pg.Scan(&job)})
 	if err != nil || job == 0 {
 		return false, err
 	}
-	if k.omitted == nil {
-		k.logRefusal(job, refusal)
+	if r.omitted == nil {
+		r.logRejection(job, rejection)
 	}
-	k.omitted, k.omitUntil = append(k.omitted, job), time.Now().Add(omitFor)
-	if len(k.omitted) > manyOmitted {
-		k.slowDown()
+	r.omitted, r.omitUntil = append(r.omitted, job), time.Now().Add(omitFor)
+	if len(r.omitted) > manyOmitted {
+		r.slowDown()
 	}
 	return true, nil
 }
 
-func (k *Releaser) logRefusal(job int64, err error) {
-	k.Log.Error("rebase: making a parked job due failed; retrying", "job_id", job, "error", err, "worker", k.Worker)
+func (r *Releaser) logRejection(job int64, err error) {
+	r.Log.Error("rebase: making a parked job due failed; retrying", "job_id", job, "error", err, "worker", r.Worker)
 }
 
 // allPassesSQL repeats the pass while it makes progress, because a cancellation causes further nudges.
@@ -188,12 +188,12 @@ with recursive passes (taken, put_off) as (
 select count(*) from passes`
 
 // InTx returns the statements that make the ready jobs of a test's transaction due. They take no lock that other tests need.
-func (k *Releaser) InTx() []pg.Statement {
-	switch f := k.Features(); {
+func (r *Releaser) InTx() []pg.Statement {
+	switch f := r.Features(); {
 	case f.Nudges:
-		return []pg.Statement{{SQL: allPassesSQL, Args: []any{k.Notify}}}
+		return []pg.Statement{{SQL: allPassesSQL, Args: []any{r.Notify}}}
 	case f.Details:
-		return []pg.Statement{{SQL: releaseSQL(`array(` + readySQL + `)`), Args: []any{k.Notify}}}
+		return []pg.Statement{{SQL: releaseSQL(`array(` + readySQL + `)`), Args: []any{r.Notify}}}
 	}
 	return nil
 }

@@ -63,8 +63,8 @@ func waits(list []*dispatch.Attempt) []pg.Statement {
 }
 
 // Ended returns the statements that follow the results of a round. They store the waits and what the handlers have set last, and a pass follows.
-func (k *Releaser) Ended(list []*dispatch.Attempt) (all []pg.Statement) {
-	if !k.Features().Details {
+func (r *Releaser) Ended(list []*dispatch.Attempt) (all []pg.Statement) {
+	if !r.Features().Details {
 		return nil
 	}
 	var set, fences, detailed []int64
@@ -81,5 +81,5 @@ func (k *Releaser) Ended(list []*dispatch.Attempt) (all []pg.Statement) {
 	if set != nil {
 		all = append(all, pg.Statement{SQL: resultsSQL, Args: []any{set, fences, results, progress}})
 	}
-	return slices.Concat(all, waits(list), k.Changed(detailed))
+	return slices.Concat(all, waits(list), r.Changed(detailed))
 }

@@ -124,8 +124,8 @@ func (s *Steps) run(ctx context.Context, st pg.Statement) error {
 	return s.savepoint(ctx, func(context.Context, pgx.Tx) (pg.Statement, error) { return st, nil })
 }
 
-// savepoint calls f, and runs the statement that it returns, in a savepoint of the test's transaction. Steps of several goroutines take
-// turns. The context shows whether a step around this one already has the turn.
+// savepoint calls f, and runs the statement that it returns, in a savepoint of the test's transaction. Steps of several goroutines run
+// one at a time. The context shows whether a step around this one already holds the lock.
 func (s *Steps) savepoint(ctx context.Context, f func(context.Context, pgx.Tx) (pg.Statement, error)) error {
 	if ctx.Value(s) == nil {
 		s.mu.Lock()

@@ -49,24 +49,24 @@ with due as (
 select rebase.wake(t.task, $1::int) from (select distinct due.task from due) t`
 }
 
-// releaseAll makes all ready parents due. It leaves no work for another turn.
-func (k *Releaser) releaseAll(ctx context.Context, now time.Time) (more bool, err error) {
-	k.By(now.Add(k.Lease.Period()))
-	if !k.Features().Details {
+// releaseAll makes all ready parents due. It leaves no work for another slice.
+func (r *Releaser) releaseAll(ctx context.Context, now time.Time) (more bool, err error) {
+	r.By(now.Add(r.Lease.Period()))
+	if !r.Features().Details {
 		return false, nil
 	}
 	var ready []int64
-	err = k.Session.Round(ctx, k.Lease.Round(), pg.Statement{SQL: `select array(` + readySQL + `)`, Rows: pg.Scan(&ready)})
-	k.mu.Lock()
-	k.rest = loop.Cooldown(now)
-	k.mu.Unlock()
+	err = r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: `select array(` + readySQL + `)`, Rows: pg.Scan(&ready)})
+	r.mu.Lock()
+	r.cooldown = loop.Cooldown(now)
+	r.mu.Unlock()
 	if err != nil || len(ready) == 0 {
 		return false, err
 	}
-	defer k.Dispatcher.Wake("")
+	defer r.Dispatcher.Wake("")
 	return false, pg.InParts(ready, func(part []int64) error {
-		return k.Session.Round(ctx, k.Lease.Round(), pg.Statement{SQL: releaseSQL(`$2::bigint[]`), Args: []any{k.Notify, part}})
-	}, k.logRefusal)
+		return r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: releaseSQL(`$2::bigint[]`), Args: []any{r.Notify, part}})
+	}, r.logRejection)
 }
 
 // Reopen returns the statements that do the work of rebase.reopen on schemas 9 and 10. They follow a statement that has made some jobs of

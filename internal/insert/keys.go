@@ -54,7 +54,7 @@ var replacementColumns = keyedColumns.and(
 	newColumn("max_wait", "text", func(j *Job) *string { return j.maxWait }),
 )
 
-// intoReplacements stores jobs that must run although their keys are taken. Package replace takes them over. The role needs only the
+// intoReplacements stores jobs that must run although their keys are taken. Package replace applies them. The role needs only the
 // right to insert.
 const intoReplacements = `
 insert into rebase.replacements (task, ` + jobTargets + `, key, key_hash, postpones, max_wait)

@@ -1,7 +1,7 @@
-// Package replace takes over enqueues that found their idempotency key taken.
+// Package replace applies enqueues that found their idempotency key taken.
 //
 // An enqueue with Replace or Debounce whose key is taken writes a row into rebase.replacements, in the caller's transaction. Workers,
-// operations and package rebasetest take these rows over, key by key:
+// operations and package rebasetest apply these rows, key by key:
 //
 //   - If the job with the key is waiting, it gets the fields of the newest row.
 //   - If it is running, the newest row stays in the table until the attempt has ended.
@@ -27,11 +27,11 @@ const (
 	applySQL = `select * from rebase.apply_replacements($1::text[], $2::bytea[], $3::int, $4::boolean)`
 	// applyUnlockedSQL takes no lock, which the transaction of a test would hold until its end.
 	applyUnlockedSQL = `select * from rebase.apply_keys($1::text[], $2::bytea[], $3::int, $4::boolean, false)`
-	// hurrySQL precedes the steps after a refusal. An open transaction may have hundreds of the keys, and each of them is tried alone.
+	// hurrySQL precedes the steps after a rejection. An open transaction may have hundreds of the keys, and each of them is tried alone.
 	hurrySQL = `select set_config('lock_timeout', '2', true)`
 )
 
-// A DB takes over rows.
+// A DB applies rows.
 type DB struct {
 	Round  func(context.Context, ...pg.Statement) error // runs one transaction
 	Access schema.Access                                // selects the statements

@@ -11,7 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// An Operator takes over rows before an operation, so that the operation selects and changes jobs with their newest fields.
+// An Operator applies rows before an operation, so that the operation selects and changes jobs with their newest fields.
 type Operator struct {
 	Pool   pg.Pool
 	Log    *slog.Logger
@@ -23,7 +23,7 @@ type Operator struct {
 // keyOfSQL relies on the primary key.
 const keyOfSQL = `select j.task, coalesce(encode(j.key_hash, 'hex'), '') from rebase.jobs j where j.id = $1::bigint`
 
-// Job takes over the rows of a job's key. It returns the access that it has read for this.
+// Job applies the rows of a job's key. It returns the access that it has read for this.
 func (o Operator) Job(ctx context.Context, id int64) (schema.Access, error) {
 	var a schema.Access
 	var task, hash string
@@ -31,12 +31,12 @@ func (o Operator) Job(ctx context.Context, id int64) (schema.Access, error) {
 	if err != nil || hash == "" {
 		return a, err
 	}
-	return a, o.takeOver(ctx, a, task, hash)
+	return a, o.apply(ctx, a, task, hash)
 }
 
 const cancelSQL = `select rebase.cancel_replacements(` + listing.Locked + `, $1::text, $2::jsonb, $3::boolean)`
 
-// Selected takes over the rows of all keys that the filter may select. An operation that ends jobs must send the returned statements
+// Selected applies the rows of all keys that the filter may select. An operation that ends jobs must send the returned statements
 // after it has locked them. They delete the remaining rows of these jobs if the filter also selects the rows.
 func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.Statement, err error) {
 	var a schema.Access
@@ -50,10 +50,10 @@ func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.
 		followers := f.KeyHash != nil || f.Status == "" && !onlyIDs && f.Error == "" && f.Payload == "" && f.Parent == 0 && f.Family == 0 && f.Sequence == ""
 		cancel = []pg.Statement{{SQL: cancelSQL, Args: []any{f.Lane, f.Meta, followers}}}
 	}
-	return cancel, o.takeOver(ctx, a, f.Task, hex.EncodeToString(f.KeyHash))
+	return cancel, o.apply(ctx, a, f.Task, hex.EncodeToString(f.KeyHash))
 }
 
-func (o Operator) takeOver(ctx context.Context, a schema.Access, task, hash string) error {
+func (o Operator) apply(ctx context.Context, a schema.Access, task, hash string) error {
 	db := DB{Round: o.Pool.Try, Access: a, Notify: o.Notify}
 	switch {
 	case !a.Has(schema.Replacements) || !a.CanChangeJobs():
@@ -67,7 +67,7 @@ func (o Operator) takeOver(ctx context.Context, a schema.Access, task, hash stri
 		return o.warn(ctx)
 	}
 	var once sync.Once
-	n, err := db.All(ctx, task, hash, func(task string, err error) { once.Do(func() { logRefusal(o.Log, task, err) }) })
+	n, err := db.All(ctx, task, hash, func(task string, err error) { once.Do(func() { logRejection(o.Log, task, err) }) })
 	if n > 0 {
 		o.Wake()
 	}

@@ -14,15 +14,15 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A worker takes over rows in two places: in a duty of the recorder, and immediately before a claim. It does neither until a poll, a
+// A worker applies rows in two places: in a duty of the recorder, and immediately before a claim. It does neither until a poll, a
 // claim or a result has found rows.
 
-// WaitingSQL reports whether there are rows to take over, perhaps for jobs that are still running. It costs nothing while the feature is
+// WaitingSQL reports whether there are rows to apply, perhaps for jobs that are still running. It costs nothing while the feature is
 // not used.
 const WaitingSQL = `select exists (select from rebase.replacements)`
 
 const (
-	busyPause = 20 * time.Millisecond // between turns
+	busyPause = 20 * time.Millisecond // between slices
 	idlePause = time.Second           // while rows remain: no notification reports the end of a lock or of a lease
 )
 
@@ -39,31 +39,31 @@ type Config struct {
 	Holds   func(job int64) bool // the worker has an attempt of the job that it has not ended
 }
 
-// A Replacer is a duty of the recorder. It is due when a worker has seen rows to take over.
+// A Replacer is a duty of the recorder. It is due when a worker has seen rows to apply.
 type Replacer struct {
 	*loop.Timer
 	Config
 	duty walk // belongs to the recorder
 
-	claims     walk        // belongs to the claimer
-	claimsRest time.Time   // of that walk
-	claimsRun  int         // its turns since the last rest
-	claimsDue  atomic.Bool // rows were seen since its last turn
+	claims         walk        // belongs to the claimer
+	claimsCooldown time.Time   // of that walk
+	claimsSlices   int         // its slices since the last cooldown
+	claimsDue      atomic.Bool // rows were seen since its last slice
 
-	mu      sync.Mutex
-	seen    bool      // rows were seen since the duty's walk started
-	walking bool      // that walk has not reached its end
-	rest    time.Time // the earliest time of the next walk, unless a job has ended
+	mu       sync.Mutex
+	seen     bool      // rows were seen since the duty's walk started
+	walking  bool      // that walk has not reached its end
+	cooldown time.Time // the earliest time of the next walk, unless a job has ended
 }
 
 // New returns a replacer that is not due.
 func New(c Config, signal loop.Signal) *Replacer {
 	var once sync.Once
-	report := func(task string, err error) { once.Do(func() { logRefusal(c.Log, task, err, "worker", c.Worker) }) }
+	report := func(task string, err error) { once.Do(func() { logRejection(c.Log, task, err, "worker", c.Worker) }) }
 	return &Replacer{Timer: loop.NewTimer(signal, loop.Never), Config: c, duty: walk{report: report}, claims: walk{report: report, onlyTaken: true}}
 }
 
-func logRefusal(log *slog.Logger, task string, err error, more ...any) {
+func logRejection(log *slog.Logger, task string, err error, more ...any) {
 	log.Error("rebase: an enqueue that replaces a job could not be taken over; retrying", append([]any{"task", task, "error", err}, more...)...)
 }
 
@@ -81,19 +81,19 @@ func (r *Replacer) Seen(ended bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.seen = true; ended {
-		r.rest = time.Now()
+		r.cooldown = time.Now()
 	}
-	r.By(r.rest)
+	r.By(r.cooldown)
 }
 
-// Pending reports whether there may be rows to take over. RunOnce waits for them.
+// Pending reports whether there may be rows to apply. RunOnce waits for them.
 func (r *Replacer) Pending() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.seen || r.walking
 }
 
-// Do takes over rows for one turn.
+// Do applies rows for one slice.
 func (r *Replacer) Do(ctx context.Context, now time.Time) error {
 	r.mu.Lock()
 	r.Set(loop.Never)
@@ -101,8 +101,8 @@ func (r *Replacer) Do(ctx context.Context, now time.Time) error {
 	r.seen, r.walking = r.seen && !r.duty.done(), true
 	r.mu.Unlock()
 
-	jobs, err := r.duty.turn(ctx, r.db(r.Session))
-	if len(jobs) > 0 || err == nil && expected && !r.duty.found { // in the second case, another session has taken them over
+	jobs, err := r.duty.slice(ctx, r.db(r.Session))
+	if len(jobs) > 0 || err == nil && expected && !r.duty.found { // in the second case, another session has applied them
 		r.Wake()
 	}
 	busy := errors.Is(err, errBusy)
@@ -113,47 +113,47 @@ func (r *Replacer) Do(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// plan plans the turn after the one that began at the given time.
+// plan plans the slice after the one that began at the given time.
 func (r *Replacer) plan(began time.Time, walking, remain bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.walking, r.rest = walking, restAfter(began)
+	r.walking, r.cooldown = walking, cooldownAfter(began)
 	switch {
 	case walking:
 		r.By(time.Now().Add(busyPause))
 	case r.seen:
-		r.By(r.rest)
+		r.By(r.cooldown)
 	case remain:
 		r.By(time.Now().Add(idlePause))
 	}
 	r.Changed.Set()
 }
 
-func restAfter(began time.Time) time.Time {
+func cooldownAfter(began time.Time) time.Time {
 	return loop.Earlier(loop.Cooldown(began), time.Now().Add(idlePause))
 }
 
 // currentSQL lets the claims of its transaction take the jobs $1, even if newer rows have arrived.
 const currentSQL = `select set_config('rebase.current', $1::bigint[]::text, true)`
 
-// claimsInARow is the number of consecutive claims before which rows are taken over. The first claim may only find the lane of a job.
+// claimsInARow is the number of consecutive claims before which rows are applied. The first claim may only find the lane of a job.
 const claimsInARow = 3
 
-// BeforeClaim takes over rows of waiting jobs over the claimer's connection, and returns the statements with which the claim must begin.
+// BeforeClaim applies rows of waiting jobs over the claimer's connection, and returns the statements with which the claim must begin.
 // A claim skips a job that has rows. Without this step, a job would never run if its key is enqueued more often than workers claim.
 func (r *Replacer) BeforeClaim(ctx context.Context, s *pg.Session) ([]pg.Statement, error) {
 	began := time.Now()
-	if began.Before(r.claimsRest) || !r.claimsDue.Swap(false) {
+	if began.Before(r.claimsCooldown) || !r.claimsDue.Swap(false) {
 		return nil, nil
 	}
-	jobs, err := r.claims.turn(ctx, r.db(s))
-	if errors.Is(err, errBusy) || pg.IsRejected(err) { // the duty reports refusals
+	jobs, err := r.claims.slice(ctx, r.db(s))
+	if errors.Is(err, errBusy) || pg.IsRejected(err) { // the duty reports rejections
 		err = nil
 	}
-	if r.claimsRun++; len(jobs) > 0 && r.claimsRun < claimsInARow {
+	if r.claimsSlices++; len(jobs) > 0 && r.claimsSlices < claimsInARow {
 		r.claimsDue.Store(true)
 	} else {
-		r.claimsRun, r.claimsRest = 0, restAfter(began)
+		r.claimsSlices, r.claimsCooldown = 0, cooldownAfter(began)
 	}
 	if err != nil || len(jobs) == 0 {
 		return nil, err

@@ -11,17 +11,17 @@ import (
 )
 
 // A walk visits the keys that have rows, page by page, and starts again after the last one. Neither a locked job nor a row that the
-// database refuses stops it.
+// database rejects stops it.
 type walk struct {
 	task, hash string                       // if not "", the walk visits only this task, or only this key of it
 	onlyTaken  bool                         // make no jobs, which can wait for other transactions
-	report     func(task string, err error) // called for a key that the database refuses
+	report     func(task string, err error) // called for a key that the database rejects
 
-	start   key           // the key after which this page begins
-	after   key           // the last key that was read; zero after the last page
-	parts   pg.Parts[key] // the keys that were read and are not done; all keys of a part are free, or none
-	found   bool          // the walk has found rows since it started
-	refused bool          // a part of this page
+	start    key           // the key after which this page begins
+	after    key           // the last key that was read; zero after the last page
+	parts    pg.Parts[key] // the keys that were read and are not done; all keys of a part are free, or none
+	found    bool          // the walk has found rows since it started
+	rejected bool          // a part of this page
 }
 
 // done reports whether the walk has reached its end.
@@ -88,7 +88,7 @@ func (w *walk) read(ctx context.Context, db DB) error {
 		w.after = k
 	}
 	w.parts = slices.DeleteFunc(pg.Parts[key]{byFree[false], byFree[true]}, func(part []key) bool { return len(part) == 0 })
-	w.found, w.refused = w.found || n > 0, false
+	w.found, w.rejected = w.found || n > 0, false
 	return nil
 }
 
@@ -114,19 +114,19 @@ func (db DB) withoutStopping(ctx context.Context, free []key) ([]key, error) {
 	return slices.DeleteFunc(free, func(k key) bool { return stopping[k] }), err
 }
 
-// turnTime is the time after which a turn repeats no part, because a worker needs its connections for other work.
-const turnTime = 100 * time.Millisecond
+// sliceTime is the time after which a slice repeats no part, because a worker needs its connections for other work.
+const sliceTime = 100 * time.Millisecond
 
-// turn continues the walk for at most one page, and returns the jobs that it has made or changed. It halves the parts that the database
-// refuses. It returns errBusy if another session has the lock.
-func (w *walk) turn(ctx context.Context, db DB) (jobs []int64, err error) {
+// slice continues the walk for at most one page, and returns the jobs that it has made or changed. It halves the parts that the database
+// rejects. It returns errBusy if another session has the lock.
+func (w *walk) slice(ctx context.Context, db DB) (jobs []int64, err error) {
 	if len(w.parts) == 0 {
 		if err := w.read(ctx, db); err != nil {
 			return nil, err
 		}
 	}
 	for began := time.Now(); len(w.parts) > 0; {
-		some, behind, err := db.apply(ctx, w.parts[0], w.refused)
+		some, behind, err := db.apply(ctx, w.parts[0], w.rejected)
 		switch {
 		case err == nil:
 			jobs = append(jobs, some...)
@@ -135,7 +135,7 @@ func (w *walk) turn(ctx context.Context, db DB) (jobs []int64, err error) {
 			}
 			w.parts = append(w.parts, behind)
 		case pg.IsRejected(err):
-			w.refused = true
+			w.rejected = true
 			if k, alone := w.parts.Rejected(); alone && !pg.IsLockTimeout(err) {
 				w.report(k.task, err)
 			}
@@ -144,29 +144,29 @@ func (w *walk) turn(ctx context.Context, db DB) (jobs []int64, err error) {
 			w.after = w.start
 			return jobs, err
 		}
-		if time.Since(began) >= turnTime {
+		if time.Since(began) >= sliceTime {
 			break
 		}
 	}
 	return jobs, nil
 }
 
-// lockPatience is the time for which All waits for the lock.
-const lockPatience = 10 * time.Second
+// lockWait is the time for which All waits for the lock.
+const lockWait = 10 * time.Second
 
-// All takes over the rows of a task, or of all tasks if task is "". If a task and a hash (in hex) are given, it takes
-// over only that key. It returns the number of jobs that it has made or changed, and calls report for each key that
-// the database refuses.
+// All applies the rows of a task, or of all tasks if task is "". If a task and a hash (in hex) are given, it applies
+// only that key. It returns the number of jobs that it has made or changed, and calls report for each key that
+// the database rejects.
 func (db DB) All(ctx context.Context, task, hash string, report func(task string, err error)) (n int, err error) {
 	w := walk{task: task, report: report}
 	if task != "" {
 		w.hash = hash
 	}
 	for moved := time.Now(); ; {
-		jobs, err := w.turn(ctx, db)
+		jobs, err := w.slice(ctx, db)
 		n += len(jobs)
 		switch {
-		case errors.Is(err, errBusy) && time.Since(moved) < lockPatience:
+		case errors.Is(err, errBusy) && time.Since(moved) < lockWait:
 			loop.Sleep(busyPause, ctx.Done())
 		case err != nil || w.done():
 			return n, err
