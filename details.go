@@ -112,7 +112,8 @@ func (j *Job) save(ctx context.Context, tx pgx.Tx, v any) error {
 			err = j.run.w.q.pool.Try(ctx, pg.Statement{SQL: details.SaveSQL, Args: args, Rows: pg.Scan(&id)})
 		}
 	}
-	if errors.Is(err, pgx.ErrNoRows) || err == nil && id == 0 {
+	storedNothing := err == nil && id == 0
+	if storedNothing || errors.Is(err, pgx.ErrNoRows) {
 		return ErrLeaseLost
 	}
 	if err != nil {
@@ -160,7 +161,8 @@ func detailsOf(jobs []*Job, run func(pg.Statement) error) error {
 	var ids []int64
 	for _, j := range jobs {
 		if j.detailed {
-			ids, byID[j.ID] = append(ids, j.ID), j
+			ids = append(ids, j.ID)
+			byID[j.ID] = j
 		}
 	}
 	if ids == nil {
@@ -172,11 +174,13 @@ func detailsOf(jobs []*Job, run func(pg.Statement) error) error {
 	err := run(pg.Statement{SQL: details.ReadSQL, Args: []any{ids}, Rows: func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&id, &parent, &result, &progress, &conditions}, func() error {
 			j := byID[id]
-			j.Parent, j.Result = parent, result
+			j.Parent = parent
+			j.Result = result
 			if progress != nil {
 				_ = json.Unmarshal(progress, &j.Progress) // SetProgress has written it
 			}
-			result, progress = nil, nil
+			result = nil
+			progress = nil
 			return nil
 		})
 		return err

@@ -64,12 +64,15 @@ func (x *Explanation) readSteps(ctx context.Context, pool pg.Pool, a schema.Acce
 	err := pool.Read(ctx,
 		pg.Statement{SQL: details.AwaitedSQL, Args: []any{x.Job.ID, x.Job.RunAt, maxChildrenLeft}, Rows: pg.Scan(&awaits, &children)},
 		pg.Statement{SQL: details.ListSQL, Args: []any{x.Job.ID, maxShownValue}, Rows: pg.Each(func() {
-			e.At, e.Value, value = e.At.UTC(), value, nil
+			e.At = e.At.UTC()
+			e.Value = value
+			value = nil
 			x.addStep(e, deadline, sleeps, ended)
 		}, &e.Kind, &e.Name, &e.At, &deadline, &sleeps, &ended, &e.Size, &value)})
 	if awaits != nil && x.Job.Status == StatusPending && x.Job.RunAt.After(x.At) && !x.Job.Parked() {
 		if i := slices.IndexFunc(x.Steps, func(e StepInfo) bool { return e.State == StepOpen && e.Name == *awaits }); i >= 0 {
-			x.Awaits, x.children = &x.Steps[i], children
+			x.Awaits = &x.Steps[i]
+			x.children = children
 		}
 	}
 	return err
@@ -77,21 +80,27 @@ func (x *Explanation) readSteps(ctx context.Context, pool pg.Pool, a schema.Acce
 
 // addStep adds a row of rebase.steps.
 func (x *Explanation) addStep(e StepInfo, deadline *time.Time, sleeps, ended bool) {
-	if deadline != nil && (sleeps || deadline.Sub(e.At) < maxDelay) {
+	hasTimeout := deadline != nil && deadline.Sub(e.At) < maxDelay
+	hasWakeTime := deadline != nil && sleeps
+	if hasTimeout || hasWakeTime {
 		e.Deadline = deadline.UTC()
 	}
-	switch e.State = StepDone; {
+	e.State = StepDone
+	switch {
 	case e.Kind == KindSignal:
 		e.State = StepOpen
 		x.Signals = append(x.Signals, e)
 		return
 	case e.Kind == KindStep:
 	case e.Name == "":
-		e.Kind, e.Value, e.Size = KindChildren, nil, 0
+		e.Kind = KindChildren
+		e.Value = nil
+		e.Size = 0
 	case sleeps:
 		e.Kind = KindSleep
 	default:
-		e.Kind, e.State = KindAwait, StepTimedOut
+		e.Kind = KindAwait
+		e.State = StepTimedOut
 	}
 	if !ended {
 		e.State = StepOpen
@@ -107,15 +116,20 @@ func (x *Explanation) wait() (reason Reason, text string) {
 	left := round(max(w.Deadline.Sub(x.At), 0))
 	switch {
 	case w.Kind == KindChildren:
-		reason, text = ReasonChildren, x.childrenLeft()
+		reason = ReasonChildren
+		text = x.childrenLeft()
 	case slices.ContainsFunc(x.Signals, func(s StepInfo) bool { return s.Name == w.Name }):
-		reason, text = ReasonSignal, fmt.Sprintf("has the signal %q, but %s", w.Name, x.unreleased())
+		reason = ReasonSignal
+		text = fmt.Sprintf("has the signal %q, but %s", w.Name, x.unreleased())
 	case w.Kind == KindSleep:
-		reason, text = ReasonScheduled, fmt.Sprintf("sleeps in %q for %s more", w.Name, left)
+		reason = ReasonScheduled
+		text = fmt.Sprintf("sleeps in %q for %s more", w.Name, left)
 	case w.Deadline.IsZero():
-		reason, text = ReasonSignal, fmt.Sprintf("waits for %q", w.Name)
+		reason = ReasonSignal
+		text = fmt.Sprintf("waits for %q", w.Name)
 	default:
-		reason, text = ReasonSignal, fmt.Sprintf("waits for %q, at most %s more", w.Name, left)
+		reason = ReasonSignal
+		text = fmt.Sprintf("waits for %q, at most %s more", w.Name, left)
 	}
 	for _, e := range slices.Backward(x.Steps) {
 		if e.Kind == KindStep {

@@ -84,10 +84,11 @@ func step[T any](ctx context.Context, s *journal, name string, store func(contex
 	if stored != nil {
 		return decodeValue[T](key, stored)
 	}
-	var own error // of the function or its value
+	var own error // the error of the step's function, or of encoding its value
 	err = s.wrapped(context.WithValue(ctx, s, name), name, func(ctx context.Context) error {
 		err := store(ctx, func(value T, err error) (raw []byte, _ error) {
-			if own = err; own == nil {
+			own = err
+			if own == nil {
 				raw, v, own = roundTrip(s, key, value)
 			}
 			return raw, own
@@ -151,8 +152,8 @@ type journal struct {
 	waiting sync.Mutex // held during a wait
 
 	mu     sync.Mutex             // guards the following fields
-	values map[details.Key][]byte // those of earlier runs, and nil for the others that count for maxSteps
-	calls  map[details.Key]int    // of this run: all steps, and the waits with an outcome; N is zero
+	values map[details.Key][]byte // the values that earlier runs have stored; nil for the other steps and waits that count for maxSteps
+	calls  map[details.Key]int    // counts this run's steps, and its waits with an outcome; the N of each key is zero
 	wraps  []func(context.Context, string, func(context.Context) error)
 }
 
@@ -184,7 +185,8 @@ func (s *journal) begin(ctx context.Context, key *details.Key) (stored []byte, e
 	if n > 0 && !key.Wait {
 		return nil, s.refuse(*key, "name", "it occurs twice in one run; in a loop, add the item to the name")
 	}
-	if key.N = n; !key.Wait {
+	key.N = n
+	if !key.Wait {
 		s.calls[*key]++
 	}
 	stored, known := s.values[*key]
@@ -211,11 +213,13 @@ func (s *journal) loadLocked(ctx context.Context) error {
 	values := map[details.Key][]byte{}
 	if s.job.attempt.Resumes() {
 		var err error
-		if values, err = s.db.Stored(ctx); err != nil {
+		values, err = s.db.Stored(ctx)
+		if err != nil {
 			return fmt.Errorf("rebase: read the steps: %w", err)
 		}
 	}
-	s.values, s.calls = values, map[details.Key]int{}
+	s.values = values
+	s.calls = map[details.Key]int{}
 	return nil
 }
 

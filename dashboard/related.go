@@ -106,7 +106,8 @@ func (v *view) edgeStatements(ctx context.Context) (earlier, later []string, err
 		return nil, nil, err
 	}
 	if access.Can("select", schema.Details) {
-		earlier, later = append(earlier, childrenSQL), append(later, parentsSQL)
+		earlier = append(earlier, childrenSQL)
+		later = append(later, parentsSQL)
 	}
 	if access.Can("select", schema.Conditions) {
 		earlier = append(earlier, afterSQL)
@@ -119,7 +120,8 @@ func (v *view) edgeStatements(ctx context.Context) (earlier, later []string, err
 
 // extend appends a column with the jobs for which those of the last column wait or, unless back is set, that wait for them.
 func (v *view) extend(ctx context.Context, g *graph, statements []string, back bool) error {
-	last, shown := g.columns[len(g.columns)-1], slices.Concat(g.columns...)
+	last := g.columns[len(g.columns)-1]
+	shown := slices.Concat(g.columns...)
 	var e edge
 	var round []pg.Statement
 	for _, sql := range statements {
@@ -135,7 +137,8 @@ func (v *view) extend(ctx context.Context, g *graph, statements []string, back b
 			e.from, e.to = e.to, e.from
 		}
 		if i := slices.Index(last, e.from); i >= 0 && !slices.Contains(shown, e.to) {
-			found, place[e.to] = append(found, e.to), i
+			found = append(found, e.to)
+			place[e.to] = i
 		}
 	}
 	if found == nil {
@@ -144,7 +147,8 @@ func (v *view) extend(ctx context.Context, g *graph, statements []string, back b
 	var id int64
 	err := v.Pool.Read(ctx, pg.Statement{SQL: urgentSQL, Args: []any{found, columnSize + 1}, Rows: pg.Each(func() { column = append(column, id) }, &id)})
 	if len(column) > columnSize {
-		column, g.cut = column[:columnSize], true
+		column = column[:columnSize]
+		g.cut = true
 	}
 	slices.SortFunc(column, func(x, y int64) int { return cmp.Or(cmp.Compare(place[x], place[y]), cmp.Compare(x, y)) })
 	if column != nil {
@@ -161,15 +165,20 @@ func (v *view) draw(g *graph, jobs map[int64]*rebase.Job, self int64) *picture {
 		for r, id := range column {
 			b := box{X: 4 + c*columnStep, Y: 4 + r*rowStep + (rows-len(column))*rowStep/2, ID: id, Text: "deleted", Self: id == self}
 			if j := jobs[id]; j != nil {
-				b.Task, b.Text, b.Class = j.Task, string(j.Status), format.Mark(v.Now, j)
+				b.Task = j.Task
+				b.Text = string(j.Status)
+				b.Class = format.Mark(v.Now, j)
 			}
-			p.Boxes, boxes[id] = append(p.Boxes, b), b
+			p.Boxes = append(p.Boxes, b)
+			boxes[id] = b
 		}
 	}
 	for _, e := range g.edges {
 		from, to := boxes[e.from], boxes[e.to]
 		if from.ID != 0 && to.X-from.X == columnStep { // a longer arrow would cross boxes
-			x, y, half := from.X+boxWidth, to.Y+boxHeight/2, (columnStep-boxWidth)/2
+			x := from.X + boxWidth
+			y := to.Y + boxHeight/2
+			half := (columnStep - boxWidth) / 2
 			p.Arrows += fmt.Sprintf("M%d %dC%d %[2]d %[3]d %d %d %[4]dm-6 -4l6 4l-6 4", x, from.Y+boxHeight/2, x+half, y, to.X-2)
 		}
 	}

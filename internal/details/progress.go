@@ -57,9 +57,13 @@ func (r *Reporter) Do(ctx context.Context, _ time.Time) error {
 		return nil
 	}
 	return pg.InParts(r.Dispatcher.Progress(), func(part []dispatch.Progress) error {
-		ids, fences, texts := make([]int64, len(part)), make([]int64, len(part)), make([]string, len(part))
+		ids := make([]int64, len(part))
+		fences := make([]int64, len(part))
+		texts := make([]string, len(part))
 		for i, p := range part {
-			ids[i], fences[i], texts[i] = p.ID, p.Claim.Token, p.JSON
+			ids[i] = p.ID
+			fences[i] = p.Claim.Token
+			texts[i] = p.JSON
 		}
 		var id int64
 		stored := map[int64]bool{}

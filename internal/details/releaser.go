@@ -46,13 +46,13 @@ type Config struct {
 type Releaser struct {
 	*loop.Timer
 	Config
-	most      pg.Bound
-	pause     time.Duration // after the last pass; zero if it made progress
+	most      pg.Bound      // limits the nudges of a pass after the database has rejected one
+	pause     time.Duration // the wait before the next pass; zero if the last one made progress
 	omitted   []int64       // jobs whose nudges the database rejects
-	omitUntil time.Time
+	omitUntil time.Time     // the time from which passes include the omitted jobs again
 
 	mu       sync.Mutex // guards the following fields
-	nudged   bool       // since the last slice began
+	nudged   bool       // a pass was requested since the last slice began
 	working  bool       // a slice is running, or has left work
 	cooldown time.Time  // no slice begins before this time
 }
@@ -93,7 +93,8 @@ func (r *Releaser) Pending() bool {
 func (r *Releaser) Do(ctx context.Context, now time.Time) error {
 	r.mu.Lock()
 	r.Set(loop.Never)
-	r.nudged, r.working = false, true
+	r.nudged = false
+	r.working = true
 	r.mu.Unlock()
 	slice := r.pass
 	if !r.Features().Nudges {
@@ -127,7 +128,7 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 	}
 	var taken, released, putOff int
 	most := r.most.Of(passRows)
-	var left bool // also the nudges that this pass has inserted
+	var left bool // nudges remain, including those that this pass has inserted
 	err = r.Session.Round(ctx, r.Lease.Round(),
 		pg.Statement{SQL: passSQL, Args: []any{most, r.omitted, r.Notify, true}, Rows: pg.Scan(&taken, &released, &putOff)},
 		pg.Statement{SQL: NudgedSQL, Rows: pg.Scan(&left)})
@@ -164,7 +165,8 @@ func (r *Releaser) omitFirst(ctx context.Context, rejection error) (more bool, e
 	if r.omitted == nil {
 		r.logRejection(job, rejection)
 	}
-	r.omitted, r.omitUntil = append(r.omitted, job), time.Now().Add(omitFor)
+	r.omitted = append(r.omitted, job)
+	r.omitUntil = time.Now().Add(omitFor)
 	if len(r.omitted) > manyOmitted {
 		r.slowDown()
 	}

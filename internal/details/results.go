@@ -53,7 +53,9 @@ func waits(list []*dispatch.Attempt) []pg.Statement {
 	var names []string
 	for _, a := range list {
 		if w := a.Outcome.Wait; w != nil {
-			ids, fences, names = append(ids, a.ID), append(fences, a.Claim.Token), append(names, w.Name)
+			ids = append(ids, a.ID)
+			fences = append(fences, a.Claim.Token)
+			names = append(names, w.Name)
 		}
 	}
 	if ids == nil {
@@ -71,8 +73,12 @@ func (r *Releaser) Ended(list []*dispatch.Attempt) (all []pg.Statement) {
 	var results, progress []*string
 	for _, a := range list {
 		result, last := a.Last()
-		if result != nil || last != nil || a.Detailed && a.Again { // an earlier run may have left a result
-			set, fences, results, progress = append(set, a.ID), append(fences, a.Claim.Token), append(results, result), append(progress, last)
+		mayHaveOldResult := a.Detailed && a.Again
+		if result != nil || last != nil || mayHaveOldResult {
+			set = append(set, a.ID)
+			fences = append(fences, a.Claim.Token)
+			results = append(results, result)
+			progress = append(progress, last)
 		}
 		if a.Detailed {
 			detailed = append(detailed, a.ID)

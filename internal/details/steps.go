@@ -23,7 +23,7 @@ const LostState = "RB001"
 type Steps struct {
 	Job, Token int64
 	Pool       pg.Pool
-	Tx         pgx.Tx // of a test, in place of the pool; nil in a worker
+	Tx         pgx.Tx // the transaction of a test, which replaces the pool; nil in a worker
 
 	mu sync.Mutex // guards Tx
 }
@@ -42,7 +42,11 @@ func (s *Steps) Stored(ctx context.Context) (map[Key][]byte, error) {
 	all := map[Key][]byte{}
 	var k Key
 	var value []byte
-	return all, s.run(ctx, pg.Statement{SQL: storedSQL, Args: []any{s.Job}, Rows: pg.Each(func() { all[k], value = value, nil }, &k.Wait, &k.Name, &k.N, &value)})
+	read := pg.Each(func() {
+		all[k] = value
+		value = nil
+	}, &k.Wait, &k.Name, &k.N, &value)
+	return all, s.run(ctx, pg.Statement{SQL: storedSQL, Args: []any{s.Job}, Rows: read})
 }
 
 const storeSQL = `select rebase.store_step($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.text)`
@@ -82,7 +86,10 @@ func (s *Steps) StoreTx(ctx context.Context, name string, f func(context.Context
 func lingering(ctx context.Context) (_ context.Context, stop func()) {
 	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	unwatch := context.AfterFunc(ctx, func() { time.AfterFunc(3*time.Second, cancel) })
-	return later, func() { unwatch(); cancel() }
+	return later, func() {
+		unwatch()
+		cancel()
+	}
 }
 
 // A stepTx is the transaction that a step gets. A commit would separate the step's changes from its value.

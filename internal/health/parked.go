@@ -28,7 +28,8 @@ func (st *state) blockedSequences(ctx context.Context) (list []Finding, err erro
 			Rest: fmt.Sprintf(" behind job %d of %s, which failed for good%s.", b.ID, b.Task, with(j.LastError)),
 			Next: "Fix the cause, and retry that job. To continue without it, delete it."}
 		if name := format.Short(60, j.Sequence); name != "" {
-			f.Short, f.Text = "sequence "+name+" is blocked", "Sequence “"+name+"”"
+			f.Short = "sequence " + name + " is blocked"
+			f.Text = "Sequence “" + name + "”"
 		}
 		if j.Sequence == b.Sequence {
 			f.Sequence = b.Sequence
@@ -137,7 +138,8 @@ func (st *state) unreleased(ctx context.Context) ([]Finding, error) {
 		Next: "Start a worker of the current release, for any task. If one is running, search its log for the error."}
 	if pid != 0 {
 		f.Rest += fmt.Sprintf(" PostgreSQL process %d holds the lock that workers need for this.", pid)
-		f.Next, f.Command = "If the same process still holds the lock when you check again, end it.", terminate(pid)
+		f.Next = "If the same process still holds the lock when you check again, end it."
+		f.Command = terminate(pid)
 	}
 	return []Finding{f}, nil
 }

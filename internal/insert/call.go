@@ -55,7 +55,8 @@ func Commit(ctx context.Context, pool *pgxpool.Pool, jobs []*Job, notify int32) 
 			break
 		}
 		for _, j := range jobs {
-			j.ID, j.Duplicate = 0, false
+			j.ID = 0
+			j.Duplicate = false
 		}
 	}
 	return Error(err)

@@ -39,9 +39,12 @@ func (j *Job) encodeConditions(s *Spec) (field, reason string) {
 		return "sequence", reason
 	}
 	after := slices.Compact(slices.Sorted(slices.Values(s.After)))
-	field, value := "after", fmt.Sprint(after)
+	field = "after"
+	value := fmt.Sprint(after)
 	if s.Sequence != "" {
-		field, value, j.sequence = "sequence", strconv.Quote(s.Sequence), new(s.Sequence)
+		field = "sequence"
+		value = strconv.Quote(s.Sequence)
+		j.sequence = new(s.Sequence)
 	}
 	switch {
 	case len(after) > maxAfter:
@@ -55,7 +58,11 @@ func (j *Job) encodeConditions(s *Spec) (field, reason string) {
 	case s.Parent != 0 || s.ChildOf != nil:
 		return field, value + " is given for a job with a parent"
 	}
-	j.parked, j.after, j.due, j.runAt, j.atOnce = true, after, j.runAt, &EndOfTime, false
+	j.parked = true
+	j.after = after
+	j.due = j.runAt
+	j.runAt = &EndOfTime
+	j.atOnce = false
 	return "", ""
 }
 

@@ -36,6 +36,9 @@ type Spec struct {
 	Debounce, MaxWait, UniqueFor time.Duration
 }
 
+func (s *Spec) replaces() bool { return s.Replace || s.Debounce > 0 }
+func (s *Spec) hasTime() bool  { return s.Delay != 0 || !s.RunAt.IsZero() }
+
 // A Job is a job that has been checked and encoded. An option that is not set is a nil pointer. database/sql sends null for that,
 // but some drivers send an empty text for a nil []byte.
 type Job struct {
@@ -51,19 +54,19 @@ type Job struct {
 	key, hash *string // hash is that of the key, in hexadecimal
 	runAt     *time.Time
 	delay     string  // an interval
-	atOnce    bool    // neither runAt nor delay
+	atOnce    bool    // the job has neither a runAt nor a delay
 	chosen    *string // the slot_zone: schema.ChosenAttempts or nil
 
 	replaces  bool    // if the key is taken, the job is written into rebase.replacements
-	postpones bool    // and determines the run time
+	postpones bool    // that row determines the run time of the waiting job
 	maxWait   *string // an interval
 	uniqueFor string  // an interval; "" if the end of the job frees the key
 
 	parent   *int64 // the id of the job that waits for this one
-	childOf  *Job   // that job, if it belongs to the same call
-	isParent bool   // it has children in the call
-	waits    bool   // and one of them is made
-	drawn    *int64 // its id, in a call with children
+	childOf  *Job   // the parent, if it belongs to the same call
+	isParent bool   // the job has children in the call
+	waits    bool   // at least one of its children is made
+	drawn    *int64 // the id that was drawn for the job, in a call with children
 	taken    bool   // the database has reported its key as taken, in a call with children
 
 	conditions
@@ -120,7 +123,11 @@ func (j *Job) Encode(s *Spec, maxPayload int) (field, reason string) {
 	if reason != "" {
 		return "payload", reason
 	}
-	j.Task, j.Lane, j.Payload, j.Meta, j.MaxAttempts = s.Task, s.Lane, string(raw), pg.Text(meta), int32(s.MaxAttempts)
+	j.Task = s.Task
+	j.Lane = s.Lane
+	j.Payload = string(raw)
+	j.Meta = pg.Text(meta)
+	j.MaxAttempts = int32(s.MaxAttempts)
 	switch j.MaxAttempts {
 	case 0:
 		j.MaxAttempts = schema.DefaultMaxAttempts
@@ -128,7 +135,8 @@ func (j *Job) Encode(s *Spec, maxPayload int) (field, reason string) {
 		j.chosen = new(schema.ChosenAttempts)
 	}
 	if s.Key != "" {
-		j.key, j.hash = new(s.Key), new(hex.EncodeToString(KeyHash(s.Key)))
+		j.key = new(s.Key)
+		j.hash = new(hex.EncodeToString(KeyHash(s.Key)))
 	}
 	return "", ""
 }
@@ -153,7 +161,8 @@ func (j *Job) encodeTimes(s *Spec) (field, reason string) {
 	case s.Delay > pg.MaxDelay:
 		return "delay", s.Delay.String() + " is longer than ten years"
 	}
-	j.delay, j.atOnce = pg.Interval(s.Delay), s.Delay == 0 && s.RunAt.IsZero()
+	j.delay = pg.Interval(s.Delay)
+	j.atOnce = !s.hasTime()
 	if s.RunAt.IsZero() {
 		return "", ""
 	}
@@ -191,16 +200,18 @@ func (j *Job) encodeKey(s *Spec) (field, reason string) {
 		return "unique_for", excluded
 	case s.Replace && s.Key == "":
 		return "replace", "there is no idempotency key"
-	case s.UniqueFor > 0 && (s.Replace || s.Debounce > 0):
+	case s.UniqueFor > 0 && s.replaces():
 		return "unique_for", s.UniqueFor.String() + " is given with Replace or Debounce"
 	case s.MaxWait > 0 && s.Debounce == 0:
 		return "max_wait", s.MaxWait.String() + " is given without Debounce"
-	case s.Debounce > 0 && (s.Delay != 0 || !s.RunAt.IsZero()):
+	case s.Debounce > 0 && s.hasTime():
 		return "debounce", s.Debounce.String() + " is given with a delay or a run time"
 	}
-	j.replaces, j.postpones = s.Replace || s.Debounce > 0, s.Debounce > 0 || !s.RunAt.IsZero()
+	j.replaces = s.replaces()
+	j.postpones = s.Debounce > 0 || !s.RunAt.IsZero()
 	if s.Debounce > 0 {
-		j.delay, j.atOnce = pg.Interval(s.Debounce), false
+		j.delay = pg.Interval(s.Debounce)
+		j.atOnce = false
 	}
 	if s.MaxWait > 0 {
 		j.delay = pg.Interval(min(s.Debounce, s.MaxWait))
@@ -213,15 +224,17 @@ func (j *Job) encodeKey(s *Spec) (field, reason string) {
 }
 
 func (j *Job) encodeFamily(s *Spec) (field, reason string) {
+	canHaveChildren := j.atOnce && !j.replaces
 	switch {
 	case s.Parent < 0:
 		return "parent", fmt.Sprintf("%d is not the id of a job", s.Parent)
-	case s.HasChildren && (!j.atOnce || j.replaces):
+	case s.HasChildren && !canHaveChildren:
 		return "children", "a job with children cannot have a delay, a run time, Replace or Debounce"
 	case s.Parent != 0:
 		j.parent = new(s.Parent)
 	}
-	j.childOf, j.isParent = s.ChildOf, s.HasChildren
+	j.childOf = s.ChildOf
+	j.isParent = s.HasChildren
 	return "", ""
 }
 

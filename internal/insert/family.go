@@ -98,7 +98,9 @@ func (s sender) insertFamilies(ctx context.Context, jobs []*Job) error {
 		return err
 	}
 	for i, j := range jobs {
-		if j.drawn, j.taken = &ids[i], j.Duplicate; j.isChild() {
+		j.drawn = &ids[i]
+		j.taken = j.Duplicate
+		if j.isChild() {
 			j.parent = j.childOf.drawn
 		}
 	}
@@ -120,16 +122,19 @@ func settle(jobs []*Job) {
 	used := map[taskKey]bool{}
 	for _, j := range jobs {
 		if j.isParent {
-			j.waits, j.runAt = false, nil
+			j.waits = false
+			j.runAt = nil
 		}
 		j.Duplicate = j.isChild() && j.childOf.Duplicate
 		if j.hasKey() && !j.Duplicate {
-			j.Duplicate, used[j.taskKey()] = j.taken || used[j.taskKey()], true
+			j.Duplicate = j.taken || used[j.taskKey()]
+			used[j.taskKey()] = true
 		}
 		if j.Duplicate {
 			j.ID = 0
 		} else if j.isChild() {
-			j.childOf.waits, j.childOf.runAt = true, &EndOfTime
+			j.childOf.waits = true
+			j.childOf.runAt = &EndOfTime
 		}
 	}
 }

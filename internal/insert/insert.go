@@ -88,7 +88,8 @@ returning id, (select pg_catalog.count(rebase.wake($1, 0)))`
 
 // insert makes those jobs that are not known to be duplicates, with one statement.
 func (s sender) insert(ctx context.Context, jobs []*Job) error {
-	if jobs = where(jobs, (*Job).isNew); len(jobs) == 0 {
+	jobs = where(jobs, (*Job).isNew)
+	if len(jobs) == 0 {
 		return nil
 	}
 	if j := jobs[0]; len(jobs) == 1 && !j.isLinked() && !j.parked {
@@ -101,7 +102,8 @@ func (s sender) insertOne(ctx context.Context, j *Job) error {
 	var asked []byte
 	sql, args := j.statement(s.notify)
 	err := s.db.QueryRow(ctx, sql, args...).Scan(&j.ID, &asked)
-	if j.Duplicate = err == pgx.ErrNoRows; j.Duplicate {
+	j.Duplicate = err == pgx.ErrNoRows
+	if j.Duplicate {
 		return nil
 	}
 	return err
@@ -151,7 +153,8 @@ func (j *Job) readOne(rows pgx.Rows) error {
 func readKeyed(jobs []*Job) func(pgx.Rows) error {
 	var id, asked int64
 	return pg.Each(func() {
-		jobs[0].ID, jobs[0].Duplicate = id, id == 0
+		jobs[0].ID = id
+		jobs[0].Duplicate = id == 0
 		jobs = jobs[1:]
 	}, &id, &asked)
 }

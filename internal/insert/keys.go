@@ -139,8 +139,10 @@ func (s sender) hold(ctx context.Context, jobs []*Job) error {
 	first := map[taskKey]*Job{}
 	var distinct []*Job
 	for _, j := range jobs {
-		if j.Duplicate = true; first[j.taskKey()] == nil {
-			first[j.taskKey()], distinct = j, append(distinct, j)
+		j.Duplicate = true
+		if first[j.taskKey()] == nil {
+			first[j.taskKey()] = j
+			distinct = append(distinct, j)
 		}
 	}
 	var free taskKey

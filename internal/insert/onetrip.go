@@ -18,9 +18,11 @@ const indexesSQL = `select pg_catalog.set_config('enable_seqscan', 'off', true),
 var holderSQL = `select j.id from ` + keyColumns.row() + ` cross join lateral (` + holder + `) j`
 
 func commitOne(ctx context.Context, pool *pgxpool.Pool, j *Job, notify int32) error {
-	sql, c := replaceOneSQL, replacementColumns
+	sql := replaceOneSQL
+	c := replacementColumns
 	if j.holdsKey() {
-		sql, c = holdOneSQL, holdOneColumns
+		sql = holdOneSQL
+		c = holdOneColumns
 	}
 	return pg.Pool{Pool: pool}.Trip(ctx,
 		pg.Statement{SQL: indexesSQL},

@@ -51,13 +51,17 @@ func Publish(ctx context.Context, tx pg.Querier, event *Job, notify int32) (jobs
 	st := pg.Statement{Rows: pg.Each(func() { jobs = append(jobs, new(j)) }, &j.ID, &j.Task, &asked)}
 	switch {
 	case event.parked:
-		st.SQL, st.Args = publishParkedSQL, parkedEventColumns.values(event, notify)
+		st.SQL = publishParkedSQL
+		st.Args = parkedEventColumns.values(event, notify)
 	case event.isDefault(notify):
-		st.SQL, st.Args = publishDefaultSQL, []any{event.Task, event.Payload}
+		st.SQL = publishDefaultSQL
+		st.Args = []any{event.Task, event.Payload}
 	case event.hasKey():
-		st.SQL, st.Args = publishSQL, keyedColumns.values(event, notify)
+		st.SQL = publishSQL
+		st.Args = keyedColumns.values(event, notify)
 	default:
-		st.SQL, st.Args = publishPlainSQL, keyedColumns.values(event, notify)
+		st.SQL = publishPlainSQL
+		st.Args = keyedColumns.values(event, notify)
 	}
 	s := sender{tx, notify}
 	if err = s.checkAfter(ctx, []*Job{event}); err == nil {

@@ -73,20 +73,24 @@ func (db DB) apply(ctx context.Context, keys []key, hurry bool) (jobs []int64, b
 
 // An outcome contains the results of rebase.apply_replacements.
 type outcome struct {
-	locked       bool
-	behind, jobs string
+	locked bool   // the session has got the lock
+	behind string // a JSON array: the positions of the keys that need another step, from 1
+	jobs   string // a JSON array: the ids of the jobs that were made or changed
 }
 
 func (db DB) statements(keys []key, out *outcome) []pg.Statement {
-	tasks, hashes := make([]string, len(keys)), make([][]byte, len(keys))
+	tasks := make([]string, len(keys))
+	hashes := make([][]byte, len(keys))
 	for i, k := range keys {
 		tasks[i] = k.task
 		hashes[i], _ = hex.DecodeString(k.hash) // the database has encoded it
 	}
 	args := []any{tasks, hashes, db.Notify, keys[0].free}
-	function, sql := schema.ApplyReplacements, applySQL
+	function := schema.ApplyReplacements
+	sql := applySQL
 	if db.InTest {
-		function, sql = schema.ApplyKeys, applyUnlockedSQL
+		function = schema.ApplyKeys
+		sql = applyUnlockedSQL
 	}
 	if !db.Access.CanCall(function) {
 		return db.unmigrated(tasks, hashes, keys[0].free, out)

@@ -16,8 +16,8 @@ type Operator struct {
 	Pool   pg.Pool
 	Log    *slog.Logger
 	Notify int32      // the NotifyMode
-	Wake   func()     // jobs may be due
-	Warned *sync.Once // of a role that cannot read the rows
+	Wake   func()     // wakes the workers of this process, because jobs may be due
+	Warned *sync.Once // logs the warning about a role that cannot read the rows
 }
 
 // keyOfSQL relies on the primary key.
@@ -47,7 +47,8 @@ func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.
 		// The job that follows a running one has the same key, but not its status, id, error, payload, family or sequence.
 		// The command line adds the ids of its preview to the other fields.
 		onlyIDs := f.IDs != nil && f.Task == "" && f.Lane == "" && f.Meta == nil
-		followers := f.KeyHash != nil || f.Status == "" && !onlyIDs && f.Error == "" && f.Payload == "" && f.Parent == 0 && f.Family == 0 && f.Sequence == ""
+		onlyThisJob := onlyIDs || f.Status != "" || f.Error != "" || f.Payload != "" || f.Parent != 0 || f.Family != 0 || f.Sequence != ""
+		followers := f.KeyHash != nil || !onlyThisJob
 		cancel = []pg.Statement{{SQL: cancelSQL, Args: []any{f.Lane, f.Meta, followers}}}
 	}
 	return cancel, o.apply(ctx, a, f.Task, hex.EncodeToString(f.KeyHash))

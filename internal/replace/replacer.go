@@ -34,26 +34,28 @@ type Config struct {
 	Notify  int32 // the NotifyMode
 	Session *pg.Session
 	Changed loop.Signal          // wakes a RunOnce that waits
-	Wake    func()               // jobs may be due
+	Wake    func()               // wakes the claimer, because jobs may be due
 	Access  func() schema.Access // the worker's latest reading of the catalog
-	Holds   func(job int64) bool // the worker has an attempt of the job that it has not ended
+	Holds   func(job int64) bool // reports whether the worker has an attempt of the job that it has not ended
 }
 
 // A Replacer is a duty of the recorder. It is due when a worker has seen rows to apply.
 type Replacer struct {
 	*loop.Timer
 	Config
-	duty walk // belongs to the recorder
+	duty walk // only the recorder's goroutine uses it
 
-	claims         walk        // belongs to the claimer
-	claimsCooldown time.Time   // of that walk
-	claimsSlices   int         // its slices since the last cooldown
-	claimsDue      atomic.Bool // rows were seen since its last slice
+	// Only the claimer's goroutine uses these three fields.
+	claims         walk      // the walk that precedes claims
+	claimsCooldown time.Time // the earliest time of its next slice
+	claimsSlices   int       // the number of its slices since the last cooldown
 
-	mu       sync.Mutex
-	seen     bool      // rows were seen since the duty's walk started
-	walking  bool      // that walk has not reached its end
-	cooldown time.Time // the earliest time of the next walk, unless a job has ended
+	claimsDue atomic.Bool // rows were seen since the last slice before a claim
+
+	mu       sync.Mutex // guards the following fields
+	seen     bool       // rows were seen since the duty's walk started
+	walking  bool       // the duty's walk has not reached its end
+	cooldown time.Time  // the earliest time of the duty's next walk, unless a job has ended
 }
 
 // New returns a replacer that is not due.
@@ -80,7 +82,8 @@ func (r *Replacer) Seen(ended bool) {
 	r.claimsDue.Store(true)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.seen = true; ended {
+	r.seen = true
+	if ended {
 		r.cooldown = time.Now()
 	}
 	r.By(r.cooldown)
@@ -98,15 +101,21 @@ func (r *Replacer) Do(ctx context.Context, now time.Time) error {
 	r.mu.Lock()
 	r.Set(loop.Never)
 	expected := r.seen || r.walking
-	r.seen, r.walking = r.seen && !r.duty.done(), true
+	if r.duty.done() { // a new walk starts, and visits all rows that were seen
+		r.seen = false
+	}
+	r.walking = true
 	r.mu.Unlock()
 
 	jobs, err := r.duty.slice(ctx, r.db(r.Session))
-	if len(jobs) > 0 || err == nil && expected && !r.duty.found { // in the second case, another session has applied them
+	appliedElsewhere := err == nil && expected && !r.duty.found
+	if len(jobs) > 0 || appliedElsewhere {
 		r.Wake()
 	}
 	busy := errors.Is(err, errBusy)
-	r.plan(now, busy || err == nil && !r.duty.done(), err != nil || r.duty.found)
+	unfinished := err == nil && !r.duty.done()
+	rowsRemain := err != nil || r.duty.found
+	r.plan(now, busy || unfinished, rowsRemain)
 	if busy {
 		return nil
 	}
@@ -117,7 +126,8 @@ func (r *Replacer) Do(ctx context.Context, now time.Time) error {
 func (r *Replacer) plan(began time.Time, walking, remain bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.walking, r.cooldown = walking, cooldownAfter(began)
+	r.walking = walking
+	r.cooldown = cooldownAfter(began)
 	switch {
 	case walking:
 		r.By(time.Now().Add(busyPause))
@@ -150,10 +160,12 @@ func (r *Replacer) BeforeClaim(ctx context.Context, s *pg.Session) ([]pg.Stateme
 	if errors.Is(err, errBusy) || pg.IsRejected(err) { // the duty reports rejections
 		err = nil
 	}
-	if r.claimsSlices++; len(jobs) > 0 && r.claimsSlices < claimsInARow {
+	r.claimsSlices++
+	if len(jobs) > 0 && r.claimsSlices < claimsInARow {
 		r.claimsDue.Store(true)
 	} else {
-		r.claimsSlices, r.claimsCooldown = 0, cooldownAfter(began)
+		r.claimsSlices = 0
+		r.claimsCooldown = cooldownAfter(began)
 	}
 	if err != nil || len(jobs) == 0 {
 		return nil, err

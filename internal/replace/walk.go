@@ -21,7 +21,7 @@ type walk struct {
 	after    key           // the last key that was read; zero after the last page
 	parts    pg.Parts[key] // the keys that were read and are not done; all keys of a part are free, or none
 	found    bool          // the walk has found rows since it started
-	rejected bool          // a part of this page
+	rejected bool          // the database has rejected a part of this page
 }
 
 // done reports whether the walk has reached its end.
@@ -60,36 +60,54 @@ const pageKeys = 1000
 // read reads the next page.
 func (w *walk) read(ctx context.Context, db DB) error {
 	w.start = w.after
-	from, size := w.after, pageKeys
-	if from == (key{}) {
-		from.task, w.found = w.task, false
+	from := w.after
+	size := pageKeys
+	if from == (key{}) { // the first page
+		from.task = w.task
+		w.found = false
 	}
-	if w.hash != "" { // a prefix sorts immediately before its hash
-		from.hash, size = w.hash[:len(w.hash)-2], 1
+	if w.hash != "" {
+		from.hash = w.hash[:len(w.hash)-2] // a prefix sorts immediately before its hash
+		size = 1
 	}
 	var k key
-	var work bool
-	n, byFree := 0, map[bool][]key{}
+	var hasWork bool
+	var visited int
+	var taken, free []key
 	err := db.Round(ctx, pg.Statement{SQL: keysSQL, Args: []any{from.task, from.hash, size}, Rows: pg.Each(func() {
-		if w.task != "" && k.task != w.task || w.hash != "" && k.hash != w.hash {
+		if !w.visits(k) {
 			return
 		}
-		if n++; work && !(k.free && w.onlyTaken) {
-			byFree[k.free] = append(byFree[k.free], k)
+		visited++
+		switch {
+		case !hasWork:
+		case !k.free:
+			taken = append(taken, k)
+		case !w.onlyTaken:
+			free = append(free, k)
 		}
-	}, &k.task, &k.hash, &k.free, &work)})
-	if err == nil && len(byFree[true]) > 0 {
-		byFree[true], err = db.withoutStopping(ctx, byFree[true])
+	}, &k.task, &k.hash, &k.free, &hasWork)})
+	if err == nil && len(free) > 0 {
+		free, err = db.withoutStopping(ctx, free)
 	}
 	if err != nil {
 		return err
 	}
-	if w.after = (key{}); n == pageKeys {
+	w.after = key{}
+	if visited == pageKeys {
 		w.after = k
 	}
-	w.parts = slices.DeleteFunc(pg.Parts[key]{byFree[false], byFree[true]}, func(part []key) bool { return len(part) == 0 })
-	w.found, w.rejected = w.found || n > 0, false
+	w.parts = slices.DeleteFunc(pg.Parts[key]{taken, free}, func(part []key) bool { return len(part) == 0 })
+	w.found = w.found || visited > 0
+	w.rejected = false
 	return nil
+}
+
+// visits reports whether the key belongs to the walk.
+func (w *walk) visits(k key) bool {
+	ofTask := w.task == "" || k.task == w.task
+	ofHash := w.hash == "" || k.hash == w.hash
+	return ofTask && ofHash
 }
 
 // stoppingSQL lists the cancelled jobs with keys whose claims are alive. It relies on jobs_pkey.
@@ -130,7 +148,8 @@ func (w *walk) slice(ctx context.Context, db DB) (jobs []int64, err error) {
 		switch {
 		case err == nil:
 			jobs = append(jobs, some...)
-			if w.parts.Done(); len(behind) == 0 {
+			w.parts.Done()
+			if len(behind) == 0 {
 				continue
 			}
 			w.parts = append(w.parts, behind)

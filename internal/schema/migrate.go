@@ -82,7 +82,8 @@ func applyPatiently(ctx context.Context, pool *pgxpool.Pool, m migration) error 
 			return apply(ctx, tx, m)
 		})
 		pgErr, ok := errors.AsType[*pgconn.PgError](err)
-		if !ok || pgErr.Code != "55P03" && pgErr.Code != "40P01" { // lock_not_available, deadlock_detected
+		lockFailed := ok && slices.Contains([]string{"55P03", "40P01"}, pgErr.Code) // lock_not_available, deadlock_detected
+		if !lockFailed {
 			return err
 		}
 		select {

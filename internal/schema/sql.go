@@ -19,7 +19,7 @@ const (
 	JobColumnCount   = 24
 )
 
-// Detailed is the column that tells whether a job has a row in rebase.details. It is null in a schema without that column: a name that
+// Detailed is the column that shows whether a job has a row in rebase.details. It is null in a schema without that column: a name that
 // the inner query does not know is one of the outer query.
 const Detailed = `(select (select detailed from (select j.*) s) from (select null::boolean as detailed) none)`
 
@@ -54,7 +54,10 @@ func Timeout(task string) string {
 
 // DeclaredRates is a relation with the rates of the live workers: task, rate in jobs per second, and burst. DeclaredLaneRates
 // has the rates for each lane.
-var DeclaredRates, DeclaredLaneRates = declaredRates(`'rate'`, `'burst'`), declaredRates(`'lane_rate'`, `'lane_burst'`)
+var (
+	DeclaredRates     = declaredRates(`'rate'`, `'burst'`)
+	DeclaredLaneRates = declaredRates(`'lane_rate'`, `'lane_burst'`)
+)
 
 func declaredRates(rate, burst string) string {
 	return `(
