@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 	"github.com/rebasejobs/rebase/webhook/internal/table"
 )
@@ -199,6 +200,7 @@ func TestAnEnabledEndpointGetsEventsAgain(t *testing.T) {
 
 // With many endpoints, a Publish must not read the whole table in the caller's transaction.
 func TestTheSubscribersOfAnEventAreFoundByTheirIndex(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	r.pgStore()

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -90,6 +91,7 @@ func (f *flow) count(_ net.Conn, s http.ConnState) {
 // wait. The resources of the process do not grow between the middle and the end of the run. The test is not parallel,
 // because it counts the resources of the process.
 func TestDeadEndpointsDoNotDelayTheOthers(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	live := endpoints - deadEndpoints
 	f := &flow{all: make(chan struct{}), wanted: live * perEndpoint()}
@@ -217,6 +219,7 @@ func TestConnectionsAreUsedAgain(t *testing.T) {
 // The retries of deliveries to a dead host are spread over a fifth of the delay. The number of simultaneous ones never
 // exceeds the endpoint's limit.
 func TestRetriesOfADeadHostAreSpread(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	const n = 300

@@ -133,6 +133,7 @@ func (l *ledger) enter(id string, sum [32]byte) int {
 // The sender is killed during 1,000 deliveries, while responses are outstanding. Each delivery arrives at least once, the
 // interrupted ones arrive again, and each id has only one body.
 func TestKilledSendersDeliveriesArriveAndNoIDHasTwoBodies(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const deliveries = 1000
 	r := newRig(t)

@@ -10,10 +10,12 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The plans were made while the tables had a few rows.
 func TestASmallPassDoesNotReadOtherSequencesOrDependencies(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, statistics := range []string{"empty", "small"} {
 		r := planned(t)
@@ -58,6 +60,7 @@ func TestASmallPassDoesNotReadOtherSequencesOrDependencies(t *testing.T) {
 
 // Each job leaves dead entries at the head of its sequence. A pass must not visit a page for each of them.
 func TestAnOldSnapshotAddsLittleToTheTurnsOfALongSequence(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := planned(t)
 	tx := r.Another(nil).Begin(pgx.TxOptions{IsoLevel: pgx.RepeatableRead})

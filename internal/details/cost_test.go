@@ -41,6 +41,7 @@ func finish(r *harness.Rig, ids []int64) (buffers int) {
 }
 
 func TestTheCostOfAChildDoesNotGrowWithItsFamily(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, statistics := range []string{"old", "fresh"} {
 		cost := func(n int) float64 {
@@ -61,6 +62,7 @@ func TestTheCostOfAChildDoesNotGrowWithItsFamily(t *testing.T) {
 }
 
 func TestASmallPassDoesNotReadOtherParkedJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := planned(t)
 	cost := func(others int) int {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The order in which tasks and lanes are served. A job that cannot be claimed
@@ -17,6 +18,7 @@ import (
 
 // Ten thousand jobs of one task don't starve three of another.
 func TestManyJobsOfOneTaskDoNotStarveAnother(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for range 10 {

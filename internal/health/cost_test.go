@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -30,6 +31,7 @@ where c.oid = 'rebase.jobs'::regclass or c.oid in (select i.indexrelid from pg_i
 
 // The queue is in deep trouble, so that the checks read as much as they can.
 func TestTheVerdictReadsALimitedNumberOfJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	jobs := harness.Rounds(60_000, 5_000_000)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -80,6 +81,7 @@ func TestAnOrphanGetsNoMoreAttemptsThanItHas(t *testing.T) {
 
 // Page by page: an orphan after two pages of jobs is found.
 func TestOrphansAreFoundBehindManyJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	d.Exec(`insert into rebase.jobs (task, run_at) select 'a', now() + interval '1 day' from generate_series(1, 45000)`)

@@ -296,6 +296,7 @@ func TestAnOutageLongerThanTheLeaseCostsNoAttempt(t *testing.T) {
 // Results can't be written for longer than the lease: the jobs that wait to be
 // recorded keep their leases, and nothing runs twice. The others go on.
 func TestResultsThatCannotBeWrittenKeepTheirLeases(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Refuse("status = 'succeeded' and new.task = 'stuck'")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -57,6 +58,7 @@ func TestKeysAreDeletedAMinuteAfterTheirTimeHasEnded(t *testing.T) {
 
 // Children of an unfinished parent that ended in one statement do not stop retention.
 func TestRetentionPassesManyChildrenThatEndedAtTheSameTime(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (id, task, run_at, detailed) values (1000000, 'report', '9999-12-31 00:00Z', true)`)

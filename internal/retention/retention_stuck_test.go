@@ -16,6 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -188,6 +189,7 @@ func TestRetentionRestsUntilAnArchiveReturns(t *testing.T) {
 
 // Jobs that a foreign key protects cost no extra batches, wherever they are.
 func TestRetentionDeletesTheJobsBetweenReferencedOnesInFullBatches(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (id, task, status, finished_at)

@@ -123,6 +123,7 @@ func TestUnchangedDeclarationsWriteNothing(t *testing.T) {
 // S: the plans of a poll of 10,000 schedules, of which ten are due: by index, at a cost that is
 // that of the ten.
 func TestLookAtTenThousandSchedulesCostsWhatIsDue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`alter table rebase.schedules set (autovacuum_enabled = off)`)

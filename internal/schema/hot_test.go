@@ -85,6 +85,7 @@ func undisturbed(t *testing.T) *pgxpool.Pool {
 // can't hold all of them twice, once they are claimed, would not be: here they are of 400
 // bytes.)
 func TestEveryClaimAndEveryRenewalIsHOT(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := undisturbed(t)
 	const n = 3000
@@ -113,6 +114,7 @@ func TestEveryClaimAndEveryRenewalIsHOT(t *testing.T) {
 // The same in a worker at work: of a drain of 4,000 jobs all claims are HOT; the results
 // aren't, since a job that has ended goes from one index to another.
 func TestEveryClaimOfADrainIsHOT(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := undisturbed(t)
 	const n = 4000

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // fillChildren makes n children of a job that does not exist. Their states and times are not in the order of their ids.
@@ -48,6 +49,7 @@ func TestListingsByIDsAndByParentHaveTheOrderOfOtherListings(t *testing.T) {
 }
 
 func TestListingsByIDsAndByParentHandleEachJobAFewTimes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const n = 6000
 	r := harness.NewRig(t)

@@ -224,6 +224,7 @@ func TestJobsEndsWithTheFirstError(t *testing.T) {
 
 // A page is read from an index, in its order, also on a table of which nothing is known yet.
 func TestAListingReadsLittleMoreThanItShows(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, f := range []rebase.Filter{
 		{}, {Status: rebase.StatusPending}, {Status: rebase.StatusSucceeded}, {Status: rebase.StatusFailed}, {FinishedAfter: hour(0)},

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // dead makes n dead letters of a task, each a second younger than the one before.
@@ -213,6 +214,7 @@ func TestRedriveContinuesAfterABatchWithoutAFreeKey(t *testing.T) {
 // Dead letters come in bursts, so the planner's statistics often know none of them. A partial index then seems empty, and a
 // statement that may choose it reads all of it for each job.
 func TestBulkOperationsReadFewIndexEntriesWhenTheStatisticsAreOld(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const n = 2000
 	d := harness.NewRig(t)

@@ -124,6 +124,7 @@ func pagesRead(r *harness.Rig) int {
 }
 
 func TestWaitingJobsAddNothingToAnIdleWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	withoutAutovacuum(r)

@@ -23,6 +23,7 @@ import (
 // Two real processes under a limit of 2 a lane: never are three jobs of a lane running, two
 // are, both processes take part, and a job costs 1.2 claim statements at most.
 func TestTwoProcessesKeepALimitTogetherAndClaimInBatches(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -41,6 +42,7 @@ func TestTwoProcessesKeepALimitTogetherAndClaimInBatches(t *testing.T) {
 // The jobs of 10,000 lanes of one each come in as few claim statements as those of one
 // lane, give or take a claim's breath: a lane costs no statement of its own.
 func TestTenThousandLanesAreClaimedInBatches(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t, pgtest.New(t))
 	const lanes = 10_000

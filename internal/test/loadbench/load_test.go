@@ -52,6 +52,7 @@ func deadline(t *testing.T) context.Context {
 // Any number of processes drain one table, each job is run once, and no worker loses a lease. A
 // worker has three connections, whatever its slots.
 func TestFourProcessesDrainATableAndRunEachJobOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t, pgtest.New(t))
 	r, err := b.workersRun(deadline(t))
@@ -105,6 +106,7 @@ func TestIdleProcessesAreQuietAndASingleJobWakesOne(t *testing.T) {
 // Enqueues go through PgBouncer in transaction mode, from twenty times as many clients as it has
 // server connections; none fails, and a worker with a direct address runs each job once.
 func TestManyClientsEnqueueThroughAPoolerAndEachJobRunsOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t, pgtest.New(t))
 	r, err := b.enqueuersRun(deadline(t))
