@@ -16,7 +16,7 @@ import (
 // The plans were made while the tables had a few rows.
 func TestASmallPassDoesNotReadOtherSequencesOrDependencies(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	for _, statistics := range []string{"empty", "small"} {
 		r := planned(t)
 		r.Exec(`alter table rebase.conditions set (autovacuum_enabled = false); alter table rebase.dependencies set (autovacuum_enabled = false)`)
@@ -61,7 +61,7 @@ func TestASmallPassDoesNotReadOtherSequencesOrDependencies(t *testing.T) {
 // Each job leaves dead entries at the head of its sequence. A pass must not visit a page for each of them.
 func TestAnOldSnapshotAddsLittleToTheTurnsOfALongSequence(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	r := planned(t)
 	tx := r.Another(nil).Begin(pgx.TxOptions{IsoLevel: pgx.RepeatableRead})
 	require.NoError(t, second(tx.Exec(t.Context(), `select from rebase.jobs`)))

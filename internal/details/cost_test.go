@@ -42,7 +42,7 @@ func finish(r *harness.Rig, ids []int64) (buffers int) {
 
 func TestTheCostOfAChildDoesNotGrowWithItsFamily(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	for _, statistics := range []string{"old", "fresh"} {
 		cost := func(n int) float64 {
 			r := planned(t)
@@ -63,12 +63,12 @@ func TestTheCostOfAChildDoesNotGrowWithItsFamily(t *testing.T) {
 
 func TestASmallPassDoesNotReadOtherParkedJobs(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	r := planned(t)
 	cost := func(others int) int {
 		r.EnqueueMany("parent", others, &rebase.EnqueueOptions{Children: []rebase.Item{{Task: "a"}}})
 		buffers := math.MaxInt
-		for range 5 { // DDL in other databases can make the session read its catalogs again
+		for range 5 { // an invalidation can make the session read its catalogs again
 			parent, children := family(r, "a", "a")
 			buffers = min(buffers, finish(r, children))
 			require.False(t, parked(r, parent))

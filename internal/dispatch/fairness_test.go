@@ -88,15 +88,12 @@ func TestAWorkerWithOneSlotSleepsWhenIdle(t *testing.T) {
 		r.Enqueue(task, &rebase.EnqueueOptions{Lane: "l2", Delay: time.Hour})
 	}
 	r.Start(w)
-	r.Until(func() bool {
-		return harness.Ask[int](r, "select count(*)::int from pg_locks where locktype = 'advisory' and classid = 7236") > 0
-	}, "it sleeps")
+	sleeps := func() bool { return r.Locks() > 0 }
+	r.Until(sleeps, "it sleeps")
 	for _, task := range append(tasks, tasks...) {
 		id := r.Enqueue(task, &rebase.EnqueueOptions{Lane: map[bool]string{false: "l1"}[task == "plain"]})
 		r.Ends(id, rebase.StatusSucceeded)
-		r.Until(func() bool {
-			return harness.Ask[int](r, "select count(*)::int from pg_locks where locktype = 'advisory' and classid = 7236") > 0
-		}, "it sleeps again")
+		r.Until(sleeps, "it sleeps again")
 	}
 }
 

@@ -32,7 +32,7 @@ where c.oid = 'rebase.jobs'::regclass or c.oid in (select i.indexrelid from pg_i
 // The queue is in deep trouble, so that the checks read as much as they can.
 func TestTheVerdictReadsALimitedNumberOfJobs(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	s := newScene(t)
 	jobs := harness.Rounds(60_000, 5_000_000)
 	s.Exec(fillSQL, jobs, webhook.Task)

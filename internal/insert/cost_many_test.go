@@ -13,7 +13,7 @@ import (
 // The batch fills a table that is almost empty by its statistics. Each key appears twice, so half of the items are replacements.
 func TestEnqueueManyWithReplaceReadsAsManyPagesForEachItemOfALargerBatch(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	pagesPerItem := func(items int) int {
 		r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
 		pages := func() int {

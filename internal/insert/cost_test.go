@@ -37,7 +37,8 @@ func item(o rebase.EnqueueOptions) rebase.Item { return rebase.Item{Task: "t", O
 
 // The server keeps the plan of a prepared statement from its sixth execution on, until the next analyze.
 func TestLookupsStayCheapWhenTheTablesOutgrowTheirStatistics(t *testing.T) {
-	t.Parallel()
+	pgtest.InCheck(t)
+	pgtest.Alone(t)
 	r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
 	var key string
 	var id int64

@@ -44,7 +44,7 @@ func TestABusyWorkerHoldsNoLocks(t *testing.T) {
 	}, nil)
 	r.Start(w)
 	t.Cleanup(func() { close(finish) })
-	r.Until(stepper.Of(w).Asleep, "the worker is asleep")
+	r.WaitForSleep(w)
 	require.Positive(t, r.Locks())
 
 	r.EnqueueMany("a", 2, nil)
@@ -59,7 +59,7 @@ func TestABusyWorkerHoldsNoLocks(t *testing.T) {
 	require.Equal(t, third, harness.Await(t, begun), "a freed slot finds it without a NOTIFY")
 	finish <- struct{}{}
 	finish <- struct{}{}
-	r.Until(stepper.Of(w).Asleep, "the worker is asleep again")
+	r.WaitForSleep(w)
 	require.Positive(t, r.Locks())
 }
 
@@ -160,7 +160,7 @@ func TestManySleepersShareOneJob(t *testing.T) {
 		all = append(all, w)
 	}
 	for _, w := range all {
-		r.Until(stepper.Of(w).Asleep, "all sleep")
+		r.WaitForSleep(w)
 		stepper.Of(w).RenewNow() // it counts its peers
 	}
 	for range 20 {

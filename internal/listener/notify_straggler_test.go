@@ -47,7 +47,7 @@ func TestAStragglerWaitsNoLongerThanItsTransaction(t *testing.T) {
 // The same, made certain: the transaction is open while the worker falls asleep, and for a
 // while after that, so the worker can't know yet that no job is on the way.
 func TestAWorkerKnowsOfTransactionsThatAreStillOpen(t *testing.T) {
-	t.Parallel()
+	pgtest.Alone(t)
 	r := harness.NewRig(t)
 	tx, err := r.Pool.Begin(t.Context())
 	require.NoError(t, err)
@@ -59,5 +59,5 @@ func TestAWorkerKnowsOfTransactionsThatAreStillOpen(t *testing.T) {
 	require.False(t, s.Asleep(), "a transaction that checked the gate before is still open")
 	require.NoError(t, tx.Commit(t.Context()))
 	s.Starts(id)
-	s.Sleeps()
+	r.Until(s.Asleep, "the worker knows that the transaction has ended")
 }

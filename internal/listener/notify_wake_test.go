@@ -13,7 +13,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // Retry, Redrive and a resumed task wake a worker in another process.
@@ -111,7 +110,7 @@ func TestACancelElsewhereReachesARunningHandler(t *testing.T) {
 		return ctx.Err()
 	}, nil)
 	r.Start(w)
-	r.Until(stepper.Of(w).Asleep, "the worker receives notifications")
+	r.WaitForSleep(w)
 	id := r.Enqueue("a", nil)
 	require.Equal(t, id, harness.Await(t, begun))
 	asked := time.Now()

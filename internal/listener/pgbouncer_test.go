@@ -20,7 +20,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // through is a rig whose connections all go through the pooler.
@@ -137,7 +136,7 @@ func TestEveryExecModeServesAWholeWorker(t *testing.T) {
 			r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode }))
 			w := wholeWorker(r, nil)
 			r.Start(w)
-			r.Until(stepper.Of(w).Asleep, "the worker is asleep")
+			r.WaitForSleep(w)
 			wholeWork(r)
 			require.Empty(t, r.Log.Matching("WARN"))
 			r.Logged(3, "ERROR") // the dead letters

@@ -124,7 +124,7 @@ func TestUnchangedDeclarationsWriteNothing(t *testing.T) {
 // that of the ten.
 func TestLookAtTenThousandSchedulesCostsWhatIsDue(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	r := harness.NewRig(t)
 	r.Exec(`alter table rebase.schedules set (autovacuum_enabled = off)`)
 	r.Exec(`insert into rebase.schedules (id, task, cron, zone, next_slot, next_run_at, ahead)

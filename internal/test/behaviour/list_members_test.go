@@ -50,7 +50,7 @@ func TestListingsByIDsAndByParentHaveTheOrderOfOtherListings(t *testing.T) {
 
 func TestListingsByIDsAndByParentHandleEachJobAFewTimes(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	const n = 6000
 	r := harness.NewRig(t)
 	parent, ids := fillChildren(r, n)

@@ -225,7 +225,7 @@ func TestJobsEndsWithTheFirstError(t *testing.T) {
 // A page is read from an index, in its order, also on a table of which nothing is known yet.
 func TestAListingReadsLittleMoreThanItShows(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	for _, f := range []rebase.Filter{
 		{}, {Status: rebase.StatusPending}, {Status: rebase.StatusSucceeded}, {Status: rebase.StatusFailed}, {FinishedAfter: hour(0)},
 		{Status: rebase.StatusPending, Task: "t1"},
@@ -234,7 +234,6 @@ func TestAListingReadsLittleMoreThanItShows(t *testing.T) {
 	} {
 		f.Limit = 50
 		t.Run(fmt.Sprintf("%s %v %v", f.Status, f.Newest, f.FinishedAfter.IsZero()), func(t *testing.T) {
-			t.Parallel()
 			d := harness.NewRig(t)
 			d.Exec(`alter table rebase.jobs set (autovacuum_enabled = off)`)
 			d.Exec(`insert into rebase.jobs (task, status, dead, run_at, finished_at)
@@ -298,7 +297,8 @@ func TestASearchThatEndsEarlyCanBeContinued(t *testing.T) {
 
 // A search by creation time does not read the whole history.
 func TestASearchEndsWhereTheTimeOfCreationDoes(t *testing.T) {
-	t.Parallel()
+	pgtest.InCheck(t)
+	pgtest.Alone(t)
 	d := harness.NewRig(t)
 	d.Exec(`insert into rebase.jobs (task, created_at) select 't', now() - (20000 - i) * interval '1 minute' from generate_series(1, 20000) i`)
 	d.Pool.Reset()
@@ -335,7 +335,8 @@ func TestAJobOfAnUnknownZoneCanBeLookedAt(t *testing.T) {
 
 // The newest jobs belong to another task, so the listing must sort the whole backlog. It sorts index entries.
 func TestTheNewestJobsOfAnOldBacklogAreFoundWithoutItsRows(t *testing.T) {
-	t.Parallel()
+	pgtest.InCheck(t)
+	pgtest.Alone(t)
 	d := harness.NewRig(t)
 	d.Exec(`alter table rebase.jobs set (autovacuum_enabled = off)`)
 	d.Exec(`insert into rebase.jobs (task, run_at, crashes, status, fence)

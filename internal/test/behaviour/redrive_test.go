@@ -215,7 +215,7 @@ func TestRedriveContinuesAfterABatchWithoutAFreeKey(t *testing.T) {
 // statement that may choose it reads all of it for each job.
 func TestBulkOperationsReadFewIndexEntriesWhenTheStatisticsAreOld(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	const n = 2000
 	d := harness.NewRig(t)
 	d.Exec(`alter table rebase.jobs set (autovacuum_enabled = off)`)

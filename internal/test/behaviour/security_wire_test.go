@@ -44,11 +44,13 @@ func junk() string {
 // 10,000 notifications that aren't ours. The sleeper doesn't poll, logs nothing, and receives
 // the next one that is: they come in order, so it has taken all of them in by then.
 func TestHostileNotificationsWakeNobody(t *testing.T) {
-	t.Parallel()
+	pgtest.InCheck(t)
+	pgtest.Alone(t)
 	sent := &wire.Counter{}
 	pool := pgtest.NewWith(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = sent })
 	r := harness.NewRigOn(t, pool)
-	s := r.Sleeper(nil, "t")
+	s := r.Drowsy(nil, "t")
+	r.Until(s.Asleep, "the worker has stopped polling")
 	outside, err := pgxpool.New(t.Context(), pgtest.URL(t, pool)) // not traced
 	require.NoError(t, err)
 	defer outside.Close()

@@ -66,9 +66,10 @@ func withoutAutovacuum(r *harness.Rig) {
 }
 
 func TestThePagesOfAStepDoNotGrowWithItsJob(t *testing.T) {
+	pgtest.InCheck(t)
+	pgtest.Alone(t)
 	for _, statistics := range []string{"old", "fresh"} {
 		t.Run(statistics, func(t *testing.T) {
-			t.Parallel()
 			r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
 			withoutAutovacuum(r)
 			pages := func(sql string, args ...any) int {
@@ -125,7 +126,7 @@ func pagesRead(r *harness.Rig) int {
 
 func TestWaitingJobsAddNothingToAnIdleWorker(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	r := harness.NewRig(t)
 	withoutAutovacuum(r)
 	waiting := 0

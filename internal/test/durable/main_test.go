@@ -135,7 +135,8 @@ func start(r *harness.Rig, h rebase.Handler) worker {
 // settled waits until the job waits, no nudge is left, and the worker sleeps.
 func (r *rig) settled(w worker) {
 	r.T.Helper()
-	r.Until(func() bool { return r.Explain(r.id).Awaits != nil && r.rows("rebase.nudges") == 0 && w.Asleep() }, "the job waits")
+	r.Until(func() bool { return r.Explain(r.id).Awaits != nil && r.rows("rebase.nudges") == 0 }, "the job waits")
+	r.WaitForSleep(w.Worker)
 }
 
 // succeedsSoon requires a success before the fallback poll.

@@ -222,7 +222,7 @@ func TestASignalJustBeforeTheJobParksStartsItWithoutAPoll(t *testing.T) {
 			r.send(1)
 			r.Until(func() bool { return r.rows("rebase.nudges") == 0 }, "a pass has run")
 			if stops {
-				r.Until(start(r.Another(nil), awaiting).Asleep, "another worker sleeps")
+				r.WaitForSleep(start(r.Another(nil), awaiting).Worker)
 				w.Cancel()
 			}
 			close(parks)
