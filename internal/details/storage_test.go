@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheProgressOfAFailedAttemptIsStoredWithoutItsResult(t *testing.T) {
@@ -25,6 +26,7 @@ func TestTheProgressOfAFailedAttemptIsStoredWithoutItsResult(t *testing.T) {
 }
 
 func TestProgressIsStoredBetweenHeartbeats(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id, jobs := r.Enqueue("t", nil), make(chan *rebase.Job, 1)

@@ -20,7 +20,7 @@ func TestALongJobThatCameBackDoesNotHoldUpTheOthers(t *testing.T) {
 	long, short := r.Enqueue("x", nil), r.Enqueue("x", nil)
 	r.Exec(`update rebase.jobs set crashes = 1, attempts = 1, run_at = now() - case id when $1 then interval '1 hour' else '0' end`, long)
 	began, release := make(chan int64, 2), make(chan struct{})
-	s := r.Handle("x", &rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second}, func(ctx context.Context, job *rebase.Job) error {
+	s := r.Handle("x", &harness.SteadyLease, func(ctx context.Context, job *rebase.Job) error {
 		began <- job.ID
 		if job.ID == long {
 			select {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -66,6 +67,7 @@ func TestABusyWorkerHoldsNoLocks(t *testing.T) {
 // Under a flood of jobs the worker releases its locks and polls by itself, so that enqueues
 // become fast again. No job is forgotten meanwhile, and afterwards the worker sleeps again.
 func TestUnderAFloodNotEveryEnqueueNotifies(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	s := r.Sleeper(nil, "a")

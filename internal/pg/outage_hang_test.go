@@ -21,7 +21,7 @@ func TestABlackHoleEnds(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
-	s := far.Sleeper(&rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second, PollInterval: 100 * time.Millisecond}, "a")
+	s := far.Sleeper(&rebase.WorkerOptions{VisibilityTimeout: harness.SteadyLease.VisibilityTimeout, PollInterval: 100 * time.Millisecond}, "a")
 	proxy.BlackHole(true)
 	s.RenewNow()
 	id := harness.One(t)(r.Q.Enqueue(t.Context(), "a", nil, nil))

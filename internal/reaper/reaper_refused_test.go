@@ -94,7 +94,7 @@ func TestRunOnceTakesBackByParts(t *testing.T) {
 			t.Parallel()
 			r := harness.NewRig(t)
 			deadClaim(r, "x", 20, "id = 3", code)
-			r.Once("x", &harness.ShortLease, func(context.Context, *rebase.Job) error { return nil })
+			r.Once("x", &harness.SteadyLease, func(context.Context, *rebase.Job) error { return nil })
 			require.Equal(t, 1, r.Count("status = 'running'"))
 			require.Len(t, r.Log.Matching("ERROR", "taking back a job failed", "job_id=3 "), 1)
 		})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -166,10 +167,14 @@ func TestALeaseFromBeforeTheClockWentBackEnds(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
-	r.Crash("x", &harness.ShortLease, harness.Always)
+	r.Crash("x", nil, harness.Always)
 	r.Exec("update rebase.jobs set locked_until = now() + interval '1 hour'")
-	r.Exec("update rebase.claims set locked_until = now() + interval '1 hour'")
-	r.Handle("x", &harness.ShortLease, harness.Succeed)
+	r.Exec("update rebase.claims set locked_until = now() + interval '1 hour', lease = '1 s'")
+	s := r.Sleeper(nil, "x")
+	r.Until(func() bool {
+		s.ReapNow()
+		return r.Count("status = 'running' and runs = 1") == 0
+	}, "the job is taken back")
 	require.Equal(t, 2, r.Ends(id, rebase.StatusSucceeded).Runs)
 }
 
@@ -266,6 +271,7 @@ func TestASlowRefusalStopsNoReaper(t *testing.T) {
 
 // A slow refusal does not keep RunOnce from its end either.
 func TestASlowRefusalKeepsNoRunOnceFromItsEnd(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	deadClaims(r, "x", 5)

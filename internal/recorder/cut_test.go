@@ -127,7 +127,7 @@ func TestAQueryThatTimesOutInABlackHoleIsNoFailure(t *testing.T) {
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
 	id := r.Enqueue("x", &rebase.EnqueueOptions{MaxAttempts: 1})
-	w := far.Worker(&rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second, Backoff: harness.At(time.Hour)})
+	w := far.Worker(&rebase.WorkerOptions{VisibilityTimeout: harness.SteadyLease.VisibilityTimeout, Backoff: harness.At(time.Hour)})
 	timedOut := make(chan struct{})
 	w.Register("x", func(ctx context.Context, _ *rebase.Job) error {
 		proxy.BlackHole(true)
@@ -139,7 +139,7 @@ func TestAQueryThatTimesOutInABlackHoleIsNoFailure(t *testing.T) {
 	}, nil)
 	far.Start(w)
 	harness.Await(t, timedOut)
-	far.Until(func() bool { return len(far.Log.Matching("can't be reached")) > 0 }, "it is noticed")
+	far.RenewUntil(w, func() bool { return len(far.Log.Matching("can't be reached")) > 0 }, "it is noticed")
 	proxy.BlackHole(false)
 	r.Until(func() bool {
 		return r.Count("id = $1 and status = 'pending' and attempts = 0 and setbacks = 1", id) == 1
@@ -217,7 +217,7 @@ func TestASlowArchiveMakesNoSetback(t *testing.T) {
 	r.Exec(`update rebase.jobs set status = 'succeeded', finished_at = now() - interval '1 year' where id = $1`, old)
 	late, reconnected := make(chan struct{}), make(chan struct{})
 	timedOut := sync.OnceFunc(func() { close(late) })
-	opts := rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second}
+	opts := harness.SteadyLease
 	opts.Retention.Archive = func(ctx context.Context, _ pgx.Tx, _ []*rebase.Job) error {
 		<-ctx.Done()
 		timedOut()

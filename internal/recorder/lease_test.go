@@ -86,7 +86,7 @@ func TestAHandlerThatLostItsJobIsToldAtTheNextHeartbeat(t *testing.T) {
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
 	cause := make(chan error, 1)
-	w := r.Worker(&harness.ShortLease)
+	w := r.Worker(nil)
 	w.Register("x", func(ctx context.Context, job *rebase.Job) error {
 		if job.Runs == 2 {
 			return nil
@@ -97,18 +97,20 @@ func TestAHandlerThatLostItsJobIsToldAtTheNextHeartbeat(t *testing.T) {
 		return nil
 	}, &rebase.TaskOptions{Concurrency: 1})
 	r.Start(w)
+	r.RenewUntil(w, func() bool { return len(cause) > 0 }, "the handler's context ends")
 	require.ErrorIs(t, harness.Await(t, cause), rebase.ErrLeaseLost)
 	require.Equal(t, 2, r.Ends(id, rebase.StatusSucceeded).Runs)
 }
 
 // The heartbeats hang: the handler's context ends before the lease can have.
 func TestWhenHeartbeatsHangTheHandlerIsToldBeforeTheLeaseEnds(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
 	id := r.Enqueue("x", nil)
 	told, checked := make(chan error, 1), make(chan struct{})
-	w := far.Worker(&harness.ShortLease)
+	w := far.Worker(&harness.SteadyLease)
 	w.Register("x", func(ctx context.Context, job *rebase.Job) error {
 		if job.Runs > 1 {
 			return nil

@@ -5,7 +5,6 @@ package recorder_test
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -41,7 +40,7 @@ func TestALockedLedgerBlocksNoResult(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	release, begun := make(chan struct{}), make(chan struct{}, 2)
-	r.Handle("x", &rebase.WorkerOptions{Concurrency: 2, PollOnly: true, VisibilityTimeout: 3 * time.Second}, func(context.Context, *rebase.Job) error {
+	r.Handle("x", &rebase.WorkerOptions{Concurrency: 2, PollOnly: true}, func(context.Context, *rebase.Job) error {
 		begun <- struct{}{}
 		<-release
 		return nil
@@ -60,5 +59,9 @@ func TestALockedLedgerBlocksNoResult(t *testing.T) {
 	r.Ends(second, rebase.StatusSucceeded)
 	require.Empty(t, r.Log.Matching("recording a result failed"))
 	require.NoError(t, tx.Rollback(t.Context()))
-	r.Until(func() bool { return harness.Ask[int](r, "select count(*)::int from rebase.claims") == 0 }, "a reaper deletes the ledger's rows")
+	r.Expire()
+	r.Until(func() bool {
+		r.Reap()
+		return harness.Ask[int](r, "select count(*)::int from rebase.claims") == 0
+	}, "a reaper deletes the ledger's rows")
 }

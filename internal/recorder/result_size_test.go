@@ -11,22 +11,24 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // If the results of a round take longer than the time that a round has, later rounds record fewer,
 // instead of the same number indefinitely. Here no single statement is too slow for the server, but
 // two of them are for the worker.
 func TestRoundsOfResultsThatTakeTooLongGetSmaller(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const each = 64
 	r := harness.NewRig(t)
 	r.EnqueueMany("ends", each, nil)
 	r.EnqueueMany("snoozes", each, nil)
-	r.Exec(`create function slow() returns trigger language plpgsql as $$ begin perform pg_catalog.pg_sleep(0.01); return new; end $$`)
+	r.Exec(`create function slow() returns trigger language plpgsql as $$ begin perform pg_catalog.pg_sleep(0.03); return new; end $$`)
 	r.Exec(`create trigger slow before update on rebase.jobs for each row when (old.status = 'running' and new.status <> 'running') execute function slow()`)
 	var all sync.WaitGroup // all end together
 	all.Add(2 * each)
-	w := r.Worker(&rebase.WorkerOptions{Concurrency: 2 * each, VisibilityTimeout: 3 * time.Second}) // a second for a round, and 1.3 are needed
+	w := r.Worker(&rebase.WorkerOptions{Concurrency: 2 * each, VisibilityTimeout: harness.SteadyLease.VisibilityTimeout}) // a round has 3 s, and needs 3.8
 	w.Register("ends", func(context.Context, *rebase.Job) error {
 		all.Done()
 		all.Wait()

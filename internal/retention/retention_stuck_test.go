@@ -95,7 +95,7 @@ func TestAJobThatIsTooSlowToArchiveIsSteppedOver(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := old(r, 1)[0]
-	s := purger(r, &rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second}, func(ctx context.Context, _ pgx.Tx, jobs []*rebase.Job) error {
+	s := purger(r, &harness.SteadyLease, func(ctx context.Context, _ pgx.Tx, jobs []*rebase.Job) error {
 		if jobs[0].ID == id {
 			<-ctx.Done()
 		}
@@ -116,7 +116,7 @@ func TestAnArchiveThatIgnoresItsContextHoldsUpNothing(t *testing.T) {
 	old(r, 1)
 	in, release, late := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 	w := r.Worker(&rebase.WorkerOptions{
-		VisibilityTimeout: 3 * time.Second, ShutdownTimeout: 2 * time.Second,
+		VisibilityTimeout: harness.SteadyLease.VisibilityTimeout, ShutdownTimeout: 2 * time.Second,
 		Retention: rebase.Retention{Archive: func(_ context.Context, tx pgx.Tx, _ []*rebase.Job) error {
 			close(in)
 			<-release // an upload without a context
@@ -167,7 +167,7 @@ func TestRetentionRestsUntilAnArchiveReturns(t *testing.T) {
 	id := old(r, 2)[0]
 	release := make(chan struct{})
 	var calls atomic.Int64
-	s := purger(r, &rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second}, func(context.Context, pgx.Tx, []*rebase.Job) error {
+	s := purger(r, &harness.SteadyLease, func(context.Context, pgx.Tx, []*rebase.Job) error {
 		if calls.Add(1) == 1 {
 			<-release
 		}

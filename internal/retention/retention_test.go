@@ -176,7 +176,7 @@ func TestASlowArchiveGetsSmallerBatches(t *testing.T) {
 	r := harness.NewRig(t)
 	r.Exec("insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '1 year' from generate_series(1, 600)")
 	var sizes []int
-	s := purger(r, &rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second}, func(ctx context.Context, _ pgx.Tx, jobs []*rebase.Job) error {
+	s := purger(r, &harness.SteadyLease, func(ctx context.Context, _ pgx.Tx, jobs []*rebase.Job) error {
 		if sizes = append(sizes, len(jobs)); len(jobs) > 400 {
 			<-ctx.Done()
 			return ctx.Err()

@@ -105,13 +105,13 @@ func TestChangeReachesWorkersElsewhere(t *testing.T) {
 func TestRowMovedBySQLIsNoticedByARunningWorker(t *testing.T) {
 	t.Parallel()
 	r, sleeps := newSleeper(t)
-	w := r.Worker(&rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second})
+	w := r.Worker(nil)
 	w.Schedule(rebase.Schedule{ID: "a", Cron: "0 0 1 1 *", Task: "report"})
 	r.Start(w)
 	r.Until(func() bool { return harness.Ask[int](r, `select count(*)::int from rebase.schedules`) == 1 }, "it is declared")
 	sleeps()
 	r.Exec(`update rebase.schedules set next_run_at = now()`)
-	r.Until(func() bool { return r.Count(`slot is not null`) == 1 }, "it has fired")
+	r.RenewUntil(w, func() bool { return r.Count(`slot is not null`) == 1 }, "it has fired")
 }
 
 // A deleted schedule is gone, its jobs stay; one that code declares comes back.

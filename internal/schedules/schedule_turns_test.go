@@ -24,6 +24,7 @@ func slowReports(r *harness.Rig, seconds float64) {
 // "the others go on": schedules whose firing takes longer than a round may keep no result from
 // being recorded. A poll of these takes longer than the pause after it.
 func TestSchedulesThatFireTooSlowlyHoldUpNoResult(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	slowReports(r, 20)

@@ -244,12 +244,14 @@ func TestProgressIsStoredWhileAHandlerRuns(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("t", nil)
-	r.Handle("t", &rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second, ShutdownTimeout: 300 * time.Millisecond}, func(ctx context.Context, job *rebase.Job) error {
+	w := r.Worker(&rebase.WorkerOptions{ShutdownTimeout: 300 * time.Millisecond})
+	w.Register("t", func(ctx context.Context, job *rebase.Job) error {
 		job.SetProgress(3, 10, "third page"+strings.Repeat("!", 300))
 		<-ctx.Done()
 		return ctx.Err()
-	})
-	r.Until(func() bool { return r.Job(id).Progress.Done == 3 }, "the progress is stored")
+	}, nil)
+	r.Start(w)
+	r.RenewUntil(w, func() bool { return r.Job(id).Progress.Done == 3 }, "the progress is stored")
 	p := r.Job(id).Progress
 	require.Equal(t, 10, p.Total)
 	require.Len(t, []rune(p.Note), 200)

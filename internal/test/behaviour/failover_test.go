@@ -79,7 +79,7 @@ func TestAJobWhoseResultAFailoverLostRunsAgainSoon(t *testing.T) {
 	require.Equal(t, first, harness.Await(t, began))
 	require.Equal(t, 1, r.Ends(first, rebase.StatusSucceeded).Attempts)
 	require.Equal(t, rebase.StatusRunning, r.Job(second).Status)
-	require.Len(t, r.Log.Matching("WARN", "a change of the server has lost results", "count=1"), 1)
+	r.Logged(1, "WARN", "a change of the server has lost results", "count=1")
 	require.Empty(t, r.Log.Matching("whose worker is gone"))
 	close(release)
 	require.Equal(t, 1, r.Ends(second, rebase.StatusSucceeded).Attempts)

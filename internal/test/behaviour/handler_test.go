@@ -59,11 +59,17 @@ func TestAHandlerMayChangeItsJobWhileTheWorkerRenewsTheLease(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
-	r.Handle("x", &rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second}, func(_ context.Context, job *rebase.Job) error {
+	w := r.Worker(nil)
+	w.Register("x", func(_ context.Context, job *rebase.Job) error {
 		spoil(job)
-		r.Until(func() bool { spoil(job); return r.Count("locked_until > updated_at + interval '3.5 seconds'") == 1 }, "a renewal")
+		first := harness.Ask[time.Time](r, "select locked_until from rebase.jobs")
+		r.RenewUntil(w, func() bool {
+			spoil(job)
+			return r.Count("locked_until > $1", first) == 1
+		}, "the lease is renewed")
 		return nil
-	})
+	}, nil)
+	r.Start(w)
 	r.Ends(id, rebase.StatusSucceeded)
 	require.Equal(t, 1, r.Count("runs = 1"))
 }

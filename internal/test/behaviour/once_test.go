@@ -18,6 +18,7 @@ import (
 // After an outage all leases have run out, and their holders live: nothing is taken back, no
 // attempt used, and the result that the handler returns counts, even in its last attempt.
 func TestRunOnceAfterAnOutageTakesNothingFromTheLiving(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -89,7 +90,7 @@ func TestRunOnceTakesNothingBackWhenTheDatabaseGoesAwayInItsWait(t *testing.T) {
 	held := r.Enqueue("x", nil)
 	r.Crash("x", nil, harness.Always)
 	far, proxy := r.Behind()
-	w := far.Worker(&rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second, ShutdownTimeout: 300 * time.Millisecond})
+	w := far.Worker(&rebase.WorkerOptions{VisibilityTimeout: harness.SteadyLease.VisibilityTimeout, ShutdownTimeout: 300 * time.Millisecond})
 	done := make(chan error)
 	go func() {
 		_, err := w.RunOnce(t.Context())

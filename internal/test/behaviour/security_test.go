@@ -23,6 +23,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // hostileTexts break out of quotes, casts, arrays, patterns and placeholders, where they can.
@@ -177,7 +178,7 @@ func TestNoTextMakesOneRecordLookLikeTwo(t *testing.T) {
 		r.Enqueue(task, &rebase.EnqueueOptions{MaxAttempts: 1})
 	}
 	r.Enqueue("backoff", nil)
-	w := r.Worker(&rebase.WorkerOptions{VisibilityTimeout: 3 * time.Second, Backoff: func(int) time.Duration { panic(forged) }})
+	w := r.Worker(&rebase.WorkerOptions{Backoff: func(int) time.Duration { panic(forged) }})
 	w.Register("t", harness.Succeed, nil)
 	w.Register("error", func(context.Context, *rebase.Job) error { return errors.New(forged) }, nil)
 	w.Register("panic", func(context.Context, *rebase.Job) error { panic(forged) }, nil)
@@ -185,7 +186,10 @@ func TestNoTextMakesOneRecordLookLikeTwo(t *testing.T) {
 	s := r.Start(w)
 	for _, said := range []string{"no live worker serves", "a row can't be read", "its worker died during its last attempt", "took back jobs", "a schedule can't be fired",
 		"job failed for good", "the default is used", "OnEvent panicked"} {
-		r.Until(func() bool { return len(r.Log.Matching(said, "forged")) > 0 }, "the worker logs it: %s", said)
+		r.Until(func() bool {
+			stepper.Of(w).ReapNow()
+			return len(r.Log.Matching(said, "forged")) > 0
+		}, "the worker logs it: %s", said)
 	}
 	require.NoError(t, s.Stop())
 

@@ -213,12 +213,14 @@ func TestRunCancelledWhileConnectingOrReconnecting(t *testing.T) {
 
 	proxy.BlackHole(false)
 	proxy.Cut()
-	s = far.Handle("x", &rebase.WorkerOptions{ShutdownTimeout: time.Second, VisibilityTimeout: 3 * time.Second}, harness.Succeed)
+	w := far.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Second})
+	w.Register("x", harness.Succeed, nil)
+	s = far.Start(w)
 	id := r.Enqueue("x", nil)
 	r.Ends(id, rebase.StatusSucceeded)
 	r.Until(func() bool { return harness.Ask[int](r, `select count(*)::int from rebase.claims`) == 0 }, "the worker knows")
 	harness.Kill(proxy)
-	r.Until(func() bool { return len(far.Log.Matching("WARN", "can't be reached")) > 0 }, "it has noticed")
+	r.RenewUntil(w, func() bool { return len(far.Log.Matching("WARN", "can't be reached")) > 0 }, "it has noticed")
 	require.NoError(t, s.Stop())
 }
 

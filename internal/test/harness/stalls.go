@@ -9,6 +9,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/dispatch"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // ShortLease is the shortest that there is. It is for tests that wait for its end: a stall of two seconds also ends it.
@@ -19,6 +20,16 @@ var SteadyLease = rebase.WorkerOptions{VisibilityTimeout: 9 * time.Second}
 
 // PastTheLease is the time after which a worker has lost a SteadyLease that it has not renewed.
 const PastTheLease = 12 * time.Second
+
+// RenewUntil makes the worker renew its leases until ok returns true. With it, a test of heartbeats needs no short lease,
+// which would also limit each round trip to a third of it.
+func (r *Rig) RenewUntil(w *rebase.Worker, ok func() bool, format string, args ...any) {
+	r.T.Helper()
+	r.Until(func() bool {
+		stepper.Of(w).RenewNow()
+		return ok()
+	}, format, args...)
+}
 
 // TimeOut makes the attempts of the worker's running handlers time out now. A short Timeout cannot replace it: if that
 // passes before a handler has begun, the worker does not call the handler.
