@@ -180,6 +180,11 @@ func TestDocumentedSQLRuns(t *testing.T) {
 	run := 0
 	texts := documents(t)
 	for _, doc := range slices.Sorted(maps.Keys(texts)) {
+		blocks, _ := split(doc, texts[doc])
+		hasSQL := slices.ContainsFunc(blocks, func(b block) bool { return strings.Contains(b.info, "sql") })
+		if !hasSQL {
+			continue
+		}
 		tx, err := pgtest.New(t).Begin(t.Context())
 		require.NoError(t, err)
 		exec := func(sql string, b block) {
@@ -187,7 +192,6 @@ func TestDocumentedSQLRuns(t *testing.T) {
 			require.NoError(t, err, "%s:%d: %s", b.doc, b.line, sql)
 		}
 		roles := map[string]bool{}
-		blocks, _ := split(doc, texts[doc])
 		for _, b := range blocks {
 			if b.info != "sql" && b.info != "given-sql" {
 				require.NotContains(t, b.info, "sql", "%s:%d", b.doc, b.line)

@@ -93,6 +93,7 @@ func TestAServerThatIsDownStopsNoOtherAndIsNamed(t *testing.T) {
 }
 
 func TestAHomeNodeThatHangsStopsNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a, proxy := harness.NewRig(t).Behind()
 	proxy.BlackHole(true)

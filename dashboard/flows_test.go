@@ -16,6 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func jobPath(id int64) string { return "job?id=" + harness.Itoa(id) }
@@ -121,6 +122,7 @@ func TestThePictureLinksTheFamilyAndTheDependencies(t *testing.T) {
 var boxTask = regexp.MustCompile(`<text x="10" y="18">([^<]*)<`)
 
 func TestParkedJobsShowNoDate(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	first := s.EnqueueMany("a", 2, &rebase.EnqueueOptions{Sequence: "s"})[0]

@@ -47,6 +47,7 @@ func siteBefore(t *testing.T, text string) (*site, *before) {
 
 // Grouping 2,000 dead letters of a table that is not in memory can take longer than a page may.
 func TestASlowDatabaseDoesNotLookHealthy(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, slow := siteBefore(t, "left(d.last_error")
 	s.serve("report")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // redacting is ann with a Redact.
@@ -63,6 +64,7 @@ func TestRedriveOfAnErrorWorksWithRedact(t *testing.T) {
 }
 
 func TestRedactHidesLanesOnEveryPage(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := redacting(t, func(j *rebase.Job) { j.Lane = "" })
 	s.serve("lanes")

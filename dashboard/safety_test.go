@@ -18,6 +18,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // nasty is a text with markup, control characters, and characters that change the direction of text.
@@ -145,6 +146,7 @@ func TestOnlyOperatorsCanAct(t *testing.T) {
 		"no options": nil, "no Operator": {}, "a user who may only read": {Operator: func(*http.Request) string { return "" }},
 	} {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "a user who may only read")
 			t.Parallel()
 			s, id := actionSite(t, opts)
 			before := s.fingerprint()

@@ -164,6 +164,7 @@ var troubles = []struct {
 }
 
 func TestTheOverviewNamesEachProblemWithItsNextStep(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, c := range troubles {
 		t.Run(c.name, func(t *testing.T) {

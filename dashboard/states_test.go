@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestPendingJobsHaveATabForEachState(t *testing.T) {
@@ -89,6 +90,7 @@ func TestSearchingAndCopyingRevealNothingThatRedactHides(t *testing.T) {
 }
 
 func TestRedactHidesSequencesAndTheValuesOfSteps(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := redacting(t, func(j *rebase.Job) { j.Sequence = "" })
 	ids := s.EnqueueMany("a", 2, &rebase.EnqueueOptions{Sequence: "hush"})

@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -121,6 +122,7 @@ func (s *site) fail(endpoint string, n int) {
 }
 
 func TestAFailingEndpointIsNamedHoweverManyOthersThereAre(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, _ := hookSite(t)
 	s.Exec(`insert into rebase.webhook_endpoints (id, sealed, target) select 'a' || i, '', 'http://x' from generate_series(1, 500) i`)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -231,6 +232,7 @@ func TestHandlersSeeTheSameInATransactionAsInAWorker(t *testing.T) {
 	t.Parallel()
 	for name, c := range agreements {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "a request publishes", "a parent reads its children")
 			t.Parallel()
 			r := harness.NewRig(t)
 			tx := newBenchOn(t, r.Pool).tx

@@ -142,6 +142,7 @@ func TestDeadEndpointsDoNotDelayTheOthers(t *testing.T) {
 // An attempt ends soon, whatever response the endpoint sends. The status decides, and the attempt does not wait for the
 // rest.
 func TestBadAnswersEndInTime(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	endless := func(head string, chunk string) string {
@@ -194,6 +195,7 @@ func TestADrippingBodyIsNotWaitedFor(t *testing.T) {
 
 // If a response is read to its end, the next delivery uses the same connection.
 func TestConnectionsAreUsedAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	var conns atomic.Int64
@@ -250,6 +252,7 @@ func TestRetriesOfADeadHostAreSpread(t *testing.T) {
 
 // The number of simultaneous deliveries to an endpoint never exceeds its limit, even with two workers.
 func TestAnEndpointNeverTakesMoreThanItsLimit(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	var now, most atomic.Int64

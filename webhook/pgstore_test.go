@@ -180,6 +180,7 @@ func TestSealedTextOpensWithItsKeysAndInItsRowOnly(t *testing.T) {
 
 // Any number of processes can migrate at the same time, before, after and during the queue's own migration.
 func TestPGStoreMigratesFromManyProcessesAtOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	s := webhook.NewPGStore(pool, newSealer(t, 'k'))

@@ -12,10 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
 func TestWhiteSpaceAroundAURLIsNotPartOfIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	s := r.pgStore()

@@ -16,6 +16,7 @@ import (
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
 func TestOrdersAreShippedOnBothServersAndTheScheduleFiresOnTheFirst(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	urls := []string{pgtest.URL(t, pgtest.New(t)), pgtest.URL(t, pgtest.New(t))}
 	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)

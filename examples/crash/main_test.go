@@ -29,6 +29,7 @@ func TestMain(m *testing.M) {
 // The jobs of a killed worker run again. None is lost, and none has two results. The history of
 // the jobs shows that the kill interrupted some of them.
 func TestKilledWorkersJobsComeBackAndAreRecordedOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

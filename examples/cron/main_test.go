@@ -28,6 +28,7 @@ func TestMain(m *testing.M) {
 
 // The program runs twice, because it must work again on the same database, even within a minute.
 func TestTwoProcessesFireEachSlotOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -18,6 +18,7 @@ func TestMain(m *testing.M) { pgtest.Main(m) }
 // the start times from the table. The limit of 2 s allows for a busy machine, and is far below the
 // 30 s between two polls.
 func TestDelayedJobsStartWhenDue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

@@ -22,6 +22,7 @@ type lines chan string
 func (l lines) Write(b []byte) (int, error) { l <- string(b); return len(b), nil }
 
 func TestTheDashboardShowsLiveTraffic(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	ctx, stop := context.WithCancel(t.Context())

@@ -23,6 +23,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestAnOrderSurvivesAKillAtEachStage(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -17,6 +17,7 @@ func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // The printed command sets an address that works.
 func TestPrintedAddressLeadsToADatabase(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Setenv("DATABASE_URL", pgtest.URL(t, pgtest.Empty(t)))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

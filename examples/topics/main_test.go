@@ -15,6 +15,7 @@ func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // The program also works on a database in which it has run before.
 func TestEachServiceGetsEachEvent(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	for range 2 {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func after(ids ...int64) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{After: ids} }
@@ -48,6 +49,7 @@ func TestADependentJobFollowsTheEndOfAPlainJobWithoutAPoll(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "success", "Delete")
 			t.Parallel()
 			r := harness.NewRig(t)
 			first := r.Enqueue("child", nil)

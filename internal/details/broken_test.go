@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 var parts = []struct {
@@ -30,6 +31,7 @@ var parts = []struct {
 }
 
 func TestEachPartOfTheMechanismIsNeededAndWorks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, part := range parts {
 		t.Run(part.name, func(t *testing.T) {

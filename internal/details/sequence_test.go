@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func in(sequence string) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Sequence: sequence} }
@@ -84,6 +85,7 @@ func TestTheNextJobStartsWithoutAPollHoweverTheEarlierOneEnds(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "success", "CancelAll")
 			t.Parallel()
 			r := harness.NewRig(t)
 			first, next := r.Enqueue("child", in("s")), r.Enqueue("next", in("s"))

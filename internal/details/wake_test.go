@@ -66,6 +66,7 @@ func TestAParentStartsWithoutAPollHoweverItsLastChildEnds(t *testing.T) {
 	t.Parallel()
 	for name, end := range endings {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "success", "dead", "Cancel")
 			t.Parallel()
 			r := harness.NewRig(t)
 			parent, children := family(r, "child")
@@ -81,6 +82,7 @@ func TestAQueueThatNeverNotifiesEndsChildrenWithoutANotification(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"success", "dead", "CompleteTx", "Cancel", "Delete", "CancelAll", "DeleteAll", "CancelTx", "reaper"} {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "success")
 			t.Parallel()
 			r := harness.NewRigWith(t, pgtest.New(t), &rebase.Options{Notify: rebase.Never})
 			parent, children := family(r, "child")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The deadline of an attempt.
@@ -185,6 +186,7 @@ func TestACancelledJobsHandlerIsToldAndItsResultDropped(t *testing.T) {
 
 // Cancel races with finish: one of them wins, and both sides know which.
 func TestCancelAgainstFinishHasOneWinner(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	cancels := make(chan int64, 100)

@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // oddities are healthy situations that look like trouble.
@@ -111,6 +112,7 @@ func TestHealthySituationsCauseNoAlarm(t *testing.T) {
 	t.Parallel()
 	for name, cause := range oddities {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "a backlog under a fast rate")
 			t.Parallel()
 			s := newScene(t)
 			cause(s)

@@ -312,6 +312,7 @@ func TestTheVerdictNamesEachCauseAndItsNextStepRepairsIt(t *testing.T) {
 	t.Parallel()
 	for name, cause := range sicknesses {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "there are too few slots", "a pause of a lane was forgotten", "a dead letter has blocked a sequence for hours", "a worker has lost its connections")
 			t.Parallel()
 			s := newScene(t)
 			sick := cause(s)

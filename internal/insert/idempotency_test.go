@@ -243,6 +243,7 @@ func TestKeysOfAnyLengthWorkOrAreRefusedBeforeAnySQL(t *testing.T) {
 
 // Overlapping keys in opposite orders from many transactions, from Go and from SQL.
 func TestOverlappingKeysInAnyOrderDoNotDeadlock(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	const writers, batches, keys = 8, 4, 600

@@ -89,6 +89,7 @@ func TestAPoolsOwnNotificationHandlerIsNotInTheWay(t *testing.T) {
 
 // A connection of the user's that keeps them to itself is of no use, and no harm.
 func TestAListenFuncThatKeepsNotificationsToItselfIsNoticed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	config := r.Pool.Config().ConnConfig
@@ -126,6 +127,7 @@ func TestAUselessListenIsNoticedAndSaidOnce(t *testing.T) {
 
 // While the connection is refused the worker polls. It logs each change once.
 func TestARefusedListenIsTriedAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	var refused atomic.Bool

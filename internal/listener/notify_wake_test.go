@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Retry, Redrive and a resumed task wake a worker in another process.
@@ -47,6 +48,7 @@ func TestOperatorsWakeASleeperElsewhere(t *testing.T) {
 // Jobs that a worker gives back at its shutdown are started immediately by another worker that
 // sleeps.
 func TestAGiveBackAtShutdownWakesASleeperElsewhere(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	first, entered := r.Worker(&rebase.WorkerOptions{ShutdownTimeout: 9 * time.Second}), make(chan int64, 1)

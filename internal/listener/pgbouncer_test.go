@@ -68,6 +68,7 @@ func leavesNothing(r *harness.Rig) {
 
 // The pooler gives the connection of the server that listens to other clients, which then receive the notifications.
 func TestAListenThatIsUselessLeavesNoConnectionListening(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := through(harness.NewRig(t), pgx.QueryExecModeExec)
 	r.Drowsy(&rebase.WorkerOptions{PollInterval: 100 * time.Millisecond}, "a")
@@ -88,6 +89,7 @@ func TestAListenThatIsUselessLeavesNoConnectionListening(t *testing.T) {
 
 // PgBouncer reports client_encoding as the client wrote it, and PostgreSQL accepts many spellings.
 func TestBehindAPoolerEverySpellingOfUTF8IsAccepted(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	address := pgtest.Pooler(r.T, r.Pool).URL
@@ -126,6 +128,7 @@ func TestADirectAddressHearsBehindAPooler(t *testing.T) {
 
 // Every way of pgx's, with a whole worker, straight to the server.
 func TestEveryExecModeServesAWholeWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{
 		pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,

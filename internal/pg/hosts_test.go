@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Connection strings with several hosts, of which the first hangs.
@@ -36,6 +37,7 @@ func TestAWorkerReachesTheSecondHostWhenTheFirstNeverAnswers(t *testing.T) {
 	t.Parallel()
 	for _, timeout := range []int{0, 2, 10, 60} {
 		t.Run(fmt.Sprintf("connect_timeout=%d", timeout), func(t *testing.T) {
+			pgtest.InCheckExcept(t, "connect_timeout=0")
 			t.Parallel()
 			r := harness.NewRig(t)
 			parameters := ""
@@ -58,6 +60,7 @@ func TestAWorkerReachesTheSecondHostWhenTheFirstNeverAnswers(t *testing.T) {
 
 // The time for a connection is only 1 s then.
 func TestAWorkerWithShortLeasesReachesTheSecondHost(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	pool, err := pgxpool.New(t.Context(), afterSilent(r, t, ""))
@@ -68,6 +71,7 @@ func TestAWorkerWithShortLeasesReachesTheSecondHost(t *testing.T) {
 }
 
 func TestListenURLReachesTheSecondHostWhenTheFirstNeverAnswers(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, parameters := range []string{"", "&connect_timeout=60"} {
 		r := harness.NewRig(t)

@@ -13,11 +13,13 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Every socket of the worker is in a black hole. Each call has a deadline, so the
 // worker makes new connections when the network is back, and goes on.
 func TestABlackHoleEnds(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -46,6 +48,7 @@ func TestRunEndsInABlackHole(t *testing.T) {
 
 // A context that has ended already, a second Run, an end while starting.
 func TestRunEndsWheneverItIsTold(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Second})
@@ -76,6 +79,7 @@ func TestRunEndsWheneverItIsTold(t *testing.T) {
 
 // Run ends while all connections are being replaced.
 func TestRunEndsWhileReconnecting(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()

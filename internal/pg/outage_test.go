@@ -44,6 +44,7 @@ func TestRestartsUnderLoadLoseNothing(t *testing.T) {
 
 // Backends that are killed (57P01) again and again cost no attempt and no job.
 func TestKilledBackendsAreReplaced(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	s := r.Drowsy(nil, "a")
@@ -125,6 +126,7 @@ func TestConnectionsThatBrokeWhileIdleAreReplaced(t *testing.T) {
 // After a failover the connections lead to a read-only standby (25006). They are dropped and
 // replaced until one leads to a primary.
 func TestAReadOnlyStandbyIsLeft(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r, server := harness.Private(t)
 	s := r.Drowsy(nil, "a")

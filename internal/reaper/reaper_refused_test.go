@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // These tests show how a reaper treats jobs that the database refuses to take back: they stay,
@@ -88,6 +89,7 @@ func TestAClaimOfWhichAllIsRefusedIsLeftForTheNextReap(t *testing.T) {
 
 // RunOnce takes the others back as well, and ends.
 func TestRunOnceTakesBackByParts(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, code := range []string{"P0001", "08001"} { // the latter as if in an outage
 		t.Run(code, func(t *testing.T) {

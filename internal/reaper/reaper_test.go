@@ -54,6 +54,7 @@ func TestACrashOnTheLastAttemptIsADeadLetterWithAReason(t *testing.T) {
 // A job that kills its process each time, among many fast ones that were claimed ahead: only it
 // fails, with a reason that explains this; the others use one attempt.
 func TestOnlyTheJobThatKillsItsProcessFails(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	ids := r.EnqueueMany("x", 300, nil)
@@ -261,6 +262,7 @@ func deadClaims(r *harness.Rig, task string, n int) {
 
 // A refusal that takes longer than a turn holds up no other claim's jobs.
 func TestASlowRefusalStopsNoReaper(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	deadClaims(r, "dead", 5)

@@ -81,6 +81,7 @@ func TestAWorkerWorksUnderShortTimeoutsOfItsRole(t *testing.T) {
 // Every backend is killed again and again: the worker goes on by itself, and
 // each job is recorded once.
 func TestAWorkerSurvivesThatItsBackendsAreKilled(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, _ := r.Behind()

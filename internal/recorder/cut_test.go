@@ -123,6 +123,7 @@ func TestOtherErrorsAreFailuresAtOnce(t *testing.T) {
 
 // The worker's own connection also shows that a query waited in vain in a black hole.
 func TestAQueryThatTimesOutInABlackHoleIsNoFailure(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -210,6 +211,7 @@ func TestAClosedPoolAmongOthersUsesNoAttempt(t *testing.T) {
 // An Archive that takes too long costs the recorder its connection, which is no evidence of an
 // outage of the database.
 func TestASlowArchiveMakesNoSetback(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", &rebase.EnqueueOptions{MaxAttempts: 1})

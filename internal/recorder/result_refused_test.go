@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // One bad row never blocks the rest, whatever SQLSTATE it is refused by: a trigger that queries
@@ -28,6 +29,7 @@ func TestAResultRefusedAsIfInAnOutageBlocksNoOther(t *testing.T) {
 	t.Parallel()
 	for _, code := range []string{"08001", "53300", "0A000", "25006", "57P01"} {
 		t.Run(code, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "08001")
 			t.Parallel()
 			r := harness.NewRig(t)
 			ids := r.EnqueueMany("x", 20, nil)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // drained runs n jobs to their end alongside old expired rows and returns how many it did in a
@@ -52,6 +53,7 @@ func drained(t *testing.T, n, old int) (rate float64, left int) {
 }
 
 func TestJobsRunWhileOldRowsAreDeleted(t *testing.T) {
+	pgtest.InCheck(t)
 	if os.Getenv("REBASE_LONG") == "" {
 		t.Parallel()
 		rate, _ := drained(t, 3_000, 5_000)

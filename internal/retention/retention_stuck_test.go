@@ -92,6 +92,7 @@ func TestAJobThatCannotBeArchivedIsSteppedOver(t *testing.T) {
 
 // So does one that the archive never has the time for.
 func TestAJobThatIsTooSlowToArchiveIsSteppedOver(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := old(r, 1)[0]
@@ -162,6 +163,7 @@ func TestAnArchiveThatIgnoresItsContextHoldsUpNoShutdown(t *testing.T) {
 // While it runs no other is called; when it returns retention goes on, with its jobs, one of which
 // it had alone and which is left to the next sweep.
 func TestRetentionRestsUntilAnArchiveReturns(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := old(r, 2)[0]
@@ -207,6 +209,7 @@ func TestRetentionDeletesTheJobsBetweenReferencedOnesInFullBatches(t *testing.T)
 
 // Retention needs no search_path: an application may have functions, operators and types with the names of PostgreSQL's.
 func TestRetentionDeletesInAHostileSession(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	d.Exec(`insert into rebase.jobs (id, task, status, finished_at) select i, 'old', 'succeeded', now() - interval '1 year' from generate_series(1, 30) i`)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -54,6 +55,7 @@ func TestRetentionCanBeSetAndSwitchedOff(t *testing.T) {
 
 // Many rows go in small committed batches while jobs run.
 func TestRetentionGoesInBatchesBesideTheWork(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '4 days' - i * interval '1 millisecond' from generate_series(1, 8000) i`)
@@ -172,6 +174,7 @@ func TestAnArchiveGetsAJobOfAnUnknownZone(t *testing.T) {
 // An archive that is too slow for its batch gets smaller ones until it has the time, and
 // they grow again.
 func TestASlowArchiveGetsSmallerBatches(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec("insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '1 year' from generate_series(1, 600)")

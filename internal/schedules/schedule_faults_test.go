@@ -181,6 +181,7 @@ func TestFiringComputedFromAnOlderRowDoesNothing(t *testing.T) {
 
 // Declaring and firing work in every mode in which pgx can send a statement.
 func TestSchedulesWorkInEveryExecMode(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
 		pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {

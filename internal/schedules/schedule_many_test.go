@@ -87,6 +87,7 @@ func TestWorkersThatStartTogetherDeclareAndFireOnce(t *testing.T) {
 // 1,000 unchanged declarations at a start are quick, write nothing (n_tup_upd doesn't move, nor does
 // any row's xmin or xmax) and wait for no lock of another's.
 func TestUnchangedDeclarationsWriteNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	var declared []rebase.Schedule
@@ -207,6 +208,7 @@ func TestTenThousandDeclaredSchedules(t *testing.T) {
 
 // Each query sends all declared ids, so the number of queries must not grow with them.
 func TestTenQueriesFireAllDeclaredSchedules(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	var declared []rebase.Schedule

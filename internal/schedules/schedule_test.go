@@ -259,6 +259,7 @@ func TestDailyThatBecomesWeekdaysSkipsTheWeekend(t *testing.T) {
 // 1,000 hourly schedules in a window of 300 s: spread evenly, whatever their ids look
 // like; the same after every restart; the slot is still :00.
 func TestWindowSpreadsSchedulesEvenly(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for _, format := range []string{"job-%04d", "%d", "tenant/%d/hourly"} {

@@ -19,6 +19,7 @@ func documentedIndex(t *testing.T) string {
 }
 
 func TestMigrateKeepsTheIndexThatWasBuiltAsDocumented(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const index = `select indexrelid::bigint from pg_index where indexrelid = 'rebase.jobs_due'::regclass`
 	want := harness.NewRig(t).SchemaOf()

@@ -86,6 +86,7 @@ func statements(t *testing.T, sql string) (all []string) {
 
 // Ten processes migrate an empty database at the same time.
 func TestTenProcessesMigrateAnEmptyDatabaseAtOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRigOn(t, pgtest.Empty(t))
 	atOnce(d, func(q *rebase.Queue) error { return errors.Join(q.Migrate(t.Context()), q.Check(t.Context())) })
@@ -98,6 +99,7 @@ func TestTenProcessesMigrateAnEmptyDatabaseAtOnce(t *testing.T) {
 
 // Ten processes bring a new version while an older one works; no worker stops.
 func TestTenProcessesMigrateWhileAnOlderOneWorks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	next := schema.NewestVersion() + 1
@@ -375,6 +377,7 @@ func TestTheOldestSchemaThatCheckAcceptsIsEnough(t *testing.T) {
 
 // A worker notices new features while a claim is under way.
 func TestAClaimUnderWaySurvivesAMigration(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, lane := range []string{"", "l"} {
 		d := harness.NewRigOn(t, pgtest.Empty(t))

@@ -37,6 +37,7 @@ func TestHostileSessionsHaveNoEffect(t *testing.T) {
 	for _, mode := range modes {
 		for _, temporary := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v, temporary %v", mode, temporary), func(t *testing.T) {
+				pgtest.InCheckExcept(t, "cache statement, temporary true")
 				t.Parallel()
 				settings := odd
 				if mode != pgx.QueryExecModeSimpleProtocol { // pgx refuses that mode without it
@@ -51,6 +52,7 @@ func TestHostileSessionsHaveNoEffect(t *testing.T) {
 // The schema that a hostile session makes is the same, so its functions and defaults
 // are bound to what they mean.
 func TestTheSchemaMadeByAHostileSessionIsTheSame(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRigOn(t, pgtest.Empty(t))
 	require.NoError(t, harness.NewRigOn(t, d.Hostile(pgx.QueryExecModeCacheStatement, true, odd...)).Q.Migrate(t.Context()))
@@ -100,6 +102,7 @@ func TestEveryExecModeWorks(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
 		pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {
+			pgtest.InCheckExcept(t, "exec")
 			t.Parallel()
 			everyFunction(t, pgtest.NewWith(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode }))
 		})

@@ -290,6 +290,7 @@ func TestATriggerThatEnqueuesLeavesNoLockBehind(t *testing.T) {
 
 // Statements that are cancelled at any moment leave no advisory lock.
 func TestCancelledStatementsLeaveNoLockBehind(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	held := d.Begin(pgx.TxOptions{}) // some of them wait for this one's key

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase/examples/internal/exampledb"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestDatabaseURLComesFirst(t *testing.T) {
@@ -23,6 +24,7 @@ func TestDatabaseURLComesFirst(t *testing.T) {
 }
 
 func TestPrivateServerLastsUntilClose(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Setenv("DATABASE_URL", "")
 	_, err := pgserver.Binaries(t.Context())
 	if pgserver.Missing(err) && os.Getenv("REBASE_TEST_REQUIRE_ALL") == "" {

@@ -34,6 +34,7 @@ func TestChildrenAreReportedAsEnqueued(t *testing.T) {
 
 // EnqueueMany repeats a transaction that PostgreSQL has ended because of a deadlock.
 func TestBatchesOfParentsWhoseChildrenHaveTheSameKeysAreAllEnqueued(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["deadlock_timeout"] = "1ms" }))
 	item := func(key string) rebase.Item {
@@ -71,6 +72,7 @@ func TestChildrenWakeTheWorkersOfTheirProcess(t *testing.T) {
 
 // Poolers need modes of pgx without prepared statements.
 func TestChildrenAndEventsWorkInEveryModeOfThePool(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeDescribeExec, pgx.QueryExecModeCacheDescribe} {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // An explainCase is a state of the tables and the reason that Explain returns for it.
@@ -177,6 +178,7 @@ func locked(d *harness.Rig) {
 
 // For every Reason, the fields and the sentence.
 func TestEveryReasonHasItsSentence(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	sentences := make([]string, len(explainCases))
 	t.Run("cases", func(t *testing.T) {

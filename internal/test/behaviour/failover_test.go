@@ -58,6 +58,7 @@ update rebase.jobs set status = 'pending', fence = 0, attempts = 0, runs = 0, lo
 // A confirmed result is lost, so its job is running again, by a claim that the worker still holds for another job. The worker
 // gives it back as soon as it meets the new server, and not when the lease ends.
 func TestAJobWhoseResultAFailoverLostRunsAgainSoon(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r, server := harness.Private(t)
 	first, second := r.Enqueue("x", nil), r.Enqueue("x", nil)

@@ -139,6 +139,7 @@ func TestABusyWorkerIsReady(t *testing.T) {
 // A trigger that names its table without a schema works for the application, whose search_path contains the schema, and
 // fails for the worker.
 func TestADatabaseThatRefusesIsNotCalledUnreachable(t *testing.T) { // not parallel, because the many rejected claims need CPU time
+	pgtest.InCheck(t)
 	r := harness.NewRig(t)
 	w := r.Worker(nil)
 	w.Register("x", harness.Succeed, nil)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAReplacementThatNoWorkerHasSeenStopsTheClaim(t *testing.T) {
@@ -54,6 +55,7 @@ func TestAReplacementRunsAloneWhenASlotBecomesFree(t *testing.T) {
 
 // The trigger stands for producers that are faster than the worker.
 func TestAReplacementAfterEachTakeOverDoesNotStarveTheJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		lane    string

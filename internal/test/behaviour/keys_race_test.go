@@ -16,6 +16,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/child"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A keyRace changes documents in transactions that also enqueue an index job for them, while workers index them.
@@ -87,6 +88,7 @@ func (k *keyRace) handle(ctx context.Context, job *rebase.Job, doc int) error {
 
 // For each document, a run sees the last committed version, and no two runs of a document overlap.
 func TestTheLastChangeOfEachKeyIsSeenByARun(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, level := range []pgx.TxIsoLevel{pgx.ReadCommitted, pgx.RepeatableRead} {
 		t.Run(string(level), func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func replacements(r *harness.Rig) int {
@@ -97,6 +98,7 @@ func TestAReplacementWithAHugeMaxWaitIsTakenOver(t *testing.T) {
 
 // The trigger stands for the time limit of a statement.
 func TestAReplacementAfterThousandsOfOthersIsReachedInSteps(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	enqueueIndex(r, 0, inAnHour("k"))

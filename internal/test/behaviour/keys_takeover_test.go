@@ -155,6 +155,7 @@ func TestRunOnceReturnsAlthoughTheDatabaseRefusesAPayload(t *testing.T) {
 
 // Another transaction has locked a thousand waiting jobs, which come first in the order of the keys.
 func TestAThousandLockedJobsDoNotHideTheEnqueueOfAnotherTask(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	items := make([]rebase.Item, 1100)

@@ -25,6 +25,7 @@ func fillChildren(r *harness.Rig, n int) (parent int64, ids []int64) {
 }
 
 func TestListingsByIDsAndByParentHaveTheOrderOfOtherListings(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	parent, ids := fillChildren(r, 600)

@@ -108,6 +108,7 @@ func TestJobsRefusesWhatNoFilterCanMean(t *testing.T) {
 
 // Over a thousand rows, many of them of one instant, each once and in order.
 func TestJobsPagesThroughAThousandRows(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	d.Exec(`insert into rebase.jobs (task, lane, run_at, crashes, status, dead, finished_at)
@@ -259,6 +260,7 @@ func TestAListingReadsLittleMoreThanItShows(t *testing.T) {
 // No index has the keys of finished jobs. The search examines them part by part. If its context ends, the error comes with the
 // last job that was examined, from which another search continues.
 func TestASearchThatEndsEarlyCanBeContinued(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	d.Exec(`insert into rebase.jobs (task, status, finished_at, created_at, idempotency_key, key_hash)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestRedriveTakesCancelledJobsOnlyIfTheFilterNamesTheStatus(t *testing.T) {
@@ -35,6 +36,7 @@ func TestRedriveTakesCancelledJobsOnlyIfTheFilterNamesTheStatus(t *testing.T) {
 
 // CancelAll ends a sequence from its last job, and a family from its root. No commit of Redrive may let that job start.
 func TestRedriveUndoesACancellationInReverse(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	sequence := r.EnqueueMany("s", 600, &rebase.EnqueueOptions{Sequence: "s"})

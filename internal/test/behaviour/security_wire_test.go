@@ -165,6 +165,7 @@ func TestHostileRowsStopNoOtherJob(t *testing.T) {
 // In a session of decoys, what the caller's transaction is given: every mode of
 // notifying, every option, and the completion of a job whose history is full.
 func TestTransactionsOfAHostileSessionDoWhatTheySay(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeSimpleProtocol} {
 		d := harness.NewRig(t)

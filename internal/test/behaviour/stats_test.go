@@ -258,6 +258,7 @@ func TestALockInTheMiddleOfStatsDoublesNothing(t *testing.T) {
 
 // Stats reads every row of rebase.counters.
 func TestCountersOfYearsFitIntoFewRows(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRigOn(t, pgtest.Empty(t))
 	d.MigrateTo(4)
@@ -291,6 +292,7 @@ func TestCountersOfYearsFitIntoFewRows(t *testing.T) {
 
 // Operations that only read also work on a hot standby.
 func TestReadingWorksOnAHotStandby(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r, server := harness.Private(t)
 	id := r.Enqueue("x", nil)

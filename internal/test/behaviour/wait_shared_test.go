@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A roundTracer calls a function with the statements of each round, before they are sent.
@@ -40,6 +41,7 @@ func tracingRounds(r *harness.Rig, f roundTracer) *harness.Rig {
 }
 
 func TestTheStatementsOfWaitDoNotGrowWithTheCalls(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const calls = 100
 	r := harness.NewRig(t)

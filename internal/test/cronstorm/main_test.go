@@ -69,6 +69,7 @@ func storm(t *testing.T, shape Shape, p Plan) *Report {
 // The checker sees each kind of broken promise. The broken state is in the tables, as a faulty
 // library would leave it.
 func TestTheCheckerSeesWhatIsBroken(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	base := time.Date(2026, 5, 6, 10, 0, 0, 0, time.UTC)
 	for rule, sql := range map[string]string{

@@ -137,6 +137,7 @@ func TestAJobWaitsAlthoughItsHandlerIgnoresTheError(t *testing.T) {
 }
 
 func TestWaitsUseNoAttemptAndLeaveTheHistoryAndTheLogAlone(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(func(context.Context, *rebase.Job) error { return harness.ErrBoom }, pending)
 	r.runNow()
@@ -269,6 +270,7 @@ func TestSendersLockNoRowAndARollbackSendsNothing(t *testing.T) {
 }
 
 func TestARefusedSignalLeavesTheTransactionUsable(t *testing.T) {
+	pgtest.InCheck(t)
 	for _, driver := range []string{"pgx", "database/sql"} {
 		t.Run(driver, func(t *testing.T) {
 			r := newRig(t)
@@ -323,6 +325,7 @@ func TestTheSQLFunctionChecksItsArguments(t *testing.T) {
 }
 
 func TestStepsAndSignalsWorkUnderAnySearchPathAndQueryMode(t *testing.T) {
+	pgtest.InCheck(t)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {
 			r := newRig(t)

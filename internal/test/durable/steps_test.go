@@ -218,6 +218,7 @@ func TestABrokenRuleIsAPermanentErrorThatNamesItsField(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "wait in a step")
 			r := newRig(t)
 			job := r.run(func(ctx context.Context, job *rebase.Job) error {
 				err := c.h(ctx, job)
@@ -230,6 +231,7 @@ func TestABrokenRuleIsAPermanentErrorThatNamesItsField(t *testing.T) {
 }
 
 func TestAJobHasAtMostAThousandStepsAndWaits(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(r.flow, pending, "ask")
 	r.Exec(`insert into rebase.steps (job, kind, name, value) select $1, 'step', 'old ' || i, '1' from generate_series(1, 997) i`, r.id)

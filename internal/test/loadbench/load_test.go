@@ -134,6 +134,7 @@ func TestWithoutPgBouncerThePartSaysWhatToInstall(t *testing.T) {
 
 // A pooler that ends immediately is an error with its own words, not a hang.
 func TestAPoolerThatDoesNotStartIsAnError(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t, pgtest.New(t))
 	b.pgbouncer = "false"
@@ -145,6 +146,7 @@ func TestAPoolerThatDoesNotStartIsAnError(t *testing.T) {
 
 // A worker that can't work is an error of the part, and not a fleet that is one short.
 func TestAWorkerThatEndsEarlyIsAnError(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t, pgtest.Empty(t)) // its workers find no schema
 	_, err := b.fleet(deadline(t), 1, workerConfig{Slots: 1})

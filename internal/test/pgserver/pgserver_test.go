@@ -24,6 +24,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // helperVar makes this test binary play the process that gets killed.
@@ -111,6 +112,7 @@ func TestServerStartsWithSettingsForTests(t *testing.T) {
 }
 
 func TestSettingsGivenWinOverTheDefaults(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	conn := connect(t, start(t, pgserver.Config{Durable: true, Settings: map[string]string{
 		"shared_buffers": "16MB", "max_connections": "20", "search_path": `"it''s", public`,
@@ -124,6 +126,7 @@ func TestSettingsGivenWinOverTheDefaults(t *testing.T) {
 }
 
 func TestBadSettingFailsWithTheServersOwnWords(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	start(t, pgserver.Config{}) // skips where there is no server at all
 	_, err := pgserver.Start(t.Context(), pgserver.Config{Settings: map[string]string{"shared_buffers": "lots"}})
@@ -131,6 +134,7 @@ func TestBadSettingFailsWithTheServersOwnWords(t *testing.T) {
 }
 
 func TestRestartKeepsPortAndData(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := start(t, pgserver.Config{})
 	url := s.URL("postgres")
@@ -150,6 +154,7 @@ func TestRestartKeepsPortAndData(t *testing.T) {
 }
 
 func TestStoppedServerRefusesConnectionsUntilRestart(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := start(t, pgserver.Config{})
 	require.NoError(t, s.Stop("fast"))
@@ -161,6 +166,7 @@ func TestStoppedServerRefusesConnectionsUntilRestart(t *testing.T) {
 }
 
 func TestUnknownStopModeIsNamed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := start(t, pgserver.Config{})
 	require.ErrorContains(t, s.Stop("quick"), `"quick"`)
@@ -169,6 +175,7 @@ func TestUnknownStopModeIsNamed(t *testing.T) {
 }
 
 func TestCloseRemovesEverything(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	also := t.TempDir()
 	s := start(t, pgserver.Config{AlsoRemove: also})
@@ -180,6 +187,7 @@ func TestCloseRemovesEverything(t *testing.T) {
 }
 
 func TestCancelledStartLeavesNothingBehind(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	start(t, pgserver.Config{})
 	dir, err := os.MkdirTemp(pgserver.TempDir(), "rebase-cancelled-")
@@ -196,6 +204,7 @@ func TestCancelledStartLeavesNothingBehind(t *testing.T) {
 }
 
 func TestServerIsGoneAfterItsProcessWasKilled(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	start(t, pgserver.Config{})
 	cmd, port, dir := startHelper(t, "own")
@@ -205,6 +214,7 @@ func TestServerIsGoneAfterItsProcessWasKilled(t *testing.T) {
 }
 
 func TestServerLivesAndEndsWithAnotherOwner(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	start(t, pgserver.Config{})
 	owner := exec.Command("sleep", "600")

@@ -9,7 +9,9 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"strconv"
+	"strings"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -33,6 +35,7 @@ func Main(m *testing.M, leaks ...string) {
 	if !chosen {
 		_ = flag.Set("test.parallel", strconv.Itoa(parallelTests)) // a number is valid
 	}
+	debug.SetGCPercent(400) // the heaps of tests are small, so the collector would run almost all the time
 	mainRuns.Store(true)
 	// A wait for other packages must not count against the deadline of a test.
 	_, _ = reserved() // the first test that needs a server reports the error
@@ -61,7 +64,7 @@ func Main(m *testing.M, leaks ...string) {
 // run in ./check, and if -run chooses some of them.
 func Proofs(m *testing.M) {
 	flag.Parse()
-	if !Thorough() {
+	if !thorough() {
 		fmt.Println("skipped: these tests take long, and run in ./check")
 		os.Exit(0)
 	}
@@ -71,13 +74,24 @@ func Proofs(m *testing.M) {
 // InCheck skips a test that is slow or statistical, except in ./check and if -run chooses it.
 func InCheck(t testing.TB) {
 	t.Helper()
-	if !Thorough() {
+	if !thorough() {
 		t.Skip("runs in ./check")
 	}
 }
 
-// Thorough reports whether the tests of ./check run.
-func Thorough() bool {
+// InCheckExcept is InCheck for the cases of a large table. It skips a subtest unless it has one of the names.
+func InCheckExcept(t testing.TB, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if strings.HasSuffix(t.Name(), "/"+strings.ReplaceAll(name, " ", "_")) {
+			return
+		}
+	}
+	InCheck(t)
+}
+
+// thorough reports whether the tests of ./check run.
+func thorough() bool {
 	chosen := flag.Lookup("test.run").Value.String() != ""
 	return chosen || os.Getenv("REBASE_CHECK") != ""
 }

@@ -101,6 +101,7 @@ func (r *recorder) Errorf(format string, args ...any) {
 }
 
 func TestConnectionNotGivenBackFailsItsTestButDoesNotHangIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := &recorder{TB: t}
 	pool := pgtest.New(r)
