@@ -82,7 +82,8 @@ func (r *run) subscribeTx(ctx context.Context, tx pgx.Tx, topic string) error {
 	var topics, tasks []string
 	for i, t := range r.w.topics {
 		if topic == "" || t == topic {
-			topics, tasks = append(topics, t), append(tasks, r.w.subscribers[i])
+			topics = append(topics, t)
+			tasks = append(tasks, r.w.subscribers[i])
 		}
 	}
 	if topics == nil {

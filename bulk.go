@@ -370,7 +370,8 @@ select count(*), (select count(asked.answer) from asked) from w`
 // refuses to change a job, the others are still redriven, and the error names the job. If ctx ends, committed changes
 // remain.
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
-	if f.Status = cmp.Or(f.Status, StatusFailed); f.Status != StatusFailed && f.Status != StatusCancelled {
+	f.Status = cmp.Or(f.Status, StatusFailed)
+	if f.Status != StatusFailed && f.Status != StatusCancelled {
 		return 0, &PayloadError{Task: payload.Storable(f.Task, 100), Field: "Status", Reason: fmt.Sprintf("only failed and cancelled jobs can be redriven, not %s ones", payload.Storable(string(f.Status), 40)), call: "redrive"}
 	}
 	l, from, err := f.listing(false)
@@ -388,7 +389,8 @@ func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err er
 		limit = f.Limit
 	}
 	b := &bulk{q: q, call: "redrive", changes: `j.finished_at is not null`, reopens: true, sql: redriveSQL, args: []any{int32(q.notify)}, after: q.Wake, limit: limit}
-	if b.also, err = q.reopen(ctx, listing.Locked); err != nil {
+	b.also, err = q.reopen(ctx, listing.Locked)
+	if err != nil {
 		return 0, fmt.Errorf("rebase: redrive: %w", err)
 	}
 	return b.all(ctx, l, from)

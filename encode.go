@@ -29,7 +29,8 @@ func countDescendants(item Item, level int, left *int) (reason string) {
 	if level > maxLevels {
 		return fmt.Sprintf("there are more than %d levels; a child must not have the options of its ancestor", maxLevels)
 	}
-	if *left -= len(item.Options.Children); *left < 0 {
+	*left -= len(item.Options.Children)
+	if *left < 0 {
 		return fmt.Sprintf("the call has more than %d descendants up to this item", maxDescendants)
 	}
 	for _, child := range item.Options.Children {
@@ -55,11 +56,15 @@ func (q *Queue) encode(items []Item, noKeyOptions string) ([]*insert.Job, error)
 		l := lists[0]
 		encoded := make([]insert.Job, len(l.items))
 		for i, item := range l.items {
-			j, s := &encoded[i], item.spec()
-			s.ChildOf, s.NoKeyOptions = l.parent, noKeyOptions
+			j := &encoded[i]
+			s := item.spec()
+			s.ChildOf = l.parent
+			s.NoKeyOptions = noKeyOptions
 			field, reason := j.Encode(&s, q.maxPayload)
-			if size += j.Size(); reason == "" && size > q.maxBatch {
-				field, reason = "payload", fmt.Sprintf("the batch has more than %d bytes up to this item; split it into smaller batches", q.maxBatch)
+			size += j.Size()
+			if reason == "" && size > q.maxBatch {
+				field = "payload"
+				reason = fmt.Sprintf("the batch has more than %d bytes up to this item; split it into smaller batches", q.maxBatch)
 			}
 			if reason != "" {
 				return nil, l.locate(refuseItem(l.items, i, field, reason))

@@ -55,7 +55,8 @@ func (r *run) call(ctx context.Context, a *dispatch.Attempt) (err error) {
 // jobOf returns the job that the handler gets.
 func (r *run) jobOf(a *dispatch.Attempt) *Job {
 	job := a.Job.(*Job)
-	job.run, job.attempt = r, a
+	job.run = r
+	job.attempt = a
 	return job
 }
 
@@ -143,18 +144,23 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 	case isPermanent:
 		o.Kind = dispatch.Dead
 	case isLimited:
-		o.Kind, o.Delay = dispatch.Snoozed, min(max(limited.d, minRetry), maxDelay)
+		o.Kind = dispatch.Snoozed
+		o.Delay = min(max(limited.d, minRetry), maxDelay)
 		o.Hold = o.Delay
 	case isSnooze:
-		o.Kind, o.Err, o.Delay = dispatch.Snoozed, "", min(max(snooze.d, minRetry), maxDelay)
+		o.Kind = dispatch.Snoozed
+		o.Err = ""
+		o.Delay = min(max(snooze.d, minRetry), maxDelay)
 	case errors.Is(err, ErrCancelled):
 		o.Kind = dispatch.Cancelled
 	case cause == ErrShutdown || cause == ErrLeaseLost:
 		o.Kind = dispatch.Released
 	case a.Setbacks < maxSetbacks && r.infrastructure(err):
-		o.Kind, o.Delay = dispatch.Setback, r.delay(a, a.Setbacks+1, err)
+		o.Kind = dispatch.Setback
+		o.Delay = r.delay(a, a.Setbacks+1, err)
 	default:
-		o.Kind, o.Delay = dispatch.Failed, r.delay(a, a.Number, err)
+		o.Kind = dispatch.Failed
+		o.Delay = r.delay(a, a.Number, err)
 		r.suspect(a, &o, err)
 	}
 	return o

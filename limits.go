@@ -123,7 +123,9 @@ func (q *Queue) SetLimits(ctx context.Context, l Limits) error {
 		slots = &l.Slots
 	}
 	if l.Rate.Jobs > 0 {
-		jobs, per, burst = &l.Rate.Jobs, new(pg.Interval(l.Rate.per())), new(l.Rate.burst())
+		jobs = &l.Rate.Jobs
+		per = new(pg.Interval(l.Rate.per()))
+		burst = new(l.Rate.burst())
 	}
 	err := q.changeLimits(ctx, l.Task, pg.Statement{SQL: setLimitsSQL, Args: []any{l.Task, l.Lane, slots, jobs, per, burst, l.Paused, l.Reason}},
 		pg.Statement{SQL: emptyLimitsSQL, Args: []any{l.Task, l.Lane}},

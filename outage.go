@@ -27,7 +27,8 @@ func (r *run) infrastructure(err error) (is bool) {
 // failover has lost. Most jobs that use CompleteTx have succeeded, so these results must not wait.
 func (r *run) suspect(a *dispatch.Attempt, o *dispatch.Outcome, err error) {
 	if a.Setbacks < maxSetbacks && r.w.opts.defaultInfrastructure && (err == dispatch.ErrNotCommitted || isCut(err)) {
-		o.Doubtful, o.Setback = err != dispatch.ErrNotCommitted, r.delay(a, a.Setbacks+1, err)
+		o.Doubtful = err != dispatch.ErrNotCommitted
+		o.Setback = r.delay(a, a.Setbacks+1, err)
 	}
 }
 

@@ -60,7 +60,8 @@ func (t Topic[T]) Subscribe(w *Worker, task Task[T]) { w.subscribe(string(t), st
 func (q *Queue) publish(ctx context.Context, tx pgx.Tx, topic string, payload any, opts *EnqueueOptions) (_ int, err error) {
 	defer func() {
 		if e, ok := errors.AsType[*PayloadError](err); ok {
-			if e.call = "publish"; e.Field == "task" {
+			e.call = "publish"
+			if e.Field == "task" {
 				e.Field = "topic"
 			}
 		}
@@ -118,7 +119,8 @@ func (w *Worker) subscribe(topic, task string) {
 	if w.started {
 		panic(fmt.Sprintf("rebase: Subscribe: topic %q: Run has begun; subscribe before it", topic))
 	}
-	w.topics, w.subscribers = append(w.topics, topic), append(w.subscribers, task)
+	w.topics = append(w.topics, topic)
+	w.subscribers = append(w.subscribers, task)
 }
 
 const unsubscribeSQL = `delete from rebase.subscriptions where topic = $1 and task = $2 returning task`

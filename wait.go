@@ -203,7 +203,8 @@ select array(
 // poll wakes the calls whose jobs have ended, and returns the time until the next poll.
 func (w *waiters) poll(ctx context.Context, pool pg.Pool) time.Duration {
 	w.mu.Lock()
-	ids, pause := slices.Collect(maps.Keys(w.by)), w.pause
+	ids := slices.Collect(maps.Keys(w.by))
+	pause := w.pause
 	w.pause = min(pause*3/2, longestWait)
 	w.mu.Unlock()
 
@@ -236,11 +237,13 @@ func (w *waiters) add(id int64) (ended loop.Signal, forget func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.by == nil {
-		w.by, w.turn = map[int64][]loop.Signal{}, make(chan time.Time, 1)
+		w.by = map[int64][]loop.Signal{}
+		w.turn = make(chan time.Time, 1)
 	} else if len(w.by) == 0 {
 		<-w.turn // no call has it
 	}
-	if w.pause = firstWait; len(w.by) == 0 {
+	w.pause = firstWait
+	if len(w.by) == 0 {
 		w.turn <- time.Now().Add(firstWait)
 	}
 	w.by[id] = append(w.by[id], ended)
@@ -249,7 +252,8 @@ func (w *waiters) add(id int64) (ended loop.Signal, forget func()) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.n.Add(-1)
-		if w.by[id] = slices.DeleteFunc(w.by[id], func(s loop.Signal) bool { return s == ended }); len(w.by[id]) == 0 {
+		w.by[id] = slices.DeleteFunc(w.by[id], func(s loop.Signal) bool { return s == ended })
+		if len(w.by[id]) == 0 {
 			delete(w.by, id)
 		}
 	}

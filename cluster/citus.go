@@ -139,7 +139,8 @@ func (s *citus) refresh(ctx context.Context, limit time.Duration) *reading {
 	if err == nil {
 		var members []member
 		if members, err = s.connect(c); err == nil {
-			r.catalog, r.members = c, members
+			r.catalog = c
+			r.members = members
 		}
 	}
 	if err == nil || ctx.Err() == nil || r.catalog == nil { // the end of the caller's context is no fault of the coordinator

@@ -84,11 +84,13 @@ func readAnchors(ctx context.Context, pool *pgxpool.Pool, old *anchors) (*anchor
 		a.hashes = old.hashes
 	} else {
 		rows, _ := pool.Query(ctx, allAnchorsSQL(`pg_catalog.worker_hash(`+anchorID("n", l.keyType)+`)`)) // CollectRows returns the error
-		if a.hashes, err = pgx.CollectRows(rows, pgx.RowTo[int32]); err != nil {
+		a.hashes, err = pgx.CollectRows(rows, pgx.RowTo[int32])
+		if err != nil {
 			return nil, err
 		}
 	}
-	if a.choose(l); a.anywhere == "" {
+	a.choose(l)
+	if a.anywhere == "" {
 		return nil, schemaError("table " + anchorTable + " must have at least two shards")
 	}
 	return a, nil

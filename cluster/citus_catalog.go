@@ -74,16 +74,19 @@ func readCatalog(ctx context.Context, pool *pgxpool.Pool, table string, old *cat
 		old = new(catalog)
 	}
 	c = new(catalog)
-	if c.tenants, err = readLayout(ctx, pool, table); err != nil {
+	c.tenants, err = readLayout(ctx, pool, table)
+	if err != nil {
 		return nil, err
 	}
 	if c.tenants == nil {
 		return nil, schemaError(fmt.Sprintf("table %.100q does not exist, or Citus does not distribute it by hash", table))
 	}
-	if c.roster, err = readRoster(ctx, pool); err != nil {
+	c.roster, err = readRoster(ctx, pool)
+	if err != nil {
 		return nil, err
 	}
-	if c.anchors, err = readAnchors(ctx, pool, old.anchors); err != nil {
+	c.anchors, err = readAnchors(ctx, pool, old.anchors)
+	if err != nil {
 		return nil, err
 	}
 	var names []string

@@ -32,7 +32,8 @@ func (r *run) watch(ctx context.Context) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.statuses, r.unread = all, err
+	r.statuses = all
+	r.unread = err
 }
 
 // countRemoved counts the jobs of a node that has left the list, because some may have arrived since the last survey.
@@ -75,7 +76,8 @@ func (r *run) findings(ctx context.Context) []finding {
 // examine adds the state of the worker to a finding. The caller holds run.mu.
 func (p *post) examine(ctx context.Context, f *finding) {
 	unready := p.worker.Ready(ctx)
-	if f.ready = unready == nil; f.ready {
+	f.ready = unready == nil
+	if f.ready {
 		p.refusal = nil
 		return
 	}

@@ -198,7 +198,8 @@ func (v *view) redrive(ctx context.Context, f rebase.Filter, statuses []rebase.S
 		one := f
 		one.Status = cmp.Or(f.Status, status)
 		n, err := v.Queue.Redrive(ctx, one, 0)
-		if total += n; err != nil {
+		total += n
+		if err != nil {
 			return total, err
 		}
 	}
@@ -230,7 +231,8 @@ func (v *view) Did() *did {
 
 // changed describes an action on selected jobs.
 func (v *view) changed() *did {
-	verb, n := verbs[v.Query.Get("did")], v.Query.Get("n")
+	verb := verbs[v.Query.Get("did")]
+	n := v.Query.Get("n")
 	if verb == nil || len(n) > 9 || strings.Trim(n, "0123456789") != "" {
 		return nil
 	}

@@ -50,9 +50,11 @@ func redriven(s selection.Selection) *verb {
 	verb := *verbs["redrive"]
 	switch {
 	case s.Status == rebase.StatusCancelled:
-		verb.Noun, verb.statuses = "cancelled job", []rebase.Status{rebase.StatusCancelled}
+		verb.Noun = "cancelled job"
+		verb.statuses = []rebase.Status{rebase.StatusCancelled}
 	case s.Status == "" && s.IDs != nil:
-		verb.Noun, verb.statuses = "ended job", []rebase.Status{rebase.StatusFailed, rebase.StatusCancelled}
+		verb.Noun = "ended job"
+		verb.statuses = []rebase.Status{rebase.StatusFailed, rebase.StatusCancelled}
 	}
 	return &verb
 }
@@ -91,7 +93,8 @@ func selected(q url.Values) (url.Values, error) {
 
 func (v *view) confirm(ctx context.Context) (page, error) {
 	do := v.Query.Get("do")
-	verb, ask := verbs[do], questions[do]
+	verb := verbs[do]
+	ask := questions[do]
 	switch {
 	case verb == nil && ask == nil:
 		return message(404, "There is no such action", ""), nil
@@ -161,7 +164,8 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 		if err := v.Search(ctx, s, selection.Selection{Filter: one}, 10); err != nil {
 			return err
 		}
-		if one.Limit = rebase.StatsCap - p.N; one.Limit == 0 {
+		one.Limit = rebase.StatsCap - p.N
+		if one.Limit == 0 {
 			break
 		}
 		counts, err := v.Queue.Count(ctx, one)

@@ -33,12 +33,15 @@ func (v *view) copyOf(ctx context.Context) (*copyPage, error) {
 		return nil, err
 	}
 	stored := *j
-	stored.Payload, stored.Meta = bytes.Clone(j.Payload), maps.Clone(j.Meta) // Redact may change them in place
-	if v.Hide(j); j.Task != stored.Task {
+	stored.Payload = bytes.Clone(j.Payload)
+	stored.Meta = maps.Clone(j.Meta) // Redact may change them in place
+	v.Hide(j)
+	if j.Task != stored.Task {
 		return nil, &rebase.PayloadError{Field: "id", Reason: "the task of this job is hidden, so it cannot be copied"}
 	}
 	p := &copyPage{ID: j.ID, Task: j.Task, Payload: format.Editable(j.Payload)}
-	p.MaxAttempts, p.Meta = stored.MaxAttempts, maps.Clone(stored.Meta)
+	p.MaxAttempts = stored.MaxAttempts
+	p.Meta = maps.Clone(stored.Meta)
 	maps.DeleteFunc(p.Meta, func(name, value string) bool { shown, ok := j.Meta[name]; return !ok || shown != value })
 	if j.Lane == stored.Lane {
 		p.Lane = j.Lane
@@ -85,7 +88,8 @@ func (v *view) enqueueCopy(ctx context.Context) (effect, error) {
 	if err != nil {
 		return e, err
 	}
-	e.jobs, e.about = 1, append(e.about, "job_id", made.ID)
+	e.jobs = 1
+	e.about = append(e.about, "job_id", made.ID)
 	e.page = redirect("job", url.Values{"id": {fmt.Sprint(made.ID)}, "did": {"copy"}})
 	return e, nil
 }

@@ -42,7 +42,8 @@ func (v *view) dead(ctx context.Context) (page, error) {
 		}
 		p.Groups[len(p.Groups)-1] = append(p.Groups[len(p.Groups)-1], g)
 		byError[g.Text] += g.Count
-		total, largest = total+g.Count, max(largest, byError[g.Text])
+		total += g.Count
+		largest = max(largest, byError[g.Text])
 	}
 	p.Counted = total >= selection.MaxGrouped
 	shown := format.Capped(total, selection.MaxGrouped)
@@ -50,7 +51,8 @@ func (v *view) dead(ctx context.Context) (page, error) {
 		shown = format.Capped(v.Dead, rebase.StatsCap)
 	}
 	p.Heading = v.deadHeading(task, shown, total, largest, len(byError))
-	if p.Tried, err = v.tried(ctx); err != nil {
+	p.Tried, err = v.tried(ctx)
+	if err != nil {
 		return page{}, err
 	}
 	return page{file: "dead.html", Title: format.Plural(shown, "dead letter"), Data: p}, nil

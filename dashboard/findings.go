@@ -66,7 +66,9 @@ func (f problem) Repair() *repair {
 		subject.Set("do", do)
 		return &repair{text + "…", selection.Link("confirm", subject), false}
 	}
-	job, task, lane := url.Values{"id": {fmt.Sprint(f.Job)}}, url.Values{"task": {f.Task}}, url.Values{"task": {f.Task}, "lane": {f.Lane}}
+	job := url.Values{"id": {fmt.Sprint(f.Job)}}
+	task := url.Values{"task": {f.Task}}
+	lane := url.Values{"task": {f.Task}, "lane": {f.Lane}}
 	switch f.Action {
 	case health.RetryJob:
 		return post("Run it again", "job", "retry", job)

@@ -62,13 +62,19 @@ func (v *view) job(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	j, sequence := x.Job, x.Job.Sequence
+	j := x.Job
+	sequence := x.Job.Sequence
 	p := &jobPage{Job: j, Find: v.Query.Get("find"), Gap: j.Runs > 20}
-	p.State.Pending, p.State.Running, p.State.Ended = j.Status == rebase.StatusPending, j.Status == rebase.StatusRunning, j.FinishedAt != nil
-	p.State.Parent, p.State.Parked = j.WaitsForChildren(), j.Parked()
+	p.State.Pending = j.Status == rebase.StatusPending
+	p.State.Running = j.Status == rebase.StatusRunning
+	p.State.Ended = j.FinishedAt != nil
+	p.State.Parent = j.WaitsForChildren()
+	p.State.Parked = j.Parked()
 	p.State.Waits = p.State.Pending && j.RunAt.After(x.At) && !p.State.Parked && x.Awaits == nil
 	p.Heading = v.explain(x) // the job is redacted from here on
-	p.Steps, p.Size, p.Body = format.Steps(j, x.At), len(j.Payload), bodyOf(j)
+	p.Steps = format.Steps(j, x.At)
+	p.Size = len(j.Payload)
+	p.Body = bodyOf(j)
 	if j.Payload != nil {
 		p.Payload, p.Cut = format.Pieces(j.Payload, shownPayload)
 	}
@@ -89,23 +95,27 @@ func (v *view) job(ctx context.Context) (page, error) {
 // surroundings reads the parts without which the page is still useful.
 func (v *view) surroundings(ctx context.Context, p *jobPage, x *rebase.Explanation, sequence string) error {
 	live, err := v.running(ctx, []*rebase.Job{p.Job})
-	if p.Live = live[p.ID]; err != nil {
+	p.Live = live[p.ID]
+	if err != nil {
 		return err
 	}
 	children, err := listing.CountChildren(ctx, v.Pool, p.ID)
-	if p.Family = children.Describe(format.Number); err != nil {
+	p.Family = children.Describe(format.Number)
+	if err != nil {
 		return err
 	}
 	if len(x.WaitsFor) > 0 {
 		failed := new(selection.Found)
 		err := v.Search(ctx, failed, selection.Selection{Filter: rebase.Filter{IDs: x.WaitsFor, Status: rebase.StatusFailed}}, 5)
-		if p.Blockers = failed.Jobs; err != nil {
+		p.Blockers = failed.Jobs
+		if err != nil {
 			return err
 		}
 	}
 	if sequence != "" && p.Status == rebase.StatusFailed {
 		n, err := v.Queue.Count(ctx, rebase.Filter{Sequence: sequence, Status: rebase.StatusPending, Limit: rebase.BlockedCap})
-		if p.Behind = n[rebase.StatusPending]; err != nil {
+		p.Behind = n[rebase.StatusPending]
+		if err != nil {
 			return err
 		}
 	}
@@ -143,16 +153,22 @@ func (v *view) explain(x *rebase.Explanation) string {
 		v.Hide(&rejected)
 		x.Rejection = cmp.Or(rejected.LastError, selection.Hidden)
 	}
-	secret, lane, sequence := x.Job.LastError != "", x.Job.Lane, x.Job.Sequence
+	secret := x.Job.LastError != ""
+	lane := x.Job.Lane
+	sequence := x.Job.Sequence
 	v.Hide(x.Job)
 	shown := x.Job.LastError
 	if secret && shown == "" {
 		x.Job.LastError = selection.Hidden
 	}
-	shownLane, shownSequence := x.Job.Lane, x.Job.Sequence
-	x.Job.Lane, x.Job.Sequence = lane, sequence // they determine the form of the sentence
+	shownLane := x.Job.Lane
+	shownSequence := x.Job.Sequence
+	x.Job.Lane = lane
+	x.Job.Sequence = sequence // they determine the form of the sentence
 	text := strings.TrimPrefix(x.String(), fmt.Sprintf("job %d (%s) ", x.Job.ID, x.Job.Task))
-	x.Job.LastError, x.Job.Lane, x.Job.Sequence = shown, shownLane, shownSequence
+	x.Job.LastError = shown
+	x.Job.Lane = shownLane
+	x.Job.Sequence = shownSequence
 	if lane != shownLane {
 		text = strings.ReplaceAll(text, fmt.Sprintf("lane %q", lane), "its lane")
 	}

@@ -77,11 +77,13 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection) (err error) {
 	p.Tabs = v.tabs()
 	if f.Status == rebase.StatusRunning {
-		if p.Running, err = v.running(ctx, p.Jobs); err != nil {
+		p.Running, err = v.running(ctx, p.Jobs)
+		if err != nil {
 			return err
 		}
 	}
-	if p.Tasks, err = v.taskNames(ctx); err != nil || p.More {
+	p.Tasks, err = v.taskNames(ctx)
+	if err != nil || p.More {
 		return err
 	}
 	return v.countTabs(ctx, p.Tabs, f.Task)
@@ -95,12 +97,15 @@ func (v *view) list(ctx context.Context, s *selection.Found, f selection.Selecti
 		// Unfinished jobs have an index by key. Ended jobs are searched only if there is no unfinished one.
 		for _, status := range []rebase.Status{rebase.StatusRunning, rebase.StatusPending} {
 			unfinished := f
-			unfinished.Status, unfinished.Newest, unfinished.Cursor = status, false, ""
+			unfinished.Status = status
+			unfinished.Newest = false
+			unfinished.Cursor = ""
 			if err := v.Search(ctx, s, unfinished, pageSize); err != nil || len(s.Jobs) == pageSize {
 				return err
 			}
 		}
-		if f.FinishedAfter = time.Unix(0, 0); len(s.Jobs) > 0 {
+		f.FinishedAfter = time.Unix(0, 0)
+		if len(s.Jobs) > 0 {
 			return nil
 		}
 	}
@@ -109,7 +114,8 @@ func (v *view) list(ctx context.Context, s *selection.Found, f selection.Selecti
 	err := v.Search(first, s, f, pageSize)
 	if len(s.Jobs) == 0 && (selection.TimedOut(first, err) || !s.Back.IsZero()) {
 		f.Cursor = cmp.Or(s.Next, f.Cursor)
-		s.Next, s.Back = "", time.Time{}
+		s.Next = ""
+		s.Back = time.Time{}
 		err = v.Search(ctx, s, f, pageSize)
 	}
 	return err
@@ -217,12 +223,14 @@ func (p *jobsPage) has(field func(*rebase.Job) string) bool {
 
 // Excerpt returns the beginning of a job's payload or, in a search, the part with the text.
 func (v *view) Excerpt(j *rebase.Job) string {
-	raw, before := j.Payload, ""
+	raw := j.Payload
+	before := ""
 	if string(raw) == "null" {
 		return ""
 	}
 	if at := bytes.Index(raw, []byte(v.Query.Get("payload"))); at > 15 {
-		raw, before = raw[at-12:], "…"
+		raw = raw[at-12:]
+		before = "…"
 	}
 	return before + format.Short(200, strings.ToValidUTF8(string(raw[:min(len(raw), 1000)]), ""))
 }

@@ -89,8 +89,10 @@ func (v *view) limits(task, lane string, all []rebase.Limits) (list []limit, for
 		if l.Lane != lane || !one.Whole {
 			continue
 		}
-		if form.Limits = l; l.Rate.Jobs > 0 {
-			form.Per, form.Kept = periodName(l.Rate.Per), kept(l.Rate)+" "+strconv.Itoa(l.Rate.Burst)
+		form.Limits = l
+		if l.Rate.Jobs > 0 {
+			form.Per = periodName(l.Rate.Per)
+			form.Kept = kept(l.Rate) + " " + strconv.Itoa(l.Rate.Burst)
 			if !slices.Contains(form.Periods, form.Per) {
 				form.Periods = append(form.Periods, form.Per)
 			}
@@ -110,14 +112,16 @@ func (v *view) changeLimits(ctx context.Context) (effect, error) {
 		for name, n := range map[string]*int{"slots": &l.Slots, "jobs": &l.Rate.Jobs} {
 			if s := strings.TrimSpace(v.r.PostFormValue(name)); s != "" {
 				var err error
-				if *n, err = strconv.Atoi(s); err != nil || *n < 1 {
+				*n, err = strconv.Atoi(s)
+				if err != nil || *n < 1 {
 					return e, &rebase.PayloadError{Field: name, Reason: "want a number above zero"}
 				}
 			}
 		}
 		if l.Rate.Jobs > 0 {
 			var err error
-			if l.Rate.Per, err = parsePeriod(v.r.PostFormValue("per")); err != nil {
+			l.Rate.Per, err = parsePeriod(v.r.PostFormValue("per"))
+			if err != nil {
 				return e, err
 			}
 			if burst, same := strings.CutPrefix(v.r.PostFormValue("kept"), kept(l.Rate)+" "); same { // another rate has another default
@@ -179,13 +183,15 @@ func (v *view) changeLane(ctx context.Context, do string, back page) (effect, er
 		}
 	}
 	if do == "end-hold" { // only the removal of all limits ends a hold
-		if e.jobs, err = v.setLimits(ctx, rebase.Limits{Task: l.Task, Lane: l.Lane}); !limiting(l) {
+		e.jobs, err = v.setLimits(ctx, rebase.Limits{Task: l.Task, Lane: l.Lane})
+		if !limiting(l) {
 			return e, err
 		}
 		l.Reason = v.reason("kept")
 		return e, errors.Join(err, v.Queue.SetLimits(context.WithoutCancel(ctx), l))
 	}
-	l.Paused, l.Reason = do == "pause-lane", v.reason("set")
+	l.Paused = do == "pause-lane"
+	l.Reason = v.reason("set")
 	e.jobs, err = v.setLimits(ctx, l)
 	return e, err
 }

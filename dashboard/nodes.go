@@ -98,7 +98,10 @@ func (c *clusterBoard) boardOf(n *cluster.Node) *board {
 	b := c.boards[n.Name]
 	if b == nil || b.reader.Queue != n.Queue {
 		b = newBoard(n.Queue, &c.top.Options)
-		b.Node, b.log, b.patience, b.glance = n.Name, b.log.With("node", n.Name), c.top.patience, c.top.glance
+		b.Node = n.Name
+		b.log = b.log.With("node", n.Name)
+		b.patience = c.top.patience
+		b.glance = c.top.glance
 		c.boards[n.Name] = b
 	}
 	return b
@@ -160,10 +163,12 @@ func (c *clusterBoard) row(ctx context.Context, s cluster.Status) nodeRow {
 	v.Now = time.Now()
 	report, err := v.check(ctx)
 	if err != nil {
-		row.Level, row.Verdict = health.Unknown, "The queue cannot be read: "+reasonOf(err)
+		row.Level = health.Unknown
+		row.Verdict = "The queue cannot be read: " + reasonOf(err)
 		return row
 	}
-	row.Level, row.Verdict = report.Level, report.Heading
+	row.Level = report.Level
+	row.Verdict = report.Heading
 	row.count(report.Tasks, b.last.Load())
 	return row
 }
@@ -171,11 +176,16 @@ func (c *clusterBoard) row(ctx context.Context, s cluster.Status) nodeRow {
 func (r *nodeRow) count(tasks []health.TaskRow, s *rebase.Stats) {
 	var sum health.TaskRow
 	for _, t := range tasks {
-		sum.Ready, sum.Scheduled = sum.Ready+t.Ready, sum.Scheduled+t.Scheduled
-		sum.Running, sum.Capped = sum.Running+t.Running+t.ClaimedAhead, sum.Capped || t.Capped
+		sum.Ready += t.Ready
+		sum.Scheduled += t.Scheduled
+		sum.Running = sum.Running + t.Running + t.ClaimedAhead
+		sum.Capped = sum.Capped || t.Capped
 	}
-	r.Ready, r.Scheduled, r.Running = sum.Amount(sum.Ready), sum.Amount(sum.Scheduled), format.Number(sum.Running)
-	r.Dead, r.Workers = format.Capped(s.DeadLetters, rebase.StatsCap), format.Number(len(s.Workers))
+	r.Ready = sum.Amount(sum.Ready)
+	r.Scheduled = sum.Amount(sum.Scheduled)
+	r.Running = format.Number(sum.Running)
+	r.Dead = format.Capped(s.DeadLetters, rebase.StatsCap)
+	r.Workers = format.Number(len(s.Workers))
 }
 
 // Mark returns the class of the verdict in the stylesheet.

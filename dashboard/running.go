@@ -42,10 +42,13 @@ where j.id = any($1::bigint[]) and j.status = 'running' and j.started_at is not 
 
 // running returns an entry for each of the jobs, which are redacted.
 func (v *view) running(ctx context.Context, jobs []*rebase.Job) (map[int64]*running, error) {
-	all, runs := map[int64]*running{}, map[int64]bool{}
+	all := map[int64]*running{}
+	runs := map[int64]bool{}
 	var ids []int64
 	for _, j := range jobs {
-		all[j.ID], runs[j.ID], ids = &running{Progress: j.Progress}, j.Status == rebase.StatusRunning, append(ids, j.ID)
+		all[j.ID] = &running{Progress: j.Progress}
+		runs[j.ID] = j.Status == rebase.StatusRunning
+		ids = append(ids, j.ID)
 	}
 	var id int64
 	var deadline time.Time

@@ -42,7 +42,8 @@ func (r slotRun) Took() string {
 const slotsSQL = `select k.slot, k.fired_at from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 10`
 
 func (v *view) schedule(ctx context.Context) (page, error) {
-	p, id := &schedulePage{}, v.Query.Get("schedule")
+	p := &schedulePage{}
+	id := v.Query.Get("schedule")
 	for s, err := range v.Queue.Schedules(ctx) {
 		if err != nil {
 			return page{}, err
@@ -74,7 +75,8 @@ func (v *view) findRun(ctx context.Context, r *slotRun, left int) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/time.Duration(min(left, 4)))
 	defer cancel()
 	for _, f := range []rebase.Filter{{Unfinished: true}, {FinishedAfter: r.Fired}} {
-		f.IdempotencyKey, f.Limit = r.Key, 1
+		f.IdempotencyKey = r.Key
+		f.Limit = 1
 		for j, err := range v.Queue.Jobs(ctx, f) {
 			if err != nil {
 				if selection.TimedOut(ctx, err) {

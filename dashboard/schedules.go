@@ -93,7 +93,8 @@ func (v *view) fire(ctx context.Context, e effect, schedule string) (effect, err
 	}
 	var job int64
 	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{schedule, v.Now}, Rows: pg.Scan(&job)}) // only the link would be missing
-	e.jobs, e.page = 1, redirect("schedules", url.Values{"did": {"fire"}, "id": {fmt.Sprint(job)}})
+	e.jobs = 1
+	e.page = redirect("schedules", url.Values{"did": {"fire"}, "id": {fmt.Sprint(job)}})
 	return e, nil
 }
 

@@ -47,7 +47,8 @@ func (v *view) journal(x *rebase.Explanation) (j journal) {
 		j.Lines = append(j.Lines, l)
 	}
 	if w := x.Awaits; w != nil {
-		j.Awaits, j.Sleeps = w.Name, w.Kind == rebase.KindSleep
+		j.Awaits = w.Name
+		j.Sleeps = w.Kind == rebase.KindSleep
 	}
 	j.Open = len(all) > 0 && x.Job.Status != rebase.StatusSucceeded && x.Job.Status != rebase.StatusCancelled
 	return j
@@ -55,7 +56,8 @@ func (v *view) journal(x *rebase.Explanation) (j journal) {
 
 // describeStep returns the mark of a step, and the words that follow its name.
 func describeStep(s rebase.StepInfo, x *rebase.Explanation) (mark, text string) {
-	open, until := s.State == rebase.StepOpen, format.At(x.At, s.Deadline).Text+" UTC"
+	open := s.State == rebase.StepOpen
+	until := format.At(x.At, s.Deadline).Text + " UTC"
 	switch {
 	case s.Kind == rebase.KindStep:
 		return "succeeded", "is done"

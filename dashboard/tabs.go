@@ -45,8 +45,12 @@ func (v *view) countTabs(ctx context.Context, tabs []tab, task string) error {
 	var sum rebase.TaskStats
 	for _, t := range s.Tasks {
 		if task == "" || t.Task == task {
-			sum.Ready, sum.Retrying, sum.Scheduled = sum.Ready+t.Ready, sum.Retrying+t.Retrying, sum.Scheduled+t.Scheduled
-			sum.Running, sum.DeadLetters, sum.Capped = sum.Running+t.Running+t.ClaimedAhead, sum.DeadLetters+t.DeadLetters, sum.Capped || t.Capped
+			sum.Ready += t.Ready
+			sum.Retrying += t.Retrying
+			sum.Scheduled += t.Scheduled
+			sum.Running = sum.Running + t.Running + t.ClaimedAhead
+			sum.DeadLetters += t.DeadLetters
+			sum.Capped = sum.Capped || t.Capped
 		}
 	}
 	if sum.Capped && task != "" { // the page of the task counts further
@@ -54,7 +58,9 @@ func (v *view) countTabs(ctx context.Context, tabs []tab, task string) error {
 		if err != nil {
 			return err
 		}
-		sum.Ready, sum.Scheduled, sum.Capped = row.Ready, row.Scheduled, row.Capped
+		sum.Ready = row.Ready
+		sum.Scheduled = row.Scheduled
+		sum.Capped = row.Capped
 	}
 	amount := func(n int, more bool) string {
 		if more {

@@ -114,7 +114,8 @@ func (v *view) task(ctx context.Context) (page, error) {
 	if err == nil && p.Retrying > 0 {
 		p.Retries, err = v.Retries(ctx, name)
 	}
-	if p.Hasty = err != nil; p.Hasty && !selection.TimedOut(ctx, err) { // without the errors, the page is still useful
+	p.Hasty = err != nil
+	if p.Hasty && !selection.TimedOut(ctx, err) { // without the errors, the page is still useful
 		return page{}, err
 	}
 	for i := range p.Lanes {
@@ -123,7 +124,8 @@ func (v *view) task(ctx context.Context) (page, error) {
 	}
 	p.Set, p.Form = v.limits(name, v.Query.Get("lane"), p.Limits)
 	p.Set = p.Set[:min(len(p.Set), shownLimits)]
-	p.Heading, p.Blocked = p.heading(), v.blocked(s, name)
+	p.Heading = p.heading()
+	p.Blocked = v.blocked(s, name)
 	return page{file: "task.html", Title: name, Data: p}, nil
 }
 

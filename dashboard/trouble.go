@@ -39,27 +39,36 @@ func (v *view) trouble(err error, spent time.Duration) page {
 	lacks := refused && slices.Contains(undefined, pgErr.Code)
 	switch {
 	case lacks && !v.Now.IsZero():
-		p.Heading, p.Answers = "The schema is older than this service: run “rebase migrate”", true
+		p.Heading = "The schema is older than this service: run “rebase migrate”"
+		p.Answers = true
 	case lacks:
 		return page{file: "empty.html", Title: "The schema is missing", Data: emptyPage{}, status: http.StatusServiceUnavailable}
 	case refused && pgErr.Code == "42501": // insufficient_privilege
-		p.Heading, p.Answers = "The database refuses to show the queue", true
+		p.Heading = "The database refuses to show the queue"
+		p.Answers = true
 	case refused && pgErr.Code != "57014" && !v.Now.IsZero(): // query_canceled
-		p.Heading, p.Answers = "The database has rejected a statement", true
+		p.Heading = "The database has rejected a statement"
+		p.Answers = true
 	case !v.Now.IsZero():
-		p.Heading, p.Answers = "The database answers, but not in time for this page", true
+		p.Heading = "The database answers, but not in time for this page"
+		p.Answers = true
 	case v.exhausted(err):
-		p.Heading, p.Answers = "All connections of this service to the database are busy", true
+		p.Heading = "All connections of this service to the database are busy"
+		p.Answers = true
 	}
 	if s := p.Last; s != nil {
-		ready, running, more := 0, 0, ""
+		ready := 0
+		running := 0
+		more := ""
 		for _, t := range s.Tasks {
-			ready, running = ready+t.Ready, running+t.Running+t.ClaimedAhead
+			ready += t.Ready
+			running = running + t.Running + t.ClaimedAhead
 			if t.Capped {
 				more = "+"
 			}
 		}
-		p.Ready, p.Running = format.Number(ready)+more+" jobs", format.Number(running)+more+" jobs"
+		p.Ready = format.Number(ready) + more + " jobs"
+		p.Running = format.Number(running) + more + " jobs"
 	}
 	return page{file: "trouble.html", Title: p.Heading, Data: p, status: http.StatusServiceUnavailable}
 }

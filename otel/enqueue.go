@@ -114,9 +114,11 @@ func (t *Telemetry) send(ctx context.Context, items []rebase.Item, batch bool, e
 	for _, item := range items {
 		tasks[item.Task]++
 	}
-	attrs, name := operation("enqueue", semconv.MessagingOperationTypeSend), "enqueue"
+	attrs := operation("enqueue", semconv.MessagingOperationTypeSend)
+	name := "enqueue"
 	if len(tasks) == 1 {
-		attrs, name = append(attrs, semconv.MessagingDestinationName(items[0].Task)), name+" "+items[0].Task
+		attrs = append(attrs, semconv.MessagingDestinationName(items[0].Task))
+		name = name + " " + items[0].Task
 	}
 	began := time.Now()
 	ctx, span := t.startSend(ctx, name, attrs, items, batch)

@@ -66,7 +66,8 @@ func New(opts *Options) *Telemetry {
 	if opts == nil {
 		opts = new(Options)
 	}
-	tracers, meters := opts.TracerProvider, opts.MeterProvider
+	tracers := opts.TracerProvider
+	meters := opts.MeterProvider
 	if tracers == nil {
 		tracers = otel.GetTracerProvider()
 	}
@@ -90,7 +91,10 @@ func New(opts *Options) *Telemetry {
 	handle(err)
 	processing, err := messagingconv.NewProcessDuration(meter, bounds)
 	handle(err)
-	t.sent, t.consumed, t.sending, t.processing = sent.Inst(), consumed.Inst(), sending.Inst(), processing.Inst()
+	t.sent = sent.Inst()
+	t.consumed = consumed.Inst()
+	t.sending = sending.Inst()
+	t.processing = processing.Inst()
 	return t
 }
 

@@ -88,7 +88,8 @@ func (c *ClusterCollector) readLocked() {
 	if !c.at.IsZero() && time.Since(c.at) < c.opts.MaxAge {
 		return
 	}
-	if c.askLocked(); c.failed && len(c.status) == 0 {
+	c.askLocked()
+	if c.failed && len(c.status) == 0 {
 		return // the known nodes may still answer
 	}
 	c.nodes = map[string]*node{}
@@ -112,7 +113,9 @@ func (c *ClusterCollector) askLocked() {
 	if err != nil && !c.failed {
 		c.opts.Logger.Warn("rebase: reading the queue's metrics failed", "error", err)
 	}
-	c.at, c.status, c.failed = time.Now(), status, err != nil
+	c.at = time.Now()
+	c.status = status
+	c.failed = err != nil
 }
 
 func newNode(of *cluster.Node, opts CollectorOptions) *node {

@@ -315,7 +315,8 @@ func (c *Collector) completeLocked(s *rebase.Stats) []taskState {
 			t.Workers = workers[t.Task]
 		}
 		all = append(all, taskState{t, idle})
-		busy[t.Task], c.known[t.Task] = true, true
+		busy[t.Task] = true
+		c.known[t.Task] = true
 	}
 	for task := range c.known {
 		if !busy[task] {

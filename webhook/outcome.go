@@ -100,7 +100,8 @@ func failure(ctx context.Context, err error) *DeliveryError {
 	// net/http returns the cause of the context instead of its error. The cause may be any error, so check the context
 	// itself.
 	if ctx.Err() != nil {
-		code, cause := "cancelled", context.Cause(ctx)
+		code := "cancelled"
+		cause := context.Cause(ctx)
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) || errors.Is(cause, context.DeadlineExceeded) {
 			code = "timeout"
 		}

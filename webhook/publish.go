@@ -38,7 +38,8 @@ func (d *Dispatcher) Publish(ctx context.Context, tx pgx.Tx, delivery Delivery) 
 		if sent[endpoint.ID] || endpoint.Disabled != "" { // a Lister of the caller may return both
 			continue
 		}
-		sent[endpoint.ID], delivery.Endpoint = true, endpoint.ID
+		sent[endpoint.ID] = true
+		delivery.Endpoint = endpoint.ID
 		deliveries = append(deliveries, delivery)
 	}
 	return d.SendAll(ctx, tx, deliveries)

@@ -84,8 +84,10 @@ func (d *Dispatcher) SendAll(ctx context.Context, tx pgx.Tx, deliveries []Delive
 		return nil, err
 	}
 	for i, e := range done {
-		if sent[i].JobID = e.ID; e.Duplicate {
-			sent[i].ID, sent[i].Duplicate = "", true
+		sent[i].JobID = e.ID
+		if e.Duplicate {
+			sent[i].ID = ""
+			sent[i].Duplicate = true
 		}
 	}
 	return sent, nil
@@ -115,7 +117,8 @@ func (v *Delivery) item(id string, maxAttempts int) rebase.Item {
 		opts.IdempotencyKey = v.own(v.Key)
 	}
 	if v.Sequence != "" {
-		if opts.Sequence = v.own(v.Sequence); len(opts.Sequence) > insert.MaxSequence {
+		opts.Sequence = v.own(v.Sequence)
+		if len(opts.Sequence) > insert.MaxSequence {
 			opts.Sequence = fmt.Sprintf("%s:%x", Task, sha256.Sum256([]byte(opts.Sequence)))
 		}
 	}

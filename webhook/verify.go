@@ -100,16 +100,19 @@ type envelope struct {
 func (v *Verifier) envelope(header http.Header) (envelope, error) {
 	var e envelope
 	var err error
-	if e.id, err = single(header, HeaderID); err != nil {
+	e.id, err = single(header, HeaderID)
+	if err != nil {
 		return e, err
 	}
 	if reason := syntax.BadDeliveryID(e.id); reason != "" {
 		return e, &VerifyError{Field: HeaderID, Err: ErrBadHeader, Detail: reason}
 	}
-	if e.timestamp, err = single(header, HeaderTimestamp); err != nil {
+	e.timestamp, err = single(header, HeaderTimestamp)
+	if err != nil {
 		return e, err
 	}
-	if e.at, err = parseTimestamp(e.timestamp); err != nil {
+	e.at, err = parseTimestamp(e.timestamp)
+	if err != nil {
 		return e, err
 	}
 	if err := v.checkTime(e.at); err != nil {
@@ -214,7 +217,8 @@ func parseSignatures(header http.Header) ([]string, error) {
 			if entry == "" {
 				continue
 			}
-			if seen++; seen > maxSignatures {
+			seen++
+			if seen > maxSignatures {
 				return list, nil
 			}
 			if strings.HasPrefix(entry, signatureVersion) {

@@ -41,9 +41,14 @@ type Sum struct {
 
 // Add adds other runs.
 func (s *Sum) Add(o Sum) {
-	s.Runs, s.Succeeded, s.Retried, s.Dead = s.Runs+o.Runs, s.Succeeded+o.Succeeded, s.Retried+o.Retried, s.Dead+o.Dead
-	s.Waited, s.Ran = s.Waited+o.Waited, s.Ran+o.Ran
-	s.LongestWait, s.LongestRun = max(s.LongestWait, o.LongestWait), max(s.LongestRun, o.LongestRun)
+	s.Runs += o.Runs
+	s.Succeeded += o.Succeeded
+	s.Retried += o.Retried
+	s.Dead += o.Dead
+	s.Waited += o.Waited
+	s.Ran += o.Ran
+	s.LongestWait = max(s.LongestWait, o.LongestWait)
+	s.LongestRun = max(s.LongestRun, o.LongestRun)
 }
 
 // Total returns the sum of sums.
@@ -67,7 +72,8 @@ where a.span = $1 and a.task = $2 and a.start >= $3 and a.start <= $4`
 
 // OfTask returns a sum for each period of a ring. now is the time of the database.
 func OfTask(ctx context.Context, pool pg.Pool, r Ring, task string, now time.Time) ([]Sum, error) {
-	list, first := make([]Sum, r.Periods), r.Start(now)
+	list := make([]Sum, r.Periods)
+	first := r.Start(now)
 	var start time.Time
 	var s Sum
 	err := pool.Read(ctx, pg.Statement{SQL: ofTaskSQL, Args: []any{r.seconds(), task, first, now}, Rows: pg.Each(func() {
@@ -88,7 +94,8 @@ group by a.task`
 
 // OfAll returns the outlines of the tasks that have run within the last hour.
 func OfAll(ctx context.Context, pool pg.Pool, now time.Time) (map[string]*Outline, error) {
-	all, first := map[string]*Outline{}, Hour.Start(now)
+	all := map[string]*Outline{}
+	first := Hour.Start(now)
 	var task string
 	var slots []int32
 	var succeeded, failed []int64
@@ -96,7 +103,8 @@ func OfAll(ctx context.Context, pool pg.Pool, now time.Time) (map[string]*Outlin
 		o := new(Outline)
 		for i, slot := range slots {
 			minute := (int(slot) + Hour.Periods - first.UTC().Minute()) % Hour.Periods
-			o.Succeeded[minute], o.Failed[minute] = int(succeeded[i]), int(failed[i])
+			o.Succeeded[minute] = int(succeeded[i])
+			o.Failed[minute] = int(failed[i])
 		}
 		all[task] = o
 	}, &task, &slots, &succeeded, &failed)})

@@ -64,7 +64,8 @@ func (w *Writer) Add(list []*dispatch.Attempt) {
 		if part.Runs > 0 && (i+1 == len(list) || list[i+1].Task != a.Task) {
 			k := key{a.Task, now.Unix() / 60}
 			part.Add(w.sums[k])
-			w.sums[k], part = part, Sum{}
+			w.sums[k] = part
+			part = Sum{}
 		}
 	}
 	if len(w.sums) > 0 {
@@ -85,9 +86,13 @@ func (s *Sum) count(a *dispatch.Attempt) {
 		s.Dead++
 	}
 	wait, run := a.Times()
-	waited, ran := float64(wait)*1e-9, float64(run)*1e-9
-	s.Runs, s.Waited, s.Ran = s.Runs+1, s.Waited+waited, s.Ran+ran
-	s.LongestWait, s.LongestRun = max(s.LongestWait, waited), max(s.LongestRun, ran)
+	waited := float64(wait) * 1e-9
+	ran := float64(run) * 1e-9
+	s.Runs++
+	s.Waited += waited
+	s.Ran += ran
+	s.LongestWait = max(s.LongestWait, waited)
+	s.LongestRun = max(s.LongestRun, ran)
 }
 
 // writeSQL adds sums to the rings with the spans $1 and the lengths $2. All workers lock the rows in the same order.
@@ -135,7 +140,8 @@ func (w *Writer) Do(ctx context.Context, now time.Time) error {
 	}
 	statements := []pg.Statement{w.write(now)}
 	if now.Sub(w.pruned) > time.Hour {
-		w.pruned, statements = now, append(statements, pg.Statement{SQL: pruneSQL})
+		w.pruned = now
+		statements = append(statements, pg.Statement{SQL: pruneSQL})
 	}
 	err := w.Session.Round(ctx, w.Lease.Round(), statements...)
 	if !pg.IsRejected(err) {
@@ -163,10 +169,16 @@ func (w *Writer) write(now time.Time) pg.Statement {
 	var runs, succeeded, retried, dead []int
 	var ages, waited, ran, longestWait, longestRun []float64
 	for k, s := range w.sums {
-		tasks, ages = append(tasks, k.task), append(ages, now.Sub(k.middle()).Seconds())
-		runs, succeeded, retried, dead = append(runs, s.Runs), append(succeeded, s.Succeeded), append(retried, s.Retried), append(dead, s.Dead)
-		waited, ran = append(waited, s.Waited), append(ran, s.Ran)
-		longestWait, longestRun = append(longestWait, s.LongestWait), append(longestRun, s.LongestRun)
+		tasks = append(tasks, k.task)
+		ages = append(ages, now.Sub(k.middle()).Seconds())
+		runs = append(runs, s.Runs)
+		succeeded = append(succeeded, s.Succeeded)
+		retried = append(retried, s.Retried)
+		dead = append(dead, s.Dead)
+		waited = append(waited, s.Waited)
+		ran = append(ran, s.Ran)
+		longestWait = append(longestWait, s.LongestWait)
+		longestRun = append(longestRun, s.LongestRun)
 	}
 	return pg.Statement{SQL: writeSQL, Args: []any{
 		[]int{Hour.seconds(), Day.seconds()}, []int{Hour.Periods, Day.Periods},

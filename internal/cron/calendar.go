@@ -29,8 +29,10 @@ func (e *Expr) wallFrom(w int64) (int64, bool) {
 			return (first+lowest(days)-1)*day + t, ok
 		}
 		d = 1
-		if m++; m > time.December {
-			y, m = y+1, time.January
+		m++
+		if m > time.December {
+			y++
+			m = time.January
 		}
 	}
 	return 0, false
@@ -54,8 +56,10 @@ func (e *Expr) wallTo(w int64) (int64, bool) {
 			return (first+highest(days)-1)*day + t, ok
 		}
 		d = 31
-		if m--; m < time.January {
-			y, m = y-1, time.December
+		m--
+		if m < time.January {
+			y--
+			m = time.December
 		}
 	}
 	return 0, false

@@ -100,7 +100,8 @@ func Parse(expr string) (*Expr, error) {
 	e := &Expr{source: expr}
 	for i, mask := range []*uint64{&e.minute, &e.hour, &e.dom, &e.month, &e.dow} {
 		var reason string
-		if *mask, reason = fields[i].parse(words[i]); reason != "" {
+		*mask, reason = fields[i].parse(words[i])
+		if reason != "" {
 			return fail(fields[i].name, "%s", reason)
 		}
 	}

@@ -93,7 +93,8 @@ func ago(now, t time.Time) Moment {
 
 // At formats a time of day, with the date unless it is today.
 func At(now, t time.Time) Moment {
-	now, t = now.UTC(), t.UTC()
+	now = now.UTC()
+	t = t.UTC()
 	switch {
 	case t.IsZero():
 		return Moment{Text: "never"}

@@ -36,19 +36,24 @@ var outcomes = map[string]Step{
 // Steps returns the history of a job, from its enqueue to its next attempt.
 func Steps(j *rebase.Job, now time.Time) []Step {
 	list := []Step{{At: j.CreatedAt, Mark: "pending", Text: "enqueued"}}
-	last, snoozes := "", 0
+	last := ""
+	snoozes := 0
 	for _, a := range j.History {
 		s, known := outcomes[a.Outcome]
 		if !known {
 			s = Step{Mark: "pending", Text: a.Outcome}
 		}
-		if snoozes++; a.Outcome != "snoozed" {
+		snoozes++
+		if a.Outcome != "snoozed" {
 			snoozes = 0
 		} else if snoozes > 1 { // the latest of them stands for all
-			list, s.Text = list[:len(list)-1], fmt.Sprintf("was snoozed %d times, most recently", snoozes)
+			list = list[:len(list)-1]
+			s.Text = fmt.Sprintf("was snoozed %d times, most recently", snoozes)
 		}
 		last = a.Outcome
-		s.At, s.Worker, s.Error = a.EndedAt, a.Worker, a.Error
+		s.At = a.EndedAt
+		s.Worker = a.Worker
+		s.Error = a.Error
 		if a.Outcome != "cancelled" || !a.StartedAt.IsZero() {
 			s.Text = fmt.Sprintf("attempt %d %s", a.Attempt, s.Text)
 		} else {

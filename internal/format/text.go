@@ -47,7 +47,8 @@ func unsafe(r rune) bool {
 // Short cuts a text to n characters.
 func Short(n int, s string) string {
 	for i := range s {
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			return s[:i] + "…"
 		}
 	}

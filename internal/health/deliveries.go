@@ -75,7 +75,9 @@ func CountDeliveries(ctx context.Context, pool pg.Pool) (byID map[string]Deliver
 	byID = map[string]Deliveries{}
 	var lane string
 	var d Deliveries
-	dead, recent, ended := 0, 0, 0
+	dead := 0
+	recent := 0
+	ended := 0
 	err = pool.Read(ctx,
 		pg.Statement{SQL: unfinishedSQL, Args: []any{webhook.Task, rebase.StatsCap, countedEndpoints}, Rows: pg.Each(func() {
 			byID[lane] = d
@@ -83,7 +85,8 @@ func CountDeliveries(ctx context.Context, pool pg.Pool) (byID map[string]Deliver
 		}, &lane, &d.Waiting, &d.Retrying, &d.Capped)},
 		pg.Statement{SQL: deadSQL, Args: []any{webhook.Task, selection.MaxGrouped}, Rows: pg.Each(func() {
 			one := byID[lane]
-			one.Dead, one.Recent = dead, recent
+			one.Dead = dead
+			one.Recent = recent
 			byID[lane] = one
 			ended += dead
 		}, &lane, &dead, &recent)},

@@ -71,7 +71,8 @@ func (st *state) endpoints(ctx context.Context) (list []Finding, _ error) {
 			Text: "An endpoint does not accept deliveries: ", Strong: jobsWait(e.Retrying, e.Capped) + " for a retry", Rest: ".",
 			Next: "Inform its owner. Pause its lane until it is repaired: paused deliveries use no attempt, and other endpoints continue."}
 		if lane.text != "" {
-			f.Short, f.Text = "endpoint "+lane.text+" does not accept deliveries", fmt.Sprintf("Endpoint “%s” does not accept deliveries: ", lane.text)
+			f.Short = "endpoint " + lane.text + " does not accept deliveries"
+			f.Text = fmt.Sprintf("Endpoint “%s” does not accept deliveries: ", lane.text)
 		}
 		if j.LastError != "" {
 			f.Rest += " The latest failed" + with(j.LastError) + "."

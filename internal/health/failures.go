@@ -26,9 +26,12 @@ func (st *state) rejected(context.Context) (list []Finding, _ error) {
 			f.Text = "The database does not let any job of " + s.Task + " start"
 		}
 		if text := st.reader.Rejection(s.Error); text != selection.Hidden {
-			f.Text, f.Strong, f.Rest = f.Text+": ", format.Short(300, text), ""
+			f.Text += ": "
+			f.Strong = format.Short(300, text)
+			f.Rest = ""
 		}
-		list, st.explained[s.Task] = append(list, f), true
+		list = append(list, f)
+		st.explained[s.Task] = true
 	}
 	return first(list), nil
 }
@@ -60,7 +63,8 @@ func (st *state) deadLetters(ctx context.Context) (list []Finding, _ error) {
 func sum(groups []*selection.Group) selection.Group {
 	all := selection.Group{Lane: groups[0].Lane, Oldest: groups[0].Oldest}
 	for _, g := range groups {
-		all.Count, all.Minutes = all.Count+g.Count, append(all.Minutes, g.Minutes...)
+		all.Count += g.Count
+		all.Minutes = append(all.Minutes, g.Minutes...)
 		if g.Lane != all.Lane {
 			all.Lane = ""
 		}
@@ -143,11 +147,13 @@ func (st *state) retries(ctx context.Context) (list []Finding, _ error) {
 		if text := errorsOf(groups); text != "" {
 			f.Rest += " They failed" + text + "."
 		}
-		if f.Lane = sum(groups).Lane; f.Lane != "" {
+		f.Lane = sum(groups).Lane
+		if f.Lane != "" {
 			if isPaused(t, f.Lane) {
 				continue
 			}
-			f.Text, f.Action = st.lane(t.Task, f.Lane).quoted()+" of "+f.Text, PauseLane
+			f.Text = st.lane(t.Task, f.Lane).quoted() + " of " + f.Text
+			f.Action = PauseLane
 			f.Next = "If a service does not answer, pause the lane until it does: a paused job uses no attempt."
 		}
 		list = append(list, f)

@@ -132,10 +132,12 @@ func first[T any](list []T) []T { return list[:min(len(list), shown)] }
 // conclude sets the findings, the worst first, and derives the verdict from them.
 func (r *Report) conclude(list []Finding) {
 	slices.SortStableFunc(list, func(x, y Finding) int { return cmp.Compare(rank(x), rank(y)) })
-	r.Level, r.Findings = OK, []Finding{}
+	r.Level = OK
+	r.Findings = []Finding{}
 	for _, f := range list {
 		f.Sentence = f.Text + f.Strong + f.Rest
-		r.Level, r.Findings = list[0].Level, append(r.Findings, f)
+		r.Level = list[0].Level
+		r.Findings = append(r.Findings, f)
 	}
 	r.Heading, r.Title = heading(list)
 }

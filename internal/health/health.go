@@ -96,7 +96,8 @@ func (st *state) find(ctx context.Context) (list []Finding, err error) {
 			break
 		}
 		found, failure := check(st, ctx)
-		list, err = append(list, found...), cmp.Or(err, failure)
+		list = append(list, found...)
+		err = cmp.Or(err, failure)
 	}
 	return list, err
 }

@@ -20,7 +20,9 @@ func (st *state) pausedTasks(context.Context) (list []Finding, _ error) {
 		f := Finding{Kind: KindTaskPaused, Level: Watch, Short: task + " is paused", Task: task, Action: ResumeTask,
 			Text: task + " has been paused for " + st.age(st.paused[task]), Rest: ".", Next: "Resume the task when the reason for the pause is gone."}
 		if t := st.task(task); t.Ready > 0 {
-			f.Text, f.Strong, f.harm = f.Text+": ", waiting(t), int64(t.OldestReady)
+			f.Text += ": "
+			f.Strong = waiting(t)
+			f.harm = int64(t.OldestReady)
 		}
 		list = append(list, f)
 	}
@@ -37,7 +39,9 @@ func (st *state) pausedLanes(context.Context) (list []Finding, _ error) {
 			f := Finding{Kind: KindLanePaused, Level: Watch, Short: lane.short() + " is paused", Task: l.Task, Lane: lane.whole, Action: lane.action(ResumeLane),
 				Text: lane.quoted() + " of " + l.Task + " is paused", Rest: ".", Next: "Resume the lane when the reason for the pause is gone."}
 			if l.Reason != "" {
-				f.Text, f.Strong, f.Rest = f.Text+": ", format.Short(200, l.Reason), ""
+				f.Text += ": "
+				f.Strong = format.Short(200, l.Reason)
+				f.Rest = ""
 			}
 			list = append(list, f.ofEndpoint())
 		}
@@ -100,7 +104,10 @@ func (st *state) holds(ctx context.Context) (list []Finding, _ error) {
 			Next: "Its jobs continue at that time. If the service accepts calls earlier, remove the hold."}
 		if h.Lane != "" {
 			lane := st.lane(h.Task, h.Lane)
-			f.Short, f.Text, f.Lane, f.Action = lane.short()+" is on hold", lane.quoted()+" of "+f.Text, lane.whole, lane.action(RemoveHold)
+			f.Short = lane.short() + " is on hold"
+			f.Text = lane.quoted() + " of " + f.Text
+			f.Lane = lane.whole
+			f.Action = lane.action(RemoveHold)
 		}
 		list = append(list, f.ofEndpoint())
 	}

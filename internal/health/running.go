@@ -77,7 +77,8 @@ func (j jam) add(q quiet) {
 // hung returns one finding for each task whose quiet jobs keep others from starting, or occupy a whole worker.
 func (st *state) hung(ctx context.Context) (list []Finding, _ error) {
 	all, err := rows[quiet](ctx, st, quietSQL(st.access), pg.Interval(stalled), pg.Interval(patient))
-	count, since := jam{}, map[string]time.Time{}
+	count := jam{}
+	since := map[string]time.Time{}
 	for _, q := range all {
 		count.add(q)
 		since[q.Task] = q.Since
@@ -98,9 +99,13 @@ func (st *state) hung(ctx context.Context) (list []Finding, _ error) {
 			f.Rest = fmt.Sprintf(". No slot is free for %s, of which %s, the oldest for %s.", starved[i].Task, waiting(starved[i]), format.Age(starved[i].OldestReady))
 		case q.LaneLimit > 0 && count[[3]string{"", q.Task, q.Lane}] >= q.LaneLimit:
 			lane := st.lane(q.Task, q.Lane)
-			f.Lane, f.Rest, st.explained[q.Task] = lane.whole, ". "+lane.quoted()+" is at its limit, and its other jobs wait.", true
+			f.Lane = lane.whole
+			f.Rest = ". " + lane.quoted() + " is at its limit, and its other jobs wait."
+			st.explained[q.Task] = true
 		case full && w.Concurrency > 1:
-			f.Level, f.Worker, f.Rest = Watch, w.ID, fmt.Sprintf(". All %d slots of worker %s are occupied by such jobs.", w.Concurrency, w.ID)
+			f.Level = Watch
+			f.Worker = w.ID
+			f.Rest = fmt.Sprintf(". All %d slots of worker %s are occupied by such jobs.", w.Concurrency, w.ID)
 		default:
 			continue
 		}
@@ -126,7 +131,8 @@ func (st *state) starved(all []quiet, count jam) (tasks []rebase.TaskStats) {
 			return l.Lane == "" && l.Slots > 0 && count[[3]string{"", t.Task}] >= l.Slots
 		})
 		if t.OldestReady >= patient && t.Workers > 0 && !t.Paused && (!free || limited) {
-			tasks, st.explained[t.Task] = append(tasks, t), true
+			tasks = append(tasks, t)
+			st.explained[t.Task] = true
 		}
 	}
 	return tasks
@@ -168,7 +174,8 @@ func (st *state) silentWorkers(ctx context.Context) (list []Finding, _ error) {
 			Rest: ", which other workers take back in " + format.Age(max(w.Until.Sub(st.At), time.Second)) + ".",
 			Next: "Check whether its process was killed, for example because it used too much memory, or cannot reach the database."}
 		if st.At.Sub(w.Until) >= behind {
-			f.Level, f.Rest = Act, ". Its lease ended "+st.age(w.Until)+" ago, but no worker has taken them back."
+			f.Level = Act
+			f.Rest = ". Its lease ended " + st.age(w.Until) + " ago, but no worker has taken them back."
 			f.Next = "Search the log of the workers for “taking back”. A session may have locked the rows, or a trigger rejects the change."
 		}
 		list = append(list, f)

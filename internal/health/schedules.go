@@ -100,7 +100,8 @@ func (st *state) blockedSchedules(ctx context.Context) (list []Finding, _ error)
 		case o.Status == rebase.StatusRunning:
 			does = "is still running"
 		case o.RunAt.Equal(schema.LastTime):
-			f.Level, does = Watch, "waits for other jobs"
+			f.Level = Watch
+			does = "waits for other jobs"
 		case o.RunAt.After(st.At):
 			does = "is due again in " + st.age(o.RunAt)
 		}

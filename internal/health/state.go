@@ -58,7 +58,8 @@ group by n.task`
 
 // complete reads what tasks needs in addition to Stats.
 func (st *state) complete(ctx context.Context) error {
-	st.served, st.paused = map[string]served{}, map[string]time.Time{}
+	st.served = map[string]served{}
+	st.paused = map[string]time.Time{}
 	var task string
 	var since time.Time
 	var s served
@@ -91,7 +92,8 @@ func (st *state) recount(ctx context.Context) error {
 	var names []string
 	for i := range st.Tasks {
 		if t := &st.Tasks[i]; t.Capped {
-			tasks[t.Task], names = t, append(names, t.Task)
+			tasks[t.Task] = t
+			names = append(names, t.Task)
 		}
 	}
 	if len(tasks) == 0 {
@@ -102,7 +104,9 @@ func (st *state) recount(ctx context.Context) error {
 	var more bool
 	return st.reader.Pool.Read(ctx, pg.Statement{SQL: recountSQL, Args: []any{names[:min(len(names), 10)], rebase.StatsCap}, Rows: pg.Each(func() {
 		t := tasks[name]
-		t.Ready, t.Scheduled, t.Capped = max(t.Ready, due-t.Running-t.ClaimedAhead), max(t.Scheduled, later), more
+		t.Ready = max(t.Ready, due-t.Running-t.ClaimedAhead)
+		t.Scheduled = max(t.Scheduled, later)
+		t.Capped = more
 	}, &name, &due, &later, &more)})
 }
 

@@ -80,7 +80,8 @@ func (st *state) tasks() []TaskRow {
 	}
 	for name := range st.paused {
 		row := rows[name]
-		row.Task, row.Paused = name, true
+		row.Task = name
+		row.Paused = true
 		rows[name] = row
 	}
 	unserved := st.Unserved()

@@ -42,7 +42,8 @@ func (st *state) unserved(ctx context.Context) ([]Finding, error) {
 
 // subscribes adds the topics of a task without workers. They continue to make jobs after its service has been retired.
 func (f *Finding) subscribes(t rebase.TaskStats) {
-	f.Topic, f.Action = t.Topics[0], Unsubscribe
+	f.Topic = t.Topics[0]
+	f.Action = Unsubscribe
 	f.Rest += fmt.Sprintf(" The task subscribes to topic “%s”", f.Topic)
 	if n := len(t.Topics) - 1; n > 0 {
 		f.Rest += " and " + format.Plural(n, "other topic")
@@ -56,7 +57,9 @@ func (st *state) deserted(late late) []Finding {
 	f := Finding{Kind: KindNoWorker, Short: "no worker is alive", Text: "No worker is alive: ",
 		Next: "Check the processes that run workers: have they ended, or can they not reach the database?"}
 	var due []rebase.TaskStats
-	held, later, oldest := 0, 0, time.Duration(0)
+	held := 0
+	later := 0
+	var oldest time.Duration
 	for _, t := range st.Tasks {
 		held += t.Running + t.ClaimedAhead
 		if t.Paused {
@@ -64,12 +67,14 @@ func (st *state) deserted(late late) []Finding {
 		}
 		later += t.Scheduled
 		if t.Ready > 0 || t.OldestReady > 0 {
-			due, oldest = append(due, t), max(oldest, t.OldestReady)
+			due = append(due, t)
+			oldest = max(oldest, t.OldestReady)
 		}
 	}
 	var facts []string
 	if len(due) == 1 {
-		f.Task, facts = due[0].Task, []string{waiting(due[0]) + ", the oldest for " + format.Age(oldest)}
+		f.Task = due[0].Task
+		facts = []string{waiting(due[0]) + ", the oldest for " + format.Age(oldest)}
 	} else if len(due) > 1 {
 		facts = []string{fmt.Sprintf("jobs of %d tasks wait, the oldest for %s", len(due), format.Age(oldest))}
 	}
@@ -77,7 +82,8 @@ func (st *state) deserted(late late) []Finding {
 		facts = append(facts, isAre(held, "job")+" held by workers that have gone silent")
 	}
 	if late.N > 0 {
-		f.Schedule, facts = late.First, append(facts, isAre(late.N, "schedule")+" late, by up to "+st.age(late.Since))
+		f.Schedule = late.First
+		facts = append(facts, isAre(late.N, "schedule")+" late, by up to "+st.age(late.Since))
 	}
 	if len(due) > 0 || len(facts) == 0 {
 		f.Status = rebase.StatusPending
@@ -89,7 +95,8 @@ func (st *state) deserted(late late) []Finding {
 		return nil
 	}
 	f.Level = actIf(oldest >= patient || held > 0 || late.N > 0)
-	f.Strong, f.Rest = facts[0], strings.TrimPrefix(strings.Join(facts, "; "), facts[0])+"."
+	f.Strong = facts[0]
+	f.Rest = strings.TrimPrefix(strings.Join(facts, "; "), facts[0]) + "."
 	if len(due) == 1 && len(due[0].Topics) > 0 {
 		f.subscribes(due[0])
 	}

@@ -119,7 +119,8 @@ func (st *state) oldest(ctx context.Context, t rebase.TaskStats) (*rebase.Explan
 
 // backlog describes a task by the explanation of its oldest job.
 func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
-	waits, busy := st.At.Sub(x.Job.RunAt), t.Running+t.ClaimedAhead
+	waits := st.At.Sub(x.Job.RunAt)
+	busy := t.Running + t.ClaimedAhead
 	f := Finding{
 		Kind: KindBehind, Level: Watch, Short: t.Task + " is behind", Task: t.Task, Job: x.Job.ID, Status: rebase.StatusPending, harm: int64(waits),
 		Text: t.Task + " is behind: ", Strong: waiting(t), Rest: ", the oldest for " + format.Age(waits) + ". ",
@@ -127,9 +128,12 @@ func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
 	}
 	switch {
 	case x.Reason == rebase.ReasonLocked:
-		f.Kind, f.Level, f.Short = KindLocked, actIf(waits >= stalled), "a session has locked a job of "+t.Task
+		f.Kind = KindLocked
+		f.Level = actIf(waits >= stalled)
+		f.Short = "a session has locked a job of " + t.Task
 		f.Rest += fmt.Sprintf("PostgreSQL process %d has locked its row.", x.Blockers[0])
-		f.Next, f.Command = "End the transaction of that session.", terminate(x.Blockers[0])
+		f.Next = "End the transaction of that session."
+		f.Command = terminate(x.Blockers[0])
 	case x.Busy >= x.Slots && x.Slots == 1:
 		f.Rest += "Its only slot is busy."
 	case x.Busy >= x.Slots && busy < t.Slots:
@@ -137,11 +141,15 @@ func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
 	case x.Busy >= x.Slots:
 		f.Rest += fmt.Sprintf("All %d slots are busy.", x.Slots)
 	case x.Reason == rebase.ReasonSlotsBusy:
-		f.Kind, f.Short = KindTaskFull, t.Task+" is at its limit"
+		f.Kind = KindTaskFull
+		f.Short = t.Task + " is at its limit"
 		f.Rest += fmt.Sprintf("The task is at its limit of %s, which was set at run time.", format.Plural(busy, "job"))
 		f.Next = "If the task should be faster, raise or remove its limit."
 	case busy == 0 && waits >= stalled && (x.Reason == rebase.ReasonWaiting || x.Reason == rebase.ReasonReaped):
-		f.Kind, f.Level, f.Short, f.Text = KindStalled, Act, "workers start no jobs of "+t.Task, "Workers start no jobs of "+t.Task+": "
+		f.Kind = KindStalled
+		f.Level = Act
+		f.Short = "workers start no jobs of " + t.Task
+		f.Text = "Workers start no jobs of " + t.Task + ": "
 		f.Rest += "No slot is busy, and no limit applies."
 		f.Next = "Read the log of its workers, and check their connections to the database. Restart a worker that starts nothing."
 	default:

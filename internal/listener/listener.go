@@ -157,8 +157,12 @@ func (l *Listener) serve() error {
 	if err != nil {
 		return err
 	}
-	l.conn, l.proven, l.locks, l.checked = conn, false, false, false
-	if l.backend, err = l.ask(ctx, "listen "+pg.Channel+"; select pg_catalog.pg_backend_pid()"); err != nil {
+	l.conn = conn
+	l.proven = false
+	l.locks = false
+	l.checked = false
+	l.backend, err = l.ask(ctx, "listen "+pg.Channel+"; select pg_catalog.pg_backend_pid()")
+	if err != nil {
 		return err
 	}
 	if err := l.prove(); err != nil {
@@ -316,7 +320,8 @@ func (l *Listener) heard(payload string) {
 func (l *Listener) hears() {
 	l.mu.Lock()
 	said := l.failureLogged
-	l.listening, l.failureLogged = true, false
+	l.listening = true
+	l.failureLogged = false
 	l.connections++
 	l.mu.Unlock()
 	l.Hearing(true)
@@ -337,7 +342,8 @@ func (l *Listener) deaf(err error) (heard bool) {
 	}
 	// A connection that broke is usually replaced within a moment, and an outage of the database has its own message.
 	say := !l.failureLogged && !away && (useless || time.Since(l.deafSince) > deafPatience)
-	l.listening, l.failureLogged = false, l.failureLogged || say
+	l.listening = false
+	l.failureLogged = l.failureLogged || say
 	l.ping = ping{}
 	l.mu.Unlock()
 	l.Hearing(false)

@@ -101,7 +101,8 @@ func (l *Listener) obey() error {
 		err = l.checkLocks()
 		l.checked = err == nil
 	}
-	if l.locks = err == nil && l.answer(o, true); l.locks {
+	l.locks = err == nil && l.answer(o, true)
+	if l.locks {
 		return nil
 	}
 	// The locks are not available, or the order was withdrawn. Neither is a reason to reconnect.

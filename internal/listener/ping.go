@@ -82,7 +82,8 @@ const pingSQL = `select pg_notify('` + pg.Channel + `', 'p:' || $1::text)`
 func (l *Listener) Statements() (st []pg.Statement, held bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p, now := &l.ping, time.Now()
+	p := &l.ping
+	now := time.Now()
 	p.sending = ""
 	if p.nonce == "" || p.open() || !l.listening && !p.sent.IsZero() { // the time to wait for an open ping must not start again
 		return nil, false
@@ -94,7 +95,8 @@ func (l *Listener) Statements() (st []pg.Statement, held bool) {
 		return nil, true
 	}
 	if !p.sent.IsZero() {
-		p.nonce, p.sent = newNonce(), time.Time{}
+		p.nonce = newNonce()
+		p.sent = time.Time{}
 	}
 	p.sending = p.nonce
 	return []pg.Statement{{SQL: pingSQL, Args: []any{p.nonce}}}, false
@@ -110,7 +112,8 @@ func (l *Listener) Sent(refused bool) {
 	if p.sending == "" || p.nonce != p.sending {
 		return
 	}
-	now, wait := time.Now(), l.Lease.Period()
+	now := time.Now()
+	wait := l.Lease.Period()
 	if !refused {
 		p.sent = now
 		if l.cancel != nil {

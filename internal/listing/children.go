@@ -26,7 +26,10 @@ func CountChildren(ctx context.Context, pool pg.Pool, id int64) (Children, error
 	err = pool.Read(ctx, pg.Statement{SQL: `
 select coalesce((select j.status from rebase.jobs j where j.id = d.id), ''), count(*)
 from (` + nextChildrenSQL + `) d
-group by 1`, Args: []any{id, 0, stretch}, Rows: pg.Each(func() { c.Counts[status], total = n, total+n }, &status, &n)})
+group by 1`, Args: []any{id, 0, stretch}, Rows: pg.Each(func() {
+		c.Counts[status] = n
+		total += n
+	}, &status, &n)})
 	delete(c.Counts, "") // deleted jobs
 	c.Capped = total == stretch
 	return c, err

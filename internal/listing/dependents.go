@@ -34,15 +34,19 @@ func Dependents(ctx context.Context, pool pg.Pool, ids []int64) (dependents []in
 			capped = true
 			break
 		}
-		n, limit := min(len(open), stretch), len(seen)+stretch
+		n := min(len(open), stretch)
+		limit := len(seen) + stretch
 		found, err := readIDs(ctx, pool, dependentsSQL, open[:n], limit)
 		if err != nil {
 			return nil, false, err
 		}
-		open, capped = open[n:], capped || len(found) == limit
+		open = open[n:]
+		capped = capped || len(found) == limit
 		for _, id := range found {
 			if !seen[id] {
-				seen[id], open, dependents = true, append(open, id), append(dependents, id)
+				seen[id] = true
+				open = append(open, id)
+				dependents = append(dependents, id)
 			}
 		}
 	}

@@ -139,7 +139,8 @@ func Read[T any](ctx context.Context, pool pg.Pool, f *Filter, from *Place, r Re
 				s.place = *from
 			}
 			for !s.done {
-				page, err := []Row[T](nil), error(context.DeadlineExceeded)
+				var page []Row[T]
+				err := error(context.DeadlineExceeded)
 				if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > took {
 					began := time.Now()
 					page, err = s.next(ctx)
@@ -178,9 +179,11 @@ func (s *scan[T]) next(ctx context.Context) ([]Row[T], error) {
 		return s.nextMembers(ctx)
 	}
 	page, err := s.query(ctx, s.walk.statement(s.Columns), nil)
-	if s.done = len(page) == 0; !s.done {
+	s.done = len(page) == 0
+	if !s.done {
 		last := page[len(page)-1]
-		s.place, s.done = *last.Place, len(page) < s.Size && !last.ends || s.filter.passed(s.walk, last.created)
+		s.place = *last.Place
+		s.done = len(page) < s.Size && !last.ends || s.filter.passed(s.walk, last.created)
 	}
 	return page, err
 }
@@ -198,18 +201,25 @@ func (s *scan[T]) query(ctx context.Context, sql string, ids []int64) (page []Ro
 
 func readPage[T any](rows pgx.Rows, w *walk, read func(pgx.Rows, int) (T, error)) (page []Row[T], err error) {
 	for rows.Next() {
-		r, row := pg.NewRow(rows, 0), Row[T]{Place: &Place{Walk: string(w.name)}}
-		row.matches, row.ends = r.Bool(), r.Bool()
+		r := pg.NewRow(rows, 0)
+		row := Row[T]{Place: &Place{Walk: string(w.name)}}
+		row.matches = r.Bool()
+		row.ends = r.Bool()
 		p := row.Place
-		p.ID, p.Task, p.Lane, p.At = r.Int(), r.Text(nil), r.Text(nil), r.Time()
+		p.ID = r.Int()
+		p.Task = r.Text(nil)
+		p.Lane = r.Text(nil)
+		p.At = r.Time()
 		if finished := r.Time(); !finished.IsZero() {
 			p.At = finished
 		}
 		row.created = r.Time()
 		if w.name != 'u' && w.name != 'r' {
-			p.Task, p.Lane = "", ""
+			p.Task = ""
+			p.Lane = ""
 		}
-		if row.Job, err = read(rows, headColumns); err != nil || r.Err != nil {
+		row.Job, err = read(rows, headColumns)
+		if err != nil || r.Err != nil {
 			return nil, cmp.Or(r.Err, err)
 		}
 		page = append(page, row)

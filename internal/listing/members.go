@@ -137,7 +137,8 @@ const memberPage = 500
 // sortMembers sets s.ids to the members after s.place, in the order of the walk. For the children of a job in the order of their
 // ids, it reads only the next ones. It reads no payloads, because no stretch bounds its statements.
 func (s *scan[T]) sortMembers(ctx context.Context) (err error) {
-	f, down := *s.filter, s.walk.order == byIDDown
+	f := *s.filter
+	down := s.walk.order == byIDDown
 	f.Payload = ""
 	if !f.hasMembers() {
 		s.ids, err = readIDs(ctx, s.pool, s.walk.ids+s.walk.last, f.args(nil, s.place, backlogPart)...)
@@ -145,7 +146,8 @@ func (s *scan[T]) sortMembers(ctx context.Context) (err error) {
 		return err
 	}
 	if (down || s.walk.order == byID) && f.IDs == nil && f.Family == 0 && f.Sequence == "" {
-		sql, size := nextChildrenSQL, max(s.Size, 2*memberPage)
+		sql := nextChildrenSQL
+		size := max(s.Size, 2*memberPage)
 		if down {
 			sql = previousChildrenSQL
 		}
@@ -153,7 +155,8 @@ func (s *scan[T]) sortMembers(ctx context.Context) (err error) {
 		s.partial = len(s.ids) == size
 		return err
 	}
-	if s.ids, err = f.members(ctx, s.pool); err != nil {
+	s.ids, err = f.members(ctx, s.pool)
+	if err != nil {
 		return err
 	}
 	switch s.walk.order {
@@ -173,7 +176,8 @@ func (s *scan[T]) sortMembers(ctx context.Context) (err error) {
 func (s *scan[T]) nextMembers(ctx context.Context) ([]Row[T], error) {
 	if len(s.ids) == 0 {
 		err := s.sortMembers(ctx)
-		if s.done = len(s.ids) == 0; err != nil || s.done {
+		s.done = len(s.ids) == 0
+		if err != nil || s.done {
 			return nil, err
 		}
 	}

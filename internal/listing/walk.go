@@ -105,21 +105,28 @@ var (
 
 // walks returns the walks that together contain every job that the filter selects.
 func (f *Filter) walks() []walk {
-	oldest, newest := []walk{all}, newestAll
+	oldest := []walk{all}
+	newest := newestAll
 	switch f.Status {
 	case "failed":
-		oldest, newest = []walk{dead}, newestDead
+		oldest = []walk{dead}
+		newest = newestDead
 	case "succeeded", "cancelled":
-		oldest, newest = []walk{finished}, newestFinished
+		oldest = []walk{finished}
+		newest = newestFinished
 	case "pending":
-		oldest, newest = []walk{unfinished, reaped}, newestUnfinished
+		oldest = []walk{unfinished, reaped}
+		newest = newestUnfinished
 	case "running":
-		oldest, newest = []walk{unfinished, reaped}, newestRunning
+		oldest = []walk{unfinished, reaped}
+		newest = newestRunning
 	default:
 		if f.Unfinished {
-			oldest, newest = []walk{unfinished, reaped}, newestUnfinished
+			oldest = []walk{unfinished, reaped}
+			newest = newestUnfinished
 		} else if !f.FinishedAfter.IsZero() || !f.FinishedBefore.IsZero() {
-			oldest, newest = []walk{finished, dead}, newestEnded
+			oldest = []walk{finished, dead}
+			newest = newestEnded
 		}
 	}
 	if !f.Newest {

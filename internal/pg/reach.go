@@ -79,7 +79,8 @@ func (l *ConnState) Report(began time.Time, err error) {
 	quiet := pooler && r.poolerSaid || err == nil && IsPooler(l.err)
 	r.poolerSaid = r.poolerSaid || pooler
 	away := err != nil && (l.failed || IsUnsent(err) || !IsLost(err) || pooler)
-	if l.stale = IsLost(err) && !l.stale && began.Before(r.reached); l.stale {
+	l.stale = IsLost(err) && !l.stale && began.Before(r.reached)
+	if l.stale {
 		away = l.away
 	} else {
 		l.err = err
@@ -93,9 +94,11 @@ func (l *ConnState) Report(began time.Time, err error) {
 	changed := l.away != away
 	if err == nil && l.failed {
 		close(r.returned)
-		r.returned, r.nextTry = make(chan struct{}), time.Time{}
+		r.returned = make(chan struct{})
+		r.nextTry = time.Time{}
 	}
-	l.away, l.failed = away, err != nil
+	l.away = away
+	l.failed = err != nil
 	both := r.Claims.away && r.Results.away
 	first := changed && (l.away && !both || !l.away && !(r.Claims.away || r.Results.away))
 	r.mu.Unlock()
@@ -145,7 +148,8 @@ func (r *Redial) Reset() { r.failures = 0 }
 // within a second after it. When one loop has succeeded, the others follow immediately.
 func (r *Reach) WaitToRedial(again *Redial, done <-chan struct{}) {
 	r.mu.Lock()
-	returned, wait := r.returned, again.Next()
+	returned := r.returned
+	wait := again.Next()
 	if again.failures > 1 {
 		now := time.Now()
 		wait = max(wait, r.nextTry.Sub(now))

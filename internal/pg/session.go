@@ -210,7 +210,10 @@ func (s *Session) open(ctx context.Context, limit time.Duration) error {
 	if err != nil {
 		return &connectError{err}
 	}
-	s.conn, s.rtt, s.mode, s.described = conn, 0, conn.Config().DefaultQueryExecMode, nil
+	s.conn = conn
+	s.rtt = 0
+	s.mode = conn.Config().DefaultQueryExecMode
+	s.described = nil
 	return nil
 }
 
@@ -219,7 +222,8 @@ func (s *Session) failed(ctx context.Context, err error) error {
 	s.described = nil // pgx may have dropped some descriptions
 	if ctx.Err() != nil || s.conn.IsClosed() || IsLost(err) {
 		refused := s.begun && ctx.Err() == nil && isAnswer(err) && !IsPooler(err)
-		if s.Drop(); refused {
+		s.Drop()
+		if refused {
 			return &refusedError{err}
 		}
 		return Lost(err)
@@ -300,7 +304,8 @@ func (s *Session) Lend(ctx context.Context, limit time.Duration) (lent *Session,
 		return nil, nil, err
 	}
 	lent = new(*s)
-	s.conn, s.described = nil, nil
+	s.conn = nil
+	s.described = nil
 	beneath := lent.conn.PgConn().Conn()
 	return lent, func() {
 		// This sends nothing: with TLS, a message would wait for the other goroutine. The server then ends the transaction.

@@ -218,7 +218,8 @@ func (r *Reaper) Owes() bool {
 func (r *Reaper) Do(ctx context.Context, now time.Time) error {
 	trusted, ok := r.Trusted(now)
 	if !ok {
-		r.found.parts, trusted = nil, 0 // their workers may renew them before this one may take them back
+		r.found.parts = nil
+		trusted = 0 // their workers may renew them before this one may take them back
 	}
 	err := r.Reap(ctx, trusted)
 	next := loop.Never
@@ -284,7 +285,8 @@ func (r *Reaper) Find(ctx context.Context, trusted time.Duration) error {
 	err := r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: clampSQL},
 		pg.Statement{SQL: expiredSQL, Args: []any{pg.Interval(trusted), pg.Interval(period)}, Rows: pg.Each(func() {
 			if wait := time.Duration(us) * time.Microsecond; wait > 0 {
-				f.waiting, f.wait = f.waiting+1, min(cmp.Or(f.wait, wait), wait)
+				f.waiting++
+				f.wait = min(cmp.Or(f.wait, wait), wait)
 				return
 			}
 			f.tokens = append(f.tokens, token)
@@ -317,9 +319,11 @@ func (r *Reaper) takeBack(ctx context.Context) error {
 		if one, alone := f.parts.Rejected(); alone {
 			f.kept = append(f.kept, keptJob{one.id, err})
 		}
-		if f.refused++; f.refused == f.most {
+		f.refused++
+		if f.refused == f.most {
 			r.Log.Error("rebase: taking back the jobs of a claim failed; retrying", "error", err, "worker", r.Worker)
-			f.parts, f.kept = nil, nil
+			f.parts = nil
+			f.kept = nil
 			return nil
 		}
 	}
@@ -352,7 +356,8 @@ func (r *Reaper) nameKept() {
 func (r *Reaper) takePart(ctx context.Context, jobs []held) error {
 	tokens, ids := make([]int64, len(jobs)), make([]int64, len(jobs))
 	for i, j := range jobs {
-		tokens[i], ids[i] = j.token, j.id
+		tokens[i] = j.token
+		ids[i] = j.id
 	}
 	var taken []Job
 	var j Job

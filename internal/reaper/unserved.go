@@ -73,7 +73,8 @@ func (u *Unserved) Do(ctx context.Context, now time.Time) error {
 		if u.Dispatcher.Task(t) != nil {
 			continue
 		}
-		if seen[t] = true; !u.known[t] {
+		seen[t] = true
+		if !u.known[t] {
 			u.Log.Warn("rebase: jobs are due and no live worker serves their task", "task", t, "worker", u.Worker)
 		}
 	}

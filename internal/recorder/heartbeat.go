@@ -57,7 +57,8 @@ func (r *Recorder) sendBeat(ctx context.Context, more ...pg.Statement) (refused,
 	held := false
 	for _, rider := range r.Riders {
 		st, h := rider.Statements()
-		more, held = append(more, st...), held || h
+		more = append(more, st...)
+		held = held || h
 	}
 	err = r.session.Round(ctx, r.Lease.Round(), append(more, r.heartbeat())...)
 	if err != nil && !pg.IsRejected(err) {
@@ -116,7 +117,8 @@ func (r *Recorder) limits() string {
 		if t.Limit != r.d.Concurrency || t.LaneLimit > 0 || t.Rate > 0 || t.LaneRate > 0 || max(t.Timeout, 0) != max(r.Timeout, 0) {
 			l := limit{Slots: t.Limit, Lane: t.LaneLimit, Rate: t.Rate, Burst: t.Burst, Timeout: max(t.Timeout, 0).Seconds()}
 			if t.LaneRate > 0 {
-				l.LaneRate, l.LaneBurst = t.LaneRate, t.LaneBurst
+				l.LaneRate = t.LaneRate
+				l.LaneBurst = t.LaneBurst
 			}
 			all[t.Name] = l
 		}
@@ -130,11 +132,13 @@ func (r *Recorder) limits() string {
 
 // counters returns the counters for the worker's row. The caller holds the dispatcher's lock.
 func (r *Recorder) counters() string {
-	abandoned, now := r.d.AbandonedLocked(), time.Now()
+	abandoned := r.d.AbandonedLocked()
+	now := time.Now()
 	if abandoned > r.abandoned { // most handlers return a moment after their context has ended
 		r.recount = now.Add(time.Second)
 	}
-	if r.abandoned = abandoned; abandoned > 0 && r.recount.After(now) { // each renewal plans the next one again
+	r.abandoned = abandoned
+	if abandoned > 0 && r.recount.After(now) { // each renewal plans the next one again
 		r.Renew.By(r.recount)
 	}
 	raw, _ := json.Marshal(struct {

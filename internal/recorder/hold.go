@@ -34,7 +34,9 @@ func (r *Recorder) hold(ctx context.Context, list []*dispatch.Attempt) error {
 	var tasks, lanes, times []string
 	for _, a := range list {
 		if a.Outcome.Hold > 0 && !a.Outcome.Held {
-			tasks, lanes, times = append(tasks, a.Task), append(lanes, a.Lane), append(times, pg.Interval(a.Outcome.Hold))
+			tasks = append(tasks, a.Task)
+			lanes = append(lanes, a.Lane)
+			times = append(times, pg.Interval(a.Outcome.Hold))
 		}
 	}
 	if len(tasks) == 0 || !r.Limits() {

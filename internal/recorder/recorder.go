@@ -119,7 +119,8 @@ func (r *Recorder) Run() {
 
 // next carries out one duty or writes results. If there is nothing to do, it returns the time until the next duty.
 func (r *Recorder) next() (did bool, wait time.Duration, err error) {
-	ctx, now := r.Base, time.Now()
+	ctx := r.Base
+	now := time.Now()
 	r.noticeSuspend(now)
 	renew := r.Renew.Due(now)
 	if r.last == duties && !renew || r.last == renewals {
@@ -149,7 +150,8 @@ func (r *Recorder) nextDuty() (next Duty, at time.Time) {
 	at = loop.Never
 	for _, duty := range r.Duties {
 		if t := duty.At(); t.Before(at) {
-			next, at = duty, t
+			next = duty
+			at = t
 		}
 	}
 	return next, at
@@ -165,7 +167,8 @@ func (r *Recorder) noticeSuspend(now time.Time) {
 	r.mu.Lock()
 	gap := now.Round(0).Sub(r.wall) - now.Sub(r.beat)
 	first := r.beat.IsZero()
-	r.beat, r.wall = now, now.Round(0)
+	r.beat = now
+	r.wall = now.Round(0)
 	r.mu.Unlock()
 	if first || gap <= suspendGap {
 		return

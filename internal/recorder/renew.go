@@ -58,7 +58,8 @@ type renewal struct {
 // renew extends all leases and then sends a heartbeat. If the worker holds no job, one round does both. If the database
 // refuses this round, renew sends the renewal alone, to find out whether leases can be extended.
 func (r *Recorder) renew(ctx context.Context) error {
-	n, began := &renewal{Holding: r.d.Holding()}, time.Now()
+	n := &renewal{Holding: r.d.Holding()}
+	began := time.Now()
 	var also []pg.Statement
 	idle := len(n.Tokens) == 0
 	if idle {
@@ -109,9 +110,13 @@ func (r *Recorder) extendClaims(n *renewal) pg.Statement {
 }
 
 func (r *Recorder) extendJobs(n *renewal) pg.Statement {
-	ids, fences, tooks := make([]int64, len(n.Attempts)), make([]int64, len(n.Attempts)), make([]*string, len(n.Attempts))
+	ids := make([]int64, len(n.Attempts))
+	fences := make([]int64, len(n.Attempts))
+	tooks := make([]*string, len(n.Attempts))
 	for i, a := range n.Attempts {
-		if ids[i], fences[i] = a.ID, a.Claim.Token; n.Took[i] >= 0 {
+		ids[i] = a.ID
+		fences[i] = a.Claim.Token
+		if n.Took[i] >= 0 {
 			tooks[i] = new(pg.Interval(n.Took[i]))
 		}
 	}

@@ -120,9 +120,11 @@ const (
 
 // writeResults writes one round of outcomes. It reports false if there were none.
 func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, err error) {
-	limit, bytes := roundRows, roundBytes
+	limit := roundRows
+	bytes := roundBytes
 	if far := int(min(r.session.RTT()/shortTrip, 3)); far > 0 {
-		limit, bytes = limit*(1+far), bytes*(1+far)
+		limit = limit * (1 + far)
+		bytes = bytes * (1 + far)
 	}
 	round := r.d.TakeRound(now, r.most.Of(limit), bytes)
 	n := len(round.Quick) + len(round.Others)
@@ -213,11 +215,17 @@ func failures(list []*dispatch.Attempt) (ids []int64) {
 // Record returns the statement that writes the outcomes in round.Others, and reads the new statuses into round.Ended.
 func Record(round *dispatch.Round, notify int32) pg.Statement {
 	n := len(round.Others)
-	ids, fences, kinds := make([]int64, n), make([]int64, n), make([]string, n)
-	errs, delays, tooks := make([]*string, n), make([]*string, n), make([]*string, n)
+	ids := make([]int64, n)
+	fences := make([]int64, n)
+	kinds := make([]string, n)
+	errs := make([]*string, n)
+	delays := make([]*string, n)
+	tooks := make([]*string, n)
 	for i, a := range round.Others {
 		o := &a.Outcome
-		ids[i], fences[i], kinds[i] = a.ID, a.Claim.Token, o.Kind
+		ids[i] = a.ID
+		fences[i] = a.Claim.Token
+		kinds[i] = o.Kind
 		if o.Err != "" {
 			errs[i] = &o.Err
 		}
@@ -241,7 +249,8 @@ func Record(round *dispatch.Round, notify int32) pg.Statement {
 func Strayed(list []*dispatch.Attempt, strays *[]dispatch.Stray) pg.Statement {
 	ids, fences := make([]int64, len(list)), make([]int64, len(list))
 	for i, a := range list {
-		ids[i], fences[i] = a.ID, a.Claim.Token
+		ids[i] = a.ID
+		fences[i] = a.Claim.Token
 	}
 	var ord int
 	var s dispatch.Stray
@@ -253,9 +262,11 @@ func Strayed(list []*dispatch.Attempt, strays *[]dispatch.Stray) pg.Statement {
 
 // Over returns the statement that deletes the rows of claims whose jobs are all settled.
 func Over(claims []*dispatch.Claim) pg.Statement {
-	tokens, server := make([]int64, len(claims)), &claims[0].Server
+	tokens := make([]int64, len(claims))
+	server := &claims[0].Server
 	for i, c := range claims {
-		if tokens[i] = c.Token; !c.Server.Equal(claims[0].Server) {
+		tokens[i] = c.Token
+		if !c.Server.Equal(claims[0].Server) {
 			server = nil // claims of different servers
 		}
 	}

@@ -65,7 +65,8 @@ func (r *Recorder) succeed(round *dispatch.Round) []pg.Statement {
 	byClaim := map[int64][]int64{}
 	oldest := time.Time{}
 	for i, a := range round.Quick {
-		ids[i], fences[i] = a.ID, a.Claim.Token
+		ids[i] = a.ID
+		fences[i] = a.Claim.Token
 		byClaim[a.Claim.Token] = append(byClaim[a.Claim.Token], a.ID)
 		if a.Ahead {
 			oldest = loop.Earlier(oldest, a.Began())
@@ -80,7 +81,8 @@ func (r *Recorder) succeed(round *dispatch.Round) []pg.Statement {
 		round.Succeeded += rows.CommandTag().RowsAffected()
 		return rows.Err()
 	}
-	if round.Free = time.Now().Before(r.free.until) || len(byClaim) > 1 && len(ids) < fewJobs*len(byClaim); round.Free {
+	round.Free = time.Now().Before(r.free.until) || len(byClaim) > 1 && len(ids) < fewJobs*len(byClaim)
+	if round.Free {
 		return []pg.Statement{{SQL: succeedFreeSQL, Args: []any{ids, fences, ago}, Rows: count}}
 	}
 	all := make([]pg.Statement, 0, len(byClaim))

@@ -42,7 +42,8 @@ func (r *Recorder) Heartbeat() pg.Statement { return r.heartbeat() }
 func (r *Recorder) Shift(monotonic, wall time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.beat, r.wall = r.beat.Add(-monotonic), r.wall.Add(-wall)
+	r.beat = r.beat.Add(-monotonic)
+	r.wall = r.wall.Add(-wall)
 }
 
 // Trust makes it look as if renewals had succeeded for a long time. It reports false if there was no renewal yet.

@@ -76,7 +76,10 @@ func (m *Manual) Count(ctx context.Context) (counts map[string]int, capped bool,
 		var n, total int
 		st := m.next(dead, maxCounted)
 		st.SQL = `select x.status, count(*) from (` + st.SQL + `) x group by x.status`
-		st.Rows = pg.Each(func() { counts[status], total = n, total+n }, &status, &n)
+		st.Rows = pg.Each(func() {
+			counts[status] = n
+			total += n
+		}, &status, &n)
 		if err := m.pool.Read(ctx, st); err != nil {
 			return nil, false, err
 		}
@@ -91,7 +94,8 @@ func (m *Manual) Done() bool { return len(m.halves) == 0 }
 // Step deletes the next 1,000 jobs in one transaction. It must not be called after an error, or when Done reports true.
 func (m *Manual) Step(ctx context.Context) error {
 	p := &m.purge
-	p.ids, p.dead = []int64{}, m.halves[0]
+	p.ids = []int64{}
+	p.dead = m.halves[0]
 	page := m.next(p.dead, pageRows)
 	page.Rows = pg.Each(func() { p.ids = append(p.ids, m.id) }, &m.id, &m.At, nil)
 	if err := m.pool.Read(ctx, page); err != nil {
@@ -100,14 +104,17 @@ func (m *Manual) Step(ctx context.Context) error {
 	if err := m.pool.Try(ctx, p.statements()...); err != nil {
 		return err
 	}
-	if p.few = len(p.stuck) > 0; p.few && m.Stuck == 0 {
+	p.few = len(p.stuck) > 0
+	if p.few && m.Stuck == 0 {
 		m.Refusal = fmt.Sprintf("job %d: %s", p.stuck[0].id, p.stuck[0].reason)
 	}
 	m.Deleted += p.locked - len(p.stuck)
 	m.Skipped += len(p.ids) - p.locked
 	m.Stuck += len(p.stuck)
 	if len(p.ids) < pageRows {
-		m.halves, m.At, m.id = m.halves[1:], time.Time{}, 0
+		m.halves = m.halves[1:]
+		m.At = time.Time{}
+		m.id = 0
 	}
 	return nil
 }

@@ -130,9 +130,11 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 	if s.keys {
 		return s.deleteKeys(ctx, now)
 	}
-	keep, old := s.Succeeded, oldSQL
+	keep := s.Succeeded
+	old := oldSQL
 	if s.dead {
-		keep, old = s.Failed, oldDeadSQL
+		keep = s.Failed
+		old = oldDeadSQL
 	}
 	if len(s.parts) == 0 && keep >= 0 {
 		if err := s.read(ctx, old, keep); err != nil {
@@ -143,7 +145,8 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 	if len(s.parts) == 0 {
 		return s.end(ctx, now)
 	}
-	part, began := s.parts[0], time.Now()
+	part := s.parts[0]
+	began := time.Now()
 	p := &purge{ids: part, keep: keep, dead: s.dead, few: s.few, settings: s.settings, details: s.Details(), awaited: s.Conditions()}
 	if err := s.purge(ctx, p); err != nil {
 		return s.failed(ctx, began, err)
@@ -156,7 +159,8 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 	if p.awaited && p.locked > len(p.stuck) {
 		s.Deleted()
 	}
-	s.few, s.refused = len(p.stuck) > 0, 0
+	s.few = len(p.stuck) > 0
+	s.refused = 0
 	s.parts.Done()
 	s.Set(loop.Cooldown(now))
 	return nil
@@ -171,7 +175,8 @@ func (s *Sweep) read(ctx context.Context, sql string, keep time.Duration) (err e
 		if s.gone == 0 {
 			s.at = s.at.Add(time.Microsecond)
 		}
-		s.seen, s.gone = nil, 0
+		s.seen = nil
+		s.gone = 0
 	}
 	args := []any{pg.Interval(keep), s.at, append([]int64{}, s.seen...), pageRows}
 	return s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: sql, Args: args, Rows: func(rows pgx.Rows) error {
@@ -180,9 +185,11 @@ func (s *Sweep) read(ctx context.Context, sql string, keep time.Duration) (err e
 		var ids []int64
 		_, err := pgx.ForEachRow(rows, []any{&at, &id}, func() error {
 			if !at.Equal(s.at) {
-				s.at, s.seen = at, nil
+				s.at = at
+				s.seen = nil
 			}
-			s.seen, ids = append(s.seen, id), append(ids, id)
+			s.seen = append(s.seen, id)
+			ids = append(ids, id)
 			return nil
 		})
 		s.parts = slices.Collect(slices.Chunk(ids, s.most.Of(pageRows)))
@@ -211,12 +218,14 @@ func (s *Sweep) end(ctx context.Context, now time.Time) error {
 	if s.stuck > maxNamed {
 		s.Log.Error("rebase: many old jobs can't be deleted", "jobs", s.stuck, "worker", s.Worker)
 	}
-	if s.pass = newPass(!s.dead); s.dead {
+	s.pass = newPass(!s.dead)
+	if s.dead {
 		s.Set(loop.Cooldown(now))
 		return nil
 	}
 	s.Set(now.Add(Period))
-	if s.keys = s.Keys(); s.keys {
+	s.keys = s.Keys()
+	if s.keys {
 		s.Set(loop.Cooldown(now))
 	}
 	if err := s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: deadWorkersSQL}); err != nil && !pg.IsRejected(err) {
@@ -227,7 +236,8 @@ func (s *Sweep) end(ctx context.Context, now time.Time) error {
 
 // cannotDelete logs a job that stays until the next sweep.
 func (s *Sweep) cannotDelete(id int64, reason any) {
-	if s.stuck++; s.stuck <= maxNamed {
+	s.stuck++
+	if s.stuck <= maxNamed {
 		s.Log.Error("rebase: deleting an old job failed; retrying in an hour", "job_id", id, "error", reason, "worker", s.Worker)
 	}
 }
@@ -251,7 +261,8 @@ func (s *Sweep) failed(ctx context.Context, began time.Time, err error) error {
 		return err
 	}
 	s.Set(time.Now().Add(loop.Backoff(s.refused)))
-	if s.refused++; alone {
+	s.refused++
+	if alone {
 		return nil
 	}
 	return err

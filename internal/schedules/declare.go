@@ -33,7 +33,8 @@ func (f *Firer) tend(ctx context.Context, now time.Time) (done bool, err error) 
 	case now.Before(f.retryAt):
 		return false, nil
 	}
-	began, ids := time.Now(), f.left
+	began := time.Now()
+	ids := f.left
 	if all {
 		ids = f.IDs
 	}
@@ -88,7 +89,8 @@ func (f *Firer) declare(ctx context.Context, ids []string) (left []string, err e
 	var statements []pg.Statement
 	for _, id := range ids {
 		if !taken[id] {
-			mine, statements = append(mine, id), append(statements, f.Declared[id].Write(now.UTC(), f.Worker))
+			mine = append(mine, id)
+			statements = append(statements, f.Declared[id].Write(now.UTC(), f.Worker))
 		}
 	}
 	rest, err := f.runApart(ctx, statements)

@@ -183,7 +183,8 @@ func (l *look) expect(at time.Time) {
 // Do fires the due schedules and plans its next run. The pause starts at its end, or a slow run would be due again
 // immediately.
 func (f *Firer) Do(ctx context.Context, now time.Time) error {
-	began, planned := time.Now(), now.Add(fireRetry)
+	began := time.Now()
+	planned := now.Add(fireRetry)
 	f.mu.Lock()
 	f.firedAt = now
 	f.mu.Unlock()
@@ -294,9 +295,11 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 	}
 	var refused error
 	for began := time.Now(); len(good) > 0; {
-		n, round := f.most.Of(min(len(good), fireBatch)), &firing{room: fireSlots, bytes: fireBytes}
+		n := f.most.Of(min(len(good), fireBatch))
+		round := &firing{room: fireSlots, bytes: fireBytes}
 		if f.most > 0 {
-			round.room, round.bytes = round.room/10, round.bytes/10 // the round may have been refused because it was too slow
+			round.room = round.room / 10
+			round.bytes = round.bytes / 10 // the round may have been refused because it was too slow
 		}
 		for _, s := range good[:n] {
 			round.add(s, s.planned, f.firstLook, l.now.UTC())
@@ -304,14 +307,17 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 		moved, err := f.write(ctx, round)
 		switch {
 		case err == nil:
-			good, all, l.more = good[n:], all && moved, l.more || round.more
+			good = good[n:]
+			all = all && moved
+			l.more = l.more || round.more
 		case !pg.IsRejected(err):
 			return false, err
 		case n > 1 || f.most == 0:
 			f.most.Shrink(n)
 		default:
 			refused = cmp.Or(refused, fmt.Errorf("schedule %q: %w", good[0].ID, err))
-			good, all = good[1:], false
+			good = good[1:]
+			all = false
 		}
 		if len(good) > 0 && time.Since(began) > f.limit() {
 			l.more = true
@@ -329,7 +335,8 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 func (f *Firer) plan(ctx context.Context, l *look) (good []*Row, all bool, err error) {
 	var broken []pg.Statement
 	for _, s := range l.due {
-		if s.planned, err = s.Plan(); err == nil {
+		s.planned, err = s.Plan()
+		if err == nil {
 			good = append(good, s)
 			// The next slot counts whichever worker fires this one, because that worker may stop. RunOnce does not plan
 			// it: with jobs that take longer than the interval, it would never return.

@@ -101,17 +101,20 @@ func Plan(s Spec, maxPayload int) (*Planned, error) {
 		return fail("id", fmt.Sprintf("%q is not a text of 1 to 200 bytes", payload.Storable(s.ID, 100)))
 	}
 	var field, reason string
-	if p.expr, field, reason = s.parse(); reason != "" {
+	p.expr, field, reason = s.parse()
+	if reason != "" {
 		return fail(field, reason)
 	}
 	var err error
-	if p.loc, err = cron.LoadZone(s.Zone); err != nil {
+	p.loc, err = cron.LoadZone(s.Zone)
+	if err != nil {
 		return fail("zone", err.Error())
 	}
 	if s.Window < 0 || s.Window > 24*time.Hour {
 		return fail("window", s.Window.String()+" is not between 0 and 24 h")
 	}
-	p.Zone, p.offset = p.loc.String(), Offset(s.ID, s.Window)
+	p.Zone = p.loc.String()
+	p.offset = Offset(s.ID, s.Window)
 	job := insert.Spec{Task: s.Task, Lane: s.Lane, Payload: s.Payload, MaxAttempts: s.MaxAttempts, Meta: s.Meta}
 	if field, reason := p.job.Encode(&job, maxPayload); reason != "" {
 		return fail(field, reason)
@@ -197,11 +200,14 @@ func read(row pgx.CollectableRow) (*Row, error) {
 	}
 	if text, ok := strings.CutPrefix(s.Cron, everyText); ok {
 		if every, err := time.ParseDuration(text); err == nil {
-			s.Cron, s.Every = "", every
+			s.Cron = ""
+			s.Every = every
 		}
 	}
 	s.offset = time.Duration(offset) * time.Microsecond
-	s.nextSlot, s.NextRunAt, s.LastSlot = timeOrZero(nextSlot), timeOrZero(nextRun), timeOrZero(lastSlot)
+	s.nextSlot = timeOrZero(nextSlot)
+	s.NextRunAt = timeOrZero(nextRun)
+	s.LastSlot = timeOrZero(lastSlot)
 	s.Payload = json.RawMessage(payload)
 	if meta != nil {
 		s.bad = json.Unmarshal(meta, &s.Meta) // one bad row must not hide the others

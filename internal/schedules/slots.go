@@ -31,7 +31,9 @@ func (p *Planned) slots(from, since, now time.Time, moved bool, most int) (fire 
 		next, _ = p.Next(until)
 		return nil, 0, next
 	case n == 0:
-		n, keep, last = 1, 1, p.expr.Prev(until, p.loc)
+		n = 1
+		keep = 1
+		last = p.expr.Prev(until, p.loc)
 	case n == 1 && now.Sub(last.Add(p.offset)) <= fireGrace:
 		keep = 1 // on time
 	case p.NoOverlap:
@@ -66,13 +68,19 @@ func (f *firing) add(s *Row, p *Planned, since, now time.Time) {
 	most := max(min(f.room, f.bytes/size), 1)
 	fire, missed, next := p.slots(s.NextRunAt.Add(-s.offset), since, now, s.moved(), most)
 	fire = slices.DeleteFunc(fire, s.LastSlot.Equal) // it has fired; the row keeps that for longer than schedule_slots
-	f.room, f.bytes = f.room-len(fire), f.bytes-len(fire)*size
+	f.room -= len(fire)
+	f.bytes -= len(fire) * size
 	f.more = f.more || !next.IsZero() && !next.Add(s.offset).After(now)
 	var last time.Time
 	for _, slot := range fire {
-		f.slotIDs, f.slots = append(f.slotIDs, s.ID), append(f.slots, slot)
+		f.slotIDs = append(f.slotIDs, s.ID)
+		f.slots = append(f.slots, slot)
 		last = fire[0]
 	}
-	f.ids, f.versions, f.missed, f.seen = append(f.ids, s.ID), append(f.versions, s.Version), append(f.missed, int64(missed)), append(f.seen, s.NextRunAt)
-	f.nexts, f.lasts = append(f.nexts, pg.Time(next)), append(f.lasts, pg.Time(last))
+	f.ids = append(f.ids, s.ID)
+	f.versions = append(f.versions, s.Version)
+	f.missed = append(f.missed, int64(missed))
+	f.seen = append(f.seen, s.NextRunAt)
+	f.nexts = append(f.nexts, pg.Time(next))
+	f.lasts = append(f.lasts, pg.Time(last))
 }

@@ -27,7 +27,8 @@ func (s *Step) Fire(ctx context.Context) (all bool, err error) { return s.f.fire
 
 // Tend writes the declarations and repairs schedules, as once a minute.
 func (f *Firer) Tend(ctx context.Context) error {
-	f.tended, f.retryAt = time.Time{}, time.Time{}
+	f.tended = time.Time{}
+	f.retryAt = time.Time{}
 	_, err := f.tend(ctx, time.Now())
 	return err
 }

@@ -133,10 +133,13 @@ func (r *Reader) groups(ctx context.Context, st pg.Statement) (list []*Group, er
 // count sets the fields that describe the jobs.
 func (g *Group) count(now time.Time) {
 	slices.SortStableFunc(g.jobs, func(x, y *failure) int { return y.at.Compare(x.at) })
-	g.Count, g.Lane = len(g.jobs), g.jobs[0].lane
-	g.Newest, g.Oldest = g.jobs[0].at.UTC(), g.jobs[g.Count-1].at.UTC()
+	g.Count = len(g.jobs)
+	g.Lane = g.jobs[0].lane
+	g.Newest = g.jobs[0].at.UTC()
+	g.Oldest = g.jobs[g.Count-1].at.UTC()
 	for _, f := range g.jobs {
-		f.group, g.IDs = g, append(g.IDs, f.id)
+		f.group = g
+		g.IDs = append(g.IDs, f.id)
 		if f.lane != g.Lane {
 			g.Lane = ""
 		}
@@ -181,10 +184,12 @@ func merged(list []*Group) (rest []*Group) {
 	for _, g := range list {
 		key := [3]any{g.Task, g.Text, g.Blank}
 		if into := first[key]; into != nil {
-			into.jobs, into.pieces = append(into.jobs, g.jobs...), nil
+			into.jobs = append(into.jobs, g.jobs...)
+			into.pieces = nil
 			continue
 		}
-		first[key], rest = g, append(rest, g)
+		first[key] = g
+		rest = append(rest, g)
 	}
 	return rest
 }
@@ -192,12 +197,14 @@ func merged(list []*Group) (rest []*Group) {
 // address sets the query that selects exactly the jobs of each group. If no text does that, a small group is selected by its ids, and
 // a large one only if it has all such jobs of its task. complete means that the groups contain all jobs with the status.
 func address(list []*Group, status rebase.Status, complete bool) {
-	jobs, seen := map[string][]*failure{}, map[string]int{}
+	jobs := map[string][]*failure{}
+	seen := map[string]int{}
 	for _, g := range list {
 		jobs[g.Task] = append(jobs[g.Task], g.jobs...)
 	}
 	for _, g := range list {
-		if seen[g.Task]++; seen[g.Task] <= maxAddressed {
+		seen[g.Task]++
+		if seen[g.Task] <= maxAddressed {
 			g.Contains = g.distinctive(jobs[g.Task])
 		}
 		q := url.Values{"status": {string(status)}, "task": {g.Task}}
@@ -210,7 +217,8 @@ func address(list []*Group, status rebase.Status, complete bool) {
 		default:
 			q = nil
 		}
-		g.Of, g.Text = q.Encode(), Ends(500, g.Text)
+		g.Of = q.Encode()
+		g.Text = Ends(500, g.Text)
 	}
 }
 

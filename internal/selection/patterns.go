@@ -29,7 +29,8 @@ func shapeOf(text string) (s shape) {
 			i++
 		}
 		if strings.ContainsAny(text[start:i], "0123456789@") {
-			s, rest = append(s, text[rest:start], text[start:i]), i
+			s = append(s, text[rest:start], text[start:i])
+			rest = i
 		}
 	}
 	return append(s, text[rest:])
@@ -47,7 +48,8 @@ func joins(s string) bool {
 // isCode reports whether the word at the odd index i looks like a code: a status of HTTP or SMTP, a word that follows "status" or
 // a similar one, or a name such as s3 or x509.
 func (s shape) isCode(i int) bool {
-	word, before := s[i], strings.ToLower(strings.TrimRight(s[i-1], " :=\"'(["))
+	word := s[i]
+	before := strings.ToLower(strings.TrimRight(s[i-1], " :=\"'(["))
 	if strings.HasSuffix(s[i-1], "/") || strings.HasSuffix(s[i-1], "#") {
 		return false
 	}
@@ -90,7 +92,9 @@ func divide(list []*failure, keep func(i int) bool) (groups [][]*failure) {
 		key := [2]string{f.task, f.shape.key(keep)}
 		i, ok := index[key]
 		if !ok {
-			i, index[key], groups = len(groups), len(groups), append(groups, nil)
+			i = len(groups)
+			index[key] = len(groups)
+			groups = append(groups, nil)
 		}
 		groups[i] = append(groups[i], f)
 	}
@@ -100,7 +104,8 @@ func divide(list []*failure, keep func(i int) bool) (groups [][]*failure) {
 func hasCodes(list []*failure, i int) bool {
 	words := map[string]bool{}
 	for _, f := range list {
-		if words[f.shape[i]] = true; len(words) > maxCodes || !f.shape.isCode(i) {
+		words[f.shape[i]] = true
+		if len(words) > maxCodes || !f.shape.isCode(i) {
 			return false
 		}
 	}

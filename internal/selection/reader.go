@@ -23,7 +23,11 @@ func (r *Reader) Hide(j *rebase.Job) {
 		return
 	}
 	if r.Operator == "" {
-		j.Payload, j.Meta, j.Result, j.LastError, j.Progress.Note = nil, nil, nil, "", ""
+		j.Payload = nil
+		j.Meta = nil
+		j.Result = nil
+		j.LastError = ""
+		j.Progress.Note = ""
 		for i := range j.History {
 			j.History[i].Error = ""
 		}

@@ -61,13 +61,16 @@ func (r *Reader) Search(ctx context.Context, s *Found, f Selection, limit int) e
 			if job == nil || !TimedOut(ctx, err) {
 				return err
 			}
-			s.Next, s.Back, s.Last = job.Cursor(), job.CreatedAt, job.ID
+			s.Next = job.Cursor()
+			s.Back = job.CreatedAt
+			s.Last = job.ID
 			if job.FinishedAt != nil {
 				s.Back = *job.FinishedAt
 			}
 			return nil
 		}
-		if r.Hide(job); !matches(job, &f.Filter) || !r.inState(job, f.State) {
+		r.Hide(job)
+		if !matches(job, &f.Filter) || !r.inState(job, f.State) {
 			continue
 		}
 		if len(s.Jobs) == limit { // one more than a page has

@@ -61,7 +61,8 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 		"after": &f.CreatedAfter, "before": &f.CreatedBefore, "ended-after": &f.FinishedAfter, "ended-before": &f.FinishedBefore,
 	} {
 		if s := q.Get(name); s != "" {
-			if *at, err = parseTime(r.Now, s); err != nil {
+			*at, err = parseTime(r.Now, s)
+			if err != nil {
 				return f, &rebase.PayloadError{Field: name, Reason: err.Error()}
 			}
 			if at.IsZero() {
@@ -71,7 +72,8 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 	}
 	for name, id := range map[string]*int64{"parent": &f.Parent, "family": &f.Family} {
 		if s := q.Get(name); s != "" {
-			if *id, err = strconv.ParseInt(s, 10, 64); err != nil {
+			*id, err = strconv.ParseInt(s, 10, 64)
+			if err != nil {
 				return f, &rebase.PayloadError{Field: name, Reason: "want the number of a job"}
 			}
 		}

@@ -91,7 +91,8 @@ func Of(ring activity.Ring, now time.Time, sums []activity.Sum) *Set {
 func (s *Set) start(period int) time.Time { return s.First.Add(time.Duration(period) * s.Span) }
 
 func (s *Set) draw(sums []activity.Sum, name, summary string, text func(float64) string, layers ...layer) Chart {
-	c, top := Chart{Name: name, Summary: summary}, 0.0
+	c := Chart{Name: name, Summary: summary}
+	top := 0.0
 	for _, sum := range sums {
 		column := 0.0
 		for _, l := range layers {
@@ -146,12 +147,14 @@ func SparkOf(o *activity.Outline) (s Spark) {
 	top := 0
 	for minute := range o.Succeeded {
 		x := minute / 3
-		good[x], bad[x] = good[x]+o.Succeeded[minute], bad[x]+o.Failed[minute]
+		good[x] += o.Succeeded[minute]
+		bad[x] += o.Failed[minute]
 		top = max(top, good[x]+bad[x])
 	}
 	var paths [2][]byte
 	for x := range good {
-		s.Succeeded, s.Failed = s.Succeeded+good[x], s.Failed+bad[x]
+		s.Succeeded += good[x]
+		s.Failed += bad[x]
 		y := 100
 		for i, n := range [2]int{good[x], bad[x]} {
 			if n > 0 {
@@ -161,6 +164,7 @@ func SparkOf(o *activity.Outline) (s Spark) {
 			}
 		}
 	}
-	s.Good, s.Bad = string(paths[0]), string(paths[1])
+	s.Good = string(paths[0])
+	s.Bad = string(paths[1])
 	return s
 }

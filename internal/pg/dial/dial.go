@@ -63,9 +63,12 @@ func At(pool *pgxpool.Pool, address string) func(context.Context) (*pgx.Conn, er
 		if err != nil || strings.Contains(address, "://") && strings.Count(place, "@") > 1 {
 			return nil, ErrAddress
 		}
-		cc, config := parsed.ConnConfig, pool.Config()
+		cc := parsed.ConnConfig
+		config := pool.Config()
 		model := config.ConnConfig
-		cc.DialFunc, cc.LookupFunc, cc.AfterNetConnect = model.DialFunc, model.LookupFunc, model.AfterNetConnect
+		cc.DialFunc = model.DialFunc
+		cc.LookupFunc = model.LookupFunc
+		cc.AfterNetConnect = model.AfterNetConnect
 		cc.OAuthTokenProvider = model.OAuthTokenProvider
 		certify(cc.TLSConfig, model.TLSConfig)
 		for _, f := range cc.Fallbacks {
@@ -75,11 +78,15 @@ func At(pool *pgxpool.Pool, address string) func(context.Context) (*pgx.Conn, er
 			cc.Password = model.Password
 		}
 		if cc.Password == "" || cc.User == model.User { // else the address has credentials of its own
-			host, port, fallbacks := cc.Host, cc.Port, cc.Fallbacks
+			host := cc.Host
+			port := cc.Port
+			fallbacks := cc.Fallbacks
 			if err := before(ctx, config, cc); err != nil {
 				return nil, err
 			}
-			cc.Host, cc.Port, cc.Fallbacks = host, port, fallbacks
+			cc.Host = host
+			cc.Port = port
+			cc.Fallbacks = fallbacks
 		}
 		return open(ctx, cc)
 	}
@@ -101,7 +108,8 @@ func certify(c, model *tls.Config) {
 		return
 	}
 	if c.Certificates == nil && c.GetClientCertificate == nil {
-		c.Certificates, c.GetClientCertificate = model.Certificates, model.GetClientCertificate
+		c.Certificates = model.Certificates
+		c.GetClientCertificate = model.GetClientCertificate
 	}
 	if c.RootCAs == nil {
 		c.RootCAs = model.RootCAs
@@ -138,8 +146,10 @@ func own(cc *pgx.ConnConfig) {
 // long distances. A shorter ConnectTimeout remains. A single address can use the whole time.
 func Share(ctx context.Context, c *pgconn.Config, within time.Duration) {
 	end := time.Now().Add(within)
-	known, lookup := map[string][]string{}, c.LookupFunc
-	addresses, last := 0, ""
+	known := map[string][]string{}
+	lookup := c.LookupFunc
+	addresses := 0
+	last := ""
 	count := func(host string, port uint16) {
 		found := []string{host}
 		if !filepath.IsAbs(host) { // the directory of a socket
@@ -152,7 +162,8 @@ func Share(ctx context.Context, c *pgconn.Config, within time.Duration) {
 		for _, f := range found {
 			// pgx limits the time for consecutive attempts at one address, such as those with and without TLS.
 			if at := net.JoinHostPort(f, strconv.Itoa(int(port))); at != last {
-				addresses, last = addresses+1, at
+				addresses++
+				last = at
 			}
 		}
 	}

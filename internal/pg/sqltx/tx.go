@@ -75,7 +75,8 @@ func (t *Tx) prepare(ctx context.Context, query string, args []any) (plain []any
 	}
 	plain = make([]any, len(args))
 	for i, a := range args {
-		if plain[i], err = t.types.argument(a); err != nil {
+		plain[i], err = t.types.argument(a)
+		if err != nil {
 			return nil, err
 		}
 	}

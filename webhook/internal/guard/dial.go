@@ -138,7 +138,8 @@ func alternate(addrs []netip.Addr) []netip.Addr {
 	ordered := make([]netip.Addr, 0, len(addrs))
 	for len(turn)+len(other) > 0 {
 		if len(turn) > 0 {
-			ordered, turn = append(ordered, turn[0]), turn[1:]
+			ordered = append(ordered, turn[0])
+			turn = turn[1:]
 		}
 		turn, other = other, turn
 	}

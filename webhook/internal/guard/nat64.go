@@ -31,7 +31,8 @@ func newNAT64(own []netip.Prefix) []netip.Prefix {
 func translatedKind(addr netip.Addr, prefixes []netip.Prefix) (kind string, ok bool) {
 	for _, p := range prefixes {
 		if p.Contains(addr) {
-			kind, ok = cmp.Or(kind, embeddedKind(addr.As16(), p.Bits())), true
+			kind = cmp.Or(kind, embeddedKind(addr.As16(), p.Bits()))
+			ok = true
 		}
 	}
 	return kind, ok

@@ -54,12 +54,14 @@ func (e *Endpoints) List(ctx context.Context, tx pgx.Tx, patterns []string) ([]S
 	if tx != nil {
 		db = tx
 	}
-	sql, args := listSQL, []any(nil)
+	sql := listSQL
+	var args []any
 	if patterns != nil {
 		if err := e.requireEvents(ctx, db); err != nil {
 			return nil, err
 		}
-		sql, args = SubscribersSQL, []any{patterns}
+		sql = SubscribersSQL
+		args = []any{patterns}
 	}
 	rows, err := db.Query(ctx, sql, args...)
 	if err != nil {

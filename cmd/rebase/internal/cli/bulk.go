@@ -205,7 +205,8 @@ func (b *bulk) restrict(s *search) (parked map[int64]bool) {
 		*before = s.now
 	}
 	if slices.Equal(s.Statuses, []string{"pending", "running"}) { // two searches would miss jobs that change between them
-		s.Statuses, s.Filter.Unfinished = []string{""}, true
+		s.Statuses = []string{""}
+		s.Filter.Unfinished = true
 	}
 	parked = map[int64]bool{}
 	s.Skip = func(j *rebase.Job) bool {

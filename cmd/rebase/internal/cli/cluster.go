@@ -44,7 +44,8 @@ func (a *app) openCluster() (*database.Cluster, error) {
 	names, databases := make([]string, len(nodes)), make([]*database.DB, len(nodes))
 	for i, n := range nodes {
 		names[i] = n.Name
-		if databases[i], err = a.connect(n.Config); err != nil {
+		databases[i], err = a.connect(n.Config)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -161,10 +162,14 @@ func (a *app) onAll(ctx context.Context, c *database.Cluster, status []cluster.S
 
 // onNode runs a command on a node, even if the node has just failed to answer: the command has more time.
 func (a *app) onNode(ctx context.Context, c *database.Cluster, s cluster.Status, f fanOut, args []string) *outcome {
-	o, own, streams := new(outcome), *a, a.Streams
-	streams.Out, streams.Err = &o.out, &o.err
+	o := new(outcome)
+	own := *a
+	streams := a.Streams
+	streams.Out = &o.out
+	streams.Err = &o.err
 	own.Printer = terminal.NewPrinter(streams)
-	own.JSON, own.Node = a.JSON, s.Name
+	own.JSON = a.JSON
+	own.Node = s.Name
 	defer own.Out.Flush()
 	report := func(code int, text string) {
 		o.code = cmp.Or(o.code, code)
@@ -174,9 +179,11 @@ func (a *app) onNode(ctx context.Context, c *database.Cluster, s cluster.Status,
 		}
 	}
 	fail := func(err error) *outcome {
-		code, text := exit.Code(err), exit.Message(err, a.timeout)
+		code := exit.Code(err)
+		text := exit.Message(err, a.timeout)
 		if s.Err != nil { // the node is down, which is a problem
-			code, text = cmp.Or(f.problem, code), a.statusMessage(err)
+			code = cmp.Or(f.problem, code)
+			text = a.statusMessage(err)
 		}
 		report(code, text)
 		return o

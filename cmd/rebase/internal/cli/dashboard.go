@@ -34,7 +34,8 @@ If the database has the tables of webhook.PGStore, there is a page for webhooks.
 endpoint, because the command does not have the key of the secrets.`
 
 func (a *app) dashboardCommand() *cobra.Command {
-	listen, readOnly := "", false
+	listen := ""
+	readOnly := false
 	options := func(hooks *webhook.Dispatcher) *dashboard.Options {
 		if readOnly {
 			return &dashboard.Options{Webhooks: hooks}

@@ -89,7 +89,8 @@ func (a *app) limit(ctx context.Context, d *database.DB, f *limitFlags, task str
 	if !f.sets() && !f.remove {
 		return a.showLimits(ctx, d, before, f.lane)
 	}
-	l, after := f.limits(task), &rebase.TaskStats{}
+	l := f.limits(task)
+	after := &rebase.TaskStats{}
 	plan := "remove the limits of " + terminal.Scope(l)
 	if f.sets() {
 		after.Limits = []rebase.Limits{l}
@@ -119,7 +120,10 @@ func (a *app) limit(ctx context.Context, d *database.DB, f *limitFlags, task str
 func (f *limitFlags) limits(task string) rebase.Limits {
 	l := rebase.Limits{Task: task, Lane: f.lane}
 	if f.sets() {
-		l.Slots, l.Rate, l.Paused, l.Reason = f.slots, rebase.Rate(f.rate), f.pause, cmp.Or(f.reason, "set by "+localUser())
+		l.Slots = f.slots
+		l.Rate = rebase.Rate(f.rate)
+		l.Paused = f.pause
+		l.Reason = cmp.Or(f.reason, "set by "+localUser())
 		l.Rate.Burst = f.burst
 	}
 	return l

@@ -51,7 +51,8 @@ func (a *app) runs(ctx context.Context, d *database.DB, id string, limit int) er
 			slot, ok := strings.CutPrefix(j.IdempotencyKey, id+"@")
 			return !ok || j.Slot.IsZero() || strings.Contains(slot, "@")
 		}}
-	t, n := a.RunTable(terminal.Listing{Now: now, Awaits: s.Awaits}), 0
+	t := a.RunTable(terminal.Listing{Now: now, Awaits: s.Awaits})
+	n := 0
 	err = s.Each(ctx, limit, func(j *rebase.Job) error {
 		n++
 		return t.Run(j)

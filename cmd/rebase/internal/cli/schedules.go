@@ -61,7 +61,8 @@ func (a *app) schedules(ctx context.Context, d *database.DB, _ []string) error {
 	if err != nil {
 		return err
 	}
-	t, n := a.ScheduleTable(), 0
+	t := a.ScheduleTable()
+	n := 0
 	err = d.Schedules(ctx, func(s *rebase.ScheduleState) error {
 		n++
 		return t.Schedule(s, now)

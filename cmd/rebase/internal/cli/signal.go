@@ -41,7 +41,8 @@ func (a *app) signal(ctx context.Context, d *database.DB, args []string) error {
 	if err != nil {
 		return err
 	}
-	id, name := ids[0], args[1]
+	id := ids[0]
+	name := args[1]
 	value, err := input.Value.Read(ctx, a.Streams, args[2:])
 	if err != nil {
 		return err

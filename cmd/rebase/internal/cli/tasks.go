@@ -39,9 +39,11 @@ func (a *app) resumeCommand() *cobra.Command {
 func (a *app) setPaused(ctx context.Context, d *database.DB, task string, paused bool) error {
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
-	do, done := d.Queue.ResumeTask, "resumed"
+	do := d.Queue.ResumeTask
+	done := "resumed"
 	if paused {
-		do, done = d.Queue.PauseTask, "paused"
+		do = d.Queue.PauseTask
+		done = "paused"
 	}
 	if err := do(limited, task); err != nil {
 		return err

@@ -47,7 +47,8 @@ func (s *Search) Each(ctx context.Context, limit int, visit func(*rebase.Job) er
 				return err
 			}
 		}
-		if n += len(jobs); err != nil || s.Done() {
+		n += len(jobs)
+		if err != nil || s.Done() {
 			return err
 		}
 	}
@@ -61,24 +62,29 @@ func (s *Search) page(ctx context.Context, size int) (jobs []*rebase.Job, err er
 	bytes := 0
 	for len(jobs) < size && len(s.Statuses) > 0 {
 		s.Filter.Status = rebase.Status(s.Statuses[0])
-		if s.Filter.Limit = size - len(jobs); s.Skip != nil {
+		s.Filter.Limit = size - len(jobs)
+		if s.Skip != nil {
 			s.Filter.Limit = 0 // most jobs may be skipped
 		}
 		for j, err := range s.DB.Queue.Jobs(limited, s.Filter) {
 			if j != nil && j.Cursor() != "" {
-				s.Last, s.Filter.Cursor = j, j.Cursor()
+				s.Last = j
+				s.Filter.Cursor = j.Cursor()
 			}
 			if err != nil {
 				return jobs, s.cause(ctx, limited, err)
 			}
 			if s.Skip == nil || !s.Skip(j) {
-				jobs, bytes = append(jobs, j), bytes+len(j.Payload)+len(j.Result)
+				jobs = append(jobs, j)
+				bytes = bytes + len(j.Payload) + len(j.Result)
 			}
 			if len(jobs) == size || bytes > pageBytes {
 				return jobs, nil
 			}
 		}
-		s.Statuses, s.Filter.Cursor, s.Last = s.Statuses[1:], "", nil
+		s.Statuses = s.Statuses[1:]
+		s.Filter.Cursor = ""
+		s.Last = nil
 	}
 	return jobs, nil
 }

@@ -11,7 +11,8 @@ import (
 // Address returns the pool's configuration, without any I/O. If url, the value of --database-url, is "", the address is in the
 // environment.
 func Address(url string, env func(string) string) (*pgxpool.Config, error) {
-	field, address := "--database-url", url
+	field := "--database-url"
+	address := url
 	if address == "" {
 		field, address = "DATABASE_URL", env("DATABASE_URL")
 	}

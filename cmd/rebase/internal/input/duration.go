@@ -50,11 +50,14 @@ var errDuration = errors.New("want a duration such as 90m, 12h, 7d or 2w")
 // parseAge parses a duration that is not negative.
 func parseAge(s string) (total time.Duration, err error) {
 	for rest := plainSpaces(s); ; {
-		text, u := rest, unit{factor: 1} // only 0 needs no unit
+		text := rest
+		u := unit{factor: 1} // only 0 needs no unit
 		if m := term.FindStringSubmatch(rest); m == nil {
 			rest = ""
 		} else if known, ok := unitOf(m[2]); ok {
-			text, u, rest = m[1]+known.base, known, rest[len(m[0]):]
+			text = m[1] + known.base
+			u = known
+			rest = rest[len(m[0]):]
 		} else {
 			return 0, errDuration
 		}
@@ -62,7 +65,8 @@ func parseAge(s string) (total time.Duration, err error) {
 		if err != nil || d < 0 || d > (math.MaxInt64-total)/u.factor {
 			return 0, errDuration
 		}
-		if total += d * u.factor; rest == "" {
+		total += d * u.factor
+		if rest == "" {
 			return total, nil
 		}
 	}
@@ -136,6 +140,7 @@ func (f *Rate) Set(s string) error {
 	if err != nil || n < 1 || per <= 0 {
 		return errors.New("want a number of jobs and a period, such as 100/min, 5/s or 1/10m")
 	}
-	f.Jobs, f.Per = int(n), per
+	f.Jobs = int(n)
+	f.Per = per
 	return nil
 }

@@ -47,7 +47,8 @@ func (f *Filter) AddTo(cmd *cobra.Command, limit int) {
 	if usual == nil {
 		usual = f.Statuses
 	}
-	f.cmd, f.set = cmd, pflag.NewFlagSet("", pflag.ContinueOnError)
+	f.cmd = cmd
+	f.set = pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.set.StringSliceVar(&f.status, "status", nil, "jobs with this `status`, or 'all'; may be repeated (default "+strings.Join(usual, ",")+")")
 	f.set.StringVar(&f.task, "task", "", "jobs of this task")
 	f.set.StringVar(&f.lane, "lane", "", "jobs of this lane")

@@ -23,9 +23,11 @@ const WantTime = "want a time with its zone, such as 2026-03-01T12:00:00Z or '20
 
 // ParseTime parses a time with a zone, or a date in UTC. It reports whether s is valid.
 func ParseTime(s string) (time.Time, bool) {
-	layout, s := time.DateOnly, strings.ToUpper(plainSpaces(s))
+	layout := time.DateOnly
+	s = strings.ToUpper(plainSpaces(s))
 	if m := timeParts.FindStringSubmatch(s); m != nil {
-		layout, s = time.RFC3339, m[1]+"T"+m[2]+cmp.Or(m[3], ":00")+cmp.Or(m[4], "+00")+":"+cmp.Or(m[5], "00")
+		layout = time.RFC3339
+		s = m[1] + "T" + m[2] + cmp.Or(m[3], ":00") + cmp.Or(m[4], "+00") + ":" + cmp.Or(m[5], "00")
 	}
 	t, err := time.Parse(layout, s)
 	return t, err == nil
@@ -34,7 +36,8 @@ func ParseTime(s string) (time.Time, bool) {
 // ParseStatuses replaces each status with the spelling of the library. It does not check them.
 func ParseStatuses(list []string) {
 	for i, s := range list {
-		if list[i] = strings.ToLower(strings.TrimSpace(s)); list[i] == "canceled" {
+		list[i] = strings.ToLower(strings.TrimSpace(s))
+		if list[i] == "canceled" {
 			list[i] = "cancelled"
 		}
 	}
@@ -67,7 +70,8 @@ func (f *momentFlag) Set(s string) error {
 // resolve returns the time. The flag keeps it, so that the command that continues a search selects the same jobs.
 func (f *momentFlag) resolve(now time.Time) time.Time {
 	if f.ago > 0 {
-		f.at, f.ago = now.Add(-f.ago), 0
+		f.at = now.Add(-f.ago)
+		f.ago = 0
 		f.text = f.at.UTC().Format(time.RFC3339Nano)
 	}
 	if f.text != "" && f.at.IsZero() {

@@ -21,7 +21,8 @@ func (b *Bar) Show(done float64, text string) {
 	if !b.p.ErrTTY || time.Since(b.last) < 100*time.Millisecond {
 		return
 	}
-	b.last, b.drawn = time.Now(), true
+	b.last = time.Now()
+	b.drawn = true
 	const width = 30
 	full := int(min(max(done, 0), 1) * width)
 	fmt.Fprintf(b.p.Err, "\r[%s%s] %3.0f %%  %s\x1b[K", strings.Repeat("=", full), strings.Repeat(" ", width-full), min(max(done, 0), 1)*100, text)

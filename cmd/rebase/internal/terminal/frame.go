@@ -52,7 +52,11 @@ func NewFrame(s *rebase.Stats, rates map[string]database.Rates, atLeast bool) *F
 		if !ok {
 			t.taskNotes = notesOf(new(rebase.TaskStats))
 		}
-		t.Task, t.Enqueued, t.Succeeded, t.Failed, t.jobless = task, r.Enqueued, r.Succeeded, r.Failed, false
+		t.Task = task
+		t.Enqueued = r.Enqueued
+		t.Succeeded = r.Succeeded
+		t.Failed = r.Failed
+		t.jobless = false
 		byTask[task] = t
 	}
 	fr := &Frame{At: s.At.UTC(), Tasks: []frameRecord{}, Workers: len(s.Workers), DeadLetters: s.DeadLetters, AtLeast: atLeast,
@@ -116,7 +120,9 @@ func (p *Printer) picture(fr *Frame) string {
 
 // lines formats a frame for a file or a pipe.
 func (p *Printer) lines(fr *Frame) {
-	at, rates, dead := fr.At.Format(time.RFC3339), more(fr.AtLeast), more(fr.DeadLetters >= rebase.StatsCap)
+	at := fr.At.Format(time.RFC3339)
+	rates := more(fr.AtLeast)
+	dead := more(fr.DeadLetters >= rebase.StatsCap)
 	if len(fr.Tasks) == 0 {
 		fmt.Fprintf(p.Out, "%s workers=%d dead=%d%s tasks=0\n", at, fr.Workers, fr.DeadLetters, dead)
 	}

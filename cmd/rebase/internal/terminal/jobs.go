@@ -300,7 +300,8 @@ func (p *Printer) PrintExamples(jobs []*rebase.Job, total int, l Listing) {
 		return
 	}
 	streams := p.Streams
-	streams.Out, streams.OutTTY = p.Err, p.ErrTTY
+	streams.Out = p.Err
+	streams.OutTTY = p.ErrTTY
 	stderr := NewPrinter(streams)
 	t := stderr.JobTable(l)
 	for _, j := range jobs {

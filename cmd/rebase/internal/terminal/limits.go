@@ -14,9 +14,11 @@ import (
 
 // PrintLimits prints the limits of a task and its lanes or, if lane is not "", of that lane. It reports whether it has printed any.
 func (p *Printer) PrintLimits(t *rebase.TaskStats, lane string) (some bool, err error) {
-	set, all := t.Limits, inForce(t)
+	set := t.Limits
+	all := inForce(t)
 	if lane != "" {
-		set, all = ofLane(set, lane), inForceFor(t, lane)
+		set = ofLane(set, lane)
+		all = inForceFor(t, lane)
 	}
 	if p.JSON {
 		return true, p.PrintJSON(struct {
@@ -104,7 +106,8 @@ func inForce(t *rebase.TaskStats) []rebase.Limits {
 // inForceFor returns the limits that apply now to a lane or, if it is "", to the task. The rate that the workers declare is the first
 // one, unless another rate overrides it.
 func inForceFor(t *rebase.TaskStats, lane string) []rebase.Limits {
-	set, rate := ofLane(t.Limits, lane), t.Rate
+	set := ofLane(t.Limits, lane)
+	rate := t.Rate
 	if lane != "" {
 		rate = t.LaneRate
 	}

@@ -37,7 +37,9 @@ func (p *Printer) PrintNodes(nodes []NodeRecord) error {
 			}
 			continue
 		}
-		address, up, left := "", cell{}, ""
+		address := ""
+		up := cell{}
+		left := ""
 		if n.Address != nil {
 			address = Clean(*n.Address)
 		}

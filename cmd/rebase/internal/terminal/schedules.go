@@ -20,7 +20,9 @@ func (t *Table) Schedule(s *rebase.ScheduleState, now time.Time) error {
 	if t.p.JSON {
 		return t.p.PrintJSON(scheduleOf(s))
 	}
-	next, last, from := "", "never", "run time"
+	next := ""
+	last := "never"
+	from := "run time"
 	if !s.NextRunAt.IsZero() {
 		next = Since(now, s.NextRunAt)
 	}
@@ -46,10 +48,12 @@ func slotsOf(s *rebase.ScheduleState) string {
 	if s.Every == 0 {
 		return Clean(s.Cron)
 	}
-	text, left := "every ", s.Every
+	text := "every "
+	left := s.Every
 	for _, name := range []string{"d", "h", "min", "s"} {
 		if n := left / periods[name]; n > 0 {
-			text, left = text+fmt.Sprintf("%d%c", n, name[0]), left%periods[name]
+			text += fmt.Sprintf("%d%c", n, name[0])
+			left = left % periods[name]
 		}
 	}
 	return text

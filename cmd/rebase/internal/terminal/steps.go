@@ -54,7 +54,9 @@ func (p *Printer) steps(x *rebase.Explanation) {
 	fmt.Fprintf(p.Out, "\n%s\n", p.paint(bold, "steps"))
 	t := p.table("  KIND", "NAME", "STATE", "AT", "DEADLINE?", "VALUE")
 	for _, s := range all {
-		state, deadline, value := cell{strings.ReplaceAll(string(s.State), "_", " "), green}, "", Clean(string(s.Value))
+		state := cell{strings.ReplaceAll(string(s.State), "_", " "), green}
+		deadline := ""
+		value := Clean(string(s.Value))
 		switch {
 		case s.Kind == rebase.KindSignal:
 			state = cell{"not received", yellow}

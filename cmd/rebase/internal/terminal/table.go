@@ -73,7 +73,8 @@ func (t *Table) add(values ...any) {
 
 // addToList appends a row of a listing that may be long.
 func (t *Table) addToList(values ...any) {
-	if t.add(values...); len(t.rows) == 200 {
+	t.add(values...)
+	if len(t.rows) == 200 {
 		t.Flush()
 	}
 }
@@ -88,7 +89,8 @@ func (t *Table) flush(w io.Writer) {
 	heads := make([]cell, len(t.heads))
 	for i, h := range t.heads {
 		if t.hidden(i) && slices.ContainsFunc(t.rows, func(row []cell) bool { return row[i].text != "" }) {
-			t.heads[i], t.begun = strings.TrimSuffix(h, "?"), false
+			t.heads[i] = strings.TrimSuffix(h, "?")
+			t.begun = false
 		}
 		heads[i] = cell{strings.Trim(h, ">?"), bold}
 	}
@@ -104,14 +106,16 @@ func (t *Table) flush(w io.Writer) {
 	for _, row := range rows {
 		fmt.Fprintln(w, t.line(row))
 	}
-	t.begun, t.rows = true, t.rows[:0]
+	t.begun = true
+	t.rows = t.rows[:0]
 }
 
 func (t *Table) hidden(column int) bool { return strings.HasSuffix(t.heads[column], "?") }
 
 func (t *Table) line(row []cell) string {
 	var b strings.Builder
-	at, last := 0, len(row)-1
+	at := 0
+	last := len(row) - 1
 	for last > 0 && row[last].text == "" {
 		last-- // do not print spaces at the end of a line
 	}

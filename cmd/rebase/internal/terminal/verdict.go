@@ -52,7 +52,8 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 }
 
 func actionOf(f *health.Finding) []string {
-	job, lane := fmt.Sprint(f.Job), option("lane", f.Lane)
+	job := fmt.Sprint(f.Job)
+	lane := option("lane", f.Lane)
 	switch f.Action {
 	case health.RetryJob:
 		return []string{command("retry", job)}
@@ -110,7 +111,8 @@ func kindsCell(r *health.Report, task string) (c cell) {
 	named := []health.Kind{health.KindTaskPaused, health.KindNoWorker, health.KindUnserved, health.KindSequenceBlocked}
 	for _, f := range r.Findings {
 		if f.Task == task && !slices.Contains(named, f.Kind) {
-			c, named = c.and(cell{strings.ReplaceAll(string(f.Kind), "-", " "), levelStyles[f.Level]}), append(named, f.Kind)
+			c = c.and(cell{strings.ReplaceAll(string(f.Kind), "-", " "), levelStyles[f.Level]})
+			named = append(named, f.Kind)
 		}
 	}
 	return c

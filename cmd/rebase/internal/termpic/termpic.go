@@ -49,7 +49,8 @@ func Render(title, text string) (string, error) {
 			columns = max(columns, line[n-1].column+width(line[n-1].text))
 		}
 	}
-	w, h := float64(columns)*cellWidth+2*margin, titleBar+len(lines)*lineHeight+2*margin-8
+	w := float64(columns)*cellWidth + 2*margin
+	h := titleBar + len(lines)*lineHeight + 2*margin - 8
 	var b strings.Builder
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%.0f" height="%d" viewBox="0 0 %.0f %d" role="img" aria-label="%s">`+"\n", w, h, w, h, html.EscapeString(title))
 	fmt.Fprintf(&b, `<rect width="100%%" height="100%%" rx="9" fill="%s"/><path d="M0 %d V9 a9 9 0 0 1 9 -9 H%.0f a9 9 0 0 1 9 9 V%d z" fill="%s"/>`+"\n", background, titleBar, w-9, titleBar, bar)
@@ -99,7 +100,8 @@ func parse(text string) (lines [][]run, err error) {
 			plain, rest, escaped := strings.Cut(line, "\x1b[")
 			if plain != "" {
 				r := look
-				r.text, r.column = plain, column
+				r.text = plain
+				r.column = column
 				runs = append(runs, r)
 				column += width(plain)
 			}
