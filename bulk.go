@@ -284,15 +284,18 @@ func (b *bulk) commit(ctx context.Context, f *listing.Filter, ids, waiters []int
 // isTaken reports whether another transaction has the row or the key of a job. The codes are lock_not_available and
 // deadlock_detected.
 func isTaken(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (isKeyTaken(err) || pgErr.Code == "55P03" || pgErr.Code == "40P01")
+	return isKeyTaken(err) || slices.Contains([]string{"55P03", "40P01"}, sqlState(err))
 }
 
 // isOfRow reports whether err is probably about a single row: a value (class 22), a constraint (class 23), or an exception
 // that a trigger raised (class P0, or RAISE with any code). Other errors probably concern all rows.
 func isOfRow(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && len(pgErr.Code) == 5 && (pgErr.Code[:2] == "22" || pgErr.Code[:2] == "23" || pgErr.Code[:2] == "P0" || pgErr.Routine == "exec_stmt_raise")
+	if !ok || len(pgErr.Code) != 5 {
+		return false
+	}
+	class := pgErr.Code[:2]
+	return class == "22" || class == "23" || class == "P0" || pgErr.Routine == "exec_stmt_raise"
 }
 
 // selected checks the filter of an operation that can change every job of the queue, and returns the jobs that exist now: an
@@ -385,8 +388,10 @@ func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err er
 	if l.FinishedBefore.IsZero() || l.FinishedBefore.After(now) {
 		l.FinishedBefore = now // otherwise the listing would reach jobs that fail again in the meantime
 	}
-	if f.Limit > 0 && (limit <= 0 || f.Limit < limit) {
-		limit = f.Limit
+	if f.Limit > 0 && limit > 0 {
+		limit = min(limit, f.Limit)
+	} else {
+		limit = max(limit, f.Limit)
 	}
 	b := &bulk{q: q, call: "redrive", changes: `j.finished_at is not null`, reopens: true, sql: redriveSQL, args: []any{int32(q.notify)}, after: q.Wake, limit: limit}
 	b.also, err = q.reopen(ctx, listing.Locked)

@@ -44,9 +44,9 @@ const maxBurst = 1_000_000
 // invalid returns why the rate cannot be used, or "".
 func (r Rate) invalid() string {
 	switch {
-	case r.Jobs < 0 || r.Jobs > math.MaxInt32 || r.Jobs == 0 && r != Rate{}:
+	case r.Jobs < 0, r.Jobs > math.MaxInt32, r.Jobs == 0 && r != Rate{}:
 		return fmt.Sprintf("Jobs %d is not between 1 and %d", r.Jobs, math.MaxInt32)
-	case r.Per != 0 && r.Per < time.Microsecond || r.Per > pg.MaxDelay:
+	case r.Per != 0 && r.Per < time.Microsecond, r.Per > pg.MaxDelay:
 		return fmt.Sprintf("Per %v is not between a microsecond and ten years", r.Per)
 	case r.Burst < 0 || r.Burst > maxBurst:
 		return fmt.Sprintf("Burst %d is not between 0 and 1,000,000", r.Burst)

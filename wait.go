@@ -68,7 +68,9 @@ func (q *Queue) Wait(ctx context.Context, id int64) (*Job, error) {
 // isTransient reports whether a statement that only reads may succeed later without a repair. A wrong password is not transient.
 func isTransient(err error) bool {
 	if code := sqlState(err); code != "" {
-		return pg.IsOutage(code) && !pg.IsPooler(err) || pg.IsLockTimeout(err) || code == "40001" // a conflict with recovery on a standby
+		outage := pg.IsOutage(code) && !pg.IsPooler(err)
+		recoveryConflict := code == "40001" // on a standby
+		return outage || recoveryConflict || pg.IsLockTimeout(err)
 	}
 	return isCut(err) || pg.IsLost(err)
 }

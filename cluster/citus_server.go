@@ -47,7 +47,10 @@ func redirect(c *pgconn.Config, p primary) {
 			fallbacks = append(fallbacks, &pgconn.FallbackConfig{Host: p.Host, Port: p.Port, TLSConfig: forHost(f.TLSConfig, c.Host, p.Host)})
 		}
 	}
-	c.Host, c.Port, c.TLSConfig, c.Fallbacks = p.Host, p.Port, forHost(c.TLSConfig, c.Host, p.Host), fallbacks
+	c.TLSConfig = forHost(c.TLSConfig, c.Host, p.Host)
+	c.Host = p.Host
+	c.Port = p.Port
+	c.Fallbacks = fallbacks
 }
 
 // forHost expects the certificate of the new host, unless the user has chosen another name than that of the old one.

@@ -78,7 +78,8 @@ type confirmPage struct {
 
 // selected returns the selection of a confirm address: the chosen jobs, or the query in "of".
 func selected(q url.Values) (url.Values, error) {
-	if q.Get("which") != "all" && (q.Get("which") == "picked" || q.Get("of") == "") {
+	picked := q.Get("which") == "picked" || q.Get("of") == ""
+	if picked && q.Get("which") != "all" {
 		if len(q["id"]) == 0 {
 			return nil, &rebase.PayloadError{Field: "selection", Reason: "no job is selected"}
 		}
@@ -231,7 +232,8 @@ func (p *confirmPage) address(v *view, q url.Values) {
 		return selection.Link("confirm", a)
 	}
 	p.Action = to(q)
-	if (p.N > len(p.Jobs) || p.Least) && !q.Has("family") { // the first jobs of a family could be children without their parent
+	hasMore := p.N > len(p.Jobs) || p.Least
+	if hasMore && !q.Has("family") { // the first jobs of a family could be children without their parent
 		p.Ten = to(shown)
 	}
 	if len(p.statuses) == 1 && p.statuses[0] != "" && p.statuses[0] != rebase.StatusCancelled {

@@ -60,7 +60,8 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	if err := optional(ctx, v.complete(ctx, p, &f)); err != nil {
 		return page{}, err
 	}
-	p.Of, p.Heading = q.Encode(), p.heading(&f, q)
+	p.Of = q.Encode()
+	p.Heading = p.heading(&f, q)
 	if f.Cursor != "" {
 		p.Newest = selection.Link("jobs", q)
 	}
@@ -112,7 +113,8 @@ func (v *view) list(ctx context.Context, s *selection.Found, f selection.Selecti
 	first, cancel := context.WithTimeout(ctx, v.glance)
 	defer cancel()
 	err := v.Search(first, s, f, pageSize)
-	if len(s.Jobs) == 0 && (selection.TimedOut(first, err) || !s.Back.IsZero()) {
+	endedEarly := selection.TimedOut(first, err) || !s.Back.IsZero()
+	if len(s.Jobs) == 0 && endedEarly {
 		f.Cursor = cmp.Or(s.Next, f.Cursor)
 		s.Next = ""
 		s.Back = time.Time{}

@@ -35,7 +35,8 @@ func (v *view) schedules(ctx context.Context) (page, error) {
 			s.Error = v.Rejection(s.Error)
 			p.Halted = append(p.Halted, s)
 		}
-		if !s.NextRunAt.IsZero() && (next.IsZero() || s.NextRunAt.Before(next)) {
+		earliest := next.IsZero() || s.NextRunAt.Before(next)
+		if earliest && !s.NextRunAt.IsZero() {
 			next = s.NextRunAt
 		}
 		if s.ID == v.Query.Get("delete") && v.Operator != "" {

@@ -70,6 +70,7 @@ func (b *board) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if b.Operator != nil {
 		v.Operator = b.Options.Operator(r)
 	}
+	reads := r.Method == http.MethodGet || r.Method == http.MethodHead
 	switch {
 	case strings.Contains(v.Screen, "/"): // the links of a page would lead to the wrong place
 		http.NotFound(w, r)
@@ -77,7 +78,7 @@ func (b *board) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case v.Screen == "style.css":
 		serveStyle(w, r)
 		return
-	case v.Screen == "verdict.json" && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+	case v.Screen == "verdict.json" && reads:
 		v.writeVerdict(w)
 		return
 	case !storable(v.Query):

@@ -66,7 +66,8 @@ func (c *ClusterCollector) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(nodeUpDesc, prometheus.GaugeValue, number(s.Err == nil), s.Name)
 		}
 		ch <- prometheus.MustNewConstMetric(problemDesc, prometheus.GaugeValue, number(s.Problem() != ""), s.Name, string(s.State))
-		if (s.State == cluster.Drained || s.State == cluster.Removed) && s.Left >= 0 {
+		leaving := s.State == cluster.Drained || s.State == cluster.Removed
+		if leaving && s.Left >= 0 {
 			ch <- prometheus.MustNewConstMetric(leftDesc, prometheus.GaugeValue, float64(s.Left), s.Name)
 		}
 	}

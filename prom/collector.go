@@ -202,7 +202,8 @@ func (t *taskState) holds() (n int) {
 // stopped returns the number of pauses and holds.
 func (t *taskState) stopped() (n int) {
 	for _, l := range t.Limits {
-		if l.Paused || l.Slots == 0 && l.Rate.Jobs == 0 || held.MatchString(l.Reason) {
+		onlyHolds := l.Slots == 0 && l.Rate.Jobs == 0
+		if l.Paused || onlyHolds || held.MatchString(l.Reason) {
 			n++
 		}
 	}
@@ -294,7 +295,8 @@ func (c *Collector) askLocked() {
 	if failed {
 		c.log.Info("rebase: reading the queue's metrics works again")
 	}
-	c.last.stats, c.last.tasks = stats, c.completeLocked(stats)
+	c.last.tasks = c.completeLocked(stats)
+	c.last.stats = stats
 	c.last.verdict = c.judge(ctx, stats, earlier)
 }
 

@@ -90,7 +90,8 @@ var taskLabel = []string{"task"}
 // checkBuckets panics on invalid buckets. Otherwise the first handler would panic.
 func checkBuckets(buckets []float64) {
 	for i, b := range buckets {
-		if math.IsNaN(b) || i > 0 && b <= buckets[i-1] {
+		unordered := i > 0 && b <= buckets[i-1]
+		if math.IsNaN(b) || unordered {
 			panic(fmt.Sprintf("prom: New: Buckets[%d] = %v is not greater than the previous bound: %v", i, b, buckets))
 		}
 	}

@@ -35,7 +35,8 @@ type verdict struct {
 // judge returns the earlier verdict if it is young, and otherwise a new one. A check that fails counts as incomplete.
 func (c *Collector) judge(ctx context.Context, s *rebase.Stats, earlier *verdict) *verdict {
 	q, ok := c.source.(*rebase.Queue)
-	if !ok || earlier != nil && c.maxAge >= 0 && time.Since(earlier.at) < verdictAge {
+	young := earlier != nil && c.maxAge >= 0 && time.Since(earlier.at) < verdictAge
+	if !ok || young {
 		return earlier
 	}
 	report, err := health.Check(ctx, health.Operator(q), s)

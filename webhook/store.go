@@ -92,7 +92,9 @@ func (s static) Endpoints(_ context.Context, _ pgx.Tx, event string) iter.Seq2[E
 			}
 		}
 		for _, id := range slices.Sorted(maps.Keys(s)) {
-			if e := s[id]; (event == "" || e.subscribes(patterns)) && !yield(e.state(id), nil) {
+			e := s[id]
+			selected := event == "" || e.subscribes(patterns)
+			if selected && !yield(e.state(id), nil) {
 				return
 			}
 		}

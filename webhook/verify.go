@@ -180,7 +180,8 @@ func (v *Verifier) checkTime(at time.Time) error {
 func single(header http.Header, name string) (string, error) {
 	values := header.Values(name)
 	switch {
-	case len(values) == 0 || len(values) == 1 && values[0] == "":
+	case len(values) == 0, len(values) == 1 && values[0] == "":
+
 		return "", &VerifyError{Field: name, Err: ErrMissingHeader}
 	case len(values) > 1:
 		return "", &VerifyError{Field: name, Err: ErrBadHeader, Detail: fmt.Sprintf("given %d times", len(values))}

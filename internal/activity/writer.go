@@ -61,7 +61,8 @@ func (w *Writer) Add(list []*dispatch.Attempt) {
 	var part Sum // of neighbours with the same task
 	for i, a := range list {
 		part.count(a)
-		if part.Runs > 0 && (i+1 == len(list) || list[i+1].Task != a.Task) {
+		lastOfTask := i+1 == len(list) || list[i+1].Task != a.Task
+		if lastOfTask && part.Runs > 0 {
 			k := key{a.Task, now.Unix() / 60}
 			part.Add(w.sums[k])
 			w.sums[k] = part

@@ -39,7 +39,9 @@ func periodAt(loc *time.Location, m int64) period {
 	for p.to <= m {
 		off, to := zoneAt(loc, p.to)
 		if off != p.off { // otherwise only the zone's abbreviation or the year has changed
-			p.from, p.off, p.high = p.to, off, p.to+p.off
+			p.from = p.to
+			p.high = p.to + p.off // by the offset that ends here
+			p.off = off
 		}
 		p.to = to
 	}

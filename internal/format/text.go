@@ -41,7 +41,10 @@ func unsafe(r rune) bool {
 	case unicode.IsControl(r), r == 0x061c, r == 0x200b, r == 0x200e, r == 0x200f, r == 0x2060, r == 0xfeff:
 		return true
 	}
-	return r >= 0x202a && r <= 0x202e || r >= 0x2066 && r <= 0x2069 || r == 0x2028 || r == 0x2029
+	embedsDirection := r >= 0x202a && r <= 0x202e
+	isolatesDirection := r >= 0x2066 && r <= 0x2069
+	separatesLines := r == 0x2028 || r == 0x2029
+	return embedsDirection || isolatesDirection || separatesLines
 }
 
 // Short cuts a text to n characters.

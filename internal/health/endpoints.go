@@ -56,7 +56,8 @@ limit $4`
 
 func (st *state) endpoints(ctx context.Context) (list []Finding, _ error) {
 	t := st.task(webhook.Task)
-	if t.Paused || t.Retrying == 0 && !t.Capped {
+	mayRetry := t.Retrying != 0 || t.Capped
+	if t.Paused || !mayRetry {
 		return nil, nil
 	}
 	endpoints, err := rows[failing](ctx, st, failingSQL(st.access), t.Task, rebase.StatsCap, 2*examinedLanes, shown)

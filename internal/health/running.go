@@ -94,7 +94,11 @@ func (st *state) hung(ctx context.Context) (list []Finding, _ error) {
 			Next: "Find out what the handlers wait for. Then restart the jobs, or their worker. A handler that needs this long should call SetProgress."}
 		w := st.worker(q.Worker)
 		full := count[[3]string{w.ID}] >= w.Concurrency
-		switch i := slices.IndexFunc(starved, func(t rebase.TaskStats) bool { return t.Task == q.Task || full && slices.Contains(w.Tasks, t.Task) }); {
+		starves := func(t rebase.TaskStats) bool {
+			needsWorker := full && slices.Contains(w.Tasks, t.Task)
+			return t.Task == q.Task || needsWorker
+		}
+		switch i := slices.IndexFunc(starved, starves); {
 		case i >= 0:
 			f.Rest = fmt.Sprintf(". No slot is free for %s, of which %s, the oldest for %s.", starved[i].Task, waiting(starved[i]), format.Age(starved[i].OldestReady))
 		case q.LaneLimit > 0 && count[[3]string{"", q.Task, q.Lane}] >= q.LaneLimit:
@@ -130,7 +134,9 @@ func (st *state) starved(all []quiet, count jam) (tasks []rebase.TaskStats) {
 		limited := slices.ContainsFunc(t.Limits, func(l rebase.Limits) bool {
 			return l.Lane == "" && l.Slots > 0 && count[[3]string{"", t.Task}] >= l.Slots
 		})
-		if t.OldestReady >= patient && t.Workers > 0 && !t.Paused && (!free || limited) {
+		waits := t.OldestReady >= patient && t.Workers > 0 && !t.Paused
+		lacksSlot := !free || limited
+		if waits && lacksSlot {
 			tasks = append(tasks, t)
 			st.explained[t.Task] = true
 		}

@@ -32,7 +32,14 @@ func (st *state) notifications(context.Context) ([]Finding, error) {
 // snapshot reports a session that keeps vacuum from removing rows.
 func (st *state) snapshot(context.Context) ([]Finding, error) {
 	h := st.Horizon
-	if h == nil || h.Since.IsZero() && h.XIDs < 1_000_000 || !h.Since.IsZero() && st.At.Sub(h.Since) < 2*behind {
+	if h == nil {
+		return nil, nil
+	}
+	old := h.XIDs >= 1_000_000
+	if !h.Since.IsZero() {
+		old = st.At.Sub(h.Since) >= 2*behind
+	}
+	if !old {
 		return nil, nil
 	}
 	f := Finding{

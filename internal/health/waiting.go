@@ -126,6 +126,7 @@ func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
 		Text: t.Task + " is behind: ", Strong: waiting(t), Rest: ", the oldest for " + format.Age(waits) + ". ",
 		Next: "Start more workers, or raise their Concurrency.",
 	}
+	claimable := x.Reason == rebase.ReasonWaiting || x.Reason == rebase.ReasonReaped
 	switch {
 	case x.Reason == rebase.ReasonLocked:
 		f.Kind = KindLocked
@@ -145,7 +146,7 @@ func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
 		f.Short = t.Task + " is at its limit"
 		f.Rest += fmt.Sprintf("The task is at its limit of %s, which was set at run time.", format.Plural(busy, "job"))
 		f.Next = "If the task should be faster, raise or remove its limit."
-	case busy == 0 && waits >= stalled && (x.Reason == rebase.ReasonWaiting || x.Reason == rebase.ReasonReaped):
+	case claimable && busy == 0 && waits >= stalled:
 		f.Kind = KindStalled
 		f.Level = Act
 		f.Short = "workers start no jobs of " + t.Task

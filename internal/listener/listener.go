@@ -341,7 +341,8 @@ func (l *Listener) deaf(err error) (heard bool) {
 		l.deafSince = time.Now()
 	}
 	// A connection that broke is usually replaced within a moment, and an outage of the database has its own message.
-	say := !l.failureLogged && !away && (useless || time.Since(l.deafSince) > deafPatience)
+	lasting := useless || time.Since(l.deafSince) > deafPatience
+	say := lasting && !l.failureLogged && !away
 	l.listening = false
 	l.failureLogged = l.failureLogged || say
 	l.ping = ping{}

@@ -67,7 +67,8 @@ func (l *Listener) give(o *order) {
 func (l *Listener) answer(o *order, had bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.order == nil || o != nil && l.order != o {
+	superseded := o != nil && l.order != o
+	if l.order == nil || superseded {
 		return false
 	}
 	if l.order.reply != nil {

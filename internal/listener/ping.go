@@ -85,7 +85,8 @@ func (l *Listener) Statements() (st []pg.Statement, held bool) {
 	p := &l.ping
 	now := time.Now()
 	p.sending = ""
-	if p.nonce == "" || p.open() || !l.listening && !p.sent.IsZero() { // the time to wait for an open ping must not start again
+	failedBefore := !l.listening && !p.sent.IsZero()
+	if p.nonce == "" || p.open() || failedBefore { // the time to wait for an open ping must not start again
 		return nil, false
 	}
 	if !p.sent.IsZero() && now.Sub(p.other) < l.Lease.Period() && now.Sub(p.sent) < ownPing {

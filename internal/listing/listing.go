@@ -183,7 +183,8 @@ func (s *scan[T]) next(ctx context.Context) ([]Row[T], error) {
 	if !s.done {
 		last := page[len(page)-1]
 		s.place = *last.Place
-		s.done = len(page) < s.Size && !last.ends || s.filter.passed(s.walk, last.created)
+		exhausted := len(page) < s.Size && !last.ends
+		s.done = exhausted || s.filter.passed(s.walk, last.created)
 	}
 	return page, err
 }

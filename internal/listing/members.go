@@ -62,12 +62,13 @@ func (f *Filter) members(ctx context.Context, pool pg.Pool) ([]int64, error) {
 		return f.named(ctx, pool)
 	}
 	sql := sequenceSQL
-	if f.Unfinished || f.Status != "" && f.Status != "succeeded" && f.Status != "cancelled" {
+	if f.Unfinished || slices.Contains([]string{"pending", "running", "failed"}, f.Status) {
 		sql += placedSQL
 	}
 	ids, err := readIDs(ctx, pool, sql, f.Sequence)
 	slices.Sort(ids)
-	if err != nil || f.IDs == nil && f.Parent == 0 && f.Family == 0 {
+	onlySequence := f.IDs == nil && f.Parent == 0 && f.Family == 0
+	if err != nil || onlySequence {
 		return ids, err
 	}
 	named, err := f.named(ctx, pool)
@@ -145,7 +146,9 @@ func (s *scan[T]) sortMembers(ctx context.Context) (err error) {
 		s.partial = len(s.ids) == backlogPart
 		return err
 	}
-	if (down || s.walk.order == byID) && f.IDs == nil && f.Family == 0 && f.Sequence == "" {
+	inOrderOfIDs := down || s.walk.order == byID
+	onlyParent := f.IDs == nil && f.Family == 0 && f.Sequence == ""
+	if inOrderOfIDs && onlyParent {
 		sql := nextChildrenSQL
 		size := max(s.Size, 2*memberPage)
 		if down {

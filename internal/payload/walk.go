@@ -130,7 +130,8 @@ func (w *valueWalk) fields(v reflect.Value, depth int) string {
 			t = t.Elem()
 		}
 		embedded := f.Anonymous && t.Kind() == reflect.Struct
-		if tag == "-" || !f.IsExported() && !embedded {
+		visible := f.IsExported() || embedded
+		if tag == "-" || !visible {
 			continue
 		}
 		var why string
@@ -163,7 +164,8 @@ func (w *valueWalk) embedded(v reflect.Value, depth int) string {
 // selfEncoded checks a value that encodes itself. For all other values, done is false. It calls the value's method once
 // more.
 func selfEncoded(v reflect.Value) (why string, done bool) {
-	if !v.CanInterface() || v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer && v.IsNil() {
+	nilPointer := v.Kind() == reflect.Pointer && v.IsNil()
+	if !v.CanInterface() || v.Kind() == reflect.Interface || nilPointer {
 		return "", false
 	}
 	own := reflect.Indirect(v)

@@ -60,7 +60,10 @@ const PoolerAdvice = "the pooler does not keep prepared statements: set max_prep
 // on this connection of the server, or another client has prepared it. The same error of a trigger's function is not meant.
 func IsPooler(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pgErr.Where == "" && (pgErr.Code == "26000" || pgErr.Code == "42P05")
+	if !ok || pgErr.Where != "" {
+		return false
+	}
+	return pgErr.Code == "26000" || pgErr.Code == "42P05"
 }
 
 // nextStep returns the next step for an SQLSTATE.

@@ -101,5 +101,6 @@ func isAnswer(err error) bool {
 func TookTooLong(err error, took, limit time.Duration) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	canceled := ok && pgErr.Code == "57014" // query_canceled
-	return !IsUnsent(err) && (IsLost(err) || canceled) && took >= limit/2
+	interrupted := IsLost(err) || canceled
+	return interrupted && !IsUnsent(err) && took >= limit/2
 }

@@ -39,7 +39,8 @@ type ConnState struct {
 // NewReach returns a Reach for connections that have not been used. It calls back when a connection works again.
 func NewReach(log *slog.Logger, worker string, back func()) *Reach {
 	r := &Reach{log: log, worker: worker, back: back, returned: make(chan struct{})}
-	r.Claims.reach, r.Results.reach = r, r
+	r.Claims.reach = r
+	r.Results.reach = r
 	return r
 }
 
@@ -76,9 +77,12 @@ func (l *ConnState) Report(began time.Time, err error) {
 	r.mu.Lock()
 	// Behind such a pooler, rounds fail and succeed in turn. One message is enough.
 	pooler := IsPooler(err)
-	quiet := pooler && r.poolerSaid || err == nil && IsPooler(l.err)
+	poolerAgain := pooler && r.poolerSaid
+	afterPooler := err == nil && IsPooler(l.err)
+	quiet := poolerAgain || afterPooler
 	r.poolerSaid = r.poolerSaid || pooler
-	away := err != nil && (l.failed || IsUnsent(err) || !IsLost(err) || pooler)
+	lasting := l.failed || IsUnsent(err) || !IsLost(err) || pooler // one broken connection is not an outage
+	away := err != nil && lasting
 	l.stale = IsLost(err) && !l.stale && began.Before(r.reached)
 	if l.stale {
 		away = l.away
@@ -99,13 +103,16 @@ func (l *ConnState) Report(began time.Time, err error) {
 	}
 	l.away = away
 	l.failed = err != nil
-	both := r.Claims.away && r.Results.away
-	first := changed && (l.away && !both || !l.away && !(r.Claims.away || r.Results.away))
+	first := changed && r.Claims.away != r.Results.away // the first connection that is away
+	if !away {
+		first = changed && !r.Claims.away && !r.Results.away // the last one that is back
+	}
 	r.mu.Unlock()
 	if changed && err == nil {
 		r.back()
 	}
-	if (first || pooler) && !quiet {
+	news := first || pooler
+	if news && !quiet {
 		r.logChange(away || pooler, err)
 	}
 }

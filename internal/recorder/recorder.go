@@ -123,7 +123,11 @@ func (r *Recorder) next() (did bool, wait time.Duration, err error) {
 	now := time.Now()
 	r.noticeSuspend(now)
 	renew := r.Renew.Due(now)
-	if r.last == duties && !renew || r.last == renewals {
+	resultsAreNext := r.last == renewals
+	if r.last == duties {
+		resultsAreNext = !renew
+	}
+	if resultsAreNext {
 		r.last = results
 		if did, err := r.writeResults(ctx, now); did || err != nil {
 			return did, 0, err

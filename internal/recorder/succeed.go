@@ -81,7 +81,8 @@ func (r *Recorder) succeed(round *dispatch.Round) []pg.Statement {
 		round.Succeeded += rows.CommandTag().RowsAffected()
 		return rows.Err()
 	}
-	round.Free = time.Now().Before(r.free.until) || len(byClaim) > 1 && len(ids) < fewJobs*len(byClaim)
+	scattered := len(byClaim) > 1 && len(ids) < fewJobs*len(byClaim)
+	round.Free = scattered || time.Now().Before(r.free.until)
 	if round.Free {
 		return []pg.Statement{{SQL: succeedFreeSQL, Args: []any{ids, fences, ago}, Rows: count}}
 	}

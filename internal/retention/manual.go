@@ -38,7 +38,9 @@ func NewManual(ctx context.Context, pool pg.Pool, keep time.Duration, statuses [
 		return nil, err
 	}
 	m := &Manual{pool: pool, statuses: statuses, purge: purge{keep: keep, details: access.Can("select", schema.Details), awaited: access.Can("select", schema.Conditions)}}
-	m.Cautious = access.Has(schema.Details) && !m.purge.details || access.Has(schema.Conditions) && !m.purge.awaited
+	hiddenDetails := access.Has(schema.Details) && !m.purge.details
+	hiddenConditions := access.Has(schema.Conditions) && !m.purge.awaited
+	m.Cautious = hiddenDetails || hiddenConditions
 	for _, dead := range []bool{false, true} {
 		if slices.ContainsFunc(statuses, func(s string) bool { return dead == (s == "failed") }) {
 			m.halves = append(m.halves, dead)

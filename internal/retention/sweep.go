@@ -247,7 +247,8 @@ func (s *Sweep) cannotDelete(id int64, reason any) {
 // probably idle before, and the part is tried again as it is.
 func (s *Sweep) failed(ctx context.Context, began time.Time, err error) error {
 	s.Set(began.Add(time.Minute))
-	if pg.IsUnsent(err) || ctx.Err() != nil || pg.IsLost(err) && !errors.Is(err, pg.ErrGivenUp) && time.Since(began) < s.Lease.Round()/4 {
+	brokeEarly := pg.IsLost(err) && !errors.Is(err, pg.ErrGivenUp) && time.Since(began) < s.Lease.Round()/4
+	if pg.IsUnsent(err) || ctx.Err() != nil || brokeEarly {
 		return err
 	}
 	n := len(s.parts[0])

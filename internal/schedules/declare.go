@@ -39,7 +39,8 @@ func (f *Firer) tend(ctx context.Context, now time.Time) (done bool, err error) 
 		ids = f.IDs
 	}
 	left, err := f.declare(ctx, ids)
-	if all && (err == nil || pg.IsRejected(err)) {
+	answered := err == nil || pg.IsRejected(err)
+	if all && answered {
 		err = cmp.Or(f.bringBack(ctx), err)
 	}
 	f.retryAt = now.Add(time.Since(began) + fireRetry)

@@ -175,7 +175,10 @@ type look struct {
 
 // expect records that a schedule is due at a time of the database's clock. The zero time means never.
 func (l *look) expect(at time.Time) {
-	if d := max(at.Sub(l.now), 0); !at.IsZero() && (l.next < 0 || d < l.next) {
+	if at.IsZero() {
+		return
+	}
+	if d := max(at.Sub(l.now), 0); l.next < 0 || d < l.next {
 		l.next = d
 	}
 }

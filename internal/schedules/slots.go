@@ -70,7 +70,8 @@ func (f *firing) add(s *Row, p *Planned, since, now time.Time) {
 	fire = slices.DeleteFunc(fire, s.LastSlot.Equal) // it has fired; the row keeps that for longer than schedule_slots
 	f.room -= len(fire)
 	f.bytes -= len(fire) * size
-	f.more = f.more || !next.IsZero() && !next.Add(s.offset).After(now)
+	nextIsDue := !next.IsZero() && !next.Add(s.offset).After(now)
+	f.more = f.more || nextIsDue
 	var last time.Time
 	for _, slot := range fire {
 		f.slotIDs = append(f.slotIDs, s.ID)

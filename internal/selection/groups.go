@@ -73,7 +73,10 @@ func (r *Reader) Groups(ctx context.Context, task string, since time.Time) ([]*G
 	for _, g := range list {
 		total += g.Count
 	}
-	address(list, rebase.StatusFailed, since.IsZero() && (total < MaxGrouped || r.Operator == ""))
+	complete := total < MaxGrouped
+	readOnly := r.Operator == ""
+	addressable := complete || readOnly
+	address(list, rebase.StatusFailed, since.IsZero() && addressable)
 	return list, err
 }
 

@@ -25,7 +25,7 @@ func shapeOf(text string) (s shape) {
 	rest := 0
 	for i := 0; i < len(text); i++ {
 		start := i
-		for i < len(text) && (isAlphanumeric(text[i]) || i > start && joins(text[i:])) {
+		for i < len(text) && inWord(text, start, i) {
 			i++
 		}
 		if strings.ContainsAny(text[start:i], "0123456789@") {
@@ -36,13 +36,27 @@ func shapeOf(text string) (s shape) {
 	return append(s, text[rest:])
 }
 
-func isAlphanumeric(c byte) bool { return isDigit(c) || c|0x20 >= 'a' && c|0x20 <= 'z' }
+// inWord reports whether the byte at i belongs to the word that begins at start.
+func inWord(text string, start, i int) bool {
+	if isAlphanumeric(text[i]) {
+		return true
+	}
+	return i > start && joins(text[i:])
+}
+
+func isAlphanumeric(c byte) bool { return isDigit(c) || isLetter(c) }
+
+func isLetter(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
 // joins reports whether the first byte connects two parts of a word, as in a UUID, a time or an address.
 func joins(s string) bool {
-	return len(s) > 1 && isAlphanumeric(s[1]) && (strings.IndexByte("-_.+@", s[0]) >= 0 || s[0] == ':' && isDigit(s[1]))
+	if len(s) < 2 || !isAlphanumeric(s[1]) {
+		return false
+	}
+	inTime := s[0] == ':' && isDigit(s[1])
+	return inTime || strings.IndexByte("-_.+@", s[0]) >= 0
 }
 
 // isCode reports whether the word at the odd index i looks like a code: a status of HTTP or SMTP, a word that follows "status" or
@@ -53,7 +67,10 @@ func (s shape) isCode(i int) bool {
 	if strings.HasSuffix(s[i-1], "/") || strings.HasSuffix(s[i-1], "#") {
 		return false
 	}
-	if n, err := strconv.Atoi(word); err == nil && n >= 300 && n < 600 || len(word) <= 4 && !isDigit(word[0]) {
+	n, err := strconv.Atoi(word)
+	httpStatus := err == nil && n >= 300 && n < 600
+	shortName := len(word) <= 4 && !isDigit(word[0])
+	if httpStatus || shortName {
 		return true
 	}
 	return len(word) <= 8 && slices.ContainsFunc([]string{"status", "code", "error", "errno", "sqlstate", "signal"}, func(name string) bool {

@@ -18,8 +18,8 @@ func matches(j *rebase.Job, f *rebase.Filter) bool {
 		}
 	}
 	fits := func(want, have string) bool { return want == "" || want == have }
-	return fits(f.Task, j.Task) && fits(f.Lane, j.Lane) && fits(f.Sequence, j.Sequence) && fits(f.IdempotencyKey, j.IdempotencyKey) &&
-		(f.EventKey == "" || strings.HasSuffix(j.IdempotencyKey, ":"+f.EventKey)) &&
+	fitsEvent := f.EventKey == "" || strings.HasSuffix(j.IdempotencyKey, ":"+f.EventKey)
+	return fits(f.Task, j.Task) && fits(f.Lane, j.Lane) && fits(f.Sequence, j.Sequence) && fits(f.IdempotencyKey, j.IdempotencyKey) && fitsEvent &&
 		strings.Contains(j.LastError, f.ErrorContains) && bytes.Contains(j.Payload, []byte(f.PayloadContains))
 }
 

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
@@ -44,7 +45,8 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 		Status: rebase.Status(q.Get("status")), Task: q.Get("task"), Lane: q.Get("lane"), Sequence: q.Get("sequence"),
 		IdempotencyKey: q.Get("key"), EventKey: q.Get("event"), PayloadContains: q.Get("payload"), ErrorContains: q.Get("error"), Cursor: q.Get("cursor"),
 	}}
-	if f.State != "" && (f.Status != rebase.StatusPending || !slices.Contains(States, f.State)) {
+	validState := f.Status == rebase.StatusPending && slices.Contains(States, f.State)
+	if f.State != "" && !validState {
 		return f, &rebase.PayloadError{Field: "state", Reason: "want ready, retrying or scheduled, with the status pending"}
 	}
 	if f.PayloadContains != "" && !r.Texts() {
@@ -87,7 +89,9 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 			f.IDs = append(f.IDs, id)
 		}
 	}
-	if q.Get("parent") != "" && f.Parent == 0 || q.Get("family") != "" && f.Family == 0 {
+	zeroParent := q.Get("parent") != "" && f.Parent == 0
+	zeroFamily := q.Get("family") != "" && f.Family == 0
+	if zeroParent || zeroFamily {
 		f.IDs = []int64{} // there is no job 0, but a Filter ignores that id
 	}
 	return f, nil
@@ -118,7 +122,8 @@ func Command(verb string, q url.Values) string {
 // quote returns a word for a shell.
 func quote(s string) string {
 	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./:=", r)
+		letter := r < utf8.RuneSelf && isLetter(byte(r))
+		return letter || strings.ContainsRune("0123456789-_./:=", r)
 	}
 	if s != "" && strings.TrimLeftFunc(s, plain) == "" {
 		return s

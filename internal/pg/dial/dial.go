@@ -60,7 +60,8 @@ func At(pool *pgxpool.Pool, address string) func(context.Context) (*pgx.Conn, er
 	return func(ctx context.Context) (*pgx.Conn, error) {
 		parsed, err := pgxpool.ParseConfig(address) // which accepts the parameters of a pool
 		place, _, _ := strings.Cut(address, "?")
-		if err != nil || strings.Contains(address, "://") && strings.Count(place, "@") > 1 {
+		ambiguousHost := strings.Contains(address, "://") && strings.Count(place, "@") > 1
+		if err != nil || ambiguousHost {
 			return nil, ErrAddress
 		}
 		cc := parsed.ConnConfig
@@ -177,7 +178,9 @@ func Share(ctx context.Context, c *pgconn.Config, within time.Duration) {
 		}
 		return lookup(ctx, host)
 	}
-	if share := max(time.Until(end)/time.Duration(addresses+1), 500*time.Millisecond); addresses > 1 && (c.ConnectTimeout <= 0 || c.ConnectTimeout > share) {
+	share := max(time.Until(end)/time.Duration(addresses+1), 500*time.Millisecond)
+	exceedsShare := c.ConnectTimeout <= 0 || c.ConnectTimeout > share
+	if addresses > 1 && exceedsShare {
 		c.ConnectTimeout = share
 	}
 }

@@ -90,7 +90,9 @@ func (t *Tx) advise(err error, args []any) error {
 	if len(args) == 0 || v.Kind() != reflect.Struct {
 		return err
 	}
-	if _, wraps := v.Type().FieldByName("Tx"); wraps && (strings.Contains(err.Error(), "arguments, got 0") || strings.Contains(err.Error(), "no parameter $")) {
+	_, wraps := v.Type().FieldByName("Tx")
+	lacksArguments := strings.Contains(err.Error(), "arguments, got 0") || strings.Contains(err.Error(), "no parameter $")
+	if wraps && lacksArguments {
 		return fmt.Errorf("rebase: SQL: %T drops the arguments of a statement; pass tx.Tx, the *sql.Tx inside it: %w", t.tx, err)
 	}
 	return err

@@ -18,7 +18,9 @@ import (
 // RequestURL returns a copy of u that can be requested. If no request can use u, it returns nil and the reason.
 func RequestURL(u *url.URL) (requested *url.URL, reason string) {
 	name := asciiName(u.Hostname())
-	switch port, err := strconv.Atoi(u.Port()); {
+	port, err := strconv.Atoi(u.Port())
+	validPort := err == nil && port >= 1 && port <= 65535
+	switch {
 	case u.Scheme == "":
 		reason = "has no scheme"
 	case u.Scheme != "http" && u.Scheme != "https":
@@ -32,7 +34,7 @@ func RequestURL(u *url.URL) (requested *url.URL, reason string) {
 		reason = "host has a zone"
 	case !isName(name):
 		reason = fmt.Sprintf("host %.40q is not a name", u.Hostname())
-	case u.Port() != "" && (err != nil || port < 1 || port > 65535):
+	case u.Port() != "" && !validPort:
 		reason = "port is not 1 to 65535"
 	}
 	if reason != "" {

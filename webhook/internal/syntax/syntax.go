@@ -80,7 +80,12 @@ func notToken(r rune) bool {
 
 // IsControl reports whether r is a control character such as CR, LF or NUL. A tab does not count, because header values may
 // contain it.
-func IsControl(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }
+func IsControl(r rune) bool {
+	if r == '\t' {
+		return false
+	}
+	return r < ' ' || r == 0x7f
+}
 
 // Quote prepares third-party text for an error. The result has no control characters and no invalid UTF-8. It contains at
 // most 40 characters of s, because errors are stored in a column.

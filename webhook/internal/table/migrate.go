@@ -53,7 +53,10 @@ func (e *Endpoints) migratePatiently(ctx context.Context) error {
 			return migrate(ctx, tx)
 		})
 		pgErr, ok := errors.AsType[*pgconn.PgError](err)
-		if !ok || pgErr.Code != "55P03" && pgErr.Code != "40P01" { // lock_not_available, deadlock_detected
+		if !ok {
+			return err
+		}
+		if pgErr.Code != "55P03" && pgErr.Code != "40P01" { // lock_not_available, deadlock_detected
 			return err
 		}
 		select {

@@ -73,7 +73,8 @@ func (b *bulk) find(ctx context.Context, s *search, limit int, patient bool) (*f
 	f := &found{tasks: map[string]int{}, linked: s.Filter.Family != 0}
 	wanted := s.flags.Wanted()
 	// If the command takes all statuses, a job may change from one to another. For Redrive, no status means only dead letters.
-	every := b.name != "redrive" && (wanted[0] == "" || len(wanted) == len(b.statuses))
+	allStatuses := wanted[0] == "" || len(wanted) == len(b.statuses)
+	every := allStatuses && b.name != "redrive"
 	seen := map[int64]bool{} // a job that is postponed during the search appears again
 	visit := func(j *rebase.Job) error {
 		if seen[j.ID] {
@@ -150,8 +151,9 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 	}
 	parked := b.restrict(s)
 	f, err := b.find(ctx, s, flags.Limit, a.yes && !a.dryRun)
+	resumable := s.Last != nil && s.Filter.Family == 0 && database.TooLong(err)
 	switch {
-	case err != nil && (s.Last == nil || s.Filter.Family != 0 || !database.TooLong(err)):
+	case err != nil && !resumable:
 		return err
 	case a.yes && !a.dryRun:
 		err = nil // changeAll continues the search
@@ -163,7 +165,8 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 			err = a.endedEarly(s, flags.Limit-len(f.ids), err)
 		}
 	}
-	if len(f.parents) > 0 && (s.Filter.Family == 0 || b.name == "run-now") {
+	endsFamily := s.Filter.Family != 0 && b.name != "run-now"
+	if len(f.parents) > 0 && !endsFamily {
 		a.noteParents(b.change, f.parents...)
 	}
 	a.noteParked(parked)
@@ -214,7 +217,8 @@ func (b *bulk) restrict(s *search) (parked map[int64]bool) {
 			parked[j.ID] = true
 			return true
 		}
-		return !slices.Contains(b.statuses, string(j.Status)) || b.name == "run-now" && !j.RunAt.After(s.now)
+		alreadyDue := b.name == "run-now" && !j.RunAt.After(s.now)
+		return alreadyDue || !slices.Contains(b.statuses, string(j.Status))
 	}
 	return parked
 }
@@ -244,12 +248,14 @@ func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (tota
 			return total, n, errors.Join(err, refused)
 		}
 		refused = cmp.Or(refused, err)
-		if !a.yes || s.Done() || limit > 0 && n >= limit {
+		atLimit := limit > 0 && n >= limit
+		if !a.yes || s.Done() || atLimit {
 			return total, n, refused
 		}
 		place := s.Filter.Cursor
 		f, err = b.find(ctx, s, max(limit-n, 0), true)
-		if err != nil && (!database.TooLong(err) || s.Filter.Cursor == place) {
+		advanced := database.TooLong(err) && s.Filter.Cursor != place
+		if err != nil && !advanced {
 			return total, n, errors.Join(err, refused)
 		}
 	}

@@ -236,7 +236,8 @@ func (a *app) nodes(ctx context.Context, c *database.Cluster, _ []string) error 
 		if c.Citus && i > 0 { // these addresses are from the catalog, and not from the user
 			r.Address = terminal.OrNull(s.Address)
 		}
-		if (s.State == cluster.Drained || s.State == cluster.Removed) && s.Left >= 0 {
+		leaving := s.State == cluster.Drained || s.State == cluster.Removed
+		if leaving && s.Left >= 0 {
 			r.Left = &s.Left
 		}
 		if r.Problem != nil {

@@ -73,7 +73,7 @@ func (f *limitFlags) check(task string) error {
 		return input.Invalid("--burst", fmt.Sprint(f.burst), "needs --rate")
 	case f.pause && f.lane == "":
 		return errors.New("--pause needs --lane. To pause a whole task, use 'rebase pause TASK'")
-	case f.remove && (f.sets() || given("reason")):
+	case f.remove && f.sets(), f.remove && given("reason"):
 		return errors.New("--remove can't be used with a limit or a reason")
 	case given("reason") && !f.sets():
 		return input.Invalid("--reason", f.reason, "needs a limit, such as --slots or --rate")

@@ -36,7 +36,10 @@ func (e *MigrateError) Unwrap() error { return e.Err }
 // LacksSchema reports whether the database has no tables of rebase.
 func LacksSchema(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (pgErr.Code == "42P01" || pgErr.Code == "3F000" || pgErr.Code == "42883") // undefined table, schema, function
+	if !ok {
+		return false
+	}
+	return pgErr.Code == "42P01" || pgErr.Code == "3F000" || pgErr.Code == "42883" // undefined table, schema, function
 }
 
 // Forbidden returns the server's message if the role lacks a privilege, and "" for any other error.

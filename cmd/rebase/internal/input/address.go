@@ -14,7 +14,8 @@ func Address(url string, env func(string) string) (*pgxpool.Config, error) {
 	field := "--database-url"
 	address := url
 	if address == "" {
-		field, address = "DATABASE_URL", env("DATABASE_URL")
+		field = "DATABASE_URL"
+		address = env(field)
 	}
 	if address == "" {
 		return nil, &UsageError{"--database-url", "", "set it, or the environment variable DATABASE_URL"}

@@ -29,8 +29,9 @@ type Node struct {
 // Cluster returns the table of a Citus cluster, or the nodes of a cluster of plain databases. If both are empty, the target is one
 // database. It does no I/O.
 func (t Target) Cluster(env func(string) string) (table string, nodes []Node, err error) {
+	hasAddress := t.Citus != "" || t.URL != ""
 	switch listed := strings.Fields(env("REBASE_NODES")); {
-	case len(t.Nodes) > 0 && (t.Citus != "" || t.URL != ""):
+	case len(t.Nodes) > 0 && hasAddress:
 		err = errors.New("--nodes can't be used with --citus or --database-url")
 	case len(t.Nodes) > 0:
 		nodes, err = parseNodes("--nodes", t.Nodes)

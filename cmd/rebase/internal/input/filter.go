@@ -98,17 +98,19 @@ func (f *Filter) CheckChoice(args []string) error {
 		if !flag.Changed {
 			return
 		}
-		if flag.Name != "limit" && flag.Name != "cursor" || len(args) > 0 {
+		pages := flag.Name == "limit" || flag.Name == "cursor"
+		if !pages || len(args) > 0 {
 			selects = append(selects, "--"+flag.Name)
 		}
 		if value := flag.Value.String(); value == "" || value == "[]" {
 			empty = append(empty, "--"+flag.Name)
 		}
 	})
+	partial := f.Limit > 0 || f.cursor != ""
 	switch {
 	case len(empty) > 0:
 		return &UsageError{empty[0], "", "needs a value. To select jobs by other flags only, leave it out"}
-	case f.family != 0 && (f.Limit > 0 || f.cursor != ""):
+	case f.family != 0 && partial:
 		return &UsageError{"--family", fmt.Sprint(f.family), "can't be used with --limit or --cursor, which could select children without their parent"}
 	case len(args) > 0 && len(selects) > 0:
 		return &UsageError{f.cmd.Name() + ": argument", args[0], "can't be used with " + selects[0] + ". To select some of these jobs, pass their ids with --id"}
@@ -132,8 +134,9 @@ func (f *Filter) Wanted() []string {
 			all = append(slices.Clip(all), s)
 		}
 	}
+	defaultIsAll := f.Usual == nil || f.ended() || f.Newest
 	switch {
-	case slices.Contains(f.status, "all"), len(f.status) == 0 && (f.Usual == nil || f.ended() || f.Newest):
+	case slices.Contains(f.status, "all"), len(f.status) == 0 && defaultIsAll:
 		return all
 	case len(f.status) == 0:
 		return f.Usual

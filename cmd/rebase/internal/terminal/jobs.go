@@ -119,7 +119,8 @@ func recordOf(j *rebase.Job, awaits Awaits) jobRecord {
 		Meta: j.Meta, Payload: j.Payload, Parent: OrNull(j.Parent), Progress: OrNull(j.Progress), Result: j.Result,
 		Sequence: OrNull(j.Sequence), After: j.After, Parked: j.Parked(), Awaits: awaits.name(j.ID),
 	}
-	if j.RunAt.Equal(schema.LastTime) && (j.Sequence != "" || j.After != nil) {
+	hasConditions := j.Sequence != "" || j.After != nil
+	if hasConditions && j.RunAt.Equal(schema.LastTime) {
 		r.RunAt = nil // a parent keeps the time of its row, because scripts expect a time
 	}
 	for _, h := range j.History {
@@ -167,7 +168,8 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		return Instant(*t) + "  " + p.paint(dim, Since(x.At, *t))
 	}
 	runAt := at(&j.RunAt)
-	if j.Parked() || x.Awaits != nil && x.Awaits.Deadline.IsZero() {
+	waitsIndefinitely := x.Awaits != nil && x.Awaits.Deadline.IsZero()
+	if j.Parked() || waitsIndefinitely {
 		runAt = awaitsOf(x).when(j, x.At)
 	} else if j.FinishedAt != nil && j.RunAt.Equal(schema.LastTime) {
 		runAt = "" // it was cancelled while it waited

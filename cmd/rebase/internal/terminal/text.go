@@ -52,9 +52,7 @@ func Label(s string) string {
 
 // ShellWord formats an argument so that a POSIX shell reads the same text. Control characters become escapes.
 func ShellWord(s string) string {
-	if s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return r >= utf8.RuneSelf || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.,:/=+@%", r)
-	}) {
+	if s != "" && !strings.ContainsFunc(s, needsQuotes) {
 		return s
 	}
 	if Clean(s) == s {
@@ -228,3 +226,9 @@ func Counts(counts map[string]int) string {
 
 // percent formats a fraction from 0 to 1, with at most one decimal.
 func percent(x float64) string { return strconv.FormatFloat(math.Round(x*1000)/10, 'f', -1, 64) + " %" }
+
+// needsQuotes reports whether a shell may give the character a special meaning.
+func needsQuotes(r rune) bool {
+	plain := unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_.,:/=+@%", r)
+	return !plain || r >= utf8.RuneSelf
+}
