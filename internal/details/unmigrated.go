@@ -37,7 +37,7 @@ func releaseSQL(ids string) string {
 	return `
 with due as (
   update rebase.jobs t
-  set run_at = now()
+  set run_at = statement_timestamp()
   where t.id = any(array(
     select d.id
     from unnest(` + ids + `) d (id)

@@ -110,13 +110,14 @@ func (w *walk) visits(k key) bool {
 	return ofTask && ofHash
 }
 
-// stoppingSQL lists the cancelled jobs with keys whose claims are alive. It relies on jobs_pkey.
+// stoppingSQL lists the cancelled jobs with keys whose claims are alive. It relies on jobs_pkey. In the transaction of a test,
+// now() would be too early.
 const stoppingSQL = `
 select j.task, encode(j.key_hash, 'hex'), c.worker, i.id
 from rebase.claims c
 cross join lateral unnest(c.ids) i (id)
 cross join lateral (select p.task, p.key_hash, p.status, p.fence from rebase.jobs p where p.id = i.id limit 1) j
-where c.locked_until > now() and j.status = 'cancelled' and j.fence = 0 and j.key_hash is not null`
+where c.locked_until > statement_timestamp() and j.status = 'cancelled' and j.fence = 0 and j.key_hash is not null`
 
 // withoutStopping removes the free keys whose cancelled attempt may still run. The worker of that attempt makes the next job when it
 // has ended the attempt. Other sessions wait until the claim is deleted or has expired.
