@@ -71,6 +71,15 @@ jobs:
       - name: .ci/run
         if: steps.go.outputs.ok == 'true'
         run: .ci/run
+      - name: Keep the output of a run that failed
+        if: failure() || cancelled()
+        uses: actions/upload-artifact@v4
+        with:
+          name: output-go-${{ matrix.go }}-postgres-${{ matrix.postgres }}-attempt-${{ github.run_attempt }}
+          path: .ci/output/
+          include-hidden-files: true
+          if-no-files-found: ignore
+          retention-days: 90
 
   # The anchor relies on how Citus chooses a two-phase commit, so each new version in the compose file must pass these tests.
   citus:
