@@ -213,7 +213,7 @@ func TestRunCancelledWhileConnectingOrReconnecting(t *testing.T) {
 
 	proxy.BlackHole(false)
 	proxy.Cut()
-	w := far.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Second})
+	w := far.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Second, VisibilityTimeout: harness.SteadyLease.VisibilityTimeout})
 	w.Register("x", harness.Succeed, nil)
 	s = far.Start(w)
 	id := r.Enqueue("x", nil)
