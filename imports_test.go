@@ -13,12 +13,13 @@ import (
 var importLines = []string{
 	"bridge",
 	"claimer recorder listener reaper retention schedules replace activity",
-	"details listing claimer/floor",
+	"details listing claimer/floor claimer/planner",
 	"claimer/claimsql",
 	"dispatch insert",
 	"schema pg/sqltx",
-	"pg payload claimer/wakeup claimer/rejected pg/dial cron",
-	"lease loop",
+	"pg payload pg/dial cron",
+	"claimer/sleep claimer/search claimer/throttle claimer/turns claimer/wakeup claimer/rejected",
+	"lease loop claimer/stop",
 }
 
 // An engineer who reads a package needs to know only those below it.

@@ -2,101 +2,145 @@ package claimer
 
 import (
 	"encoding/json"
-	"fmt"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase/internal/claimer/claimsql"
+	"github.com/rebasejobs/rebase/internal/claimer/floor"
+	"github.com/rebasejobs/rebase/internal/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/claimer/rejected"
+	"github.com/rebasejobs/rebase/internal/claimer/stop"
+	"github.com/rebasejobs/rebase/internal/claimer/turns"
 	"github.com/rebasejobs/rebase/internal/dispatch"
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A batch is one claim statement and its result.
-type batch struct {
-	claim    *dispatch.Claim
-	ahead    bool
-	wanted   int
-	parts    []part
-	counted  bool // a claim of one task that obeys its limits
-	isolated bool // a counted claim of an isolated job
+// Each batch of a claim becomes one statement of package claimsql, with a token of its own. This file computes its parameters and
+// reads its rows.
 
-	at      time.Time        // of the claim
-	runAts  []time.Time      // of the jobs
-	broken  []error          // of rows that cannot be read
-	stop    claimsql.Stop    // set if a limit has cut a counted claim short
-	wait    time.Duration    // until the next tokens
-	resting map[string]int64 // lanes without tokens, and the microseconds until they have some
-	listed  []rejected.Job   // in place of the jobs, if the variant only lists them
+// A batch is a batch of the planner with the rows that its statement has returned.
+type batch struct {
+	*turns.Batch
+	claim *dispatch.Claim
+
+	at     time.Time                // of the claim, by the database's clock
+	runAts []time.Time              // of the jobs
+	broken []error                  // of rows that cannot be read
+	tops   map[floor.Lane]floor.Key // the highest key that was claimed from each lane
+	listed []rejected.Job           // in place of the jobs, if the variant only lists them
 }
 
-// newToken returns a random fence. It is positive and unique.
-func newToken() int64 { return rand.Int64N(1<<63-1) + 1 }
+func newBatch(b *turns.Batch) *batch {
+	token := rand.Int64N(1<<63-1) + 1 // a fence is positive
+	return &batch{Batch: b, claim: &dispatch.Claim{Token: token}}
+}
+
+// batchesOf returns the statements of a claim, and the batches that they fill.
+func (k *Claimer) batchesOf(v claimsql.Variant, c *planner.Claim) (batches []*batch, statements []pg.Statement) {
+	for _, planned := range c.Batches {
+		b := newBatch(planned)
+		batches = append(batches, b)
+		switch {
+		case b.Isolated:
+			statements = append(statements, k.countedClaim(v, b, claimsql.ClaimIsolated)...)
+		case b.Counted:
+			statements = append(statements, k.countedClaim(v, b, claimsql.ClaimCounted, k.lanesOf(b, c.FromHeads)...)...)
+		default:
+			statements = append(statements, k.plainClaim(v, b, k.lanesOf(b, c.FromHeads)))
+		}
+	}
+	return batches, statements
+}
+
+// lanesOf returns the names and the floors of a batch's lanes, as three parameters.
+func (k *Claimer) lanesOf(b *batch, fromHeads bool) []any {
+	var names []string
+	var ats []time.Time
+	var ids []int64
+	for _, p := range b.Parts {
+		for _, name := range p.Lanes {
+			from := floor.Lowest
+			if !fromHeads {
+				from = k.Floors.Start(floor.Lane{Task: p.Task.Name, Name: name})
+			}
+			names = append(names, name)
+			ats = append(ats, from.At)
+			ids = append(ids, from.ID)
+		}
+	}
+	return []any{names, ats, ids}
+}
+
+func (k *Claimer) plainClaim(v claimsql.Variant, b *batch, lanes []any) pg.Statement {
+	var tasks []string
+	var firsts, lasts, wants, shares []int32
+	var n int32
+	for _, p := range b.Parts {
+		tasks = append(tasks, p.Task.Name)
+		wants = append(wants, int32(p.Want))
+		shares = append(shares, int32(p.Share))
+		firsts = append(firsts, n+1)
+		n += int32(len(p.Lanes))
+		lasts = append(lasts, n)
+	}
+	return k.statement(v, b, claimsql.Claim, append(lanes, b.Wanted, tasks, firsts, lasts, wants, shares)...)
+}
+
+func (k *Claimer) countedClaim(v claimsql.Variant, b *batch, q *claimsql.Query, lanes ...any) []pg.Statement {
+	p := b.Parts[0]
+	t := k.d.Task(p.Task.Name)
+	v.LaneRates = k.Features().LaneRates // an operator may have set a rate of which the worker does not know yet
+	rate := 0.0
+	if v.Limits {
+		rate = t.Rate
+	}
+	args := append([]any{t.Name, b.Wanted, max(p.Queued, 1), t.LaneLimit, rate, t.Burst, t.LaneRate, t.LaneBurst}, lanes...)
+	return []pg.Statement{{SQL: claimsql.Lock, Args: []any{t.Name}}, k.statement(v, b, q, args...)}
+}
 
 // statement returns the claim statement for a batch. args are its own parameters, from $5 on.
 func (k *Claimer) statement(v claimsql.Variant, b *batch, q *claimsql.Query, args ...any) pg.Statement {
-	b.claim = &dispatch.Claim{Token: newToken()}
-	st := v.Statement(q, append([]any{b.claim.Token, k.Worker, pg.Interval(time.Duration(k.Lease)), !b.ahead}, args...)...)
-	st.Rows = func(rows pgx.Rows) error { return k.read(rows, b, v.Details) }
+	st := v.Statement(q, append([]any{b.claim.Token, k.Worker, pg.Interval(time.Duration(k.Lease)), !b.Ahead}, args...)...)
+	st.Rows = func(rows pgx.Rows) error { return b.read(rows, k.NewReader(), v.Details) }
 	if v.List {
-		st.Rows = readListed(&b.listed)
+		st.Rows = b.readListed
 	}
 	return st
 }
 
-// variant returns the changes that the schema, the worker's options and the jobs that are set aside require now.
-func (k *Claimer) variant() claimsql.Variant {
-	k.d.Lock()
-	defer k.d.Unlock()
-	v := claimsql.Variant{Options: optionsOf(k.Features()), Except: k.aside.IDs(time.Now())}
-	for _, t := range k.tasks {
-		if t.MaxAttempts != 0 {
-			v.Tasks, v.MaxAttempts = append(v.Tasks, t.Name), append(v.MaxAttempts, t.MaxAttempts)
-		}
-	}
-	return v
-}
-
-func optionsOf(f *schema.Features) claimsql.Options {
-	return claimsql.Options{Details: f.Details, Conditions: f.Conditions, Replacements: f.Replacements, Limits: f.Limits, DueIndex: f.DueIndex}
-}
-
-// round runs the statements in one transaction.
-func (k *Claimer) round(statements ...pg.Statement) error {
-	return k.session.Round(k.Base, k.Lease.Round(), statements...)
-}
+// expectedRows limits the room that is allocated for the jobs of a batch before they have arrived.
+const expectedRows = 1000
 
 // read reads jobs. A row that cannot be read does not affect the others: its job is given back after the claim is committed.
-func (k *Claimer) read(rows pgx.Rows, b *batch, details bool) error {
-	n, readJob := max(min(b.wanted, aheadRows), 1), k.NewReader()
-	columns := schema.ClaimColumnCount
+func (b *batch) read(rows pgx.Rows, readJob Reader, details bool) error {
+	jobColumns := schema.ClaimColumnCount
 	if details {
-		columns += 2
+		jobColumns += 2
 	}
-	b.claim.Attempts, b.runAts, b.broken = make([]dispatch.Attempt, 0, n), make([]time.Time, 0, n), nil
+	expected := max(min(b.Wanted, expectedRows), 1)
+	b.claim.Attempts = make([]dispatch.Attempt, 0, expected)
+	b.runAts = make([]time.Time, 0, expected)
+	b.broken = nil
 	for rows.Next() {
-		if b.counted && len(b.claim.Attempts) == 0 {
-			r := pg.NewRow(rows, columns)
-			b.parts[0].share, b.stop, b.wait = int(r.Int()), claimsql.Stop(r.Text(nil)), pg.Microseconds(new(r.Int()))
-			if raw := r.JSON(); raw != nil {
-				if err := json.Unmarshal(raw, &b.resting); err != nil {
-					return err
-				}
+		if b.Counted && len(b.claim.Attempts) == 0 {
+			if err := b.readStop(rows, jobColumns); err != nil {
+				return err
 			}
 		}
 		if rows.RawValues()[0] == nil {
 			continue // the row contains only the reason
 		}
-		b.claim.Attempts = append(b.claim.Attempts, dispatch.Attempt{Ahead: b.ahead, Claim: b.claim})
+		b.claim.Attempts = append(b.claim.Attempts, dispatch.Attempt{Ahead: b.Ahead, Claim: b.claim})
 		a := &b.claim.Attempts[len(b.claim.Attempts)-1]
 		if details && rows.RawValues()[schema.ClaimColumnCount] != nil {
 			r := pg.NewRow(rows, schema.ClaimColumnCount)
-			a.Detailed, a.Parent, a.Conditions = true, r.Int(), r.JSON()
+			a.Detailed = true
+			a.Parent = r.Int()
+			a.Conditions = r.JSON()
 		}
 		runAt, at, err := readJob(rows, a)
 		if err != nil {
@@ -110,144 +154,68 @@ func (k *Claimer) read(rows pgx.Rows, b *batch, details bool) error {
 	return rows.Err()
 }
 
-// claim sends the statements of a plan in one round.
-func (k *Claimer) claim(p *plan) error {
-	first, err := k.BeforeClaim(k.Base, k.session)
-	if err != nil {
-		return fmt.Errorf("claim: %w", err)
-	}
-	v, found := k.variant(), newFindings()
-	batches, statements := k.statements(v, p)
-	if p.probe {
-		statements = append(statements, k.probe(v, found, p.tasks)...)
-	}
-	if len(p.search) > 0 {
-		statements = append(statements, k.recent(v, found, p.search))
-	}
-	if err := k.send(batches, slices.Insert(statements, 0, first...)); err != nil {
-		return err
-	}
-	if found.replaced {
-		k.Seen()
-	}
-	k.claimed(p, batches, found)
-	return nil
-}
-
-// send sends the statements as one transaction. The dispatcher gets the jobs when the reply to the commit has arrived.
-func (k *Claimer) send(batches []*batch, statements []pg.Statement) error {
-	if len(statements) == 0 {
+// readStop reads the columns of a counted claim that follow those of the job.
+func (b *batch) readStop(rows pgx.Rows, jobColumns int) error {
+	r := pg.NewRow(rows, jobColumns)
+	b.Parts[0].Share = int(r.Int())
+	b.Reply.Stop = stop.Reason(r.Text(nil))
+	b.Reply.Tokens = pg.Microseconds(new(r.Int()))
+	raw := r.JSON()
+	if raw == nil {
 		return nil
 	}
-	claims := make([]*dispatch.Claim, len(batches))
-	for i, b := range batches {
-		claims[i] = b.claim
+	var waits map[string]int64
+	if err := json.Unmarshal(raw, &waits); err != nil {
+		return err
 	}
-	sent := time.Now()
-	k.d.Expecting(claims)
-	if err := k.round(statements...); err != nil {
-		if pg.IsLost(err) && !pg.IsUnsent(err) {
-			k.Lost(sent, claims)
-		}
-		k.d.Forget(claims)
-		return fmt.Errorf("claim: %w", err)
-	}
-	for _, b := range batches {
-		b.claim.Server = k.session.Server()
-		k.accepted(b)
-	}
-	k.d.Receive(sent, claims...)
-	for _, b := range batches {
-		for _, err := range b.broken {
-			k.Log.Error("rebase: a row can't be read and is put aside", "error", err, "worker", k.Worker)
-		}
+	b.Reply.Throttled = make(map[string]time.Duration, len(waits))
+	for lane, us := range waits {
+		b.Reply.Throttled[lane] = pg.Microseconds(&us)
 	}
 	return nil
 }
 
-// accepted removes the claimed jobs from those that are set aside.
-func (k *Claimer) accepted(b *batch) {
-	k.d.Lock()
-	defer k.d.Unlock()
-	for i := range b.claim.Attempts {
-		a := &b.claim.Attempts[i]
-		if k.aside.Len() > 0 {
-			k.aside.Claimed(a.ID, a.Task)
-		}
-		if t := k.byName[a.Task]; t != nil {
-			t.rejected = 0
+func (b *batch) readListed(rows pgx.Rows) error {
+	for rows.Next() {
+		if r := pg.NewRow(rows, 0); !r.IsNull() {
+			b.listed = append(b.listed, rejected.Job{ID: r.Int(), Task: r.Text(nil)})
 		}
 	}
+	return rows.Err()
 }
 
-// claimed updates the claimer's state after a claim, and plans the next claim or poll.
-func (k *Claimer) claimed(p *plan, batches []*batch, found *findings) {
-	k.d.Lock()
-	defer k.d.Unlock()
-	c, now := &k.claims, time.Now()
-	took := now.Sub(found.sent)
-	c.took += (took - c.took) / 5
-	n, more, backlog := 0, k.learn(found), false // first, so that a lane leaves the line if the claim could not take its jobs
-	for _, b := range batches {
-		n += len(b.claim.Attempts)
-		k.stopped(b, now)
-	}
-	for _, t := range p.tasks {
-		more = more || k.searches(t) && t.line.len() > 0 || p.isolated != nil && t.isolatedDue()
-		backlog = backlog || k.searches(t) && t.line.len() > len(found.lanes[t])
-	}
-	k.named = slices.DeleteFunc(k.named, func(t *task) bool { return t.rests() || t.line.len() == 0 && (p.isolated == nil || !t.isolated) })
-	k.search.fresh = n == 0 && more
-	c.few = n < p.room && !backlog && !k.search.fresh
-	if n > 0 {
-		k.foundJobs(now)
-		c.most.Grow(n, took, k.Lease.Round(), 10*aheadRows)
-	}
-	k.afterClaim(p, n, more, now)
-}
-
-// foundJobs adapts the pauses to a claim that has found jobs.
-func (k *Claimer) foundJobs(now time.Time) {
-	c := &k.claims
-	if k.sleep.locked || now.Sub(c.found) > awakeFor {
-		c.claimGap = claimGap
-	} else if c.few {
-		c.claimGap = min(c.claimGap+claimGap/2, longClaimGap)
-	}
-	if k.poll.timed {
-		k.rescues++
-	}
-	c.found, k.named, k.d.Alarm.Pause = now, nil, 0
-}
-
-// afterClaim plans what follows a claim of n jobs. more reports that lanes in the lines wait for a claim.
-func (k *Claimer) afterClaim(p *plan, n int, more bool, now time.Time) {
-	a, c := &k.d.Alarm, &k.claims
-	unpolled := slices.ContainsFunc(p.tasks, func(t *task) bool { return t.unpolled && !t.rests() })
-	switch {
-	case p.resumed && !unpolled:
-		k.resumed = more
-	case more || len(k.named) > 0:
-		a.ClaimAt = time.Time{}
-	case n > 0 && k.sleep.locked && (n < p.room || n == 1):
-		a.PollAt = time.Time{} // new jobs notify this worker, so a poll is enough to see what is left
-	case n > 0:
-		a.ClaimAt = time.Time{}
-	case p.named:
-		k.rest(now, true)
-	case k.sleep.fast && now.Sub(c.found) < awakeFor && k.connection() != 0:
-		a.ClaimAt = earliest(a.ClaimAt, now.Add(c.claimGap))
-	default:
-		a.PollAt = time.Time{}
+// count sets what the batch has taken from each lane. The jobs of a lane are mostly adjacent, so the maps are used once for each run.
+func (b *batch) count() {
+	jobs := b.claim.Attempts
+	b.Reply.Jobs = len(jobs)
+	b.tops = map[floor.Lane]floor.Key{}
+	for i := 0; i < len(jobs); {
+		first := i
+		lane := floor.Lane{Task: jobs[i].Task, Name: jobs[i].Lane}
+		top := b.tops[lane]
+		for ; i < len(jobs) && jobs[i].Task == lane.Task && jobs[i].Lane == lane.Name; i++ {
+			key := floor.Key{At: b.runAts[i], ID: jobs[i].ID}
+			if jobs[i].Outcome.Kind != dispatch.Broken && top.Less(key) {
+				top = key
+			}
+		}
+		b.tops[lane] = top
+		b.Took(lane.Task, lane.Name, i-first)
 	}
 }
 
-// One returns a statement that claims a single job for package rebasetest, and its claim: the next due job of the task or, if id
-// is not 0, the job with this id, even if it is not due.
-func (k *Claimer) One(task string, id int64) (*dispatch.Claim, pg.Statement) {
-	b := &batch{wanted: 1}
-	v := k.variant()
-	v.Replacements = v.Replacements && id == 0
-	st := k.statement(v, b, claimsql.ClaimOne, task, id)
-	return b.claim, st
+// advance moves the floors of the lanes that have delivered jobs. Isolated jobs are in an index of their own, which has no floors.
+func (b *batch) advance(floors *floor.Lanes) {
+	if b.Isolated {
+		return
+	}
+	for i := range b.Parts {
+		p := &b.Parts[i]
+		for name, n := range p.Taken {
+			lane := floor.Lane{Task: p.Task.Name, Name: name}
+			if top := b.tops[lane]; top != (floor.Key{}) {
+				floors.Advance(lane, top, n, p.HasMore(name), b.at)
+			}
+		}
+	}
 }

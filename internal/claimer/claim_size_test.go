@@ -60,24 +60,3 @@ func TestClaimsThatTheServerEndsGetSmaller(t *testing.T) {
 	r.Until(func() bool { return r.Count("status = 'succeeded'") == 100 }, "all have run")
 	require.NoError(t, s.Stop())
 }
-
-// A claim for a job that was once reaped takes no jobs that would have to wait alongside it.
-func TestNothingIsClaimedAheadBesideAReapedJob(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	w := r.Worker(&rebase.WorkerOptions{Concurrency: 5})
-	w.Register("x", harness.Succeed, nil)
-	o := NewOutages(w)
-	require.Equal(t, 5, o.Room(time.Millisecond, true))
-	require.Greater(t, o.Room(time.Millisecond, false), 5)
-}
-
-// A task that a poll found due, but that has no free slot any more, does not keep other tasks from being claimed.
-func TestANamedTaskWithoutRoomHidesNoOther(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	w := r.Worker(&rebase.WorkerOptions{Concurrency: 5})
-	w.Register("a", harness.Succeed, &rebase.TaskOptions{Concurrency: 1})
-	w.Register("b", harness.Succeed, nil)
-	require.Equal(t, []string{"b"}, NewOutages(w).Full())
-}

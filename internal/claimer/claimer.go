@@ -1,28 +1,26 @@
 // Package claimer claims jobs over the first of a worker's three connections.
 //
-// The claimer either claims or polls. It claims as long as claims find jobs and there is room for them. After a claim that finds
-// none, it polls: it reads which lanes have due jobs, and when the next job will be due. It then
-// claims from the named tasks, or sleeps until a notification, the next due job or the next poll.
+// It makes no decisions. Package planner chooses each step, and its comment names all states and transitions. This package sends the
+// step's statements, reads the replies, and reports them to the planner: claim.go for claims, reads.go for searches and polls.
+// sift.go finds the jobs whose claims the database rejects.
 //
-// plan.go decides when to claim and how much. search.go finds lanes, turns.go divides the room among tasks and lanes, and stop.go
-// applies the reason why a claim has stopped. limits.go and lanerates.go keep the tasks and lanes that wait for a limit.
-//
-// The claimed jobs go to the dispatcher, whose lock also guards the state of the claimer.
+// The claimed jobs go to the dispatcher, whose lock also guards the planner.
 package claimer
 
 import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
+	"math/rand/v2"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rebasejobs/rebase/internal/claimer/claimsql"
 	"github.com/rebasejobs/rebase/internal/claimer/floor"
+	"github.com/rebasejobs/rebase/internal/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/claimer/rejected"
-	"github.com/rebasejobs/rebase/internal/claimer/wakeup"
 	"github.com/rebasejobs/rebase/internal/dispatch"
 	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
@@ -45,12 +43,12 @@ type Config struct {
 	Lost func(sent time.Time, claims []*dispatch.Claim)
 	// Features returns the parts of the schema that the role can use.
 	Features func() *schema.Features
-	// Replaced returns the statement that finds enqueues that must be taken over. Seen is called if it has found one.
+	// Replaced returns the statement that finds replacements that must be applied. Seen is called if it has found one.
 	Replaced func(found *bool) []pg.Statement
 	Seen     func()
-	// BeforeClaim takes over such enqueues, and returns the statements with which the claim must begin.
+	// BeforeClaim applies such replacements, and returns the statements with which the claim must begin.
 	BeforeClaim func(context.Context, *pg.Session) ([]pg.Statement, error)
-	// Failed is called if the database refuses a claim or cannot be reached. It reports whether the claimer must end.
+	// Failed is called if the database rejects a claim or cannot be reached. It reports whether the claimer must end.
 	Failed func(error) bool
 	// Once is set for RunOnce.
 	Once bool
@@ -73,7 +71,7 @@ type Sleeper interface {
 	Unlock()
 }
 
-// A Claimer belongs to the goroutine that calls Run.
+// A Claimer belongs to the goroutine that calls Run. Other goroutines can call its exported methods.
 type Claimer struct {
 	Config
 	Floors *floor.Lanes
@@ -81,157 +79,167 @@ type Claimer struct {
 
 	d       *dispatch.Dispatcher
 	session *pg.Session
-	tasks   []*task
-	byName  map[string]*task
-	named   []*task // tasks that had due jobs at the last poll, and were not claimed from since
+	report  *loop.Timer // due when the worker's row in rebase.workers must be updated
 
-	claims       claims
-	poll         poll
-	sleep        sleep
-	calls        *wakeup.Book
-	search       searches
-	resumed      bool          // a limit allows a claim again
-	rescues      int           // claims that found jobs only because a timer for lost wake-ups expired
-	isolatedTurn int           // counts the claims of isolated jobs
-	aside        rejected.List // jobs whose claims the database rejects
-	rejections   int64
-	report       *loop.Timer
-}
+	// The dispatcher's lock guards the next three.
+	planner  *planner.Planner
+	rejected rejected.List // jobs whose claims the database rejects
+	bound    pg.Bound      // of the jobs in a claim
 
-// claims is what the claimer knows about its last claims.
-type claims struct {
-	last     time.Time     // when the last one was sent
-	found    time.Time     // when one last found something
-	probed   time.Time     // time of the last query for tasks with lanes
-	took     time.Duration // smoothed time of a claim
-	turn     int64         // counts the tasks that were served
-	few      bool          // the last one found fewer jobs than there was room for
-	claimGap time.Duration // until the next one, if the last one found few
-	most     pg.Bound      // of jobs in a claim
-}
-
-// A task is a task of the dispatcher with what the claimer knows about its jobs in the table.
-type task struct {
-	*dispatch.Task
-	limit
-	surveys
-	resting  restingLanes
-	line     line
-	turn     int64     // when a claim last reached it; the smallest goes first
-	laned    bool      // has had jobs with lanes
-	isolated bool      // an isolated job is due
-	searched time.Time // when the last search was sent
-	rejected int       // consecutive claims that the database rejected
+	redial       pg.Redial
+	lockTimeouts int            // consecutive rounds that ended by lock_timeout
+	rejections   map[string]int // consecutive claims of each task that the database has rejected
 }
 
 // New returns a claimer for the dispatcher's tasks. The duties Floors and Sweep run over results, the recorder's connection.
 // report is due when the worker's row in rebase.workers must be updated.
 func New(c Config, d *dispatch.Dispatcher, session, results *pg.Session, report *loop.Timer) *Claimer {
-	k := &Claimer{Config: c, d: d, session: session, report: report, byName: map[string]*task{}, claims: claims{claimGap: claimGap}}
+	k := &Claimer{Config: c, d: d, session: session, report: report, rejections: map[string]int{}}
+	k.planner = planner.New(planner.Config{
+		ID:           c.Worker[strings.LastIndexByte(c.Worker, '-')+1:], // the random number at the end
+		PollInterval: c.PollInterval,
+		Once:         c.Once,
+		Random:       rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
+		Rejected:     &k.rejected,
+		Worker:       workerState{k},
+	}, d)
 	k.Floors = floor.NewLanes(floor.Config{
-		Lease: c.Lease, Session: results, Lower: func() { d.Wake("") },
-		Variant: k.variant,
-		Asleep: func(until time.Time) bool {
-			d.Lock()
-			defer d.Unlock()
-			return d.Alarm.Next().After(until)
-		},
+		Lease: c.Lease, Session: results, Variant: k.variant, Lower: func() { d.Wake("") }, Asleep: k.waitsUntil,
 	}, d.Record)
 	k.Sweep = &Sweep{Timer: loop.NewTimer(d.Record, time.Time{}), config: &k.Config, session: results}
-	for _, t := range d.Tasks {
-		one := &task{Task: t}
-		k.tasks, k.byName[t.Name] = append(k.tasks, one), one
-	}
-	k.calls = wakeup.New(c.Worker[strings.LastIndexByte(c.Worker, '-')+1:], taskNames(k.tasks)) // the id ends with a random number
 	return k
 }
 
-// lockPatience is the number of consecutive claims that can end by lock_timeout (200 ms) before the worker reports it.
-// Even "skip locked" waits if the holder of a row commits between the read and the lock of that row, which happens with
-// hundreds of workers. Another session can also lock the table for a moment.
-const lockPatience = 10
-
-// Run claims until Stop is closed.
+// Run carries out the planner's steps until the worker stops.
 func (k *Claimer) Run() {
-	var again pg.Redial
-	locked := 0 // consecutive claims that ended by lock_timeout
 	for {
 		began := time.Now()
-		p, wait, stop := k.plan(began)
-		if stop {
+		switch step := k.next(began).(type) {
+		case planner.Stop:
 			return
+		case planner.Wait:
+			k.d.Alarm.Signal.Wait(max(step.Until.Sub(began), 0), k.Stop)
+		case planner.Lock:
+			k.lock(step)
+		case planner.Unlock:
+			k.Sleeper.Unlock()
+		default:
+			if err := k.send(step); err == nil {
+				k.succeeded(step, began)
+			} else if k.failed(step, began, err) {
+				return
+			}
 		}
-		if p == nil {
-			k.d.Alarm.Wait(wait, k.Stop)
-			continue
-		}
-		err := k.carryOut(p)
-		if err == nil {
-			k.fallAsleep()
-			k.Reach.Claims.Report(began, nil)
-			again.Reset()
-			locked = 0
-			continue
-		}
-		k.failed(p, began, err)
-		if locked++; pg.IsLockTimeout(err) && locked <= lockPatience {
-			continue
-		}
-		k.Reach.Claims.Report(began, err)
-		if k.Failed(err) {
-			return
-		}
-		k.Reach.WaitToRedial(&again, k.Stop)
 	}
 }
 
-// carryOut claims or polls as planned.
-func (k *Claimer) carryOut(p *plan) error {
-	if p.poll {
-		return k.pollLanes(p)
-	}
-	if p.searchFirst {
-		if err := k.searchFirst(p); err != nil {
-			return fmt.Errorf("claim: %w", err)
-		}
-	}
-	err := k.claim(p)
-	if err != nil && rejectsJobs(err) {
-		return sifter{k}.retry(p, err)
-	}
-	return err
-}
-
-// failed forgets what the claimer has assumed. After an error, nothing is known about the jobs in the table.
-func (k *Claimer) failed(p *plan, began time.Time, err error) {
+func (k *Claimer) next(now time.Time) planner.Step {
 	k.d.Lock()
 	defer k.d.Unlock()
-	if pg.TookTooLong(err, time.Since(began), k.Lease.Round()) {
-		k.claims.most.Shrink(max(p.room, 4)) // at least two, because one can be for an isolated job
-	}
-	k.Floors.Forget()
-	k.d.Alarm.Wake()
+	return k.planner.Next(now)
 }
 
-// DrainedLocked reports whether the last poll began when the worker held no job, and has found none that is due soon. Otherwise it
-// requests another poll. The caller holds the dispatcher's lock.
-func (k *Claimer) DrainedLocked(soon time.Duration) bool {
-	now, a := time.Now(), &k.d.Alarm
-	switch {
-	case k.retries(now):
-		return false
-	case k.allRest(now):
-		return true
-	case k.d.BusyLocked() || !a.ClaimAt.After(now) || len(k.named) > 0:
-		return false
-	case k.poll.blocked || k.resumed || slices.ContainsFunc(k.tasks, (*task).rests) || k.lanesResting() > 0:
-		return false // jobs are due, and another claim is planned
-	case !k.poll.current || !k.poll.idle:
-		a.PollBy(time.Time{})
-		a.Set()
+// send carries out a step that uses the claimer's connection. If there is no error, the planner has got the result.
+func (k *Claimer) send(step planner.Step) error {
+	switch step := step.(type) {
+	case *planner.Claim:
+		err := k.claim(step)
+		if rejectsJobs(err) {
+			return k.claimAroundRejected(step, err)
+		}
+		return err
+	case *planner.Search:
+		return k.search(step)
+	case *planner.Poll:
+		return k.poll(step)
+	case planner.Ack:
+		return k.ack(step)
+	}
+	panic(fmt.Sprintf("rebase: unknown step %T", step))
+}
+
+// round runs the statements in one transaction.
+func (k *Claimer) round(statements ...pg.Statement) error {
+	return k.session.Round(k.Base, k.Lease.Round(), statements...)
+}
+
+// succeeded records that the connection works. A search does not count, because the claim after it may fail each time.
+func (k *Claimer) succeeded(step planner.Step, began time.Time) {
+	if _, ok := step.(*planner.Search); ok {
+		return
+	}
+	k.Reach.Claims.Report(began, nil)
+	k.redial.Reset()
+	k.lockTimeouts = 0
+}
+
+// maxLockTimeouts is the number of consecutive rounds that can end by lock_timeout (200 ms) before the worker reports it.
+// Even "skip locked" waits if the holder of a row commits between the read and the lock of that row, which happens with
+// hundreds of workers. Another session can also lock the table for a moment.
+const maxLockTimeouts = 10
+
+// failed reports the error of a step, and waits before the next one. It reports whether the claimer must end.
+func (k *Claimer) failed(step planner.Step, began time.Time, err error) (end bool) {
+	k.Floors.Forget()
+	k.d.Lock()
+	if c, ok := step.(*planner.Claim); ok && pg.TookTooLong(err, time.Since(began), k.Lease.Round()) {
+		k.bound.Shrink(max(c.Room(), 4)) // at least two, because one can be for an isolated job
+	}
+	k.planner.Failed(step, time.Now())
+	k.d.Unlock()
+
+	k.lockTimeouts++
+	if pg.IsLockTimeout(err) && k.lockTimeouts <= maxLockTimeouts {
 		return false
 	}
-	return time.Until(k.poll.next) > soon
+	k.Reach.Claims.Report(began, err)
+	if k.Failed(err) {
+		return true
+	}
+	k.Reach.WaitToRedial(&k.redial, k.Stop)
+	return false
+}
+
+// lock takes the locks of a sleeping worker.
+func (k *Claimer) lock(step planner.Lock) {
+	claimDue := func() bool {
+		k.d.Lock()
+		defer k.d.Unlock()
+		return k.planner.ClaimDue(time.Now())
+	}
+	held := k.Sleeper.Connection() != 0 && k.Sleeper.Lock(k.d.Alarm.Signal, claimDue, k.Stop)
+	k.d.Lock()
+	defer k.d.Unlock()
+	k.planner.Locked(step, held, time.Now())
+}
+
+const ackSQL = `select pg_notify('` + pg.Channel + `', 'd:' || a.text) from unnest($1::text[]) a (text)`
+
+// ack sends acks. If the server rejects them, the other workers claim.
+func (k *Claimer) ack(step planner.Ack) error {
+	err := k.round(pg.Statement{SQL: ackSQL, Args: []any{step.Texts}})
+	if err != nil && !pg.IsRejected(err) {
+		return fmt.Errorf("acknowledge a wake-up: %w", err)
+	}
+	return nil
+}
+
+// variant returns the changes that the schema, the worker's options and the jobs that are set aside require now.
+func (k *Claimer) variant() claimsql.Variant {
+	k.d.Lock()
+	defer k.d.Unlock()
+	v := claimsql.Variant{Options: optionsOf(k.Features()), Except: k.rejected.IDs(time.Now())}
+	for _, t := range k.d.Tasks {
+		if t.MaxAttempts != 0 {
+			v.Tasks = append(v.Tasks, t.Name)
+			v.MaxAttempts = append(v.MaxAttempts, t.MaxAttempts)
+		}
+	}
+	return v
+}
+
+func optionsOf(f *schema.Features) claimsql.Options {
+	return claimsql.Options{Details: f.Details, Conditions: f.Conditions, Replacements: f.Replacements, Limits: f.Limits, DueIndex: f.DueIndex}
 }
 
 // Close closes the connection.

@@ -142,23 +142,3 @@ func TestIdleTasksWithARateCostNoClaims(t *testing.T) {
 		require.LessOrEqual(t, beside, 4*alone)
 	}
 }
-
-// Small claims are followed by a pause, which would limit a series of jobs to a hundred a second.
-func TestTheNextJobOfASeriesIsClaimedWithoutAPause(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	r.EnqueueMany("t", 2, inLane("a"))
-	s := harness.NewStepper(t, r.Pool, &rebase.TaskOptions{LaneConcurrency: 1}, "t")
-	holds, err := s.IdleClaim("t", 5)
-	require.NoError(t, err)
-	s.Dispatcher.Concurrency = 5
-	p := s.Claimer.NewPlanner()
-	require.False(t, p.ClaimsAfterASmallClaim())
-	s.Begin(holds[0])
-	s.Finish(holds[0], nil)
-	require.NoError(t, s.Record())
-	require.True(t, p.ClaimsAfterASmallClaim(), "the lane has room")
-	require.False(t, p.ClaimsAfterASmallClaim())
-	s.Dispatcher.Wake("t")
-	require.True(t, p.ClaimsAfterASmallClaim(), "the worker has released a parent")
-}

@@ -201,29 +201,3 @@ func TestAStragglerBelowTheFloorOfABusyLaneRunsWithinABound(t *testing.T) {
 		}
 	}
 }
-
-// A slow poll would stop the claims at each short gap in a stream of jobs.
-func TestASlowPollWaitsUntilNoJobHasComeForAsLongAsItTakes(t *testing.T) {
-	t.Parallel()
-	w := harness.NewRig(t).Worker(nil)
-	w.Register("x", harness.Succeed, nil)
-	p := NewPlanner(w)
-	p.p.Streaming(p.Now, 15*time.Millisecond)
-	require.False(t, p.Look())
-	p.Now = p.Now.Add(15 * time.Millisecond)
-	require.True(t, p.Look())
-}
-
-// A claim that becomes due during a poll makes the claimer drop the poll's result. If that happened to each slow poll, the
-// worker would find no job below a floor, and RunOnce would not return.
-func TestASlowPollThatHasWaitedIsNotInterrupted(t *testing.T) {
-	t.Parallel()
-	w := harness.NewRig(t).Worker(nil)
-	w.Register("x", harness.Succeed, nil)
-	p := NewPlanner(w)
-	p.p.Streaming(p.Now.Add(-990*time.Millisecond), time.Second)
-	require.False(t, p.Look())
-	p.Now = p.Now.Add(10 * time.Millisecond)
-	require.True(t, p.Look())
-	require.Greater(t, p.Wait(), time.Second)
-}

@@ -1,7 +1,6 @@
 package claimer_test
 
-// These tests check how often an idle worker polls. The plan of a day is computed, not waited
-// for; what really goes over the wires is counted by the long test.
+// These tests count the round trips of an idle worker, with all its duties. The tests of package planner check the times of its polls.
 
 import (
 	"context"
@@ -13,98 +12,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 const day = 24 * time.Hour
-
-// waits returns the intervals between the next n polls that find nothing.
-func waits(t *testing.T, p *Planner, n int) (all []time.Duration) {
-	t.Helper()
-	for range n {
-		require.True(t, p.Look())
-		p.Found(10)
-		all = append(all, p.Wait())
-		p.Now = p.Now.Add(p.Wait() - time.Nanosecond)
-		require.False(t, p.Look(), "a poll before its time")
-		p.Now = p.Now.Add(time.Nanosecond)
-	}
-	return all
-}
-
-const sec = time.Second
-
-// 2 s, then twice as long each time, up to 30 s: 2,883 polls a day, not 43,200.
-func TestWithoutListenLooksGetRarer(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	p := idlePlanner(r, &rebase.WorkerOptions{PollOnly: true})
-	began := p.Now
-	require.Equal(t, []time.Duration{2 * sec, 4 * sec, 8 * sec, 16 * sec, 30 * sec, 30 * sec}, waits(t, p, 6))
-	looks := 6
-	for ; !p.Now.After(began.Add(day)); looks++ {
-		waits(t, p, 1)
-	}
-	require.Equal(t, 1+2883, looks, "the first, and those of the day")
-}
-
-// The poll interval can be chosen.
-func TestThePollIntervalIsTheFirstWait(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	p := idlePlanner(r, &rebase.WorkerOptions{PollOnly: true, PollInterval: 5 * sec})
-	require.Equal(t, []time.Duration{5 * sec, 10 * sec, 20 * sec, 30 * sec}, waits(t, p, 4))
-}
-
-// An EnqueueTx of this process, whose commit the worker cannot see, starts the quick polls
-// again.
-func TestAnEnqueueInATransactionStartsQuickLooks(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	p := idlePlanner(r, &rebase.WorkerOptions{PollOnly: true})
-	waits(t, p, 6)
-	p.Expect("a")
-	p.Now = time.Now().Add(20 * time.Millisecond)
-	ms := time.Millisecond
-	require.Equal(t, []time.Duration{20 * ms, 40 * ms, 80 * ms, 160 * ms}, waits(t, p, 4))
-	p.Expect("unserved")
-	require.Equal(t, 320*ms, waits(t, p, 1)[0])
-}
-
-// Work that is found starts the quick polls again.
-func TestWorkStartsTheSeriesAnew(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	w := r.Worker(&rebase.WorkerOptions{PollOnly: true, PollInterval: 200 * time.Millisecond})
-	began := make(chan int64, 1)
-	w.Register("a", func(_ context.Context, job *rebase.Job) error { began <- job.ID; return nil }, nil)
-	r.Start(w)
-	r.Until(func() bool { return stepper.Of(w).UntilLook() > 500*time.Millisecond }, "polls become less frequent")
-	id := harness.One(t)(r.Elsewhere(rebase.Never).Enqueue(t.Context(), "a", nil, nil))
-	require.Equal(t, id, harness.Await(t, began))
-	r.Until(func() bool { d := stepper.Of(w).UntilLook(); return d > 0 && d <= 200*time.Millisecond }, "the series begins again")
-}
-
-// With a live LISTEN the worker polls every 30 s. Until no earlier transaction can still be
-// open, it polls after 50, 100 and 200 ms.
-func TestASleeperLooksEvery30Seconds(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	p := idlePlanner(r, nil)
-	p.Sleep()
-	ms := time.Millisecond
-	require.Equal(t, []time.Duration{50 * ms, 100 * ms, 200 * ms, 400 * ms}, waits(t, p, 4))
-	require.True(t, p.Look())
-	p.Found(10)
-	require.Equal(t, 800*ms, p.Wait(), "10 itself is open still")
-	p.Now = p.Now.Add(p.Wait())
-	require.True(t, p.Look())
-	p.Found(12)
-	require.Equal(t, 30*sec, p.Wait())
-}
 
 // All duties of an idle worker together are six round trips a minute, once those of
 // the start are done.
@@ -163,20 +75,4 @@ func TestAnIdleWorkerSendsLittle(t *testing.T) {
 	n := writes.Load() - before
 	t.Logf("%d in 40 s", n)
 	require.LessOrEqual(t, n, int64(6), "two polls, two renewals, one sign of life, one for the reaper")
-}
-
-// Guarantee: no wake-up is lost. A poll may have passed the task of a wake that comes before the poll ends.
-func TestAWakeDuringAPollLeadsToAClaimOfAllTasks(t *testing.T) {
-	t.Parallel()
-	w := harness.NewRig(t).Worker(nil)
-	w.Register("a", harness.Succeed, nil)
-	w.Register("b", harness.Succeed, nil)
-	require.ElementsMatch(t, []string{"a", "b"}, NewPlanner(w).WokenFor("b"))
-}
-
-// idlePlanner returns the planner of a worker with the task "a".
-func idlePlanner(r *harness.Rig, opts *rebase.WorkerOptions) *Planner {
-	w := r.Worker(opts)
-	w.Register("a", harness.Succeed, nil)
-	return NewPlanner(w)
 }

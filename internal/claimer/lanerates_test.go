@@ -182,41 +182,6 @@ func TestRunOnceWaitsForTheTokensOfALaneOnlyWhileAJobNeedsThem(t *testing.T) {
 	require.Equal(t, 6, n)
 }
 
-// Polls ignore a lane while it rests, so the claim after the rest must not be the last one.
-func TestAJobThatIsLockedWhenItsTokenComesIsTriedAgain(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	r.Hold(r.Enqueue("t", inLane("a")))
-	r.Exec(`insert into rebase.lane_buckets (task, lane, full_at) values ('t', 'a', now() + interval '1 hour')`)
-	s := harness.NewStepper(t, r.Pool, &rebase.TaskOptions{LaneRate: hourly}, "t")
-	require.NoError(t, s.ReadSchema())
-	holds, err := s.IdleClaim("t", 1)
-	require.NoError(t, err)
-	require.Empty(t, holds)
-	r.Exec(`delete from rebase.lane_buckets`)
-	wait, err := s.Claimer.ClaimAfterRests()
-	require.NoError(t, err)
-	require.LessOrEqual(t, wait, time.Second, "until the next poll")
-}
-
-// Other workers do not poll after an answer, and this one may have no free slot when the token comes.
-func TestAnAnswerNamesTheTimeAtWhichALaneHasTokensAgain(t *testing.T) {
-	t.Parallel()
-	p := plannerOfTwo(t)
-	p.p.RestLanes(1, p.Now.Add(10*time.Minute))
-	require.InDelta(t, 10, p.p.AnsweredNext().Minutes(), 1)
-}
-
-func TestPollsAreSpacedOutWhileManyLanesRest(t *testing.T) {
-	t.Parallel()
-	for lanes, polls := range map[int]bool{1: true, 1000: false} {
-		p := plannerOfTwo(t)
-		p.p.RestLanes(lanes, p.Now.Add(time.Hour))
-		p.p.WantsPoll(p.Now, 10*time.Millisecond)
-		require.Equal(t, polls, p.Look(), "%d lanes", lanes)
-	}
-}
-
 func TestIdleLanesLeaveNoRows(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

@@ -2,7 +2,6 @@ package claimer_test
 
 import (
 	"context"
-	"io"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -10,8 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/claimer"
-	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -90,38 +87,6 @@ func TestRunOnceEndsAfterTimeouts(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, ctx.Err())
 	require.Equal(t, 2, n)
-}
-
-// Nothing is claimed while the connection for results can't be had, although the one for
-// claims works: its leases could not be renewed. Claims go on when it is back.
-func TestNothingIsClaimedWhileNoLeaseCanBeRenewed(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	w := r.Worker(nil)
-	w.Register("x", harness.Succeed, nil)
-	o := NewOutages(w)
-	require.True(t, o.Claims())
-	o.Round(false, time.Now(), pg.Lost(io.EOF))
-	require.True(t, o.Claims(), "a broken connection is replaced immediately")
-	o.Round(false, time.Now(), pg.Lost(io.EOF))
-	require.False(t, o.Claims())
-	o.Round(true, time.Now(), nil)
-	require.False(t, o.Claims())
-	o.Round(false, time.Now(), nil)
-	require.True(t, o.Claims())
-}
-
-// A worker whose results are all refused doesn't go through the whole queue.
-func TestResultsThatCannotBeWrittenStopClaims(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	w := r.Worker(nil)
-	w.Register("x", harness.Succeed, nil)
-	o := NewOutages(w)
-	o.Unsaved(claimer.MaxUnsaved - 1)
-	require.True(t, o.Claims())
-	o.Unsaved(claimer.MaxUnsaved)
-	require.False(t, o.Claims())
 }
 
 // A job that another process cancels while its result is on the way is reported as cancelled,

@@ -56,13 +56,13 @@ func TestAWorkerWithoutAFreeSlotTakesNoToken(t *testing.T) {
 			d := bridge.CurrentRun(w).Dispatcher
 			d.Lock()
 			d.Task("short").Mean = time.Microsecond
-			d.Alarm.Full = false
+			d.Alarm.EndWait()
 			d.Unlock()
 			r.Q.Wake()
 			r.Until(func() bool {
 				d.Lock()
 				defer d.Unlock()
-				return d.Alarm.Full || d.Counts.Claimed > 5
+				return d.Alarm.AwaitsRoom() || d.Counts.Claimed > 5
 			}, "the worker has seen the job")
 			require.Zero(t, r.Count("task = 'rated' and runs > 0"), "claimed without a slot")
 			close(release)

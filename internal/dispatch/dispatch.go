@@ -95,7 +95,7 @@ func New(c Config, tasks []*Task) *Dispatcher {
 	d := &Dispatcher{
 		Config: c, Tasks: tasks, byName: map[string]*Task{}, held: map[int64]*Claim{}, asked: map[int64]bool{},
 		wanted: map[int64]func(){},
-		Alarm:  Alarm{Signal: loop.NewSignal()}, Record: loop.NewSignal(), Changed: loop.NewSignal(), expiry: loop.NewSignal(),
+		Alarm:  newAlarm(), Record: loop.NewSignal(), Changed: loop.NewSignal(), expiry: loop.NewSignal(),
 	}
 	for _, t := range tasks {
 		t.lanes = map[string]*lane{}
@@ -208,7 +208,7 @@ func (d *Dispatcher) Wake(task string) bool {
 	if task != "" && d.byName[task] == nil {
 		return false
 	}
-	d.Alarm.Urgent = true
+	d.Alarm.urgent = true
 	d.Alarm.Wake()
 	return true
 }
@@ -219,7 +219,7 @@ func (d *Dispatcher) Stop() {
 	defer d.Unlock()
 	d.stopping = true
 	d.release(func(*Attempt) bool { return true })
-	d.Alarm.Set()
+	d.Alarm.Signal.Set()
 	d.Record.Set()
 }
 

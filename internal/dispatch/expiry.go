@@ -110,6 +110,5 @@ func (d *Dispatcher) endIsolation(a *Attempt) {
 	}
 	a.cleared = true
 	d.isolated--
-	d.Alarm.Locked = 0
 	d.Alarm.Wake()
 }

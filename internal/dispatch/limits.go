@@ -58,12 +58,12 @@ func (t *Task) counts(a *Attempt) bool { return t.Counted || t.LaneLimit > 0 && 
 func (d *Dispatcher) free(a *Attempt) {
 	if t := a.task; t.counts(a) {
 		t.freed = append(t.freed, a.Lane)
-		d.Alarm.Set()
+		d.Alarm.Signal.Set()
 	}
 }
 
-// FreedLocked returns the lanes in which jobs that counted have ended since the last call.
-func (t *Task) FreedLocked() (lanes []string) {
+// TakeFreedLocked returns the lanes in which jobs that counted have ended since the last call.
+func (t *Task) TakeFreedLocked() (lanes []string) {
 	lanes, t.freed = t.freed, nil
 	return lanes
 }

@@ -61,7 +61,7 @@ func (d *Dispatcher) reconsider(a *Attempt) {
 func (d *Dispatcher) settle(a *Attempt) {
 	if a.state == finished {
 		d.outbox.unsaved--
-		d.Alarm.room()
+		d.Alarm.roomFreed()
 	}
 	a.state = settled
 	d.endIsolation(a)
@@ -234,7 +234,7 @@ func (d *Dispatcher) conclude(r *Round, a *Attempt, status string, now time.Time
 			a.task.holds[a.Lane] = now // later claims obey the table, in which an operator can end the hold
 		}
 		if !d.stopping {
-			d.Alarm.By(now.Add(o.Delay + time.Millisecond))
+			d.Alarm.ClaimBy(now.Add(o.Delay + time.Millisecond))
 		}
 	}
 	a.Recorded = event

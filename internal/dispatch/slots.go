@@ -44,7 +44,7 @@ func (d *Dispatcher) end(a *Attempt) {
 	t.crowded = t.crowded || t.counts(a) && (d.FreeLocked() <= 0 || t.RoomLocked() <= 0)
 	t.running--
 	d.running--
-	d.Alarm.room()
+	d.Alarm.roomFreed()
 	d.enqueue(t)
 	if t.Skipped {
 		t.Skipped = false
@@ -86,9 +86,10 @@ func (d *Dispatcher) Finish(a *Attempt, o Outcome, now time.Time) (next *Attempt
 		d.hold(a, now)
 	}
 	next = d.pick(now)
-	if next == nil || d.buffered <= d.Alarm.Low {
-		d.Alarm.Set()
+	if next == nil {
+		d.Alarm.Signal.Set()
 	}
+	d.Alarm.bufferAt(d.buffered)
 	return next, false
 }
 

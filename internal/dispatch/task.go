@@ -137,7 +137,7 @@ func (d *Dispatcher) take(t *Task) *Attempt {
 func (d *Dispatcher) unbuffer(a *Attempt) {
 	a.task.buffered--
 	d.buffered--
-	d.Alarm.room()
+	d.Alarm.roomFreed()
 }
 
 // learn updates the task's mean with the time of a handler.

@@ -26,6 +26,14 @@ func (s Signal) Set() {
 	}
 }
 
+// Clear makes the signal not set.
+func (s Signal) Clear() {
+	select {
+	case <-s:
+	default:
+	}
+}
+
 // Wait returns when the signal is set, when d has passed, or when done is closed. If d is negative, there is no time limit.
 func (s Signal) Wait(d time.Duration, done <-chan struct{}) {
 	var timeout <-chan time.Time
@@ -49,6 +57,22 @@ func Sleep(d time.Duration, done <-chan struct{}) {
 	case <-t.C:
 	case <-done:
 	}
+}
+
+// Min returns the earlier time.
+func Min(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// Max returns the later time.
+func Max(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
 }
 
 // Earlier returns the earlier time. A zero time means never.

@@ -1,22 +1,14 @@
 package claimsql
 
-import "github.com/rebasejobs/rebase/internal/schema"
+import (
+	"github.com/rebasejobs/rebase/internal/claimer/stop"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
 
 // A counted claim obeys the limits that hold over all workers: it counts the running jobs of a task, and takes the tokens of its
 // rates. Its parameters are the task ($5), the maximum number of jobs ($6), the number of lanes that share them ($7), and what the
 // code declares: the slots of a lane ($8), the rate and the burst of the task ($9, $10) and those of a lane ($11, $12). Values in
 // rebase.limits override these.
-
-// A Stop is the reason why a claim took no more jobs of a task.
-type Stop string
-
-const (
-	NoJob   Stop = "job"   // the lanes have no other job that may start
-	NoRoom  Stop = "room"  // the claim has as many jobs as the worker asked for
-	NoToken Stop = "token" // the rate of the task is used up
-	NoSlot  Stop = "slot"  // the task has as many running jobs as its limit allows
-	NoLock  Stop = "lock"  // another worker is counting
-)
 
 // Lock makes workers count for the task $1 one after the other. It is a statement of its own, because the claim must see what the
 // previous holder of the lock has committed. It does not wait, because a frozen process would stop the claims of all workers.
@@ -50,7 +42,7 @@ var ClaimIsolated = &Query{claims: true, text: func(f form) string {
 }}
 
 // counted returns a counted claim from the given lanes. Its result has at least one row. The last columns are the share of a lane,
-// the Stop if a limit has cut the claim short, the microseconds until the next tokens and, in the first row, the lanes that rest.
+// the stop.Reason if a limit has cut the claim short, the microseconds until the next tokens and, in the first row, the throttled lanes.
 func (f form) counted(index, lanes string) string {
 	return `with ` + busy + `, ` + f.allowance() + `, ` + f.lanes(lanes) + `, ` + f.take(`
     select y.ctid
@@ -145,15 +137,15 @@ func (f form) stop(index string) string {
       from lanes l
       cross join lateral (` + f.unclaimed(index) + `) y
       where l.free is distinct from 0
-      limit 1), '` + string(NoJob) + `') end as reason,
+      limit 1), '` + string(stop.NoJob) + `') end as reason,
     ` + bucket(`a`).wait(`x.tokens`) + ` as wait
   from allowance a
   cross join (select count(*) as n from c) n
   cross join lateral (
     select a.tokens - n.n as tokens, case
-      when not a.locked then '` + string(NoLock) + `'
-      when ` + whole(`a.tokens - n.n`) + ` < 1 then '` + string(NoToken) + `'
-      when a.slots <= n.n then '` + string(NoSlot) + `'
+      when not a.locked then '` + string(stop.NoLock) + `'
+      when ` + whole(`a.tokens - n.n`) + ` < 1 then '` + string(stop.NoToken) + `'
+      when a.slots <= n.n then '` + string(stop.NoSlot) + `'
       end as reason
   ) x
 )`

@@ -1,6 +1,6 @@
 package claimsql
 
-// The conditions on enqueues with Replace or Debounce that no worker has taken over yet.
+// The conditions on enqueues with Replace or Debounce that no worker has applied yet.
 
 // replacedSQL is true if the job p has such an enqueue r. The first subquery runs once for each statement, so this costs nothing while
 // there is none. The second one relies on the primary key.

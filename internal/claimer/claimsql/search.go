@@ -5,7 +5,7 @@ import "strconv"
 // These statements only read. Their results determine which lanes a worker claims from, and how long it sleeps.
 
 // Probe returns for each task of $1 whether it has jobs in lanes (unless $2 reports that this is known), whether an isolated job is
-// due outside the lanes ($3, $4), whether its claims must count, and whether a service has refused calls lately. A plain subquery
+// due outside the lanes ($3, $4), whether its claims must count, and whether a handler has returned RateLimited lately. A plain subquery
 // is one probe for each task. PostgreSQL may hash exists(), and would then read the index of all tasks.
 var Probe = &Query{text: func(f form) string {
 	limits := `false, false`

@@ -57,7 +57,8 @@ var texts sync.Map
 func (v Variant) Statement(q *Query, args ...any) pg.Statement {
 	f := form{Options: v.Options, query: q}
 	add := func(more ...any) (first parameter) {
-		first, args = parameter(len(args)+1), append(slices.Clip(args), more...)
+		first = parameter(len(args) + 1)
+		args = append(slices.Clip(args), more...)
 		return first
 	}
 	if q.claims && len(v.Tasks) > 0 && !v.List {

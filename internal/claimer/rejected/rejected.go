@@ -9,6 +9,8 @@ import (
 	"encoding/json"
 	"slices"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/loop"
 )
 
 const (
@@ -31,14 +33,14 @@ type Job struct {
 
 // A List contains the jobs that are set aside. Its zero value is empty. It does no locking.
 type List struct {
-	jobs   []Job                // in the order of their next try
-	rested map[string]time.Time // when a task last began to rest
+	jobs      []Job                // in the order of their next try
+	suspended map[string]time.Time // when a task was last suspended
 }
 
 // Len returns the number of entries.
 func (l *List) Len() int { return len(l.jobs) }
 
-// Add sets a job aside after its claim was rejected. If the list is full, the whole task rests instead. Add
+// Add sets a job aside after its claim was rejected. If the list is full, the whole task is suspended instead. Add
 // returns the entry, and whether it is new: then it is worth a line in the log.
 func (l *List) Add(j Job, now time.Time) (added Job, isNew bool) {
 	i := l.find(j.ID, j.Task)
@@ -46,7 +48,7 @@ func (l *List) Add(j Job, now time.Time) (added Job, isNew bool) {
 		j.ID = 0
 		i = l.find(0, j.Task)
 	}
-	if j.ID == 0 && l.Resting(j.Task, now) {
+	if j.ID == 0 && l.Suspended(j.Task, now) {
 		return j, false
 	}
 	if i >= 0 {
@@ -57,23 +59,23 @@ func (l *List) Add(j Job, now time.Time) (added Job, isNew bool) {
 	j.Tries++
 	at, _ := slices.BinarySearchFunc(l.jobs, j.until, func(o Job, t time.Time) int { return o.until.Compare(t) })
 	l.jobs = slices.Insert(l.jobs, at, j)
-	return j, i < 0 && (j.ID != 0 || l.newlyRests(j.Task, now))
+	return j, i < 0 && (j.ID != 0 || l.newlySuspended(j.Task, now))
 }
 
-// newlyRests reports whether the task has not rested within the last minute. A task that has more rejected jobs than
-// the list can hold rests again and again.
-func (l *List) newlyRests(task string, now time.Time) bool {
-	last := l.rested[task]
-	if l.rested == nil {
-		l.rested = map[string]time.Time{}
+// newlySuspended reports whether the task was not suspended within the last minute. A task that has more rejected jobs than
+// the list can hold is suspended again and again.
+func (l *List) newlySuspended(task string, now time.Time) bool {
+	last := l.suspended[task]
+	if l.suspended == nil {
+		l.suspended = map[string]time.Time{}
 	}
-	l.rested[task] = now
+	l.suspended[task] = now
 	return now.Sub(last) > longest
 }
 
 // Claimed removes a job that was claimed, and the entry of its task.
 func (l *List) Claimed(id int64, task string) {
-	l.jobs = slices.DeleteFunc(l.jobs, func(j Job) bool { return j.ID == id || j.ID == 0 && j.Task == task })
+	l.jobs = slices.DeleteFunc(l.jobs, func(j Job) bool { return j.is(id, task) || j.is(0, task) })
 }
 
 // Tries returns how many claims of the job were rejected.
@@ -84,8 +86,8 @@ func (l *List) Tries(id int64) int {
 	return 0
 }
 
-// Resting reports whether claims must leave out all jobs of the task.
-func (l *List) Resting(task string, now time.Time) bool {
+// Suspended reports whether claims must leave out all jobs of the task.
+func (l *List) Suspended(task string, now time.Time) bool {
 	i := l.find(0, task)
 	return i >= 0 && now.Before(l.jobs[i].until)
 }
@@ -119,18 +121,26 @@ func (l *List) Waiting(now time.Time) []Job {
 	return l.jobs[i:]
 }
 
-// Next returns the time of the next try; zero if there is none.
+// Next returns the time of the next try, or loop.Never.
 func (l *List) Next(now time.Time) time.Time {
 	if w := l.Waiting(now); len(w) > 0 {
 		return w[0].until
 	}
-	return time.Time{}
+	return loop.Never
+}
+
+// AwaitsSecondTry reports whether a job was rejected only once. The reason may have been another job that was running.
+func (l *List) AwaitsSecondTry(now time.Time) bool {
+	return slices.ContainsFunc(l.Waiting(now), func(j Job) bool { return j.Tries == 1 })
 }
 
 // MarshalJSON returns the entries, for the worker's row.
 func (l *List) MarshalJSON() ([]byte, error) { return json.Marshal(l.jobs) }
 
-// find returns the index of an entry, or -1. The task matters only for id 0.
+// find returns the index of an entry, or -1.
 func (l *List) find(id int64, task string) int {
-	return slices.IndexFunc(l.jobs, func(j Job) bool { return j.ID == id && (id != 0 || j.Task == task) })
+	return slices.IndexFunc(l.jobs, func(j Job) bool { return j.is(id, task) })
 }
+
+// is reports whether the entry is that of the job or, if id is 0, that of the task.
+func (j Job) is(id int64, task string) bool { return j.ID == id && (id != 0 || j.Task == task) }

@@ -43,13 +43,13 @@ func TestATaskRestsUntilOneOfItsJobsIsClaimed(t *testing.T) {
 	var l rejected.List
 	l.Add(rejected.Job{Task: "x", Error: "no"}, now)
 	l.Add(rejected.Job{Task: "y", Error: "no"}, now)
-	require.True(t, l.Resting("x", now))
-	require.False(t, l.Resting("z", now))
-	require.False(t, l.Resting("x", now.Add(time.Second)))
+	require.True(t, l.Suspended("x", now))
+	require.False(t, l.Suspended("z", now))
+	require.False(t, l.Suspended("x", now.Add(time.Second)))
 	require.Empty(t, l.IDs(now))
 	l.Claimed(8, "x")
-	require.False(t, l.Resting("x", now))
-	require.True(t, l.Resting("y", now))
+	require.False(t, l.Suspended("x", now))
+	require.True(t, l.Suspended("y", now))
 	require.Equal(t, "y", l.Task().Task)
 }
 
@@ -65,8 +65,8 @@ func TestATaskWithTooManyRejectedJobsRests(t *testing.T) {
 		require.Equal(t, i == 0, isNew)
 		require.Equal(t, []any{int64(0), "x", "no"}, []any{j.ID, j.Task, j.Error})
 	}
-	require.True(t, l.Resting("x", now))
-	require.False(t, l.Resting("x", now.Add(time.Second)))
+	require.True(t, l.Suspended("x", now))
+	require.False(t, l.Suspended("x", now.Add(time.Second)))
 	require.Len(t, l.IDs(now), rejected.Limit)
 	l.Claimed(2000, "x")
 	_, isNew := l.Add(rejected.Job{ID: 1000, Task: "x"}, now.Add(time.Second))

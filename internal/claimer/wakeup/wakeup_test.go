@@ -2,6 +2,7 @@ package wakeup_test
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -16,10 +17,12 @@ type fleet struct {
 	books []*wakeup.Book
 }
 
+func seeded(seed int) *rand.Rand { return rand.New(rand.NewPCG(uint64(seed), 0)) }
+
 func newFleet(t *testing.T, n int) *fleet {
 	f := &fleet{t: t}
 	for i := range n {
-		f.books = append(f.books, wakeup.New(fmt.Sprint("w", i), []string{"a", "b"}))
+		f.books = append(f.books, wakeup.New(fmt.Sprint("w", i), []string{"a", "b"}, seeded(i)))
 	}
 	return f
 }
@@ -27,7 +30,7 @@ func newFleet(t *testing.T, n int) *fleet {
 // call delivers a call, and returns the workers that claim immediately.
 func (f *fleet) call(task string) (first []int) {
 	for i, b := range f.books {
-		wait, ok := b.Call(task, len(f.books), false)
+		wait, ok := b.Wakeup(task, len(f.books), false)
 		require.True(f.t, ok)
 		require.Less(f.t, wait, wakeup.Longest)
 		if wait == 0 {
@@ -124,15 +127,15 @@ func TestANewConnectionPollsForItself(t *testing.T) {
 }
 
 func TestAPollFromBeforeAReconnectHidesNoLaterCall(t *testing.T) {
-	b := wakeup.New("w", []string{"a"})
+	b := wakeup.New("w", []string{"a"}, seeded(0))
 	for range 50 {
-		b.Call("a", 2, false)
+		b.Wakeup("a", 2, false)
 	}
 	before := b.Position()
 	b.Reset()
 	b.Polled(before, []string{"a"}, 2, 0)
 	require.False(t, b.Open())
-	b.Call("a", 2, false)
+	b.Wakeup("a", 2, false)
 	require.True(t, b.Open())
 }
 
@@ -176,21 +179,21 @@ func TestOneSlowWorkerDoesNotMakeALargeFleetPoll(t *testing.T) {
 }
 
 func TestAFullWorkerLeavesTheJobToOthers(t *testing.T) {
-	b := wakeup.New("w", []string{"a"})
-	wait, ok := b.Call("a", 1, true)
+	b := wakeup.New("w", []string{"a"}, seeded(0))
+	wait, ok := b.Wakeup("a", 1, true)
 	require.True(t, ok)
 	require.GreaterOrEqual(t, wait, wakeup.Shortest)
-	wait, _ = b.Call("a", 1, false)
+	wait, _ = b.Wakeup("a", 1, false)
 	require.Zero(t, wait, "the only worker claims immediately")
 	require.Empty(t, b.Polled(b.Position(), []string{"a"}, 1, 0), "no worker needs an answer")
-	_, ok = b.Call("unserved", 1, false)
+	_, ok = b.Wakeup("unserved", 1, false)
 	require.False(t, ok)
 }
 
 // Every session of the database can send notifications.
 func TestNonsenseIsNoAnswer(t *testing.T) {
-	b := wakeup.New("w", []string{"a"})
-	b.Call("a", 2, false)
+	b := wakeup.New("w", []string{"a"}, seeded(0))
+	b.Wakeup("a", 2, false)
 	for _, text := range []string{"", "a", "::::::", "x:y:1:w1:w2:none:a", "x:y:1:w1:w2:0:unserved", "x:y:99999999999999999999:w1:w2:0:a"} {
 		_, ok := b.Read(text)
 		require.False(t, ok, text)

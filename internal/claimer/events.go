@@ -1,0 +1,69 @@
+package claimer
+
+import "time"
+
+// The other parts of a worker reach the planner through these methods, which add the lock and the time. The planner's methods of the
+// same names describe the events. In the other direction, workerState gives the planner the state of the parts that do I/O.
+
+// Notified is called when a job of the task has become pending.
+func (k *Claimer) Notified(task string) {
+	k.d.Lock()
+	defer k.d.Unlock()
+	k.planner.Notified(task, time.Now())
+}
+
+// Answered is called when a worker has sent an ack.
+func (k *Claimer) Answered(text string) {
+	k.d.Lock()
+	defer k.d.Unlock()
+	k.planner.Acked(text, time.Now())
+}
+
+// Enqueued is called when this process has enqueued a job of the task. It reports whether this worker serves the task.
+func (k *Claimer) Enqueued(task string, notifies, committed bool) bool {
+	k.d.Lock()
+	defer k.d.Unlock()
+	return k.planner.Enqueued(task, notifies, committed, time.Now())
+}
+
+// Hearing is called when the connection for notifications works or has broken.
+func (k *Claimer) Hearing(works bool) {
+	k.d.Lock()
+	defer k.d.Unlock()
+	k.planner.Listening(works, time.Now())
+}
+
+// LimitsChanged is called when an operator has paused the task or changed its limits.
+func (k *Claimer) LimitsChanged(task string) {
+	k.d.Lock()
+	defer k.d.Unlock()
+	k.planner.LimitsChanged(task, time.Now())
+}
+
+// DrainedLocked reports whether RunOnce can end, because no job is due within soon. The caller holds the dispatcher's lock.
+func (k *Claimer) DrainedLocked(soon time.Duration) bool { return k.planner.Drained(soon, time.Now()) }
+
+// waitsUntil reports whether no claim and no poll is planned until the given time.
+func (k *Claimer) waitsUntil(t time.Time) bool {
+	k.d.Lock()
+	defer k.d.Unlock()
+	return k.planner.NextAlarm().After(t)
+}
+
+// workerState implements planner.Worker.
+type workerState struct{ k *Claimer }
+
+func (w workerState) CanRenew() bool     { return !w.k.Reach.Results.Away() }
+func (w workerState) Fleet() int         { return w.k.Workers() }
+func (w workerState) HasLimits() bool    { return w.k.Features().Limits }
+func (w workerState) HasLaneRates() bool { return w.k.Features().LaneRates }
+func (w workerState) UsesFloors() bool   { return w.k.Floors.InUse() }
+func (w workerState) RTT() time.Duration { return w.k.session.RTT() }
+func (w workerState) Bound(n int) int    { return w.k.bound.Of(n) }
+
+func (w workerState) Connection() int {
+	if w.k.Sleeper == nil {
+		return 0
+	}
+	return w.k.Sleeper.Connection()
+}

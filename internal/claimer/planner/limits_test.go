@@ -1,0 +1,92 @@
+package planner_test
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/claimer/planner"
+	"github.com/rebasejobs/rebase/internal/dispatch"
+)
+
+// findsLanes lets a sleeping worker poll, and returns its claim from the lanes of the task "a" that the poll has found.
+func (f *fixture) findsLanes(lanes ...string) *planner.Claim {
+	f.t.Helper()
+	f.pass(f.waits())
+	poll := f.poll()
+	poll.Found.Lanes["a"] = lanes
+	f.Polled(poll, f.now)
+	return f.claim()
+}
+
+// throttledLanes returns a sleeping worker with n lanes that wait for tokens.
+func throttledLanes(t *testing.T, n int, wait time.Duration) *fixture {
+	f := newFixture(t, &dispatch.Task{Name: "a", LaneRate: 1})
+	f.laned = true
+	claim := f.doze().findsLanes("0")
+	claim.Batches[0].Reply.Throttled = map[string]time.Duration{}
+	for i := range n {
+		claim.Batches[0].Reply.Throttled[strconv.Itoa(i)] = wait
+	}
+	f.Claimed(claim, f.now)
+	f.pass(f.waits())
+	f.pollsNothing()
+	return f
+}
+
+// Small claims are followed by a gap, which would limit a series of jobs to a hundred a second.
+func TestTheNextJobOfASeriesIsClaimedWithoutAGap(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1})
+	f.laned = true
+	claim := f.idle().findsLanes("x")
+	f.delivers(claim, "a", "x")
+	require.Equal(t, 2*ms, f.waits())
+
+	f.d.Finish(f.started[0], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+	round := f.d.TakeRound(f.now, 10, 1000)
+	round.Succeeded = 1
+	f.d.Confirm(round)
+	f.delivers(f.claim(), "a", "x")
+	require.Equal(t, 3*ms, f.waits())
+
+	f.d.Wake("a") // the worker has released a parent
+	f.claim()
+}
+
+// Polls ignore a lane while it is throttled, so the claim after that must not be the last one.
+func TestAJobThatIsLockedWhenItsTokenComesIsTriedAgain(t *testing.T) {
+	t.Parallel()
+	f := throttledLanes(t, 1, 10*sec)
+	f.pass(f.waits())
+	claim := f.claim()
+	require.Equal(t, []string{"0"}, claim.Batches[0].Parts[0].Lanes)
+	f.Claimed(claim, f.now)
+	require.Equal(t, sec, f.waits())
+}
+
+// Other workers do not poll after an ack, and this one may have no free slot when the token comes.
+func TestAnAckNamesTheTimeAtWhichALaneHasTokensAgain(t *testing.T) {
+	t.Parallel()
+	f := throttledLanes(t, 1, 20*sec)
+	tokens := f.now.Add(f.waits())
+	f.fleet = 2
+	f.Notified("a", f.now)
+	f.pass(sec)
+	f.claimsNothing()
+	f.pollsNothing()
+	fields := strings.Split(next[planner.Ack](f).Texts[0], ":")
+	require.Equal(t, strconv.FormatInt(tokens.Sub(f.now).Microseconds(), 10), fields[5])
+}
+
+func TestPollsAreSpacedOutWhileManyLanesAreThrottled(t *testing.T) {
+	t.Parallel()
+	for lanes, want := range map[int]planner.Step{1: &planner.Poll{}, 1000: planner.Wait{}} {
+		f := throttledLanes(t, lanes, 20*sec)
+		f.d.Alarm.PollNow()
+		require.IsType(t, want, f.Next(f.now), "%d lanes", lanes)
+	}
+}

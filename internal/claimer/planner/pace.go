@@ -1,0 +1,68 @@
+package planner
+
+import "time"
+
+// With the load, claims become larger, and not more frequent: fewer transactions leave more processor time to the sessions that enqueue.
+
+const (
+	// refillGap is the time between the claims of a worker with a full buffer.
+	refillGap = 5 * time.Millisecond
+	// fairRefillGap is the same for a worker with several tasks: a single job of one task must not wait long for those of another.
+	fairRefillGap = 2 * time.Millisecond
+	// shortGap is the time between claims that find few jobs. While they keep finding some, it grows to longGap.
+	shortGap = 2 * time.Millisecond
+	longGap  = 10 * time.Millisecond
+	// streamGap is the time without a job after which a stream of jobs has ended.
+	streamGap = 20 * time.Millisecond
+)
+
+// pace is what the planner knows about the last claims.
+type pace struct {
+	sent  time.Time     // when the last claim was planned
+	found time.Time     // when a claim last found a job
+	took  time.Duration // smoothed time of a claim
+	few   bool          // the last claim found fewer jobs than it had room for, and left none
+	gap   time.Duration // between such a claim and the next one
+}
+
+func newPace() pace { return pace{gap: shortGap} }
+
+// gatherUntil returns the time until which the next claim waits for more jobs.
+func (c *pace) gatherUntil() time.Time {
+	if !c.few {
+		return time.Time{}
+	}
+	return c.sent.Add(c.gap)
+}
+
+// refillAt returns the time at which a worker with this many tasks refills a buffer that is still well filled.
+func (c *pace) refillAt(tasks int) time.Time {
+	if tasks > 1 {
+		return c.sent.Add(fairRefillGap)
+	}
+	return c.sent.Add(refillGap)
+}
+
+// streaming reports whether a claim has found a job a moment ago.
+func (c *pace) streaming(now time.Time) bool { return now.Sub(c.found) < streamGap }
+
+func (c *pace) claimBegins(now time.Time) { c.sent = now }
+
+func (c *pace) claimed(took time.Duration, few bool) {
+	c.took += (took - c.took) / 5
+	c.few = few
+}
+
+// foundJobs adapts the gap to a claim that has found jobs.
+func (c *pace) foundJobs(asleep bool, now time.Time) {
+	switch {
+	case asleep || !c.streaming(now):
+		c.gap = shortGap
+	case c.few:
+		c.gap = min(c.gap+shortGap/2, longGap)
+	}
+	c.found = now
+}
+
+// jobsAreDue lets the next claim follow without a gap.
+func (c *pace) jobsAreDue() { c.few = false }

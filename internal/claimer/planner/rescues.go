@@ -1,0 +1,37 @@
+package planner
+
+// A rescue is a claim that found jobs only because a timer for lost wake-ups expired: the poll of a sleeping worker, or the recheck of
+// a task that waits for a slot. Tests on a real database count them. No decision depends on them.
+
+type rescues struct {
+	count     int
+	timedPoll bool           // only a timer has caused the last poll, and at most its own claim has followed
+	rechecked map[*task]bool // only a timer has resumed these tasks
+}
+
+func (r *rescues) pollBegins(timed bool) { r.timedPoll = timed }
+
+func (r *rescues) claimBegins(followsPoll bool) { r.timedPoll = r.timedPoll && followsPoll }
+
+func (r *rescues) foundJobs() {
+	if r.timedPoll {
+		r.count++
+	}
+}
+
+func (r *rescues) recheck(t *task) {
+	if r.rechecked == nil {
+		r.rechecked = map[*task]bool{}
+	}
+	r.rechecked[t] = true
+}
+
+func (r *rescues) claimed(t *task, jobs int) {
+	if r.rechecked[t] && jobs > 0 {
+		r.count++
+	}
+	delete(r.rechecked, t)
+}
+
+// Rescues returns the number of rescues. A timer can also expire while the notification is on its way, so a single one proves no fault.
+func (p *Planner) Rescues() int { return p.rescues.count }

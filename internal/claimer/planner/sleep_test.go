@@ -1,0 +1,136 @@
+package planner_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/claimer/planner"
+	"github.com/rebasejobs/rebase/internal/dispatch"
+)
+
+// 2,883 polls a day, not 43,200.
+func TestWithoutNotificationsPollsGetRarer(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).idle()
+	end := f.now.Add(24 * time.Hour)
+	require.Equal(t, []time.Duration{2 * sec, 4 * sec, 8 * sec, 16 * sec, 30 * sec, 30 * sec}, f.pollIntervals(6))
+	polls := 6
+	for ; f.now.Before(end); polls++ {
+		f.pollIntervals(1)
+	}
+	require.Equal(t, 2883, polls)
+}
+
+// The worker cannot see the commit of an EnqueueTx of its process.
+func TestAnEnqueueInATransactionStartsQuickPolls(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).idle()
+	f.pollIntervals(6)
+	require.True(t, f.Enqueued("a", true, false, f.now))
+	require.Equal(t, []time.Duration{20 * ms, 20 * ms, 40 * ms, 80 * ms, 160 * ms}, f.pollIntervals(5))
+	require.False(t, f.Enqueued("unserved", true, false, f.now))
+	require.Equal(t, 320*ms, f.waits())
+}
+
+func TestAJobThatIsFoundStartsTheSeriesOfPollsAgain(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).idle()
+	f.pollIntervals(6)
+	f.d.Wake("a")
+	f.delivers(f.claim(), "a", "")
+	f.pass(f.waits())
+	f.claimsNothing()
+	f.pollsNothing()
+	require.Equal(t, []time.Duration{2 * sec, 4 * sec}, f.pollIntervals(2))
+}
+
+func TestASleepingWorkerPollsEvery30SecondsWhenAllEarlierTransactionsHaveEnded(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.oldest = 10
+	f.doze()
+	require.Equal(t, []time.Duration{50 * ms, 100 * ms, 200 * ms, 400 * ms}, f.pollIntervals(4))
+	f.oldest = 11
+	require.Equal(t, []time.Duration{800 * ms}, f.pollIntervals(1))
+	f.oldest = 12
+	require.Equal(t, []time.Duration{1600 * ms, 30 * sec, 30 * sec}, f.pollIntervals(3))
+}
+
+// The event may be for a job that the poll does not see.
+func TestAnEventDuringAPollIsNotForgotten(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		event func(*fixture)
+		wait  time.Duration
+	}{
+		"a retry is due soon":         {func(f *fixture) { f.d.Alarm.ClaimBy(f.now.Add(5 * ms)) }, 5 * ms},
+		"an enqueue is not committed": {func(f *fixture) { f.Enqueued("a", false, false, f.now) }, 20 * ms},
+	} {
+		for _, f := range []*fixture{newFixture(t).idle(), newFixture(t).doze()} {
+			f.pass(f.waits())
+			poll := f.poll()
+			c.event(f)
+			f.Polled(poll, f.now)
+			require.Equal(t, c.wait, f.waits(), name)
+		}
+	}
+}
+
+// The poll may have passed the task of the wake-up.
+func TestAWakeUpDuringAPollLeadsToAClaimOfItsTask(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).idle()
+	f.pass(f.waits())
+	poll := f.poll()
+	poll.Found.Lanes["a"] = []string{""}
+	f.d.Wake("b")
+	f.Polled(poll, f.now)
+	require.ElementsMatch(t, []string{"a", "b"}, tasksOf(f.claim()))
+}
+
+// The next connection may already receive notifications when the claimer learns that it has got the locks.
+func TestLocksEndWithTheirConnection(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.connection = 1
+	lock := next[planner.Lock](f.idle())
+	f.connection = 2
+	f.Locked(lock, true, f.now)
+	locked, _, _ := f.Sleeping(f.now)
+	require.False(t, locked)
+}
+
+// Enqueues may not notify the worker any more, so it must claim although the acks of another worker cover all wake-ups.
+func TestAWorkerThatReleasesItsLocksAfterABurstClaims(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	f.fleet = 2
+	f.Acked("one::0:self:other:0:a", f.now) // the next ack refers to this one
+	f.Notified("a", f.now)
+	f.Acked("two:one:1:self:other:0:a", f.now) // the other worker is the first at the next wake-up
+	f.pass(sec)
+	f.d.Wake("")
+	f.claimsNothing()
+	f.pollsNothing()
+	require.Equal(t, 30*sec, f.waits())
+
+	for range 10 {
+		f.Notified("a", f.now)
+	}
+	f.Acked("three:two:10:other:self:0:a", f.now)
+	next[planner.Unlock](f)
+	f.pass(f.waits())
+	f.claim()
+}
+
+func TestAWorkerWithoutRoomReleasesItsLocks(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "a"}).doze()
+	dispatch.SetLoad(f.d, 0, 5)
+	f.d.Wake("a")
+	next[planner.Unlock](f)
+	require.Equal(t, 30*sec, f.waits())
+	require.True(t, f.d.Alarm.AwaitsRoom())
+}

@@ -1,0 +1,115 @@
+package throttle
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/loop"
+)
+
+// A lane is throttled while a job waits for the lane's next token. The claim that has found this reports when the token will be there.
+// Until then, the lane stays out of the lane queue whatever searches find, so it costs no claim and causes no poll.
+//
+// Each worker keeps its own times. They can be too early, because another worker has taken the token: then the next claim reports
+// a new time. They are too late only if the rate has changed, which resumes all lanes of the task.
+
+const (
+	// resumeGap is the shortest time between two claims that throttled lanes cause. Lanes of the same claim get their next tokens at
+	// the same time, so thousands of lanes form a few groups.
+	resumeGap = 5 * time.Millisecond
+	// longestNotifiedWait replaces longestWait in a worker that is notified when a rate changes.
+	longestNotifiedWait = 30 * time.Second
+)
+
+// Lanes are the lanes of a task that wait for tokens.
+type Lanes struct {
+	waits    []laneWait // the earliest first
+	names    map[string]bool
+	isolated map[string]bool // the lanes in which an isolated job waits
+	resumed  time.Time       // when lanes last resumed
+	unpolled bool            // lanes have resumed whose jobs the polls have ignored
+}
+
+type laneWait struct {
+	lane  string
+	until time.Time
+}
+
+// Has reports whether the lane is throttled.
+func (l *Lanes) Has(lane string) bool { return l.names[lane] }
+
+// Len returns the number of throttled lanes.
+func (l *Lanes) Len() int { return len(l.waits) }
+
+// Isolated returns the throttled lanes in which isolated jobs wait.
+func (l *Lanes) Isolated() []string {
+	if len(l.isolated) == 0 {
+		return nil
+	}
+	return slices.Sorted(maps.Keys(l.isolated))
+}
+
+// Add throttles lanes, each for the time until its next token. A lane that is already throttled keeps its time. isolated reports
+// that the waiting jobs are isolated ones, and listening that notifications arrive.
+func (l *Lanes) Add(waits map[string]time.Duration, isolated, listening bool, now time.Time) {
+	if len(waits) == 0 {
+		return
+	}
+	if l.names == nil {
+		l.names = map[string]bool{}
+		l.isolated = map[string]bool{}
+	}
+	longest := longestWait
+	if listening {
+		longest = longestNotifiedWait
+	}
+	for _, lane := range slices.Sorted(maps.Keys(waits)) {
+		if isolated {
+			l.isolated[lane] = true
+		}
+		if l.names[lane] {
+			continue
+		}
+		l.names[lane] = true
+		until := now.Add(min(waits[lane], longest))
+		i, _ := slices.BinarySearchFunc(l.waits, until, func(w laneWait, t time.Time) int { return w.until.Compare(t) })
+		l.waits = slices.Insert(l.waits, i, laneWait{lane, until})
+	}
+}
+
+// Next returns the time at which the next lanes resume, or loop.Never.
+func (l *Lanes) Next() time.Time {
+	if len(l.waits) == 0 {
+		return loop.Never
+	}
+	return loop.Max(l.waits[0].until, l.resumed.Add(resumeGap))
+}
+
+// resume removes and returns the lanes whose time has come, or all lanes. It also reports whether an isolated job waits in one.
+func (l *Lanes) resume(all bool, now time.Time) (lanes []string, isolated bool) {
+	if !all && l.Next().After(now) {
+		return nil, false
+	}
+	for _, w := range l.waits {
+		if !all && w.until.After(now) {
+			break
+		}
+		lanes = append(lanes, w.lane)
+		isolated = isolated || l.isolated[w.lane]
+		delete(l.names, w.lane)
+		delete(l.isolated, w.lane)
+	}
+	if len(lanes) > 0 {
+		l.waits = l.waits[len(lanes):]
+		l.resumed = now
+		l.unpolled = true
+	}
+	return lanes, isolated
+}
+
+// Unpolled reports whether claims may still meet lanes whose jobs the polls have ignored.
+func (l *Lanes) Unpolled() bool { return l.unpolled }
+
+// AllTried records that claims have tried all lanes that have resumed.
+func (l *Lanes) AllTried() { l.unpolled = false }
