@@ -29,7 +29,7 @@ func TestNoDueJobWaitsForTheFallbackPollWhileASlotIsFree(t *testing.T) {
 		first, last = *oneSeed, *oneSeed
 	}
 	jobs, rounds := 0, 0
-	for seed := first; seed <= last; seed++ {
+	for seed := first; seed <= last && !t.Failed(); seed++ {
 		w := runStory(t, seed)
 		jobs += w.jobs
 		rounds += w.cost.allRounds()

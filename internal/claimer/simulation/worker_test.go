@@ -26,6 +26,7 @@ type worker struct {
 	rtt     time.Duration
 	floors  bool      // its polls count as slow
 	hung    time.Time // until when the process does nothing
+	filled  time.Time // when a claim last brought as many jobs as it had room for
 
 	waits     int  // counts the waits of the claimer, so that a timer ends only its own
 	waiting   bool // the claimer is in a Wait
@@ -189,6 +190,7 @@ func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 	w.cost.claim(c)
 	var claims []*dispatch.Claim
 	var withTokens []*dispatch.Attempt
+	claimed := 0
 	k.round("claim", func() {
 		for _, b := range c.Batches {
 			var jobs []*job
@@ -200,6 +202,7 @@ func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 			claim := w.claimOf(jobs, b.Ahead)
 			claims = append(claims, claim)
 			b.Reply.Jobs = len(jobs)
+			claimed += len(jobs)
 			for i, j := range jobs {
 				b.Took(j.task.name(), j.lane, 1)
 				if j.task.taskBucket(w.now).rate > 0 || j.task.laneBucket(j.lane, w.now).rate > 0 {
@@ -215,6 +218,9 @@ func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 		}
 		if k.d.BufferedLocked() > 0 {
 			k.after(time.Second, func() { k.d.Expire(w.now) })
+		}
+		if claimed == c.Room() {
+			k.filled = w.now
 		}
 		k.planner.Claimed(c, w.now)
 		k.claimer()
@@ -339,6 +345,9 @@ func (k *worker) cut(unnoticed, down time.Duration) {
 // hasSlotFor reports whether the worker is healthy, and could start the job now.
 func (k *worker) hasSlotFor(j *job) bool {
 	if k.connected == 0 || k.hung.After(k.w.now) || k.d.FreeLocked() <= 0 {
+		return false
+	}
+	if k.filled.Equal(k.w.now) { // other jobs have had their turn
 		return false
 	}
 	if j.isolated && (k.d.IsolatedLocked() || k.d.BufferedLocked() > 0) {
