@@ -52,7 +52,7 @@ type Attempt struct {
 	cleared    bool // the job's worker died once, and the job is no longer isolated
 	completing bool // CompleteTx was called; only the row shows whether its transaction was committed
 	missed     bool // the result was sent in a round of which not all results were written
-	refused    int  // the number of times that the database has refused the result
+	rejections int  // the number of times that the database has rejected the result
 
 	result             string // JSON; "" if the handler has set none
 	progress, reported string // JSON: the latest progress, and that in the table
@@ -85,7 +85,7 @@ type Row struct {
 }
 
 // A limit is a context that ends at a deadline with the cause Timeout. Handlers of a task that start at about the same time
-// share one: a timer for each would take 5 % of a short job's time. If deadline is zero, there is no limit.
+// share one: a timer for each would take 5 % of a short job's time. Without a limit, deadline is loop.Never.
 type limit struct {
 	deadline time.Time
 	ctx      context.Context
@@ -142,7 +142,8 @@ func (a *Attempt) Began() time.Time { return a.began }
 
 // Times returns for how long the job of a finished attempt was due before its handler started, and for how long the handler ran.
 func (a *Attempt) Times() (waited, ran time.Duration) {
-	if ran = a.took; ran == 0 { // the handler has not returned
+	ran = a.took
+	if ran == 0 { // the handler has not returned
 		ran = time.Since(a.began)
 	}
 	return a.Overdue + a.began.Sub(a.arrived), ran

@@ -55,12 +55,12 @@ type Dispatcher struct {
 	asked  map[int64]bool   // tokens of claims whose replies have not arrived
 	wanted map[int64]func() // by the ids of jobs that these replies may contain; see WhenHeld
 
-	running   int // slots taken
+	running   int // slots that are taken
 	buffered  int // claimed and not started
 	isolated  int // held jobs that are isolated: at most one
 	abandoned int // handlers that still run although their outcome is decided
 	late      int // attempts that timed out and whose failure is not saved yet
-	begun     int
+	begun     int // attempts that have started
 
 	stopping bool
 	cause    error // of the end of all handlers' contexts
@@ -72,7 +72,7 @@ type Dispatcher struct {
 	Counts  Counters
 
 	expiry   loop.Signal // wakes the goroutine that calls Expire
-	earliest time.Time   // of its deadlines; zero: none
+	earliest time.Time   // of its deadlines, or loop.Never
 }
 
 // Counters are the numbers of jobs, by what happened to them. They are in the worker's row.
@@ -96,10 +96,12 @@ func New(c Config, tasks []*Task) *Dispatcher {
 		Config: c, Tasks: tasks, byName: map[string]*Task{}, held: map[int64]*Claim{}, asked: map[int64]bool{},
 		wanted: map[int64]func(){},
 		Alarm:  newAlarm(), Record: loop.NewSignal(), Changed: loop.NewSignal(), expiry: loop.NewSignal(),
+		earliest: loop.Never,
 	}
 	for _, t := range tasks {
 		t.lanes = map[string]*lane{}
-		t.handlers, t.timed = context.WithValue(c.Handlers, TaskKey{}, t.Name), context.WithValue(c.Base, TaskKey{}, t.Name)
+		t.handlers = context.WithValue(c.Handlers, TaskKey{}, t.Name)
+		t.timed = context.WithValue(c.Base, TaskKey{}, t.Name)
 		d.byName[t.Name] = t
 	}
 	return d
@@ -171,10 +173,12 @@ func (d *Dispatcher) Recover(sent time.Time, c *Claim) {
 }
 
 func (d *Dispatcher) adopt(c *Claim, sent, now time.Time) {
-	if c.left = len(c.Attempts); c.left == 0 {
+	c.left = len(c.Attempts)
+	if c.left == 0 {
 		return
 	}
-	c.d, c.deadline = d, sent.Add(d.Lease.Trust())
+	c.d = d
+	c.deadline = sent.Add(d.Lease.Trust())
 	if d.held[c.Token] == nil {
 		d.held[c.Token] = c
 	}
@@ -182,8 +186,10 @@ func (d *Dispatcher) adopt(c *Claim, sent, now time.Time) {
 	d.arm(now.Add(maxWait))
 	for i := range c.Attempts {
 		a := &c.Attempts[i]
-		a.Claim, a.arrived = c, now
-		if a.task = d.byName[a.Task]; a.task == nil { // the row cannot be read, or was not read
+		a.Claim = c
+		a.arrived = now
+		a.task = d.byName[a.Task]
+		if a.task == nil { // the row cannot be read, or was not read
 			a.task = d.Tasks[0]
 		}
 		a.task.Bytes += (float64(a.Size) - a.task.Bytes) / 64

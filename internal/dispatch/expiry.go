@@ -14,7 +14,7 @@ const maxWait = time.Second
 
 // arm makes AwaitExpiry return at t or earlier.
 func (d *Dispatcher) arm(t time.Time) {
-	if !t.IsZero() && (d.earliest.IsZero() || t.Before(d.earliest)) {
+	if t.Before(d.earliest) {
 		d.earliest = t
 		d.expiry.Set()
 	}
@@ -28,22 +28,22 @@ func (d *Dispatcher) AwaitExpiry(wait time.Duration, done <-chan struct{}) { d.e
 func (d *Dispatcher) Expire(now time.Time) (late []*Attempt, next time.Duration) {
 	d.Lock()
 	defer d.Unlock()
-	d.earliest = time.Time{}
+	d.earliest = loop.Never
 	for _, c := range d.held {
 		for i := range c.Attempts {
 			a := &c.Attempts[i]
-			if a.state == running && !a.abandoned && !a.deadline.IsZero() && !now.Before(a.deadline) {
+			if a.state == running && !a.abandoned && !now.Before(a.deadline) {
 				d.abandon(a, d.Causes.Timeout)
 				d.late++
 				d.tell(Abandoned, a, d.Causes.Timeout)
 				late = append(late, a)
 				continue
 			}
-			d.earliest = loop.Earlier(d.earliest, d.expire(a, now))
+			d.earliest = loop.Min(d.earliest, d.expire(a, now))
 		}
 	}
 	d.startSlots(now)
-	if d.earliest.IsZero() {
+	if d.earliest.Equal(loop.Never) {
 		return late, -1
 	}
 	return late, max(d.earliest.Sub(now), 0)
@@ -60,7 +60,7 @@ func (d *Dispatcher) TimedOut(a *Attempt, o Outcome) {
 	d.Changed.Set()
 }
 
-// expire checks an attempt that has not timed out. It returns the time of the next check.
+// expire checks an attempt that has not timed out. It returns the time of the next check, or loop.Never.
 func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 	leaseOver := !now.Before(a.Claim.deadline)
 	switch {
@@ -72,10 +72,10 @@ func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 		d.unbuffer(a)
 		d.save(a, Outcome{Kind: Released})
 	case a.state == buffered:
-		return loop.Earlier(a.Claim.deadline, a.arrived.Add(maxWait))
+		return loop.Min(a.Claim.deadline, a.arrived.Add(maxWait))
 	case a.state != running || a.abandoned:
 	case !leaseOver:
-		return loop.Earlier(d.checkIsolation(a, now), loop.Earlier(a.deadline, a.Claim.deadline))
+		return loop.Min(d.checkIsolation(a, now), loop.Min(a.deadline, a.Claim.deadline))
 	case a.completing:
 		// CompleteTx holds the row's lock, so no other worker can take the job.
 		return a.deadline
@@ -87,19 +87,19 @@ func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 		}
 		return a.deadline
 	}
-	return time.Time{}
+	return loop.Never
 }
 
 // checkIsolation ends the isolation of a running job if its time is over. Otherwise it returns the end of the isolation.
 func (d *Dispatcher) checkIsolation(a *Attempt, now time.Time) time.Time {
 	if a.Crashes == 0 || a.cleared {
-		return time.Time{}
+		return loop.Never
 	}
 	if until := a.began.Add(d.Lease.Isolation()); now.Before(until) {
 		return until
 	}
 	d.endIsolation(a)
-	return time.Time{}
+	return loop.Never
 }
 
 // endIsolation ends the isolation of a job whose worker died once. Then the next such job may start, and jobs may be claimed ahead

@@ -15,7 +15,8 @@ func (f *fifo[T]) push(v T) {
 		for i := range f.n {
 			grown[i] = f.ring[(f.head+i)%len(f.ring)]
 		}
-		f.ring, f.head = grown, 0
+		f.ring = grown
+		f.head = 0
 	}
 	f.ring[(f.head+f.n)%len(f.ring)] = v
 	f.n++

@@ -25,7 +25,8 @@ func (d *Dispatcher) Holding() *Holding {
 			if !a.began.IsZero() {
 				took = time.Since(a.began)
 			}
-			h.Attempts, h.Took = append(h.Attempts, a), append(h.Took, took)
+			h.Attempts = append(h.Attempts, a)
+			h.Took = append(h.Took, took)
 		}
 	}
 	return h

@@ -22,7 +22,7 @@ type limited struct {
 	crowded  bool      // such a job has ended while the worker had no other free slot
 }
 
-// hold gives back the buffered jobs of the lane of an attempt that a service has refused.
+// hold gives back the buffered jobs of the lane of an attempt that has returned RateLimited.
 func (d *Dispatcher) hold(a *Attempt, now time.Time) {
 	t := a.task
 	if t.holds == nil {
@@ -42,7 +42,10 @@ func (d *Dispatcher) hold(a *Attempt, now time.Time) {
 
 // held reports whether a job must not begin, if its claim was sent at the given time.
 func (t *Task) held(a *Attempt, sent time.Time) bool {
-	return a.Ahead && t.recalled.After(sent) || len(t.holds) > 0 && (t.holds[""].After(sent) || t.holds[a.Lane].After(sent))
+	if a.Ahead && t.recalled.After(sent) {
+		return true
+	}
+	return len(t.holds) > 0 && (t.holds[""].After(sent) || t.holds[a.Lane].After(sent))
 }
 
 // RecallLocked gives back the jobs of the task that were claimed ahead, also those of a claim that was sent before now.
@@ -52,7 +55,10 @@ func (d *Dispatcher) RecallLocked(t *Task, now time.Time) {
 }
 
 // counts reports whether the job may occupy a slot of a limit.
-func (t *Task) counts(a *Attempt) bool { return t.Counted || t.LaneLimit > 0 && a.Lane != "" }
+func (t *Task) counts(a *Attempt) bool {
+	inLimitedLane := t.LaneLimit > 0 && a.Lane != ""
+	return t.Counted || inLimitedLane
+}
 
 // free wakes the claimer if a settled job counted against a limit.
 func (d *Dispatcher) free(a *Attempt) {
@@ -64,7 +70,8 @@ func (d *Dispatcher) free(a *Attempt) {
 
 // TakeFreedLocked returns the lanes in which jobs that counted have ended since the last call.
 func (t *Task) TakeFreedLocked() (lanes []string) {
-	lanes, t.freed = t.freed, nil
+	lanes = t.freed
+	t.freed = nil
 	return lanes
 }
 
@@ -73,8 +80,11 @@ func (t *Task) TakeFreedLocked() (lanes []string) {
 func (d *Dispatcher) offers(r *Round) (tasks []string) {
 	for _, list := range [][]*Attempt{r.Quick, r.Others} {
 		for _, a := range list {
-			if t := a.task; t.counts(a) && (t.crowded || d.stopping || d.FreeLocked() <= 0) && !slices.Contains(tasks, t.Name) {
-				tasks, t.crowded = append(tasks, t.Name), false
+			t := a.task
+			mayNotRefill := t.crowded || d.stopping || d.FreeLocked() <= 0
+			if mayNotRefill && t.counts(a) && !slices.Contains(tasks, t.Name) {
+				tasks = append(tasks, t.Name)
+				t.crowded = false
 			}
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 type outbox struct {
 	waiting []*Attempt // to be written next
-	later   []deferred // to be written later: locked, refused or doubtful
+	later   []deferred // to be written later: locked, rejected or doubtful
 	unsaved int        // results that are not known to be recorded, wherever they are
 	over    []*Claim   // whose row in rebase.claims can be deleted, with the next results
 	overBy  time.Time  // or at this time
@@ -37,9 +37,11 @@ const staleAfter = 15 * time.Minute
 
 // save puts an outcome into the outbox.
 func (d *Dispatcher) save(a *Attempt, o Outcome) {
-	a.state, a.Outcome = finished, o
+	a.state = finished
+	a.Outcome = o
+	d.reconsider(a)
 	b := &d.outbox
-	if d.reconsider(a); a.Outcome.Doubtful {
+	if a.Outcome.Doubtful {
 		b.later = append(b.later, deferred{a, time.Now().Add(d.Doubt)})
 	} else {
 		b.waiting = append(b.waiting, a)
@@ -53,7 +55,9 @@ func (d *Dispatcher) save(a *Attempt, o Outcome) {
 // before it.
 func (d *Dispatcher) reconsider(a *Attempt) {
 	if o := &a.Outcome; o.Setback > 0 && d.Cut().After(a.began.Add(-staleAfter)) {
-		o.Doubtful, o.Kind, o.Delay = false, Setback, o.Setback
+		o.Doubtful = false
+		o.Kind = Setback
+		o.Delay = o.Setback
 	}
 }
 
@@ -67,7 +71,8 @@ func (d *Dispatcher) settle(a *Attempt) {
 	d.endIsolation(a)
 	d.free(a)
 	c := a.Claim
-	if c.left--; c.left == 0 {
+	c.left--
+	if c.left == 0 {
 		if d.held[c.Token] == c {
 			delete(d.held, c.Token)
 		}
@@ -92,7 +97,7 @@ type Round struct {
 	Ended     map[int]string // the new statuses of the others that were written, by their index
 	Strays    []Stray        // among the others
 	Detailed  bool           // some of the jobs have details
-	Replaced  bool           // enqueues with the keys of these jobs may have to be taken over
+	Replaced  bool           // replacements with the keys of these jobs may have to be applied
 
 	Reports []Report // what must be logged
 }
@@ -127,7 +132,7 @@ func (d *Dispatcher) TakeRound(now time.Time, limit, bytes int) *Round {
 	defer d.Unlock()
 	b := &d.outbox
 	b.later = slices.DeleteFunc(b.later, func(l deferred) bool {
-		if l.at.After(now) { // also at a shutdown: refused results need a pause
+		if l.at.After(now) { // also at a shutdown: rejected results need a pause
 			return false
 		}
 		d.reconsider(l.attempt)
@@ -136,12 +141,14 @@ func (d *Dispatcher) TakeRound(now time.Time, limit, bytes int) *Round {
 	})
 	r := &Round{Ended: map[int]string{}}
 	if len(b.waiting) > 0 || d.stopping || !now.Before(b.overBy) {
-		r.Over, b.over = b.over, nil
+		r.Over = b.over
+		b.over = nil
 	}
 	size, n := 0, 0
 	for _, a := range b.waiting {
 		size += 32 + 2*len(a.Outcome.Err) + len(a.result)
-		if n == limit || n > 0 && size > bytes {
+		tooLarge := n > 0 && size > bytes
+		if n == limit || tooLarge {
 			break
 		}
 		n++
@@ -156,21 +163,21 @@ func (d *Dispatcher) TakeRound(now time.Time, limit, bytes int) *Round {
 		}
 	}
 	b.waiting = slices.Delete(b.waiting, 0, n)
-	b.sending, r.Offers = n > 0, d.offers(r)
+	b.sending = n > 0
+	r.Offers = d.offers(r)
 	return r
 }
 
-// NextResult returns the time at which the next deferred result is due. It returns the zero time if there is none.
+// NextResult returns the time at which the next deferred result is due, or loop.Never.
 func (d *Dispatcher) NextResult() (next time.Time) {
 	d.Lock()
 	defer d.Unlock()
+	next = loop.Never
 	for _, l := range d.outbox.later {
-		if next.IsZero() || l.at.Before(next) {
-			next = l.at
-		}
+		next = loop.Min(next, l.at)
 	}
 	if len(d.outbox.over) > 0 {
-		next = loop.Earlier(next, d.outbox.overBy)
+		next = loop.Min(next, d.outbox.overBy)
 	}
 	return next
 }
@@ -266,7 +273,7 @@ func (d *Dispatcher) conclude(r *Round, a *Attempt, status string, now time.Time
 
 // PutBack returns the results of a failed round to the outbox. lost reports that the outcome of the round is unknown. Otherwise
 // the database has rejected it. If the rejected result was alone, PutBack returns it, and it is sent again after a pause.
-func (d *Dispatcher) PutBack(r *Round, lost bool) (refused *Attempt) {
+func (d *Dispatcher) PutBack(r *Round, lost bool) (rejected *Attempt) {
 	d.Lock()
 	defer d.Unlock()
 	b := &d.outbox
@@ -283,8 +290,8 @@ func (d *Dispatcher) PutBack(r *Round, lost bool) (refused *Attempt) {
 		// rows later, because no job has their tokens.
 		d.Changed.Set()
 	case len(all) == 1:
-		b.later = append(b.later, deferred{all[0], time.Now().Add(loop.Backoff(all[0].refused))})
-		all[0].refused++
+		b.later = append(b.later, deferred{all[0], time.Now().Add(loop.Backoff(all[0].rejections))})
+		all[0].rejections++
 		return all[0]
 	}
 	b.waiting = append(all, b.waiting...)

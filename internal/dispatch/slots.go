@@ -3,6 +3,8 @@ package dispatch
 import (
 	"context"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/loop"
 )
 
 // startSlots starts a handler for each job that may begin now.
@@ -14,7 +16,8 @@ func (d *Dispatcher) startSlots(now time.Time) {
 
 // begin takes a slot for the job.
 func (d *Dispatcher) begin(a *Attempt, now time.Time) {
-	a.state, a.began = running, now
+	a.state = running
+	a.began = now
 	a.task.running++
 	d.running++
 	d.begun++
@@ -29,7 +32,7 @@ func (d *Dispatcher) begin(a *Attempt, now time.Time) {
 // limitFor returns the limit of a handler that starts now. It allows up to a thousandth more than the timeout.
 func (t *Task) limitFor(now time.Time, cause error) limit {
 	if t.Timeout == 0 {
-		return limit{ctx: t.handlers}
+		return limit{ctx: t.handlers, deadline: loop.Never}
 	}
 	if end := now.Add(t.Timeout); end.After(t.last.deadline) {
 		t.last.deadline = end.Add(t.Timeout / 1000)
@@ -41,7 +44,10 @@ func (t *Task) limitFor(now time.Time, cause error) limit {
 // end frees the job's slot.
 func (d *Dispatcher) end(a *Attempt) {
 	t := a.task
-	t.crowded = t.crowded || t.counts(a) && (d.FreeLocked() <= 0 || t.RoomLocked() <= 0)
+	noOtherSlot := d.FreeLocked() <= 0 || t.RoomLocked() <= 0
+	if noOtherSlot && t.counts(a) {
+		t.crowded = true
+	}
 	t.running--
 	d.running--
 	d.Alarm.roomFreed()

@@ -116,7 +116,8 @@ func (d *Dispatcher) take(t *Task) *Attempt {
 		l.queued = false
 		var a *Attempt
 		for a == nil && l.buffer.len() > 0 {
-			if a = l.buffer.pop(); a.state == buffered {
+			a = l.buffer.pop()
+			if a.state == buffered {
 				d.unbuffer(a)
 			} else {
 				a = nil // lost or given back while it waited

@@ -39,7 +39,8 @@ func HastenClaims(d *Dispatcher) {
 func SetLoad(d *Dispatcher, unsaved, running int) {
 	d.Lock()
 	defer d.Unlock()
-	d.outbox.unsaved, d.Tasks[0].running = unsaved, running
+	d.outbox.unsaved = unsaved
+	d.Tasks[0].running = running
 }
 
 // Claims returns the claims that the worker holds.

@@ -27,7 +27,12 @@ var (
 )
 
 // Less reports whether k comes before o.
-func (k Key) Less(o Key) bool { return k.At.Before(o.At) || k.At.Equal(o.At) && k.ID < o.ID }
+func (k Key) Less(o Key) bool {
+	if k.At.Equal(o.At) {
+		return k.ID < o.ID
+	}
+	return k.At.Before(o.At)
+}
 
 const (
 	from  = 500 * time.Microsecond // a check that takes longer makes a floor
@@ -105,7 +110,8 @@ func (f *Floor) Due() time.Time {
 
 // Check begins a check. It returns the key below which to search for a job, and whether that is a floor.
 func (f *Floor) Check(now time.Time) (below Key, isFloor bool) {
-	f.checked, f.rows = now, 0
+	f.checked = now
+	f.rows = 0
 	if start := f.Start(); start != Lowest {
 		return start, true
 	}

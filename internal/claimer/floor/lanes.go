@@ -37,7 +37,7 @@ type Config struct {
 
 const (
 	maxHeads   = 32                    // lanes in one statement
-	checkPause = 20 * time.Millisecond // between two turns while the claimer is busy
+	checkPause = 20 * time.Millisecond // between two slices while the claimer is busy
 	maxLanes   = 1000                  // above which lanes without a floor are forgotten
 )
 
@@ -123,7 +123,7 @@ func (l *Lanes) Do(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// due returns the lanes that must be checked now, and plans the next turn.
+// due returns the lanes that must be checked now, and plans the next slice.
 func (l *Lanes) due(now time.Time) (due []head, next time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -159,8 +159,10 @@ func (l *Lanes) check(ctx context.Context, heads []head) error {
 	var ats []time.Time
 	var ids []int64
 	for _, h := range heads {
-		tasks, names = append(tasks, h.Task), append(names, h.Name)
-		ats, ids = append(ats, h.below.At), append(ids, h.below.ID)
+		tasks = append(tasks, h.Task)
+		names = append(names, h.Name)
+		ats = append(ats, h.below.At)
+		ids = append(ids, h.below.ID)
 	}
 	var ord int
 	var at *time.Time
@@ -169,7 +171,8 @@ func (l *Lanes) check(ctx context.Context, heads []head) error {
 	st := l.Variant().Statement(claimsql.Head, tasks, names, ats, ids)
 	st.Rows = pg.Each(func() {
 		h := &heads[ord-1]
-		if h.cost = time.Duration(us) * time.Microsecond; id != nil {
+		h.cost = time.Duration(us) * time.Microsecond
+		if id != nil {
 			h.found = &Key{At: *at, ID: *id}
 		}
 	}, &ord, &at, &id, &us)
