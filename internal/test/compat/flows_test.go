@@ -27,8 +27,8 @@ func TestEachReleaseContinuesTheFlowsOfTheOther(t *testing.T) {
 			run(t, programs[1], r.Pool, "end")
 			require.Equal(t, []string{"entry 1", "entry 2", "statement"}, effects("entry|statement"))
 			require.Equal(t, []string{"charge", "pack", "ship <payment 7> ann bob"}, effects("charge|pack|ship"))
-			require.Len(t, effects("limited"), 1, "the lane's token is still used")
-			require.Equal(t, 1, r.Count(`status <> 'succeeded'`))
+			require.Equal(t, []string{"limited", "rate of slow: 1 in 1h0m0s"}, effects("limited|rate"))
+			require.Zero(t, r.Count(`status <> 'succeeded'`))
 		}
 	})
 }

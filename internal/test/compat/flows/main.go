@@ -62,9 +62,7 @@ func (f *flows) begin(ctx context.Context) {
 	must(f.q.Enqueue(ctx, "entry", "statement", &options{After: []int64{first.ID, second.ID}}))
 	order := must(f.q.Enqueue(ctx, "order", nil, nil))
 	check(f.q.SetLimits(ctx, rebase.Limits{Task: "limited", Lane: "slow", Rate: rebase.Rate{Jobs: 1, Per: time.Hour}}))
-	for range 2 {
-		must(f.q.Enqueue(ctx, "limited", "limited", &options{Lane: "slow"}))
-	}
+	must(f.q.Enqueue(ctx, "limited", "limited", &options{Lane: "slow"}))
 	check(approved.Send(ctx, f.q, order.ID, "ann"))
 	f.work(ctx)
 	check(approved.Send(ctx, f.q, order.ID, "bob")) // the job sleeps, and has not received it
@@ -77,6 +75,11 @@ func (f *flows) end(ctx context.Context) {
 		check(coolOff.Send(ctx, f.q, job.ID, nil))
 	}
 	f.work(ctx)
+	for _, t := range must(f.q.Stats(ctx)).Tasks {
+		for _, l := range t.Limits {
+			check(f.entry(ctx, nil, fmt.Sprint("rate of ", l.Lane, ": ", l.Rate.Jobs, " in ", l.Rate.Per)))
+		}
+	}
 }
 
 func (f *flows) work(ctx context.Context) {
