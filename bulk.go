@@ -370,7 +370,7 @@ select count(*), (select count(asked.answer) from asked) from w`
 //
 // Redrive takes only jobs that had ended before it began, and each of them once. It skips a job if an unfinished job
 // has its idempotency key, or if another transaction keeps the row or the key locked; see CancelAll. If the database
-// refuses to change a job, the others are still redriven, and the error names the job. If ctx ends, committed changes
+// rejects the change of a job, the others are still redriven, and the error names the job. If ctx ends, committed changes
 // remain.
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
 	f.Status = cmp.Or(f.Status, StatusFailed)
@@ -468,7 +468,7 @@ func (q *Queue) CancelAll(ctx context.Context, f Filter, reason string) (int, er
 }
 
 // cancelKeyedSQL cancels the jobs of keyedSQL. A deletion begins with it, because only a cancellation drops
-// replacements that no worker has taken over.
+// replacements that no worker has applied.
 const cancelKeyedSQL = `
 select count(c.done)
 from (` + keyedSQL + `) k

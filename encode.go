@@ -90,11 +90,11 @@ func (item Item) spec() insert.Spec {
 }
 
 func refuseItem(items []Item, i int, field, reason string) error {
-	refused := &PayloadError{Index: i, Task: payload.Storable(items[i].Task, 100), Field: field, Reason: reason}
+	invalid := &PayloadError{Index: i, Task: payload.Storable(items[i].Task, 100), Field: field, Reason: reason}
 	if len(items) == 1 {
-		refused.call = "enqueue"
+		invalid.call = "enqueue"
 	}
-	return refused
+	return invalid
 }
 
 // siblings are the items of a call, or the children of one job.

@@ -184,8 +184,3 @@ func (r *run) guard(name string, instead func()) {
 		instead()
 	}
 }
-
-// An outage of the database is not a failure of the job. The text of an error rarely shows which of the two it
-// was: "conn closed" also follows a query that exceeded the handler's own time limit. Therefore the worker compares
-// the error with its own connection. The error of any connection is a setback if the worker's own connection has
-// also broken. Otherwise the attempt has failed.

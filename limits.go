@@ -67,26 +67,26 @@ type Limits struct {
 
 // check returns a *PayloadError if the limits cannot be stored.
 func (l *Limits) check() error {
-	refuse := func(field, reason string) error {
+	invalid := func(field, reason string) error {
 		return &PayloadError{Task: payload.Storable(l.Task, 100), Field: field, Reason: reason, call: "set limits"}
 	}
 	if reason := payload.CheckTask(l.Task); reason != "" {
-		return refuse("task", reason)
+		return invalid("task", reason)
 	}
 	if reason := payload.CheckLane(l.Lane); reason != "" {
-		return refuse("lane", reason)
+		return invalid("lane", reason)
 	}
 	if reason := payload.CheckText(l.Reason, 4000); reason != "" {
-		return refuse("reason", reason)
+		return invalid("reason", reason)
 	}
 	if reason := l.Rate.invalid(); reason != "" {
-		return refuse("rate", reason)
+		return invalid("rate", reason)
 	}
 	switch {
 	case l.Slots < 0 || l.Slots > math.MaxInt32:
-		return refuse("slots", fmt.Sprintf("%d is not between 0 and %d", l.Slots, math.MaxInt32))
+		return invalid("slots", fmt.Sprintf("%d is not between 0 and %d", l.Slots, math.MaxInt32))
 	case l.Lane == "" && l.Paused:
-		return refuse("paused", "only a lane can be paused with limits; use PauseTask")
+		return invalid("paused", "only a lane can be paused with limits; use PauseTask")
 	}
 	return nil
 }

@@ -16,6 +16,11 @@ import (
 )
 
 // This file determines which errors of handlers are outages of the database. An outage does not use up an attempt.
+//
+// An outage of the database is not a failure of the job. The text of an error rarely shows which of the two it
+// was: "conn closed" also follows a query that exceeded the handler's own time limit. Therefore the worker compares
+// the error with its own connection. The error of any connection is a setback if the worker's own connection has
+// also broken. Otherwise the attempt has failed.
 
 // infrastructure and delay call functions of the user. If these panic, the defaults apply.
 func (r *run) infrastructure(err error) (is bool) {
@@ -37,7 +42,7 @@ func (r *run) suspect(a *dispatch.Attempt, o *dispatch.Outcome, err error) {
 
 // isInfrastructure is the default of WorkerOptions.IsInfrastructure. It reports whether err alone proves that the
 // job is not to blame: the pool is closed, the worker's own database cannot be connected to, or a server ended or
-// refused the session.
+// rejected the session.
 func (q *Queue) isInfrastructure(err error) bool {
 	if e, ok := errors.AsType[*pgconn.ConnectError](err); ok && e.Config != nil {
 		own := q.pool.Config().ConnConfig

@@ -9,7 +9,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A dead letter keeps the turn of its sequence until an operator acts. An index contains only these jobs, so Stats finds them however
+// A dead letter stays the head of its sequence until an operator acts. An index contains only these jobs, so Stats finds them however
 // many sequences and other dead letters there are.
 
 // A BlockedSequence has jobs that wait behind a dead letter. Retry or delete that job to let them run.

@@ -17,7 +17,7 @@ import (
 )
 
 // Wait blocks until a job has ended. Workers of this process signal the end, and polls find the ends in other processes. One
-// of the waiting calls polls for all of them, so a Queue needs no goroutine. When that call returns, another one takes over.
+// of the waiting calls polls for all of them, so a Queue needs no goroutine. When that call returns, another one polls.
 
 const (
 	firstWait   = 20 * time.Millisecond // between two polls, after a new call
@@ -161,9 +161,9 @@ type waiters struct {
 	by    map[int64][]loop.Signal // by job
 	pause time.Duration           // after the next poll
 
-	// turn contains the time of the next poll, unless a call has taken it in order to poll. The time passes from call to call, so
+	// nextPoll contains the time of the next poll, unless a call has taken it in order to poll. The time passes from call to call, so
 	// calls that return early do not postpone the poll.
-	turn chan time.Time
+	nextPoll chan time.Time
 }
 
 // block returns when ended is set, when ctx ends or, if recheck is true, after recheckWait. It polls if no other call does.
@@ -175,12 +175,12 @@ func (w *waiters) block(ctx context.Context, pool pg.Pool, ended loop.Signal, re
 	var next time.Time
 	defer func() {
 		if due != nil {
-			w.turn <- next
+			w.nextPoll <- next
 		}
 	}()
 	for {
 		select {
-		case next = <-w.turn:
+		case next = <-w.nextPoll:
 		case <-due:
 			pause := w.poll(ctx, pool)
 			next = time.Now().Add(pause)
@@ -240,13 +240,13 @@ func (w *waiters) add(id int64) (ended loop.Signal, forget func()) {
 	defer w.mu.Unlock()
 	if w.by == nil {
 		w.by = map[int64][]loop.Signal{}
-		w.turn = make(chan time.Time, 1)
+		w.nextPoll = make(chan time.Time, 1)
 	} else if len(w.by) == 0 {
-		<-w.turn // no call has it
+		<-w.nextPoll // no call has it
 	}
 	w.pause = firstWait
 	if len(w.by) == 0 {
-		w.turn <- time.Now().Add(firstWait)
+		w.nextPoll <- time.Now().Add(firstWait)
 	}
 	w.by[id] = append(w.by[id], ended)
 	w.n.Add(1)

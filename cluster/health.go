@@ -60,7 +60,7 @@ func (r *run) findings(ctx context.Context) []finding {
 	for _, s := range r.statuses {
 		f := finding{node: s.Name, problem: s.Problem()}
 		if p := r.posts[s.Name]; p != nil {
-			p.examine(ctx, &f)
+			p.examineLocked(ctx, &f)
 		}
 		all = append(all, f)
 	}
@@ -74,15 +74,15 @@ func (r *run) findings(ctx context.Context) []finding {
 	return all
 }
 
-// examine adds the state of the worker to a finding. The caller holds run.mu.
-func (p *post) examine(ctx context.Context, f *finding) {
+// examineLocked adds the state of the worker to a finding. The caller holds run.mu.
+func (p *post) examineLocked(ctx context.Context, f *finding) {
 	unready := p.worker.Ready(ctx)
 	f.ready = unready == nil
 	if f.ready {
-		p.refusal = nil
+		p.rejection = nil
 		return
 	}
-	f.problem = cmp.Or(p.refusal, unready).Error()
+	f.problem = cmp.Or(p.rejection, unready).Error()
 	f.stuck = errors.Is(p.worker.Live(), bridge.ErrStuck)
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // A run is one call of Cluster.Run. It keeps one worker running for each node. The workers share nothing, so a node that is
-// down or refuses its worker stops no other. The run itself only follows the list of nodes and reports on them.
+// down or rejects its worker stops no other. The run itself only follows the list of nodes and reports on them.
 type run struct {
 	c         *Cluster
 	newWorker func(*Node) *rebase.Worker
@@ -31,9 +31,9 @@ type run struct {
 
 // A post is the worker of one node.
 type post struct {
-	worker  *rebase.Worker
-	stop    context.CancelFunc
-	refusal error // why the last Worker.Run has returned early; run.mu guards it
+	worker    *rebase.Worker
+	stop      context.CancelFunc
+	rejection error // why the last Worker.Run has returned early; run.mu guards it
 }
 
 // Schedule declares a schedule that fires once in the whole cluster, on the home node. A schedule that the function of Run
@@ -166,7 +166,7 @@ func (r *run) work(ctx context.Context, name string, p *post) {
 		err := p.worker.Run(ctx)
 		r.mu.Lock()
 		if _, unfit := errors.AsType[*rebase.SchemaError](err); unfit {
-			p.refusal = err
+			p.rejection = err
 		} else if err != nil {
 			r.unclean = append(r.unclean, &NodeError{Node: name, Err: err})
 		}

@@ -33,8 +33,9 @@ func (v *view) copyOf(ctx context.Context) (*copyPage, error) {
 		return nil, err
 	}
 	stored := *j
+	// Redact may change the payload and the metadata in place.
 	stored.Payload = bytes.Clone(j.Payload)
-	stored.Meta = maps.Clone(j.Meta) // Redact may change them in place
+	stored.Meta = maps.Clone(j.Meta)
 	v.Hide(j)
 	if j.Task != stored.Task {
 		return nil, &rebase.PayloadError{Field: "id", Reason: "the task of this job is hidden, so it cannot be copied"}

@@ -163,8 +163,9 @@ func (v *view) explain(x *rebase.Explanation) string {
 	}
 	shownLane := x.Job.Lane
 	shownSequence := x.Job.Sequence
+	// The real lane and sequence determine the form of the sentence.
 	x.Job.Lane = lane
-	x.Job.Sequence = sequence // they determine the form of the sentence
+	x.Job.Sequence = sequence
 	text := strings.TrimPrefix(x.String(), fmt.Sprintf("job %d (%s) ", x.Job.ID, x.Job.Task))
 	x.Job.LastError = shown
 	x.Job.Lane = shownLane

@@ -137,8 +137,8 @@ func (v *view) changeLimits(ctx context.Context) (effect, error) {
 	return e, err
 }
 
-// refusedSQL returns the jobs that have caused the current hold of a lane, and so wait until its end. It relies on jobs_unfinished.
-const refusedSQL = `
+// rateLimitedSQL returns the jobs that have caused the current hold of a lane, and so wait until its end. It relies on jobs_unfinished.
+const rateLimitedSQL = `
 select x.id
 from rebase.limits l
 cross join lateral (
@@ -150,13 +150,13 @@ cross join lateral (
 ) x
 where l.task = $1 and l.lane = $2 and l.held_until > now() and x.history -> -1 ->> 'outcome' = 'snoozed' and x.history -> -1 ->> 'error' <> ''`
 
-// setLimits sets limits. If that ends a hold, it makes the refused jobs due, and returns their number.
+// setLimits sets limits. If that ends a hold, it makes the rate-limited jobs due, and returns their number.
 func (v *view) setLimits(ctx context.Context, l rebase.Limits) (released int, err error) {
 	access, err := schema.AccessOf(ctx, v.Pool)
 	var ids []int64
 	if err == nil && !limiting(l) && access.Can("select", schema.Limits) {
 		var id int64
-		err = v.Pool.Read(ctx, pg.Statement{SQL: refusedSQL, Args: []any{l.Task, l.Lane}, Rows: pg.Each(func() { ids = append(ids, id) }, &id)})
+		err = v.Pool.Read(ctx, pg.Statement{SQL: rateLimitedSQL, Args: []any{l.Task, l.Lane}, Rows: pg.Each(func() { ids = append(ids, id) }, &id)})
 	}
 	if err == nil {
 		err = v.Queue.SetLimits(ctx, l)

@@ -35,18 +35,18 @@ func (v *view) trouble(err error, spent time.Duration) page {
 	if spent > 100*time.Millisecond {
 		p.Tried = format.Took(spent)
 	}
-	pgErr, refused := errors.AsType[*pgconn.PgError](err)
-	lacks := refused && slices.Contains(undefined, pgErr.Code)
+	pgErr, rejected := errors.AsType[*pgconn.PgError](err)
+	lacks := rejected && slices.Contains(undefined, pgErr.Code)
 	switch {
 	case lacks && !v.Now.IsZero():
 		p.Heading = "The schema is older than this service: run “rebase migrate”"
 		p.Answers = true
 	case lacks:
 		return page{file: "empty.html", Title: "The schema is missing", Data: emptyPage{}, status: http.StatusServiceUnavailable}
-	case refused && pgErr.Code == "42501": // insufficient_privilege
+	case rejected && pgErr.Code == "42501": // insufficient_privilege
 		p.Heading = "The database refuses to show the queue"
 		p.Answers = true
-	case refused && pgErr.Code != "57014" && !v.Now.IsZero(): // query_canceled
+	case rejected && pgErr.Code != "57014" && !v.Now.IsZero(): // query_canceled
 		p.Heading = "The database has rejected a statement"
 		p.Answers = true
 	case !v.Now.IsZero():

@@ -93,6 +93,6 @@ func sendErrorType(err error) attribute.KeyValue {
 
 // wasSent reports whether an enqueue may have reached the database. Invalid jobs are rejected before.
 func wasSent(err error) bool {
-	_, refused := errors.AsType[*rebase.PayloadError](err)
-	return !refused
+	_, invalid := errors.AsType[*rebase.PayloadError](err)
+	return !invalid
 }

@@ -18,7 +18,7 @@ import (
 
 const (
 	writeAfter = 15 * time.Second // the first result that is not written
-	keepFor    = 10 * time.Minute // sums that the database refuses
+	keepFor    = 10 * time.Minute // sums that the database rejects
 )
 
 // Config contains what a Writer needs from its worker.
@@ -37,7 +37,7 @@ type Writer struct {
 
 	sums   map[key]Sum
 	pruned time.Time
-	said   bool // that the database refuses the sums
+	said   bool // that the database rejects the sums
 }
 
 type key struct {

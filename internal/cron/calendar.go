@@ -75,9 +75,9 @@ func (e *Expr) days(y int, m time.Month) (first int64, mask uint64) {
 	// Rotate the mask of the week so that its lowest bit is the weekday of the first day, then repeat it five times. Day 0,
 	// in 1970, was a Thursday.
 	const fiveTimes = 1 | 1<<7 | 1<<14 | 1<<21 | 1<<28
-	turn := first + 4 - 7*floorDiv(first+4, 7)
-	turned := (e.dow>>turn | e.dow<<(7-turn)) & 0x7f
-	dow := turned * fiveTimes << 1
+	shift := first + 4 - 7*floorDiv(first+4, 7)
+	rotated := (e.dow>>shift | e.dow<<(7-shift)) & 0x7f
+	dow := rotated * fiveTimes << 1
 
 	mask = e.dom | dow
 	if e.bothDays {

@@ -84,7 +84,7 @@ func LoadZone(name string) (*time.Location, error) {
 	if name == "" {
 		return time.UTC, nil
 	}
-	if reason := refuseZone(name); reason != "" {
+	if reason := checkZoneName(name); reason != "" {
 		return nil, &ZoneError{name, reason}
 	}
 	loc, err := time.LoadLocation(name)
@@ -94,9 +94,9 @@ func LoadZone(name string) (*time.Location, error) {
 	return loc, nil
 }
 
-// refuseZone returns why a name is not accepted, or "". It must run before time.LoadLocation, which opens any file below
+// checkZoneName returns why a name is not accepted, or "". It must run before time.LoadLocation, which opens any file below
 // its directories. These include the host's own zone, and copies that count leap seconds.
-func refuseZone(name string) string {
+func checkZoneName(name string) string {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	if len(name) > 64 || strings.Trim(name, letters+"0123456789+-_/") != "" {
 		return "not an IANA name"

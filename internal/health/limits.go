@@ -57,7 +57,7 @@ type hold struct {
 }
 
 // holdsSQL returns the holds that last for more than a minute, or whose jobs have waited for $1: short holds are normal, unless they
-// follow each other. It examines 100 holds by jobs_unfinished. The refused job keeps its place at the front of its lane, or is due at the
+// follow each other. It examines 100 holds by jobs_unfinished. The rate-limited job keeps its place at the front of its lane, or is due at the
 // end of the hold if a worker of an earlier release has run it.
 func holdsSQL(a schema.Access) string {
 	return `

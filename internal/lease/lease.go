@@ -26,5 +26,5 @@ func (l Lease) Trust() time.Duration { return time.Duration(l) * 9 / 10 }
 // Isolation is the time for which a job whose worker died must run before other such jobs may start.
 func (l Lease) Isolation() time.Duration { return min(time.Duration(l)/4, 10*time.Second) }
 
-// Turn is the longest time for one turn of the loop that renews leases. After it, the loop counts as stuck.
-func (l Lease) Turn() time.Duration { return 2*l.Round() + 2*Beat }
+// Iteration is the longest time for one iteration of the loop that renews leases. After it, the loop counts as stuck.
+func (l Lease) Iteration() time.Duration { return 2*l.Round() + 2*Beat }

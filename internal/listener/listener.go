@@ -76,7 +76,7 @@ type Config struct {
 
 	Hearing   func(works bool)  // notifications begin or cease to arrive
 	Notified  func(task string) // a job of the task has become pending
-	Answered  func(text string) // a worker has claimed, and no due job is left
+	Acked     func(text string) // a worker has claimed, and no due job is left
 	Limited   func(task string) // the task was paused, or its limits have changed
 	Cancelled func(id int64)
 	Scheduled func() // a schedule has changed
@@ -139,7 +139,7 @@ func (l *Listener) Connection() int {
 }
 
 func (l *Listener) close() {
-	l.answer(nil, false)
+	l.reply(nil, false)
 	if l.conn == nil {
 		return
 	}
@@ -304,7 +304,7 @@ func (l *Listener) heard(payload string) {
 	case "l":
 		l.Limited(rest)
 	case "d":
-		l.Answered(rest)
+		l.Acked(rest)
 	case "c":
 		if id, err := strconv.ParseInt(rest, 10, 64); err == nil {
 			l.Cancelled(id)

@@ -41,7 +41,7 @@ func (l *Listener) Lock(alarm loop.Signal, woken func() bool, done <-chan struct
 			waiting = false
 		}
 	}
-	if l.answer(o, false) { // the order is withdrawn, and the listener releases locks that it gets later
+	if l.reply(o, false) { // the order is withdrawn, and the listener releases locks that it gets later
 		return false
 	}
 	return <-o.reply
@@ -63,8 +63,8 @@ func (l *Listener) give(o *order) {
 	}
 }
 
-// answer replies to the order if it is still the current one, and reports whether it was. If o is nil, any order is meant.
-func (l *Listener) answer(o *order, had bool) bool {
+// reply completes the order if it is still the current one, and reports whether it was. If o is nil, any order is meant.
+func (l *Listener) reply(o *order, had bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	superseded := o != nil && l.order != o
@@ -94,7 +94,7 @@ func (l *Listener) obey() error {
 	}
 	l.locks = false
 	if !o.lock {
-		l.answer(o, false)
+		l.reply(o, false)
 		return l.exec(unlockSQL)
 	}
 	err := l.takeLocks()
@@ -102,13 +102,13 @@ func (l *Listener) obey() error {
 		err = l.checkLocks()
 		l.checked = err == nil
 	}
-	l.locks = err == nil && l.answer(o, true)
+	l.locks = err == nil && l.reply(o, true)
 	if l.locks {
 		return nil
 	}
 	// The locks are not available, or the order was withdrawn. Neither is a reason to reconnect.
 	unlockErr := l.exec(unlockSQL)
-	l.answer(o, false)
+	l.reply(o, false)
 	if _, useless := errors.AsType[unprovenError](err); useless || pg.IsLost(err) {
 		return err
 	}

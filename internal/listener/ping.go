@@ -17,7 +17,7 @@ type ping struct {
 	sent    time.Time // when it was committed; zero if it has not been
 	seen    string    // the nonce of the worker's last ping that arrived
 	other   time.Time // when the last ping of another worker arrived
-	again   time.Time // the earliest time for the next one, after the server refused one
+	again   time.Time // the earliest time for the next one, after the server rejected one
 }
 
 // ownPing is the longest time for which the pings of other workers replace a worker's own.
@@ -42,7 +42,7 @@ func (l *Listener) prove() error {
 	l.mu.Unlock()
 	l.Renew.Now()
 	for {
-		l.answer(nil, false) // orders for the previous connection
+		l.reply(nil, false) // orders for the previous connection
 		sent, seen, _ := l.pingState()
 		if seen == nonce {
 			return nil
@@ -78,7 +78,7 @@ func (l *Listener) pinged(nonce string) {
 const pingSQL = `select pg_notify('` + pg.Channel + `', 'p:' || $1::text)`
 
 // Statements returns the ping that a heartbeat also sends while there is a LISTEN connection, unless another worker's
-// ping has arrived since the last renewal. held means that a ping is due, but must wait because the server refused the last one.
+// ping has arrived since the last renewal. held means that a ping is due, but must wait because the server rejected the last one.
 func (l *Listener) Statements() (st []pg.Statement, held bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,10 +103,10 @@ func (l *Listener) Statements() (st []pg.Statement, held bool) {
 	return []pg.Statement{{SQL: pingSQL, Args: []any{p.nonce}}}, false
 }
 
-// Sent records the time from which the ping is expected. If the server has refused it, the ping is postponed to the next regular
+// Sent records the time from which the ping is expected. If the server has rejected it, the ping is postponed to the next regular
 // renewal, because each attempt can take as long as lock_timeout. If a new connection waits for the ping as its proof, the next
 // renewal is earlier.
-func (l *Listener) Sent(refused bool) {
+func (l *Listener) Sent(rejected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := &l.ping
@@ -115,7 +115,7 @@ func (l *Listener) Sent(refused bool) {
 	}
 	now := time.Now()
 	wait := l.Lease.Period()
-	if !refused {
+	if !rejected {
 		p.sent = now
 		if l.cancel != nil {
 			l.cancel()

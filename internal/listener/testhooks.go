@@ -22,7 +22,7 @@ func (l *Listener) Ordered() bool {
 }
 
 // Reply answers the order that waits.
-func (l *Listener) Reply(had bool) { l.answer(nil, had) }
+func (l *Listener) Reply(had bool) { l.reply(nil, had) }
 
 // Hear handles a notification.
 func (l *Listener) Hear(payload string) { l.heard(payload) }

@@ -18,7 +18,7 @@ cross join lateral (select p.job from rebase.dependencies p where p.awaited = i.
 where (select j.status = 'pending' from rebase.jobs j where j.id = e.job)
 limit $2`
 
-// Dependents returns the other jobs that a worker cancels, directly or in turn, if the given jobs are cancelled or deleted. The
+// Dependents returns the other jobs that a worker cancels, directly or indirectly, if the given jobs are cancelled or deleted. The
 // result is sorted. If capped, there may be more. It returns none if the role cannot read the dependencies.
 func Dependents(ctx context.Context, pool pg.Pool, ids []int64) (dependents []int64, capped bool, err error) {
 	access, err := schema.AccessOf(ctx, pool)

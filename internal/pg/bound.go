@@ -40,9 +40,9 @@ func (b *Bound) Grow(n int, took, limit time.Duration, most int) {
 // first.
 type Parts[T any] [][]T
 
-// InParts calls send with the rows, or with parts of them if the database rejects some. It calls refused for each row that is rejected
+// InParts calls send with the rows, or with parts of them if the database rejects some. It calls rejected for each row that is rejected
 // alone. It returns the first other error.
-func InParts[T any](rows []T, send func([]T) error, refused func(T, error)) error {
+func InParts[T any](rows []T, send func([]T) error, rejected func(T, error)) error {
 	if len(rows) == 0 {
 		return nil
 	}
@@ -53,7 +53,7 @@ func InParts[T any](rows []T, send func([]T) error, refused func(T, error)) erro
 		} else if !IsRejected(err) {
 			return err
 		} else if one, alone := parts.Rejected(); alone {
-			refused(one, err)
+			rejected(one, err)
 		}
 	}
 	return nil
@@ -62,7 +62,7 @@ func InParts[T any](rows []T, send func([]T) error, refused func(T, error)) erro
 // Done removes the first part, which was written.
 func (p *Parts[T]) Done() { *p = (*p)[1:] }
 
-// Rejected halves the first part, which was rejected. If it has a single row, Refused removes and returns it.
+// Rejected halves the first part, which was rejected. If it has a single row, Rejected removes and returns it.
 func (p *Parts[T]) Rejected() (one T, alone bool) {
 	list := (*p)[0]
 	if n := len(list) / 2; n > 0 {

@@ -31,13 +31,13 @@ func Lost(err error) error { return &lostError{err} }
 // ErrGivenUp matches the errors of code that makes the worker give up a connection, although the database can be reached.
 var ErrGivenUp = errors.New("connection given up")
 
-// A refusedError marks an error of a statement whose SQLSTATE belongs to outages, although the round had begun. A trigger that
+// A rejectedError marks an error of a statement whose SQLSTATE belongs to outages, although the round had begun. A trigger that
 // queries another server can raise such an error. So can a plan that no longer fits the table; the next connection makes a
 // new plan.
-type refusedError struct{ err error }
+type rejectedError struct{ err error }
 
-func (e *refusedError) Error() string { return e.err.Error() }
-func (e *refusedError) Unwrap() error { return e.err }
+func (e *rejectedError) Error() string { return e.err.Error() }
+func (e *rejectedError) Unwrap() error { return e.err }
 
 // IsLost reports whether the connection is unusable after err: it broke, the server ends it, or a worker cannot use the
 // server, because it is a standby (SQLSTATE 25006 or 0A000) or a pooler without prepared statements.
@@ -48,7 +48,7 @@ func IsLost(err error) bool {
 	if IsUnsent(err) {
 		return true
 	}
-	if _, ok := errors.AsType[*refusedError](err); ok {
+	if _, ok := errors.AsType[*rejectedError](err); ok {
 		return false
 	}
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {

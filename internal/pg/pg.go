@@ -33,7 +33,7 @@ func Each(f func(), dest ...any) func(pgx.Rows) error {
 	}
 }
 
-// Channel is the channel of all notifications. They are "t:task" (a job became pending), "d:answer" (a worker has claimed the due
+// Channel is the channel of all notifications. They are "t:task" (a job became pending), "d:ack" (a worker has claimed the due
 // jobs), "l:task" (a pause or a limit changed), "c:id" (a running job was cancelled), "s:" (a schedule changed) and "p:nonce" (a ping).
 const Channel = "rebase_jobs"
 

@@ -19,12 +19,12 @@ type Reach struct {
 	worker string
 	back   func()
 
-	mu         sync.Mutex // guards the fields below and those of the lines
-	poolerSaid bool       // that the pooler does not keep prepared statements has been logged
-	reached    time.Time  // when either connection last had an answer
-	cut        time.Time  // when either connection was last found broken
-	nextTry    time.Time  // when the next of the loops may try the database again
-	returned   chan struct{}
+	mu           sync.Mutex // guards the fields below and those of the lines
+	poolerLogged bool       // that the pooler does not keep prepared statements has been logged
+	reached      time.Time  // when either connection last had an answer
+	cut          time.Time  // when either connection was last found broken
+	nextTry      time.Time  // when the next of the loops may try the database again
+	returned     chan struct{}
 }
 
 // A ConnState is the state of one connection.
@@ -75,12 +75,12 @@ func (r *Reach) Cut() time.Time {
 func (l *ConnState) Report(began time.Time, err error) {
 	r := l.reach
 	r.mu.Lock()
-	// Behind such a pooler, rounds fail and succeed in turn. One message is enough.
+	// Behind such a pooler, rounds fail and succeed alternately. One message is enough.
 	pooler := IsPooler(err)
-	poolerAgain := pooler && r.poolerSaid
+	poolerAgain := pooler && r.poolerLogged
 	afterPooler := err == nil && IsPooler(l.err)
 	quiet := poolerAgain || afterPooler
-	r.poolerSaid = r.poolerSaid || pooler
+	r.poolerLogged = r.poolerLogged || pooler
 	lasting := l.failed || IsUnsent(err) || !IsLost(err) || pooler // one broken connection is not an outage
 	away := err != nil && lasting
 	l.stale = IsLost(err) && !l.stale && began.Before(r.reached)
@@ -133,7 +133,7 @@ func (r *Reach) logChange(away bool, err error) {
 	}
 }
 
-// longestRedial is the longest pause between two attempts to connect of a loop that does not take turns.
+// longestRedial is the longest pause between two attempts to connect of a loop that does not share its attempts with the others.
 const longestRedial = 750 * time.Millisecond
 
 // A Redial spaces out attempts to connect: 50 ms doubling to 500 ms. Jitter keeps many processes from connecting at the same
@@ -151,7 +151,7 @@ func (r *Redial) Next() time.Duration {
 func (r *Redial) Reset() { r.failures = 0 }
 
 // WaitToRedial waits before a loop tries the database again. The first attempt after a broken connection follows immediately.
-// After that, the loops take turns, so that a process connects about twice a second during an outage, and work resumes
+// After that, only one loop tries at a time, so that a process connects about twice a second during an outage, and work resumes
 // within a second after it. When one loop has succeeded, the others follow immediately.
 func (r *Reach) WaitToRedial(again *Redial, done <-chan struct{}) {
 	r.mu.Lock()

@@ -221,10 +221,10 @@ func (s *Session) open(ctx context.Context, limit time.Duration) error {
 func (s *Session) failed(ctx context.Context, err error) error {
 	s.described = nil // pgx may have dropped some descriptions
 	if ctx.Err() != nil || s.conn.IsClosed() || IsLost(err) {
-		refused := s.begun && ctx.Err() == nil && isAnswer(err) && !IsPooler(err)
+		rejected := s.begun && ctx.Err() == nil && isAnswer(err) && !IsPooler(err)
 		s.Drop()
-		if refused {
-			return &refusedError{err}
+		if rejected {
+			return &rejectedError{err}
 		}
 		return Lost(err)
 	}

@@ -123,15 +123,15 @@ on conflict (hour, name) do update
 set value = c.value + excluded.value`
 
 const (
-	// After turnTime, the reaper leaves the connection to the other duties, for at least turnPause: after the death of many
+	// After sliceTime, the reaper leaves the connection to the other duties, for at least sliceCooldown: after the death of many
 	// workers, there may be a hundred thousand jobs to take back.
-	turnTime  = 250 * time.Millisecond
-	turnPause = 10 * time.Millisecond
+	sliceTime     = 250 * time.Millisecond
+	sliceCooldown = 10 * time.Millisecond
 
 	partRows = 500 // jobs in a part
-	// maxRefused is the number of consecutive parts, in addition to their original number, after which the reason is not a
+	// maxRejected is the number of consecutive parts, in addition to their original number, after which the reason is not a
 	// single row.
-	maxRefused = 40
+	maxRejected = 40
 )
 
 // Config contains what the duties of this package need from their worker.
@@ -172,15 +172,15 @@ type Reaper struct {
 	owed time.Time // RunOnce waits for the reaper until then; zero: it does not wait
 }
 
-// found is what the reaper has found, and what the database has refused of it.
+// found is what the reaper has found, and what the database has rejected of it.
 type found struct {
-	tokens  []int64 // of the claims
-	parts   pg.Parts[held]
-	waiting int           // claims that must not be taken back yet
-	wait    time.Duration // until the first of them can be
-	most    int           // refused parts in a row, after which the rest is left for the next time
-	refused int           // parts in a row
-	kept    []keptJob     // that were refused alone
+	tokens   []int64 // of the claims
+	parts    pg.Parts[held]
+	waiting  int           // claims that must not be taken back yet
+	wait     time.Duration // until the first of them can be
+	most     int           // rejected parts in a row, after which the rest is left for the next time
+	rejected int           // parts in a row
+	kept     []keptJob     // that were rejected alone
 }
 
 // A held job is one that a claim lists.
@@ -214,12 +214,12 @@ func (r *Reaper) Owes() bool {
 	return !r.owed.IsZero()
 }
 
-// Do takes back jobs for one turn.
+// Do takes back jobs for one slice.
 func (r *Reaper) Do(ctx context.Context, now time.Time) error {
 	trusted, ok := r.Trusted(now)
 	if !ok {
 		r.found.parts = nil
-		trusted = 0 // their workers may renew them before this one may take them back
+		trusted = 0 // the workers of these jobs may renew them before this one may take them back
 	}
 	err := r.Reap(ctx, trusted)
 	next := loop.Never
@@ -227,7 +227,7 @@ func (r *Reaper) Do(ctx context.Context, now time.Time) error {
 	case err != nil:
 		next = now.Add(r.Lease.Round())
 	case len(r.found.parts) > 0:
-		next = time.Now().Add(turnPause)
+		next = time.Now().Add(sliceCooldown)
 	case r.found.wait > 0:
 		next = now.Add(r.found.wait)
 	}
@@ -259,7 +259,7 @@ func (r *Reaper) stay(now, next time.Time) {
 	r.Dispatcher.Changed.Set()
 }
 
-// Reap takes back jobs for one turn. Renewals have succeeded for the time trusted.
+// Reap takes back jobs for one slice. Renewals have succeeded for the time trusted.
 func (r *Reaper) Reap(ctx context.Context, trusted time.Duration) error {
 	if len(r.found.parts) == 0 {
 		if err := r.Find(ctx, trusted); err != nil {
@@ -269,7 +269,7 @@ func (r *Reaper) Reap(ctx context.Context, trusted time.Duration) error {
 	return r.takeBack(ctx)
 }
 
-// Left reports whether Reap has left jobs for the next turn.
+// Left reports whether Reap has left jobs for the next slice.
 func (r *Reaper) Left() bool { return len(r.found.parts) > 0 }
 
 // Find lists the jobs of the claims whose lease has ended.
@@ -295,23 +295,23 @@ func (r *Reaper) Find(ctx context.Context, trusted time.Duration) error {
 			}
 		}, &token, &ids, &us)})
 	f.parts = slices.Collect(slices.Chunk(jobs, partRows))
-	f.most = maxRefused + len(f.parts)
+	f.most = maxRejected + len(f.parts)
 	r.found = f
 	return err
 }
 
-// takeBack continues until its turn is over. At the end it deletes the rows of the claims, because no job has their tokens.
+// takeBack continues until its slice is over. At the end it deletes the rows of the claims, because no job has their tokens.
 func (r *Reaper) takeBack(ctx context.Context) error {
 	f := &r.found
 	for began := time.Now(); len(f.parts) > 0; {
-		if time.Since(began) >= turnTime {
+		if time.Since(began) >= sliceTime {
 			return nil
 		}
 		err := r.takePart(ctx, f.parts[0])
 		switch {
 		case err == nil:
 			f.parts.Done()
-			f.refused = 0
+			f.rejected = 0
 			continue
 		case !pg.IsRejected(err):
 			return err
@@ -319,8 +319,8 @@ func (r *Reaper) takeBack(ctx context.Context) error {
 		if one, alone := f.parts.Rejected(); alone {
 			f.kept = append(f.kept, keptJob{one.id, err})
 		}
-		f.refused++
-		if f.refused == f.most {
+		f.rejected++
+		if f.rejected == f.most {
 			r.Log.Error("rebase: taking back the jobs of a claim failed; retrying", "error", err, "worker", r.Worker)
 			f.parts = nil
 			f.kept = nil

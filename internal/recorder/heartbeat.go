@@ -16,14 +16,14 @@ import (
 //
 // The heartbeat is not part of the renewals, because it can meet locks of other sessions. A ping is a NOTIFY. Its commit takes
 // a lock of the whole cluster, and waits while another such commit waits for its standby or its disk. It fails when the
-// notification queue is full. If the server refuses the round, the worker tries again at the next renewal and keeps its leases.
+// notification queue is full. If the server rejects the round, the worker tries again at the next renewal and keeps its leases.
 
 // A Rider adds statements to each heartbeat.
 type Rider interface {
-	// Statements returns the statements. held reports that another one is due, but must wait because the server refused it.
+	// Statements returns the statements. held reports that another one is due, but must wait because the server rejected it.
 	Statements() (statements []pg.Statement, held bool)
-	// Sent is called after a heartbeat that the server has committed or refused.
-	Sent(refused bool)
+	// Sent is called after a heartbeat that the server has committed or rejected.
+	Sent(rejected bool)
 }
 
 // heartbeatSQL updates the worker's row. It returns the number of live workers, and the time until the next lease ends,
@@ -51,9 +51,9 @@ select count(*), (
 from rebase.workers w
 where ` + schema.Alive
 
-// sendBeat sends a heartbeat and more statements in one round. If the server refuses one of them, refused is its error, and
+// sendBeat sends a heartbeat and more statements in one round. If the server rejects one of them, rejection is its error, and
 // the round was rolled back.
-func (r *Recorder) sendBeat(ctx context.Context, more ...pg.Statement) (refused, err error) {
+func (r *Recorder) sendBeat(ctx context.Context, more ...pg.Statement) (rejection, err error) {
 	held := false
 	for _, rider := range r.Riders {
 		st, h := rider.Statements()
@@ -68,20 +68,20 @@ func (r *Recorder) sendBeat(ctx context.Context, more ...pg.Statement) (refused,
 		rider.Sent(err != nil)
 	}
 	if err == nil {
-		r.beatSaid = r.beatSaid && held
+		r.rejectionLogged = r.rejectionLogged && held
 	}
 	return err, nil
 }
 
-// beatRefused sends a refused heartbeat again, without the other statements, which are the usual cause. It logs one line until
+// beatRejected sends a rejected heartbeat again, without the other statements, which are the usual cause. It logs one line until
 // a whole round succeeds again.
-func (r *Recorder) beatRefused(ctx context.Context, refused error) error {
+func (r *Recorder) beatRejected(ctx context.Context, rejection error) error {
 	if _, err := r.sendBeat(ctx); err != nil {
 		return err
 	}
-	if !r.beatSaid {
-		r.beatSaid = true
-		r.Log.Warn("rebase: the database refused a heartbeat or ping; renewals continue; retrying", "error", refused, "worker", r.Worker)
+	if !r.rejectionLogged {
+		r.rejectionLogged = true
+		r.Log.Warn("rebase: the database refused a heartbeat or ping; renewals continue; retrying", "error", rejection, "worker", r.Worker)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (r *Recorder) heartbeat() pg.Statement {
 	defer r.d.Unlock()
 	var n int
 	var us *int64
-	args := []any{r.Worker, strings.ToValidUTF8(r.Host, "?"), r.Tasks, r.d.Concurrency, pg.Interval(time.Duration(r.Lease)), r.limits(), r.counters()}
+	args := []any{r.Worker, strings.ToValidUTF8(r.Host, "?"), r.Tasks, r.d.Concurrency, pg.Interval(time.Duration(r.Lease)), r.limitsLocked(), r.countersLocked()}
 	return pg.Statement{SQL: heartbeatSQL, Args: args, Rows: pg.Each(func() {
 		r.setWorkers(n)
 		if us != nil {
@@ -100,9 +100,9 @@ func (r *Recorder) heartbeat() pg.Statement {
 	}, &n, &us)}
 }
 
-// limits returns the column limits of rebase.workers: the limits of tasks that differ from the worker's. The empty
+// limitsLocked returns the column limits of rebase.workers: the limits of tasks that differ from the worker's. The empty
 // name, which no task has, contains the jobs whose claims the database rejects. The caller holds the dispatcher's lock.
-func (r *Recorder) limits() string {
+func (r *Recorder) limitsLocked() string {
 	type limit struct {
 		Slots     int     `json:"slots"`
 		Lane      int     `json:"lane"`
@@ -130,8 +130,8 @@ func (r *Recorder) limits() string {
 	return string(raw)
 }
 
-// counters returns the counters for the worker's row. The caller holds the dispatcher's lock.
-func (r *Recorder) counters() string {
+// countersLocked returns the counters for the worker's row. The caller holds the dispatcher's lock.
+func (r *Recorder) countersLocked() string {
 	abandoned := r.d.AbandonedLocked()
 	now := time.Now()
 	if abandoned > r.abandoned { // most handlers return a moment after their context has ended
@@ -163,7 +163,7 @@ func (r *Recorder) Goodbye(ctx context.Context) {
 		return
 	}
 	r.d.Lock()
-	counters := r.counters()
+	counters := r.countersLocked()
 	r.d.Unlock()
 	err := r.session.Round(ctx, time.Second, pg.Statement{SQL: goodbyeSQL, Args: []any{r.Worker, counters}})
 	if err != nil {

@@ -29,7 +29,7 @@ where l.ctid = any(array(
 ))`
 
 // hold stops the lanes of jobs whose handlers have returned RateLimited. It has a transaction of its own before that of the results,
-// because an operator may have locked the rows. If the server refuses it, only the jobs themselves are postponed.
+// because an operator may have locked the rows. If the server rejects it, only the jobs themselves are postponed.
 func (r *Recorder) hold(ctx context.Context, list []*dispatch.Attempt) error {
 	var tasks, lanes, times []string
 	for _, a := range list {

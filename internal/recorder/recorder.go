@@ -2,11 +2,11 @@
 //
 // The connection is also used for maintenance, which consists of duties: they take back the jobs of dead workers, delete old
 // jobs, fire schedules, and so on. The recorder runs them one after the other. A renewal that is due comes before results, so
-// many results cannot delay it. After each duty, results have a turn. The duties also take turns, so a duty that is slow, or due
+// many results cannot delay it. After each duty, results are written. The duty that has been due longest is next, so a duty that is slow, or due
 // again immediately, delays no other.
 //
 // After a lost connection the order is: renewals, results, everything else. The dispatcher keeps each outcome until the database
-// has accepted or refused it by its fence.
+// has accepted or rejected it by its fence.
 package recorder
 
 import (
@@ -25,7 +25,7 @@ import (
 type Duty interface {
 	// At returns the time at which the duty is due.
 	At() time.Time
-	// Do runs one step over the recorder's connection, and sets the time of the next one.
+	// Do runs one slice of the duty over the recorder's connection, and sets the time of the next one.
 	Do(ctx context.Context, now time.Time) error
 }
 
@@ -45,13 +45,13 @@ type Config struct {
 
 	Aside      func() []byte                                 // the jobs that are set aside, for the worker's row; called with the dispatcher's lock
 	Publish    func(ids []int64) []pg.Statement              // publishes those of the jobs that have become dead letters
-	Replaced   func(found *bool) []pg.Statement              // finds enqueues that must be taken over
+	Replaced   func(found *bool) []pg.Statement              // finds enqueues that must be applied
 	Ended      func(list []*dispatch.Attempt) []pg.Statement // follow the results of jobs that have details
 	Written    func(list []*dispatch.Attempt)                // their results were written, or must be sent again
 	Limits     func() bool                                   // the schema has limits that change at run time
 	Seen       func()                                        // they were found after the result of a job with a key
 	NextExpiry func(time.Time)                               // the end of the next lease
-	Refused    func(int64, error)                            // the database refuses the result of a job
+	Refused    func(int64, error)                            // the database rejects the result of a job
 	Lost       func(error)                                   // the connection broke
 }
 
@@ -61,29 +61,29 @@ type Recorder struct {
 	Renew  *loop.Timer // the next renewal, with its heartbeat
 	Duties []Duty
 
-	d         *dispatch.Dispatcher
-	session   *pg.Session
-	most      pg.Bound // of results in a round
-	last      turn
-	beatSaid  bool      // that a heartbeat was refused
-	abandoned int       // handlers in the last heartbeat
-	recount   time.Time // when a heartbeat counts them again
+	d               *dispatch.Dispatcher
+	session         *pg.Session
+	most            pg.Bound // of results in a round
+	last            workKind
+	rejectionLogged bool      // that a heartbeat was rejected
+	abandoned       int       // handlers in the last heartbeat
+	recount         time.Time // when a heartbeat counts them again
 
 	free fallback
 
 	mu      sync.Mutex // guards the following fields
-	beat    time.Time  // the last turn of the loop; zero: none yet
+	beat    time.Time  // the last iteration of the loop; zero: none yet
 	wall    time.Time  // the same by the wall clock
 	renewed time.Time  // when the last renewal that succeeded began
 	trusted time.Time  // renewals have succeeded without a break since; zero: they have not
 	workers int        // live workers, this one included
 }
 
-// A turn is the kind of work that the recorder has done last.
-type turn uint8
+// A workKind is a kind of work of the recorder.
+type workKind uint8
 
 const (
-	results turn = iota
+	results workKind = iota
 	renewals
 	duties
 )
@@ -161,7 +161,7 @@ func (r *Recorder) nextDuty() (next Duty, at time.Time) {
 	return next, at
 }
 
-// suspendGap is larger than any correction of the clock within one turn.
+// suspendGap is larger than any correction of the clock within one iteration.
 const suspendGap = 2 * time.Second
 
 // noticeSuspend compares the wall clock with the monotonic clock, which stops while the machine is suspended. The local deadlines
@@ -192,7 +192,7 @@ func (r *Recorder) renewAll(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// distrust records that the connection was interrupted. The next turn is a renewal, and the worker takes no jobs of others back
+// distrust records that the connection was interrupted. A renewal comes next, and the worker takes no jobs of others back
 // until it has been able to renew for long enough again.
 func (r *Recorder) distrust() {
 	r.Renew.Set(time.Time{})
@@ -226,7 +226,7 @@ func (r *Recorder) setTrusted(since time.Time) {
 	r.trusted = since
 }
 
-// Beat returns the time of the last turn of the loop. It returns the zero time if there was none.
+// Beat returns the time of the last iteration of the loop. It returns the zero time if there was none.
 func (r *Recorder) Beat() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 
 // A lease belongs to a claim and not to a job: one row of rebase.claims for all jobs of a claim statement. The worker extends
 // these rows at every third of the visibility timeout. Leases do not depend on the rows of jobs, so a job whose row is locked or
-// refused cannot end a lease. A worker that holds no job also sends a renewal, because the reply proves that it can reach the
+// rejected cannot end a lease. A worker that holds no job also sends a renewal, because the reply proves that it can reach the
 // database. Only a process that has proved this for a whole period may take back the jobs of others.
 //
 // Heartbeats can meet locks (heartbeat.go). They follow in a transaction of their own, so that no renewal waits for them.
@@ -56,7 +56,7 @@ type renewal struct {
 }
 
 // renew extends all leases and then sends a heartbeat. If the worker holds no job, one round does both. If the database
-// refuses this round, renew sends the renewal alone, to find out whether leases can be extended.
+// rejects this round, renew sends the renewal alone, to find out whether leases can be extended.
 func (r *Recorder) renew(ctx context.Context) error {
 	n := &renewal{Holding: r.d.Holding()}
 	began := time.Now()
@@ -67,11 +67,11 @@ func (r *Recorder) renew(ctx context.Context) error {
 	} else if err := r.extend(ctx, n); err != nil {
 		return err
 	}
-	refused, err := r.sendBeat(ctx, also...)
-	if err == nil && refused == nil && idle {
+	rejection, err := r.sendBeat(ctx, also...)
+	if err == nil && rejection == nil && idle {
 		r.trust(began)
 	}
-	if err != nil || refused == nil {
+	if err != nil || rejection == nil {
 		return err
 	}
 	if idle {
@@ -79,11 +79,11 @@ func (r *Recorder) renew(ctx context.Context) error {
 			return err
 		}
 	}
-	return r.beatRefused(ctx, refused)
+	return r.beatRejected(ctx, rejection)
 }
 
 // extend extends all leases, and ends the attempts that have lost theirs. The leases need only the first statement.
-// If the database refuses one of the others, because of a single row or a lock on the table, extend leaves it out.
+// If the database rejects one of the others, because of a single row or a lock on the table, extend leaves it out.
 func (r *Recorder) extend(ctx context.Context, n *renewal) error {
 	all := []pg.Statement{r.extendClaims(n), Strayed(n.Attempts, &n.strays), r.extendJobs(n)}
 	for {

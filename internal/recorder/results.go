@@ -123,8 +123,8 @@ func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, e
 	limit := roundRows
 	bytes := roundBytes
 	if far := int(min(r.session.RTT()/shortTrip, 3)); far > 0 {
-		limit = limit * (1 + far)
-		bytes = bytes * (1 + far)
+		limit *= 1 + far
+		bytes *= 1 + far
 	}
 	round := r.d.TakeRound(now, r.most.Of(limit), bytes)
 	n := len(round.Quick) + len(round.Others)

@@ -37,7 +37,7 @@ func (r *Recorder) RenewAll(ctx context.Context) error { return r.renew(ctx) }
 // Heartbeat returns the statement that updates the worker's row.
 func (r *Recorder) Heartbeat() pg.Statement { return r.heartbeat() }
 
-// Shift makes the last turn of the loop look older: by the clock that stops while the machine is suspended, and by the wall
+// Shift makes the last iteration of the loop look older: by the clock that stops while the machine is suspended, and by the wall
 // clock.
 func (r *Recorder) Shift(monotonic, wall time.Duration) {
 	r.mu.Lock()

@@ -13,10 +13,10 @@ import (
 // A Manual deletes old jobs for an operator, with the statements of a worker's sweep. It reads the jobs in the order of their
 // ends, and does not return to a job that stays.
 type Manual struct {
-	Deleted int    // jobs so far
-	Skipped int    // jobs that another transaction had locked or changed
-	Stuck   int    // jobs that the database refused to delete
-	Refusal string // names the first of these, and the reason
+	Deleted   int    // jobs so far
+	Skipped   int    // jobs that another transaction had locked or changed
+	Stuck     int    // jobs whose deletion the database rejected
+	Rejection string // names the first of these, and the reason
 
 	// Cautious reports that the role cannot read rebase.details. All jobs with details then stay, because a parent may need them.
 	Cautious bool
@@ -27,7 +27,7 @@ type Manual struct {
 	pool     pg.Pool
 	statuses []string
 	id       int64  // of the last job that was read
-	halves   []bool // the values of the column dead that remain
+	phases   []bool // the values of the column dead that remain
 	purge    purge
 }
 
@@ -43,7 +43,7 @@ func NewManual(ctx context.Context, pool pg.Pool, keep time.Duration, statuses [
 	m.Cautious = hiddenDetails || hiddenConditions
 	for _, dead := range []bool{false, true} {
 		if slices.ContainsFunc(statuses, func(s string) bool { return dead == (s == "failed") }) {
-			m.halves = append(m.halves, dead)
+			m.phases = append(m.phases, dead)
 		}
 	}
 	if err := pool.QueryRow(ctx, applicationSQL).Scan(&m.purge.settings); err != nil {
@@ -73,7 +73,7 @@ const maxCounted = 100_000
 // Count returns the number of jobs to delete, by status. If capped, there are more. Call it before Step.
 func (m *Manual) Count(ctx context.Context) (counts map[string]int, capped bool, err error) {
 	counts = map[string]int{}
-	for _, dead := range m.halves {
+	for _, dead := range m.phases {
 		var status string
 		var n, total int
 		st := m.next(dead, maxCounted)
@@ -91,13 +91,13 @@ func (m *Manual) Count(ctx context.Context) (counts map[string]int, capped bool,
 }
 
 // Done reports whether Step has read all jobs.
-func (m *Manual) Done() bool { return len(m.halves) == 0 }
+func (m *Manual) Done() bool { return len(m.phases) == 0 }
 
 // Step deletes the next 1,000 jobs in one transaction. It must not be called after an error, or when Done reports true.
 func (m *Manual) Step(ctx context.Context) error {
 	p := &m.purge
 	p.ids = []int64{}
-	p.dead = m.halves[0]
+	p.dead = m.phases[0]
 	page := m.next(p.dead, pageRows)
 	page.Rows = pg.Each(func() { p.ids = append(p.ids, m.id) }, &m.id, &m.At, nil)
 	if err := m.pool.Read(ctx, page); err != nil {
@@ -108,13 +108,13 @@ func (m *Manual) Step(ctx context.Context) error {
 	}
 	p.few = len(p.stuck) > 0
 	if p.few && m.Stuck == 0 {
-		m.Refusal = fmt.Sprintf("job %d: %s", p.stuck[0].id, p.stuck[0].reason)
+		m.Rejection = fmt.Sprintf("job %d: %s", p.stuck[0].id, p.stuck[0].reason)
 	}
 	m.Deleted += p.locked - len(p.stuck)
 	m.Skipped += len(p.ids) - p.locked
 	m.Stuck += len(p.stuck)
 	if len(p.ids) < pageRows {
-		m.halves = m.halves[1:]
+		m.phases = m.phases[1:]
 		m.At = time.Time{}
 		m.id = 0
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A purge deletes a part of a sweep in one transaction. Jobs that the database refuses to delete, because of a foreign key
+// A purge deletes a part of a sweep in one transaction. Jobs whose deletion the database rejects, because of a foreign key
 // or a trigger, stay, and do not slow down the others: the server itself finds them, with savepoints. Triggers run under
 // the search_path of the application.
 type purge struct {
@@ -64,7 +64,7 @@ select cardinality(set_config('rebase.purge', array(select j.id%s)::text, true):
   set_config('rebase.purge_step', $4::int::text, true),
   set_config('search_path', $5::json ->> 'search_path', true)`
 
-	// purgeSQL deletes the jobs in steps. If a step is refused, it deletes the jobs of the step one by one. It runs under the
+	// purgeSQL deletes the jobs in steps. If a step is rejected, it deletes the jobs of the step one by one. It runs under the
 	// search_path of the application, so all names and operators have their schema.
 	purgeSQL = `
 do $$

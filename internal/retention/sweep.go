@@ -1,4 +1,4 @@
-// Package retention deletes jobs that ended long ago. Its sweep is a duty of the recorder: a pass over these jobs when the worker
+// Package retention deletes jobs that ended long ago. Its sweep is a duty of the recorder: it reads these jobs when the worker
 // starts, and then every hour. It deletes them in small transactions. Unfinished jobs are never deleted.
 package retention
 
@@ -25,7 +25,7 @@ const (
 	pageRows = 1000
 	// fewRows is the number of jobs that are deleted together after a job could not be deleted.
 	fewRows = 8
-	// maxNamed is the number of jobs that half a sweep names in the log if they cannot be deleted.
+	// maxNamed is the number of jobs that a phase names in the log if they cannot be deleted.
 	maxNamed = 10
 )
 
@@ -94,31 +94,31 @@ type Config struct {
 type Sweep struct {
 	*loop.Timer
 	Config
-	pass
+	phase
 	most pg.Bound // of jobs in a part
-	keys bool     // both halves of the sweep are done, and it deletes expired keys
+	keys bool     // both phases of the sweep are done, and it deletes expired keys
 }
 
-// A pass is half a sweep.
-type pass struct {
-	dead     bool      // the second half, which deletes dead letters
+// A phase is a part of a sweep. The first one deletes succeeded and cancelled jobs, and the second one dead letters.
+type phase struct {
+	dead     bool      // the second phase, which deletes dead letters
 	at       time.Time // when the last job of the page ended
 	seen     []int64   // the jobs of that time that were read
 	gone     int       // number of jobs that were deleted since seen was empty
 	parts    pg.Parts[int64]
-	refused  int    // parts in a row
-	stuck    int    // number of jobs of this half that cannot be deleted
+	rejected int    // parts in a row
+	stuck    int    // number of jobs of this phase that cannot be deleted
 	few      bool   // the last part contained such a job
 	settings string // of the application's sessions; see applicationSQL
 }
 
 // New returns a sweep that is due immediately.
 func New(c Config, signal loop.Signal) *Sweep {
-	return &Sweep{Timer: loop.NewTimer(signal, time.Time{}), Config: c, pass: newPass(false)}
+	return &Sweep{Timer: loop.NewTimer(signal, time.Time{}), Config: c, phase: newPhase(false)}
 }
 
-func newPass(dead bool) pass {
-	return pass{dead: dead, at: time.Date(1, 1, 1, 0, 0, 0, 0, time.UTC)}
+func newPhase(dead bool) phase {
+	return phase{dead: dead, at: time.Date(1, 1, 1, 0, 0, 0, 0, time.UTC)}
 }
 
 // Do deletes one part. If there is none, it first reads a page.
@@ -160,7 +160,7 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 		s.Deleted()
 	}
 	s.few = len(p.stuck) > 0
-	s.refused = 0
+	s.rejected = 0
 	s.parts.Done()
 	s.Set(loop.Cooldown(now))
 	return nil
@@ -213,12 +213,12 @@ func (s *Sweep) deleteKeys(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// end begins the second half of a sweep, or its end.
+// end begins the second phase of a sweep, or its end.
 func (s *Sweep) end(ctx context.Context, now time.Time) error {
 	if s.stuck > maxNamed {
 		s.Log.Error("rebase: many old jobs can't be deleted", "jobs", s.stuck, "worker", s.Worker)
 	}
-	s.pass = newPass(!s.dead)
+	s.phase = newPhase(!s.dead)
 	if s.dead {
 		s.Set(loop.Cooldown(now))
 		return nil
@@ -261,8 +261,8 @@ func (s *Sweep) failed(ctx context.Context, began time.Time, err error) error {
 		s.Log.Warn("rebase: deleting old jobs took too long or was cut off; the next batch is smaller", "batch", s.most.Of(pageRows), "error", err, "worker", s.Worker)
 		return err
 	}
-	s.Set(time.Now().Add(loop.Backoff(s.refused)))
-	s.refused++
+	s.Set(time.Now().Add(loop.Backoff(s.rejected)))
+	s.rejected++
 	if alone {
 		return nil
 	}

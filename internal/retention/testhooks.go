@@ -8,13 +8,13 @@ import (
 
 // The functions of this file are for tests.
 
-// Dead reports whether the sweep is in its second half, which deletes dead letters.
+// Dead reports whether the sweep is in its second phase, which deletes dead letters.
 func (s *Sweep) Dead() bool { return s.dead }
 
-// Restart starts a half of the sweep, unless it is under way.
+// Restart starts a phase of the sweep, unless it is under way.
 func (s *Sweep) Restart(dead bool) {
 	if s.dead != dead {
-		s.pass = newPass(dead)
+		s.phase = newPhase(dead)
 	}
 }
 

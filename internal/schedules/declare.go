@@ -18,12 +18,12 @@ import (
 type declaring struct {
 	since   time.Time // when this worker started, by the database's clock
 	tended  time.Time // when all schedules were last written
-	apart   pg.Bound  // declarations in a round, after one was refused
-	left    []string  // schedules that the code declares and the database refused
+	apart   pg.Bound  // declarations in a round, after one was rejected
+	left    []string  // schedules that the code declares and the database rejected
 	retryAt time.Time // the earliest time to try them again
 }
 
-// tend does this work if it is due, and reports whether all of it is done. Schedules that were refused or locked are
+// tend does this work if it is due, and reports whether all of it is done. Schedules that were rejected or locked are
 // tried again soon.
 func (f *Firer) tend(ctx context.Context, now time.Time) (done bool, err error) {
 	all := now.Sub(f.tended) >= firePeriod
@@ -59,7 +59,7 @@ func (f *Firer) tend(ctx context.Context, now time.Time) (done bool, err error) 
 
 // newerSQL returns the database's time, the time at which this worker started ($3, if that is known already), and those of
 // its schedules that a live worker has declared that started later. The order of start and name is total, so two workers
-// never overwrite each other in turn.
+// never overwrite each other repeatedly.
 const newerSQL = `
 select now(), me.since, coalesce((
   select array_agg(s.id)
@@ -105,38 +105,38 @@ func (f *Firer) declare(ctx context.Context, ids []string) (left []string, err e
 const apartRows = 200
 
 // runApart runs statements that do not depend on each other, for a limited time. It returns the indices of the others: first
-// those that there was no time for, and then those that the database refused.
+// those that there was no time for, and then those that the database rejected.
 func (f *Firer) runApart(ctx context.Context, statements []pg.Statement) (left []int, err error) {
 	for i := range statements {
 		left = append(left, i)
 	}
-	// A refusal may take all the time, so the next run begins with smaller rounds.
+	// A rejection may take all the time, so the next run begins with smaller rounds.
 	todo := pg.Parts[int](slices.Collect(slices.Chunk(left, f.apart.Of(apartRows))))
 	var bad []int
-	var refusal error
+	var rejection error
 	for end := time.Now().Add(f.limit()); len(todo) > 0 && time.Now().Before(end); {
 		list := make([]pg.Statement, len(todo[0]))
 		for i, at := range todo[0] {
 			list[i] = statements[at]
 		}
-		if refusal = f.Session.Round(ctx, f.Lease.Round(), list...); refusal == nil {
+		if rejection = f.Session.Round(ctx, f.Lease.Round(), list...); rejection == nil {
 			todo.Done()
 			continue
-		} else if !pg.IsRejected(refusal) {
-			return nil, refusal
+		} else if !pg.IsRejected(rejection) {
+			return nil, rejection
 		}
 		f.apart.Shrink(len(todo[0]))
 		if one, alone := todo.Rejected(); alone {
 			bad = append(bad, one)
 			if err == nil || pg.IsLockTimeout(err) {
-				err = refusal
+				err = rejection
 			}
 		}
 	}
-	if refusal == nil && len(todo)+len(bad) == 0 {
+	if rejection == nil && len(todo)+len(bad) == 0 {
 		f.apart = 0
 	}
-	return append(slices.Concat(todo...), bad...), cmp.Or(err, refusal)
+	return append(slices.Concat(todo...), bad...), cmp.Or(err, rejection)
 }
 
 // astraySQL finds the schedules that could not be fired, and those whose next firing is much further away than when it was

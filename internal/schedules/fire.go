@@ -150,10 +150,10 @@ type Config struct {
 type Firer struct {
 	*loop.Timer
 	Config
-	Alone       bool      // nothing else waits for the connection
-	most        pg.Bound  // schedules in a round, after the database refused one
-	refusalSaid time.Time // when it was last logged that the database refuses a schedule
-	firstLook   time.Time // the first query for due schedules, by the database's clock
+	Alone           bool      // nothing else waits for the connection
+	most            pg.Bound  // schedules in a round, after the database rejected one
+	rejectionLogged time.Time // when it was last logged that the database rejects a schedule
+	firstLook       time.Time // the first query for due schedules, by the database's clock
 	declaring
 
 	mu      sync.Mutex
@@ -212,7 +212,7 @@ func (f *Firer) FireAll(ctx context.Context) error {
 func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err error) {
 	began := time.Now()
 	tended, err := f.tend(ctx, now)
-	if err = f.refused(err, now); err != nil {
+	if err = f.unlessRejected(err, now); err != nil {
 		return fireRetry, err
 	}
 	if time.Since(began) > f.limit() {
@@ -224,7 +224,7 @@ func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err
 	}
 	looked := time.Now()
 	all, err := f.fire(ctx, l)
-	if err = f.refused(err, now); err != nil {
+	if err = f.unlessRejected(err, now); err != nil {
 		return fireRetry, err
 	}
 	wait = firePeriod
@@ -254,14 +254,14 @@ func (f *Firer) limit() time.Duration {
 	return f.Lease.Round() / 3
 }
 
-// refused returns all errors except refusals. A refusal is due to a single row: it is logged once a minute and tried again,
+// unlessRejected returns all errors except rejections. A rejection is due to a single row: it is logged once a minute and tried again,
 // and must not delay the recorder's other work.
-func (f *Firer) refused(err error, now time.Time) error {
+func (f *Firer) unlessRejected(err error, now time.Time) error {
 	if err == nil || f.Once || !pg.IsRejected(err) {
 		return err
 	}
-	if now.Sub(f.refusalSaid) >= firePeriod {
-		f.refusalSaid = now
+	if now.Sub(f.rejectionLogged) >= firePeriod {
+		f.rejectionLogged = now
 		f.Log.Error("rebase: the database refuses a schedule; trying again", "error", err, "worker", f.Worker)
 	}
 	return nil
@@ -286,8 +286,8 @@ func (f *Firer) look(ctx context.Context) (*look, error) {
 }
 
 // fire makes the jobs of the due schedules, and reports whether it could move all schedules on. l.more reports whether
-// some of them are due again. After a refusal, fewer schedules are fired in a round, down to one, until no round is
-// refused. If there is no time for all of them, the next run continues.
+// some of them are due again. After a rejection, fewer schedules are fired in a round, down to one, until no round is
+// rejected. If there is no time for all of them, the next run continues.
 func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 	good, all, err := f.plan(ctx, l)
 	if err != nil {
@@ -296,13 +296,14 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 	if f.most > 0 { // there may be no time for all
 		rand.Shuffle(len(good), func(i, j int) { good[i], good[j] = good[j], good[i] })
 	}
-	var refused error
+	var rejection error
 	for began := time.Now(); len(good) > 0; {
 		n := f.most.Of(min(len(good), fireBatch))
 		round := &firing{room: fireSlots, bytes: fireBytes}
 		if f.most > 0 {
-			round.room = round.room / 10
-			round.bytes = round.bytes / 10 // the round may have been refused because it was too slow
+			// The round may have been rejected because it was too slow.
+			round.room /= 10
+			round.bytes /= 10
 		}
 		for _, s := range good[:n] {
 			round.add(s, s.planned, f.firstLook, l.now.UTC())
@@ -318,19 +319,19 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 		case n > 1 || f.most == 0:
 			f.most.Shrink(n)
 		default:
-			refused = cmp.Or(refused, fmt.Errorf("schedule %q: %w", good[0].ID, err))
+			rejection = cmp.Or(rejection, fmt.Errorf("schedule %q: %w", good[0].ID, err))
 			good = good[1:]
 			all = false
 		}
 		if len(good) > 0 && time.Since(began) > f.limit() {
 			l.more = true
-			return all && f.most == 0, refused
+			return all && f.most == 0, rejection
 		}
 	}
-	if refused == nil {
+	if rejection == nil {
 		f.most = 0
 	}
-	return all, refused
+	return all, rejection
 }
 
 // plan returns the due schedules that can be fired, and includes their next slots in l.next. It marks the others, and reports

@@ -127,21 +127,21 @@ func (d *Dialer) connect(ctx context.Context, hostport string) (net.Conn, error)
 // alternate orders addresses so that IPv4 and IPv6 alternate, beginning with the family of the first address. Otherwise
 // many dead addresses of one family would prevent the other family from being tried.
 func alternate(addrs []netip.Addr) []netip.Addr {
-	var turn, other []netip.Addr
+	var next, other []netip.Addr
 	for _, addr := range addrs {
 		if addr.Is4() == addrs[0].Is4() {
-			turn = append(turn, addr)
+			next = append(next, addr)
 		} else {
 			other = append(other, addr)
 		}
 	}
 	ordered := make([]netip.Addr, 0, len(addrs))
-	for len(turn)+len(other) > 0 {
-		if len(turn) > 0 {
-			ordered = append(ordered, turn[0])
-			turn = turn[1:]
+	for len(next)+len(other) > 0 {
+		if len(next) > 0 {
+			ordered = append(ordered, next[0])
+			next = next[1:]
 		}
-		turn, other = other, turn
+		next, other = other, next
 	}
 	return ordered
 }

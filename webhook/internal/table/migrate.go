@@ -46,7 +46,7 @@ func (e *Endpoints) Migrate(ctx context.Context) error {
 }
 
 // migratePatiently starts again if it could not get a lock in time. A statement that waits for the lock of a table blocks
-// all later statements that use the table. So while a long transaction uses the endpoints, deliveries must get their turn.
+// all later statements that use the table. So while a long transaction uses the endpoints, deliveries must still be able to run.
 func (e *Endpoints) migratePatiently(ctx context.Context) error {
 	for {
 		err := pgx.BeginTxFunc(ctx, e.Pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite}, func(tx pgx.Tx) error {

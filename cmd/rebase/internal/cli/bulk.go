@@ -235,7 +235,7 @@ func (a *app) bulkRecord(b *bulk, matched, changed, locked int) error {
 
 // changeAll changes the jobs, and returns the number of those that were found and of those that were changed. With --yes, it then
 // continues a search that took too long, or whose limit was not reached because jobs were skipped.
-func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (total, n int, refused error) {
+func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (total, n int, rejection error) {
 	limit := s.flags.Limit
 	for {
 		total += len(f.ids)
@@ -245,25 +245,25 @@ func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (tota
 			total = min(total, limit)
 		}
 		if err != nil && !database.IsOfJob(err) {
-			return total, n, errors.Join(err, refused)
+			return total, n, errors.Join(err, rejection)
 		}
-		refused = cmp.Or(refused, err)
+		rejection = cmp.Or(rejection, err)
 		atLimit := limit > 0 && n >= limit
 		if !a.yes || s.Done() || atLimit {
-			return total, n, refused
+			return total, n, rejection
 		}
 		place := s.Filter.Cursor
 		f, err = b.find(ctx, s, max(limit-n, 0), true)
 		advanced := database.TooLong(err) && s.Filter.Cursor != place
 		if err != nil && !advanced {
-			return total, n, errors.Join(err, refused)
+			return total, n, errors.Join(err, rejection)
 		}
 	}
 }
 
-// changeFound changes the jobs of one search, and returns their number. If the database refuses to change some jobs, the error is
+// changeFound changes the jobs of one search, and returns their number. If the database rejects the change of some jobs, the error is
 // that of the first one.
-func (a *app) changeFound(ctx context.Context, b *bulk, s *search, f *found) (n int, refused error) {
+func (a *app) changeFound(ctx context.Context, b *bulk, s *search, f *found) (n int, rejection error) {
 	bar := a.Bar()
 	defer bar.Clear()
 	for i, batch := range f.batches() {
@@ -273,11 +273,11 @@ func (a *app) changeFound(ctx context.Context, b *bulk, s *search, f *found) (n 
 		m, err := b.apply(ctx, s.DB, batch)
 		n += m
 		if err != nil && !database.IsOfJob(err) {
-			return n, errors.Join(err, refused)
+			return n, errors.Join(err, rejection)
 		}
-		refused = cmp.Or(refused, err)
+		rejection = cmp.Or(rejection, err)
 	}
-	return n, refused
+	return n, rejection
 }
 
 func (b *bulk) apply(ctx context.Context, d *database.DB, batch rebase.Filter) (int, error) {

@@ -139,7 +139,7 @@ var secret = regexp.MustCompile(`"(\\.|[^"\\])*(postgres(ql)?://|password=)(\\.|
 // WithoutAddress returns the text of any other error, with "(not shown)" in the place of addresses.
 func WithoutAddress(text string) string { return secret.ReplaceAllString(text, "(not shown)") }
 
-// IsOfJob reports whether the library has changed the other jobs of the batch although the database refused to change a job: by a value
+// IsOfJob reports whether the library has changed the other jobs of the batch although the database rejected the change of a job: by a value
 // (class 22), a constraint (class 23) or an exception of a trigger (class P0).
 func IsOfJob(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)

@@ -7,9 +7,9 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// The number of jobs that are enqueued and end per second, by task. The database has no counters by task. Each query therefore
-// reads the rows with higher ids, and the rows that ended later, than those of the last query. Both use an index and have a
-// limit, so the cost does not depend on the size of the table.
+// The number of jobs that are enqueued and end per second, by task. The sums in rebase.activity are too coarse for this, and contain
+// no enqueues. Each query therefore reads the rows with higher ids, and the rows that ended later, than those of the last query.
+// Both use an index and have a limit, so the cost does not depend on the size of the table.
 //
 // Every row is counted once. A query therefore ignores the last half second, in which other transactions may still commit.
 

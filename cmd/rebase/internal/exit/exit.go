@@ -69,7 +69,7 @@ func Code(err error) int {
 	_, state := errors.AsType[*rebase.StateError](err)
 	_, taken := errors.AsType[*rebase.KeyTakenError](err)
 	_, parked := errors.AsType[*ParkedError](err)
-	_, refused := errors.AsType[*input.NotConfirmedError](err)
+	_, unconfirmed := errors.AsType[*input.NotConfirmedError](err)
 	_, schema := errors.AsType[*rebase.SchemaError](err)
 	switch {
 	case usage, payload:
@@ -78,7 +78,7 @@ func Code(err error) int {
 		return NotFound
 	case state, taken, parked:
 		return Conflict
-	case refused:
+	case unconfirmed:
 		return NotConfirmed
 	case schema, database.LacksSchema(err), database.Forbidden(err) != "":
 		return Schema
