@@ -15,9 +15,9 @@ import (
 // A BlockedSequence has jobs that wait behind a dead letter. Retry or delete that job to let them run.
 type BlockedSequence struct {
 	Sequence string
-	ID       int64     // of the dead letter
-	Task     string    // of the dead letter
-	Since    time.Time // when it failed
+	ID       int64     // the id of the dead letter
+	Task     string    // the task of the dead letter
+	Since    time.Time // when the dead letter failed
 	Waiting  int       // jobs behind it; Stats counts at most BlockedCap
 }
 

@@ -158,8 +158,8 @@ func (r *run) enterWait() (leave func()) {
 type waiters struct {
 	n     atomic.Int32
 	mu    sync.Mutex
-	by    map[int64][]loop.Signal // by job
-	pause time.Duration           // after the next poll
+	by    map[int64][]loop.Signal // the signals of the calls that wait for each job
+	pause time.Duration           // the pause after the next poll
 
 	// nextPoll contains the time of the next poll, unless a call has taken it in order to poll. The time passes from call to call, so
 	// calls that return early do not postpone the poll.

@@ -37,7 +37,7 @@ type citus struct {
 	reader  chan struct{} // holds one value while a goroutine reads the catalog
 
 	mu      sync.Mutex        // guards the following fields
-	servers map[int32]*server // by group; removed ones stay, because callers may still have their Node
+	servers map[int32]*server // the servers by their group; removed ones stay, because callers may still have their Node
 	closed  bool
 }
 

@@ -25,7 +25,7 @@ const anchorRows = 1024
 // table is no longer colocated with the user's table.
 type anchors struct {
 	keyType  string
-	hashes   []int32           // of the rows, which have the numbers 0, 1, 2 and so on
+	hashes   []int32           // the hashes of the rows, which have the numbers 0, 1, 2 and so on
 	local    map[string]string // the anchor of each node that has two shards
 	anywhere string            // an anchor for the case that no node has two
 }

@@ -15,7 +15,7 @@ import (
 type catalog struct {
 	primaries []primary // without the coordinator
 	roster    []entry
-	tenants   *layout  // of the user's table
+	tenants   *layout  // the layout of the user's table
 	anchors   *anchors // nil before Migrate
 }
 

@@ -40,7 +40,7 @@ type Cluster struct {
 	source source
 	home   *Node
 	log    *slog.Logger
-	every  time.Duration // between two checks of the nodes
+	every  time.Duration // the time between two checks of the nodes
 
 	migrates atomic.Bool // Migrate was called, so Run migrates added nodes
 

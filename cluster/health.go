@@ -49,8 +49,8 @@ func (r *run) countRemoved(ctx context.Context, m member) {
 type finding struct {
 	node    string
 	problem string // "" if there is none
-	ready   bool   // its worker can take jobs
-	stuck   bool   // its worker is running, but its loops do not continue
+	ready   bool   // the node's worker can take jobs
+	stuck   bool   // the node's worker is running, but its loops do not continue
 }
 
 func (r *run) findings(ctx context.Context) []finding {

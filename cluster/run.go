@@ -24,8 +24,8 @@ type run struct {
 
 	mu       sync.Mutex // guards the following fields, and the fields of the posts that name it
 	posts    map[string]*post
-	statuses []Status // of the last survey
-	unread   error    // of the last survey
+	statuses []Status // the result of the last survey
+	unread   error    // the error of the last survey
 	unclean  []error  // the errors of workers that were stopped
 }
 

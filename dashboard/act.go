@@ -29,7 +29,7 @@ var readOnly = message(http.StatusForbidden, "You may read, but not act", "The s
 // An effect is the result of an action.
 type effect struct {
 	page      // where the effect is visible
-	jobs  int // that were changed
+	jobs  int // the number of jobs that were changed
 	about []any
 }
 
@@ -209,7 +209,7 @@ func (v *view) redrive(ctx context.Context, f rebase.Filter, statuses []rebase.S
 // A did is a sentence about the action that led to the page, with its mark.
 type did struct {
 	Mark, Text string
-	Link       *Link // to the effect or the next step
+	Link       *Link // a link to the effect or to the next step
 }
 
 // Did returns nil if no action led to the page.

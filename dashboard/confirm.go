@@ -19,13 +19,13 @@ import (
 
 // A verb is an action on selected jobs.
 type verb struct {
-	Name     string          // on the button
-	Noun     string          // of the jobs that it changes, in the singular
+	Name     string          // the text of the button
+	Noun     string          // the name of a job that the action changes
 	statuses []rebase.Status // the jobs that it can change; "" for all that are not running
-	Effect   string          // on the jobs
-	done     string          // for "12 jobs were …"
+	Effect   string          // describes the effect on the jobs
+	done     string          // completes the sentence "12 jobs were …"
 	unless   string          // why the action may have changed no job
-	command  string          // of the command line
+	command  string          // the equivalent command of the command line
 }
 
 var verbs = map[string]*verb{
@@ -72,7 +72,7 @@ type confirmPage struct {
 	Command string
 	Reason  bool // the action takes a reason
 
-	Children string // of the only job, by status
+	Children string // counts the children by status, if one job is selected
 	Family   string // the address of the same action for its family; "" if the action has none
 }
 

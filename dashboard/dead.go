@@ -17,7 +17,7 @@ import (
 
 type deadPage struct {
 	Heading string
-	Groups  [][]*selection.Group // by task
+	Groups  [][]*selection.Group // the groups of each task
 	Counted bool                 // there are more dead letters than the groups contain
 	Tried   *tried
 }

@@ -23,7 +23,7 @@ type jobPage struct {
 	Heading string
 	Steps   []format.Step
 	Payload []format.Piece
-	Size    int // of the payload, in bytes
+	Size    int // the size of the payload, in bytes
 	Result  []format.Piece
 	Family  string // the number of children by status; "" if there are none
 	Cut     bool   // the payload is longer than the page shows
@@ -32,7 +32,7 @@ type jobPage struct {
 	Gap     bool   // the history has lost its first runs
 	State   struct{ Pending, Waits, Parent, Parked, Running, Ended bool }
 
-	Body     []format.Piece // of a webhook, decoded
+	Body     []format.Piece // the decoded body of a webhook
 	Journal  journal
 	Live     *running
 	Links    []Link

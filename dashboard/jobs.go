@@ -32,14 +32,14 @@ const (
 type jobsPage struct {
 	selection.Found
 	Heading string
-	Tasks   []string // for completion
+	Tasks   []string // the names that the field for the task suggests
 	More    bool     // the filter has more than a status and a task
 	Of      string   // the query that selects these jobs
 	Newest  string   // the address of the first page; "" on the first page
 	Older   string   // the address of the next page; "" on the last page
 	Ended   string   // the address of the ended jobs with the same key, if there are unfinished ones
 	Tabs    []tab
-	Running map[int64]*running // if the list has only running jobs
+	Running map[int64]*running // the progress by job, if the list has only running jobs
 	ByTask  bool               // the list is in the order of the index, and not of time
 }
 

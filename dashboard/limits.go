@@ -64,7 +64,7 @@ func rate(r rebase.Rate) string {
 // A limit is a row of the limits that were set at run time.
 type limit struct {
 	rebase.Limits
-	OfTask bool // and not of a lane, whose name may be hidden
+	OfTask bool // the limit belongs to the task, and not to a lane, whose name may be hidden
 	Whole  bool // the lane is not redacted
 }
 

@@ -21,10 +21,10 @@ import (
 // A clusterBoard is the handler that NewCluster returns.
 type clusterBoard struct {
 	cluster *cluster.Cluster
-	top     *board // has no queue
+	top     *board // the board of the whole cluster, which has no queue
 
 	mu     sync.Mutex
-	boards map[string]*board // by the name of the node
+	boards map[string]*board // the board of each node, by its name
 }
 
 // NewCluster returns the dashboard of a cluster. Its first page has a row for each node, which leads to the dashboard that
@@ -111,7 +111,7 @@ type nodesPage struct {
 	Heading string
 	Failure string // why the list of nodes is incomplete
 	Rows    []nodeRow
-	Limit   int // of the counts
+	Limit   int // the number at which counting stops
 }
 
 type nodeRow struct {

@@ -14,7 +14,7 @@ import (
 
 type overviewPage struct {
 	*health.Report
-	Limit  int // of the counts
+	Limit  int // the number at which counting stops
 	Sparks sparks
 }
 

@@ -14,7 +14,7 @@ type question struct {
 	Heading      string
 	Effects      []string
 	Button       string
-	Action, Back string // addresses
+	Action, Back string // the addresses that confirm and leave the question
 	Reason       bool   // the action takes a reason
 }
 

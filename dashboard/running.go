@@ -18,9 +18,9 @@ import (
 // A running describes the work that a job has done.
 type running struct {
 	Progress   rebase.Progress
-	Age        string // of the progress; "" if it is unknown, or if the job is not running
+	Age        string // the age of the progress; "" if it is unknown, or if the job is not running
 	TimesOut   string // the time until the attempt times out; "" if it is unknown, or if there is no limit
-	Checkpoint string // its beginning, or only "stored" if this user may not see it; "" if there is none
+	Checkpoint string // the beginning of the checkpoint, or "stored" if this user may not see it; "" if there is none
 }
 
 // Filled returns the length of the bar.

@@ -19,7 +19,7 @@ import (
 type journal struct {
 	Lines  []line
 	Awaits string // the signal that ends the job's wait; "" if there is none
-	Sleeps bool   // that wait is a Sleep
+	Sleeps bool   // the job's current wait is a Sleep
 	Open   bool   // the job has steps, and accepts signals
 }
 

@@ -47,7 +47,7 @@ func (b blocked) Behind() string { return format.Capped(b.Waiting, rebase.Blocke
 // A server is a live worker of the task.
 type server struct {
 	ID    string
-	Slots int // for the task
+	Slots int // the worker's slots for the task
 	Lane  int // limit of each lane; 0 for none
 }
 

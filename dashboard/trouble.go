@@ -21,7 +21,7 @@ import (
 
 type troublePage struct {
 	Heading string
-	Tried   string // for how long; "" if the error came immediately
+	Tried   string // how long the page has tried; "" if the error came immediately
 	At      time.Time
 	Reason  string
 	Answers bool // the database answers, but this page cannot be read

@@ -35,7 +35,7 @@ type view struct {
 	selection.Reader
 
 	Screen   string     // the path, without its slash: "" for the overview, "jobs"
-	Query    url.Values // of the address
+	Query    url.Values // the parameters of the address
 	Database string
 	Dead     int  // dead letters, at most rebase.StatsCap
 	delivers bool // a worker sends webhooks
@@ -46,9 +46,9 @@ type view struct {
 // A page is the result of a screen.
 type page struct {
 	file   string // the template
-	Title  string // of the browser's tab
+	Title  string // the title of the browser's tab
 	Data   any
-	status int // of the response; if zero, 200
+	status int // the HTTP status of the response; if zero, 200
 	next   string
 }
 

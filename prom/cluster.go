@@ -26,7 +26,7 @@ var (
 // concurrent use.
 type ClusterCollector struct {
 	cluster *cluster.Cluster
-	opts    CollectorOptions // with the defaults
+	opts    CollectorOptions // the options, with the defaults applied
 
 	mu     sync.Mutex // held during a scrape
 	at     time.Time  // the end of the last call of Status

@@ -29,7 +29,7 @@ type verdict struct {
 	at       time.Time
 	failed   bool
 	level    health.Level
-	findings map[[3]string]int // by their labels
+	findings map[[3]string]int // the number of findings with each set of labels
 }
 
 // judge returns the earlier verdict if it is young, and otherwise a new one. A check that fails counts as incomplete.

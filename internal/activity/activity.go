@@ -14,7 +14,7 @@ import (
 
 // A Ring is a stretch of the past that consists of periods of equal length. The last period contains the present.
 type Ring struct {
-	Span    time.Duration // of a period
+	Span    time.Duration // the length of a period
 	Periods int
 }
 
@@ -33,9 +33,9 @@ func (r Ring) seconds() int { return int(r.Span / time.Second) }
 
 // A Sum describes runs of jobs. A job waits from the time at which it is due until its handler starts.
 type Sum struct {
-	Runs                     int // with any outcome
+	Runs                     int // the number of runs with any outcome
 	Succeeded, Retried, Dead int
-	Waited, Ran              float64 // in seconds, over all runs
+	Waited, Ran              float64 // the total times of all runs, in seconds
 	LongestWait, LongestRun  float64
 }
 

@@ -37,12 +37,12 @@ type Writer struct {
 
 	sums   map[key]Sum
 	pruned time.Time
-	said   bool // that the database rejects the sums
+	said   bool // a rejection of the sums has been logged
 }
 
 type key struct {
 	task   string
-	minute int64 // since 1970
+	minute int64 // the number of minutes since 1970
 }
 
 func (k key) middle() time.Time { return time.Unix(k.minute*60+30, 0) }

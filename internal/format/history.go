@@ -12,7 +12,7 @@ import (
 // A Step is a line of a job's history.
 type Step struct {
 	At     time.Time // zero if it is unknown
-	Mark   string    // class
+	Mark   string    // the CSS class of the step's mark
 	Text   string
 	After  time.Duration // how long the handler ran
 	Worker string

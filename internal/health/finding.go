@@ -79,7 +79,7 @@ const (
 type Finding struct {
 	Kind     Kind   `json:"kind"`
 	Level    Level  `json:"level"`
-	Short    string `json:"summary"` // for the heading
+	Short    string `json:"summary"` // a summary for the heading
 	Sentence string `json:"sentence"`
 	Next     string `json:"next"`             // the next step
 	Action   Action `json:"action,omitempty"` // the call that Next recommends
@@ -100,7 +100,7 @@ type Finding struct {
 	Bars               []bar     `json:"-"` // failures in the last hour
 	Since              time.Time `json:"-"` // the start of this hour
 
-	harm int64 // for the order within a kind: how long it has lasted, or the number of jobs
+	harm int64 // orders the findings of a kind: how long the problem has lasted, or the number of jobs
 }
 
 // A bar is a part of a chart with 30 bars, whose height is 20.

@@ -35,7 +35,7 @@ const (
 type Report struct {
 	Level    Level     `json:"level"`
 	Heading  string    `json:"headline"` // whether an operator has to act now
-	At       time.Time `json:"at"`       // by the database's clock
+	At       time.Time `json:"at"`       // the time of the check, by the database's clock
 	Findings []Finding `json:"findings"` // the worst first, and at most five of a kind
 
 	Title string    `json:"-"` // Heading in two or three words

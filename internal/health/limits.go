@@ -53,7 +53,7 @@ func (st *state) pausedLanes(context.Context) (list []Finding, _ error) {
 type hold struct {
 	Task, Lane string
 	Until      time.Time
-	Job        int64 // that the service has refused; 0 if it is gone
+	Job        int64 // the job that returned RateLimited; 0 if it is gone
 }
 
 // holdsSQL returns the holds that last for more than a minute, or whose jobs have waited for $1: short holds are normal, unless they

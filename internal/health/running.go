@@ -33,7 +33,7 @@ type quiet struct {
 	N                  int
 	Job                int64     // the oldest
 	Since              time.Time // the last sign of life of any of them
-	Slots              int       // of the worker, for the task
+	Slots              int       // the worker's slots for the task
 	LaneLimit          int       // 0 if there is none, or if no job of the lane waits
 }
 
@@ -156,7 +156,7 @@ func (st *state) worker(id string) rebase.WorkerStats {
 type silent struct {
 	ID          string
 	Held        int
-	Seen, Until time.Time // its last heartbeat, and the end of its last lease
+	Seen, Until time.Time // the worker's last heartbeat, and the end of its last lease
 }
 
 // silentSQL reads running jobs by the ids in rebase.claims, but only for workers that are not alive.

@@ -24,7 +24,7 @@ type state struct {
 	reader *selection.Reader
 	access schema.Access
 	served map[string]served
-	paused map[string]time.Time // since when
+	paused map[string]time.Time // the start of each task's pause
 	// explained are the tasks whose jobs wait for a reason that an earlier check has reported.
 	explained map[string]bool
 }

@@ -70,7 +70,7 @@ type Config struct {
 	Log     *slog.Logger
 	Connect func(context.Context) (*pgx.Conn, error)
 	Reach   *pg.Reach
-	Renew   *loop.Timer // of the heartbeats, which also send the pings
+	Renew   *loop.Timer // the timer of the heartbeats, which also send the pings
 	Base    context.Context
 	Quit    <-chan struct{}
 
@@ -89,15 +89,15 @@ type Listener struct {
 	backend string    // the server's process that listens
 	proven  bool      // notifications arrive
 	locks   bool      // the sleep locks are held
-	checked bool      // and were found on this connection once
-	alive   time.Time // the last statement on it
+	checked bool      // the sleep locks were found on this connection once
+	alive   time.Time // the time of the last statement on conn
 
 	mu            sync.Mutex         // guards the fields below; no function of Config is called with it
 	order         *order             // the claimer's current order; nil if there is none
 	cancel        context.CancelFunc // ends wait; nil outside it
-	connections   int                // that have proved themselves
-	listening     bool               // the latest of them works
-	failureLogged bool               // that notifications do not arrive has been logged
+	connections   int                // the number of connections on which a notification has arrived
+	listening     bool               // notifications arrive on the latest connection
+	failureLogged bool               // the absence of notifications has been logged
 	deafSince     time.Time
 	ping          ping
 }

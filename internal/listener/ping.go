@@ -12,12 +12,12 @@ import (
 // A ping is a notification that a worker sends to itself. The recorder sends it over its own connection, with the heartbeats.
 // Its arrival proves that the LISTEN connection works, at the start and as long as the connection is used.
 type ping struct {
-	nonce   string    // of the last ping that was requested
+	nonce   string    // the nonce of the last ping that was requested
 	sending string    // the nonce of the ping that is on its way to the server
-	sent    time.Time // when it was committed; zero if it has not been
+	sent    time.Time // when that ping was committed; zero if it has not been
 	seen    string    // the nonce of the worker's last ping that arrived
 	other   time.Time // when the last ping of another worker arrived
-	again   time.Time // the earliest time for the next one, after the server rejected one
+	again   time.Time // the earliest time for the next ping, after the server rejected one
 }
 
 // ownPing is the longest time for which the pings of other workers replace a worker's own.

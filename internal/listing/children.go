@@ -10,7 +10,7 @@ import (
 
 // Children are the numbers of a job's children, as the command line and the dashboard show them.
 type Children struct {
-	Counts map[string]int // by status
+	Counts map[string]int // the number of children with each status
 	Capped bool           // the counts are those of the first 5,000 children
 }
 

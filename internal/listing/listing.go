@@ -23,7 +23,7 @@ type Filter struct {
 	EventKey                      string // the end of the idempotency key, after a colon
 	IDs                           []int64
 	KeyHash                       []byte
-	Meta                          *string // JSON
+	Meta                          *string // a JSON object that the job's metadata must contain
 	CreatedAfter, CreatedBefore   time.Time
 	FinishedAfter, FinishedBefore time.Time
 
@@ -116,7 +116,7 @@ type Row[T any] struct {
 // A Reader reads jobs.
 type Reader[T any] struct {
 	Size    int                                            // the number of jobs in a statement
-	Columns string                                         // of the jobs j
+	Columns string                                         // SQL expressions for the columns to read from the job j
 	Read    func(rows pgx.Rows, first int) (T, error)      // reads the columns of the current row, which begin at first
 	Page    func(ctx context.Context, jobs []Row[T]) error // completes the jobs of a page; may be nil
 }

@@ -30,10 +30,10 @@ type Links struct {
 
 // An Order sorts the jobs of one operation. The zero Order links no jobs.
 type Order struct {
-	columns string // of the job j: the fields of Links
+	columns string // SQL expressions that read the Links of the job j
 	reopens bool   // the operation makes finished jobs pending
 	links   map[int64]Links
-	parents map[int64]bool // of the jobs in links
+	parents map[int64]bool // the parents of the jobs in links
 }
 
 // These expressions rely on the primary keys, on dependencies_awaited and on details_parent. Only a detailed job has rows in

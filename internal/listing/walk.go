@@ -16,9 +16,9 @@ import (
 // A walk is a listing that follows one order. Those with the newest jobs first have capital letters. The conditions that an
 // index serves are in where.
 type walk struct {
-	name               byte // in cursors
+	name               byte // identifies the walk in cursors
 	from, where, order string
-	ids, last          string // instead of from: a query for the ids of a page, for jobs that no index has in the order of their ids, and its end
+	ids, last          string // a query for the ids of a page, and its last clauses; they replace from if no index has the jobs in the order of their ids
 	shortcut           string // a cheaper query for the ids, whose result counts only if it fills the page
 }
 

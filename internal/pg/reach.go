@@ -20,7 +20,7 @@ type Reach struct {
 	back   func()
 
 	mu           sync.Mutex // guards the fields below and those of the lines
-	poolerLogged bool       // that the pooler does not keep prepared statements has been logged
+	poolerLogged bool       // a pooler that does not keep prepared statements has been logged
 	reached      time.Time  // when either connection last had an answer
 	cut          time.Time  // when either connection was last found broken
 	nextTry      time.Time  // when the next of the loops may try the database again

@@ -22,7 +22,7 @@ type Session struct {
 
 	// described contains the statements that pgx has a description of. It is nil if pgx keeps none.
 	described map[string]struct{}
-	mode      pgx.QueryExecMode // of conn
+	mode      pgx.QueryExecMode // the mode in which conn sends statements
 }
 
 // NewSession returns a session without a connection. It calls moved when a round meets another server than the one before.

@@ -151,7 +151,7 @@ type Job struct {
 	Task, Lane string
 	Attempts   int
 	Status     string
-	Worker     string // that held it
+	Worker     string // the worker that held the job
 }
 
 // A Reaper takes back the jobs of claims whose lease has ended.
@@ -174,13 +174,13 @@ type Reaper struct {
 
 // found is what the reaper has found, and what the database has rejected of it.
 type found struct {
-	tokens   []int64 // of the claims
+	tokens   []int64 // the tokens of the expired claims
 	parts    pg.Parts[held]
-	waiting  int           // claims that must not be taken back yet
-	wait     time.Duration // until the first of them can be
-	most     int           // rejected parts in a row, after which the rest is left for the next time
-	rejected int           // parts in a row
-	kept     []keptJob     // that were rejected alone
+	waiting  int           // the number of claims that must not be taken back yet
+	wait     time.Duration // the time until the first waiting claim can be taken back
+	most     int           // the number of consecutive rejections after which the other parts are left for the next time
+	rejected int           // the number of consecutive parts that were rejected
+	kept     []keptJob     // jobs that were rejected alone
 }
 
 // A held job is one that a claim lists.

@@ -33,10 +33,10 @@ type Duty interface {
 type Config struct {
 	Worker, Host string
 	Tasks        []string
-	Timeout      time.Duration // of an attempt, unless its task has another
+	Timeout      time.Duration // the time limit of an attempt, unless its task has another
 	Lease        lease.Lease
 	Log          *slog.Logger
-	FailureLevel slog.Level // of attempts that are followed by another one
+	FailureLevel slog.Level // the log level of a failed attempt that another one follows
 	Notify       int32      // the NotifyMode
 	Reach        *pg.Reach
 	Base         context.Context
@@ -46,13 +46,13 @@ type Config struct {
 	Aside      func() []byte                                 // the jobs that are set aside, for the worker's row; called with the dispatcher's lock
 	Publish    func(ids []int64) []pg.Statement              // publishes those of the jobs that have become dead letters
 	Replaced   func(found *bool) []pg.Statement              // finds enqueues that must be applied
-	Ended      func(list []*dispatch.Attempt) []pg.Statement // follow the results of jobs that have details
-	Written    func(list []*dispatch.Attempt)                // their results were written, or must be sent again
-	Limits     func() bool                                   // the schema has limits that change at run time
-	Seen       func()                                        // they were found after the result of a job with a key
-	NextExpiry func(time.Time)                               // the end of the next lease
-	Refused    func(int64, error)                            // the database rejects the result of a job
-	Lost       func(error)                                   // the connection broke
+	Ended      func(list []*dispatch.Attempt) []pg.Statement // returns the statements that follow the results of jobs with details
+	Written    func(list []*dispatch.Attempt)                // called when the results of the attempts were written, or must be sent again
+	Limits     func() bool                                   // reports whether the schema has limits that change at run time
+	Seen       func()                                        // called when an enqueue with Replace may wait for a job of this worker
+	NextExpiry func(time.Time)                               // receives the time at which the next lease ends
+	Refused    func(int64, error)                            // called when the database rejects the result of a job
+	Lost       func(error)                                   // called when the connection has broken
 }
 
 // A Recorder belongs to the goroutine that calls Run.
@@ -63,19 +63,19 @@ type Recorder struct {
 
 	d               *dispatch.Dispatcher
 	session         *pg.Session
-	most            pg.Bound // of results in a round
+	most            pg.Bound // the maximum number of results in a round
 	last            workKind
-	rejectionLogged bool      // that a heartbeat was rejected
-	abandoned       int       // handlers in the last heartbeat
-	recount         time.Time // when a heartbeat counts them again
+	rejectionLogged bool      // the rejection of a heartbeat has been logged
+	abandoned       int       // the number of abandoned handlers in the last heartbeat
+	recount         time.Time // when a heartbeat counts the abandoned handlers again
 
 	free fallback
 
 	mu      sync.Mutex // guards the following fields
 	beat    time.Time  // the last iteration of the loop; zero: none yet
-	wall    time.Time  // the same by the wall clock
+	wall    time.Time  // the time of beat by the wall clock
 	renewed time.Time  // when the last renewal that succeeded began
-	trusted time.Time  // renewals have succeeded without a break since; zero: they have not
+	trusted time.Time  // the start of the unbroken series of successful renewals; zero if the last one failed
 	workers int        // live workers, this one included
 }
 

@@ -16,7 +16,7 @@ type Manual struct {
 	Deleted   int    // jobs so far
 	Skipped   int    // jobs that another transaction had locked or changed
 	Stuck     int    // jobs whose deletion the database rejected
-	Rejection string // names the first of these, and the reason
+	Rejection string // names the first stuck job, and the reason
 
 	// Cautious reports that the role cannot read rebase.details. All jobs with details then stay, because a parent may need them.
 	Cautious bool
@@ -26,7 +26,7 @@ type Manual struct {
 
 	pool     pg.Pool
 	statuses []string
-	id       int64  // of the last job that was read
+	id       int64  // the id of the last job that was read
 	phases   []bool // the values of the column dead that remain
 	purge    purge
 }

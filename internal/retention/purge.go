@@ -17,9 +17,9 @@ type purge struct {
 	keep     time.Duration
 	dead     bool
 	few      bool   // some of the jobs probably cannot be deleted
-	settings string // see applicationSQL
+	settings string // the settings of the application's sessions; see applicationSQL
 	details  bool   // the schema has rebase.details
-	awaited  bool   // and rebase.conditions
+	awaited  bool   // the schema has rebase.conditions
 	stuck    []stuckJob
 	locked   int // number of jobs that may be deleted
 }

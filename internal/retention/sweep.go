@@ -79,11 +79,11 @@ type Config struct {
 	Worker            string
 	Lease             lease.Lease
 	Log               *slog.Logger
-	Session           *pg.Session   // the recorder's
-	Succeeded, Failed time.Duration // for which jobs are kept; negative: indefinitely
+	Session           *pg.Session   // the recorder's connection
+	Succeeded, Failed time.Duration // the times for which jobs are kept; if negative, indefinitely
 	// NewBatch returns a batch for the user's Archive function. If nil, there is no such function.
 	NewBatch                  func() Batch
-	Keys, Details, Conditions func() bool // the schema has these tables
+	Keys, Details, Conditions func() bool // report whether the schema has the table of this name
 	// Deleted requests a pass, which deletes the steps and conditions of deleted jobs. Their nudges wake no worker.
 	Deleted func()
 	// Archiving is true while the user's function runs, which may be longer than the worker.
@@ -95,7 +95,7 @@ type Sweep struct {
 	*loop.Timer
 	Config
 	phase
-	most pg.Bound // of jobs in a part
+	most pg.Bound // the maximum number of jobs in a part
 	keys bool     // both phases of the sweep are done, and it deletes expired keys
 }
 
@@ -103,13 +103,13 @@ type Sweep struct {
 type phase struct {
 	dead     bool      // the second phase, which deletes dead letters
 	at       time.Time // when the last job of the page ended
-	seen     []int64   // the jobs of that time that were read
+	seen     []int64   // the jobs that were read and ended at the time at
 	gone     int       // number of jobs that were deleted since seen was empty
 	parts    pg.Parts[int64]
-	rejected int    // parts in a row
+	rejected int    // the number of consecutive parts that were rejected
 	stuck    int    // number of jobs of this phase that cannot be deleted
-	few      bool   // the last part contained such a job
-	settings string // of the application's sessions; see applicationSQL
+	few      bool   // the last part contained a job that cannot be deleted
+	settings string // the settings of the application's sessions; see applicationSQL
 }
 
 // New returns a sweep that is due immediately.

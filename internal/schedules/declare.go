@@ -18,7 +18,7 @@ import (
 type declaring struct {
 	since   time.Time // when this worker started, by the database's clock
 	tended  time.Time // when all schedules were last written
-	apart   pg.Bound  // declarations in a round, after one was rejected
+	apart   pg.Bound  // the maximum number of declarations in a round, after one was rejected
 	left    []string  // schedules that the code declares and the database rejected
 	retryAt time.Time // the earliest time to try them again
 }

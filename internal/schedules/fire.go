@@ -140,7 +140,7 @@ type Config struct {
 	Session   *pg.Session // the recorder's
 	Notify    int32       // the NotifyMode
 	Once      bool        // RunOnce: errors end it
-	IDs       []string    // of the schedules that the code declares
+	IDs       []string    // the ids of the schedules that the code declares
 	Declared  map[string]*Planned
 	Listening func() bool // notifications arrive
 	Made      func()      // jobs were made
@@ -151,8 +151,8 @@ type Firer struct {
 	*loop.Timer
 	Config
 	Alone           bool      // nothing else waits for the connection
-	most            pg.Bound  // schedules in a round, after the database rejected one
-	rejectionLogged time.Time // when it was last logged that the database rejects a schedule
+	most            pg.Bound  // the maximum number of schedules in a round, after the database rejected one
+	rejectionLogged time.Time // when the rejection of a schedule was last logged
 	firstLook       time.Time // the first query for due schedules, by the database's clock
 	declaring
 
@@ -168,7 +168,7 @@ func NewFirer(c Config, signal loop.Signal) *Firer {
 // A look is the result of a query for due schedules.
 type look struct {
 	due  []*Row
-	next time.Duration // from now until the next is due; negative: none
+	next time.Duration // the time until the next schedule is due; negative if there is none
 	more bool          // some slots of these are left for the next time
 	now  time.Time     // the database's clock
 }

@@ -26,7 +26,7 @@ import (
 // A Spec describes a schedule. The fields are those of rebase.Schedule.
 type Spec struct {
 	ID, Cron, Zone string
-	Every          time.Duration // instead of Cron
+	Every          time.Duration // the interval of a schedule without Cron
 	Task, Lane     string
 	Payload        any
 	MaxAttempts    int

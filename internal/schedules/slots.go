@@ -59,7 +59,7 @@ type firing struct {
 	seen, slots      []time.Time
 	nexts, lasts     []*time.Time
 
-	room, bytes int  // for slots and payloads, if a schedule has more than one slot
+	room, bytes int  // the remaining number of slots and size of payloads, for schedules with more than one slot
 	more        bool // there was no room for some slots
 }
 

@@ -21,11 +21,11 @@ import (
 // A Group contains jobs of a task with the same error.
 type Group struct {
 	Task   string    `json:"task"`
-	Text   string    `json:"error"` // as this user may see it, with "…" where the jobs differ
+	Text   string    `json:"error"` // the error as this user may see it, with "…" where the jobs differ
 	Count  int       `json:"count"`
 	Oldest time.Time `json:"oldest"`
 	Newest time.Time `json:"newest"`
-	Lane   string    `json:"lane,omitempty"` // if all jobs have the same, and this user may see it
+	Lane   string    `json:"lane,omitempty"` // the lane of the jobs, if all have the same one and this user may see it
 	// Contains selects the jobs by Filter.ErrorContains, together with their task and status. It is "" if no
 	// text distinguishes them from the other jobs that were read.
 	Contains string `json:"contains,omitempty"`
@@ -35,7 +35,7 @@ type Group struct {
 	Of      string  `json:"-"` // the query that selects these jobs; "" if there is none
 	Blank   bool    `json:"-"` // the error has no text
 
-	pieces []string // that all errors contain
+	pieces []string // the texts that all errors contain
 	jobs   []*failure
 }
 

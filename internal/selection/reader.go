@@ -10,10 +10,10 @@ import (
 // A Reader reads jobs for one user.
 type Reader struct {
 	Queue    *rebase.Queue
-	Pool     pg.Pool           // of the queue
+	Pool     pg.Pool           // the queue's pool
 	Redact   func(*rebase.Job) // removes the data that no user may see; can be nil
 	Operator string            // "" if the user may only read
-	Now      time.Time         // by the database's clock
+	Now      time.Time         // the current time, by the database's clock
 }
 
 // Hide removes the text that this user may not see from a job.

@@ -33,7 +33,7 @@ func Of(q url.Values) url.Values {
 // A Selection is a filter with a condition that only Search and Narrow apply.
 type Selection struct {
 	rebase.Filter
-	State string // of pending jobs: one of States, or "" for all
+	State string // divides pending jobs: one of States, or "" for all
 }
 
 // States divide the pending jobs as Stats does: a job that is retrying is also ready or scheduled.

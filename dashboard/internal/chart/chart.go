@@ -16,7 +16,7 @@ import (
 // A Chart shows one measure over time.
 type Chart struct {
 	Name    string
-	Summary string // of all periods
+	Summary string // describes all periods together
 	Top     string // the value of a bar of full height; "" if there are no bars
 	Bars    []Bar
 }
@@ -32,9 +32,9 @@ type Bar struct {
 type Set struct {
 	activity.Ring
 	First  time.Time
-	Recent activity.Sum // of the last RecentPeriods
+	Recent activity.Sum // the sum of the last RecentPeriods
 	Charts []Chart
-	Rows   []Row // of the periods with runs, the latest first
+	Rows   []Row // a row for each period with runs, the latest first
 }
 
 // RecentPeriods is the number of periods in Set.Recent.

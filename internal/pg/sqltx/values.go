@@ -91,7 +91,7 @@ type rows struct {
 	n        int64 // rows so far
 	err      error
 	closed   bool
-	types    *types // of the transaction
+	types    *types // the type conversions of the transaction
 	fields   []pgconn.FieldDescription
 }
 

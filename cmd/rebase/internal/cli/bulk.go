@@ -24,9 +24,9 @@ import (
 
 // A bulk is one of these commands.
 type bulk struct {
-	change            // with the same command, but for ids
+	change            // the same command for ids
 	noun     string   // "dead letter"
-	statuses []string // that the command can change
+	statuses []string // the statuses that the command can change
 	all      func(ctx context.Context, q *rebase.Queue, f rebase.Filter) (int, error)
 }
 

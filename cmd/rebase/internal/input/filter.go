@@ -20,14 +20,14 @@ var statuses = []string{"pending", "running", "failed", "succeeded", "cancelled"
 
 // A Filter contains the values of the flags.
 type Filter struct {
-	Statuses []string // that the command can select; if nil, all
+	Statuses []string // the statuses that the command can select; if nil, all
 	Usual    []string // the default of --status; if nil, Statuses
-	Named    []string // that the command selects only if --status names them
+	Named    []string // the statuses that the command selects only if --status names them
 	Newest   bool     // list the newest jobs first; only the command list has this flag
 	Limit    int      // maximum number of jobs; if zero, all
 
 	cmd *cobra.Command
-	set *pflag.FlagSet // only these flags
+	set *pflag.FlagSet // the flags of the filter, without the command's other flags
 
 	status                                                     []string
 	task, lane, key, eventKey, sequence, text, payload         string

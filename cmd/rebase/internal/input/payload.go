@@ -34,8 +34,8 @@ const inputPatience = 5 * time.Second
 
 // A JSON is an argument that is read in this way.
 type JSON struct {
-	Name    string // in messages
-	command string // with the arguments before it
+	Name    string // the name of the value in messages
+	command string // the command, with the arguments that precede the value
 	without string // the meaning of null
 }
 
