@@ -178,7 +178,7 @@ func (r *nodeRow) count(tasks []health.TaskRow, s *rebase.Stats) {
 	for _, t := range tasks {
 		sum.Ready += t.Ready
 		sum.Scheduled += t.Scheduled
-		sum.Running = sum.Running + t.Running + t.ClaimedAhead
+		sum.Running += t.Running + t.ClaimedAhead
 		sum.Capped = sum.Capped || t.Capped
 	}
 	r.Ready = sum.Amount(sum.Ready)

@@ -48,7 +48,7 @@ func (v *view) countTabs(ctx context.Context, tabs []tab, task string) error {
 			sum.Ready += t.Ready
 			sum.Retrying += t.Retrying
 			sum.Scheduled += t.Scheduled
-			sum.Running = sum.Running + t.Running + t.ClaimedAhead
+			sum.Running += t.Running + t.ClaimedAhead
 			sum.DeadLetters += t.DeadLetters
 			sum.Capped = sum.Capped || t.Capped
 		}

@@ -37,32 +37,29 @@ func (v *view) trouble(err error, spent time.Duration) page {
 	}
 	pgErr, rejected := errors.AsType[*pgconn.PgError](err)
 	lacks := rejected && slices.Contains(undefined, pgErr.Code)
+	p.Answers = true
 	switch {
 	case lacks && !v.Now.IsZero():
 		p.Heading = "The schema is older than this service: run “rebase migrate”"
-		p.Answers = true
 	case lacks:
 		return page{file: "empty.html", Title: "The schema is missing", Data: emptyPage{}, status: http.StatusServiceUnavailable}
 	case rejected && pgErr.Code == "42501": // insufficient_privilege
 		p.Heading = "The database refuses to show the queue"
-		p.Answers = true
 	case rejected && pgErr.Code != "57014" && !v.Now.IsZero(): // query_canceled
 		p.Heading = "The database has rejected a statement"
-		p.Answers = true
 	case !v.Now.IsZero():
 		p.Heading = "The database answers, but not in time for this page"
-		p.Answers = true
 	case v.exhausted(err):
 		p.Heading = "All connections of this service to the database are busy"
-		p.Answers = true
+	default:
+		p.Answers = false
 	}
 	if s := p.Last; s != nil {
-		ready := 0
-		running := 0
+		var ready, running int
 		more := ""
 		for _, t := range s.Tasks {
 			ready += t.Ready
-			running = running + t.Running + t.ClaimedAhead
+			running += t.Running + t.ClaimedAhead
 			if t.Capped {
 				more = "+"
 			}

@@ -105,37 +105,31 @@ var (
 
 // walks returns the walks that together contain every job that the filter selects.
 func (f *Filter) walks() []walk {
-	oldest := []walk{all}
-	newest := newestAll
-	switch f.Status {
-	case "failed":
-		oldest = []walk{dead}
-		newest = newestDead
-	case "succeeded", "cancelled":
-		oldest = []walk{finished}
-		newest = newestFinished
-	case "pending":
-		oldest = []walk{unfinished, reaped}
-		newest = newestUnfinished
-	case "running":
-		oldest = []walk{unfinished, reaped}
-		newest = newestRunning
-	default:
-		if f.Unfinished {
-			oldest = []walk{unfinished, reaped}
-			newest = newestUnfinished
-		} else if !f.FinishedAfter.IsZero() || !f.FinishedBefore.IsZero() {
-			oldest = []walk{finished, dead}
-			newest = newestEnded
-		}
-	}
-	if !f.Newest {
+	oldest, newest := f.walksOfStatus()
+	switch {
+	case !f.Newest:
 		return oldest
-	}
-	if newest.name == newestIndexed.name && f.onlyTaskAndLane() {
-		newest = newestIndexed
+	case newest.name == newestIndexed.name && f.onlyTaskAndLane():
+		return []walk{newestIndexed}
 	}
 	return []walk{newest}
+}
+
+// walksOfStatus returns the walks for both directions.
+func (f *Filter) walksOfStatus() (oldest []walk, newest walk) {
+	switch {
+	case f.Status == "failed":
+		return []walk{dead}, newestDead
+	case f.Status == "succeeded", f.Status == "cancelled":
+		return []walk{finished}, newestFinished
+	case f.Status == "running":
+		return []walk{unfinished, reaped}, newestRunning
+	case f.Status == "pending", f.Unfinished:
+		return []walk{unfinished, reaped}, newestUnfinished
+	case !f.FinishedAfter.IsZero(), !f.FinishedBefore.IsZero():
+		return []walk{finished, dead}, newestEnded
+	}
+	return []walk{all}, newestAll
 }
 
 // onlyTaskAndLane reports whether the filter selects by nothing but the status, the task and the lane.

@@ -110,7 +110,7 @@ func divide(list []*failure, keep func(i int) bool) (groups [][]*failure) {
 		i, ok := index[key]
 		if !ok {
 			i = len(groups)
-			index[key] = len(groups)
+			index[key] = i
 			groups = append(groups, nil)
 		}
 		groups[i] = append(groups[i], f)
