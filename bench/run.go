@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
@@ -22,6 +23,16 @@ import (
 
 func run(ctx context.Context, cfg *flags.Config, out io.Writer) (err error) {
 	b := &bench{cfg: cfg, out: out}
+	if cfg.Base != "" {
+		scratch, err := os.MkdirTemp("", "bench-base")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(scratch)
+		if b.base, err = systems.BuildBase(ctx, cfg.Base, scratch); err != nil {
+			return err
+		}
+	}
 	url := cfg.URL
 	if url == "" {
 		var stop func() error
@@ -109,6 +120,10 @@ func (b *bench) describe(ctx context.Context) (err error) {
 		}
 		b.Systems[name] = about
 		fmt.Fprintf(b.out, "# %s: %s\n", name, about)
+	}
+	if b.base != nil {
+		b.Systems[b.base.Name] = b.base.About
+		fmt.Fprintf(b.out, "# %s: %s\n", b.base.Name, b.base.About)
 	}
 	return nil
 }

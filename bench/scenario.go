@@ -31,10 +31,13 @@ type scenario struct {
 	// setup runs once for each system, before the first round. It may be nil.
 	setup func(ctx context.Context, t *trial) error
 	run   func(ctx context.Context, t *trial) error
+	// together replaces run if the systems run at the same time. It creates its own databases.
+	together func(ctx context.Context, trials []*trial) error
 }
 
 // allScenarios are in the order of importance.
 var allScenarios = []*scenario{
+	service, quietService, busyService, wideService, mixedService, serviceByTasks, serviceByMode,
 	drain, drain5, held, backup, enqueue, insert, wake, work1ms, work100ms, retained, backlog, tenants, fair, latency20,
 	payload, multi, idle, stream, memory, price, sequences, oneSequence, parked, heldSequences, parkedWake,
 	steps, longSteps, signalWake,
@@ -72,6 +75,7 @@ type bench struct {
 	cfg   *flags.Config
 	out   io.Writer
 	admin *pgx.Conn
+	base  *systems.System // nil without -base
 	results.Report
 	failures int
 }
@@ -137,10 +141,7 @@ func (b *bench) play(ctx context.Context, s *scenario) error {
 			t.Close()
 		}
 	}()
-	for _, sys := range s.systems {
-		if !slices.Contains(b.cfg.Systems, sys.Name) {
-			continue
-		}
+	for _, sys := range b.selected(s) {
 		t := &trial{bench: b, scenario: s, system: sys}
 		trials = append(trials, t)
 		if err := t.begin(ctx); err != nil {
@@ -152,22 +153,57 @@ func (b *bench) play(ctx context.Context, s *scenario) error {
 		if round%2 == 0 {
 			slices.Reverse(order)
 		}
+		order = slices.DeleteFunc(order, func(t *trial) bool { return t.failed })
 		for _, t := range order {
-			if t.round = round; t.failed {
-				continue
-			}
-			if err := t.profiled(func() error { return s.run(ctx, t) }); err != nil {
-				t.fail(err)
-			}
-			if err := ctx.Err(); err != nil {
-				return err
-			}
+			t.round = round
+		}
+		if s.together != nil {
+			playTogether(ctx, order)
+		} else {
+			playInTurn(ctx, order)
+		}
+		if err := ctx.Err(); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
+func playInTurn(ctx context.Context, trials []*trial) {
+	for _, t := range trials {
+		if err := t.playRound(ctx); err != nil {
+			t.fail(err)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+func (t *trial) playRound(ctx context.Context) error {
+	if t.system == t.base {
+		return t.delegate(ctx)
+	}
+	return t.profiled(func() error { return t.scenario.run(ctx, t) })
+}
+
+// playTogether ends the scenario for all systems if one fails, because the others would then run under a different load.
+func playTogether(ctx context.Context, trials []*trial) {
+	if len(trials) == 0 {
+		return
+	}
+	if err := trials[0].scenario.together(ctx, trials); err != nil {
+		for _, t := range trials {
+			t.fail(err)
+		}
+	}
+}
+
 func (t *trial) begin(ctx context.Context) (err error) {
+	preparesEachRound := t.scenario.together != nil || t.system == t.base
+	if preparesEachRound {
+		return nil
+	}
 	if t.db, err = server.NewDatabase(ctx, t.admin, t.scenario.name, t.system, t.conns()); err != nil {
 		return err
 	}

@@ -21,6 +21,7 @@ type Config struct {
 	Rounds    Amount
 	Scale     Amount
 	URL, Bin  string
+	Base      string
 	JSON      string
 	Plot      string
 	Profile   string
@@ -48,6 +49,7 @@ func Parse(args, scenarios []string, about string, out io.Writer) (*Config, erro
 	from := f.String("from", "", "comma-separated files of -json: print the tables and draw the pictures of their combined results, without measuring")
 	f.StringVar(&cfg.URL, "url", "", "address of PostgreSQL for a superuser (databases named bench_* are dropped and created); if empty, a private durable server is started")
 	f.StringVar(&cfg.Bin, "bin", "", "directory of the private server's binaries; if empty, bench searches for them")
+	f.StringVar(&cfg.Base, "base", "", "directory with another commit of rebase, which then takes part in every scenario of rebase as the system base")
 	f.StringVar(&cfg.JSON, "json", "", "file for all values, settings and loads")
 	f.StringVar(&cfg.Plot, "plot", "", "directory for pictures (SVG)")
 	f.StringVar(&cfg.Profile, "profile", "", "directory for CPU profiles of this process, one for each scenario and system")
@@ -80,8 +82,8 @@ func (c *Config) choose(which, who string, scenarios, rest []string) (err error)
 	if len(rest) > 0 {
 		return fmt.Errorf("unexpected argument %q", rest[0])
 	}
-	if c.Anatomy && (c.URL != "" || c.JSON != "" || c.Plot != "") {
-		return errors.New("-anatomy starts its own server and prints tables; it cannot be used with -url, -json or -plot")
+	if c.Anatomy && (c.URL != "" || c.Base != "" || c.JSON != "" || c.Plot != "") {
+		return errors.New("-anatomy starts its own server and prints tables; it cannot be used with -url, -base, -json or -plot")
 	}
 	if c.Batch < 1 {
 		return fmt.Errorf("-ceiling-batch %d must be positive", c.Batch)

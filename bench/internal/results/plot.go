@@ -65,7 +65,7 @@ func plotAll(dir string, sums []Summary) error {
 // displayName returns the name of a system for readers.
 func displayName(system string) string {
 	return cmp.Or(map[string]string{
-		"river": "River", "graphile": "graphile-worker", "pgboss": "pg-boss", "insert": "plain INSERT", "notify": "with pg_notify",
+		"river": "River", "riverdefaults": "River, defaults", "graphile": "graphile-worker", "pgboss": "pg-boss", "insert": "plain INSERT", "notify": "with pg_notify",
 	}[system], system)
 }
 

@@ -28,7 +28,7 @@ var serverSettings = map[string]string{
 	"max_wal_size":       "4GB",
 	"checkpoint_timeout": "30min",
 	"wal_level":          "replica",
-	"max_connections":    "400",
+	"max_connections":    "500",
 }
 
 // Start returns the address of a private server, and a function that stops it. The binaries are in the directory bin. If bin
@@ -50,6 +50,7 @@ type Database struct {
 	systems.Client
 	URL   string    // for further connections
 	Admin *pgx.Conn // for queries that are not measured, and for the end of a drain
+	name  string
 	drop  func() error
 }
 
@@ -71,7 +72,7 @@ func NewDatabase(ctx context.Context, admin *pgx.Conn, name string, s *systems.S
 	if _, err := admin.Exec(ctx, "create database "+quoted+" template template0"); err != nil {
 		return nil, err
 	}
-	db = &Database{drop: drop}
+	db = &Database{name: name, drop: drop}
 	defer func() {
 		if err != nil {
 			db.Close()

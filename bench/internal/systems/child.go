@@ -17,6 +17,7 @@ import (
 	"os"
 	"os/exec"
 	"sync"
+	"time"
 )
 
 // A Child is a process that runs workers of a system.
@@ -40,6 +41,8 @@ type childLine struct {
 	Mallocs uint64 `json:"mallocs,omitempty"`
 	// Sent is the number of transactions of a Go child that counts them.
 	Sent int64 `json:"sent,omitempty"`
+	// Waits contains the times until the start that a Go child has recorded for a service.
+	Waits []time.Duration `json:"waits,omitempty"`
 }
 
 type answer struct {
@@ -70,6 +73,9 @@ func (s *System) StartChild(ctx context.Context, url string) (*Child, error) {
 	if s.Node != "" {
 		return startNode(ctx, s.Node, url)
 	}
+	if s.Program != "" {
+		return startChild(exec.CommandContext(ctx, s.Program, peerArg, s.Name, url))
+	}
 	program, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -77,9 +83,13 @@ func (s *System) StartChild(ctx context.Context, url string) (*Child, error) {
 	return startChild(exec.CommandContext(ctx, program, peerArg, s.Name, url))
 }
 
+// longestLine is the maximum length of a line from the child, in bytes.
+const longestLine = 64 << 20
+
 func (c *Child) listen(out io.Reader) {
 	var err error
 	lines := bufio.NewScanner(out)
+	lines.Buffer(nil, longestLine)
 	for lines.Scan() {
 		var l childLine
 		if err = json.Unmarshal(lines.Bytes(), &l); err != nil {
@@ -145,11 +155,15 @@ func (c *Child) do(ctx context.Context, command map[string]any) (childLine, erro
 
 // Work starts w.Workers workers, or one if it is zero. The handlers run in the child. Work calls h with 0 for each of them.
 func (c *Child) Work(ctx context.Context, w Worker, h Handler) error {
-	c.mu.Lock()
-	c.h = h
-	c.mu.Unlock()
+	c.setHandler(h)
 	_, err := c.do(ctx, map[string]any{"cmd": "work", "slots": w.Slots, "workers": max(w.Workers, 1), "idle": w.Idle})
 	return err
+}
+
+func (c *Child) setHandler(h Handler) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.h = h
 }
 
 // Stop ends the workers. It returns the number of their allocations, or 0 if the child does not count them.

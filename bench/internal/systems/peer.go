@@ -27,6 +27,7 @@ type peer struct {
 	handled atomic.Int64
 	begun   uint64 // allocations before the work
 	stops   []func() error
+	service serviceHandler
 
 	mu  sync.Mutex
 	out io.Writer // guarded by mu
@@ -34,11 +35,12 @@ type peer struct {
 
 // A command is a line from the parent.
 type command struct {
-	ID      int    `json:"id"`
-	Cmd     string `json:"cmd"`
-	Slots   int    `json:"slots"`
-	Workers int    `json:"workers"`
-	Idle    bool   `json:"idle"`
+	ID      int     `json:"id"`
+	Cmd     string  `json:"cmd"`
+	Slots   int     `json:"slots"`
+	Workers int     `json:"workers"`
+	Idle    bool    `json:"idle"`
+	Service Service `json:"service"`
 }
 
 // servePeer executes commands until the input ends.
@@ -62,6 +64,9 @@ func servePeer(ctx context.Context, name, url string, in io.Reader, out io.Write
 		if l.Mallocs, err = p.obey(ctx, c); err != nil {
 			l.Error = err.Error()
 		}
+		if c.Cmd == "waits" {
+			l.Waits = p.service.recorded()
+		}
 		p.say(l)
 	}
 	return lines.Err()
@@ -83,7 +88,13 @@ func (p *peer) obey(ctx context.Context, c command) (mallocs uint64, err error) 
 		err := p.stop()
 		p.flush()
 		return allocations() - p.begun, err
-	case "sent":
+	case "migrate":
+		return 0, p.client.Migrate(ctx)
+	case "serve":
+		return 0, p.serve(ctx, c.Service)
+	case "produce":
+		return 0, p.produce(ctx, c.Service)
+	case "sent", "waits":
 		return 0, nil
 	case "close":
 		return 0, p.stop()

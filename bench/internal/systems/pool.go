@@ -6,17 +6,22 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase/internal/test/wire"
 )
 
-// openPool returns a pool with open connections, because the time to open them must not be measured.
+// openPool returns a pool with open connections, because the time to open them must not be measured. If the
+// address contains pool_max_conns, that value replaces conns.
 func openPool(ctx context.Context, url string, conns int) (*pgxpool.Pool, error) {
 	cfg, err := pgxpool.ParseConfig(url)
 	if err != nil {
 		return nil, err
+	}
+	if strings.Contains(url, "pool_max_conns=") {
+		conns = int(cfg.MaxConns)
 	}
 	cfg.MaxConns, cfg.MinConns = int32(conns), int32(conns)
 	if cfg.ConnConfig.RuntimeParams["application_name"] == countedName {

@@ -17,7 +17,7 @@ import (
 
 // Rebase is this project's queue.
 var Rebase = &System{
-	Name:  "rebase",
+	Name:  rebaseName,
 	Slots: 64,
 	About: "defaults; EnqueueMany; handlers get their payload decoded",
 	Open:  func(ctx context.Context, url string, conns int) (Client, error) { return openRebase(ctx, url, conns) },
@@ -101,11 +101,13 @@ func startRebase(ctx context.Context, w *rebase.Worker) (stop func() error) {
 	}
 }
 
-func (c *rebaseClient) Retain(ctx context.Context, n int) error {
-	_, err := c.pool.Exec(ctx, `
+const retainRebaseSQL = `
 insert into rebase.jobs (task, payload, status, fence, attempts, runs, run_at, started_at, finished_at, locked_by)
 select $1, '{"sent": 0}', 'succeeded', -i, 1, 1, now(), now(), now() - i * interval '10 ms', 'bench'
-from generate_series(1, $2::bigint) i`, task, n)
+from generate_series(1, $2::bigint) i`
+
+func (c *rebaseClient) Retain(ctx context.Context, n int) error {
+	_, err := c.pool.Exec(ctx, retainRebaseSQL, task, n)
 	if err != nil {
 		return fmt.Errorf("finished jobs: %w", err)
 	}

@@ -22,31 +22,43 @@ import (
 var River = &System{
 	Name:  "river",
 	Slots: 500,
-	About: "v0.51.0; FetchCooldown 1 ms, FetchPollInterval 20 ms, JobTimeout -1, pool of 20 for its worker; InsertManyFast, with keys InsertMany",
-	Open:  openRiver,
+	About: "v0.51.0; FetchCooldown 1 ms, FetchPollInterval 20 ms, JobTimeout -1, pool of 20 for its worker; InsertManyFast, with keys InsertMany; in a service only FetchCooldown is set",
+	Open: func(ctx context.Context, url string, conns int) (Client, error) {
+		return openRiver(ctx, url, conns, river.FetchCooldownMin)
+	},
+}
+
+// RiverDefaults is River with its default timings. It takes part only in a service.
+var RiverDefaults = &System{
+	Name:  "riverdefaults",
+	About: "v0.51.0; defaults: FetchCooldown 100 ms, FetchPollInterval 1 s",
+	Open: func(ctx context.Context, url string, conns int) (Client, error) {
+		return openRiver(ctx, url, conns, river.FetchCooldownDefault)
+	},
 }
 
 const riverPool = 20
 
 type riverClient struct {
 	url      string
+	cooldown time.Duration
 	pool     *pgxpool.Pool
 	inserter *river.Client[pgx.Tx]
 	keys     atomic.Int64
 }
 
-func openRiver(ctx context.Context, url string, conns int) (Client, error) {
+func openRiver(ctx context.Context, url string, conns int, cooldown time.Duration) (Client, error) {
 	pool, err := openPool(ctx, url, conns)
 	if err != nil {
 		return nil, err
 	}
 	// The client that inserts sends at most one notification for each queue in this time.
-	inserter, err := river.NewClient(riverpgxv5.New(pool), &river.Config{Logger: slog.New(slog.DiscardHandler), FetchCooldown: time.Millisecond})
+	inserter, err := river.NewClient(riverpgxv5.New(pool), &river.Config{Logger: slog.New(slog.DiscardHandler), FetchCooldown: cooldown})
 	if err != nil {
 		pool.Close()
 		return nil, err
 	}
-	return &riverClient{url: url, pool: pool, inserter: inserter}, nil
+	return &riverClient{url: url, cooldown: cooldown, pool: pool, inserter: inserter}, nil
 }
 
 func (c *riverClient) Close() { c.pool.Close() }
@@ -128,7 +140,7 @@ func (c *riverClient) start(ctx context.Context, what Worker, workers *river.Wor
 	if what.Second {
 		queues[secondTask] = river.QueueConfig{MaxWorkers: what.Slots}
 	}
-	w, err := river.NewClient(riverpgxv5.New(pool), &river.Config{
+	stopClient, err := startRiver(ctx, pool, &river.Config{
 		FetchCooldown:     cooldown,
 		FetchPollInterval: poll,
 		JobTimeout:        -1,
@@ -136,15 +148,25 @@ func (c *riverClient) start(ctx context.Context, what Worker, workers *river.Wor
 		Queues:            queues,
 		Workers:           workers,
 	})
-	if err == nil {
-		err = w.Start(ctx)
-	}
 	if err != nil {
 		pool.Close()
 		return nil, err
 	}
 	return func() error {
 		defer pool.Close()
+		return stopClient()
+	}, nil
+}
+
+func startRiver(ctx context.Context, pool *pgxpool.Pool, cfg *river.Config) (stop func() error, err error) {
+	w, err := river.NewClient(riverpgxv5.New(pool), cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := w.Start(ctx); err != nil {
+		return nil, err
+	}
+	return func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
 		return w.Stop(ctx)

@@ -106,13 +106,15 @@ type System struct {
 	Slots int    // best concurrency with fast handlers; 0 if it cannot be chosen
 	About string // version and settings
 	Node  string // the name in node/peer.mjs, if the workers run there
+	// Program is the executable of the system's children. If empty, this program.
+	Program string
 	// Open connects to the database. conns is the number of connections for enqueues and steps.
 	Open func(ctx context.Context, url string, conns int) (Client, error)
 }
 
 // All contains all systems, in the order of the tables.
 var All = slices.Concat(
-	[]*System{Rebase, River, gueSystem, graphileSystem, pgbossSystem, DBOS, DBOSDirect, Ceiling, NoFloors, Bare, BareDelete},
+	[]*System{Rebase, River, RiverDefaults, gueSystem, graphileSystem, pgbossSystem, DBOS, DBOSDirect, Ceiling, NoFloors, Bare, BareDelete},
 	Lacking,
 	[]*System{PlainInsert, PlainNotify},
 )

@@ -1,0 +1,8 @@
+//go:build !base
+
+package systems
+
+// The parts of rebase's client that differ in a build with another commit: see base.go. Code that needs a recent addition
+// to the library belongs here, and its substitute in head_base.go.
+
+const rebaseName = "rebase"

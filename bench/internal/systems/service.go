@@ -1,0 +1,317 @@
+package systems
+
+// The jobs of an ordinary service: many tasks of uneven use, whose jobs arrive one by one at random times. The jobs depend
+// only on the Service, so all systems get the same jobs at the same time. Workers and the producer run in children.
+//
+// River has no lanes, and its open-source version has no limit across processes. In a mixed service, the lane is therefore
+// only a field of its payload, and the limited task has a queue of its own with few slots.
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/riverqueue/river"
+
+	"github.com/rebasejobs/rebase"
+)
+
+const (
+	serviceSlots = 32
+	serviceWork  = 20 * time.Millisecond
+
+	// The following values apply to a mixed service.
+	serviceLanes = 100
+	laneShare    = 0.5 // of the jobs of tasks without a limit; all jobs of the limited task have a lane
+	delayedShare = 0.1
+	flakyShare   = 0.05
+	serviceDelay = time.Second // of a delayed job, and before a retry
+	limitedTask  = "service-001"
+	laneLimit    = 4
+	limitedQueue = "limited"
+)
+
+// A Service describes a stream of jobs.
+type Service struct {
+	Tasks  int
+	Mixed  bool // with lanes, delays, retries and a task that has LaneConcurrency
+	Seed   uint64
+	Start  time.Time
+	Phases []Phase // the last one is measured
+}
+
+// A Phase is a time during which jobs arrive at a constant average rate.
+type Phase struct {
+	Rate   float64 // jobs a second
+	Length time.Duration
+}
+
+// Window returns the start and the end of the phase that is measured.
+func (s Service) Window() (from, until time.Time) {
+	until = s.Start
+	for _, p := range s.Phases {
+		from = until
+		until = from.Add(p.Length)
+	}
+	return from, until
+}
+
+// Jobs returns the number of jobs in all phases.
+func (s Service) Jobs() (n int) {
+	for range s.arrivals() {
+		n++
+	}
+	return n
+}
+
+// A serviceJob is a job and its payload.
+type serviceJob struct {
+	Sent  int64  `json:"sent"`
+	Timed bool   `json:"timed,omitempty"` // the job is measured, and is due immediately
+	Lane  string `json:"lane,omitempty"`
+	Flaky bool   `json:"flaky,omitempty"`
+
+	task  string
+	delay time.Duration
+}
+
+// Kind implements River's interface for payloads.
+func (j serviceJob) Kind() string { return j.task }
+
+func serviceTask(i int) string { return fmt.Sprintf("service-%03d", i) }
+
+// arrivals returns the jobs with the times of their enqueues, which form a Poisson process.
+func (s Service) arrivals() iter.Seq2[time.Time, serviceJob] {
+	return func(yield func(time.Time, serviceJob) bool) {
+		// The times have their own source, so that services with different tasks have the same times.
+		gaps := rand.New(rand.NewPCG(s.Seed, 1))
+		choices := rand.New(rand.NewPCG(s.Seed, 2))
+		tasks := newUneven(s.Tasks)
+		end := s.Start
+		for i, p := range s.Phases {
+			gap := func() time.Duration { return time.Duration(gaps.ExpFloat64() / p.Rate * float64(time.Second)) }
+			measured := i == len(s.Phases)-1
+			begin := end
+			end = begin.Add(p.Length)
+			for at := begin.Add(gap()); at.Before(end); at = at.Add(gap()) {
+				j := serviceJob{task: serviceTask(tasks.draw(choices))}
+				if s.Mixed {
+					j.mix(choices)
+				}
+				j.Timed = measured && j.delay == 0
+				if !yield(at, j) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// mix gives some jobs a lane, a delay or a first attempt that fails.
+func (j *serviceJob) mix(r *rand.Rand) {
+	hasLane := r.Float64() < laneShare || j.task == limitedTask
+	if hasLane {
+		j.Lane = fmt.Sprint("tenant-", r.IntN(serviceLanes))
+	}
+	if r.Float64() < delayedShare {
+		j.delay = serviceDelay
+	}
+	j.Flaky = r.Float64() < flakyShare
+}
+
+// An uneven is Zipf's distribution, in which the nth value has the weight 1/n. It contains the running sums of the weights.
+type uneven []float64
+
+func newUneven(n int) uneven {
+	sums := make(uneven, n)
+	var sum float64
+	for i := range sums {
+		sum += 1 / float64(i+1)
+		sums[i] = sum
+	}
+	return sums
+}
+
+func (u uneven) draw(r *rand.Rand) int {
+	i, _ := slices.BinarySearch(u, r.Float64()*u[len(u)-1])
+	return i
+}
+
+// A serviceSystem is the part of a service that differs between systems.
+type serviceSystem interface {
+	enqueueService(ctx context.Context, s Service, j serviceJob) error
+	workService(ctx context.Context, s Service, h *serviceHandler) (stop func() error, err error)
+}
+
+// produce enqueues each job at its time. A slow enqueue does not postpone the next one.
+func (s Service) produce(ctx context.Context, system serviceSystem) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var enqueues sync.WaitGroup
+	for at, j := range s.arrivals() {
+		select {
+		case <-time.After(time.Until(at)):
+		case <-ctx.Done():
+		}
+		if ctx.Err() != nil {
+			break
+		}
+		enqueues.Go(func() {
+			j.Sent = time.Now().UnixNano()
+			if err := system.enqueueService(ctx, s, j); err != nil {
+				fail(err)
+			}
+		})
+	}
+	enqueues.Wait()
+	return context.Cause(ctx)
+}
+
+// A serviceHandler runs the jobs of all tasks, and records how long the timed ones waited for their first attempt.
+type serviceHandler struct {
+	succeeded Handler
+
+	mu    sync.Mutex
+	waits []time.Duration // guarded by mu
+}
+
+func (h *serviceHandler) run(j serviceJob, attempt int) error {
+	first := attempt == 1
+	if first && j.Timed {
+		h.record(time.Since(time.Unix(0, j.Sent)))
+	}
+	time.Sleep(serviceWork)
+	if first && j.Flaky {
+		return errFlaky
+	}
+	h.succeeded(j.Sent)
+	return nil
+}
+
+func (h *serviceHandler) record(wait time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.waits = append(h.waits, wait)
+}
+
+func (h *serviceHandler) recorded() []time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.waits)
+}
+
+// Serve starts a worker for the service. It calls h for each job that succeeds.
+func (c *Child) Serve(ctx context.Context, s Service, h Handler) error {
+	c.setHandler(h)
+	_, err := c.do(ctx, map[string]any{"cmd": "serve", "service": s})
+	return err
+}
+
+// Produce starts to enqueue the jobs of the service. Stop waits for the last enqueue.
+func (c *Child) Produce(ctx context.Context, s Service) error {
+	_, err := c.do(ctx, map[string]any{"cmd": "produce", "service": s})
+	return err
+}
+
+// Waits returns the times from the enqueue to the handler of the measured jobs that the child has run.
+func (c *Child) Waits(ctx context.Context) ([]time.Duration, error) {
+	l, err := c.do(ctx, map[string]any{"cmd": "waits"})
+	return l.Waits, err
+}
+
+func (p *peer) serve(ctx context.Context, s Service) error {
+	system, ok := p.client.(serviceSystem)
+	if !ok {
+		return ErrUnsupported
+	}
+	p.service.succeeded = p.count
+	stop, err := system.workService(ctx, s, &p.service)
+	if err != nil {
+		return err
+	}
+	p.stops = append(p.stops, stop)
+	return nil
+}
+
+func (p *peer) produce(ctx context.Context, s Service) error {
+	system, ok := p.client.(serviceSystem)
+	if !ok {
+		return ErrUnsupported
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- s.produce(ctx, system) }()
+	p.stops = append(p.stops, func() error { return <-ended })
+	return nil
+}
+
+func (c *rebaseClient) enqueueService(ctx context.Context, _ Service, j serviceJob) error {
+	_, err := c.queue.Enqueue(ctx, j.task, j, &rebase.EnqueueOptions{Lane: j.Lane, Delay: j.delay})
+	return err
+}
+
+func (c *rebaseClient) workService(ctx context.Context, s Service, h *serviceHandler) (func() error, error) {
+	w := rebase.NewWorker(c.queue, &rebase.WorkerOptions{
+		Concurrency: serviceSlots,
+		Backoff:     func(int) time.Duration { return serviceDelay },
+	})
+	handle := func(_ context.Context, job *rebase.Job, j serviceJob) error { return h.run(j, job.Attempts) }
+	for i := range s.Tasks {
+		var opts rebase.TaskOptions
+		if s.limits(serviceTask(i)) {
+			opts.LaneConcurrency = laneLimit
+		}
+		rebase.Handle(w, serviceTask(i), handle, &opts)
+	}
+	return startRebase(ctx, w), nil
+}
+
+// limits reports whether the task has a limit for each lane.
+func (s Service) limits(task string) bool { return s.Mixed && task == limitedTask }
+
+func (c *riverClient) enqueueService(ctx context.Context, s Service, j serviceJob) error {
+	var opts river.InsertOpts
+	if j.delay > 0 {
+		opts.ScheduledAt = time.Now().Add(j.delay)
+	}
+	if s.limits(j.task) {
+		opts.Queue = limitedQueue
+	}
+	_, err := c.inserter.Insert(ctx, j, &opts)
+	return err
+}
+
+// workService sets only the cooldown. The frequent polls that help River in a drain would be wasted in a service.
+func (c *riverClient) workService(ctx context.Context, s Service, h *serviceHandler) (func() error, error) {
+	workers := river.NewWorkers()
+	for i := range s.Tasks {
+		river.AddWorkerArgs(workers, serviceJob{task: serviceTask(i)}, &riverServiceWorker{h: h})
+	}
+	queues := map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: serviceSlots}}
+	if s.Mixed {
+		queues[limitedQueue] = river.QueueConfig{MaxWorkers: laneLimit}
+	}
+	return startRiver(ctx, c.pool, &river.Config{
+		FetchCooldown: c.cooldown,
+		Logger:        slog.New(slog.DiscardHandler),
+		Queues:        queues,
+		Workers:       workers,
+	})
+}
+
+type riverServiceWorker struct {
+	river.WorkerDefaults[serviceJob]
+	h *serviceHandler
+}
+
+func (w *riverServiceWorker) Work(_ context.Context, job *river.Job[serviceJob]) error {
+	return w.h.run(job.Args, job.Attempt)
+}
+
+func (w *riverServiceWorker) NextRetry(*river.Job[serviceJob]) time.Time {
+	return time.Now().Add(serviceDelay)
+}

@@ -1,0 +1,329 @@
+package main
+
+// An ordinary service: a producer enqueues single jobs at random times, and worker processes run them. All systems get the
+// same jobs at the same time, each in its own database, so a change in the machine's speed affects them equally. The
+// counters are read while the stream flows, so they include neither the start nor the end of the workers.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rebasejobs/rebase/bench/internal/results"
+	"github.com/rebasejobs/rebase/bench/internal/server"
+	"github.com/rebasejobs/rebase/bench/internal/systems"
+)
+
+const (
+	serviceTasks    = 50
+	serviceWorkers  = 3
+	workerConns     = 4  // the default of pgxpool on a small machine
+	producerConns   = 16 // enough that enqueues rarely wait for a slow commit of another one
+	serviceRate     = 100
+	serviceFor      = 12 * time.Second
+	serviceJobs     = 130    // the expected number of measured jobs is at least this
+	serviceRetained = 10_000 // finished jobs, because the server would choose other plans for an empty table
+	serviceWarmUp   = 2 * time.Second
+	serviceLead     = time.Second      // from the start of the workers to the first job
+	serviceLimit    = time.Minute      // from the last enqueue to the last handler
+	idleReport      = 11 * time.Second // an idle backend has reported its pages after this time
+)
+
+var serviceSystems = []*systems.System{systems.Rebase, systems.RiverDefaults, systems.River}
+
+var (
+	service = serviceScenario("service", "What does a job cost in an ordinary service?",
+		"50 tasks, 3 processes with 32 slots, jobs of 20 ms that arrive at 100/s: the server's .cpu, .pages and .tx per job; .p50 .p99: time to the handler",
+		serviceSystems, serviceRate, serviceForm{})
+	quietService = serviceScenario("service.5", "And in a quiet service?",
+		"service at 5 jobs/s",
+		serviceSystems, 5, serviceForm{})
+	busyService = serviceScenario("service.500", "And in a busy service?",
+		"service at 500 jobs/s",
+		serviceSystems, 500, serviceForm{})
+	wideService = serviceScenario("service.workers", "Do more workers make a job more expensive?",
+		"service with 12 processes",
+		serviceSystems, serviceRate, serviceForm{workers: 12})
+	mixedService = serviceScenario("service.mixed", "What does a job cost in a service that uses more features?",
+		"service with 100 lanes, 10 % delayed jobs, 5 % retries and a task with LaneConcurrency",
+		serviceSystems, serviceRate, serviceForm{mixed: true})
+	serviceByTasks = serviceScenario("service.tasks", "Do more tasks make a job more expensive?",
+		"service with .1 and with .200 tasks",
+		onlyRebase, serviceRate, serviceForm{part: "1", tasks: 1}, serviceForm{part: "200", tasks: 200})
+	serviceByMode = serviceScenario("service.mode", "What does a job cost without prepared statements?",
+		"service with .prepared statements, and with pgx's mode cache_describe (.describe)",
+		onlyRebase, serviceRate, serviceForm{part: "prepared"}, serviceForm{part: "describe", mode: "cache_describe"})
+)
+
+// A serviceForm is a variant of the service. Zero fields select the ordinary service.
+type serviceForm struct {
+	part    string // the name of its values within the scenario
+	tasks   int
+	workers int
+	mixed   bool
+	mode    string // pgx's default_query_exec_mode, for the workers and the producer
+}
+
+func serviceScenario(name, asks, about string, who []*systems.System, rate float64, forms ...serviceForm) *scenario {
+	return &scenario{
+		name:    name,
+		about:   about,
+		asks:    asks,
+		systems: who,
+		together: func(ctx context.Context, trials []*trial) error {
+			stream := systems.Service{Seed: uint64(trials[0].round), Phases: servicePhases(rate, trials[0].scale())}
+			var all []*deployment
+			defer func() {
+				for _, d := range all {
+					d.close()
+				}
+			}()
+			for _, t := range trials {
+				for _, form := range forms {
+					d := newDeployment(t, form, stream)
+					all = append(all, d)
+					if err := d.prepare(ctx); err != nil {
+						return fmt.Errorf("%s: %w", t.system.Name, err)
+					}
+				}
+			}
+			return measureServices(ctx, all)
+		},
+	}
+}
+
+// servicePhases returns a warm-up that is fast enough to prepare all statements, a phase in which the backends report the
+// pages of the warm-up, and the measured phase.
+func servicePhases(rate, scale float64) []systems.Phase {
+	times := func(d time.Duration, factor float64) time.Duration { return time.Duration(float64(d) * factor) }
+	settle := serviceWarmUp
+	if rate < serviceRate {
+		settle = idleReport
+	}
+	measured := max(serviceFor, times(time.Second, serviceJobs/rate))
+	return []systems.Phase{
+		{Rate: max(rate, serviceRate), Length: times(serviceWarmUp, min(scale, 1))},
+		{Rate: rate, Length: times(settle, min(scale, 1))},
+		{Rate: rate, Length: times(measured, scale)},
+	}
+}
+
+// measureServices takes all deployments through each stage before it begins the next one.
+func measureServices(ctx context.Context, all []*deployment) error {
+	each := func(stage func(*deployment) error) error {
+		for _, d := range all {
+			if err := stage(d); err != nil {
+				return fmt.Errorf("%s: %w", d.trial.system.Name, err)
+			}
+		}
+		return nil
+	}
+	if err := each(func(d *deployment) error { return d.startWorkers(ctx) }); err != nil {
+		return err
+	}
+	start := time.Now().Add(serviceLead)
+	if err := each(func(d *deployment) error { return d.startProducer(ctx, start) }); err != nil {
+		return err
+	}
+	from, until := all[0].stream.Window()
+	for _, at := range []time.Time{from, until} {
+		if err := pause(ctx, time.Until(at)); err != nil {
+			return err
+		}
+		if err := each(func(d *deployment) error { return d.read(ctx) }); err != nil {
+			return err
+		}
+	}
+	if err := each(func(d *deployment) error { return d.finish(ctx) }); err != nil {
+		return err
+	}
+	return each(func(d *deployment) error { return d.report(ctx) })
+}
+
+// A deployment is a form of the service with one system, for one round.
+type deployment struct {
+	trial    *trial
+	form     serviceForm
+	stream   systems.Service
+	db       *server.Database
+	children []*systems.Child // the producer, and then the workers
+	handled  atomic.Int64
+	readings []reading // at the start and at the end of the measured phase
+}
+
+// A reading contains the counters of a deployment at one time.
+type reading struct {
+	server.Usage
+	at                 time.Time
+	jobs, transactions int64
+}
+
+func newDeployment(t *trial, form serviceForm, stream systems.Service) *deployment {
+	stream.Tasks = cmp.Or(form.tasks, serviceTasks)
+	stream.Mixed = form.mixed
+	return &deployment{trial: t, form: form, stream: stream}
+}
+
+func (d *deployment) producer() *systems.Child  { return d.children[0] }
+func (d *deployment) workers() []*systems.Child { return d.children[1:] }
+
+// prepare creates the database and starts the processes.
+func (d *deployment) prepare(ctx context.Context) (err error) {
+	t := d.trial
+	if d.db, err = server.NewDatabase(ctx, t.admin, t.scenario.name+d.form.part, t.system, 1); err != nil {
+		return err
+	}
+	if err := d.db.Client.(systems.Retainer).Retain(ctx, serviceRetained); err != nil {
+		return err
+	}
+	if err := d.db.Leave(ctx); err != nil {
+		return err
+	}
+	if err := d.startChild(ctx, producerConns); err != nil {
+		return err
+	}
+	for range cmp.Or(d.form.workers, serviceWorkers) {
+		if err := d.startChild(ctx, workerConns); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *deployment) startChild(ctx context.Context, conns int) error {
+	address, err := d.address(conns)
+	if err != nil {
+		return err
+	}
+	child, err := d.trial.system.StartChild(ctx, address)
+	if err != nil {
+		return err
+	}
+	d.children = append(d.children, child)
+	_, err = child.Sent(ctx) // the child replies when its connections are open
+	return err
+}
+
+// address returns the address for a child with a pool of the given size.
+func (d *deployment) address(conns int) (string, error) {
+	u, err := url.Parse(d.db.URL)
+	if err != nil {
+		return "", err
+	}
+	q := u.Query()
+	q.Set("pool_max_conns", strconv.Itoa(conns))
+	if d.form.mode != "" {
+		q.Set("default_query_exec_mode", d.form.mode)
+	}
+	u.RawQuery = q.Encode()
+	return systems.Counted(u.String())
+}
+
+func (d *deployment) startWorkers(ctx context.Context) error {
+	for _, w := range d.workers() {
+		if err := w.Serve(ctx, d.stream, func(int64) { d.handled.Add(1) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *deployment) startProducer(ctx context.Context, start time.Time) error {
+	d.stream.Start = start
+	return d.producer().Produce(ctx, d.stream)
+}
+
+func (d *deployment) read(ctx context.Context) (err error) {
+	var r reading
+	if r.Usage, err = d.db.Usage(ctx, d.trial.admin); err != nil {
+		return err
+	}
+	r.at = time.Now()
+	r.jobs = d.handled.Load()
+	for _, c := range d.children {
+		sent, err := c.Sent(ctx)
+		if err != nil {
+			return err
+		}
+		r.transactions += sent
+	}
+	d.readings = append(d.readings, r)
+	return nil
+}
+
+// finish waits until every job has succeeded.
+func (d *deployment) finish(ctx context.Context) error {
+	if _, err := d.producer().Stop(); err != nil {
+		return err
+	}
+	jobs := int64(d.stream.Jobs())
+	deadline := time.Now().Add(serviceLimit)
+	for d.handled.Load() < jobs && time.Now().Before(deadline) {
+		if err := pause(ctx, 10*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	if handled := d.handled.Load(); handled != jobs {
+		return fmt.Errorf("%d handlers succeeded for %d jobs", handled, jobs)
+	}
+	return nil
+}
+
+func (d *deployment) report(ctx context.Context) error {
+	waits, err := d.waits(ctx)
+	if err != nil {
+		return err
+	}
+	before, after := d.readings[0], d.readings[1]
+	cpu, err := after.CPUSince(before.Usage)
+	if err != nil {
+		return err
+	}
+	jobs := float64(after.jobs - before.jobs)
+	if jobs == 0 || len(waits) == 0 {
+		return errors.New("no job ran during the measurement; use a larger -scale")
+	}
+	d.measured("rate", jobs/after.at.Sub(before.at).Seconds(), "jobs/s")
+	d.measured("cpu", float64(cpu.Microseconds())/jobs, "µs/job")
+	d.measured("pages", float64(after.Pages-before.Pages)/jobs, "pages/job")
+	d.measured("tx", float64(after.transactions-before.transactions)/jobs, "tx/job")
+	d.measured("p50", results.Quantile(waits, 0.5), "ms")
+	d.measured("p99", results.Quantile(waits, 0.99), "ms")
+	return nil
+}
+
+// waits returns the times until the start, in milliseconds.
+func (d *deployment) waits(ctx context.Context) (all []float64, err error) {
+	for _, w := range d.workers() {
+		waits, err := w.Waits(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, wait := range waits {
+			all = append(all, float64(wait)/float64(time.Millisecond))
+		}
+	}
+	return all, nil
+}
+
+func (d *deployment) measured(name string, value float64, unit string) {
+	d.trial.measured(strings.TrimPrefix(d.form.part+"."+name, "."), value, unit)
+}
+
+func (d *deployment) close() {
+	var all sync.WaitGroup
+	for _, c := range d.children {
+		all.Go(c.Close)
+	}
+	all.Wait()
+	if d.db != nil {
+		d.db.Close()
+	}
+}
