@@ -20,6 +20,9 @@ type Task struct {
 	LaneBurst int
 	// MaxAttempts is that of jobs that were enqueued without one. Zero means the default, 3.
 	MaxAttempts int32
+	// Priority is that of the task's jobs: higher goes first. LanePriorities are added to it for the jobs of some lanes.
+	Priority       int
+	LanePriorities map[string]int
 
 	Mean    time.Duration // smoothed time of a handler; 0 while unknown
 	Bytes   float64       // smoothed size of a payload
