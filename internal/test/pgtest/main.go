@@ -71,7 +71,7 @@ func Proofs(m *testing.M) {
 	Main(m)
 }
 
-// InCheck skips a test that is slow or statistical, except in ./check and if -run chooses it.
+// InCheck skips a test that is slow or statistical, except in ./check, with REBASE_LONG, and if -run chooses it.
 func InCheck(t testing.TB) {
 	t.Helper()
 	if !thorough() {
@@ -93,7 +93,7 @@ func InCheckExcept(t testing.TB, names ...string) {
 // thorough reports whether the tests of ./check run.
 func thorough() bool {
 	chosen := flag.Lookup("test.run").Value.String() != ""
-	return chosen || os.Getenv("REBASE_CHECK") != ""
+	return chosen || os.Getenv("REBASE_CHECK") != "" || os.Getenv("REBASE_LONG") != ""
 }
 
 // Alone replaces t.Parallel in a test that needs the server to itself. The open transactions of other databases keep dead

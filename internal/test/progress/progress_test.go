@@ -31,7 +31,9 @@ func TestEveryJobThatMayStartDoesStart(t *testing.T) {
 	t.Parallel()
 	for _, seed := range seeds(t) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			pgtest.InCheckExcept(t, "seed=1", "seed=6")
+			if os.Getenv("REBASE_PROGRESS_SEEDS") == "" {
+				pgtest.InCheckExcept(t, "seed=1", "seed=6")
+			}
 			t.Parallel()
 			var suspects []position
 			for i := 1; i == 1 || len(suspects) > 0 && !t.Failed(); i++ {
