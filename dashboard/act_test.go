@@ -19,6 +19,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // links returns the addresses on the page that contain a text.
@@ -101,6 +102,7 @@ func TestAParentThatWaitsForItsChildrenIsNotRunByOneClick(t *testing.T) {
 
 // A page that a link reloads cannot repeat an action, so it leads back to where the action came from.
 func TestAFailedActionHasItsReasonAndTheNextStep(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.serve("a")

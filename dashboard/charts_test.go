@@ -39,6 +39,7 @@ func TestChartsShowWhatWorkersHaveDone(t *testing.T) {
 }
 
 func TestPagesHaveNoChartsOnAnOlderSchema(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.MigrateTo(10)

@@ -87,6 +87,7 @@ func TestTheClusterPageHasARowForEachNode(t *testing.T) {
 }
 
 func TestTheOtherNodesAreShownWhileTheHomeNodeIsDown(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	n := newNodes(t, "eu", "us")
 	clusterSite(t, nil, n...).nodesPage("All is well on every node")

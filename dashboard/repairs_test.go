@@ -46,6 +46,7 @@ func TestTheVerdictIsAvailableAsJSON(t *testing.T) {
 }
 
 func TestRemovingAHoldAlsoStartsTheRefusedJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for page, action := range map[string]string{"": "do=end-hold", "task?task=a": "remove=1"} {
 		s := newSite(t, ann())

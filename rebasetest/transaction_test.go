@@ -208,6 +208,7 @@ func await[T any](t *testing.T, c <-chan T) T {
 
 // The settings of the transaction and the modes of pgx have no effect.
 func TestEveryModeAndSettingsOfTheTestsOwnWork(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{
 		pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol,

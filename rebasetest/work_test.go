@@ -63,6 +63,7 @@ func TestOutcomeIsRecordedAsAWorkerRecordsIt(t *testing.T) {
 	t.Parallel()
 	for _, e := range endings {
 		t.Run(e.name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "nil", "timeout")
 			t.Parallel()
 			b := newBench(t)
 			opts := &rebase.WorkerOptions{Backoff: slow, Logger: pgtest.Logger(t)}

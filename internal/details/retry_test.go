@@ -9,9 +9,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAParentThatRunsAgainWaitsForItsUnfinishedChildren(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachSchema(t, func(t *testing.T, r *harness.Rig) {
 		parent, children := family(r, "child")

@@ -20,6 +20,7 @@ import (
 
 // The state makes each check send its statements.
 func TestTheVerdictWorksOnOlderSchemasAndForEachRole(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, version := range []int{schema.MinVersion, 10, schema.NewestVersion()} {
 		t.Run(fmt.Sprint(version), func(t *testing.T) {

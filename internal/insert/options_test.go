@@ -228,6 +228,9 @@ func TestEachOptionSurvivesEachPathOrIsRefused(t *testing.T) {
 				continue
 			}
 			t.Run(pathName+", "+name, func(t *testing.T) {
+				if kind != "single" {
+					pgtest.InCheck(t)
+				}
 				r := harness.NewRigOn(t, r.Pool)
 				r.Exec(`delete from rebase.jobs where task <> 'parent'; delete from rebase.keys; delete from rebase.replacements`)
 				err := send(r, c.opts, c.sql)

@@ -25,6 +25,7 @@ import (
 // by all and half set at run time, moved back again and again while they fire: each slot has
 // exactly one job, and no worker logs an error or a warning.
 func TestTwentyWorkersMakeOneJobASlot(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	var declared []rebase.Schedule
@@ -65,6 +66,7 @@ func TestTwentyWorkersMakeOneJobASlot(t *testing.T) {
 
 // Whole workers do it as well: they start together, declare the same, and fire what is due.
 func TestWorkersThatStartTogetherDeclareAndFireOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for range 8 {

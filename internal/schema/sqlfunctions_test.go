@@ -426,6 +426,7 @@ func TestCancelInSQLCapsItsReason(t *testing.T) {
 
 // An SQL function is planned for each call. A default that the planner evaluates counts the plans.
 func TestEnqueueInSQLIsNotPlannedForEachCall(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRigOn(t, pgtest.Empty(t))
 	d.MigrateTo(3)

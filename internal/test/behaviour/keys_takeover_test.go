@@ -51,6 +51,7 @@ func TestTheNewestPayloadSurvivesATakeOverBeforeItsCommit(t *testing.T) {
 
 // Each way of ending a waiting job also ends the enqueues that no worker has taken over.
 func TestAWaitingJobThatAnOperatorEndsDoesNotRunForALaterEnqueue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for name, end := range map[string]func(id int64) error{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // claimAtRate claims as many jobs of the task t as the rate allows, and returns their number.
@@ -55,6 +56,7 @@ func TestAnOpenTransactionThatChangesALimitStopsNoClaim(t *testing.T) {
 
 // A shutdown returns no tokens, so it would waste those of jobs that were claimed ahead. Such a claim does not set started_at.
 func TestNoJobOfATaskWithARateIsClaimedAhead(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.EnqueueMany("t", 60, nil)

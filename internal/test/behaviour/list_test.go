@@ -190,12 +190,11 @@ func TestJobsHoldsNoConnectionBetweenPages(t *testing.T) {
 	pool := pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
 	d := harness.NewRigOn(t, pool)
 	d.Exec(`insert into rebase.jobs (task) select 't' from generate_series(1, 450)`)
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
-	defer cancel()
 	n := 0
-	for job, err := range d.Q.Jobs(ctx, rebase.Filter{Status: rebase.StatusPending}) {
+	for job, err := range d.Q.Jobs(t.Context(), rebase.Filter{Status: rebase.StatusPending}) {
 		require.NoError(t, err)
-		require.NoError(t, d.Q.Delete(ctx, job.ID))
+		require.Zero(t, pool.Stat().AcquiredConns())
+		require.NoError(t, d.Q.Delete(t.Context(), job.ID))
 		if n++; n == 250 {
 			break
 		}

@@ -85,6 +85,7 @@ func TestRunOnceWorksWhileItWaitsAndItsContextEndsTheWait(t *testing.T) {
 
 // When the database goes away in the wait, the time doesn't count: RunOnce ends with the error.
 func TestRunOnceTakesNothingBackWhenTheDatabaseGoesAwayInItsWait(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	held := r.Enqueue("x", nil)

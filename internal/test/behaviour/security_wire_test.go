@@ -120,6 +120,7 @@ var hostileRows = map[string]string{
 // Rows that SQL made wrong are refused by the table, run, or put aside; every
 // other job is done, and what an operator does with the wrong ones is done or refused.
 func TestHostileRowsStopNoOtherJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	var bad []int64

@@ -203,6 +203,7 @@ func TestRunCancelledBeforeItBegan(t *testing.T) {
 // Cancelled while it connects, to a server that never answers, and while it
 // reconnects: no hang.
 func TestRunCancelledWhileConnectingOrReconnecting(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()

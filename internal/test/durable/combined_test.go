@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // fanOut enqueues two children, and waits for them.
@@ -59,6 +60,7 @@ func TestRunOnceRunsAJobItsChildrenAndItsRest(t *testing.T) {
 func TestAWaitingJobHoldsBackItsSequenceItsParentAndTheJobsAfterIt(t *testing.T) {
 	for _, how := range []string{"Sequence", "Children", "After"} {
 		t.Run(how, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "Sequence")
 			t.Parallel()
 			r := &rig{Rig: harness.NewRig(t)}
 			var next int64

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestStallHoldsBytesBothWaysAndLosesNone(t *testing.T) {
@@ -120,6 +121,7 @@ func TestBlackHoleHidesTheServersDeathFromTheClient(t *testing.T) {
 // trip: on a busy machine these are also late. A proxy on time then still has one trip in two or three within the
 // bound, one that is 3 ms late by itself one in forty; the test requires one in eight.
 func TestDelayIsExactToWithinAMillisecondEachWay(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	p, s := proxied(t)
 	p.Delay(oneWay)
@@ -188,6 +190,7 @@ func TestWhatAServerSentBeforeItDiedArrivesBeforeTheReset(t *testing.T) {
 
 // All faults at random, by many clients: whatever each gets back is a prefix of what it sent, and nothing is left over.
 func TestUnderAnyMixOfFaultsStreamsArePrefixes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

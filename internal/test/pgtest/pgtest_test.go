@@ -116,6 +116,7 @@ func TestConnectionNotGivenBackFailsItsTestButDoesNotHangIt(t *testing.T) {
 }
 
 func TestManyTestsAtOnceEachGetADatabase(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for i := range 12 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
