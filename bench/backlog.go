@@ -17,6 +17,7 @@ var backlog = &scenario{
 	about:   "the drain behind 200,000 jobs that no worker serves; .clean without them, .share of it",
 	asks:    "Do jobs without a worker slow the others down?",
 	systems: systems.BulkQueues,
+	tuned:   true,
 	warm:    true,
 	run: func(ctx context.Context, t *trial) error {
 		n := t.scaled(drainJobs)

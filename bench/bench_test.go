@@ -38,8 +38,9 @@ func TestASmallDrainOfEverySystemIsMeasuredAndKept(t *testing.T) {
 	require.Len(t, r.Measurements, 2*len(want), "the rate and the processor time of each system")
 	require.Len(t, r.Summaries, 2*len(want))
 	for _, s := range want {
-		require.Contains(t, out.String(), "RESULT scenario=drain system="+s.Name+" value=")
+		require.Regexp(t, "RESULT scenario=drain system="+s.Name+`(\.\d+)? value=`, out.String())
 	}
+	require.Len(t, r.Discarded, 2, "the values of River's slower concurrency")
 	for _, m := range r.Measurements {
 		require.Positive(t, m.Value, m.System)
 		require.Contains(t, []string{"jobs/s", "µs/job"}, m.Unit)

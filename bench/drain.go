@@ -19,6 +19,7 @@ var drain = &scenario{
 	about:   "100,000 no-op jobs, each system at its best concurrency; .cpu: processor time of the server and of a client in Go",
 	asks:    "How many jobs a second, at best?",
 	systems: append([]*systems.System{systems.Ceiling, systems.Bare, systems.BareDelete}, systems.BulkQueues...),
+	tuned:   true,
 	warm:    true,
 	run: func(ctx context.Context, t *trial) error {
 		return t.drainAt(ctx, t.scaled(drainJobs), t.slots())

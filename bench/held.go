@@ -18,6 +18,7 @@ var held = &scenario{
 	about:   "200,000 no-op jobs while a snapshot is held; .clean without, .share of it, .decay: last fifth over the second",
 	asks:    "Does an old snapshot, for example of a backup, slow the queue down?",
 	systems: append([]*systems.System{systems.Ceiling, systems.NoFloors}, systems.BulkQueues...),
+	tuned:   true,
 	warm:    true,
 	run: func(ctx context.Context, t *trial) error {
 		n := t.scaled(heldJobs)

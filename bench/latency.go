@@ -30,6 +30,7 @@ var latency20 = &scenario{
 	about:   "200,000 no-op jobs over a round trip of 20 ms; .clean at 0 ms, .share of it, .trips: transactions a job, .start: until the first handler",
 	asks:    "What if the database is 20 ms away?",
 	systems: []*systems.System{systems.Rebase, systems.River},
+	tuned:   true,
 	warm:    true,
 	run: func(ctx context.Context, t *trial) error {
 		n := t.scaled(latencyJobs)

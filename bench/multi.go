@@ -16,6 +16,7 @@ var multi = &scenario{
 	about:   "100,000 no-op jobs drained by 4 worker processes together",
 	asks:    "Do several processes get in each other's way?",
 	systems: systems.BulkQueues,
+	tuned:   true,
 	setup: func(ctx context.Context, t *trial) error {
 		for range multiProcesses {
 			c, err := t.system.StartChild(ctx, t.db.URL)

@@ -22,6 +22,7 @@ var payload = &scenario{
 	about:   "the drain with payloads of 1 KB (50,000 jobs) and of 10 KB (20,000) on average",
 	asks:    "What do large payloads cost?",
 	systems: systems.BulkQueues,
+	tuned:   true,
 	warm:    true,
 	run: func(ctx context.Context, t *trial) error {
 		for _, p := range payloads {

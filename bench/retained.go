@@ -17,6 +17,7 @@ var retained = &scenario{
 	about:   "the drain over 5,000,000 finished jobs; .clean without them, .share of it",
 	asks:    "Do finished jobs that are kept slow it down?",
 	systems: append([]*systems.System{systems.Ceiling}, systems.BulkQueues...),
+	tuned:   true,
 	warm:    true,
 	setup: func(ctx context.Context, t *trial) (err error) {
 		r, ok := t.db.Client.(systems.Retainer)

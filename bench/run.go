@@ -115,6 +115,8 @@ func (b *bench) describe(ctx context.Context) (err error) {
 		switch {
 		case slices.Contains(systems.InLoops, s):
 			about += fmt.Sprintf("; %d jobs a claim", b.cfg.Batch)
+		case s.Candidates != nil && !b.cfg.Pinned[name]:
+			about += fmt.Sprintf("; the best concurrency of %v in drains, otherwise %d unless the scenario sets it", s.Candidates, s.Slots)
 		case s.Slots > 0:
 			about += fmt.Sprintf("; concurrency %d unless the scenario sets it", b.cfg.Slots[name])
 		}

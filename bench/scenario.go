@@ -27,6 +27,7 @@ type scenario struct {
 	asks    string // the question
 	systems []*systems.System
 	warm    bool // drain once, without measuring, before the first round
+	tuned   bool // try each candidate for the concurrency of a system, and keep the best
 	pooled  bool // the handlers use the database, so the pool has a connection for each slot
 	// setup runs once for each system, before the first round. It may be nil.
 	setup func(ctx context.Context, t *trial) error
@@ -83,13 +84,14 @@ type bench struct {
 // A trial is a system in a scenario, for all rounds.
 type trial struct {
 	*bench
-	scenario *scenario
-	system   *systems.System
-	db       *server.Database
-	other    *server.Database // a second database, if the scenario's setup creates one
-	children []*systems.Child // child processes, if the scenario's setup starts them
-	round    int
-	failed   bool
+	scenario  *scenario
+	system    *systems.System
+	db        *server.Database
+	other     *server.Database // a second database, if the scenario's setup creates one
+	children  []*systems.Child // child processes, if the scenario's setup starts them
+	candidate int              // the concurrency that is being tried, or 0
+	round     int
+	failed    bool
 }
 
 func (t *trial) Close() {
@@ -110,6 +112,9 @@ func (t *trial) scale() float64 { return t.cfg.Scale.Of(t.scenario.name) }
 
 // slots returns the best concurrency of the system.
 func (t *trial) slots() int {
+	if t.candidate > 0 {
+		return t.candidate
+	}
 	if slices.Contains(systems.InLoops, t.system) {
 		return t.cfg.Batch
 	}
@@ -130,7 +135,7 @@ func (t *trial) measured(part string, value float64, unit string, curve ...float
 	if part != "" {
 		name += "." + part
 	}
-	t.Add(t.out, results.Measurement{Scenario: name, System: t.system.Name, Value: value, Unit: unit, Round: t.round, Load: server.LoadAverage(), Curve: curve})
+	t.Add(t.out, results.Measurement{Scenario: name, System: t.nameWith(t.candidate), Value: value, Unit: unit, Round: t.round, Load: server.LoadAverage(), Curve: curve})
 }
 
 func (b *bench) play(ctx context.Context, s *scenario) error {
@@ -138,6 +143,7 @@ func (b *bench) play(ctx context.Context, s *scenario) error {
 	var trials []*trial
 	defer func() {
 		for _, t := range trials {
+			t.keepBestCandidate()
 			t.Close()
 		}
 	}()
@@ -183,6 +189,9 @@ func playInTurn(ctx context.Context, trials []*trial) {
 func (t *trial) playRound(ctx context.Context) error {
 	if t.system == t.base {
 		return t.delegate(ctx)
+	}
+	if t.candidates() != nil {
+		return t.profiled(func() error { return t.playCandidates(ctx) })
 	}
 	return t.profiled(func() error { return t.scenario.run(ctx, t) })
 }

@@ -22,6 +22,7 @@ var sequences = &scenario{
 	about:   "1,000 sequences of 20 no-op jobs; River runs as many jobs in any order; .server, .client: processor time",
 	asks:    "What does order cost?",
 	systems: []*systems.System{systems.Rebase, systems.River},
+	tuned:   true,
 	warm:    true,
 	run: func(ctx context.Context, t *trial) error {
 		lines, client := t.scaled(manySequences), t.db.Client

@@ -161,7 +161,6 @@ type deployment struct {
 // A reading contains the counters of a deployment at one time.
 type reading struct {
 	server.Usage
-	at                 time.Time
 	jobs, transactions int64
 }
 
@@ -245,7 +244,6 @@ func (d *deployment) read(ctx context.Context) (err error) {
 	if r.Usage, err = d.db.Usage(ctx, d.trial.admin); err != nil {
 		return err
 	}
-	r.at = time.Now()
 	r.jobs = d.handled.Load()
 	for _, c := range d.children {
 		sent, err := c.Sent(ctx)
@@ -263,14 +261,14 @@ func (d *deployment) finish(ctx context.Context) error {
 	if _, err := d.producer().Stop(); err != nil {
 		return err
 	}
-	jobs := int64(d.stream.Jobs())
+	jobs, _ := d.stream.Jobs()
 	deadline := time.Now().Add(serviceLimit)
-	for d.handled.Load() < jobs && time.Now().Before(deadline) {
+	for d.handled.Load() < int64(jobs) && time.Now().Before(deadline) {
 		if err := pause(ctx, 10*time.Millisecond); err != nil {
 			return err
 		}
 	}
-	if handled := d.handled.Load(); handled != jobs {
+	if handled := d.handled.Load(); handled != int64(jobs) {
 		return fmt.Errorf("%d handlers succeeded for %d jobs", handled, jobs)
 	}
 	return nil
@@ -290,7 +288,8 @@ func (d *deployment) report(ctx context.Context) error {
 	if jobs == 0 || len(waits) == 0 {
 		return errors.New("no job ran during the measurement; use a larger -scale")
 	}
-	d.measured("rate", jobs/after.at.Sub(before.at).Seconds(), "jobs/s")
+	_, arrived := d.stream.Jobs()
+	d.measured("pace", jobs/float64(arrived), "×")
 	d.measured("cpu", float64(cpu.Microseconds())/jobs, "µs/job")
 	d.measured("pages", float64(after.Pages-before.Pages)/jobs, "pages/job")
 	d.measured("tx", float64(after.transactions-before.transactions)/jobs, "tx/job")

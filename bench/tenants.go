@@ -19,6 +19,7 @@ var tenants = &scenario{
 		".wake: median time to the handler, .wake.one with one lane, .wake.ratio of the two",
 	asks:    "Do idle customers slow the busy ones down?",
 	systems: []*systems.System{systems.Rebase, systems.River},
+	tuned:   true,
 	setup: func(ctx context.Context, t *trial) error {
 		t.db.Client = t.db.Client.(systems.MultiTenant).Tenants()
 		return t.warm(ctx)

@@ -30,14 +30,15 @@ type Config struct {
 	From      []string
 	Scenarios []string
 	Systems   []string
-	Batch     int            // jobs in a claim of the ceiling and the bare prototypes
-	Slots     map[string]int // by system
+	Batch     int             // jobs in a claim of the ceiling and the bare prototypes
+	Slots     map[string]int  // by system
+	Pinned    map[string]bool // by system: a flag has set its concurrency
 }
 
 // Parse parses the flags. scenarios are the names of all scenarios, and about describes them for -help. Parse prints the
 // help and its errors to out.
 func Parse(args, scenarios []string, about string, out io.Writer) (*Config, error) {
-	cfg := &Config{Slots: map[string]int{}}
+	cfg := &Config{Slots: map[string]int{}, Pinned: map[string]bool{}}
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(out)
 	cfg.Rounds = Amount{all: 5, whole: true, scenarios: scenarios}
@@ -75,6 +76,11 @@ func Parse(args, scenarios []string, about string, out io.Writer) (*Config, erro
 	for name, n := range slots {
 		cfg.Slots[name] = *n
 	}
+	f.Visit(func(set *flag.Flag) {
+		if name, ok := strings.CutSuffix(set.Name, "-slots"); ok {
+			cfg.Pinned[name] = true
+		}
+	})
 	return cfg, err
 }
 

@@ -1,8 +1,8 @@
 package results
 
-// Pictures: one for each scenario, with a bar for every system, and the three summaries throughput.svg, latency.svg and
-// held-curve.svg. A bar shows the median, with a line from the minimum to the maximum. Axes begin at zero, so that lengths
-// can be compared.
+// Pictures: one for each scenario, with a bar for every system, and the summaries throughput.svg, latency.svg,
+// service.svg and held-curve.svg. A bar shows the median, with a line from the minimum to the maximum. Axes begin at zero,
+// so that lengths can be compared.
 
 import (
 	"cmp"
@@ -20,6 +20,7 @@ var throughputPanels = []panel{
 	{"drain5", "No-op jobs, concurrency 5"},
 	{"multi", "No-op jobs, four processes"},
 	{"work1ms", "Jobs of 1 ms, 64 slots"},
+	{"work100ms", "Jobs of 100 ms, 64 slots"},
 	{"insert", "Bulk inserts, 1,000 a call"},
 	{"enqueue.64", "Single enqueues, 64 connections"},
 }
@@ -27,6 +28,13 @@ var throughputPanels = []panel{
 var latencyPanels = []panel{
 	{"wake.p50", "From enqueue to handler, median"},
 	{"wake.p99", "From enqueue to handler, 99 % within"},
+}
+
+var servicePanels = []panel{
+	{"service.cpu", "Server CPU at 100 jobs/s"},
+	{"service.p50", "From enqueue to handler, median"},
+	{"service.5.cpu", "Server CPU at 5 jobs/s"},
+	{"service.500.cpu", "Server CPU at 500 jobs/s"},
 }
 
 func plotAll(dir string, sums []Summary) error {
@@ -50,6 +58,7 @@ func plotAll(dir string, sums []Summary) error {
 	}
 	pictures["throughput"] = barPicture("Throughput", of, throughputPanels)
 	pictures["latency"] = barPicture("How soon an idle worker begins a job of another process", of, latencyPanels)
+	pictures["service"] = barPicture("A service with 50 tasks and three workers", of, servicePanels)
 	pictures["held-curve"] = curvePicture(of)
 	for name, svg := range pictures {
 		if svg == "" {

@@ -48,6 +48,7 @@ type Report struct {
 	LoadAtStart    string            `json:"load_at_start"`
 	LoadAtEnd      string            `json:"load_at_end"`
 	Measurements   []Measurement     `json:"measurements"`
+	Discarded      []Measurement     `json:"discarded,omitempty"` // see KeepFastest
 	Summaries      []Summary         `json:"summaries"`
 }
 

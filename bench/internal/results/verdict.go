@@ -4,8 +4,12 @@ package results
 // single run on one machine. A target is omitted if one of its systems was not measured.
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"math"
+	"path"
+	"strings"
 	"text/tabwriter"
 )
 
@@ -63,6 +67,21 @@ var targets = []target{
 	{scenario: "steps.wake.signal.ratio", most: 3},
 }
 
+// paceTolerance is how far the pace of a service may differ from 1. Pace is the number of jobs that ran during the
+// measurement, divided by the number that arrived.
+const paceTolerance = 0.1
+
+// overloaded reports whether one of the compared systems did not keep pace with a service. Jobs then wait and are handled in
+// large batches, so neither the waits nor the costs are those of the service.
+func (t target) overloaded(medians map[[2]string]float64) bool {
+	offPace := func(value, system string) bool {
+		form := strings.TrimSuffix(value, path.Ext(value))
+		pace, measured := medians[[2]string{form + ".pace", system}]
+		return measured && math.Abs(pace-1) > paceTolerance
+	}
+	return offPace(t.scenario, subject) || offPace(cmp.Or(t.per, t.scenario), t.of)
+}
+
 func writeVerdicts(out io.Writer, sums []Summary) {
 	medians := map[[2]string]float64{}
 	for _, s := range sums {
@@ -93,7 +112,14 @@ func writeVerdicts(out io.Writer, sums []Summary) {
 		if t.most > 0 {
 			want, met = fmt.Sprintf("≤ %v", t.most), value <= t.most
 		}
-		fmt.Fprintf(w, "TARGET\t%s\t%.3g\t%s\t%s\n", name, value, want, map[bool]string{true: "met", false: "NOT MET"}[met])
+		verdict := "NOT MET"
+		switch {
+		case t.overloaded(medians):
+			verdict = "OVERLOADED"
+		case met:
+			verdict = "met"
+		}
+		fmt.Fprintf(w, "TARGET\t%s\t%.3g\t%s\t%s\n", name, value, want, verdict)
 	}
 	_ = w.Flush()
 }

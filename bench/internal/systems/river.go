@@ -20,9 +20,10 @@ import (
 
 // River is github.com/riverqueue/river.
 var River = &System{
-	Name:  "river",
-	Slots: 500,
-	About: "v0.51.0; FetchCooldown 1 ms, FetchPollInterval 20 ms, JobTimeout -1, pool of 20 for its worker; InsertManyFast, with keys InsertMany; in a service only FetchCooldown is set",
+	Name:       "river",
+	Slots:      500,
+	Candidates: []int{500, 2000}, // River's own benchmark uses 2,000
+	About:      "v0.51.0; FetchCooldown 1 ms, FetchPollInterval 20 ms, JobTimeout -1, pool of 20 for its worker; InsertManyFast, with keys InsertMany; in a service only FetchCooldown is set",
 	Open: func(ctx context.Context, url string, conns int) (Client, error) {
 		return openRiver(ctx, url, conns, river.FetchCooldownMin)
 	},

@@ -61,12 +61,16 @@ func (s Service) Window() (from, until time.Time) {
 	return from, until
 }
 
-// Jobs returns the number of jobs in all phases.
-func (s Service) Jobs() (n int) {
-	for range s.arrivals() {
-		n++
+// Jobs returns the number of jobs in all phases, and the number in the measured phase.
+func (s Service) Jobs() (all, measured int) {
+	from, _ := s.Window()
+	for at := range s.arrivals() {
+		all++
+		if !at.Before(from) {
+			measured++
+		}
 	}
-	return n
+	return all, measured
 }
 
 // A serviceJob is a job and its payload.

@@ -106,6 +106,8 @@ type System struct {
 	Slots int    // best concurrency with fast handlers; 0 if it cannot be chosen
 	About string // version and settings
 	Node  string // the name in node/peer.mjs, if the workers run there
+	// Candidates contains the concurrencies that a drain tries, if Slots is not always the best.
+	Candidates []int
 	// Program is the executable of the system's children. If empty, this program.
 	Program string
 	// Open connects to the database. conns is the number of connections for enqueues and steps.
