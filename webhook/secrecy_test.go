@@ -156,12 +156,24 @@ func capture(t *testing.T) *rig {
 	return r
 }
 
-// This test is not parallel, because it replaces the default loggers.
+// These tests are not parallel, because they replace the default loggers.
 func TestTheSecretIsNowhereAfterEveryOutcome(t *testing.T) {
+	pgtest.InCheck(t)
+	r := capture(t)
+	requireSecrecy(t, r, everyOutcome(r, t), 2*time.Second)
+}
+
+func TestTheSecretIsNowhereAfterEveryOutcomeButATimeout(t *testing.T) {
 	r := capture(t)
 	all := everyOutcome(r, t)
+	delete(all, "silent")
+	requireSecrecy(t, r, all, patience)
+}
+
+// requireSecrecy delivers to the endpoints, and searches the output and the tables for their secrets.
+func requireSecrecy(t *testing.T, r *rig, all map[string]outcome, timeout time.Duration) {
 	d := r.dispatcher(outcomes(all), &webhook.Options{
-		Timeout: 2 * time.Second, DisableGone: true, MaxAttempts: 2,
+		Timeout: timeout, DisableGone: true, MaxAttempts: 2,
 		Client: r.guarded(loopback, names(map[string][]string{"private.test": {"169.254.169.254"}})),
 	})
 	hear := func(what string, err error) { fmt.Fprintf(r.said, "%s: %v %+v %#v %q\n", what, err, err, err, err) }
@@ -186,7 +198,9 @@ func TestTheSecretIsNowhereAfterEveryOutcome(t *testing.T) {
 	_, err := r.pool.Exec(t.Context(), "update rebase.jobs set run_at = now() where status = 'pending'")
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, r.once(d), len(all))
-	r.interrupt(d, "silent")
+	if _, hangs := all["silent"]; hangs {
+		r.interrupt(d, "silent")
+	}
 
 	said, rows := r.said.String(), r.dump()
 	for _, want := range []string{"webhook: status 500", "Kind:dead", "level=ERROR", `"level":"ERROR"`, "ping broken: webhook: status 500"} {

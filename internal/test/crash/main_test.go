@@ -41,7 +41,7 @@ type bed struct {
 	buried []*child.Process // see bury
 }
 
-// newBed uses the run's common server; maxAttempts is for its jobs.
+// newBed uses the package's server; maxAttempts is for its jobs.
 func newBed(t *testing.T, concurrency, maxAttempts int) *bed {
 	pool := pgtest.New(t)
 	_, err := pool.Exec(t.Context(), recordSchemaSQL)
