@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,8 +22,8 @@ import (
 // This file runs one attempt in the test's transaction. The code and the statements of a worker claim, run and record the job, but
 // they commit nothing, and no worker runs.
 //
-// There are two differences from a worker. The transaction began before its jobs were enqueued, so the statements use
-// statement_timestamp() in place of now(). And the handler uses the same transaction as the bookkeeping, so the bookkeeping waits
+// There are two differences from a worker. The transaction began before its jobs were enqueued, so a statement that runs in it must
+// use statement_timestamp(), and not now(). And the handler uses the same transaction as the bookkeeping, so the bookkeeping waits
 // until the handler returns, even after a timeout.
 
 // jobsTx returns the task's jobs as the transaction sees them, in the order of their ids, with the fields of their replacements.
@@ -57,7 +56,7 @@ func readJobs(ctx context.Context, tx pgx.Tx, sql string, args ...any) (jobs []*
 
 // exec runs a worker's statement in the transaction.
 func exec(ctx context.Context, tx pgx.Tx, st pg.Statement) error {
-	rows, err := tx.Query(ctx, strings.ReplaceAll(st.SQL, "now()", "statement_timestamp()"), st.Args...)
+	rows, err := tx.Query(ctx, st.SQL, st.Args...)
 	if err != nil {
 		return pg.AdviseCaller(err)
 	}

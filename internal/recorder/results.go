@@ -18,7 +18,7 @@ import (
 // plain join reads the whole index of a young table.
 
 // recordSQL writes all other outcomes. The row determines whether a failure was the last attempt. For each task with pending
-// jobs, workers are notified once.
+// jobs, workers are notified once. Package rebasetest runs it in a long transaction, so it does not use now().
 const recordSQL = `
 with u as materialized (
   select x.*, u.ord, u.kind, u.error, u.delay::interval as delay, u.took::interval as took,
@@ -41,21 +41,21 @@ with u as materialized (
   set status = u.ends,
     dead = u.ends = 'failed',
     fence = case when u.kind = 'released' then 0 else -j.fence end,
-    finished_at = case when u.ends <> 'pending' then now() end,
-    run_at = case when u.ends = 'pending' and u.delay is not null then now() + u.delay else j.run_at end,
+    finished_at = case when u.ends <> 'pending' then statement_timestamp() end,
+    run_at = case when u.ends = 'pending' and u.delay is not null then statement_timestamp() + u.delay else j.run_at end,
     attempts = j.attempts - case when u.kind in ('snoozed', 'setback', 'released', 'broken') then 1 else 0 end,
     crashes = case when u.kind = 'released' then j.crashes else 0 end,
     setbacks = case when u.kind in ('setback', 'broken') then least(j.setbacks + 1, 1000) when u.kind in ('released', 'failed') then j.setbacks else 0 end,
     locked_until = null,
-    started_at = case when u.took is null then null else coalesce(j.started_at, now() - u.took) end,
+    started_at = case when u.took is null then null else coalesce(j.started_at, statement_timestamp() - u.took) end,
     last_error = case when u.kind = 'released' then j.last_error else coalesce(u.error, j.last_error) end,
     history = case
       when u.took is null or u.kind = 'succeeded' and j.attempts = 1 and j.history is null then j.history
       else ` + schema.History + ` ||
-        jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', coalesce(j.started_at, now() - u.took),
-          'ended_at', now(), 'worker', j.locked_by, 'outcome', u.kind, 'error', left(coalesce(u.error, ''), 500))
+        jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', coalesce(j.started_at, statement_timestamp() - u.took),
+          'ended_at', statement_timestamp(), 'worker', j.locked_by, 'outcome', u.kind, 'error', left(coalesce(u.error, ''), 500))
     end,
-    updated_at = now()
+    updated_at = statement_timestamp()
   from u
   where j.ctid = u.ctid
   returning u.ord, j.task, j.status

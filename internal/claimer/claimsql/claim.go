@@ -26,13 +26,13 @@ func (f form) take(ctids string) string {
 	return `c as (
   update rebase.jobs j
   set status = 'running', fence = $1::bigint, attempts = least(j.attempts, 2147483646) + 1, runs = least(j.runs, 2147483646) + 1,
-    locked_by = $2::text, locked_until = now() + $3::interval, started_at = case when $4::boolean then now() end,
-    updated_at = now()` + f.setMaxAttempts() + `
+    locked_by = $2::text, locked_until = ` + f.now() + ` + $3::interval, started_at = case when $4::boolean then ` + f.now() + ` end,
+    updated_at = ` + f.now() + f.setMaxAttempts() + `
   where ` + chosen + `
   returning ` + schema.ClaimColumns + when(f.Details, parentColumn+f.conditionsColumn()) + `
 ), ledger as (
   insert into rebase.claims (token, locked_until, lease, worker, ids)
-  select $1::bigint, now() + $3::interval, $3::interval, $2::text, array_agg(c.id)
+  select $1::bigint, ` + f.now() + ` + $3::interval, $3::interval, $2::text, array_agg(c.id)
   from c
   having count(*) > 0
 )`
@@ -92,13 +92,13 @@ select * from c`
 
 // ClaimOne claims the next due job of task $5 or, if $6 is not 0, the job with this id, even if it is not due. It relies on
 // jobs_unfinished and jobs_reaped, or on the primary key.
-var ClaimOne = &Query{claims: true, text: func(f form) string {
+var ClaimOne = &Query{claims: true, inTest: true, text: func(f form) string {
 	return `with ` + f.take(`
     select p.ctid
     from rebase.jobs p
     where p.finished_at is null and `+f.pending()+`
     and p.task = $5::text
-    and case when $6::bigint = 0 then p.run_at <= now() else p.id = $6::bigint end
+    and case when $6::bigint = 0 then p.run_at <= `+f.now()+` else p.id = $6::bigint end
     and `+unpaused(`p.task`)+`
     order by p.run_at, p.id
     limit 1

@@ -16,6 +16,7 @@ import (
 type Query struct {
 	text   func(form) string
 	claims bool // it changes jobs
+	inTest bool // it runs in the transaction of a test
 }
 
 // A Variant selects the text of the statements. The zero Variant is for the oldest schema and a worker without options.
@@ -43,6 +44,14 @@ type form struct {
 	Options
 	query                     *Query
 	maxAttempts, except, only parameter // zero for none
+}
+
+// now returns the present time. The transaction of a test began before its jobs were enqueued.
+func (f form) now() string {
+	if f.query.inTest {
+		return `statement_timestamp()`
+	}
+	return `now()`
 }
 
 // A parameter is the number of a parameter.
