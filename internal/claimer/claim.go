@@ -26,8 +26,14 @@ func (k *Claimer) claim(c *planner.Claim) error {
 	batches, claims := k.batchesOf(v, c)
 	var replaced bool
 	var reads []pg.Statement
+	if len(c.Probes)+len(c.Peeks) > 0 {
+		reads = k.Replaced(&replaced) // a wake-up can also be for a replacement or a nudge
+	}
 	if len(c.Probes) > 0 {
-		reads = append(k.Replaced(&replaced), probe(v, &c.Reads))
+		reads = append(reads, probe(v, &c.Reads))
+	}
+	if len(c.Peeks) > 0 {
+		reads = append(reads, peek(v, &c.Reads))
 	}
 	if len(c.Recent) > 0 {
 		reads = append(reads, recent(v, &c.Reads))

@@ -96,6 +96,7 @@ func TestTheSearchForARejectedJobEndsAlthoughEachClaimOutlastsItsTurn(t *testing
 
 // If the database rejects all jobs of a task, the reason is not a single job. The task rests, and others run.
 func TestATaskWhoseClaimsTheDatabaseRejectsStopsNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.EnqueueMany("bad", 500, nil)

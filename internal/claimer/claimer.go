@@ -213,7 +213,7 @@ func (k *Claimer) lock(step planner.Lock) {
 	k.planner.Locked(step, held, time.Now())
 }
 
-const ackSQL = `select pg_notify('` + pg.Channel + `', 'd:' || a.text) from unnest($1::text[]) a (text)`
+const ackSQL = `select pg_notify('` + pg.Channel + `', 'a:' || a.text) from unnest($1::text[]) a (text)`
 
 // ack sends acks. If the server rejects them, the other workers claim.
 func (k *Claimer) ack(step planner.Ack) error {

@@ -12,8 +12,8 @@ func (k *Claimer) Notified(task string) {
 	k.planner.Notified(task, time.Now())
 }
 
-// Answered is called when a worker has sent an ack.
-func (k *Claimer) Answered(text string) {
+// Acked is called when a worker has sent an ack.
+func (k *Claimer) Acked(text string) {
 	k.d.Lock()
 	defer k.d.Unlock()
 	k.planner.Acked(text, time.Now())

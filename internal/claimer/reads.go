@@ -97,6 +97,19 @@ func recent(v claimsql.Variant, r *planner.Reads) pg.Statement {
 	return st
 }
 
+// peek returns the statement for r.Peeks.
+func peek(v claimsql.Variant, r *planner.Reads) pg.Statement {
+	var ord int
+	var us *int64
+	st := v.Statement(claimsql.Peek, r.Peeks)
+	st.Rows = pg.Each(func() {
+		if d := pg.Microseconds(us); d >= 0 {
+			r.Found.DueIn(r.Peeks[ord-1], d)
+		}
+	}, &ord, &us)
+	return st
+}
+
 // survey returns claimsql.Survey or claimsql.Poll for r.Surveys.
 func survey(v claimsql.Variant, q *claimsql.Query, r *planner.Reads) pg.Statement {
 	var tasks, afters []string
@@ -117,7 +130,7 @@ func survey(v claimsql.Variant, q *claimsql.Query, r *planner.Reads) pg.Statemen
 			r.Found.Lanes[task] = append(r.Found.Lanes[task], lanes...)
 		}
 		if d := pg.Microseconds(us); d >= 0 {
-			r.Found.DueIn(d)
+			r.Found.DueIn(task, max(d, 1))
 		}
 		if last != nil {
 			r.Found.After[task] = *last

@@ -15,17 +15,17 @@ type Alarm struct {
 
 	claimAt time.Time // of the next claim
 	pollAt  time.Time // of the next poll, unless a claim is due before
-	ackBy   time.Time // when the worker acts on a wake-up that no other worker has acknowledged
+	wakeAt  time.Time // of the next claim for all tasks
 
-	woken  bool // the next claim is for all tasks, and not only for those that the last poll has named
 	urgent bool // the worker itself has made a job due, so the claim does not wait for more jobs
 
+	waits      bool // the claimer is between two steps
 	awaitsRoom bool // the claimer waits for a free slot, or for results to be recorded
 	low        int  // the claimer waits until at most this many jobs are buffered
 }
 
 // newAlarm returns an alarm whose claim and poll are due.
-func newAlarm() Alarm { return Alarm{Signal: loop.NewSignal(), ackBy: loop.Never} }
+func newAlarm() Alarm { return Alarm{Signal: loop.NewSignal()} }
 
 // bringForward changes one of the times, unless it is already earlier.
 func (a *Alarm) bringForward(at *time.Time, t time.Time) {
@@ -36,18 +36,42 @@ func (a *Alarm) bringForward(at *time.Time, t time.Time) {
 }
 
 // Wake makes a claim for all tasks due now.
-func (a *Alarm) Wake() {
-	a.woken = true
-	a.claimAt = time.Time{}
-	a.Signal.Set()
+func (a *Alarm) Wake() { a.WakeBy(time.Time{}) }
+
+// WakeBy makes a claim for all tasks due at t at the latest.
+func (a *Alarm) WakeBy(t time.Time) { a.bringForward(&a.wakeAt, t) }
+
+// TakeWake reports whether that time has come. If so, the caller must plan the claim.
+func (a *Alarm) TakeWake(now time.Time) bool {
+	if now.Before(a.wakeAt) {
+		return false
+	}
+	a.wakeAt = loop.Never
+	return true
 }
 
-// TakeWoken reports whether Wake was called since the last call.
-func (a *Alarm) TakeWoken() bool {
-	woken := a.woken
-	a.woken = false
-	return woken
+// ClaimTaskBy makes a claim that includes the task due at t at the latest.
+func (a *Alarm) ClaimTaskBy(task *Task, t time.Time) {
+	a.bringForward(&task.claimAt, t)
+	if t.IsZero() {
+		a.ClaimNow()
+	}
 }
+
+// ClaimAtLocked returns the time of ClaimTaskBy, or loop.Never.
+func (t *Task) ClaimAtLocked() time.Time { return t.claimAt }
+
+// TakeClaimDueLocked reports whether that time has come. If so, the caller must plan the claim.
+func (t *Task) TakeClaimDueLocked(now time.Time) bool {
+	if now.Before(t.claimAt) {
+		return false
+	}
+	t.claimAt = loop.Never
+	return true
+}
+
+// ReadBeginsLocked forgets that time, because a read begins that returns the time of the task's next job.
+func (t *Task) ReadBeginsLocked() { t.claimAt = loop.Never }
 
 // Urgent reports whether the next claim must not wait for more jobs.
 func (a *Alarm) Urgent() bool { return a.urgent }
@@ -59,11 +83,11 @@ func (a *Alarm) ClaimNow() { a.ClaimBy(time.Time{}) }
 func (a *Alarm) ClaimBy(t time.Time) { a.bringForward(&a.claimAt, t) }
 
 // ClaimDue reports whether the time of the next claim has come.
-func (a *Alarm) ClaimDue(now time.Time) bool { return !now.Before(a.claimAt) }
+func (a *Alarm) ClaimDue(now time.Time) bool { return !now.Before(a.claimAt) || !now.Before(a.wakeAt) }
 
 // ClaimBegins records a claim. It replaces the claim that was due, but not one that is planned for later.
 func (a *Alarm) ClaimBegins(now time.Time) {
-	if a.ClaimDue(now) {
+	if !now.Before(a.claimAt) {
 		a.claimAt = loop.Never
 	}
 	a.urgent = false
@@ -82,26 +106,11 @@ func (a *Alarm) PostponePoll(t time.Time) { a.pollAt = t }
 // PollDue reports whether the time of the next poll has come.
 func (a *Alarm) PollDue(now time.Time) bool { return !now.Before(a.pollAt) }
 
-// PollIsTimed reports whether the next poll was planned for a time, and not demanded by PollNow.
-func (a *Alarm) PollIsTimed() bool { return !a.pollAt.IsZero() }
-
 // PollBegins records a poll. From here on, an earlier time is that of the poll after this one.
 func (a *Alarm) PollBegins() { a.pollAt = loop.Never }
 
-// Polling reports whether no poll was planned since the last one began.
-func (a *Alarm) Polling() bool { return a.pollAt.Equal(loop.Never) }
-
-// AwaitAck makes the claimer act at t at the latest, unless AwaitNoAck is called before.
-func (a *Alarm) AwaitAck(t time.Time) { a.bringForward(&a.ackBy, t) }
-
-// AwaitNoAck ends that wait.
-func (a *Alarm) AwaitNoAck() { a.ackBy = loop.Never }
-
-// AckOverdue reports whether the time of AwaitAck has come.
-func (a *Alarm) AckOverdue(now time.Time) bool { return !now.Before(a.ackBy) }
-
 // Next returns the earliest of the times.
-func (a *Alarm) Next() time.Time { return loop.Min(a.claimAt, loop.Min(a.pollAt, a.ackBy)) }
+func (a *Alarm) Next() time.Time { return loop.Min(a.claimAt, loop.Min(a.pollAt, a.wakeAt)) }
 
 // AwaitRoom makes the dispatcher set the signal when a slot becomes free or a result is recorded.
 func (a *Alarm) AwaitRoom() { a.awaitsRoom = true }
@@ -113,10 +122,19 @@ func (a *Alarm) AwaitsRoom() bool { return a.awaitsRoom }
 func (a *Alarm) AwaitBuffer(low int) { a.low = low }
 
 // BeginWait clears the signal. The claimer calls it when it has considered everything that has happened so far.
-func (a *Alarm) BeginWait() { a.Signal.Clear() }
+func (a *Alarm) BeginWait() {
+	a.Signal.Clear()
+	a.waits = true
+}
+
+// Waits reports whether the claimer waits, and no event has ended that wait.
+func (a *Alarm) Waits() bool { return a.waits && len(a.Signal) == 0 }
 
 // EndWait records that the claimer does not wait.
-func (a *Alarm) EndWait() { a.awaitsRoom = false }
+func (a *Alarm) EndWait() {
+	a.waits = false
+	a.awaitsRoom = false
+}
 
 // roomFreed wakes a claimer that waits for room. Everything that frees a slot must call it: nothing else ends that wait for
 // half a minute.

@@ -25,6 +25,8 @@ type Config struct {
 	Lease       lease.Lease
 	// Doubt is the time for which a failure is kept before it is written, if an outage may be its cause.
 	Doubt time.Duration
+	// Gather is the time between rounds of plain successes that nothing waits for. If zero, each is written immediately.
+	Gather time.Duration
 	// Handlers is the parent of the handlers' contexts. It never ends. Timers end with Base, after the last result.
 	Handlers, Base context.Context
 	// Causes are the causes of the end of a handler's context.
@@ -50,7 +52,7 @@ type Dispatcher struct {
 
 	Tasks  []*Task
 	byName map[string]*Task
-	ready  fifo[*Task] // tasks with buffered jobs, in turn
+	levels []*level // the highest priority first
 	held   map[int64]*Claim
 	asked  map[int64]bool   // tokens of claims whose replies have not arrived
 	wanted map[int64]func() // by the ids of jobs that these replies may contain; see WhenHeld
@@ -100,6 +102,8 @@ func New(c Config, tasks []*Task) *Dispatcher {
 	}
 	for _, t := range tasks {
 		t.lanes = map[string]*lane{}
+		t.claimAt = loop.Never
+		d.addTiers(t)
 		t.handlers = context.WithValue(c.Handlers, TaskKey{}, t.Name)
 		t.timed = context.WithValue(c.Base, TaskKey{}, t.Name)
 		d.byName[t.Name] = t
@@ -211,11 +215,15 @@ func (d *Dispatcher) adopt(c *Claim, sent, now time.Time) {
 func (d *Dispatcher) Wake(task string) bool {
 	d.Lock()
 	defer d.Unlock()
-	if task != "" && d.byName[task] == nil {
+	switch t := d.byName[task]; {
+	case task == "":
+		d.Alarm.Wake()
+	case t == nil:
 		return false
+	default:
+		d.Alarm.ClaimTaskBy(t, time.Time{})
 	}
 	d.Alarm.urgent = true
-	d.Alarm.Wake()
 	return true
 }
 

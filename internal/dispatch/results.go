@@ -11,11 +11,12 @@ import (
 // result, or when its row shows that another result was recorded or that the job is lost.
 
 type outbox struct {
-	waiting []*Attempt // to be written next
-	later   []deferred // to be written later: locked, rejected or doubtful
-	unsaved int        // results that are not known to be recorded, wherever they are
-	over    []*Claim   // whose row in rebase.claims can be deleted, with the next results
-	overBy  time.Time  // or at this time
+	waiting     []*Attempt // to be written next
+	later       []deferred // to be written later: locked, rejected or doubtful
+	unsaved     int        // results that are not known to be recorded, wherever they are
+	over        []*Claim   // whose row in rebase.claims can be deleted, with the next results
+	overBy      time.Time  // or at this time
+	gatherUntil time.Time  // until then, plain successes wait for others
 
 	// While results are on their way, the events of claims wait: a job that was due again immediately may be claimed before
 	// the reply to its last result has been read.
@@ -139,6 +140,9 @@ func (d *Dispatcher) TakeRound(now time.Time, limit, bytes int) *Round {
 		b.waiting = append(b.waiting, l.attempt)
 		return true
 	})
+	if d.gathers(now) {
+		return &Round{}
+	}
 	r := &Round{Ended: map[int]string{}}
 	if len(b.waiting) > 0 || d.stopping || !now.Before(b.overBy) {
 		r.Over = b.over
@@ -155,8 +159,8 @@ func (d *Dispatcher) TakeRound(now time.Time, limit, bytes int) *Round {
 		if a.state != finished {
 			continue // lost while it waited
 		}
-		r.Detailed = r.Detailed || a.Detailed || a.result != "" || a.progress != ""
-		if a.Outcome.Kind == Succeeded && a.Plain && a.Crashes+a.Setbacks == 0 && !a.missed {
+		r.Detailed = r.Detailed || a.hasDetails()
+		if a.quick() {
 			r.Quick = append(r.Quick, a)
 		} else {
 			r.Others = append(r.Others, a)
@@ -165,8 +169,36 @@ func (d *Dispatcher) TakeRound(now time.Time, limit, bytes int) *Round {
 	b.waiting = slices.Delete(b.waiting, 0, n)
 	b.sending = n > 0
 	r.Offers = d.offers(r)
+	if n > 0 && n < manyResults {
+		b.gatherUntil = now.Add(d.Gather)
+	}
 	return r
 }
+
+// Gather is the usual value of Config.Gather.
+const Gather = 50 * time.Millisecond
+
+// manyResults is the number of results that are worth a round of their own.
+const manyResults = 50
+
+// gathers reports whether the results in the outbox wait for others. A transaction costs the server as much as several results, so
+// plain successes are written at most once in Gather. A result does not wait if another job can depend on it: through its details, its
+// key or a limit.
+func (d *Dispatcher) gathers(now time.Time) bool {
+	b := &d.outbox
+	if d.stopping || len(b.waiting) == 0 || len(b.waiting) >= manyResults || !now.Before(b.gatherUntil) {
+		return false
+	}
+	awaited := func(a *Attempt) bool { return !a.quick() || a.Keyed || a.hasDetails() || a.task.counts(a) }
+	return !slices.ContainsFunc(b.waiting, awaited)
+}
+
+// quick reports whether the result is a plain success, which needs no entry in the history.
+func (a *Attempt) quick() bool {
+	return a.Outcome.Kind == Succeeded && a.Plain && a.Crashes+a.Setbacks == 0 && !a.missed
+}
+
+func (a *Attempt) hasDetails() bool { return a.Detailed || a.result != "" || a.progress != "" }
 
 // NextResult returns the time at which the next deferred result is due, or loop.Never.
 func (d *Dispatcher) NextResult() (next time.Time) {
@@ -175,6 +207,9 @@ func (d *Dispatcher) NextResult() (next time.Time) {
 	next = loop.Never
 	for _, l := range d.outbox.later {
 		next = loop.Min(next, l.at)
+	}
+	if len(d.outbox.waiting) > 0 {
+		return loop.Min(next, d.outbox.gatherUntil)
 	}
 	if len(d.outbox.over) > 0 {
 		next = loop.Min(next, d.outbox.overBy)
@@ -241,7 +276,7 @@ func (d *Dispatcher) conclude(r *Round, a *Attempt, status string, now time.Time
 			a.task.holds[a.Lane] = now // later claims obey the table, in which an operator can end the hold
 		}
 		if !d.stopping {
-			d.Alarm.ClaimBy(now.Add(o.Delay + time.Millisecond))
+			d.Alarm.ClaimTaskBy(a.task, now.Add(o.Delay+time.Millisecond))
 		}
 	}
 	a.Recorded = event

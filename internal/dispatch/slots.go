@@ -51,10 +51,12 @@ func (d *Dispatcher) end(a *Attempt) {
 	t.running--
 	d.running--
 	d.Alarm.roomFreed()
-	d.enqueue(t)
+	for _, tier := range t.tiers {
+		tier.enqueue()
+	}
 	if t.Skipped {
 		t.Skipped = false
-		d.Alarm.Wake()
+		d.Alarm.ClaimTaskBy(t, time.Time{})
 	}
 }
 

@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"context"
-	"maps"
 	"time"
 )
 
@@ -32,19 +31,13 @@ type Task struct {
 	handlers context.Context // the parent of the handlers' contexts
 	timed    context.Context // the same, if they have a time limit
 
+	claimAt  time.Time // see Alarm.ClaimTaskBy
 	running  int
 	buffered int
-	queued   bool        // is in Dispatcher.ready
-	ready    fifo[*lane] // lanes with buffered jobs, in turn
+	tiers    []*tier // one for each priority of its lanes
 	lanes    map[string]*lane
 	last     limit // of its latest handlers
 	limited
-}
-
-// A lane is the queue of the buffered jobs of a task and lane.
-type lane struct {
-	buffer fifo[*Attempt]
-	queued bool // is in Task.ready
 }
 
 // RoomLocked returns the number of the task's jobs that can be claimed and start immediately. It is negative if more are buffered.
@@ -52,97 +45,6 @@ func (t *Task) RoomLocked() int { return t.Limit - t.running - t.buffered }
 
 // BufferedLocked returns the number of the task's jobs that wait for a slot.
 func (t *Task) BufferedLocked() int { return t.buffered }
-
-// maxLanes is the number of lanes above which idle lanes are forgotten, so that a task with ever new lanes does not grow
-// indefinitely.
-const maxLanes = 1000
-
-func (t *Task) lane(name string) *lane {
-	l := t.lanes[name]
-	if l == nil {
-		if n := len(t.lanes); n >= maxLanes && n&(n-1) == 0 { // at a power of two, because all lanes may be busy
-			maps.DeleteFunc(t.lanes, func(_ string, l *lane) bool { return !l.queued && l.buffer.len() == 0 })
-		}
-		l = &lane{}
-		t.lanes[name] = l
-	}
-	return l
-}
-
-// enbuffer puts a claimed job into its lane's buffer.
-func (d *Dispatcher) enbuffer(a *Attempt) {
-	t := a.task
-	l := t.lane(a.Lane)
-	l.buffer.push(a)
-	t.buffered++
-	d.buffered++
-	if !l.queued {
-		l.queued = true
-		t.ready.push(l)
-	}
-	d.enqueue(t)
-}
-
-func (d *Dispatcher) enqueue(t *Task) {
-	if !t.queued && t.ready.len() > 0 {
-		t.queued = true
-		d.ready.push(t)
-	}
-}
-
-// pick takes the next job that may start: of the task whose turn it is, and of the lane whose turn it is in that task. It also
-// takes the slot. It returns nil if there is no job or no slot.
-func (d *Dispatcher) pick(now time.Time) *Attempt {
-	if d.running >= d.Concurrency {
-		return nil
-	}
-	for range d.ready.len() {
-		t := d.ready.pop()
-		t.queued = false
-		if t.running >= t.Limit {
-			continue // it returns when one of its jobs ends
-		}
-		a := d.take(t)
-		d.enqueue(t)
-		if a != nil {
-			d.begin(a, now)
-			return a
-		}
-	}
-	return nil
-}
-
-// take removes the next buffered job of the task. It returns nil if all of them were lost.
-func (d *Dispatcher) take(t *Task) *Attempt {
-	for t.ready.len() > 0 {
-		l := t.ready.pop()
-		l.queued = false
-		var a *Attempt
-		for a == nil && l.buffer.len() > 0 {
-			a = l.buffer.pop()
-			if a.state == buffered {
-				d.unbuffer(a)
-			} else {
-				a = nil // lost or given back while it waited
-			}
-		}
-		if l.buffer.len() > 0 {
-			l.queued = true
-			t.ready.push(l)
-		}
-		if a != nil {
-			return a
-		}
-	}
-	return nil
-}
-
-// unbuffer removes a job from the counts. Its entry in the fifo is skipped later.
-func (d *Dispatcher) unbuffer(a *Attempt) {
-	a.task.buffered--
-	d.buffered--
-	d.Alarm.roomFreed()
-}
 
 // learn updates the task's mean with the time of a handler.
 func (t *Task) learn(took time.Duration) {

@@ -303,7 +303,7 @@ func (l *Listener) heard(payload string) {
 		l.Notified(rest)
 	case "l":
 		l.Limited(rest)
-	case "d":
+	case "a":
 		l.Acked(rest)
 	case "c":
 		if id, err := strconv.ParseInt(rest, 10, 64); err == nil {

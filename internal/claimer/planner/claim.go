@@ -19,7 +19,12 @@ func (p *Planner) planClaim(now time.Time) Step {
 		r = p.room(now)
 	}
 	if r == nil {
-		return p.full(now)
+		return p.noRoom(now)
+	}
+	for _, t := range p.tasks {
+		if t.Skipped {
+			p.wakeups.Leave(t.Name, now)
+		}
 	}
 	buffered := p.d.BufferedLocked()
 	low := (r.jobs + buffered) / 2
@@ -80,9 +85,19 @@ func (p *Planner) endSurveys(s *Search, now time.Time) {
 	}
 }
 
-// probingClaim returns a claim with the given reads, and with a probe if one is due.
+// probingClaim returns a claim with the given reads. It adds peeks if the claim will probably leave no job, and a probe if one is due.
 func (p *Planner) probingClaim(r *Room, reads Reads, now time.Time) *Claim {
-	if p.search.TakeProbe(now) {
+	fullPoll, _ := p.sleep.InFullPoll()
+	peeks := p.sleep.Asleep() && !fullPoll && !r.named && !p.pace.filled && !p.pollsAreSlow()
+	for _, t := range r.tasks {
+		if peeks && t.open && !t.throttled() {
+			t.ReadBeginsLocked()
+			reads.Peeks = append(reads.Peeks, t.Name)
+		}
+	}
+	// If a task needs another kind of claim, its peek finds a job that is left, and a poll with a probe follows.
+	peeksSuffice := peeks && p.caughtUp
+	if !peeksSuffice && p.search.TakeProbe(now) {
 		reads.Probes = probesOf(r.tasks)
 	}
 	c := p.ClaimOf(r)
@@ -112,9 +127,12 @@ func (p *Planner) ClaimOf(r *Room) *Claim {
 	var requests []turns.Request
 	for i, t := range r.tasks {
 		if !t.throttled() {
-			requests = append(requests, turns.Request{Task: &t.turns, Want: r.wants[i], Counted: p.counts(t), LastStop: t.throttle.LastStop()})
+			counted := p.counts(t)
+			unlimited := !counted && t.LaneLimit == 0 && t.LaneRate == 0
+			requests = append(requests, turns.Request{Task: &t.turns, Want: r.wants[i], Counted: counted, Unlimited: unlimited, LastStop: t.throttle.LastStop()})
 		}
 	}
-	c.Batches = append(c.Batches, turns.Divide(requests, room)...)
+	c.division = p.order.Divide(requests, room)
+	c.Batches = append(c.Batches, c.division.Batches...)
 	return c
 }

@@ -23,8 +23,18 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 		jobs += b.Reply.Jobs
 		p.applyBatch(b, now)
 	}
+	p.order.Claimed(c.division, jobs >= r.jobs)
+	for _, name := range c.Peeks {
+		if wait, pending := c.Found.Next[name]; !pending || wait > 0 {
+			p.settle(p.byName[name], &c.Found, r.position, now)
+		}
+	}
 
-	backlog := false
+	// The priorities that the claim has left out are next, unless all its tasks are settled.
+	needsClaim := func(t *task) bool { return p.isOpen(t) || t.resumed }
+	outranks := c.division.Outranks && slices.ContainsFunc(r.tasks, needsClaim)
+	backlog := r.outranked || outranks
+	more = more || backlog
 	for _, t := range r.tasks {
 		queued := 0
 		if p.searches(t) {
@@ -40,10 +50,11 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 	})
 	untried := jobs == 0 && more
 	p.search.Claimed(untried)
-	p.pace.claimed(now.Sub(c.Found.Sent), jobs < r.jobs && !backlog && !untried)
+	took := now.Sub(c.Found.Sent)
+	p.pace.claimed(took, jobs >= r.jobs, jobs < r.jobs && !backlog && !untried)
 	if jobs > 0 {
 		p.named = nil
-		p.pace.foundJobs(p.sleep.Asleep(), now)
+		p.pace.foundJobs(p.sleep.Asleep(), took, now)
 		p.sleep.FoundJobs()
 		p.rescues.foundJobs()
 	}
@@ -92,7 +103,7 @@ func reasonOf(b *turns.Batch, full bool) stop.Reason {
 	return stop.NoJob
 }
 
-// checkResumedLanes plans a poll if a lane that may have been throttled has delivered no job, and is neither queued nor throttled now.
+// checkResumedLanes opens the task later if a lane that may have been throttled has delivered no job, and is neither queued nor throttled now.
 // Another session may have locked the job, and only polls keep trying such jobs.
 func (p *Planner) checkResumedLanes(t *task, part *turns.Part, now time.Time) {
 	lanes := &t.throttle.Lanes
@@ -101,7 +112,7 @@ func (p *Planner) checkResumedLanes(t *task, part *turns.Part, now time.Time) {
 	}
 	dropped := func(lane string) bool { return part.Taken[lane] == 0 && !t.turns.Lanes.Has(lane) && !lanes.Has(lane) }
 	if slices.ContainsFunc(part.Lanes, dropped) {
-		p.alarm.PollBy(now.Add(throttle.LastRecheck))
+		p.alarm.ClaimTaskBy(t.Task, now.Add(throttle.LastRecheck))
 	}
 	if t.turns.Lanes.Len() == 0 {
 		lanes.AllTried()
@@ -111,8 +122,19 @@ func (p *Planner) checkResumedLanes(t *task, part *turns.Part, now time.Time) {
 // afterClaim plans what follows a claim that has found the given number of jobs. more reports that other jobs probably wait.
 func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 	unpolled := func(t *task) bool { return t.search.Unpolled() && !t.throttled() }
+	if p.sleep.Asleep() {
+		unpolled = func(t *task) bool { return t.open && !t.throttled() }
+	}
+	for _, t := range r.tasks {
+		t.resumed = t.resumed && more
+	}
+	p.caughtUp = false
 	filledLargeRoom := jobs >= r.jobs && jobs > 1
 	switch {
+	case p.sleep.Asleep() && !more && len(p.named) == 0 && !slices.ContainsFunc(r.tasks, unpolled):
+		p.caughtUp = true
+		p.search.Polled()
+		p.idle(now)
 	case r.resumed && !slices.ContainsFunc(r.tasks, unpolled):
 		p.resumed = more
 	case more || len(p.named) > 0:
@@ -122,7 +144,7 @@ func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 	case jobs > 0:
 		p.alarm.ClaimNow()
 	case r.named:
-		p.idleWhileBlocked(now)
+		p.idleWhileBlocked(r, now)
 	case p.sleep.AfterBurst() && p.pace.streaming(now) && p.listening():
 		p.alarm.ClaimBy(now.Add(p.pace.gap))
 	default:

@@ -10,64 +10,39 @@ import (
 // Other goroutines report events at any time, even while a step is under way. An event changes the alarm, or leaves a mark for the
 // next call of Next. It never changes the lane queues, which the step under way relies on.
 
-// Notified takes a wake-up: a job of the task has become pending. One of the workers claims immediately. The others wait for its
-// ack, and claim if none arrives.
+// Notified takes a wake-up: a job of the task has become pending. Package wakeup decides when this worker opens the task.
 func (p *Planner) Notified(task string, now time.Time) {
-	wait, served := p.wakeups.Wakeup(task, p.Worker.Fleet(), p.d.FreeLocked() <= 0)
-	if !served {
+	if !p.wakeups.Wakeup(task, p.Worker.Fleet(), now) {
 		return
 	}
 	p.byName[task].throttle.SlotMayBeFree()
-	if p.sleep.Notified(now) {
+	if p.sleep.Notified(p.pace.quickest, now) {
 		p.wakeUp()
 	}
-	if wait == 0 {
-		p.alarm.Wake()
-	} else {
-		p.alarm.AwaitAck(now.Add(wait))
-	}
+	p.alarm.Signal.Set()
 }
 
 // Acked takes the ack of another worker, or of this one.
 func (p *Planner) Acked(text string, now time.Time) {
-	if next, ok := p.wakeups.Read(text); ok && next > 0 {
-		p.alarm.ClaimBy(now.Add(next))
-	}
-	p.checkAcks()
-}
-
-// checkAcks ends the wait for an ack if all wake-ups are covered.
-func (p *Planner) checkAcks() {
-	if !p.wakeups.Open() {
-		p.alarm.AwaitNoAck()
-	}
-}
-
-// actWithoutAck plans what follows a wake-up that no other worker has acknowledged.
-func (p *Planner) actWithoutAck() {
-	p.alarm.AwaitNoAck()
-	if p.d.FreeLocked() > 0 {
-		p.alarm.Wake()
-	} else {
-		p.alarm.PollNow()
-	}
+	p.wakeups.Read(text, now)
+	p.alarm.Signal.Set()
 }
 
 // Enqueued records that this process has enqueued a job of the task. notifies reports that sleeping workers are notified, and
 // committed that the transaction has ended. Enqueued reports whether this worker serves the task.
 func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time) bool {
+	t := p.byName[task]
 	switch {
-	case p.byName[task] == nil:
+	case t == nil:
 		return false
 	case notifies && p.sleep.Sound():
-		// The notification usually arrives before the reply to the commit. If it does not arrive at all, the connection has
-		// broken unnoticed.
-		if committed && !p.sleep.NotifiedSince(now.Add(-wakeup.Longest)) {
-			p.alarm.AwaitAck(now.Add(wakeup.Longest))
+		if committed {
+			p.sleep.ExpectWakeup(wakeup.Longest, now)
+			p.alarm.Signal.Set()
 		}
 	case committed:
-		p.alarm.Wake()
-	default: // one of the polls finds the job when it is committed
+		p.alarm.ClaimTaskBy(t.Task, time.Time{})
+	case !notifies || !p.sleep.Asleep(): // one of the polls finds the job when it is committed
 		p.pollQuickly(now)
 	}
 	return true
@@ -78,7 +53,6 @@ func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time)
 func (p *Planner) Listening(works bool, now time.Time) {
 	p.sleep.StayAwake()
 	p.wakeups.Reset()
-	p.alarm.AwaitNoAck()
 	if works {
 		p.alarm.Wake()
 	} else {
@@ -88,7 +62,9 @@ func (p *Planner) Listening(works bool, now time.Time) {
 
 func (p *Planner) pollQuickly(now time.Time) {
 	p.sleep.PollQuickly()
+	p.sleep.FullPollBy(now.Add(sleep.QuickPoll))
 	p.alarm.PollBy(now.Add(sleep.QuickPoll))
+	p.alarm.Signal.Set()
 }
 
 // LimitsChanged records that an operator has paused the task or changed its limits. The worker gives back the jobs that it has claimed

@@ -33,7 +33,12 @@ func throttledLanes(t *testing.T, n int, wait time.Duration) *fixture {
 	}
 	f.Claimed(claim, f.now)
 	f.pass(f.waits())
-	f.pollsNothing()
+	claim = f.claim()
+	claim.Found.DueIn("a", 0)
+	f.Claimed(claim, f.now)
+	poll := f.poll()
+	f.pass(ms)
+	f.Polled(poll, f.now)
 	return f
 }
 
@@ -77,16 +82,19 @@ func TestAnAckNamesTheTimeAtWhichALaneHasTokensAgain(t *testing.T) {
 	f.Notified("a", f.now)
 	f.pass(sec)
 	f.claimsNothing()
-	f.pollsNothing()
-	fields := strings.Split(next[planner.Ack](f).Texts[0], ":")
-	require.Equal(t, strconv.FormatInt(tokens.Sub(f.now).Microseconds(), 10), fields[5])
+	fields := strings.Split(next[planner.Ack](f).Texts[0], ",")
+	require.Equal(t, strconv.FormatInt(tokens.Sub(f.now).Milliseconds()+1, 10), fields[2])
 }
 
 func TestPollsAreSpacedOutWhileManyLanesAreThrottled(t *testing.T) {
 	t.Parallel()
 	for lanes, want := range map[int]planner.Step{1: &planner.Poll{}, 1000: planner.Wait{}} {
 		f := throttledLanes(t, lanes, 20*sec)
-		f.d.Alarm.PollNow()
+		f.Notified("a", f.now)
+		f.pass(ms * 2)
+		claim := f.claim()
+		claim.Found.DueIn("a", 0) // the jobs of the throttled lanes
+		f.Claimed(claim, f.now)
 		require.IsType(t, want, f.Next(f.now), "%d lanes", lanes)
 	}
 }

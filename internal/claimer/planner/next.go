@@ -18,11 +18,15 @@ const MaxUnsaved = 10_000
 // Next returns the next step. The result of the previous step must have been reported.
 func (p *Planner) Next(now time.Time) Step {
 	p.alarm.EndWait()
+	if p.sleep.NoteSlots(p.d.FreeLocked() > 0, now) {
+		p.wakeUp()
+	}
 	switch {
 	case p.d.StoppingLocked():
 		return Stop{}
 	case p.sleep.MustUnlock():
-		return p.unlock()
+		p.sleep.StayAwake()
+		return Unlock{}
 	case p.sequel != nil:
 		step := p.sequel
 		p.sequel = nil
@@ -33,8 +37,9 @@ func (p *Planner) Next(now time.Time) Step {
 		p.alarm.AwaitRoom()
 		return p.wait(now.Add(sleep.LongestPoll))
 	}
-	if p.alarm.AckOverdue(now) {
-		p.actWithoutAck()
+	p.openDue(now)
+	if texts := p.wakeups.Acks(p.busy(), now); len(texts) > 0 {
+		return Ack{Texts: texts}
 	}
 	p.resume(now)
 	if p.resumed && !p.sleep.Asleep() {
@@ -43,25 +48,30 @@ func (p *Planner) Next(now time.Time) Step {
 	return p.claimOrPoll(now)
 }
 
+// busy reports whether half of the slots are taken.
+func (p *Planner) busy() bool { return 2*p.d.FreeLocked() < p.d.Concurrency }
+
 // claimOrPoll returns the claim or the poll that is due, or the wait for it.
 func (p *Planner) claimOrPoll(now time.Time) Step {
-	if p.alarm.ClaimDue(now) {
-		hurries := p.resumed || p.alarm.Urgent()
-		if until := p.pace.gatherUntil(); !hurries && now.Before(until) {
-			return p.waitForLimitOr(until, now)
-		}
+	claimDue := p.alarm.ClaimDue(now)
+	hurries := p.resumed || p.alarm.Urgent()
+	gatherUntil := p.pace.gatherUntil()
+	if claimDue && (hurries || !now.Before(gatherUntil)) {
 		return p.planClaim(now)
 	}
-	if p.alarm.PollDue(now) && p.pollsAreSlow() {
+	mayPoll := !claimDue || p.sleep.Asleep() // a claim would interrupt the poll of a worker that is awake
+	if mayPoll && p.alarm.PollDue(now) && p.pollsAreSlow() {
 		p.delayPoll(now)
 	}
 	switch {
-	case p.alarm.PollDue(now):
+	case mayPoll && p.alarm.PollDue(now):
 		return p.planPoll(now)
 	case p.resumed:
 		return p.planClaim(now)
+	case claimDue:
+		return p.waitForTimerOr(gatherUntil, now)
 	}
-	return p.waitForLimitOr(p.alarm.Next(), now)
+	return p.waitForTimerOr(p.alarm.Next(), now)
 }
 
 // resume ends the throttling that is over, and gives lanes in which a job has ended another turn.
@@ -86,6 +96,7 @@ func (p *Planner) resume(now time.Time) {
 			continue
 		}
 		p.resumed = true
+		t.resumed = true
 		if len(p.named) > 0 && !slices.Contains(p.named, t) {
 			p.named = append(p.named, t)
 		}
@@ -95,18 +106,32 @@ func (p *Planner) resume(now time.Time) {
 	}
 }
 
-// full begins the time in which no task has room. Enqueues need not notify such a worker.
-func (p *Planner) full(now time.Time) Step {
-	p.wakeUp()
-	if p.sleep.MustUnlock() {
-		return p.unlock()
+// noRoom returns the step for a claim that is due although none of its tasks has room.
+func (p *Planner) noRoom(now time.Time) Step {
+	scope := p.scope()
+	for _, t := range scope {
+		p.wakeups.Leave(t.Name, now)
+	}
+	slotsDoNotHelp := len(scope) == 0 || p.d.FreeLocked() > 0
+	if slotsDoNotHelp && p.sleep.Asleep() {
+		return p.dropClaim(now)
 	}
 	p.alarm.AwaitRoom()
-	return p.waitForLimitOr(now.Add(sleep.LongestPoll), now)
+	return p.waitForTimerOr(now.Add(sleep.LongestPoll), now)
 }
 
-// waitForLimitOr waits until the given time, or until a limit ends or a rejected job is tried again.
-func (p *Planner) waitForLimitOr(until, now time.Time) Wait {
+// dropClaim drops a sleeping worker's claim whose tasks all wait for something else: for the end of one of their jobs, for tokens, or for
+// the end of a suspension. Each of these makes a claim due again.
+func (p *Planner) dropClaim(now time.Time) Step {
+	p.alarm.ClaimBegins(now)
+	p.resumed = false
+	p.idle(now)
+	return p.claimOrPoll(now)
+}
+
+// waitForTimerOr waits until the given time, or until a task is opened, a limit ends or a rejected job is tried again.
+func (p *Planner) waitForTimerOr(until, now time.Time) Wait {
+	until = loop.Min(until, p.nextOpening())
 	until = loop.Min(until, p.Rejected.Next(now))
 	for _, t := range p.tasks {
 		until = loop.Min(until, t.throttle.Next())
@@ -126,12 +151,7 @@ func (p *Planner) wakeUp() {
 	}
 }
 
-func (p *Planner) unlock() Unlock {
-	p.sleep.StayAwake()
-	return Unlock{}
-}
-
-// Locked takes the result of a Lock. A poll follows, for the jobs that were committed before the worker had the locks.
+// Locked takes the result of a Lock.
 func (p *Planner) Locked(step Lock, held bool, now time.Time) {
 	sameConnection := p.Worker.Connection() == step.connection // the locks of a connection that broke are released
 	if !held || !sameConnection {
@@ -139,7 +159,6 @@ func (p *Planner) Locked(step Lock, held bool, now time.Time) {
 		return
 	}
 	p.sleep.FallAsleep(now)
-	p.alarm.PollNow()
 	for _, t := range p.tasks {
 		t.throttle.SlotMayBeFree() // the poll leaves out tasks that wait for a slot
 	}
@@ -162,7 +181,7 @@ func (p *Planner) Drained(soon time.Duration, now time.Time) bool {
 		return false
 	case !slices.ContainsFunc(p.tasks, notSuspended):
 		return true
-	case p.d.BusyLocked() || p.alarm.ClaimDue(now) || len(p.named) > 0:
+	case p.d.BusyLocked() || p.ClaimDue(now) || len(p.named) > 0:
 		return false
 	case p.polls.blocked || p.resumed || slices.ContainsFunc(p.tasks, (*task).throttled) || p.throttledLanes() > 0:
 		return false // jobs are due, and another claim is planned

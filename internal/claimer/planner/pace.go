@@ -1,6 +1,9 @@
 package planner
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // With the load, claims become larger, and not more frequent: fewer transactions leave more processor time to the sessions that enqueue.
 
@@ -14,15 +17,19 @@ const (
 	longGap  = 10 * time.Millisecond
 	// streamGap is the time without a job after which a stream of jobs has ended.
 	streamGap = 20 * time.Millisecond
+	// quietGap is the same for a sleeping worker, which sends no claims in between.
+	quietGap = 100 * time.Millisecond
 )
 
 // pace is what the planner knows about the last claims.
 type pace struct {
-	sent  time.Time     // when the last claim was planned
-	found time.Time     // when a claim last found a job
-	took  time.Duration // smoothed time of a claim
-	few   bool          // the last claim found fewer jobs than it had room for, and left none
-	gap   time.Duration // between such a claim and the next one
+	sent     time.Time     // when the last claim was planned
+	found    time.Time     // when a claim last found a job
+	took     time.Duration // smoothed time of a claim
+	quickest time.Duration // the time of the quickest of the recent claims that have found jobs; 0 before the first
+	filled   bool          // the last claim has filled its room
+	few      bool          // the last claim found fewer jobs than it had room for, and left none
+	gap      time.Duration // between such a claim and the next one
 }
 
 func newPace() pace { return pace{gap: shortGap} }
@@ -48,15 +55,21 @@ func (c *pace) streaming(now time.Time) bool { return now.Sub(c.found) < streamG
 
 func (c *pace) claimBegins(now time.Time) { c.sent = now }
 
-func (c *pace) claimed(took time.Duration, few bool) {
+func (c *pace) claimed(took time.Duration, filled, few bool) {
 	c.took += (took - c.took) / 5
+	c.filled = filled
 	c.few = few
 }
 
 // foundJobs adapts the gap to a claim that has found jobs.
-func (c *pace) foundJobs(asleep bool, now time.Time) {
+func (c *pace) foundJobs(asleep bool, took time.Duration, now time.Time) {
+	c.quickest = min(took, cmp.Or(c.quickest+c.quickest/32, took))
+	ended := !c.streaming(now)
+	if asleep {
+		ended = now.Sub(c.found) > quietGap
+	}
 	switch {
-	case asleep || !c.streaming(now):
+	case ended:
 		c.gap = shortGap
 	case c.few:
 		c.gap = min(c.gap+shortGap/2, longGap)

@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/claimer/turns"
 	"github.com/rebasejobs/rebase/internal/claimer/wakeup"
 	"github.com/rebasejobs/rebase/internal/dispatch"
+	"github.com/rebasejobs/rebase/internal/loop"
 )
 
 // The planner's state consists of its parts, the dispatcher's alarm, and the tasks that the last poll has named. The dispatcher's
@@ -62,9 +63,10 @@ type Planner struct {
 	polls   polls
 	rescues rescues
 
-	sequel  Step    // follows the last step in any case; nil if there is none
-	named   []*task // had due jobs at the last poll, and no claim has found a job since
-	resumed bool    // a limit allows a claim again
+	sequel   Step    // follows the last step in any case; nil if there is none
+	named    []*task // had due jobs at the last poll, and no claim has found a job since
+	resumed  bool    // a limit allows a claim again
+	caughtUp bool    // the last claim or poll has left no open task
 }
 
 // A task is a task of the dispatcher with its state in each part.
@@ -74,13 +76,18 @@ type task struct {
 	turns    turns.Task
 	search   search.Task
 	throttle throttle.Task
+
+	open      bool          // see open.go
+	resumed   bool          // a limit allows a claim of this task again
+	recheck   time.Duration // the last wait for due jobs that no claim could take; 0 if there are none
+	recheckAt time.Time     // when a sleeping worker tries these jobs again, or loop.Never
 }
 
 // New returns a planner for the dispatcher's tasks. Its first step is a claim.
 func New(c Config, d *dispatch.Dispatcher) *Planner {
 	p := &Planner{Config: c, d: d, alarm: &d.Alarm, byName: map[string]*task{}, sleep: sleep.New(c.PollInterval), pace: newPace()}
 	for _, t := range d.Tasks {
-		one := &task{Task: t, turns: turns.Task{Name: t.Name}, search: search.Task{Name: t.Name}}
+		one := &task{Task: t, turns: turns.NewTask(t.Name, t.Priority, t.LanePriorities), search: search.Task{Name: t.Name}, recheckAt: loop.Never}
 		p.tasks = append(p.tasks, one)
 		p.byName[t.Name] = one
 	}
@@ -89,10 +96,12 @@ func New(c Config, d *dispatch.Dispatcher) *Planner {
 }
 
 // NextAlarm returns the time of the next claim or poll, unless an event or the end of a limit comes first.
-func (p *Planner) NextAlarm() time.Time { return p.alarm.Next() }
+func (p *Planner) NextAlarm() time.Time { return loop.Min(p.alarm.Next(), p.nextOpening()) }
 
 // ClaimDue reports whether the claimer must stop waiting for anything else, and claim.
-func (p *Planner) ClaimDue(now time.Time) bool { return p.alarm.ClaimDue(now) }
+func (p *Planner) ClaimDue(now time.Time) bool {
+	return p.alarm.ClaimDue(now) || slices.ContainsFunc(p.tasks, func(t *task) bool { return !now.Before(t.ClaimAtLocked()) })
+}
 
 func (p *Planner) listening() bool { return p.Worker.Connection() != 0 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// A poll follows a claim that found no job, and determines how long the claimer waits. It counts only if no claim became due while it
-// was under way: it may have passed the task of that job.
+// A poll follows a claim that has left tasks open. It settles those without due jobs, and names the others for the next claim. The poll
+// of a worker that is awake counts only if no claim became due while it was under way: it may have passed the task of that job.
 
 const (
 	// slowPollGap is the shortest time between slow polls.
@@ -24,10 +24,10 @@ const (
 type polls struct {
 	began      time.Time
 	took       time.Duration
-	nextJob    time.Time     // when the next job is due, or loop.Never
-	conclusive bool          // it began when the worker held no job, and no claim has begun since
-	blocked    bool          // it has found due jobs that the claim after it could not take
-	recheck    time.Duration // between polls that find such jobs
+	nextJob    time.Time // when the next job is due, or loop.Never
+	position   int64     // among the wake-ups
+	conclusive bool      // it began when the worker held no job, and no claim has begun since
+	blocked    bool      // it has found due jobs that the claim after it could not take
 }
 
 func (s *polls) claimBegins() {
@@ -57,38 +57,46 @@ func (p *Planner) delayPoll(now time.Time) {
 // planPoll plans a poll of the tasks that have room and are not throttled.
 func (p *Planner) planPoll(now time.Time) Step {
 	p.named = nil
-	tasks := p.tasks
-	if r := p.room(now); r != nil {
+	tasks := p.scope()
+	if r := p.room(now); r != nil && !r.outranked {
 		tasks = r.tasks
-	} else if p.sleep.Asleep() || p.Once { // a worker without free slots can still send acks
+	} else if p.sleep.Asleep() || p.Once || r != nil { // a worker without free slots can still send acks
 		for _, t := range tasks {
 			t.Skipped = false
 		}
 	} else {
-		return p.full(now)
+		return p.noRoom(now)
 	}
-	return p.pollOf(selected(tasks, func(t *task) bool { return !t.throttled() }), now)
+	tasks = selected(tasks, func(t *task) bool { return !t.throttled() })
+	if full, _ := p.sleep.InFullPoll(); len(tasks) == 0 && p.sleep.Asleep() && !full {
+		p.alarm.PollBegins()
+		return p.claimOrPoll(now)
+	}
+	return p.pollOf(tasks, now)
 }
 
 // pollOf begins a poll of the tasks.
 func (p *Planner) pollOf(tasks []*task, now time.Time) *Poll {
+	full, timed := p.sleep.InFullPoll()
 	poll := &Poll{
+		full:       full,
 		Reads:      Reads{Probes: probesOf(tasks), Found: newFindings()},
 		FirstPage:  true,
-		Draw:       p.sleep.NeedsHorizon(),
+		Draw:       full && p.sleep.NeedsHorizon(),
 		tasks:      tasks,
 		holdsNoJob: !p.d.BusyLocked() && p.d.BufferedLocked() == 0,
 		position:   p.wakeups.Position(),
 	}
-	for _, t := range p.tasks {
+	for _, t := range p.scope() {
 		t.search.PollBegins(false)
 	}
 	for _, t := range tasks {
 		t.search.PollBegins(true)
+		t.ReadBeginsLocked()
 		poll.Surveys = append(poll.Surveys, Survey{Task: t.Name, Unlaned: true})
 	}
 	p.polls.began = now
-	p.rescues.pollBegins(p.sleep.Asleep() && p.alarm.PollIsTimed() && !p.resumed)
+	p.rescues.pollBegins(timed && !p.resumed && !p.alarm.ClaimDue(now))
 	p.alarm.PollBegins()
 	return poll
 }
@@ -99,44 +107,54 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 	if poll.FirstPage {
 		p.learnTraits(&poll.Reads)
 	}
-	woken := p.alarm.ClaimDue(now)
-	if !woken && len(found.After) > 0 {
+	woken := p.ClaimDue(now)
+	incomplete := len(found.After) > 0
+	if incomplete && !woken {
 		p.sequel = poll.nextPage()
 		return
 	}
+	p.polls.took = now.Sub(found.Sent)
+	p.polls.nextJob = loop.Never
 	for _, t := range poll.tasks {
 		learnLanes(t, found)
+		p.polls.nextJob = loop.Min(p.polls.nextJob, p.planNextJob(t, found, now))
 	}
-	p.polls.took = now.Sub(found.Sent)
-	if woken {
+	if woken && (incomplete || !p.sleep.Asleep()) {
+		if poll.full {
+			p.alarm.PollNow()
+		}
 		return
 	}
 
 	p.polls.conclusive = poll.holdsNoJob
-	p.polls.nextJob = loop.Never
-	if found.Next > 0 {
-		p.polls.nextJob = now.Add(found.Next + dueMargin)
-	}
 	p.search.Polled()
+	if poll.full {
+		p.sleep.FullPolled(found.Oldest, found.Drawn, now)
+	}
+	p.named = nil
 	for _, t := range poll.tasks {
 		t.search.Polled()
+		if len(found.Lanes[t.Name]) > 0 || t.traits.Isolated {
+			t.open = true
+			p.named = append(p.named, t)
+		} else {
+			p.settle(t, found, poll.position, now)
+		}
 	}
-	p.sleep.NoteTransactions(found.Oldest, found.Drawn)
-	p.named = selected(poll.tasks, func(t *task) bool { return len(found.Lanes[t.Name]) > 0 || t.traits.Isolated })
-	if len(p.named) > 0 {
-		p.pace.jobsAreDue()
-		p.alarm.ClaimNow()
+	p.caughtUp = len(p.named) == 0
+	if p.caughtUp {
+		p.polls.blocked = false
+		p.idle(now)
 		return
 	}
-	p.polls.blocked = false
-	p.polls.recheck = 0
-	p.idle(now)
-	p.acknowledge(poll, now)
+	p.polls.position = poll.position
+	p.pace.jobsAreDue()
+	p.alarm.ClaimNow()
 }
 
 // nextPage returns the poll that continues the incomplete surveys. It adds to the same findings.
 func (poll *Poll) nextPage() *Poll {
-	next := &Poll{Reads: Reads{Found: poll.Found}, tasks: poll.tasks, holdsNoJob: poll.holdsNoJob, position: poll.position}
+	next := &Poll{Reads: Reads{Found: poll.Found}, tasks: poll.tasks, full: poll.full, holdsNoJob: poll.holdsNoJob, position: poll.position}
 	next.Found.After = map[string]string{}
 	for _, s := range poll.Surveys {
 		if after := poll.Found.After[s.Task]; after != "" {
@@ -146,30 +164,35 @@ func (poll *Poll) nextPage() *Poll {
 	return next
 }
 
-// idle plans the next claim and the next poll if there is no job to claim.
+// idle plans what follows if there is no job to claim. The timers of the tasks are set, and a sleeping worker has that of its full poll.
 func (p *Planner) idle(now time.Time) {
 	p.d.Changed.Set() // RunOnce may be done
-	p.alarm.ClaimBy(loop.Min(p.polls.nextJob, p.Rejected.Next(now)))
-	p.alarm.PollBy(now.Add(p.sleep.Idle(p.listening(), now)))
+	p.alarm.WakeBy(p.Rejected.Next(now))
+	if !p.sleep.Asleep() {
+		p.alarm.PollBy(now.Add(p.sleep.Idle(p.listening())))
+	}
 }
 
 // idleWhileBlocked is idle for due jobs that another session has locked, or whose lanes are at their limit.
-func (p *Planner) idleWhileBlocked(now time.Time) {
+func (p *Planner) idleWhileBlocked(r *Room, now time.Time) {
 	p.polls.blocked = true
-	p.polls.recheck = min(max(2*p.polls.recheck, throttle.FirstRecheck), throttle.LastRecheck)
-	p.alarm.PollBy(now.Add(p.polls.recheck))
-	p.idle(now)
-}
-
-// acknowledge plans the acks of a poll that has found no due job.
-func (p *Planner) acknowledge(poll *Poll, now time.Time) {
-	for _, t := range poll.tasks { // this worker may have no free slot when a lane has tokens again
-		if t.throttle.Lanes.Len() > 0 {
-			poll.Found.DueIn(t.throttle.Lanes.Next().Sub(now))
+	for _, t := range r.tasks {
+		if t.throttled() {
+			continue
+		}
+		t.recheck = min(max(2*t.recheck, throttle.FirstRecheck), throttle.LastRecheck)
+		at := now.Add(t.recheck)
+		switch {
+		case !p.sleep.Asleep():
+			p.alarm.PollBy(at)
+		case t.traits.Isolated: // only this worker may be blocked, because it already holds such a job
+			t.recheckAt = at
+			t.open = false
+			p.wakeups.Leave(t.Name, now)
+		default:
+			t.recheckAt = at
+			p.settleUntil(t, loop.Min(at, t.ClaimAtLocked()), p.polls.position, now)
 		}
 	}
-	if texts := p.wakeups.Polled(poll.position, namesOf(poll.tasks), p.Worker.Fleet(), poll.Found.Next); len(texts) > 0 {
-		p.sequel = Ack{Texts: texts}
-	}
-	p.checkAcks()
+	p.idle(now)
 }

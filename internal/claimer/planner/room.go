@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -22,13 +23,15 @@ const (
 
 // A Room is how many jobs of which tasks a claim may take.
 type Room struct {
-	jobs     int     // the maximum number of jobs
-	free     int     // how many jobs can start immediately
-	tasks    []*task // in the order of their turns
-	wants    []int   // the maximum number of jobs of each task
-	isolated *task   // also claim an isolated job of this task
-	named    bool    // a poll has named the tasks
-	resumed  bool    // only a limit has caused the claim, so the last poll still holds
+	jobs      int     // the maximum number of jobs
+	free      int     // how many jobs can start immediately
+	tasks     []*task // in the order of their turns
+	wants     []int   // the maximum number of jobs of each task
+	isolated  *task   // also claim an isolated job of this task
+	named     bool    // a poll has named the tasks
+	outranked bool    // a task was left out because of its priority
+	position  int64   // among the wake-ups, before the claim
+	resumed   bool    // only a limit has caused the claim, so the last poll still holds
 }
 
 func (r *Room) add(t *task, want int) {
@@ -38,25 +41,23 @@ func (r *Room) add(t *task, want int) {
 
 // room returns the room for a claim now, or nil if there is none.
 func (p *Planner) room(now time.Time) *Room {
-	if p.alarm.TakeWoken() { // the job may be of a task that the last poll has not named
-		p.named = nil
+	r := &Room{free: p.d.FreeLocked(), named: len(p.named) > 0, position: p.wakeups.Position()}
+	candidates := slices.Clone(p.named)
+	if !r.named {
+		candidates = p.scope()
 	}
-	r := &Room{free: p.d.FreeLocked(), named: len(p.named) > 0}
-	candidates := p.tasks
-	if r.named {
-		candidates = p.named
-	}
-	candidates = slices.Clone(candidates)
 	slices.SortStableFunc(candidates, func(a, b *task) int { return turns.Compare(&a.turns, &b.turns) })
 
 	claimsAhead := p.claimsAhead()
+	urgent := p.urgentPriority(candidates, now)
 	allAhead, allLeaving := 0, 0
 	for _, t := range candidates {
 		if p.Rejected.Suspended(t.Name, now) || t.throttle.AwaitsTokens() {
 			continue
 		}
 		ahead := 0
-		if claimsAhead {
+		outranked := t.turns.Lanes.Priority() < urgent
+		if claimsAhead && !outranked {
 			ahead = p.ahead(t)
 		}
 		if ahead > 0 {
@@ -67,6 +68,10 @@ func (p *Planner) room(now time.Time) *Room {
 		allAhead += ahead
 		want := t.RoomLocked() + ahead
 		t.Skipped = want <= 0
+		if outranked { // a job that is claimed ahead would take the next slot
+			want = min(want, max(r.free, 0))
+			r.outranked = r.outranked || want == 0
+		}
 		if want > 0 {
 			r.add(t, want)
 		}
@@ -77,6 +82,18 @@ func (p *Planner) room(now time.Time) *Room {
 	}
 	r.isolated = p.nextIsolated(r)
 	return r
+}
+
+// urgentPriority returns the highest priority of the known jobs that could occupy all slots.
+func (p *Planner) urgentPriority(tasks []*task, now time.Time) int {
+	urgent := math.MinInt
+	for _, t := range tasks {
+		canRun := !t.throttled() && !p.Rejected.Suspended(t.Name, now)
+		if canRun && t.Limit >= p.d.Concurrency && t.turns.Lanes.Len() > 0 {
+			urgent = max(urgent, t.turns.Lanes.Priority())
+		}
+	}
+	return urgent
 }
 
 // claimsAhead reports whether any job may be claimed ahead. An isolated job may kill the process, and with it the jobs that wait there.

@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/claimer/planner"
-	"github.com/rebasejobs/rebase/internal/dispatch"
 )
 
 // 2,883 polls a day, not 43,200.
@@ -65,7 +64,7 @@ func TestAnEventDuringAPollIsNotForgotten(t *testing.T) {
 		event func(*fixture)
 		wait  time.Duration
 	}{
-		"a retry is due soon":         {func(f *fixture) { f.d.Alarm.ClaimBy(f.now.Add(5 * ms)) }, 5 * ms},
+		"a retry is due soon":         {func(f *fixture) { f.d.Alarm.ClaimTaskBy(f.d.Task("a"), f.now.Add(5*ms)) }, 5 * ms},
 		"an enqueue is not committed": {func(f *fixture) { f.Enqueued("a", false, false, f.now) }, 20 * ms},
 	} {
 		for _, f := range []*fixture{newFixture(t).idle(), newFixture(t).doze()} {
@@ -102,35 +101,78 @@ func TestLocksEndWithTheirConnection(t *testing.T) {
 	require.False(t, locked)
 }
 
-// Enqueues may not notify the worker any more, so it must claim although the acks of another worker cover all wake-ups.
-func TestAWorkerThatReleasesItsLocksAfterABurstClaims(t *testing.T) {
+// Enqueues may not notify the worker any more, so it must claim all tasks, whatever other workers acknowledge.
+func TestAWorkerReleasesItsLocksAfterABurstAndClaims(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t).doze()
-	f.fleet = 2
-	f.Acked("one::0:self:other:0:a", f.now) // the next ack refers to this one
-	f.Notified("a", f.now)
-	f.Acked("two:one:1:self:other:0:a", f.now) // the other worker is the first at the next wake-up
-	f.pass(sec)
-	f.d.Wake("")
-	f.claimsNothing()
-	f.pollsNothing()
-	require.Equal(t, 30*sec, f.waits())
-
-	for range 10 {
-		f.Notified("a", f.now)
+	for gap, burst := range map[time.Duration]bool{ms / 2: true, 2 * ms: false} {
+		f := newFixture(t).doze()
+		for range 64 {
+			f.pass(gap)
+			f.Notified("a", f.now)
+		}
+		locked, _, _ := f.Sleeping(f.now)
+		require.Equal(t, !burst, locked, "a wake-up every %v", gap)
+		if burst {
+			next[planner.Unlock](f)
+			require.Equal(t, []string{"a", "b"}, tasksOf(f.claim()))
+		}
 	}
-	f.Acked("three:two:10:other:self:0:a", f.now)
-	next[planner.Unlock](f)
-	f.pass(f.waits())
-	f.claim()
 }
 
-func TestAWorkerWithoutRoomReleasesItsLocks(t *testing.T) {
+// Transactions that notify commit one after the other, so a slow disk limits their rate.
+func TestSlowCommitsMakeABurstOfFewerWakeUps(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, &dispatch.Task{Name: "a"}).doze()
-	dispatch.SetLoad(f.d, 0, 5)
-	f.d.Wake("a")
+	f := newFixture(t).doze()
+	f.pass(sec)
+	f.Notified("a", f.now)
+	claim := f.claim()
+	f.pass(5 * ms)
+	f.delivers(claim, "a", "")
+	for range 64 {
+		f.pass(5 * ms)
+		f.Notified("a", f.now)
+	}
+	next[planner.Unlock](f)
+}
+
+func TestAWorkerWithoutAFreeSlotReleasesItsLocksAfterHalfASecond(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	for range 5 {
+		f.Notified("a", f.now)
+		f.pass(10 * ms)
+		f.delivers(f.claim(), "a", "")
+	}
+	require.Equal(t, 500*ms, f.waits())
+	f.pass(500 * ms)
 	next[planner.Unlock](f)
 	require.Equal(t, 30*sec, f.waits())
 	require.True(t, f.d.Alarm.AwaitsRoom())
+}
+
+func TestAWakeUpCostsOneClaimOfItsTask(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	f.pass(sec)
+	f.Notified("b", f.now)
+	claim := f.claim()
+	require.Equal(t, []string{"b"}, tasksOf(claim))
+	require.Equal(t, []string{"b"}, claim.Peeks)
+	require.Empty(t, claim.Probes)
+	claim.Found.DueIn("b", 3*sec)
+	f.delivers(claim, "b", "")
+	require.InDelta(t, 3*sec, f.waits(), float64(ms), "until the job that the peek has found")
+}
+
+// Producers with Notify: Never depend on it.
+func TestClaimsOfOtherTasksDoNotPostponeTheFallbackPoll(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	for range 29 {
+		f.pass(sec)
+		f.Notified("a", f.now)
+		f.claimsNothing()
+	}
+	f.pass(f.waits())
+	require.Len(t, f.poll().Surveys, 2)
 }

@@ -50,7 +50,8 @@ type Claim struct {
 	FromHeads bool
 	Reads
 
-	room *Room
+	room     *Room
+	division turns.Division
 }
 
 // Room returns the maximum number of jobs.
@@ -64,6 +65,7 @@ type Poll struct {
 	Draw      bool // also draw the transaction id Found.Drawn
 
 	tasks      []*task
+	full       bool  // a sleeping worker polls all tasks
 	holdsNoJob bool  // the worker held no job when the poll began
 	position   int64 // of the poll among the wake-ups
 }
@@ -73,6 +75,7 @@ type Reads struct {
 	Probes  []Probe
 	Recent  []Recent
 	Surveys []Survey
+	Peeks   []string // tasks of which to read when the first pending job is due
 	Found   Findings
 }
 
@@ -99,25 +102,24 @@ type Survey struct {
 
 // Findings are the results of Reads. The keys of the maps are tasks.
 type Findings struct {
-	Sent   time.Time           // when the first round was sent
-	Traits map[string]Traits   // of the probed tasks
-	Lanes  map[string][]string // the lanes that have due jobs
-	After  map[string]string   // the lanes after which incomplete surveys continue
-	Missed map[string]bool     // Recent has not read all the jobs that it was asked for
-	Next   time.Duration       // until the next job is due; zero if a poll has found none
-	Oldest int64               // the id of the oldest open transaction
-	Drawn  int64               // the transaction id that a poll has drawn, or 0
+	Sent   time.Time                // when the first round was sent
+	Traits map[string]Traits        // of the probed tasks
+	Lanes  map[string][]string      // the lanes that have due jobs
+	After  map[string]string        // the lanes after which incomplete surveys continue
+	Missed map[string]bool          // Recent has not read all the jobs that it was asked for
+	Next   map[string]time.Duration // until the next job is due, if a poll or a peek has found one; zero if a peek has found a due job
+	Oldest int64                    // the id of the oldest open transaction
+	Drawn  int64                    // the transaction id that a poll has drawn, or 0
 }
 
 func newFindings() Findings {
-	return Findings{Traits: map[string]Traits{}, Lanes: map[string][]string{}, After: map[string]string{}, Missed: map[string]bool{}}
+	return Findings{Traits: map[string]Traits{}, Lanes: map[string][]string{}, After: map[string]string{}, Missed: map[string]bool{}, Next: map[string]time.Duration{}}
 }
 
-// DueIn records that a job will be due after the given time.
-func (f *Findings) DueIn(d time.Duration) {
-	d = max(d, 1)
-	if f.Next == 0 || d < f.Next {
-		f.Next = d
+// DueIn records that a job of the task will be due after the given time.
+func (f *Findings) DueIn(task string, d time.Duration) {
+	if known, ok := f.Next[task]; !ok || d < known {
+		f.Next[task] = d
 	}
 }
 

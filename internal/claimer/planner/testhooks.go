@@ -46,6 +46,7 @@ func (p *Planner) ForceClaim(f Force, now time.Time) Step {
 func (p *Planner) ForcePoll(name string, now time.Time) Step {
 	t := p.byName[name]
 	t.throttle = throttle.Task{}
+	p.alarm.TakeWake(loop.Never)
 	p.alarm.ClaimBegins(loop.Never)
 	return p.pollOf([]*task{t}, now)
 }
@@ -70,8 +71,8 @@ func (p *Planner) TakeSequel() Step {
 // Sleeping reports whether the worker relies on its locks, and whether it also knows that no transaction from before them is open and
 // has nothing to do. next is the time until the next claim or poll, or 0 during one.
 func (p *Planner) Sleeping(now time.Time) (locked, asleep bool, next time.Duration) {
-	if !p.alarm.Polling() && !p.resumed {
-		next = max(p.alarm.Next().Sub(now), 0)
+	if p.alarm.Waits() {
+		next = max(p.NextAlarm().Sub(now), 0)
 	}
 	idle := !p.alarm.AwaitsRoom() && p.d.RunningLocked() == 0 && next > 0
 	return p.sleep.Asleep(), p.sleep.Sound() && idle, next

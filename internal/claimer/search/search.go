@@ -132,7 +132,10 @@ func (t *Task) NeedSurvey() { t.incomplete = true }
 func (t *Task) PollBegins(included bool) { t.unpolled = !included }
 
 // Polled records that a poll has found all due lanes of the task.
-func (t *Task) Polled() { t.incomplete = false }
+func (t *Task) Polled() {
+	t.incomplete = false
+	t.unpolled = false
+}
 
 // Unpolled reports whether the last poll has left the task out.
 func (t *Task) Unpolled() bool { return t.unpolled }

@@ -61,6 +61,7 @@ func runStory(t *testing.T, seed uint64) (w *world) {
 // is busy with one of them would hide the faults of the others.
 func (w *world) invent() {
 	withLimits := w.oneIn(2)
+	w.withPriorities = w.oneIn(2)
 	lanes := map[*task][]string{}
 	for range 1 + w.random.IntN(4) {
 		t := w.inventTask(withLimits && w.oneIn(2))
@@ -123,6 +124,10 @@ func (w *world) inventTask(limited bool) *task {
 			declared.LaneLimit = pick(w, 1, 2)
 		}
 		limited = w.oneIn(4)
+	}
+	if w.withPriorities {
+		declared.Priority = pick(w, -1, 0, 0, 1)
+		declared.LanePriorities = pick(w, nil, map[string]int{"l0": 1}, map[string]int{"": 1, "l1": -2, "l2": 3})
 	}
 	return w.addTask(declared, w.spread(ms/50, time.Second))
 }

@@ -229,7 +229,7 @@ func (w *world) claimCounted(b *turns.Batch, lasts time.Duration) (jobs []*job) 
 	return jobs
 }
 
-// read is claimsql.Probe, claimsql.Recent and claimsql.Survey.
+// read is claimsql.Probe, claimsql.Peek, claimsql.Recent and claimsql.Survey.
 func (w *world) read(r *planner.Reads) {
 	for _, p := range r.Probes {
 		t := w.byName[p.Task]
@@ -241,6 +241,14 @@ func (w *world) read(r *planner.Reads) {
 		}
 		isolated := slices.ContainsFunc(t.due(w.now), func(j *job) bool { return j.isolated && !slices.Contains(p.Except, j.lane) })
 		r.Found.Traits[p.Task] = planner.Traits{Laned: laned, Isolated: isolated, Overridden: t.slots > 0}
+	}
+	for _, name := range r.Peeks {
+		t := w.byName[name]
+		if slices.ContainsFunc(t.pending, func(j *job) bool { return j.isolated }) {
+			r.Found.DueIn(name, 0)
+		} else if len(t.pending) > 0 {
+			r.Found.DueIn(name, max(t.pending[0].runAt.Sub(w.now), 0))
+		}
 	}
 	for _, s := range r.Recent {
 		from := w.now.Add(-min(r.Found.Sent.Sub(s.Since), time.Hour) - floor.Lag)
@@ -278,7 +286,7 @@ func (w *world) poll(p *planner.Poll) {
 	for _, s := range p.Surveys {
 		t := w.byName[s.Task]
 		if later := t.pending[len(t.due(w.now)):]; len(later) > 0 {
-			p.Found.DueIn(later[0].runAt.Sub(w.now))
+			p.Found.DueIn(s.Task, later[0].runAt.Sub(w.now))
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (w *world) addWorker(slots int, rtt time.Duration, tasks []*task) *worker {
 		declared = append(declared, &own)
 	}
 	k.d = dispatch.New(dispatch.Config{
-		Concurrency: slots, Lease: lease.Lease(24 * time.Hour), Handlers: context.Background(), Base: context.Background(), Start: k.start,
+		Concurrency: slots, Gather: dispatch.Gather, Lease: lease.Lease(24 * time.Hour), Handlers: context.Background(), Base: context.Background(), Start: k.start,
 	}, declared)
 	k.planner = planner.New(planner.Config{
 		ID: k.name, PollInterval: 2 * time.Second, Random: w.random, Rejected: &rejected.List{}, Worker: k,
@@ -130,7 +130,7 @@ func (k *worker) begin(step planner.Step) bool {
 	case planner.Ack:
 		k.round("ack", func() {
 			for _, text := range step.Texts {
-				w.notify("d:" + text)
+				w.notify("a:" + text)
 			}
 		}, k.claimer)
 	case *planner.Search:
@@ -183,7 +183,7 @@ func (k *worker) lock(step planner.Lock) {
 func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 	w := k.w
 	c.Found.Sent = w.now
-	if len(c.Batches)+len(c.Probes)+len(c.Recent) == 0 {
+	if len(c.Batches)+len(c.Probes)+len(c.Peeks)+len(c.Recent) == 0 {
 		k.planner.Claimed(c, w.now)
 		return false
 	}
@@ -204,6 +204,7 @@ func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 			b.Reply.Jobs = len(jobs)
 			claimed += len(jobs)
 			for i, j := range jobs {
+				w.claimed = append(w.claimed, claimedJob{j, w.now})
 				b.Took(j.task.name(), j.lane, 1)
 				if j.task.taskBucket(w.now).rate > 0 || j.task.laneBucket(j.lane, w.now).rate > 0 {
 					withTokens = append(withTokens, &claim.Attempts[i])
@@ -262,6 +263,9 @@ func (k *worker) record() {
 	w := k.w
 	r := k.d.TakeRound(w.now, unlimited, unlimited)
 	if len(r.Quick)+len(r.Others) == 0 {
+		if at := k.d.NextResult(); at.Before(w.now.Add(time.Second)) {
+			k.after(at.Sub(w.now), k.d.Record.Set)
+		}
 		return
 	}
 	// The dispatcher gives jobs back in the order of a map.
@@ -308,7 +312,7 @@ func (k *worker) deliver(payload string) {
 		switch kind {
 		case "t":
 			k.planner.Notified(rest, k.w.now)
-		case "d":
+		case "a":
 			k.planner.Acked(rest, k.w.now)
 		case "l":
 			k.planner.LimitsChanged(rest, k.w.now)

@@ -28,6 +28,8 @@ type world struct {
 	began   time.Time
 	verbose bool
 
+	withPriorities bool
+
 	tasks   []*task
 	byName  map[string]*task
 	workers []*worker
@@ -36,7 +38,13 @@ type world struct {
 
 	jobs, unfinished int
 	cost             cost
+	claimed          []claimedJob
 	waits            []time.Duration // of each attempt, from its run time to its start
+}
+
+type claimedJob struct {
+	job *job
+	at  time.Time
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
@@ -222,7 +230,9 @@ type cost struct {
 	notifications int
 }
 
-func (c *cost) read(r *planner.Reads) { c.lookups += len(r.Probes) + len(r.Recent) + len(r.Surveys) }
+func (c *cost) read(r *planner.Reads) {
+	c.lookups += len(r.Probes) + len(r.Peeks) + len(r.Recent) + len(r.Surveys)
+}
 
 func (c *cost) claim(claim *planner.Claim) {
 	c.read(&claim.Reads)

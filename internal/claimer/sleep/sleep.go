@@ -8,6 +8,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/loop"
 )
 
 const (
@@ -19,9 +21,15 @@ const (
 	// that were open when the worker took its locks.
 	firstStragglerPoll = 50 * time.Millisecond
 
-	// After a burst of this many wake-ups within this time, the worker releases its locks, so that enqueues are fast again.
-	burstWakeups = 8
-	burstWindow  = 80 * time.Millisecond
+	// Transactions that notify commit one after the other. A burst is a series of wake-ups that arrive almost as fast as that allows.
+	// The worker then releases its locks, so that enqueues are fast again. The limits apply to the mean time between these wake-ups.
+	burstWakeups     = 64
+	shortestBurstGap = time.Millisecond
+	longestBurstGap  = 12 * time.Millisecond
+
+	// longestBusy is the time without a free slot after which a worker releases its locks. Enqueues need not notify such a worker, but
+	// falling asleep again costs several polls of all tasks.
+	longestBusy = 500 * time.Millisecond
 )
 
 type phase uint8
@@ -40,8 +48,14 @@ type State struct {
 	since   time.Time // when the worker took the locks
 	horizon int64     // a transaction id that was drawn after that; 0 before the first poll
 
-	wakeups []time.Time // the times of the last notifications, the oldest first
-	burst   bool        // a burst of notifications has ended the last sleep
+	fullPollAt time.Time // of the next poll of all tasks while the worker is asleep, or loop.Never
+	fullPoll   bool      // that poll is due, and has not been completed
+	timed      bool      // a timer has made it due, and not the locks
+	busyUntil  time.Time // when a worker without a free slot releases its locks, or loop.Never
+
+	expectBy time.Time   // when a wake-up that must arrive counts as lost, or loop.Never
+	wakeups  []time.Time // the times of the last notifications, the oldest first
+	burst    bool        // a burst of notifications has ended the last sleep
 
 	firstInterval time.Duration // the worker's PollInterval
 	interval      time.Duration // until the next poll of a worker that holds no locks
@@ -49,7 +63,7 @@ type State struct {
 
 // New returns the state of a claimer that is awake.
 func New(pollInterval time.Duration) State {
-	return State{firstInterval: pollInterval, interval: pollInterval}
+	return State{firstInterval: pollInterval, interval: pollInterval, fullPollAt: loop.Never, busyUntil: loop.Never, expectBy: loop.Never}
 }
 
 // Asleep reports whether the worker relies on its locks.
@@ -64,8 +78,9 @@ func (s *State) MustLock() bool { return s.phase == drowsy }
 // MustUnlock reports whether the worker releases its locks next. Call StayAwake afterwards.
 func (s *State) MustUnlock() bool { return s.phase == waking }
 
-// FallAsleep records that the worker has got its locks.
+// FallAsleep records that the worker has got its locks. A full poll is due, for the jobs that were committed before.
 func (s *State) FallAsleep(now time.Time) {
+	s.fullPollAt = time.Time{}
 	s.phase = dozing
 	s.since = now
 	s.horizon = 0
@@ -84,30 +99,66 @@ func (s *State) WakeUp() bool {
 	return true
 }
 
+// NoteSlots records whether a slot is free, and reports whether the worker has had none for so long that it must wake up.
+func (s *State) NoteSlots(free bool, now time.Time) (wakeUp bool) {
+	if free || !s.Asleep() {
+		s.busyUntil = loop.Never
+		return false
+	}
+	s.busyUntil = loop.Min(s.busyUntil, now.Add(longestBusy))
+	return !now.Before(s.busyUntil)
+}
+
+// Next returns the time at which NoteSlots, TakeFullPoll or TakeMissedWakeup returns true, or loop.Never.
+func (s *State) Next() time.Time {
+	if !s.Asleep() {
+		return s.expectBy
+	}
+	return loop.Min(s.busyUntil, loop.Min(s.fullPollAt, s.expectBy))
+}
+
+// FullPollBy makes a full poll due at t at the latest. A full poll is a sleeping worker's poll of all tasks.
+func (s *State) FullPollBy(t time.Time) { s.fullPollAt = loop.Min(s.fullPollAt, t) }
+
+// TakeFullPoll reports whether a full poll has become due.
+func (s *State) TakeFullPoll(now time.Time) bool {
+	if !s.Asleep() || now.Before(s.fullPollAt) {
+		return false
+	}
+	s.timed = !s.fullPollAt.IsZero()
+	s.fullPollAt = loop.Never
+	s.fullPoll = true
+	return true
+}
+
+// InFullPoll reports whether the next poll is a full one, and whether only a timer has caused it.
+func (s *State) InFullPoll() (full, timed bool) {
+	full = s.Asleep() && s.fullPoll
+	return full, full && s.timed
+}
+
 // NeedsHorizon reports whether the next poll must draw a transaction id.
 func (s *State) NeedsHorizon() bool { return s.Asleep() && s.horizon == 0 }
 
-// NoteTransactions records what a poll has read: the id of the oldest open transaction, and the id that it has drawn, or 0.
-func (s *State) NoteTransactions(oldest, drawn int64) {
+// FullPolled ends a full poll, and plans the next one. The poll has read the id of the oldest open transaction, and has drawn an id or 0.
+func (s *State) FullPolled(oldest, drawn int64, now time.Time) {
 	if !s.Asleep() {
 		return
 	}
+	s.fullPoll = false
 	s.horizon = cmp.Or(s.horizon, drawn)
-	s.phase = dozing
 	if s.horizon > 0 && oldest > s.horizon {
 		s.phase = sleeping
+		s.FullPollBy(now.Add(LongestPoll))
+		return
 	}
+	s.phase = dozing
+	s.FullPollBy(now.Add(min(now.Sub(s.since)+firstStragglerPoll, LongestPoll)))
 }
 
-// Idle records that there is no job to claim, and returns the time until the next poll. listening reports that notifications arrive.
-func (s *State) Idle(listening bool, now time.Time) time.Duration {
-	switch s.phase {
-	case sleeping:
-		return LongestPoll
-	case dozing:
-		// The time since the worker fell asleep counts, not the number of polls: notifications also cause polls.
-		return min(now.Sub(s.since)+firstStragglerPoll, LongestPoll)
-	}
+// Idle records that a worker that is not asleep has no job to claim, and returns the time until its next poll. listening reports that
+// notifications arrive.
+func (s *State) Idle(listening bool) time.Duration {
 	if listening && s.phase == awake {
 		s.phase = drowsy
 	}
@@ -122,13 +173,15 @@ func (s *State) FoundJobs() { s.interval = s.firstInterval }
 // PollQuickly makes the polls begin again with QuickPoll.
 func (s *State) PollQuickly() { s.interval = QuickPoll }
 
-// Notified records a wake-up, and reports whether it completes a burst.
-func (s *State) Notified(now time.Time) (burst bool) {
+// Notified records a wake-up, and reports whether it completes a burst. commit is an upper limit of the time of a commit.
+func (s *State) Notified(commit time.Duration, now time.Time) (burst bool) {
+	s.expectBy = loop.Never
 	s.wakeups = append(s.wakeups, now)
 	if len(s.wakeups) > burstWakeups {
 		s.wakeups = slices.Delete(s.wakeups, 0, 1)
 	}
-	if len(s.wakeups) < burstWakeups || now.Sub(s.wakeups[0]) >= burstWindow {
+	gap := min(max(commit+commit/2, shortestBurstGap), longestBurstGap)
+	if len(s.wakeups) < burstWakeups || now.Sub(s.wakeups[0]) >= burstWakeups*gap {
 		return false
 	}
 	s.wakeups = s.wakeups[:0]
@@ -136,9 +189,22 @@ func (s *State) Notified(now time.Time) (burst bool) {
 	return true
 }
 
-// NotifiedSince reports whether a wake-up has arrived after the given time.
-func (s *State) NotifiedSince(t time.Time) bool {
-	return len(s.wakeups) > 0 && s.wakeups[len(s.wakeups)-1].After(t)
+// ExpectWakeup records a commit that has sent a notification. This usually arrives before the reply to the commit. If none arrives
+// within the given time before or after it, the connection has broken unnoticed.
+func (s *State) ExpectWakeup(within time.Duration, now time.Time) {
+	arrived := len(s.wakeups) > 0 && now.Sub(s.wakeups[len(s.wakeups)-1]) < within
+	if !arrived {
+		s.expectBy = loop.Min(s.expectBy, now.Add(within))
+	}
+}
+
+// TakeMissedWakeup reports whether that time has passed.
+func (s *State) TakeMissedWakeup(now time.Time) bool {
+	if now.Before(s.expectBy) {
+		return false
+	}
+	s.expectBy = loop.Never
+	return true
 }
 
 // AfterBurst reports whether a burst has woken the worker, and it has not slept since.

@@ -32,13 +32,15 @@ type Reply struct {
 type Part struct {
 	Request
 	Lanes  []string // in the order in which the statement claims from them
-	Queued int      // the number of lanes in the task's queue
+	Queued int      // the number of lanes in the queue of its priority
 	// Share is the maximum number of jobs of each lane. A counted statement computes it, and its sender sets it.
 	Share int
 	// Taken is the number of jobs that each lane has delivered.
 	Taken map[string]int
 
-	fromQueue int // how many of Lanes are the front of the queue
+	tier      *tier
+	guessed   int // how many of Lanes come first because they have a higher priority
+	fromQueue int // how many of the next ones are the front of the queue
 	cutAt     int // the number of lanes up to the one in which the claim stopped before its jobs ran out; 0 if it did not
 }
 
@@ -50,14 +52,23 @@ func (b *Batch) idle() bool {
 
 // chooseLanes chooses the lanes of each part. Each part gets at least one.
 func (b *Batch) chooseLanes() {
-	left := b.Wanted + spareLanes
+	spare := spareLanes
+	if b.Counted {
+		spare = min(spare, 2*b.Wanted)
+	}
+	left := b.Wanted + spare
 	for i := range b.Parts {
 		p := &b.Parts[i]
 		p.Want = min(p.Want, b.Wanted)
 		p.Share = max(p.Want/max(p.Queued, 1), 1)
-		p.Lanes = p.Task.Lanes.front(min(left, p.Want+spareLanes))
+		p.Lanes = p.tier.front(min(left, p.Want+spare))
 		p.fromQueue = len(p.Lanes)
 		left -= len(p.Lanes) - 1
+		if p.Unlimited {
+			urgent := p.Task.Lanes.above(p.tier)
+			p.Lanes = slices.Insert(p.Lanes, 0, urgent...)
+			p.guessed = len(urgent)
+		}
 		if p.LastStop == stop.NoLock && !slices.Contains(p.Lanes, "") {
 			p.Lanes = append(p.Lanes, "") // it may need no lock, and the queue does not move while a frozen worker holds that
 		}
@@ -96,11 +107,28 @@ func (p *Part) Move(reason stop.Reason, throttled func(lane string) bool) {
 	visited := p.fromQueue
 	if reason != stop.NoJob {
 		p.cutAt = reached
-		visited = min(reached, p.fromQueue)
+		visited = min(max(reached-p.guessed, 0), p.fromQueue)
 	}
 	if reason != stop.NoLock {
-		p.Task.Lanes.visited(visited, func(lane string) bool { return p.HasMore(lane) && !throttled(lane) })
+		p.tier.visited(visited, func(lane string) bool { return p.HasMore(lane) && !throttled(lane) })
 	}
+	for _, lane := range p.Lanes[:p.guessed] {
+		if p.HasMore(lane) {
+			p.Task.Lanes.AddServed(lane)
+		}
+	}
+}
+
+// leftJobs reports whether one of the batch's lanes has delivered its whole share, and is still queued.
+func (b *Batch) leftJobs() bool {
+	for _, p := range b.Parts {
+		for lane := range p.Taken {
+			if p.Task.Lanes.Has(lane) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // HasMore reports after Move whether the lane may have more due jobs.

@@ -1,6 +1,6 @@
 // Package turns divides the room of a claim among tasks and lanes.
 //
-// The task that has waited longest comes first. The room of a task is divided among the lanes in its queue. Therefore neither a
+// Higher priorities come first (priority.go), and among equal ones the task that has waited longest. The room of a task is divided among the lanes in its queue. Therefore neither a
 // task nor a lane with many jobs delays the others.
 //
 // One batch, which is one statement, serves all tasks without limits. A task with limits has a counted batch of its own, if its
@@ -18,15 +18,21 @@ const (
 	// maxCounted is the number of counted batches in a claim. With more, each would bring too few jobs for its cost.
 	maxCounted = 4
 	// spareLanes is the number of lanes that a batch names in addition to those it has room for: other workers may have emptied some.
+	// A counted batch reads the limits of each lane that it names, under its task's lock, so it has at most twice its room of them.
 	spareLanes = 100
 )
 
 // A Task is the place of a task and of its lanes in the turns.
 type Task struct {
 	Name  string
-	Lanes LaneQueue
+	Lanes Lanes
 
 	turn int64 // the value of Order.served when a claim last reached the task
+}
+
+// NewTask returns a task without queued lanes. The priorities of the lanes are added to that of the task.
+func NewTask(name string, priority int, ofLanes map[string]int) Task {
+	return Task{Name: name, Lanes: newLanes(priority, ofLanes)}
 }
 
 // Compare orders tasks by their turns: the task that has waited longest comes first.
@@ -34,8 +40,9 @@ func Compare(a, b *Task) int { return cmp.Compare(a.turn, b.turn) }
 
 // An Order counts the turns of the tasks.
 type Order struct {
-	served   int64 // tasks that claims have reached
-	isolated int   // claims of isolated jobs
+	served    int64 // tasks that claims have reached
+	isolated  int   // claims of isolated jobs
+	exhausted *int  // this priority and higher ones had no more jobs at the last claim; nil if the next claim is for all
 }
 
 // Served moves a task to the end.
@@ -52,10 +59,11 @@ func (o *Order) ServedIsolated() { o.isolated++ }
 
 // A Request is what a claim may take of one task.
 type Request struct {
-	Task     *Task
-	Want     int         // the maximum number of jobs
-	Counted  bool        // the task has limits
-	LastStop stop.Reason // of the task's last claim
+	Task      *Task
+	Want      int         // the maximum number of jobs
+	Counted   bool        // the task needs counted batches
+	Unlimited bool        // no lane of the task has a limit, so a batch may name any lane
+	LastStop  stop.Reason // of the task's last claim
 }
 
 // A Room is the size of a claim.
@@ -65,9 +73,30 @@ type Room struct {
 	Named bool // a poll has found due jobs of all requested tasks
 }
 
-// Divide returns the batches of a claim. The requests must be in the order of their turns.
-func Divide(requests []Request, room Room) (batches []*Batch) {
-	groups := group(requests)
+// A Division contains the batches of a claim.
+type Division struct {
+	Batches  []*Batch
+	Partial  bool // some priorities were left out
+	Outranks bool // lower ones were left out, so another claim must follow
+	lowest   int  // the lowest priority that was not left out
+}
+
+// Divide divides a room. The requests must be in the order of their turns.
+func (o *Order) Divide(requests []Request, room Room) (d Division) {
+	parts := partsOf(requests)
+	if o.exhausted != nil {
+		if i := slices.IndexFunc(parts, func(p Part) bool { return p.tier.priority < *o.exhausted }); i > 0 {
+			parts = parts[i:]
+			d.Partial = true
+		}
+	}
+	served := highest(parts)
+	if served < len(parts) {
+		d.Partial = true
+		d.Outranks = true
+		d.lowest = parts[served-1].tier.priority
+	}
+	groups := group(parts[:served])
 	left := room.Jobs
 	for i, b := range groups {
 		b.Wanted = min(b.Wanted, shareOf(groups, i, left, room.Named))
@@ -77,9 +106,17 @@ func Divide(requests []Request, room Room) (batches []*Batch) {
 		left -= b.Wanted
 		b.Ahead = b.Wanted > room.Free
 		b.chooseLanes()
-		batches = append(batches, b)
+		d.Batches = append(d.Batches, b)
 	}
-	return batches
+	return d
+}
+
+// Claimed records the result of a division whose parts have been moved. full reports that the claim has filled its room.
+func (o *Order) Claimed(d Division, full bool) {
+	o.exhausted = nil
+	if d.Outranks && !full && !slices.ContainsFunc(d.Batches, (*Batch).leftJobs) {
+		o.exhausted = &d.lowest
+	}
 }
 
 // IsolatedBatch returns the batch for one isolated job of the task.
@@ -89,25 +126,23 @@ func IsolatedBatch(t *Task) *Batch {
 }
 
 // group returns the batches in the order of their turns. The batch of the tasks without limits has the turn of its first task.
-func group(requests []Request) (groups []*Batch) {
+func group(parts []Part) (groups []*Batch) {
 	plain := &Batch{}
 	counted := 0
-	for _, r := range requests {
+	for _, p := range parts {
 		b := plain
-		switch {
-		case !r.Counted:
-			r.Task.Lanes.guess()
-		case r.Task.Lanes.Len() == 0 || counted == maxCounted:
-			continue
-		default:
+		if p.Counted {
+			if counted == maxCounted {
+				continue
+			}
 			b = &Batch{Counted: true}
 			counted++
 		}
 		if len(b.Parts) == 0 {
 			groups = append(groups, b)
 		}
-		b.Parts = append(b.Parts, Part{Request: r, Queued: r.Task.Lanes.Len()})
-		b.Wanted += r.Want
+		b.Parts = append(b.Parts, p)
+		b.Wanted += p.Want
 	}
 	return groups
 }

@@ -2,38 +2,40 @@ package turns
 
 import "slices"
 
-// A LaneQueue contains the lanes of a task that may have due jobs, in the order of their turns. Claims name the lanes at its front, so
+// A laneQueue contains the lanes of a tier that may have due jobs, in the order of their turns. Claims name the lanes at its front, so
 // they read no idle lane. Searches add lanes. A lane leaves when a claim gets less than its share.
 //
 // The queue is only a hint. A lane without jobs costs one probe of an index, and the next survey or poll adds a lane that is missing.
-type LaneQueue struct {
+type laneQueue struct {
 	waiting []string
 	served  []string // by the last claim; lanes that are found before the next claim go first
 	member  map[string]bool
 	guessed bool // the lane "" is waiting although no job was seen in it
 }
 
-// Add puts the lanes that are not in the queue at its end.
-func (q *LaneQueue) Add(lanes ...string) {
-	for _, name := range lanes {
-		if q.join(name) {
-			q.waiting = append(q.waiting, name)
-		}
+// add puts a lane that is not in the queue at its end.
+func (q *laneQueue) add(name string) {
+	if q.join(name) {
+		q.waiting = append(q.waiting, name)
 	}
 }
 
-// AddServed is Add for a lane that has just had its turn.
-func (q *LaneQueue) AddServed(name string) {
+// addServed is add for a lane that has just had its turn.
+func (q *laneQueue) addServed(name string) {
 	if q.join(name) {
 		q.served = append(q.served, name)
 	}
 }
 
-// Has reports whether the lane is in the queue.
-func (q *LaneQueue) Has(name string) bool { return q.member[name] }
+func (q *laneQueue) clear() {
+	q.waiting = q.waiting[:0]
+	q.served = q.served[:0]
+	q.guessed = false
+	clear(q.member)
+}
 
-// Len returns the number of lanes in which jobs were seen.
-func (q *LaneQueue) Len() int {
+// len returns the number of lanes in which jobs were seen.
+func (q *laneQueue) len() int {
 	if q.guessed {
 		return len(q.member) - 1
 	}
@@ -41,7 +43,7 @@ func (q *LaneQueue) Len() int {
 }
 
 // join makes the lane a member, and reports whether it is a new one.
-func (q *LaneQueue) join(name string) bool {
+func (q *laneQueue) join(name string) bool {
 	if name == "" {
 		q.guessed = false
 	}
@@ -56,22 +58,22 @@ func (q *LaneQueue) join(name string) bool {
 }
 
 // guess adds the lane "" without a search, so that a plain job needs only one statement.
-func (q *LaneQueue) guess() {
+func (q *laneQueue) guess() {
 	if !q.member[""] {
-		q.Add("")
+		q.add("")
 		q.guessed = true
 	}
 }
 
 // front returns the first n lanes.
-func (q *LaneQueue) front(n int) []string {
+func (q *laneQueue) front(n int) []string {
 	q.waiting = append(q.waiting, q.served...)
 	q.served = q.served[:0]
 	return slices.Clone(q.waiting[:min(n, len(q.waiting))])
 }
 
 // visited removes the first n lanes. Those for which again returns true get another turn.
-func (q *LaneQueue) visited(n int, again func(name string) bool) {
+func (q *laneQueue) visited(n int, again func(name string) bool) {
 	for _, name := range q.waiting[:n] {
 		if name == "" {
 			q.guessed = false

@@ -1,49 +1,67 @@
-// Package wakeup lets one worker of a fleet claim a new job, instead of all of them.
+// Package wakeup lets one worker of a fleet claim the new jobs, instead of all of them.
 //
-// A notification that a job is pending, a wake-up, reaches every worker that sleeps, but one claim is enough. One worker claims
-// immediately. The others wait for 10 to 30 ms. After its claim, the first worker polls and sends an ack, which is also a
-// notification: "As of this wake-up, no job of the task is due. That worker is the first next time." The workers that receive the
-// ack in time send nothing. The first worker may also be frozen, dead, busy or at a limit, or a job may be locked. Then there is
-// no ack, and the others claim.
+// A notification that a job is pending, a wake-up, reaches every worker that listens, but one claim is enough. The workers that serve
+// the same tasks form a crew, and one of them is on duty. It claims immediately. The others wait for its ack, which is also a
+// notification: "As of this wake-up, no job of these tasks is due. That worker is on duty next." If no ack arrives, because the worker on
+// duty is frozen, dead or busy, they claim after 10 to 30 ms. Other crews and older releases ignore the ack, and claim for themselves.
+//
+// An ack for each job would cost as much as its claim. So while wake-ups are frequent, the worker on duty keeps the duty for a shift,
+// and sends one ack every 100 ms. Each of these acks promises the next one, and the others wait that much longer. If the worker on duty
+// has no room for a job, it does not make them wait: it sends an ack that leaves the task to them.
 //
 // No job is forgotten. All listeners of a database receive the same notifications in the same order, so "the third wake-up after that
-// ack" is the same wake-up for all. A worker notes its position before it sends its poll. PostgreSQL delivers a notification only
-// when its transaction is visible, so the poll sees the jobs of all wake-ups up to that position, and the ack covers only these. A
-// worker that does not know the earlier ack claims for itself. If a client forges acks, the regular polls remain.
-//
-// The workers take turns: the first is the one that has not sent an ack for the longest time. If the rotation has room, a
-// worker that it does not contain polls after the next wake-up and sends an ack, which puts it at the end of the rotation.
+// ack" is the same wake-up for all. A worker notes its position before it reads the table. PostgreSQL delivers a notification only
+// when its transaction is visible, so the worker sees the jobs of all wake-ups up to that position, and its ack covers only these. A
+// worker that does not know the earlier ack claims for itself. An ack also contains the time of each task's next job. The sender
+// claims then, and the others treat that time as a wake-up. If a client forges acks, the regular polls remain.
 package wakeup
 
 import (
-	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/loop"
 )
 
 const (
-	// Shortest and Longest limit the time for which a worker waits for the ack of another one.
+	// Shortest and Longest limit the time for which a worker waits for an ack that was not promised.
 	Shortest = 10 * time.Millisecond
 	Longest  = 30 * time.Millisecond
+	// AckGap is the time between the acks of a worker on duty.
+	AckGap = 100 * time.Millisecond
+	// promise is the time after such an ack in which the others do not expect the next one yet.
+	promise = AckGap + Longest
+	// shift is the time after which a worker passes the duty on, so that the workers share the jobs.
+	shift = 400 * time.Millisecond
 
-	maxMarks = 16
-	maxFirst = 16 // workers that take turns
+	maxMarks    = 16
+	maxRotation = 16 // workers that take turns
 )
 
 // A Book contains the wake-ups and acks that arrived over one connection. It does no locking.
 type Book struct {
-	self    string
-	random  *rand.Rand
+	self, crew string
+	random     *rand.Rand
+	tasks      []*task // in the order of their names, which is the same for the whole crew
+	byName     map[string]*task
+
 	wakeups int64 // that have arrived, for all tasks
 	marks   []mark
-	tasks   map[string]*task
+	fleet   int // the number of workers at the last wake-up
+
+	onDuty   string    // "" if unknown
+	since    time.Time // when that worker got the duty
+	acked    time.Time // when the last ack of a worker on duty arrived, or this worker sent one
+	promised time.Time // until when the next ack is not late
+	rotation []string  // the workers that have sent acks, the last one at the end
+
+	ackAt    time.Time // when this worker sends its next ack, or loop.Never
+	replaces bool      // it has claimed because the worker on duty sent no ack
 }
 
-// A mark is an ack that all listeners have received, and the number of wake-ups before it.
+// A mark is an ack that the whole crew has received, and the number of wake-ups before it.
 type mark struct {
 	token   string
 	wakeups int64
@@ -51,19 +69,28 @@ type mark struct {
 
 // A task has the state of its wake-ups. Positions are numbers of wake-ups.
 type task struct {
-	wakeup   int64    // the last wake-up
-	acked    int64    // up to here, the acks of others and of this worker cover the wake-ups
-	polled   int64    // up to here, the polls of this worker cover them
-	joins    bool     // this worker polls in any case, to enter the rotation
-	first    string   // the worker that claims at the next wake-up; "": unknown
-	rotation []string // the workers that have sent an ack, the last one at the end
+	name    string
+	wakeup  int64 // the position of the last wake-up
+	covered int64 // up to here, an ack or this worker has seen the jobs
+
+	takeAt   time.Time // when this worker takes the wake-ups that are not covered, or loop.Never
+	extended bool      // a promise has postponed takeAt, and no ack has covered a wake-up since
+	left     bool      // the worker on duty has left the task to the others
+	nextJob  time.Time // when a job is due that another worker has announced, or loop.Never
+
+	owed    bool      // this worker has taken the task, and the others wait for its ack
+	leaveAt time.Time // when it leaves the task to them unless it has settled it, or loop.Never
+	report  *entry    // for its next ack
 }
 
 // New returns a book for a worker with these tasks. self identifies the worker, and contains no colon.
 func New(self string, tasks []string, random *rand.Rand) *Book {
-	b := &Book{self: self, random: random, tasks: map[string]*task{}}
+	tasks = slices.Sorted(slices.Values(tasks))
+	b := &Book{self: self, crew: crewOf(tasks), random: random, byName: map[string]*task{}, ackAt: loop.Never}
 	for _, name := range tasks {
-		b.tasks[name] = &task{}
+		t := &task{name: name, takeAt: loop.Never, nextJob: loop.Never, leaveAt: loop.Never}
+		b.tasks = append(b.tasks, t)
+		b.byName[name] = t
 	}
 	return b
 }
@@ -72,129 +99,244 @@ func New(self string, tasks []string, random *rand.Rand) *Book {
 // poll that is under way.
 func (b *Book) Reset() {
 	b.marks = nil
-	for _, t := range b.tasks {
-		t.first = ""
-		t.rotation = nil
-	}
+	b.onDuty = ""
+	b.promised = time.Time{}
+	b.rotation = nil
 }
 
-// Wakeup records a wake-up, and returns the time for which this worker leaves the job to others. workers is their number, this one
-// included. full reports that this worker has no free slot. ok is false if the worker does not serve the task.
-func (b *Book) Wakeup(name string, workers int, full bool) (wait time.Duration, ok bool) {
+// Position returns the number of wake-ups. Note it before you read the table, and pass it to Settled.
+func (b *Book) Position() int64 { return b.wakeups }
+
+// Wakeup records a wake-up, and reports whether this worker serves the task. fleet is the number of workers, this one included.
+func (b *Book) Wakeup(name string, fleet int, now time.Time) (served bool) {
 	b.wakeups++
-	t := b.tasks[name]
+	t := b.byName[name]
 	if t == nil {
-		return 0, false
+		return false
 	}
+	b.fleet = fleet
 	t.wakeup = b.wakeups
-	// The workers outside the rotation enter it by chance, so that no more of them poll than there are free places.
-	t.joins = !slices.Contains(t.rotation, b.self) && b.random.IntN(max(workers-len(t.rotation), 1)) < maxFirst-len(t.rotation)
-	alone := workers <= 1 && t.first == ""
+	t.takeAt = loop.Min(t.takeAt, b.takeTime(now))
+	// The workers outside the rotation enter it by chance, so that no more of them send an ack than there are free places.
+	outside := b.onDuty != "" && !slices.Contains(b.rotation, b.self)
+	if outside && b.random.IntN(max(fleet-len(b.rotation), 1)) < maxRotation-len(b.rotation) {
+		b.ackBy(now.Add(b.shortWait()))
+	}
+	return true
+}
+
+// alone reports whether no other worker is known.
+func (b *Book) alone() bool {
+	return b.fleet <= 1 && !slices.ContainsFunc(b.rotation, func(id string) bool { return id != b.self })
+}
+
+// takeTime returns the time at which this worker claims for a wake-up that has arrived at the given time.
+func (b *Book) takeTime(arrived time.Time) time.Time {
 	switch {
-	case full:
-	case alone || t.first == b.self:
-		return 0, true
-	case t.first == "":
-		spread := min(time.Duration(workers)*2*time.Millisecond, Longest)
-		return time.Duration(b.random.Int64N(int64(spread))), true
+	case b.onDuty == b.self || b.alone():
+		return arrived
+	case b.onDuty == "":
+		return arrived.Add(b.shortWait())
 	}
 	// Long waits are more likely than short ones. In a large fleet, the ack takes longer than the shortest wait, and few workers
 	// should claim before it arrives.
-	return Shortest + time.Duration(float64(Longest-Shortest)*math.Cbrt(b.random.Float64())), true
+	wait := Shortest + time.Duration(float64(Longest-Shortest)*math.Cbrt(b.random.Float64()))
+	return loop.Max(arrived, b.promised).Add(wait)
 }
 
-// Open reports whether this worker must still poll for a wake-up.
-func (b *Book) Open() bool {
+// shortWait spreads the claims of workers of which none is on duty.
+func (b *Book) shortWait() time.Duration {
+	spread := min(time.Duration(max(b.fleet, 1))*2*time.Millisecond, Longest)
+	return time.Duration(b.random.Int64N(int64(spread)))
+}
+
+// Take returns the tasks that this worker must claim from now on. Call Settled when one of them has no due job.
+func (b *Book) Take(now time.Time) (tasks []string) {
 	for _, t := range b.tasks {
-		if t.open() {
-			return true
+		if !now.Before(t.nextJob) {
+			t.nextJob = loop.Never
+			t.takeAt = loop.Min(t.takeAt, b.takeTime(now))
+		}
+		if now.Before(t.takeAt) {
+			continue
+		}
+		tasks = append(tasks, t.name)
+		t.takeAt = loop.Never
+		t.extended = false
+		t.owed = !b.alone()
+		switch {
+		case !t.owed:
+		case b.onDuty == b.self:
+			t.leaveAt = loop.Min(t.leaveAt, now.Add(Longest))
+		case !t.left:
+			b.replaces = true
+		}
+		t.left = false
+	}
+	return tasks
+}
+
+// Leave records that this worker has no room for the task's due jobs. If it is on duty, it asks the others to claim.
+func (b *Book) Leave(name string, now time.Time) {
+	if t := b.byName[name]; t.leaveAt.Before(loop.Never) {
+		t.leaveAt = now
+	}
+}
+
+// Settled records that the task had no due job when this worker read the table at a position. next is the time of its next job.
+func (b *Book) Settled(name string, position int64, next, now time.Time) {
+	t := b.byName[name]
+	t.covered = max(t.covered, position)
+	t.leaveAt = loop.Never
+	if position >= t.wakeup {
+		t.takeAt = loop.Never
+		t.nextJob = loop.Never
+		t.left = false
+	}
+	if !t.owed {
+		return
+	}
+	t.owed = false
+	t.report = &entry{position: position, next: next}
+	t.nextJob = loop.Min(t.nextJob, next) // the others then wait for the worker on duty, which may be this one
+	if b.onDuty == b.self && now.Before(b.promised) {
+		b.ackBy(b.acked.Add(AckGap))
+	} else {
+		b.ackBy(now)
+	}
+}
+
+func (b *Book) ackBy(t time.Time) { b.ackAt = loop.Min(b.ackAt, t) }
+
+// Next returns the time at which Take or Acks has something to return, or loop.Never.
+func (b *Book) Next() time.Time {
+	next := b.ackAt
+	for _, t := range b.tasks {
+		next = loop.Min(loop.Min(next, t.leaveAt), loop.Min(t.takeAt, t.nextJob))
+	}
+	return next
+}
+
+// Acks returns the acks that this worker must send now. busy reports that it should pass the duty on.
+func (b *Book) Acks(busy bool, now time.Time) (texts []string) {
+	leaves := func(t *task) bool { return !now.Before(t.leaveAt) }
+	if now.Before(b.ackAt) && !slices.ContainsFunc(b.tasks, leaves) {
+		return nil
+	}
+	a := ack{sender: b.self}
+	for i, t := range b.tasks {
+		if t.report != nil {
+			t.report.task = i
+			a.entries = append(a.entries, *t.report)
+			t.report = nil
+		}
+		if leaves(t) {
+			a.entries = append(a.entries, entry{task: i, position: b.wakeups, left: true})
+			t.leaveAt = loop.Never
 		}
 	}
-	return false
+	if b.onDuty == b.self || b.replaces {
+		b.passDuty(&a, busy, now)
+	}
+	b.ackAt = loop.Never
+	b.replaces = false
+	return b.encode(a, now)
 }
 
-// open reports whether this worker must still poll for the last wake-up.
-func (t *task) open() bool { return t.wakeup > t.polled && (t.wakeup > t.acked || t.joins) }
-
-// Position returns the number of wake-ups. Note it before a poll, and pass it to Polled.
-func (b *Book) Position() int64 { return b.wakeups }
-
-// Polled records a poll that has found no due job of these tasks. It returns the acks that others need. The next job is due
-// after next, if that is positive.
-func (b *Book) Polled(position int64, tasks []string, workers int, next time.Duration) (acks []string) {
-	for _, name := range tasks {
-		t := b.tasks[name]
-		othersWait := workers > 1 || len(t.rotation) > 0
-		needed := t.open() && t.wakeup <= position && othersWait
-		t.polled = position
-		if needed {
-			mark, after := b.place(position)
-			acks = append(acks, fmt.Sprintf("%08x:%s:%d:%s:%s:%d:%s", b.random.Uint32(), mark, after, b.self, b.next(t), (next+time.Microsecond-1).Microseconds(), name))
+// passDuty decides who is on duty after an ack of this worker.
+func (b *Book) passDuty(a *ack, busy bool, now time.Time) {
+	frequent := now.Sub(b.acked) < AckGap+promise
+	inShift := b.onDuty == b.self && now.Sub(b.since) < shift
+	a.onDuty = b.self
+	for _, id := range b.rotation {
+		if id != b.self && id != b.onDuty {
+			a.onDuty = id
+			break
 		}
 	}
-	return acks
+	keeps := a.onDuty == b.self || inShift
+	if keeps && frequent && !busy {
+		a.onDuty = b.self
+		a.promises = true
+		b.promised = now.Add(promise)
+	}
+	b.acked = now
 }
 
-// place expresses a position as a number of wake-ups after an ack. If there is no ack yet, the others cannot use the place.
-func (b *Book) place(position int64) (token string, after int64) {
-	for _, m := range slices.Backward(b.marks) {
-		if m.wakeups <= position {
-			return m.token, position - m.wakeups
+// Read reads an ack. It ignores other texts, and the acks of other crews.
+func (b *Book) Read(text string, now time.Time) {
+	a, ok := b.decode(text, now)
+	if !ok {
+		return
+	}
+	b.enterRotation(a)
+	if a.onDuty != "" {
+		b.changeDuty(a, now)
+	}
+	for _, e := range a.entries {
+		if a.sender != b.self {
+			b.apply(e, now)
 		}
 	}
-	return "", 0
-}
-
-// next returns the worker that is the first at the next wake-up. It is not the one that was the first: this worker has just replaced it.
-func (b *Book) next(t *task) string {
-	for _, id := range t.rotation {
-		if id != b.self && id != t.first {
-			return id
+	if a.onDuty == "" {
+		return
+	}
+	for _, t := range b.tasks {
+		switch {
+		case !t.takeAt.Before(loop.Never) || t.left:
+		case b.onDuty == b.self:
+			t.takeAt = now
+		case !t.extended: // the sender may not have seen this wake-up yet
+			t.takeAt = b.takeTime(now)
+			t.extended = true
 		}
 	}
-	return b.self
 }
 
-// Read reads an ack. next is the time until the next job is due, or 0 if there is none. ok is false if the text is not an
-// ack, or is for a task that the worker does not serve.
-func (b *Book) Read(text string) (next time.Duration, ok bool) {
-	f := strings.SplitN(text, ":", 7) // token, mark, wake-ups after it, sender, first, next, task
-	if len(f) < 7 {
-		return 0, false
-	}
-	after, err1 := strconv.ParseInt(f[2], 10, 64)
-	us, err2 := strconv.ParseInt(f[5], 10, 64)
-	if err1 != nil || err2 != nil {
-		return 0, false
-	}
-	i := slices.IndexFunc(b.marks, func(m mark) bool { return m.token == f[1] })
-	position := int64(0)
-	if i >= 0 {
-		position = min(b.marks[i].wakeups+after, b.wakeups)
-	}
-	if len(b.marks) == maxMarks {
-		b.marks = slices.Delete(b.marks, 0, 1)
-	}
-	b.marks = append(b.marks, mark{f[0], b.wakeups})
-	t := b.tasks[f[6]]
-	if t == nil {
-		return 0, false
-	}
-	t.hear(f[3], f[4], position)
-	return time.Duration(min(max(us, 0), time.Hour.Microseconds())) * time.Microsecond, true
-}
-
-// hear records an ack. If it is the first one to a wake-up, the worker that should have sent it loses its place in the rotation.
-func (t *task) hear(sender, first string, position int64) {
+// enterRotation puts the sender at the end. If it has claimed in place of the worker on duty, that worker loses its place.
+func (b *Book) enterRotation(a ack) {
 	late := ""
-	if t.wakeup > t.acked && position > t.acked {
-		late = t.first
-		t.first = first
+	if a.onDuty != "" && a.replaced == b.onDuty {
+		late = a.replaced
 	}
-	t.acked = max(t.acked, position)
-	t.rotation = slices.DeleteFunc(t.rotation, func(id string) bool { return id == sender || id == late })
-	t.rotation = append(t.rotation, sender)
-	if len(t.rotation) > maxFirst {
-		t.rotation = slices.Delete(t.rotation, 0, 1)
+	b.rotation = slices.DeleteFunc(b.rotation, func(id string) bool { return id == a.sender || id == late })
+	b.rotation = append(b.rotation, a.sender)
+	if len(b.rotation) > maxRotation {
+		b.rotation = slices.Delete(b.rotation, 0, 1)
+	}
+}
+
+func (b *Book) changeDuty(a ack, now time.Time) {
+	if a.onDuty != b.onDuty {
+		b.onDuty = a.onDuty
+		b.since = now
+	}
+	b.acked = now
+	b.promised = time.Time{}
+	if a.promises {
+		b.promised = now.Add(promise)
+	}
+}
+
+// apply applies what another worker has reported about a task.
+func (b *Book) apply(e entry, now time.Time) {
+	t := b.tasks[e.task]
+	if e.left {
+		t.left = true
+		t.takeAt = loop.Min(t.takeAt, now.Add(b.shortWait()))
+		return
+	}
+	if e.position < t.covered { // this worker has newer knowledge, or does not know the position
+		t.nextJob = loop.Min(t.nextJob, e.next)
+		return
+	}
+	if e.position > t.covered {
+		t.extended = false
+	}
+	t.covered = e.position
+	t.nextJob = e.next
+	if t.covered >= t.wakeup {
+		t.takeAt = loop.Never
+		t.left = false
 	}
 }

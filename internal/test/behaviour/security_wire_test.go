@@ -33,7 +33,7 @@ import (
 
 // junk is a payload that isn't ours, though it may begin like one.
 func junk() string {
-	heads := []string{"~", "t:", "c:~", "p:", ":", "tt", "ss", "S:", "T:t", " t:t", "t:t ", "t:t\n", "c:-1", "c:99999999999999999999", "p:0", "d:", "d:a:b:1:c:d:0:", "t:\u202et", "\x01"}
+	heads := []string{"~", "t:", "c:~", "p:", ":", "tt", "ss", "S:", "T:t", " t:t", "t:t ", "t:t\n", "c:-1", "c:99999999999999999999", "p:0", "d:", "d:a:b:1:c:d:0:", "a:", "a:a:b:c:1:d:e:f:true:0,0,", "t:\u202et", "\x01"}
 	b := []byte(heads[mathrand.N(len(heads))])
 	for n := mathrand.N(7_996); len(b) < n; {
 		b = utf8.AppendRune(b, rune(mathrand.N(0x2fff)+1))

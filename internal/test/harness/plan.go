@@ -308,6 +308,7 @@ var PlanWants = map[string]PlanWant{
 	"holdLaneSQL": {Since: 8, Args: FixedArgs(`'{plain}', '{""}', '{"1 s"}'`), Buffers: 50, Sorts: true},
 	"unheldSQL":   {Since: 8, Args: FixedArgs(""), Buffers: 50},
 	"openSQL":     {Args: FixedArgs("false"), Buffers: 10, Small: true},
+	"peekSQL":     {Args: FixedArgs(`'{plain,laned,other}'`), Indexes: []string{"jobs_unfinished", "jobs_reaped", "jobs_due"}, Cond: "task lane", Buffers: 150, Head: true},
 	"probeSQL":    {Args: FixedArgs(`'{plain,laned,other}', '{f,f,f}', '{}', '{}'`), Indexes: []string{"jobs_unfinished", "jobs_reaped"}, Cond: "task lane", Buffers: 150},
 	// A longer age would include the dead entries of the inserts that were explained just before.
 	"recentSQL": {

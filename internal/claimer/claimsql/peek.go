@@ -1,0 +1,26 @@
+package claimsql
+
+// Peek returns for each task of $1 in how many microseconds its first pending job is due, or null if it has none. It follows a claim
+// in the same transaction. Unlike Poll, it ignores pauses and limits and returns no lanes, so it needs only one probe in each of
+// jobs_unfinished, jobs_due and jobs_reaped. Without jobs_due, and for isolated jobs, any pending job counts as due.
+var Peek = &Query{text: func(f form) string {
+	first := func(value, condition, order string) string {
+		return `(
+    select ` + value + `
+    from rebase.jobs p
+    where ` + condition + ` and p.task = t.task and ` + f.pending() + order + `
+    limit 1)`
+	}
+	const byRunTime = `
+    order by p.run_at`
+	inLanes := first(`now()`, inUnfinished+` and p.lane > ''`, ``)
+	if f.DueIndex {
+		inLanes = first(`p.run_at::timestamptz`, inDue, byRunTime)
+	}
+	return `
+select t.ord::int, (extract(epoch from least(
+  ` + first(`p.run_at::timestamptz`, inUnfinished+` and p.lane = ''`, byRunTime) + `,
+  ` + inLanes + `,
+  ` + first(`now()`, inReaped, ``) + `) - clock_timestamp()) * 1000000)::bigint
+from unnest($1::text[]) with ordinality t (task, ord)`
+}}
