@@ -100,8 +100,8 @@ func (r *Recorder) heartbeat() pg.Statement {
 	}, &n, &us)}
 }
 
-// limitsLocked returns the column limits of rebase.workers: the limits of tasks that differ from the worker's. The empty
-// name, which no task has, contains the jobs whose claims the database rejects. The caller holds the dispatcher's lock.
+// limitsLocked returns the column limits of rebase.workers: the limits and priorities of tasks that differ from the worker's.
+// The empty name, which no task has, contains the jobs whose claims the database rejects. The caller holds the dispatcher's lock.
 func (r *Recorder) limitsLocked() string {
 	type limit struct {
 		Slots     int     `json:"slots"`
@@ -111,15 +111,23 @@ func (r *Recorder) limitsLocked() string {
 		LaneRate  float64 `json:"lane_rate,omitzero"`
 		LaneBurst int     `json:"lane_burst,omitzero"`
 		Timeout   float64 `json:"timeout"`
+
+		Priority       int            `json:"priority,omitzero"`
+		LanePriorities map[string]int `json:"lane_priorities,omitempty"`
 	}
 	all := map[string]any{schema.DefaultsKey: map[string]float64{"timeout": max(r.Timeout, 0).Seconds()}}
 	for _, t := range r.d.Tasks {
-		if t.Limit != r.d.Concurrency || t.LaneLimit > 0 || t.Rate > 0 || t.LaneRate > 0 || max(t.Timeout, 0) != max(r.Timeout, 0) {
+		limited := t.Limit != r.d.Concurrency || t.LaneLimit > 0 || t.Rate > 0 || t.LaneRate > 0
+		ownTimeout := max(t.Timeout, 0) != max(r.Timeout, 0)
+		prioritized := t.Priority != 0 || len(t.LanePriorities) > 0
+		if limited || ownTimeout || prioritized {
 			l := limit{Slots: t.Limit, Lane: t.LaneLimit, Rate: t.Rate, Burst: t.Burst, Timeout: max(t.Timeout, 0).Seconds()}
 			if t.LaneRate > 0 {
 				l.LaneRate = t.LaneRate
 				l.LaneBurst = t.LaneBurst
 			}
+			l.Priority = t.Priority
+			l.LanePriorities = t.LanePriorities
 			all[t.Name] = l
 		}
 	}
