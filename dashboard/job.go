@@ -170,11 +170,21 @@ func (v *view) explain(x *rebase.Explanation) string {
 	x.Job.LastError = shown
 	x.Job.Lane = shownLane
 	x.Job.Sequence = shownSequence
-	if lane != shownLane {
+	if x.Reason == rebase.ReasonOutranked { // this sentence names no other lane
+		text = v.hideHigherLane(x, text)
+	} else if lane != shownLane {
 		text = strings.ReplaceAll(text, fmt.Sprintf("lane %q", lane), "its lane")
 	}
 	if sequence != shownSequence {
 		text = strings.ReplaceAll(text, fmt.Sprintf("sequence %q", sequence), "its sequence")
 	}
 	return fmt.Sprintf("Job %d %s", x.Job.ID, format.Relative(x.At, text))
+}
+
+// hideHigherLane removes the name of the lane that outranks a job from a sentence, unless this user may see it.
+func (v *view) hideHigherLane(x *rebase.Explanation, text string) string {
+	if _, whole := v.VisibleLane(x.HigherTask, x.HigherLane); whole {
+		return text
+	}
+	return strings.ReplaceAll(text, fmt.Sprintf("lane %q", x.HigherLane), "a lane")
 }

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -46,9 +47,10 @@ func (b blocked) Behind() string { return format.Capped(b.Waiting, rebase.Blocke
 
 // A server is a live worker of the task.
 type server struct {
-	ID    string
-	Slots int // the worker's slots for the task
-	Lane  int // limit of each lane; 0 for none
+	ID       string
+	Slots    int // the worker's slots for the task
+	Lane     int // limit of each lane; 0 for none
+	Priority int
 }
 
 // A laneRow is a lane with unfinished jobs.
@@ -56,12 +58,13 @@ type laneRow struct {
 	Lane           string
 	Ready, Running int
 	Oldest         *time.Time
+	Priority       int  // the highest among the task's workers
 	Whole          bool `db:"-"` // the lane is not redacted
 }
 
 var (
 	serversSQL = `
-select w.id, ` + schema.Slots("$1::text") + `, coalesce(` + schema.LaneSlots("$1::text") + `, 0)
+select w.id, ` + schema.Slots("$1::text") + `, coalesce(` + schema.LaneSlots("$1::text") + `, 0), ` + schema.TaskPriority("$1::text") + `
 from rebase.workers w
 where ` + schema.Serving("$1::text") + `
 order by w.id
@@ -70,7 +73,8 @@ limit 50`
 	// laneRowsSQL relies on jobs_unfinished, and reads the first $2 jobs.
 	laneRowsSQL = `
 select x.lane, (count(*) filter (where x.status = 'pending' and x.run_at <= now()))::int as ready, (count(*) filter (where x.status = 'running'))::int as running,
-  min(x.run_at) filter (where x.status = 'pending' and x.run_at <= now())
+  min(x.run_at) filter (where x.status = 'pending' and x.run_at <= now()),
+  (select coalesce(max(` + schema.Priority("$1::text", "x.lane") + `), 0) from rebase.workers w where ` + schema.Serving("$1::text") + `)
 from (
   select p.lane, p.status, p.run_at
   from rebase.jobs p
@@ -127,6 +131,13 @@ func (v *view) task(ctx context.Context) (page, error) {
 	p.Heading = p.heading()
 	p.Blocked = v.blocked(s, name)
 	return page{file: "task.html", Title: name, Data: p}, nil
+}
+
+// Prioritized reports whether the tables need a column for priorities.
+func (p *taskPage) Prioritized() bool {
+	ofTask := slices.ContainsFunc(p.Servers, func(s server) bool { return s.Priority != 0 })
+	ofLane := slices.ContainsFunc(p.Lanes, func(l laneRow) bool { return l.Priority != 0 })
+	return ofTask || ofLane
 }
 
 func (v *view) blocked(s *rebase.Stats, task string) (list []blocked) {

@@ -36,3 +36,20 @@ func TestTheOverviewNamesTroubleOutsideTheQueue(t *testing.T) {
 		require.NotContains(t, strings.Join(problems, "\n"), "secret")
 	}
 }
+
+// A worker holds no job for a moment between two claims. It is stalled only if the higher priority has also waited for long.
+func TestAWorkerThatStartsOnlyHigherPrioritiesIsNotStalled(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.Exec(`insert into rebase.workers (id, host, tasks, lease, concurrency, limits)
+		values ('w', 'h', '{mail}', '5 min', 5, '{"mail": {"lane_priorities": {"urgent": 1}}}')`)
+	s.due("mail", "bulk", 2)
+	s.Enqueue("mail", &rebase.EnqueueOptions{Lane: "urgent"})
+	f := s.finds(health.KindBehind).Findings[0]
+	require.Equal(t, health.Watch, f.Level)
+	require.Contains(t, f.Sentence, "Lane “urgent” of mail has a higher priority")
+	require.NotContains(t, f.Next, "Restart")
+
+	s.due("mail", "urgent", 1)
+	s.finds(health.KindStalled)
+}

@@ -230,6 +230,19 @@ var sicknesses = map[string]func(*scene) sickness{
 			repair: func() { s.serve(5, "pdf", harness.Succeed, nil) },
 		}
 	},
+	"a higher priority takes all slots": func(s *scene) sickness {
+		s.EnqueueMany("mail", 50, nil)
+		w := s.worker(1, "mail", harness.UntilDone, &rebase.TaskOptions{Priority: 1})
+		w.Register("backfill", harness.Succeed, nil)
+		s.run(w)
+		s.has(1, started)
+		id := s.due("backfill", "", 2)[0]
+		return sickness{
+			want: health.Finding{Kind: health.KindBehind, Level: health.Watch, Task: "backfill", Job: id, Status: pending,
+				Sentence: "2 jobs wait, the oldest for 16 min. Task mail has a higher priority", Next: "more workers"},
+			repair: func() { s.serve(5, "backfill", harness.Succeed, nil) },
+		}
+	},
 	"a lane is at its limit": func(s *scene) sickness {
 		s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "sync", Lane: "acme", Slots: 1}))
 		s.due("sync", "acme", 3)

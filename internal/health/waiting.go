@@ -126,7 +126,10 @@ func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
 		Text: t.Task + " is behind: ", Strong: waiting(t), Rest: ", the oldest for " + format.Age(waits) + ". ",
 		Next: "Start more workers, or raise their Concurrency.",
 	}
-	claimable := x.Reason == rebase.ReasonWaiting || x.Reason == rebase.ReasonReaped
+	claimable := x.Reason == rebase.ReasonWaiting || x.Reason == rebase.ReasonReaped || x.Reason == rebase.ReasonOutranked
+	// A worker that holds no job, although a higher priority has also waited for long, is stalled and not busy with that priority.
+	nothingStarts := x.Busy == 0 && st.At.Sub(x.HigherSince) >= stalled
+	outranked := claimable && x.HigherTask != "" && !nothingStarts
 	switch {
 	case x.Reason == rebase.ReasonLocked:
 		f.Kind = KindLocked
@@ -135,6 +138,10 @@ func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
 		f.Rest += fmt.Sprintf("PostgreSQL process %d has locked its row.", x.Blockers[0])
 		f.Next = "End the transaction of that session."
 		f.Command = terminate(x.Blockers[0])
+	case outranked:
+		f.Short = t.Task + " waits for higher priorities"
+		f.Rest += st.higher(x) + " has a higher priority, and its jobs take the slots."
+		f.Next = "If these jobs must not wait, start more workers, or limit the jobs that have the higher priority."
 	case x.Busy >= x.Slots && x.Slots == 1:
 		f.Rest += "Its only slot is busy."
 	case x.Busy >= x.Slots && busy < t.Slots:
@@ -158,4 +165,15 @@ func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
 		f.Next = fmt.Sprintf("Examine job %d: its explanation names the reason.", x.Job.ID)
 	}
 	return f
+}
+
+// higher names the task or lane that outranks a job, for the start of a sentence.
+func (st *state) higher(x *rebase.Explanation) string {
+	switch {
+	case x.HigherLane != "":
+		return st.lane(x.HigherTask, x.HigherLane).quoted() + " of " + x.HigherTask
+	case x.HigherTask == x.Job.Task:
+		return "The default lane of " + x.HigherTask
+	}
+	return "Task " + x.HigherTask
 }

@@ -59,6 +59,12 @@ var explainCases = []explainCase{
 		}},
 	{when: "All slots are busy with jobs of another task", worker: `2, now(), '{}'`, extra: func(d *harness.Rig) { busy(d, "other", ""); busy(d, "other", "") }, reason: rebase.ReasonSlotsBusy},
 	{when: "The task's own limit is reached", worker: `5, now(), '{"send-invoice": {"slots": 1}}'`, extra: func(d *harness.Rig) { busy(d, "send-invoice", "") }, reason: rebase.ReasonSlotsBusy},
+	{when: "Another task has a higher priority", worker: `1, now(), '{"other": {"priority": 10}}'`, reason: rebase.ReasonOutranked,
+		extra: func(d *harness.Rig) { busy(d, "other", ""); d.Enqueue("other", nil) }},
+	{when: "Another lane has a higher priority", worker: `1, now(), '{"send-invoice": {"lane_priorities": {"urgent": 1}}}'`, reason: rebase.ReasonOutranked,
+		extra: func(d *harness.Rig) { d.Enqueue("send-invoice", &rebase.EnqueueOptions{Lane: "urgent"}) }},
+	{when: "Jobs without a lane have a higher priority", row: `lane = 'bulk'`, worker: `1, now(), '{"send-invoice": {"lane_priorities": {"bulk": -1}}}'`,
+		reason: rebase.ReasonOutranked, extra: func(d *harness.Rig) { d.Enqueue("send-invoice", nil) }},
 	{when: "Its lane is at its limit", row: `lane = 'acme'`, worker: `5, now(), '{"send-invoice": {"lane": 1}}'`, extra: func(d *harness.Rig) { busy(d, "send-invoice", "acme") }, reason: rebase.ReasonLaneBusy,
 		also: func(t *testing.T, x *rebase.Explanation) {
 			require.Equal(t, []int{1, 1}, []int{x.LaneLimit, x.LaneBusy})
@@ -196,7 +202,7 @@ func TestEveryReasonHasItsSentence(t *testing.T) {
 		seen[c.reason] = true
 		fmt.Fprintf(&b, "| %s | `%s` | %s |\n", c.when, c.reason, sentences[i])
 	}
-	require.Len(t, seen, 23, "a case for each Reason")
+	require.Len(t, seen, 24, "a case for each Reason")
 	compareDocument(t, b.String())
 }
 
