@@ -59,10 +59,15 @@ func serve(ctx context.Context, c faults.WorkerConfig) error {
 		switch task {
 		case rules.TaskTimed:
 			opts.Timeout = rules.TimedOut
+			opts.Priority = 1
 		case rules.TaskLaned:
 			opts.LaneConcurrency = rules.LaneLimit
+			opts.LanePriorities = map[string]int{"lane0": 2, "lane1": 1, "lane2": -1}
 		case taskLong:
 			opts.Concurrency = max(c.Concurrency/2, 1)
+			opts.Priority = 1
+		case taskKeyed:
+			opts.Priority = -1
 		}
 		rebase.Handle(w, task, h.handle, opts)
 	}

@@ -20,7 +20,10 @@ import (
 
 // limits.sql repeats these numbers.
 var (
-	metered       = rebase.TaskOptions{Rate: rebase.Rate{Jobs: 12, Burst: 4}, LaneRate: rebase.Rate{Jobs: 5, Burst: 2}, LaneConcurrency: 2}
+	metered = rebase.TaskOptions{
+		Rate: rebase.Rate{Jobs: 12, Burst: 4}, LaneRate: rebase.Rate{Jobs: 5, Burst: 2}, LaneConcurrency: 2,
+		Priority: 1, LanePriorities: map[string]int{"c": 1},
+	}
 	meteredLimits = []rebase.Limits{{Task: "metered", Slots: 3}, {Task: "metered", Lane: "c", Rate: rebase.Rate{Jobs: 3, Burst: 1}}}
 )
 
