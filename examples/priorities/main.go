@@ -1,8 +1,7 @@
-// Priorities shows that an urgent job does not wait for a backlog.
+// Priorities shows how urgent jobs go first, and a backfill goes last.
 //
-// 100,000 newsletters are waiting in one lane when a password reset is enqueued in another lane. Lanes
-// take turns, so the password reset starts next. The program prints how long it had to wait, and how
-// many newsletters it has overtaken.
+// The program enqueues 1,000 reindex jobs, 1,000 newsletters and, last of all, three password resets. Then it
+// starts a worker with one slot. It prints why a reindex job waits, and the order in which the jobs started.
 //
 //	go run ./examples/priorities
 package main
@@ -14,9 +13,9 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
-	"sync/atomic"
+	"slices"
+	"strings"
 	"syscall"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -24,10 +23,13 @@ import (
 	"github.com/rebasejobs/rebase/examples/internal/exampledb"
 )
 
-// SendMail is the task of all mails. Its payload is the kind of the mail.
-const SendMail rebase.Task[string] = "priorities-send-mail"
+// The payload of both tasks is the kind of the job.
+const (
+	SendMail rebase.Task[string] = "priorities-send-mail"
+	Reindex  rebase.Task[string] = "priorities-reindex"
+)
 
-const backlog = 100_000
+const backlog = 1000
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -57,53 +59,54 @@ func run(ctx context.Context, url string, out io.Writer, logger *slog.Logger) er
 	if err := queue.Migrate(ctx); err != nil {
 		return err
 	}
-	newsletters := make([]rebase.Item, backlog)
-	for i := range newsletters {
-		newsletters[i] = SendMail.Item("newsletter", &rebase.EnqueueOptions{Lane: "newsletters"})
-	}
-	if _, err := queue.EnqueueMany(ctx, newsletters); err != nil {
+	items := slices.Concat(
+		slices.Repeat([]rebase.Item{Reindex.Item("reindex", nil)}, backlog),
+		slices.Repeat([]rebase.Item{SendMail.Item("newsletter", nil)}, backlog),
+		slices.Repeat([]rebase.Item{SendMail.Item("password reset", &rebase.EnqueueOptions{Lane: "urgent"})}, 3),
+	)
+	enqueued, err := queue.EnqueueMany(ctx, items)
+	if err != nil {
 		return err
 	}
 
-	var started atomic.Int64 // newsletters
-	urgent := make(chan time.Time, 1)
-	worker := rebase.NewWorker(queue, nil)
-	SendMail.Handle(worker, func(ctx context.Context, _ *rebase.Job, mail string) error {
-		if mail == "password reset" {
-			urgent <- time.Now()
+	var started []string // needs no lock, because the worker has one slot
+	handler := func(ctx context.Context, _ *rebase.Job, kind string) error {
+		started = append(started, kind)
+		if len(started) > 1 {
 			return nil
 		}
-		started.Add(1)
-		select { // the time that a mail server needs
-		case <-time.After(20 * time.Millisecond):
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}, nil)
-	workerCtx, stop := context.WithCancel(ctx)
-	defer stop()
-	stopped := make(chan error, 1)
-	go func() { stopped <- worker.Run(workerCtx) }()
+		return explain(ctx, queue, enqueued[backlog-1].ID, out)
+	}
+	worker := rebase.NewWorker(queue, &rebase.WorkerOptions{Concurrency: 1})
+	Reindex.Handle(worker, handler, &rebase.TaskOptions{Priority: -1})
+	SendMail.Handle(worker, handler, &rebase.TaskOptions{LanePriorities: map[string]int{"urgent": 1}})
+	if _, err := worker.RunOnce(ctx); err != nil {
+		return err
+	}
+	printOrder(out, started)
+	return nil
+}
 
-	for started.Load() < 50 { // the worker is busy with newsletters
-		time.Sleep(10 * time.Millisecond)
-	}
-	enqueued := time.Now()
-	if _, err := SendMail.Enqueue(ctx, queue, "password reset", &rebase.EnqueueOptions{Lane: "urgent"}); err != nil {
+// explain prints why a job waits.
+func explain(ctx context.Context, queue *rebase.Queue, id int64, out io.Writer) error {
+	x, err := queue.Explain(ctx, id)
+	if err != nil {
 		return err
 	}
-	select {
-	case at := <-urgent:
-		fmt.Fprintf(out, "The password reset started after %d ms, and overtook %d newsletters.\n",
-			at.Sub(enqueued).Milliseconds(), backlog-started.Load())
-	case err := <-stopped:
-		return err
+	_, reason, _ := strings.Cut(x.String(), "; ")
+	fmt.Fprintln(out, "The last reindex job has not started:", reason)
+	return nil
+}
+
+// printOrder prints a line for each series of jobs of the same kind.
+func printOrder(out io.Writer, started []string) {
+	fmt.Fprintln(out, "The jobs started in this order:")
+	n := 0
+	for i, kind := range started {
+		n++
+		if i+1 == len(started) || started[i+1] != kind {
+			fmt.Fprintf(out, "%5d × %s\n", n, kind)
+			n = 0
+		}
 	}
-	stop()
-	if err := <-stopped; err != nil {
-		return err
-	}
-	_, err = queue.DeleteAll(ctx, rebase.Filter{Task: string(SendMail)}) // the remaining newsletters
-	return err
 }

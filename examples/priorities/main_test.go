@@ -3,8 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
-	"regexp"
-	"strconv"
+	"os"
 	"testing"
 	"time"
 
@@ -15,17 +14,14 @@ import (
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-func TestAnUrgentJobOvertakesTheBacklog(t *testing.T) {
+func TestTheExamplePrintsWhatTheDocumentShows(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	var out bytes.Buffer
 	require.NoError(t, run(ctx, pgtest.URL(t, pgtest.New(t)), &out, pgtest.Logger(t)))
-	t.Log(out.String())
-	found := regexp.MustCompile(`overtook (\d+) newsletters`).FindStringSubmatch(out.String())
-	require.NotNil(t, found, out.String())
-	overtaken, err := strconv.Atoi(found[1])
+	page, err := os.ReadFile("../../docs/limits.md")
 	require.NoError(t, err)
-	require.Greater(t, overtaken, backlog-1000)
+	require.Contains(t, string(page), "$ go run ./examples/priorities\n"+out.String()+"```")
 }
