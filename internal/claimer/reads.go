@@ -101,6 +101,7 @@ func recent(v claimsql.Variant, r *planner.Reads) pg.Statement {
 func peek(v claimsql.Variant, r *planner.Reads) pg.Statement {
 	var ord int
 	var us *int64
+	v.Replacements = false // a job that a replacement postpones is rare, and the poll after the peek leaves it out
 	st := v.Statement(claimsql.Peek, r.Peeks)
 	st.Rows = pg.Each(func() {
 		if d := pg.Microseconds(us); d >= 0 {

@@ -94,6 +94,12 @@ func (a *Alarm) ClaimBegins(now time.Time) {
 	a.low = 0
 }
 
+// CancelClaim drops the claim that is planned.
+func (a *Alarm) CancelClaim() {
+	a.claimAt = loop.Never
+	a.wakeAt = loop.Never
+}
+
 // PollNow makes a poll due.
 func (a *Alarm) PollNow() { a.PollBy(time.Time{}) }
 

@@ -45,7 +45,8 @@ func (p *Planner) planClaim(now time.Time) Step {
 
 // searchOrClaim returns the claim with its searches, or the search that must come before it.
 func (p *Planner) searchOrClaim(r *Room, now time.Time) Step {
-	c := search.Claim{Resumed: r.resumed, Backlog: !p.pace.few && !p.sleep.Asleep()}
+	backlog := !p.pace.few && !p.sleep.Asleep()
+	c := search.Claim{Resumed: r.resumed, Competes: backlog || p.ranked}
 	for _, t := range r.tasks {
 		if !r.named && p.searches(t) {
 			c.Tasks = append(c.Tasks, &t.search)
@@ -133,6 +134,7 @@ func (p *Planner) ClaimOf(r *Room) *Claim {
 		}
 	}
 	c.division = p.order.Divide(requests, room)
+	r.jobs -= room.Jobs - c.division.Jobs
 	c.Batches = append(c.Batches, c.division.Batches...)
 	return c
 }

@@ -38,6 +38,9 @@ func (p *Planner) openDue(now time.Time) {
 
 // open opens a task, and makes a claim due.
 func (p *Planner) open(t *task) {
+	if !t.open && !p.caughtUp { // during a backlog, no poll shows which kind of claims the task needs
+		p.search.ProbeNext()
+	}
 	t.open = true
 	t.recheckAt = loop.Never
 	p.named = nil // the claim must also include this task

@@ -15,6 +15,8 @@ const (
 	// shortGap is the time between claims that find few jobs. While they keep finding some, it grows to longGap.
 	shortGap = 2 * time.Millisecond
 	longGap  = 10 * time.Millisecond
+	// longSleepingGap replaces longGap in a sleeping worker, whose claims are small enough that their number determines the cost.
+	longSleepingGap = 16 * time.Millisecond
 	// streamGap is the time without a job after which a stream of jobs has ended.
 	streamGap = 20 * time.Millisecond
 	// quietGap is the same for a sleeping worker, which sends no claims in between.
@@ -65,14 +67,16 @@ func (c *pace) claimed(took time.Duration, filled, few bool) {
 func (c *pace) foundJobs(asleep bool, took time.Duration, now time.Time) {
 	c.quickest = min(took, cmp.Or(c.quickest+c.quickest/32, took))
 	ended := !c.streaming(now)
+	longest := longGap
 	if asleep {
+		longest = longSleepingGap
 		ended = now.Sub(c.found) > quietGap
 	}
 	switch {
 	case ended:
 		c.gap = shortGap
 	case c.few:
-		c.gap = min(c.gap+shortGap/2, longGap)
+		c.gap = min(c.gap+shortGap/2, longest)
 	}
 	c.found = now
 }

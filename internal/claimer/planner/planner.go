@@ -54,6 +54,7 @@ type Planner struct {
 	alarm  *dispatch.Alarm
 	tasks  []*task
 	byName map[string]*task
+	ranked bool // the jobs have different priorities
 
 	sleep   sleep.State
 	search  search.State
@@ -83,13 +84,17 @@ type task struct {
 	recheckAt time.Time     // when a sleeping worker tries these jobs again, or loop.Never
 }
 
-// New returns a planner for the dispatcher's tasks. Its first step is a claim.
+// New returns a planner for the dispatcher's tasks. Its first step is a claim or, if there are priorities, the poll that finds their lanes.
 func New(c Config, d *dispatch.Dispatcher) *Planner {
 	p := &Planner{Config: c, d: d, alarm: &d.Alarm, byName: map[string]*task{}, sleep: sleep.New(c.PollInterval), pace: newPace()}
 	for _, t := range d.Tasks {
 		one := &task{Task: t, turns: turns.NewTask(t.Name, t.Priority, t.LanePriorities), search: search.Task{Name: t.Name}, recheckAt: loop.Never}
 		p.tasks = append(p.tasks, one)
 		p.byName[t.Name] = one
+	}
+	p.ranked = slices.ContainsFunc(d.Tasks, func(t *dispatch.Task) bool { return t.Priority != d.Tasks[0].Priority || len(t.LanePriorities) > 0 })
+	if p.ranked {
+		p.alarm.CancelClaim()
 	}
 	p.wakeups = wakeup.New(c.ID, namesOf(p.tasks), c.Random)
 	return p

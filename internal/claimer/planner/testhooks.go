@@ -5,7 +5,6 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/claimer/search"
 	"github.com/rebasejobs/rebase/internal/claimer/throttle"
-	"github.com/rebasejobs/rebase/internal/loop"
 )
 
 // The functions of this file are for tests that choose each step themselves.
@@ -46,8 +45,7 @@ func (p *Planner) ForceClaim(f Force, now time.Time) Step {
 func (p *Planner) ForcePoll(name string, now time.Time) Step {
 	t := p.byName[name]
 	t.throttle = throttle.Task{}
-	p.alarm.TakeWake(loop.Never)
-	p.alarm.ClaimBegins(loop.Never)
+	p.alarm.CancelClaim()
 	return p.pollOf([]*task{t}, now)
 }
 

@@ -43,9 +43,9 @@ type Task struct {
 
 // A Claim describes the claim for which a search is planned.
 type Claim struct {
-	Tasks   []*Task // those of its tasks that depend on searches
-	Resumed bool    // only a limit has caused the claim, so the last poll still holds
-	Backlog bool    // the worker is awake, and its last claim has left jobs
+	Tasks    []*Task // those of its tasks that depend on searches
+	Resumed  bool    // only a limit has caused the claim, so the last poll still holds
+	Competes bool    // a job in a new lane would lose its slot to others: there is a backlog, or there are priorities
 }
 
 // A Plan contains the searches for a claim.
@@ -69,7 +69,7 @@ func (s *State) Plan(c Claim, now time.Time) Plan {
 			plan.Survey = append(plan.Survey, t)
 			plan.First = true
 		}
-		competes := noRecentPoll || c.Backlog
+		competes := noRecentPoll || c.Competes
 		if competes && now.Sub(t.searched) > staleAfter {
 			plan.First = true
 		}

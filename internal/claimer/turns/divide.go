@@ -76,8 +76,8 @@ type Room struct {
 // A Division contains the batches of a claim.
 type Division struct {
 	Batches  []*Batch
-	Partial  bool // some priorities were left out
-	Outranks bool // lower ones were left out, so another claim must follow
+	Jobs     int  // the maximum number of jobs
+	Outranks bool // lower priorities were left out, so another claim must follow
 	lowest   int  // the lowest priority that was not left out
 }
 
@@ -87,17 +87,20 @@ func (o *Order) Divide(requests []Request, room Room) (d Division) {
 	if o.exhausted != nil {
 		if i := slices.IndexFunc(parts, func(p Part) bool { return p.tier.priority < *o.exhausted }); i > 0 {
 			parts = parts[i:]
-			d.Partial = true
 		}
 	}
 	served := highest(parts)
 	if served < len(parts) {
-		d.Partial = true
 		d.Outranks = true
 		d.lowest = parts[served-1].tier.priority
 	}
 	groups := group(parts[:served])
 	left := room.Jobs
+	severalLevels := served > levelEnd(parts, 0)
+	if severalLevels && all(parts[:served], Part.guessedOnly) && room.Free > 0 {
+		left = min(left, room.Free) // a high priority may have more jobs than its part asks for
+	}
+	d.Jobs = left
 	for i, b := range groups {
 		b.Wanted = min(b.Wanted, shareOf(groups, i, left, room.Named))
 		if b.Wanted <= 0 {

@@ -8,9 +8,9 @@ import (
 // A priority belongs to a task and a lane, so it needs no column and no statement. The lanes of a task that have the same priority
 // form a tier with a queue of its own.
 //
-// A claim serves the highest priority that may have jobs. A statement claims its parts in order, so lower priorities can follow in the
-// same batch, and get only what the higher ones leave. If that does not hold, the lower ones wait for the next claim, which follows
-// immediately. That claim leaves out the higher priorities if they had no more jobs. So a priority that cannot use a slot blocks no other.
+// A claim serves the highest priority in which jobs were seen. The lower ones wait for the next claim, which follows immediately. That
+// claim leaves out the higher priorities if they had no more jobs, so a priority that cannot use a slot blocks no other. A statement
+// claims its parts in order, so higher priorities in which no job was seen can go before in the same batch.
 
 // maxGuesses is the number of lanes with a higher priority that a part names although no job was seen in them.
 const maxGuesses = 8
@@ -127,9 +127,7 @@ func partsOf(requests []Request) (parts []Part) {
 // highest returns the number of parts that one claim can serve in the order of their priorities.
 func highest(parts []Part) int {
 	served := levelEnd(parts, 0)
-	// Several lanes share a part equally, so a part can deliver less than it has.
-	takesAll := func(p Part) bool { return !p.Counted && p.Queued <= 1 }
-	for served < len(parts) && all(parts[:served], takesAll) {
+	for served < len(parts) && all(parts[:served], Part.guessedOnly) {
 		end := levelEnd(parts, served)
 		fits := func(p Part) bool {
 			return !p.Counted && !slices.ContainsFunc(parts[:served], func(o Part) bool { return o.Task == p.Task })
@@ -141,6 +139,9 @@ func highest(parts []Part) int {
 	}
 	return served
 }
+
+// guessedOnly reports whether no job was seen in the part's lanes.
+func (p Part) guessedOnly() bool { return p.Queued == 0 }
 
 // levelEnd returns the index of the first part after i that has a lower priority.
 func levelEnd(parts []Part, i int) int {
