@@ -13,26 +13,28 @@ import (
 // A job is outranked if each live worker of its task also serves a due job that has a higher priority there, and that could use the
 // worker's next free slot. The number of busy slots does not matter, because slots are free for a moment between two claims.
 
-// rivalLanes is the number of lanes of each task in which Explain searches for a higher priority, in addition to those of LanePriorities.
-const rivalLanes = 100
+// rivalLanes is the number of lanes in which Explain searches for a higher priority, in addition to those of LanePriorities. The higher
+// tasks share this number, but each gets at least five.
+const rivalLanes = 500
 
 // hasPrioritiesSQL reports whether a live worker of the job j has declared a priority.
 var hasPrioritiesSQL = `exists (
     select from rebase.workers w
     where ` + schema.Serving("j.task") + ` and (w.limits @? '$.*.priority' or w.limits @? '$.*.lane_priorities'))`
 
-// rivalLanesSQL finds the lanes that can outrank the lane $2 of the task $1: at most $3 lanes of each task with a higher Priority, by a
-// loose scan of jobs_unfinished, and the higher lanes of LanePriorities.
+// rivalLanesSQL finds the lanes that can outrank the lane $2 of the task $1: about $3 lanes of the tasks with a higher Priority, by a
+// loose scan of jobs_unfinished, and the higher lanes of LanePriorities. The concatenation decompresses a worker's limits once, and
+// not for each lane.
 var rivalLanesSQL = `
 serving as materialized (
-  select w.id, w.tasks, w.concurrency, w.limits, ` + schema.Priority("$1::text", "$2::text") + ` as own
+  select w.id, w.tasks, w.concurrency, w.limits || '{}' as limits, ` + schema.Priority("$1::text", "$2::text") + ` as own
   from rebase.workers w
   where ` + schema.Serving("$1::text") + `
-), scanned (task, lane, n) as (
+), scanned (task, lane, remaining) as (
   select t.task, (
     select p.lane from rebase.jobs p
     where p.finished_at is null and p.crashes = 0 and p.task = t.task
-    order by p.lane limit 1), 1
+    order by p.lane limit 1), greatest($3::int / count(*) over (), 5)
   from (
     select distinct n.task
     from serving w
@@ -43,9 +45,9 @@ serving as materialized (
   select s.task, (
     select p.lane from rebase.jobs p
     where p.finished_at is null and p.crashes = 0 and p.task = s.task and p.lane > s.lane
-    order by p.lane limit 1), s.n + 1
+    order by p.lane limit 1), s.remaining - 1
   from scanned s
-  where s.lane is not null and s.n < $3
+  where s.lane is not null and s.remaining > 1
 ), lanes as (
   select s.task, s.lane
   from scanned s
