@@ -19,11 +19,6 @@ import (
 // notShipped are the directories whose code users do not compile.
 var notShipped = []string{".git", "bench", "examples", "internal/release", "internal/test"}
 
-// stillDense are the directories and files that the test does not check yet.
-var stillDense = []string{
-	"internal/claimer", "internal/dispatch", "internal/loop",
-}
-
 func TestShippedCodeHasNoDenseLines(t *testing.T) {
 	t.Parallel()
 	var found []string
@@ -31,7 +26,7 @@ func TestShippedCodeHasNoDenseLines(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		skipped := slices.Contains(slices.Concat(notShipped, stillDense), filepath.ToSlash(path))
+		skipped := slices.Contains(notShipped, filepath.ToSlash(path))
 		switch {
 		case skipped && d.IsDir():
 			return fs.SkipDir

@@ -63,8 +63,9 @@ func (d *Dispatcher) TimedOut(a *Attempt, o Outcome) {
 // expire checks an attempt that has not timed out. It returns the time of the next check, or loop.Never.
 func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 	leaseOver := !now.Before(a.Claim.deadline)
+	waitOver := leaseOver || now.Sub(a.arrived) >= maxWait
 	switch {
-	case a.state == buffered && (leaseOver || now.Sub(a.arrived) >= maxWait):
+	case a.state == buffered && waitOver:
 		// The tasks share the slots, so none of their means predicts a free one. Without a mean, a task claims no job ahead.
 		for _, t := range d.Tasks {
 			t.Mean = 0

@@ -36,7 +36,8 @@ func (d *Dispatcher) hold(a *Attempt, now time.Time) {
 		t.holds[a.Lane] = until
 	}
 	if t.buffered > 0 {
-		d.release(func(b *Attempt) bool { return b.task == t && (a.Lane == "" || b.Lane == a.Lane) })
+		inHeldLane := func(b *Attempt) bool { return a.Lane == "" || b.Lane == a.Lane }
+		d.release(func(b *Attempt) bool { return b.task == t && inHeldLane(b) })
 	}
 }
 
@@ -45,7 +46,10 @@ func (t *Task) held(a *Attempt, sent time.Time) bool {
 	if a.Ahead && t.recalled.After(sent) {
 		return true
 	}
-	return len(t.holds) > 0 && (t.holds[""].After(sent) || t.holds[a.Lane].After(sent))
+	if len(t.holds) == 0 {
+		return false
+	}
+	return t.holds[""].After(sent) || t.holds[a.Lane].After(sent)
 }
 
 // RecallLocked gives back the jobs of the task that were claimed ahead, also those of a claim that was sent before now.

@@ -16,7 +16,8 @@
 //     holds.
 //
 // So a straggler waits about as long as its own transaction took, and then the worker sleeps until it is notified, a job is due,
-// or 30 s have passed. Package wakeup explains why only one of the notified workers claims.
+// or 30 s have passed. These polls include all tasks. Between them, the worker reads only the tasks that notifications have named,
+// and each such read begins after its notification has arrived. Package wakeup explains why only one of the notified workers claims.
 //
 // The order on a new connection is: LISTEN, prove that notifications arrive, lock, poll. The proof is a ping over the recorder's
 // connection: behind a transaction pooler, or in another database, LISTEN succeeds, but no notification arrives. The locks come
@@ -238,7 +239,7 @@ func (l *Listener) step() error {
 		if now.Sub(sent) > pingPatience {
 			return errSilent
 		}
-		until = loop.Earlier(until, sent.Add(pingPatience+time.Millisecond))
+		until = loop.Min(until, sent.Add(pingPatience+time.Millisecond))
 	}
 	if now.Before(until) {
 		return l.wait(until.Sub(now))

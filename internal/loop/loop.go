@@ -75,14 +75,6 @@ func Max(a, b time.Time) time.Time {
 	return a
 }
 
-// Earlier returns the earlier time. A zero time means never.
-func Earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
-}
-
 // A Timer is the time at which a loop must do something. The zero time means now. The loop's signal is set when the time
 // moves forward, so that the loop does not sleep past it.
 type Timer struct {
@@ -140,7 +132,7 @@ func (t *Timer) Replace(old, at time.Time) {
 	}
 }
 
-// Backoff returns the pause before something is tried again that was refused n times before: 1 s, doubling to 1 min.
+// Backoff returns the pause before something is tried again that was rejected n times before: 1 s, doubling to 1 min.
 func Backoff(n int) time.Duration { return min(time.Second<<min(n, 10), time.Minute) }
 
 // Pause returns the time between two searches for jobs, if one takes the given time. Quick searches use a twentieth of their loop's

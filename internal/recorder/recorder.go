@@ -145,7 +145,7 @@ func (r *Recorder) next() (did bool, wait time.Duration, err error) {
 	if did, err := r.writeResults(ctx, now); did || err != nil {
 		return did, 0, err
 	}
-	at = loop.Earlier(loop.Earlier(at, r.Renew.At()), r.d.NextResult())
+	at = loop.Min(loop.Min(at, r.Renew.At()), r.d.NextResult())
 	return false, max(at.Sub(now), 0), nil
 }
 

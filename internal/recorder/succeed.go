@@ -63,26 +63,24 @@ const fewJobs = 50
 func (r *Recorder) succeed(round *dispatch.Round) []pg.Statement {
 	ids, fences := make([]int64, len(round.Quick)), make([]int64, len(round.Quick))
 	byClaim := map[int64][]int64{}
-	oldest := time.Time{}
+	now := time.Now()
+	oldest := now
 	for i, a := range round.Quick {
 		ids[i] = a.ID
 		fences[i] = a.Claim.Token
 		byClaim[a.Claim.Token] = append(byClaim[a.Claim.Token], a.ID)
 		if a.Ahead {
-			oldest = loop.Earlier(oldest, a.Began())
+			oldest = loop.Min(oldest, a.Began())
 		}
 	}
-	ago := pg.Interval(0)
-	if !oldest.IsZero() {
-		ago = pg.Interval(time.Since(oldest))
-	}
+	ago := pg.Interval(now.Sub(oldest))
 	count := func(rows pgx.Rows) error {
 		rows.Close()
 		round.Succeeded += rows.CommandTag().RowsAffected()
 		return rows.Err()
 	}
 	scattered := len(byClaim) > 1 && len(ids) < fewJobs*len(byClaim)
-	round.Free = scattered || time.Now().Before(r.free.until)
+	round.Free = scattered || now.Before(r.free.until)
 	if round.Free {
 		return []pg.Statement{{SQL: succeedFreeSQL, Args: []any{ids, fences, ago}, Rows: count}}
 	}

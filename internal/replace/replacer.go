@@ -140,7 +140,7 @@ func (r *Replacer) plan(began time.Time, walking, remain bool) {
 }
 
 func cooldownAfter(began time.Time) time.Time {
-	return loop.Earlier(loop.Cooldown(began), time.Now().Add(idlePause))
+	return loop.Min(loop.Cooldown(began), time.Now().Add(idlePause))
 }
 
 // currentSQL lets the claims of its transaction take the jobs $1, even if newer rows have arrived.

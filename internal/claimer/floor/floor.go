@@ -87,7 +87,8 @@ func (f *Floor) Advance(top Key, n int, full bool, now time.Time) {
 	if lag := now.Add(-Lag); top.At.After(lag) {
 		top = Key{At: lag}
 	}
-	if n > 0 && (full || f.key.Less(top)) {
+	moves := full || f.key.Less(top)
+	if n > 0 && moves {
 		f.key = top
 	}
 	if f.key.At.After(now) {

@@ -46,7 +46,8 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 	}
 	p.named = selected(p.named, func(t *task) bool {
 		moreIsolated := r.isolated != nil && t.traits.Isolated
-		return !t.throttled() && (t.turns.Lanes.Len() > 0 || moreIsolated)
+		mayHaveJobs := t.turns.Lanes.Len() > 0 || moreIsolated
+		return mayHaveJobs && !t.throttled()
 	})
 	untried := jobs == 0 && more
 	p.search.Claimed(untried)

@@ -54,9 +54,9 @@ func (p *Planner) busy() bool { return 2*p.d.FreeLocked() < p.d.Concurrency }
 // claimOrPoll returns the claim or the poll that is due, or the wait for it.
 func (p *Planner) claimOrPoll(now time.Time) Step {
 	claimDue := p.alarm.ClaimDue(now)
-	hurries := p.resumed || p.alarm.Urgent()
 	gatherUntil := p.pace.gatherUntil()
-	if claimDue && (hurries || !now.Before(gatherUntil)) {
+	gathered := p.resumed || p.alarm.Urgent() || !now.Before(gatherUntil)
+	if claimDue && gathered {
 		return p.planClaim(now)
 	}
 	mayPoll := !claimDue || p.sleep.Asleep() // a claim would interrupt the poll of a worker that is awake

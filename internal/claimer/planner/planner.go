@@ -112,14 +112,18 @@ func (p *Planner) listening() bool { return p.Worker.Connection() != 0 }
 
 // counts reports whether the task needs counted claims.
 func (p *Planner) counts(t *task) bool {
-	limitsLanes := t.traits.Laned && (t.LaneLimit > 0 || p.ratesLanes(t))
-	limitsTask := (t.Rate > 0 || t.traits.Overridden) && p.Worker.HasLimits()
-	return limitsLanes || limitsTask
+	limitsLanes := t.LaneLimit > 0 || p.ratesLanes(t)
+	if limitsLanes && t.traits.Laned {
+		return true
+	}
+	limitsTask := t.Rate > 0 || t.traits.Overridden
+	return limitsTask && p.Worker.HasLimits()
 }
 
 // ratesLanes reports whether lanes of the task may have rates.
 func (p *Planner) ratesLanes(t *task) bool {
-	return (t.LaneRate > 0 || t.traits.Overridden) && p.Worker.HasLaneRates()
+	declaredOrSet := t.LaneRate > 0 || t.traits.Overridden
+	return declaredOrSet && p.Worker.HasLaneRates()
 }
 
 // RatesLanes reports whether claims of the task may leave rows in rebase.lane_buckets.
@@ -127,7 +131,10 @@ func (p *Planner) RatesLanes(name string) bool { return p.ratesLanes(p.byName[na
 
 // searches reports whether claims of the task depend on searches.
 func (p *Planner) searches(t *task) bool {
-	return !t.throttled() && (t.traits.Laned || p.counts(t))
+	if t.throttled() {
+		return false
+	}
+	return t.traits.Laned || p.counts(t)
 }
 
 func (t *task) throttled() bool { return t.throttle.Throttled() }

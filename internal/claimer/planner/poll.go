@@ -119,7 +119,8 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 		learnLanes(t, found)
 		p.polls.nextJob = loop.Min(p.polls.nextJob, p.planNextJob(t, found, now))
 	}
-	if woken && (incomplete || !p.sleep.Asleep()) {
+	mayHaveMissed := incomplete || !p.sleep.Asleep()
+	if woken && mayHaveMissed {
 		if poll.full {
 			p.alarm.PollNow()
 		}

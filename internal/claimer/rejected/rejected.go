@@ -59,7 +59,10 @@ func (l *List) Add(j Job, now time.Time) (added Job, isNew bool) {
 	j.Tries++
 	at, _ := slices.BinarySearchFunc(l.jobs, j.until, func(o Job, t time.Time) int { return o.until.Compare(t) })
 	l.jobs = slices.Insert(l.jobs, at, j)
-	return j, i < 0 && (j.ID != 0 || l.newlySuspended(j.Task, now))
+	if i >= 0 {
+		return j, false
+	}
+	return j, j.ID != 0 || l.newlySuspended(j.Task, now)
 }
 
 // newlySuspended reports whether the task was not suspended within the last minute. A task that has more rejected jobs than
@@ -143,4 +146,9 @@ func (l *List) find(id int64, task string) int {
 }
 
 // is reports whether the entry is that of the job or, if id is 0, that of the task.
-func (j Job) is(id int64, task string) bool { return j.ID == id && (id != 0 || j.Task == task) }
+func (j Job) is(id int64, task string) bool {
+	if id == 0 {
+		return j.ID == 0 && j.Task == task
+	}
+	return j.ID == id
+}

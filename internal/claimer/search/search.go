@@ -105,7 +105,8 @@ func (t *Task) surveyDue(noRecentPoll bool, now time.Time) bool {
 	age := now.Sub(t.surveyed)
 	regular := noRecentPoll && age > gap
 	affordable := age > loop.Pause(min(t.surveyTook[0], t.surveyTook[1]))
-	return (t.incomplete || regular) && affordable
+	needed := t.incomplete || regular
+	return needed && affordable
 }
 
 // LastSearch returns the time at which the last search was sent.

@@ -50,15 +50,20 @@ func (s service) run(t *testing.T) (b bill) {
 	return b
 }
 
-func TestTheRoundTripsOfAJobAreBounded(t *testing.T) {
+// The cost follows the jobs, and not the tasks or the workers.
+func TestASingleJobCostsAboutOneRoundTrip(t *testing.T) {
 	t.Parallel()
-	for s, most := range map[service]float64{
-		{tasks: 50, workers: 3, perSecond: 5}:    6,
-		{tasks: 50, workers: 3, perSecond: 100}:  8,
-		{tasks: 50, workers: 3, perSecond: 500}:  6,
-		{tasks: 50, workers: 12, perSecond: 100}: 20,
-		{tasks: 1, workers: 1, perSecond: 100}:   6,
+	for s, most := range map[service]bill{
+		{tasks: 50, workers: 3, perSecond: 5}:    {rounds: 3.1, lookups: 4, start: 3 * ms},
+		{tasks: 50, workers: 3, perSecond: 100}:  {rounds: 1.1, lookups: 2.2, start: 9 * ms},
+		{tasks: 50, workers: 12, perSecond: 100}: {rounds: 1.1, lookups: 2.2, start: 9 * ms},
+		{tasks: 200, workers: 3, perSecond: 100}: {rounds: 1.1, lookups: 2.2, start: 9 * ms},
+		{tasks: 1, workers: 1, perSecond: 100}:   {rounds: 0.9, lookups: 2, start: 9 * ms},
+		{tasks: 50, workers: 3, perSecond: 500}:  {rounds: 0.6, lookups: 12, start: 11 * ms},
 	} {
-		require.LessOrEqual(t, s.run(t).rounds, most, "%+v", s)
+		b := s.run(t)
+		require.LessOrEqual(t, b.rounds, most.rounds, "%+v", s)
+		require.LessOrEqual(t, b.lookups, most.lookups, "%+v", s)
+		require.LessOrEqual(t, b.start, most.start, "%+v", s)
 	}
 }

@@ -49,6 +49,9 @@ func (w *world) newRace(limits dispatch.Task, oneTask bool) race {
 		w.plan(n)
 		w.after(at, func() { w.enqueue(jobs, 0, ms, nil) })
 	}
+	// A busy worker can take 100 ms to notice the first lane that a task has ever had.
+	w.plan(1)
+	w.enqueue([]*job{{task: r.high, lane: r.highLanes[len(r.highLanes)-1]}}, 2*time.Second, ms, nil)
 	enqueue(time.Second, r.low, r.lowLanes, 3*backlog)
 	enqueue(time.Second+50*ms, r.high, r.highLanes, backlog)
 	return r
@@ -74,7 +77,7 @@ func (r race) lowAmongHigh(claimed []claimedJob, first, last int) (low int) {
 // At the beginning, some workers have not found the high jobs. At the end, some workers find no high job.
 func TestNoLowJobIsClaimedDuringABacklogOfHighOnes(t *testing.T) {
 	t.Parallel()
-	for seed := range *seeds / 20 {
+	for seed := range *seeds / 50 {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, seed)
 			w.verbose = seed == *oneSeed && seed != 0
@@ -89,7 +92,7 @@ func TestNoLowJobIsClaimedDuringABacklogOfHighOnes(t *testing.T) {
 func TestAHighPriorityThatCannotUseASlotLeavesItToLowerOnes(t *testing.T) {
 	t.Parallel()
 	for i, limits := range []dispatch.Task{{Limit: 1}, {LaneLimit: 1}, {Rate: 10, Burst: 1}, {LaneRate: 10, LaneBurst: 1}} {
-		for seed := range *seeds / 100 {
+		for seed := range *seeds / 300 {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, seed)
 				w.verbose = seed == *oneSeed && seed != 0

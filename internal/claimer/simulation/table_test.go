@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/claimer/floor"
@@ -27,6 +28,7 @@ type task struct {
 	running  map[string]int // by lane
 	buckets  map[string]time.Time
 	bucket   time.Time // when the task's own bucket is full
+	blocked  time.Time // when none of its jobs could last have started
 	counting time.Time // until when a claim holds the task's lock
 }
 
@@ -56,11 +58,7 @@ func (t *task) insert(j *job) {
 
 // due returns the jobs whose time has come.
 func (t *task) due(now time.Time) []*job {
-	n := slices.IndexFunc(t.pending, func(j *job) bool { return j.runAt.After(now) })
-	if n < 0 {
-		return t.pending
-	}
-	return t.pending[:n]
+	return t.pending[:sort.Search(len(t.pending), func(i int) bool { return t.pending[i].runAt.After(now) })]
 }
 
 // take makes at most n due jobs of a lane running.

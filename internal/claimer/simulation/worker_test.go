@@ -346,17 +346,17 @@ func (k *worker) cut(unnoticed, down time.Duration) {
 	})
 }
 
-// hasSlotFor reports whether the worker is healthy, and could start the job now.
-func (k *worker) hasSlotFor(j *job) bool {
+// hasSlotFor reports whether the worker is healthy, and could start a job of the task now.
+func (k *worker) hasSlotFor(of *task, isolated bool) bool {
 	if k.connected == 0 || k.hung.After(k.w.now) || k.d.FreeLocked() <= 0 {
 		return false
 	}
 	if k.filled.Equal(k.w.now) { // other jobs have had their turn
 		return false
 	}
-	if j.isolated && (k.d.IsolatedLocked() || k.d.BufferedLocked() > 0) {
+	if isolated && (k.d.IsolatedLocked() || k.d.BufferedLocked() > 0) {
 		return false
 	}
-	t := k.d.Task(j.task.name())
+	t := k.d.Task(of.name())
 	return t != nil && t.RoomLocked() > 0
 }

@@ -169,21 +169,27 @@ func (w *world) run() {
 // check checks the rule.
 func (w *world) check() {
 	for _, t := range w.tasks {
-		due := t.due(w.now)
-		if len(due) == 0 {
+		if len(t.pending) == 0 {
 			continue
 		}
 		limit := patience
 		if t.limited() {
 			limit += throttle.LastRecheck // the worker that has freed a slot may hang before it refills it
 		}
-		open := t.taskAllows(w.now) > 0
-		for _, j := range due {
-			canStart := open && !j.locked && t.laneAllows(j.lane, w.now) > 0
+		hasSlot := func(isolated bool) bool {
+			return slices.ContainsFunc(w.workers, func(k *worker) bool { return k.hasSlotFor(t, isolated) })
+		}
+		if t.taskAllows(w.now) == 0 || !hasSlot(false) {
+			t.blocked = w.now
+			continue
+		}
+		for _, j := range t.due(w.now) {
+			laneOpen := !t.limited() || t.laneAllows(j.lane, w.now) > 0
+			lacksSlot := j.isolated && !hasSlot(true)
 			switch {
-			case !canStart || !slices.ContainsFunc(w.workers, func(k *worker) bool { return k.hasSlotFor(j) }):
+			case j.locked || !laneOpen || lacksSlot:
 				j.waiting = time.Time{}
-			case j.waiting.IsZero():
+			case j.waiting.IsZero() || !j.waiting.After(t.blocked):
 				j.waiting = w.now
 			case w.now.Sub(j.waiting) > limit+j.excuse:
 				w.fail("job %d of %s, lane %q, has waited for %v although a slot is free", j.id, t.name(), j.lane, w.now.Sub(j.waiting))
