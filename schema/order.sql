@@ -53,7 +53,8 @@ create table rebase.dependencies (
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 grant select on rebase.dependencies to public;
 
-create index dependencies_awaited on rebase.dependencies (awaited, outcome);
+-- A scan marks a deduplicated entry as dead only if all its rows are. Each pass of a fan-out would read hundreds of settled rows again.
+create index dependencies_awaited on rebase.dependencies (awaited, outcome) with (deduplicate_items = off);
 
 -- Inserts the dependencies of a new job, and a nudge for a job that begins to wait. The statement that writes the row wakes a worker,
 -- or is that of a worker.
@@ -227,34 +228,62 @@ end
 $$;
 revoke all on function rebase.cancel_dependents from public;
 
--- Settles the dependencies of the pending jobs, and at most "most" dependencies on the jobs that are over: succeeded, cancelled or
--- deleted. It returns the waiting jobs, and those that need another pass because of a lock. New nudges cover the rest of a wide fan-out.
+-- Chooses the jobs whose dependencies a pass settles: among the pending jobs, and the dependents of the jobs that are over. It also returns
+-- the pending jobs that must wait for another pass.
+--
+-- A job costs about 3 units, and one more for each of its dependencies. A pass spends 4 units for each nudge that it may take, and
+-- settles at least one job. The nudged jobs share the units equally: a job's turn is the sum of the costs up to it, among the jobs that the
+-- same nudge has brought. Jobs that ended together often have the same dependents, so the search reads more of them than fit.
+create or replace function rebase.choose_waiting(pending bigint[], over bigint[], most integer, out waiting bigint[], out postponed bigint[])
+  language plpgsql stable
+as $$
+declare
+  width constant integer := least(most, 500);
+  share constant integer := least(width, 1 + 4 * width / greatest(cardinality(over), 1));
+begin
+  with brought (nudged, id) as (
+    select i.id, i.id from unnest(pending) i (id)
+    union all
+    select i.id, e.job
+    from unnest(over) i (id)
+    cross join lateral (select p.job from rebase.dependencies p where p.awaited = i.id and p.outcome is null limit share) e
+  ), weighed as (
+    select b.id, b.nudged, 3 + last.n as cost
+    from (select brought.id, min(brought.nudged) from brought group by brought.id) b (id, nudged)
+    cross join lateral (select p.n from rebase.dependencies p where p.job = b.id order by p.n desc limit 1) last
+  ), queued as (
+    select w.id, w.cost, sum(w.cost) over (partition by w.nudged order by w.id) as turn from weighed w
+  ), judged as (
+    select q.id, sum(q.cost) over (order by q.turn, q.id) - q.cost < 4 * most::bigint as fits from queued q
+  )
+  select array_agg(j.id) filter (where j.fits), array_agg(j.id) filter (where not j.fits and j.id = any(pending))
+  from judged j into waiting, postponed;
+end
+$$;
+revoke all on function rebase.choose_waiting from public;
+
+-- Settles dependencies of the pending jobs, and those on the jobs that are over: succeeded, cancelled or deleted. It returns the waiting
+-- jobs, and those that need another pass because of a lock. New nudges cover the work that does not fit into a pass of "most" nudges.
 create or replace function rebase.settle_dependencies(pending bigint[], over bigint[], most integer, mode integer, out waiting bigint[], out locked bigint[])
   language plpgsql
 as $$
 declare
-  found_jobs bigint[];
+  awaited_jobs bigint[]; dependents bigint[]; postponed bigint[];
 begin
-  found_jobs := array(
-    select e.job
-    from unnest(over) i (id)
-    cross join lateral (select p.job from rebase.dependencies p where p.awaited = i.id and p.outcome is null offset 0) e
-    limit most);
-  select array_agg(w.id) into waiting
-  from (
-    select unnest(found_jobs)
-    union
-    select i.id from unnest(pending) i (id) where (select true from rebase.dependencies p where p.job = i.id limit 1)
-  ) w (id);
-  if waiting is null then
+  select
+    array(select i.id from unnest(over) i (id) where (select true from rebase.dependencies p where p.awaited = i.id and p.outcome is null limit 1)),
+    array(select i.id from unnest(pending) i (id) where (select true from rebase.dependencies p where p.job = i.id limit 1))
+  into awaited_jobs, dependents;
+  if awaited_jobs = '{}' and dependents = '{}' then
     return;
   end if;
+  select c.waiting, c.postponed from rebase.choose_waiting(dependents, awaited_jobs, most) c into waiting, postponed;
   locked := rebase.copy_outcomes(waiting, mode);
   locked := locked || rebase.cancel_dependents(waiting);
-  if cardinality(found_jobs) = most then
-    insert into rebase.nudges (job)
-    select i.id from unnest(over) i (id) where (select true from rebase.dependencies p where p.awaited = i.id and p.outcome is null limit 1);
-  end if;
+  insert into rebase.nudges (job)
+  select i.id from unnest(awaited_jobs) i (id) where (select true from rebase.dependencies p where p.awaited = i.id and p.outcome is null limit 1)
+  union all
+  select unnest(postponed);
 end
 $$;
 revoke all on function rebase.settle_dependencies from public;

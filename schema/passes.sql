@@ -13,11 +13,29 @@
 
 -- The table contains only ids, so every role may read it.
 create table rebase.nudges (
-  id  bigint generated always as identity,
-  job bigint,
+  id   bigint generated always as identity,
+  job  bigint,
+  made xid8 not null default pg_current_xact_id(), -- see floors.sql
   primary key (id, job) -- ids begin again after logical replication, which does not copy sequences
 ) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 500, autovacuum_vacuum_cost_delay = 0, vacuum_truncate = false);
 grant select on rebase.nudges to public;
+
+create index nudges_made on rebase.nudges (made, id);
+
+-- Returns the smallest "made" of the nudges, or null if there is no nudge. It relies on nudges_made. Workers call it with most claims, so
+-- it runs under their settings.
+create or replace function rebase.first_nudge() returns xid8
+  language plpgsql stable
+as $$
+declare
+  first xid8; unused text;
+begin
+  select n.made from rebase.nudges n where n.made >= rebase.floor('nudges') order by n.made limit 1 into first;
+  unused := rebase.set_floor('nudges', least(first, pg_snapshot_xmin(pg_current_snapshot()))); -- cheaper than "perform"
+  return first;
+end
+$$;
+grant execute on function rebase.first_nudge to public;
 
 -- Inserts a nudge when a job that is marked as detailed ends, is retried or is deleted, and makes sure that a worker runs a pass.
 create or replace function rebase.changed() returns trigger
@@ -126,7 +144,51 @@ end
 $$;
 revoke all on function rebase.reopen from public;
 
--- One pass over at most "most" of the oldest nudges, except those of the jobs "omitted". It needs READ COMMITTED. mode is as in rebase.wake.
+-- Locks at most "most" nudges, except those of the jobs "omitted", and returns their ctids. All its statements rely on nudges_made.
+--
+-- A large piece of work must not delay the others. If there are more nudges than fit, the oldest transactions share a quarter of the pass
+-- equally, and the newest nudges get another quarter. The oldest nudges get the rest, so none waits indefinitely. A pass of fewer than 100
+-- takes only the oldest ones: its worker is searching for a nudge that the database rejects.
+create or replace function rebase.choose_nudges(most integer, omitted bigint[]) returns tid[]
+  language plpgsql
+as $$
+declare
+  first constant xid8 := rebase.first_nudge();
+  quarter constant integer := most / 4;
+  favoured tid[] := '{}';
+begin
+  if most >= 100 and (select true from rebase.nudges n where n.made >= first order by n.made, n.id offset most limit 1) then
+    favoured := array(
+      with recursive transactions (made, number) as (
+        select first, 1
+        union all
+        select later.made, t.number + 1
+        from transactions t
+        cross join lateral (select n.made from rebase.nudges n where n.made > t.made order by n.made limit 1) later
+        where t.number < quarter
+      )
+      select share.ctid
+      from transactions t
+      cross join lateral (
+        select n.ctid from rebase.nudges n
+        where n.made between t.made and t.made and n.job <> all(omitted) -- with an equality, the primary key would also provide the order
+        order by n.made, n.id limit quarter / (select count(*) from transactions) for update skip locked) share
+      union
+      select newest.ctid
+      from (
+        select n.ctid from rebase.nudges n
+        where n.made >= first and n.job <> all(omitted)
+        order by n.made desc, n.id desc limit quarter for update skip locked) newest);
+  end if;
+  return favoured || array(
+    select n.ctid from rebase.nudges n
+    where n.made >= first and n.job <> all(omitted) and n.ctid <> all(favoured)
+    order by n.made, n.id limit most - cardinality(favoured) for update skip locked);
+end
+$$;
+revoke all on function rebase.choose_nudges from public;
+
+-- One pass over at most "most" nudges, except those of the jobs "omitted". It needs READ COMMITTED. mode is as in rebase.wake.
 -- It returns the numbers of the nudges that it has taken, of the jobs that it has released, and of the jobs that it has put off with a new nudge.
 --
 -- Two passes that mark the last two children do not see each other's marks, so a pass runs alone; taken is -1 if another one is running.
@@ -138,7 +200,7 @@ create or replace function rebase.pass(most integer, omitted bigint[], mode inte
 as $$
 declare
   ids bigint[]; pending bigint[]; over bigint[]; deleted bigint[]; unmarked bigint[];
-  heads bigint[]; candidates bigint[]; later bigint[];
+  heads bigint[]; candidates bigint[]; later bigint[]; places tid[];
 begin
   -- This check replaces a grant, which existing scripts for roles do not contain.
   if not has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), 'rebase.jobs', 'update') then
@@ -149,11 +211,11 @@ begin
     return;
   end if;
 
+  places := rebase.choose_nudges(most, omitted);
+
   -- This and all later statements see the changes that were committed with these nudges.
   with gone as (
-    delete from rebase.nudges x
-    where x.ctid = any(array(select n.ctid from rebase.nudges n where n.job <> all(omitted) order by n.id limit most for update skip locked))
-    returning x.job
+    delete from rebase.nudges x where x.ctid = any(places) returning x.job
   )
   select coalesce(sum(i.nudges), 0), array_agg(i.id), array_agg(i.id) filter (where j.status = 'pending'),
     array_agg(i.id) filter (where j.status is null or j.status in ('succeeded', 'cancelled')),
@@ -171,7 +233,7 @@ begin
     later := later || rebase.mark(unmarked);
   end if;
   select s.heads, later || s.locked from rebase.advance_sequences(ids) s into heads, later;
-  select s.waiting, later || s.locked from rebase.settle_dependencies(pending, over, least(most, 500), mode) s into candidates, later;
+  select s.waiting, later || s.locked from rebase.settle_dependencies(pending, over, most, mode) s into candidates, later;
   if deleted is not null then
     delete from rebase.conditions c where c.id = any(deleted);
     delete from rebase.dependencies e where e.job = any(deleted);

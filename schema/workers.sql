@@ -7,11 +7,39 @@ create table rebase.claims (
   locked_until timestamptz not null,
   lease        interval not null,
   worker       text not null,
-  ids          bigint[] not null
+  ids          bigint[] not null,
+  made         xid8 not null default pg_current_xact_id(), -- see floors.sql
+  tasks        text[] collate "C", -- of the jobs; null if unknown, as in the rows of older workers
+  lanes        text[] collate "C"  -- of the jobs; null if unknown. Only counted claims store them.
 ) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 500, autovacuum_vacuum_cost_delay = 0);
 
 -- Lists of ids do not compress well, and the attempt took a tenth of a claim's time.
 alter table rebase.claims alter column ids set storage external;
+
+create index claims_made on rebase.claims (made);
+
+-- Returns the ctids of the claims that may have jobs of the task in one of the lanes, or in any lane if "lanes" is null. Each task has its
+-- own floor, so that the long jobs of other tasks do not hold it down. New rows fill the gaps of the table, so only a bitmap scan of
+-- claims_made reads each page once.
+create or replace function rebase.claims_of(task text, lanes text[]) returns tid[]
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set enable_indexscan = off set enable_bitmapscan = on set jit = off
+as $$
+declare
+  name constant text := encode(sha256(convert_to(task, 'UTF8')), 'hex');
+  floor constant xid8 := rebase.floor(name);
+  first xid8; places tid[];
+begin
+  select min(k.made), array_agg(k.ctid) filter (where (k.lanes && claims_of.lanes collate "C") is not false)
+  from rebase.claims k
+  where k.made >= floor and (task collate "C" = any(k.tasks)) is not false
+  into first, places;
+  perform rebase.set_floor(name, least(first, pg_snapshot_xmin(pg_current_snapshot())));
+  return coalesce(places, '{}');
+end
+$$;
+grant execute on function rebase.claims_of to public;
 
 -- One row for each live worker.
 create table rebase.workers (

@@ -239,7 +239,7 @@ func (k *Claimer) variant() claimsql.Variant {
 }
 
 func optionsOf(f *schema.Features) claimsql.Options {
-	return claimsql.Options{Details: f.Details, Conditions: f.Conditions, Replacements: f.Replacements, Limits: f.Limits, DueIndex: f.DueIndex}
+	return claimsql.Options{Details: f.Details, Conditions: f.Conditions, Replacements: f.Replacements, Limits: f.Limits, DueIndex: f.DueIndex, Floors: f.Floors}
 }
 
 // Close closes the connection.

@@ -17,11 +17,17 @@ import (
 // has seen a nudge. Any other session that inserts a nudge wakes the task of the waiting job, as an enqueue does. So the proofs of the
 // packages listener and wakeup also cover nudges: no open transaction is missed, and one worker of a fleet answers.
 
-// NudgedSQL reports whether there are nudges. It reads the primary key from its end, where the live entries are.
-const NudgedSQL = `select (select n.id from rebase.nudges n order by n.id desc limit 1) is not null`
+// NudgedSQL returns the statement that reports whether there are nudges. Without floors, it reads the primary key from its end, where
+// the live entries are.
+func NudgedSQL(f *schema.Features) string {
+	if f.Floors {
+		return `select rebase.first_nudge() is not null`
+	}
+	return `select (select n.id from rebase.nudges n order by n.id desc limit 1) is not null`
+}
 
 const (
-	passRows = 2000
+	passRows = 500 // a nudge that arrives during a pass waits for its end
 
 	// While a lock is in the way, the pause between passes doubles from shortestPause to longestPause.
 	shortestPause = 2 * time.Millisecond
@@ -131,7 +137,7 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 	var left bool // nudges remain, including those that this pass has inserted
 	err = r.Session.Round(ctx, r.Lease.Round(),
 		pg.Statement{SQL: passSQL, Args: []any{most, r.omitted, r.Notify, true}, Rows: pg.Scan(&taken, &released, &putOff)},
-		pg.Statement{SQL: NudgedSQL, Rows: pg.Scan(&left)})
+		pg.Statement{SQL: NudgedSQL(r.Features()), Rows: pg.Scan(&left)})
 	switch {
 	case pg.IsRejected(err) && most == 1:
 		return r.omitFirst(ctx, err)
@@ -153,12 +159,19 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 	return taken != 0 && left, nil
 }
 
-const firstSQL = `select n.job from rebase.nudges n where n.job <> all(coalesce($1::bigint[], '{}')) order by n.id limit 1`
+// firstSQL returns the statement that finds the job of the nudge that a pass of one takes. It relies on nudges_made, or on the primary key.
+func firstSQL(f *schema.Features) string {
+	order := `n.id`
+	if f.Floors {
+		order = `n.made, n.id`
+	}
+	return `select n.job from rebase.nudges n where n.job <> all(coalesce($1::bigint[], '{}')) order by ` + order + ` limit 1`
+}
 
 // omitFirst leaves the job of the first nudge out of the next passes, so that it does not delay the others.
 func (r *Releaser) omitFirst(ctx context.Context, rejection error) (more bool, err error) {
 	var job int64
-	err = r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: firstSQL, Args: []any{r.omitted}, Rows: pg.Scan(&job)})
+	err = r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: firstSQL(r.Features()), Args: []any{r.omitted}, Rows: pg.Scan(&job)})
 	if err != nil || job == 0 {
 		return false, err
 	}

@@ -128,7 +128,7 @@ func TestAWorkerThatStopsReleasesTheParentOfItsLastJob(t *testing.T) {
 type passes struct{ atomic.Int64 }
 
 func (p *passes) TraceBatchQuery(_ context.Context, _ *pgx.Conn, d pgx.TraceBatchQueryData) {
-	if strings.Contains(d.SQL, "rebase.pass") || strings.Contains(d.SQL, "from rebase.nudges") && !strings.Contains(d.SQL, "rebase.replacements") {
+	if strings.Contains(d.SQL, "rebase.pass") || strings.Contains(d.SQL, "rebase.first_nudge") && !strings.Contains(d.SQL, "rebase.replacements") {
 		p.Add(1)
 	}
 }

@@ -66,9 +66,10 @@ type Function string
 const (
 	ApplyReplacements Function = "apply_replacements" // and rebase.cancel_replacements
 	ApplyKeys         Function = "apply_keys"
+	FirstNudge        Function = "first_nudge" // and the other objects of schema/floors.sql
 )
 
-var functions = []Function{ApplyReplacements, ApplyKeys}
+var functions = []Function{ApplyReplacements, ApplyKeys, FirstNudge}
 
 // An Access describes the objects that exist, and the privileges that the role has on them. In the zero value, none exists.
 type Access struct {

@@ -26,6 +26,7 @@ type Features struct {
 	Steps        bool // rebase.steps, and Conditions
 	Activity     bool // rebase.activity
 	DueIndex     bool // rebase.jobs_due
+	Floors       bool // rebase.first_nudge, rebase.claims_of, and the columns that they read
 
 	// Missing lists the privileges that the role lacks on tables that exist.
 	Missing string
@@ -61,6 +62,7 @@ func (a Access) Features() Features {
 		Steps:        usable[Details] && usable[Conditions] && usable[Steps],
 		Activity:     usable[Activity],
 		DueIndex:     a.exists("jobs_due"),
+		Floors:       a.CanCall(FirstNudge),
 		Missing:      strings.Join(missing, "; "),
 	}
 }
@@ -109,7 +111,7 @@ func (w *Watch) Read(ctx context.Context, db pg.Querier) error {
 // Do implements recorder.Duty.
 func (w *Watch) Do(ctx context.Context, now time.Time) error {
 	f := w.Features()
-	if f.Topics && f.Replacements && f.LaneRates && f.Steps && f.Nudges && f.DueIndex && f.Activity {
+	if f.Topics && f.Replacements && f.LaneRates && f.Steps && f.Nudges && f.DueIndex && f.Activity && f.Floors {
 		w.Set(loop.Never)
 		return nil
 	}

@@ -193,7 +193,8 @@ from (values
   (18, pg_catalog.to_regclass('rebase.conditions') is not null),
   (19, pg_catalog.to_regproc('rebase.enqueue_parked') is not null),
   (20, pg_catalog.to_regclass('rebase.activity') is not null),
-  (21, pg_catalog.to_regproc('rebase.apply_keys') is not null)
+  (21, pg_catalog.to_regproc('rebase.apply_keys') is not null),
+  (22, pg_catalog.to_regproc('rebase.first_nudge') is not null)
 ) v (version, there)
 where v.there and pg_catalog.to_regclass('rebase.jobs') is not null`).Scan(&version)
 	return version, err

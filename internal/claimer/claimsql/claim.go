@@ -14,7 +14,7 @@ import "github.com/rebasejobs/rebase/internal/schema"
 // The form is `ctid = any(array(subquery))`, because PostgreSQL runs that subquery once. With `id in (select … limit n … skip
 // locked)`, it may run the subquery more than once and claim more than n jobs. A claim changes no indexed column, so it is a
 // HOT update.
-func (f form) take(ctids string) string {
+func (f form) take(tasksAndLanes, ctids string) string {
 	chosen := when(f.only > 0, `j.id = any(`+f.only.String()+`::bigint[]) and `) + `j.ctid = any(array(` + ctids + `))`
 	if f.List { // $1 to $4 must occur, because PostgreSQL derives their types from their use
 		return `c as (
@@ -31,12 +31,22 @@ func (f form) take(ctids string) string {
   where ` + chosen + `
   returning ` + schema.ClaimColumns + when(f.Details, parentColumn+f.conditionsColumn()) + `
 ), ledger as (
-  insert into rebase.claims (token, locked_until, lease, worker, ids)
-  select $1::bigint, ` + f.now() + ` + $3::interval, $3::interval, $2::text, array_agg(c.id)
+  insert into rebase.claims (token, locked_until, lease, worker, ids` + when(f.Floors, `, tasks, lanes`) + `)
+  select $1::bigint, ` + f.now() + ` + $3::interval, $3::interval, $2::text, array_agg(c.id)` + when(f.Floors, `, `+tasksAndLanes) + `
   from c
   having count(*) > 0
 )`
 }
+
+// The columns tasks and lanes of rebase.claims, by which counted claims skip a row. They may name more than the claim has taken.
+const (
+	// ofCounted is for counted claims.
+	ofCounted = `array[$5::text], array_agg(distinct c.lane)`
+	// ofOne is for ClaimOne.
+	ofOne = `array[$5::text], null`
+	// ofPlain is for Claim, which sorts its jobs only to keep a long list of tasks out of the row. Its lanes rarely have limits.
+	ofPlain = `case when cardinality($9::text[]) < 10 then $9::text[] else (select array_agg(distinct x.task) from c x) end, null`
+)
 
 // parentColumn is the parent of a job that has details, or 0.
 const parentColumn = `,
@@ -66,7 +76,7 @@ func (f form) setMaxAttempts() string {
 // task $9, which gets at most $12 jobs, and at most $13 of each lane. It relies on jobs_unfinished. The conditions on tasks and
 // lanes are inside the subqueries. Otherwise these would lock rows in vain.
 var Claim = &Query{claims: true, text: func(f form) string {
-	return `with ` + f.take(`
+	return `with ` + f.take(ofPlain, `
     select x.ctid
     from rows from (unnest($9::text[]), unnest($10::int[]), unnest($11::int[]), unnest($12::int[]), unnest($13::int[]))
       as t (task, first, last, want, share)
@@ -93,7 +103,7 @@ select * from c`
 // ClaimOne claims the next due job of task $5 or, if $6 is not 0, the job with this id, even if it is not due. It relies on
 // jobs_unfinished and jobs_reaped, or on the primary key.
 var ClaimOne = &Query{claims: true, inTest: true, text: func(f form) string {
-	return `with ` + f.take(`
+	return `with ` + f.take(ofOne, `
     select p.ctid
     from rebase.jobs p
     where p.finished_at is null and `+f.pending()+`

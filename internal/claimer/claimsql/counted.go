@@ -44,7 +44,7 @@ var ClaimIsolated = &Query{claims: true, text: func(f form) string {
 // counted returns a counted claim from the given lanes. Its result has at least one row. The last columns are the share of a lane,
 // the stop.Reason if a limit has cut the claim short, the microseconds until the next tokens and, in the first row, the throttled lanes.
 func (f form) counted(index, lanes string) string {
-	return `with ` + busy + `, ` + f.allowance() + `, ` + f.lanes(lanes) + `, ` + f.take(`
+	return `with ` + f.busy(index) + `, ` + f.allowance() + `, ` + f.lanes(lanes) + `, ` + f.take(ofCounted, `
     select y.ctid
     from lanes l
     cross join lateral (
@@ -62,15 +62,26 @@ left join c on true`
 }
 
 // busy counts the running jobs of the task, and of each lane. PostgreSQL runs it only if a limit of slots needs it.
-const busy = `busy as materialized (
+func (f form) busy(index string) string {
+	return `busy as materialized (
   select coalesce(sum(b.n), 0)::int as total, jsonb_object_agg(b.lane, b.n) as lanes
   from (
     select x.lane, count(*) as n
     from ` + schema.Held + `
-    where x.task = $5::text
+    where x.task = $5::text` + when(f.Floors, ` and k.ctid = any((select rebase.claims_of($5::text, `+f.countedLanes(index)+`))::tid[])`) + `
     group by x.lane
   ) b
 )`
+}
+
+// countedLanes are the lanes whose running jobs matter, or null for all lanes. Unless the task has a limit of slots, these are the lanes of
+// the claim. A claim of isolated jobs does not know its lanes in advance.
+func (f form) countedLanes(index string) string {
+	if index == inReaped {
+		return `null`
+	}
+	return `case when ` + f.limits(`o.slots`, `$5::text`, wholeTask) + `::int is null then $13::text[] end`
+}
 
 // allowance computes how many jobs of the task may start. Tokens and slots are null if they are not limited.
 func (f form) allowance() string {

@@ -36,6 +36,7 @@ type Options struct {
 
 	LaneRates bool // the role can use rebase.lane_buckets
 	DueIndex  bool // the index jobs_due exists
+	Floors    bool // rebase.claims_of exists, and rebase.claims has the columns that it reads
 	List      bool // a claim changes nothing, and returns the ids and tasks of the jobs that it would take
 }
 
