@@ -148,7 +148,7 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 		return true, err
 	}
 	if released > 0 {
-		r.Dispatcher.Wake("")
+		r.Dispatcher.WakeNotified()
 	}
 	r.most.Grow(taken, time.Since(now), r.Lease.Round(), passRows)
 	if taken != 0 && taken <= putOff {

@@ -17,7 +17,8 @@ type Alarm struct {
 	pollAt  time.Time // of the next poll, unless a claim is due before
 	wakeAt  time.Time // of the next claim for all tasks
 
-	urgent bool // the worker itself has made a job due, so the claim does not wait for more jobs
+	madeDue bool // the worker itself has made jobs due, and has notified their tasks if it was asleep
+	urgent  bool // the worker itself has made a job due, so the claim does not wait for more jobs
 
 	waits      bool // the claimer is between two steps
 	awaitsRoom bool // the claimer waits for a free slot, or for results to be recorded
@@ -72,6 +73,13 @@ func (t *Task) TakeClaimDueLocked(now time.Time) bool {
 
 // ReadBeginsLocked forgets that time, because a read begins that returns the time of the task's next job.
 func (t *Task) ReadBeginsLocked() { t.claimAt = loop.Never }
+
+// TakeMadeDue reports whether Dispatcher.WakeNotified was called since the last call.
+func (a *Alarm) TakeMadeDue() bool {
+	madeDue := a.madeDue
+	a.madeDue = false
+	return madeDue
+}
 
 // Urgent reports whether the next claim must not wait for more jobs.
 func (a *Alarm) Urgent() bool { return a.urgent }

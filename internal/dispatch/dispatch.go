@@ -27,6 +27,8 @@ type Config struct {
 	Doubt time.Duration
 	// Gather is the time between rounds of plain successes that nothing waits for. If zero, each is written immediately.
 	Gather time.Duration
+	// Notifies reports that the worker's statements notify sleeping workers.
+	Notifies bool
 	// Handlers is the parent of the handlers' contexts. It never ends. Timers end with Base, after the last result.
 	Handlers, Base context.Context
 	// Causes are the causes of the end of a handler's context.
@@ -225,6 +227,20 @@ func (d *Dispatcher) Wake(task string) bool {
 	}
 	d.Alarm.urgent = true
 	return true
+}
+
+// WakeNotified is Wake for jobs that the worker itself has made due, in a transaction that has called rebase.wake. A sleeping worker
+// learns their tasks from its notifications, so it need not claim all tasks.
+func (d *Dispatcher) WakeNotified() {
+	if !d.Notifies {
+		d.Wake("")
+		return
+	}
+	d.Lock()
+	defer d.Unlock()
+	d.Alarm.madeDue = true
+	d.Alarm.urgent = true
+	d.Alarm.ClaimNow()
 }
 
 // Stop gives back the jobs that have not started. No further job will start.

@@ -49,7 +49,8 @@
 //	Acked: another worker has read the table           the tasks that it leaves to others, or that this worker takes over with the duty
 //	Enqueued by this process                           its task, unless a notification will come; quick polls before the commit
 //	a retry is due, or a task has room again           that task (dispatch.Alarm)
-//	LimitsChanged, Queue.Wake, a pass, a reaper        all tasks
+//	a pass of this worker has released jobs            the tasks of their wake-ups, now, even if another worker is on duty
+//	LimitsChanged, Queue.Wake, a reaper, an error      all tasks
 //	Listening: notifications begin or cease            all tasks, or quick polls
 //
 // # What follows a claim or a poll

@@ -3,6 +3,7 @@ package planner
 import (
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/claimer/wakeup"
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
@@ -17,6 +18,9 @@ func (p *Planner) openDue(now time.Time) {
 	if p.alarm.TakeWake(now) || p.sleep.TakeMissedWakeup(now) {
 		p.openAll()
 		p.alarm.ClaimNow()
+	}
+	if p.alarm.TakeMadeDue() {
+		p.expectOwnJobs(now)
 	}
 	if p.sleep.TakeFullPoll(now) {
 		p.openAll()
@@ -34,6 +38,19 @@ func (p *Planner) openDue(now time.Time) {
 			p.rescues.recheck(t)
 		}
 	}
+}
+
+// expectOwnJobs prepares for jobs that this worker has made due. The next job of a sequence must wait neither for the worker on duty nor
+// for other jobs. Its wake-up has just arrived, or is on its way.
+func (p *Planner) expectOwnJobs(now time.Time) {
+	if !p.sleep.Sound() { // the transaction may have begun before the locks
+		p.openAll()
+		return
+	}
+	until := now.Add(wakeup.Shortest)
+	p.wakeups.Hurry(until, now)
+	p.pace.hurry(until)
+	p.sleep.ExpectWakeup(wakeup.Longest, now)
 }
 
 // open opens a task, and makes a claim due.
@@ -78,7 +95,8 @@ func (p *Planner) planNextJob(t *task, found *Findings, now time.Time) time.Time
 	if !ok {
 		return loop.Never
 	}
-	at := now.Add(wait + dueMargin)
+	read := loop.Min(now, found.Sent.Add(lateReply))
+	at := read.Add(wait + dueMargin)
 	p.alarm.ClaimTaskBy(t.Task, at)
 	return at
 }

@@ -25,20 +25,21 @@ const (
 
 // pace is what the planner knows about the last claims.
 type pace struct {
-	sent     time.Time     // when the last claim was planned
-	found    time.Time     // when a claim last found a job
-	took     time.Duration // smoothed time of a claim
-	quickest time.Duration // the time of the quickest of the recent claims that have found jobs; 0 before the first
-	filled   bool          // the last claim has filled its room
-	few      bool          // the last claim found fewer jobs than it had room for, and left none
-	gap      time.Duration // between such a claim and the next one
+	sent       time.Time     // when the last claim was planned
+	found      time.Time     // when a claim last found a job
+	took       time.Duration // smoothed time of a claim
+	quickest   time.Duration // the time of the quickest of the recent claims that have found jobs; 0 before the first
+	hurryUntil time.Time     // until then, no claim waits for more jobs
+	filled     bool          // the last claim has filled its room
+	few        bool          // the last claim found fewer jobs than it had room for, and left none
+	gap        time.Duration // between such a claim and the next one
 }
 
 func newPace() pace { return pace{gap: shortGap} }
 
 // gatherUntil returns the time until which the next claim waits for more jobs.
-func (c *pace) gatherUntil() time.Time {
-	if !c.few {
+func (c *pace) gatherUntil(now time.Time) time.Time {
+	if !c.few || now.Before(c.hurryUntil) {
 		return time.Time{}
 	}
 	return c.sent.Add(c.gap)
@@ -54,6 +55,8 @@ func (c *pace) refillAt(tasks int) time.Time {
 
 // streaming reports whether a claim has found a job a moment ago.
 func (c *pace) streaming(now time.Time) bool { return now.Sub(c.found) < streamGap }
+
+func (c *pace) hurry(until time.Time) { c.hurryUntil = until }
 
 func (c *pace) claimBegins(now time.Time) { c.sent = now }
 

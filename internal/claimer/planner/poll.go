@@ -16,6 +16,8 @@ const (
 	slowPollGap = 5 * time.Millisecond
 	// manyThrottled is the number of throttled lanes from which polls are slow, because each poll reads all of these lanes.
 	manyThrottled = 100
+	// lateReply is the time after which a reply may have waited for a process that was stopped. Its times do not count from its arrival.
+	lateReply = 100 * time.Millisecond
 	// dueMargin is added to the time until a job is due, so that the claim does not come too early.
 	dueMargin = time.Millisecond / 2
 )

@@ -47,7 +47,7 @@ func (w *world) addWorker(slots int, rtt time.Duration, tasks []*task) *worker {
 		declared = append(declared, &own)
 	}
 	k.d = dispatch.New(dispatch.Config{
-		Concurrency: slots, Gather: dispatch.Gather, Lease: lease.Lease(24 * time.Hour), Handlers: context.Background(), Base: context.Background(), Start: k.start,
+		Concurrency: slots, Gather: dispatch.Gather, Notifies: true, Lease: lease.Lease(24 * time.Hour), Handlers: context.Background(), Base: context.Background(), Start: k.start,
 	}, declared)
 	k.planner = planner.New(planner.Config{
 		ID: k.name, PollInterval: 2 * time.Second, Random: w.random, Rejected: &rejected.List{}, Worker: k,

@@ -96,8 +96,13 @@ func (w *world) enqueue(jobs []*job, delay, lasts time.Duration, from *worker) {
 		}
 	}
 	w.trace("enqueue %d jobs of %s from %d on, lane %q, delay %v, commit after %v, notifies: %v", len(jobs), t.name(), jobs[0].id, jobs[0].lane, delay, lasts, notifies)
+	byPass := w.oneIn(2)
 	tellOwnWorker := func(committed bool) {
-		from.after(0, func() { from.planner.Enqueued(t.name(), true, committed, w.now) })
+		if committed && byPass {
+			from.after(0, from.d.WakeNotified)
+		} else {
+			from.after(0, func() { from.planner.Enqueued(t.name(), true, committed, w.now) })
+		}
 	}
 	callersTransaction := from != nil && w.oneIn(2)
 	if callersTransaction {

@@ -57,6 +57,8 @@ type Book struct {
 	promised time.Time // until when the next ack is not late
 	rotation []string  // the workers that have sent acks, the last one at the end
 
+	hurryUntil time.Time // until then, this worker takes each wake-up as if it were left to it
+
 	ackAt    time.Time // when this worker sends its next ack, or loop.Never
 	replaces bool      // it has claimed because the worker on duty sent no ack
 }
@@ -75,7 +77,7 @@ type task struct {
 
 	takeAt   time.Time // when this worker takes the wake-ups that are not covered, or loop.Never
 	extended bool      // a promise has postponed takeAt, and no ack has covered a wake-up since
-	left     bool      // the worker on duty has left the task to the others
+	left     bool      // this worker takes the task although the worker on duty is not late
 	nextJob  time.Time // when a job is due that another worker has announced, or loop.Never
 
 	owed    bool      // this worker has taken the task, and the others wait for its ack
@@ -117,12 +119,30 @@ func (b *Book) Wakeup(name string, fleet int, now time.Time) (served bool) {
 	b.fleet = fleet
 	t.wakeup = b.wakeups
 	t.takeAt = loop.Min(t.takeAt, b.takeTime(now))
+	if now.Before(b.hurryUntil) {
+		t.takeNow(now)
+	}
 	// The workers outside the rotation enter it by chance, so that no more of them send an ack than there are free places.
 	outside := b.onDuty != "" && !slices.Contains(b.rotation, b.self)
 	if outside && b.random.IntN(max(fleet-len(b.rotation), 1)) < maxRotation-len(b.rotation) {
 		b.ackBy(now.Add(b.shortWait()))
 	}
 	return true
+}
+
+// Hurry makes this worker take the wake-ups that wait, and those that arrive until the given time, even if it is not on duty.
+func (b *Book) Hurry(until, now time.Time) {
+	b.hurryUntil = until
+	for _, t := range b.tasks {
+		if t.takeAt.Before(loop.Never) {
+			t.takeNow(now)
+		}
+	}
+}
+
+func (t *task) takeNow(now time.Time) {
+	t.takeAt = now
+	t.left = true
 }
 
 // alone reports whether no other worker is known.
