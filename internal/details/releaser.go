@@ -20,10 +20,12 @@ import (
 // NudgedSQL returns the statement that reports whether there are nudges. Without floors, it reads the primary key from its end, where
 // the live entries are.
 func NudgedSQL(f *schema.Features) string {
-	if f.Floors {
-		return `select rebase.first_nudge() is not null`
+	const last = `(select n.id from rebase.nudges n order by n.id desc limit 1)`
+	if !f.Floors {
+		return `select ` + last + ` is not null`
 	}
-	return `select (select n.id from rebase.nudges n order by n.id desc limit 1) is not null`
+	// Nearly every claim asks, and the function with its floor costs more than the deleted rows of a few pages.
+	return `select case when pg_relation_size('rebase.nudges') <= 32768 then ` + last + ` is not null else rebase.first_nudge() is not null end`
 }
 
 const (

@@ -54,7 +54,7 @@ func (p *Planner) busy() bool { return 2*p.d.FreeLocked() < p.d.Concurrency }
 // claimOrPoll returns the claim or the poll that is due, or the wait for it.
 func (p *Planner) claimOrPoll(now time.Time) Step {
 	claimDue := p.alarm.ClaimDue(now)
-	gatherUntil := p.pace.gatherUntil(now)
+	gatherUntil := p.pace.gatherUntil(p.sleep.OftenWoken(now), now)
 	gathered := p.resumed || p.alarm.Urgent() || !now.Before(gatherUntil)
 	if claimDue && gathered {
 		return p.planClaim(now)

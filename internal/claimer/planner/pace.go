@@ -15,12 +15,11 @@ const (
 	// shortGap is the time between claims that find few jobs. While they keep finding some, it grows to longGap.
 	shortGap = 2 * time.Millisecond
 	longGap  = 10 * time.Millisecond
-	// longSleepingGap replaces longGap in a sleeping worker, whose claims are small enough that their number determines the cost.
-	longSleepingGap = 16 * time.Millisecond
+	// sleepingGap is that time in a sleeping worker while wake-ups are frequent. Its claims are so small that their number determines
+	// their cost.
+	sleepingGap = 16 * time.Millisecond
 	// streamGap is the time without a job after which a stream of jobs has ended.
 	streamGap = 20 * time.Millisecond
-	// quietGap is the same for a sleeping worker, which sends no claims in between.
-	quietGap = 100 * time.Millisecond
 )
 
 // pace is what the planner knows about the last claims.
@@ -37,10 +36,14 @@ type pace struct {
 
 func newPace() pace { return pace{gap: shortGap} }
 
-// gatherUntil returns the time until which the next claim waits for more jobs.
-func (c *pace) gatherUntil(now time.Time) time.Time {
-	if !c.few || now.Before(c.hurryUntil) {
+// gatherUntil returns the time until which the next claim waits for more jobs. frequent reports that the worker is asleep, and has had
+// many wake-ups lately.
+func (c *pace) gatherUntil(frequent bool, now time.Time) time.Time {
+	switch {
+	case !c.few || now.Before(c.hurryUntil):
 		return time.Time{}
+	case frequent:
+		return c.sent.Add(sleepingGap)
 	}
 	return c.sent.Add(c.gap)
 }
@@ -68,18 +71,13 @@ func (c *pace) claimed(took time.Duration, filled, few bool) {
 
 // foundJobs adapts the gap to a claim that has found jobs.
 func (c *pace) foundJobs(asleep bool, took time.Duration, now time.Time) {
-	c.quickest = min(took, cmp.Or(c.quickest+c.quickest/32, took))
-	ended := !c.streaming(now)
-	longest := longGap
-	if asleep {
-		longest = longSleepingGap
-		ended = now.Sub(c.found) > quietGap
-	}
+	// The estimate rises slowly: a busy server must not make the worker release its locks, and then claim all tasks.
+	c.quickest = min(took, cmp.Or(c.quickest+c.quickest/1000, took))
 	switch {
-	case ended:
+	case asleep || !c.streaming(now):
 		c.gap = shortGap
 	case c.few:
-		c.gap = min(c.gap+shortGap/2, longest)
+		c.gap = min(c.gap+shortGap/2, longGap)
 	}
 	c.found = now
 }

@@ -59,7 +59,7 @@ func TestASingleJobCostsAboutOneRoundTrip(t *testing.T) {
 		{tasks: 50, workers: 12, perSecond: 100}: {rounds: 1.1, lookups: 2.2, start: 9 * ms},
 		{tasks: 200, workers: 3, perSecond: 100}: {rounds: 1.1, lookups: 2.2, start: 9 * ms},
 		{tasks: 1, workers: 1, perSecond: 100}:   {rounds: 0.9, lookups: 2, start: 9 * ms},
-		{tasks: 50, workers: 3, perSecond: 500}:  {rounds: 0.6, lookups: 12, start: 11 * ms},
+		{tasks: 50, workers: 3, perSecond: 500}:  {rounds: 0.3, lookups: 2.2, start: 11 * ms},
 	} {
 		b := s.run(t)
 		require.LessOrEqual(t, b.rounds, most.rounds, "%+v", s)

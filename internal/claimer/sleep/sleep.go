@@ -27,6 +27,10 @@ const (
 	shortestBurstGap = time.Millisecond
 	longestBurstGap  = 12 * time.Millisecond
 
+	// Wake-ups are frequent if this many arrive within this time.
+	frequentWakeups = 12
+	frequentWindow  = 240 * time.Millisecond
+
 	// longestBusy is the time without a free slot after which a worker releases its locks. Enqueues need not notify such a worker, but
 	// falling asleep again costs several polls of all tasks.
 	longestBusy = 500 * time.Millisecond
@@ -187,6 +191,12 @@ func (s *State) Notified(commit time.Duration, now time.Time) (burst bool) {
 	s.wakeups = s.wakeups[:0]
 	s.burst = true
 	return true
+}
+
+// OftenWoken reports whether the worker is asleep, and wake-ups are so frequent that a claim gains by waiting for more.
+func (s *State) OftenWoken(now time.Time) bool {
+	n := len(s.wakeups)
+	return s.Asleep() && n >= frequentWakeups && now.Sub(s.wakeups[n-frequentWakeups]) < frequentWindow
 }
 
 // ExpectWakeup records a commit that has sent a notification. This usually arrives before the reply to the commit. If none arrives
