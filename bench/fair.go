@@ -2,7 +2,7 @@ package main
 
 // Fairness: a worker with 10 slots runs 10,000 jobs of one task, of 1 ms each. When a tenth of them have run, a single job
 // of a second task is enqueued. The result is the time from before this enqueue until the job starts. River uses a second
-// queue with 10 more slots, because the jobs of a queue run in order.
+// queue with 10 more slots, because the jobs of a queue run in order. With a priority, it uses one queue with 10 slots.
 
 import (
 	"context"
@@ -24,21 +24,39 @@ var fair = &scenario{
 	about:   "one job of a second task behind 10,000 jobs of 1 ms, 10 slots: its wait",
 	asks:    "Does one busy task keep another out?",
 	systems: systems.Queues,
-	run: func(ctx context.Context, t *trial) error {
-		s, ok := t.db.Client.(systems.Seconder)
-		if !ok {
-			return systems.ErrUnsupported
-		}
-		n := t.scaled(fairJobs)
-		if err := t.db.Prepare(ctx, n, 0); err != nil {
+	run:     measureFairness,
+}
+
+var fairPriority = &scenario{
+	name:    "fair.priority",
+	about:   "the same, but the single job has a higher priority",
+	asks:    "How soon does an urgent job begin in a busy worker?",
+	systems: []*systems.System{systems.Rebase, systems.River},
+	setup: func(_ context.Context, t *trial) error {
+		c, err := t.db.Client.(systems.Prioritizer).WithPriority()
+		if err != nil {
 			return err
 		}
-		wait, err := t.waitOfSecond(ctx, n, s)
-		if err == nil {
-			t.measured("", float64(wait)/float64(time.Millisecond), "ms")
-		}
-		return err
+		t.db.Client = c
+		return nil
 	},
+	run: measureFairness,
+}
+
+func measureFairness(ctx context.Context, t *trial) error {
+	s, ok := t.db.Client.(systems.Seconder)
+	if !ok {
+		return systems.ErrUnsupported
+	}
+	n := t.scaled(fairJobs)
+	if err := t.db.Prepare(ctx, n, 0); err != nil {
+		return err
+	}
+	wait, err := t.waitOfSecond(ctx, n, s)
+	if err == nil {
+		t.measured("", float64(wait)/float64(time.Millisecond), "ms")
+	}
+	return err
 }
 
 func (t *trial) waitOfSecond(ctx context.Context, n int, s systems.Seconder) (wait time.Duration, err error) {

@@ -39,8 +39,8 @@ type scenario struct {
 // allScenarios are in the order of importance.
 var allScenarios = []*scenario{
 	service, quietService, busyService, wideService, mixedService, serviceByTasks, serviceByMode,
-	drain, drain5, held, backup, enqueue, insert, wake, work1ms, work100ms, retained, backlog, tenants, fair, latency20,
-	payload, multi, idle, stream, memory, price, sequences, oneSequence, parked, heldSequences, parkedWake,
+	drain, drain5, held, backup, enqueue, insert, wake, work1ms, work100ms, retained, backlog, tenants, fair, fairPriority,
+	latency20, payload, multi, idle, stream, memory, price, sequences, oneSequence, parked, heldSequences, parkedWake,
 	steps, longSteps, signalWake,
 }
 

@@ -57,6 +57,7 @@ var targets = []target{
 	{scenario: "tenants", of: "river", least: 2},
 	{scenario: "tenants.wake.ratio", most: 1.1}, // equal, with a tenth for noise
 	{scenario: "fair", of: "river", most: 1},
+	{scenario: "fair.priority", of: "river", most: 1},
 	{scenario: "memory", most: 64},
 	{scenario: "sequences", of: "river", least: 0.5},
 	{scenario: "sequences.one.share", least: 0.5},

@@ -5,4 +5,9 @@ package systems
 // The parts of rebase's client that differ in a build with another commit: see base.go. Code that needs a recent addition
 // to the library belongs here, and its substitute in head_base.go.
 
+import "github.com/rebasejobs/rebase"
+
 const rebaseName = "rebase"
+
+// urgentTask returns the options of a task that goes before the others.
+func urgentTask() (*rebase.TaskOptions, error) { return &rebase.TaskOptions{Priority: 1}, nil }

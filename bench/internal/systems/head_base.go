@@ -4,4 +4,8 @@ package systems
 
 // The substitutes for head.go in a build with another commit of the library.
 
+import "github.com/rebasejobs/rebase"
+
 const rebaseName = baseName
+
+func urgentTask() (*rebase.TaskOptions, error) { return nil, ErrUnsupported }

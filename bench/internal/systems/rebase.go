@@ -79,6 +79,11 @@ func (c *rebaseClient) EnqueueSecond(ctx context.Context, sent int64) error {
 }
 
 func (c *rebaseClient) Work(ctx context.Context, what Worker, h Handler) (func() error, error) {
+	return c.work(ctx, what, h, nil), nil
+}
+
+// work starts a worker. second contains the options of the second task, and may be nil.
+func (c *rebaseClient) work(ctx context.Context, what Worker, h Handler, second *rebase.TaskOptions) (stop func() error) {
 	w := rebase.NewWorker(c.queue, &rebase.WorkerOptions{Concurrency: what.Slots})
 	handle := func(_ context.Context, _ *rebase.Job, a args) error {
 		h(a.Sent)
@@ -86,9 +91,9 @@ func (c *rebaseClient) Work(ctx context.Context, what Worker, h Handler) (func()
 	}
 	rebase.Handle(w, task, handle, nil)
 	if what.Second {
-		rebase.Handle(w, secondTask, handle, nil)
+		rebase.Handle(w, secondTask, handle, second)
 	}
-	return startRebase(ctx, w), nil
+	return startRebase(ctx, w)
 }
 
 func startRebase(ctx context.Context, w *rebase.Worker) (stop func() error) {
