@@ -8,21 +8,23 @@
 --   1. Trigger. The statement that sets finished_at fires rebase_changed. A failed attempt that will be retried does not set it, so the
 --      job keeps the turn.
 --   2. Nudge. rebase.changed inserts the job's id into rebase.nudges, in the same transaction. The next job is still parked at the commit.
---   3. Wake. If the attempt has recorded its own result, its worker runs a pass next, and no worker is notified for the sequence. After any
---      other end, such as a cancellation, an expired lease or a deletion, rebase.wake_waiters wakes the task of the next job. The poll of
---      the woken worker finds the nudge. So does the next poll of any worker, if the first one dies.
+--   3. Wake. If the attempt has recorded its own result, or a reaper has made the job a dead letter, that worker runs a pass next. If it
+--      dies before, the next claim or poll of any worker finds the nudge, within 30 s. After any other end, such as a cancellation or a
+--      deletion, rebase.wake_waiters wakes the task of the next job, and the claim of the woken worker finds the nudge.
 --   4. Pass. rebase.pass deletes the nudge, and calls rebase.advance_sequences. A job that has succeeded, is cancelled or is deleted leaves
 --      its sequence: its place becomes null. A dead letter keeps its place, and blocks the sequence until it is retried or deleted.
 --   5. Turn. If the head is now a parked job, rebase.release locks it, and rebase.ready checks that its dependencies have succeeded. The
 --      head gets the turn: its place becomes minus its id.
 --   6. Release. The same statement sets run_at to the present, or to the job's own start if that is later. rebase.wake notifies the
---      workers of its task, and one of them claims it like any other job.
+--      sleeping workers of its task. The worker that has run the pass claims the job immediately, if it serves that task.
+--
+-- No step waits for a handler. The handler of a cancelled job can still be running when the next job starts.
 --
 -- A retried dead letter is parked again, keeps its place, and is released by the next pass. A retried job that had left its sequence gets
 -- its id as its place, and waits for the job that has the turn.
 
--- One row for each job that has a sequence or dependencies, or has waited for a signal. Older releases do not know this table, so only
--- a pass deletes its rows. A pass therefore still finds the sequence of a deleted job.
+-- One row for each job that has a sequence or dependencies, or has waited for a signal. Older releases do not know this table, so deleting
+-- a job leaves its row to the next pass. A pass therefore still finds the sequence of a deleted job.
 create table rebase.conditions (
   id       bigint primary key, -- of the job, which is marked as detailed
   place    bigint,             -- in the sequence: the job's id, negative while it has the turn, and null when it has left
@@ -41,7 +43,7 @@ create index conditions_place on rebase.conditions (sequence, place) where place
 -- The dead letters that block their sequences.
 create index conditions_failed on rebase.conditions (sequence) where failed;
 
--- One row for each element of conditions.after. Only passes change these rows. The two indexes have no column in common, so each lookup
+-- One row for each element of conditions.after. A trigger inserts these rows, and passes change them. The two indexes have no column in common, so each lookup
 -- can use only one of them. The table contains only ids, so every role may read it.
 create table rebase.dependencies (
   job     bigint,

@@ -42,6 +42,9 @@ func (a *Alarm) Wake() { a.WakeBy(time.Time{}) }
 // WakeBy makes a claim for all tasks due at t at the latest.
 func (a *Alarm) WakeBy(t time.Time) { a.bringForward(&a.wakeAt, t) }
 
+// WakeAt returns that time, or loop.Never.
+func (a *Alarm) WakeAt() time.Time { return a.wakeAt }
+
 // TakeWake reports whether that time has come. If so, the caller must plan the claim.
 func (a *Alarm) TakeWake(now time.Time) bool {
 	if now.Before(a.wakeAt) {

@@ -96,7 +96,8 @@ func (p *Planner) probingClaim(r *Room, reads Reads, now time.Time) *Claim {
 			reads.Peeks = append(reads.Peeks, t.Name)
 		}
 	}
-	// If a task needs another kind of claim, its peek finds a job that is left, and a poll with a probe follows.
+	// A peek makes the probe unnecessary. If a task has got lanes or limits, the claim misses its job, the peek finds that job, and the
+	// poll that follows has a probe.
 	peeksSuffice := peeks && p.caughtUp
 	if !peeksSuffice && p.search.TakeProbe(now) {
 		reads.Probes = probesOf(r.tasks)

@@ -26,11 +26,11 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 	p.order.Claimed(c.division, jobs >= r.jobs)
 	for _, name := range c.Peeks {
 		if wait, pending := c.Found.Next[name]; !pending || wait > 0 {
-			p.settle(p.byName[name], &c.Found, r.position, now)
+			p.close(p.byName[name], &c.Found, r.position, now)
 		}
 	}
 
-	// The priorities that the claim has left out are next, unless all its tasks are settled.
+	// The priorities that the claim has left out are next, unless all its tasks are closed.
 	needsClaim := func(t *task) bool { return p.isOpen(t) || t.resumed }
 	outranks := c.division.Outranks && slices.ContainsFunc(r.tasks, needsClaim)
 	backlog := r.outranked || outranks

@@ -61,9 +61,10 @@ func (p *Planner) Listening(works bool, now time.Time) {
 }
 
 func (p *Planner) pollQuickly(now time.Time) {
-	p.sleep.PollQuickly()
-	p.sleep.FullPollBy(now.Add(sleep.QuickPoll))
-	p.alarm.PollBy(now.Add(sleep.QuickPoll))
+	p.sleep.PollQuickly(now)
+	if !p.sleep.Asleep() {
+		p.alarm.PollBy(now.Add(sleep.QuickPoll))
+	}
 	p.alarm.Signal.Set()
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/claimer/planner"
+	"github.com/rebasejobs/rebase/internal/claimer/rejected"
 	"github.com/rebasejobs/rebase/internal/dispatch"
 )
 
@@ -97,4 +98,13 @@ func TestPollsAreSpacedOutWhileManyLanesAreThrottled(t *testing.T) {
 		f.Claimed(claim, f.now)
 		require.IsType(t, want, f.Next(f.now), "%d lanes", lanes)
 	}
+}
+
+func TestAWorkerWhoseOnlyTaskIsSuspendedTriesItAgain(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "a"})
+	f.Rejected.Add(rejected.Job{Task: "a"}, f.now)
+	require.Equal(t, sec, f.waits())
+	f.pass(sec)
+	f.claim()
 }

@@ -129,10 +129,9 @@ func (p *Planner) dropClaim(now time.Time) Step {
 	return p.claimOrPoll(now)
 }
 
-// waitForTimerOr waits until the given time, or until a task is opened, a limit ends or a rejected job is tried again.
+// waitForTimerOr waits until the given time, or until a task is opened or a limit ends.
 func (p *Planner) waitForTimerOr(until, now time.Time) Wait {
 	until = loop.Min(until, p.nextOpening())
-	until = loop.Min(until, p.Rejected.Next(now))
 	for _, t := range p.tasks {
 		until = loop.Min(until, t.throttle.Next())
 	}

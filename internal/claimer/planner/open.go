@@ -7,11 +7,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// A sleeping worker is notified of each new job, so it knows which tasks cannot have a due one. Such a task is settled, and claims and
+// A sleeping worker is notified of each new job, so it knows which tasks cannot have a due one. Such a task is closed, and claims and
 // polls leave it out. All other tasks are open. A worker that is awake knows nothing, and treats all tasks as open.
 //
-// Only a read of the table settles a task: a poll, or the peek at the end of a claim. Tasks are opened only here, between two steps.
-// So an event that arrives during a read opens its task after that read has settled it, and is not lost.
+// Only a read of the table closes a task: a poll, the peek at the end of a claim, or a claim that cannot take the jobs of a poll. Tasks
+// are opened only here, between two steps. So an event that arrives during a read opens its task after that read has closed it, and is
+// not lost.
 
 // openDue opens the tasks for which an event has arrived, or whose time has come.
 func (p *Planner) openDue(now time.Time) {
@@ -19,6 +20,7 @@ func (p *Planner) openDue(now time.Time) {
 		p.openAll()
 		p.alarm.ClaimNow()
 	}
+	p.alarm.WakeBy(p.Rejected.Next(now))
 	if p.alarm.TakeMadeDue() {
 		p.expectOwnJobs(now)
 	}
@@ -40,7 +42,7 @@ func (p *Planner) openDue(now time.Time) {
 	}
 }
 
-// expectOwnJobs prepares for jobs that this worker has made due. The next job of a sequence must wait neither for the worker on duty nor
+// expectOwnJobs prepares for jobs that this worker has made due. The next job of a sequence must wait neither for the worker on watch nor
 // for other jobs. Its wake-up has just arrived, or is on its way.
 func (p *Planner) expectOwnJobs(now time.Time) {
 	if !p.sleep.Sound() { // the transaction may have begun before the locks
@@ -80,13 +82,13 @@ func (p *Planner) scope() []*task {
 	return selected(p.tasks, func(t *task) bool { return t.resumed || p.isOpen(t) })
 }
 
-// settle records that a read at the given position among the wake-ups has found no due job of the task.
-func (p *Planner) settle(t *task, found *Findings, position int64, now time.Time) {
+// close records that a read at the given position among the wake-ups has found no due job of the task.
+func (p *Planner) close(t *task, found *Findings, position int64, now time.Time) {
 	t.recheck = 0
 	t.recheckAt = loop.Never
 	t.turns.Lanes.Clear()
 	t.search.Polled()
-	p.settleUntil(t, p.planNextJob(t, found, now), position, now)
+	p.closeUntil(t, p.planNextJob(t, found, now), position, now)
 }
 
 // planNextJob plans the claim for the task's next job that a read has found, and returns its time, or loop.Never.
@@ -101,16 +103,16 @@ func (p *Planner) planNextJob(t *task, found *Findings, now time.Time) time.Time
 	return at
 }
 
-// settleUntil settles a task whose next claim is planned for the given time.
-func (p *Planner) settleUntil(t *task, next time.Time, position int64, now time.Time) {
+// closeUntil closes a task whose next claim is planned for the given time.
+func (p *Planner) closeUntil(t *task, next time.Time, position int64, now time.Time) {
 	t.open = false
 	// Other workers also get the time at which a lane has tokens again, because this one may then have no free slot.
-	p.wakeups.Settled(t.Name, position, loop.Min(next, t.throttle.Lanes.Next()), now)
+	p.wakeups.Closed(t.Name, position, loop.Min(next, t.throttle.Lanes.Next()), now)
 }
 
 // nextOpening returns the time at which openDue has something to do.
 func (p *Planner) nextOpening() time.Time {
-	next := loop.Min(p.sleep.Next(), p.wakeups.Next())
+	next := loop.Min(p.alarm.WakeAt(), loop.Min(p.sleep.Next(), p.wakeups.Next()))
 	for _, t := range p.tasks {
 		next = loop.Min(next, loop.Min(t.ClaimAtLocked(), t.recheckAt))
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// A poll follows a claim that has left tasks open. It settles those without due jobs, and names the others for the next claim. The poll
+// A poll follows a claim that has left tasks open. It closes those without due jobs, and names the others for the next claim. The poll
 // of a worker that is awake counts only if no claim became due while it was under way: it may have passed the task of that job.
 
 const (
@@ -51,7 +51,7 @@ func (p *Planner) delayPoll(now time.Time) {
 	if now.Before(at) {
 		p.alarm.PostponePoll(at)
 	}
-	if claim := now.Add(sleep.QuickPoll); claim.Before(at) { // a later claim would interrupt the poll
+	if claim := now.Add(sleep.QuickPoll); claim.Before(at) { // claim until the poll, but not so late that the claim interrupts it
 		p.alarm.ClaimBy(claim)
 	}
 }
@@ -141,7 +141,7 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 			t.open = true
 			p.named = append(p.named, t)
 		} else {
-			p.settle(t, found, poll.position, now)
+			p.close(t, found, poll.position, now)
 		}
 	}
 	p.caughtUp = len(p.named) == 0
@@ -170,7 +170,6 @@ func (poll *Poll) nextPage() *Poll {
 // idle plans what follows if there is no job to claim. The timers of the tasks are set, and a sleeping worker has that of its full poll.
 func (p *Planner) idle(now time.Time) {
 	p.d.Changed.Set() // RunOnce may be done
-	p.alarm.WakeBy(p.Rejected.Next(now))
 	if !p.sleep.Asleep() {
 		p.alarm.PollBy(now.Add(p.sleep.Idle(p.listening())))
 	}
@@ -194,7 +193,7 @@ func (p *Planner) idleWhileBlocked(r *Room, now time.Time) {
 			p.wakeups.Leave(t.Name, now)
 		default:
 			t.recheckAt = at
-			p.settleUntil(t, loop.Min(at, t.ClaimAtLocked()), p.polls.position, now)
+			p.closeUntil(t, loop.Min(at, t.ClaimAtLocked()), p.polls.position, now)
 		}
 	}
 	p.idle(now)

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/claimer/planner"
+	"github.com/rebasejobs/rebase/internal/claimer/rejected"
 )
 
 // 2,883 polls a day, not 43,200.
@@ -175,4 +176,28 @@ func TestClaimsOfOtherTasksDoNotPostponeTheFallbackPoll(t *testing.T) {
 	}
 	f.pass(f.waits())
 	require.Len(t, f.poll().Surveys, 2)
+}
+
+// No notification reports the commit.
+func TestAnEnqueueThatDoesNotNotifyStartsQuickPollsInASleepingWorker(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	f.Enqueued("a", false, false, f.now)
+	require.Equal(t, []time.Duration{20 * ms, 20 * ms, 40 * ms, 80 * ms}, f.pollIntervals(4))
+	f.pollIntervals(8)
+	require.Equal(t, []time.Duration{30 * sec, 30 * sec}, f.pollIntervals(2))
+}
+
+func TestARejectedJobIsTriedAgainDuringTheBacklogOfAnotherTask(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	f.Rejected.Add(rejected.Job{ID: 1, Task: "a"}, f.now)
+	for _, want := range [][]string{{"b"}, {"a", "b"}} {
+		f.pass(600 * ms)
+		f.Notified("b", f.now)
+		claim := f.claim()
+		require.ElementsMatch(t, want, tasksOf(claim))
+		claim.Found.DueIn("b", 0)
+		f.delivers(claim, "b", "")
+	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/claimer/turns"
 )
 
-// Steps are the planner's output. Each one is at most one round trip. The claimer sets the fields for the results, and passes the
+// Steps are the planner's output. Each one is at most one round trip, unless the database rejects it. The claimer sets the fields for the results, and passes the
 // step back.
 
 // A Step is a Stop, Wait, Lock, Unlock, Ack, *Search, *Claim or *Poll.

@@ -63,6 +63,7 @@ type State struct {
 
 	firstInterval time.Duration // the worker's PollInterval
 	interval      time.Duration // until the next poll of a worker that holds no locks
+	quickSeries   bool          // interval also applies to the full polls
 }
 
 // New returns the state of a claimer that is awake.
@@ -88,11 +89,15 @@ func (s *State) FallAsleep(now time.Time) {
 	s.phase = dozing
 	s.since = now
 	s.horizon = 0
+	s.quickSeries = false
 	s.burst = false
 }
 
 // StayAwake records that the worker holds no locks: it has not got them, has released them, or their connection has ended.
-func (s *State) StayAwake() { s.phase = awake }
+func (s *State) StayAwake() {
+	s.phase = awake
+	s.quickSeries = false
+}
 
 // WakeUp ends the sleep, and reports whether the worker was asleep.
 func (s *State) WakeUp() bool {
@@ -121,8 +126,8 @@ func (s *State) Next() time.Time {
 	return loop.Min(s.busyUntil, loop.Min(s.fullPollAt, s.expectBy))
 }
 
-// FullPollBy makes a full poll due at t at the latest. A full poll is a sleeping worker's poll of all tasks.
-func (s *State) FullPollBy(t time.Time) { s.fullPollAt = loop.Min(s.fullPollAt, t) }
+// fullPollBy makes a full poll due at t at the latest. A full poll is a sleeping worker's poll of all tasks.
+func (s *State) fullPollBy(t time.Time) { s.fullPollAt = loop.Min(s.fullPollAt, t) }
 
 // TakeFullPoll reports whether a full poll has become due.
 func (s *State) TakeFullPoll(now time.Time) bool {
@@ -150,14 +155,18 @@ func (s *State) FullPolled(oldest, drawn int64, now time.Time) {
 		return
 	}
 	s.fullPoll = false
+	if s.quickSeries {
+		s.fullPollBy(now.Add(s.nextInterval()))
+		s.quickSeries = s.interval < LongestPoll
+	}
 	s.horizon = cmp.Or(s.horizon, drawn)
 	if s.horizon > 0 && oldest > s.horizon {
 		s.phase = sleeping
-		s.FullPollBy(now.Add(LongestPoll))
+		s.fullPollBy(now.Add(LongestPoll))
 		return
 	}
 	s.phase = dozing
-	s.FullPollBy(now.Add(min(now.Sub(s.since)+firstStragglerPoll, LongestPoll)))
+	s.fullPollBy(now.Add(min(now.Sub(s.since)+firstStragglerPoll, LongestPoll)))
 }
 
 // Idle records that a worker that is not asleep has no job to claim, and returns the time until its next poll. listening reports that
@@ -166,16 +175,28 @@ func (s *State) Idle(listening bool) time.Duration {
 	if listening && s.phase == awake {
 		s.phase = drowsy
 	}
+	return s.nextInterval()
+}
+
+func (s *State) nextInterval() time.Duration {
 	wait := s.interval
 	s.interval = min(2*wait, LongestPoll)
 	return wait
 }
 
-// FoundJobs makes the polls begin again with the worker's PollInterval.
-func (s *State) FoundJobs() { s.interval = s.firstInterval }
+// FoundJobs makes the polls of a worker that is awake begin again with its PollInterval.
+func (s *State) FoundJobs() {
+	if !s.quickSeries {
+		s.interval = s.firstInterval
+	}
+}
 
-// PollQuickly makes the polls begin again with QuickPoll.
-func (s *State) PollQuickly() { s.interval = QuickPoll }
+// PollQuickly makes the polls begin again with QuickPoll, for a job of which no notification will arrive.
+func (s *State) PollQuickly(now time.Time) {
+	s.interval = QuickPoll
+	s.quickSeries = s.Asleep()
+	s.fullPollBy(now.Add(QuickPoll))
+}
 
 // Notified records a wake-up, and reports whether it completes a burst. commit is an upper limit of the time of a commit.
 func (s *State) Notified(commit time.Duration, now time.Time) (burst bool) {

@@ -70,7 +70,8 @@ func (b *Batch) chooseLanes() {
 			p.guessed = len(urgent)
 		}
 		if p.LastStop == stop.NoLock && !slices.Contains(p.Lanes, "") {
-			p.Lanes = append(p.Lanes, "") // it may need no lock, and the queue does not move while a frozen worker holds that
+			// Jobs without a lane may need no lock. The queue does not move while a frozen worker holds it, so they would get no turn.
+			p.Lanes = append(p.Lanes, "")
 		}
 	}
 }

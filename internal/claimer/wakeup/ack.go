@@ -11,7 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// The text of an ack is "crew:token:mark:after:sender:replaced:onDuty:promises:entries". The sender has received "after" wake-ups since
+// The text of an ack is "crew:token:mark:after:sender:replaced:onWatch:promises:entries". The sender has received "after" wake-ups since
 // the ack whose token is "mark". Each entry is "task,back,next": the index of a task, how many wake-ups earlier the sender has read the
 // table, and the milliseconds until the task's next job. next is empty if there is none, and "!" if the sender leaves the task to others.
 
@@ -26,9 +26,9 @@ const (
 
 type ack struct {
 	sender   string
-	replaced string // the worker on duty in whose place the sender has claimed
-	onDuty   string // from now on; "" if that does not change
-	promises bool   // the sender keeps the duty, and sends its next ack after AckGap
+	replaced string // the worker on watch in whose place the sender has claimed
+	onWatch  string // from now on; "" if that does not change
+	promises bool   // the sender keeps the watch, and sends its next ack after AckGap
 	entries  []entry
 }
 
@@ -47,10 +47,10 @@ func crewOf(tasks []string) string {
 	return strconv.FormatUint(h.Sum64(), 36)
 }
 
-// encode returns the texts of an ack. If it has many entries, only the last text changes the duty.
+// encode returns the texts of an ack. If it has many entries, only the last text changes the watch.
 func (b *Book) encode(a ack, now time.Time) (texts []string) {
-	if a.onDuty != "" && b.onDuty != b.self {
-		a.replaced = b.onDuty
+	if a.onWatch != "" && b.onWatch != b.self {
+		a.replaced = b.onWatch
 	}
 	for len(a.entries) > maxEntries {
 		texts = append(texts, b.text(ack{sender: a.sender, entries: a.entries[:maxEntries]}, now))
@@ -75,7 +75,7 @@ func (b *Book) text(a ack, now time.Time) string {
 		entries[i] = fmt.Sprintf("%d,%d,%s", e.task, b.wakeups-e.position, next)
 	}
 	return fmt.Sprintf("%s:%08x:%s:%d:%s:%s:%s:%t:%s",
-		b.crew, b.random.Uint32(), last.token, b.wakeups-last.wakeups, a.sender, a.replaced, a.onDuty, a.promises, strings.Join(entries, " "))
+		b.crew, b.random.Uint32(), last.token, b.wakeups-last.wakeups, a.sender, a.replaced, a.onWatch, a.promises, strings.Join(entries, " "))
 }
 
 // decode returns an ack of this worker's crew, and records it as a mark.
@@ -92,7 +92,7 @@ func (b *Book) decode(text string, now time.Time) (a ack, ok bool) {
 	if i := slices.IndexFunc(b.marks, func(m mark) bool { return m.token == f[2] }); i >= 0 {
 		position = min(b.marks[i].wakeups+int64(after), b.wakeups)
 	}
-	a = ack{sender: f[4], replaced: f[5], onDuty: f[6], promises: f[7] == "true"}
+	a = ack{sender: f[4], replaced: f[5], onWatch: f[6], promises: f[7] == "true"}
 	for field := range strings.FieldsSeq(f[8]) {
 		e, ok := b.decodeEntry(field, position, now)
 		if !ok {

@@ -47,7 +47,7 @@ func (c *crew) wake(task string) {
 	}
 }
 
-// take returns the workers that take a task now. They do not settle it.
+// take returns the workers that take a task now. They do not close it.
 func (c *crew) take() (workers []int) {
 	for i, b := range c.books {
 		if i != c.hung && len(b.Take(c.now)) > 0 {
@@ -66,7 +66,7 @@ func (c *crew) sendAcks(i int, busy bool) {
 	}
 }
 
-// run lets the workers settle their tasks for some time, and returns those that have claimed, once for each claim.
+// run lets the workers close their tasks for some time, and returns those that have claimed, once for each claim.
 func (c *crew) run(d time.Duration) (claims []int) {
 	for end := c.now.Add(d); c.now.Before(end); c.now = c.now.Add(ms) {
 		for i, b := range c.books {
@@ -75,7 +75,7 @@ func (c *crew) run(d time.Duration) (claims []int) {
 			}
 			for _, task := range b.Take(c.now) {
 				claims = append(claims, i)
-				b.Settled(task, b.Position(), loop.Never, c.now)
+				b.Closed(task, b.Position(), loop.Never, c.now)
 			}
 			c.sendAcks(i, false)
 		}
@@ -130,7 +130,7 @@ func TestAnAckCoversNeitherALaterWakeUpNorAnotherTask(t *testing.T) {
 		first := c.take()[0]
 		position := c.books[first].Position()
 		c.wake(task)
-		c.books[first].Settled("a", position, loop.Never, c.now)
+		c.books[first].Closed("a", position, loop.Never, c.now)
 		c.sendAcks(first, false)
 		c.hung = first
 		require.Len(t, c.run(time.Second), 1, task)
@@ -144,7 +144,7 @@ func TestAWorkerThatHasMissedAcksClaimsForItself(t *testing.T) {
 	first := c.take()[0]
 	other := (first + 1) % 3
 	c.books[other].Reset()
-	c.books[first].Settled("a", c.books[first].Position(), loop.Never, c.now)
+	c.books[first].Closed("a", c.books[first].Position(), loop.Never, c.now)
 	c.sendAcks(first, false)
 	require.Equal(t, []int{other}, c.run(time.Second))
 }
@@ -198,7 +198,7 @@ func TestTheOthersClaimAnAnnouncedJobIfItsAnnouncerHangs(t *testing.T) {
 	c := newCrew(3)
 	c.wake("a")
 	first := c.take()[0]
-	c.books[first].Settled("a", c.books[first].Position(), c.now.Add(5*time.Second), c.now)
+	c.books[first].Closed("a", c.books[first].Position(), c.now.Add(5*time.Second), c.now)
 	c.sendAcks(first, false)
 	c.hung = first
 	require.Empty(t, c.run(5*time.Second))
@@ -241,7 +241,7 @@ func TestAnAckOfManyTasksFitsIntoNotifications(t *testing.T) {
 	}
 	now = now.Add(time.Second)
 	for _, task := range b.Take(now) {
-		b.Settled(task, 0, now.Add(59*time.Second), now)
+		b.Closed(task, 0, now.Add(59*time.Second), now)
 	}
 	texts := b.Acks(false, now)
 	require.Len(t, texts, 25)
@@ -256,7 +256,7 @@ func TestOtherTextsCoverNoWakeUp(t *testing.T) {
 	c := newCrew(2)
 	c.wake("a")
 	first := c.take()[0]
-	c.books[first].Settled("a", c.books[first].Position(), loop.Never, c.now)
+	c.books[first].Closed("a", c.books[first].Position(), loop.Never, c.now)
 	text := c.books[first].Acks(false, c.now)[0]
 	head := text[:strings.LastIndexByte(text, ':')+1]
 	for _, wrong := range []string{
