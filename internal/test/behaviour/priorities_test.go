@@ -166,6 +166,43 @@ func TestEachOfSeveralWorkersStartsHigherPrioritiesFirst(t *testing.T) {
 	}
 }
 
+// Guarantee 18: only the jobs that the worker has already claimed can start before them.
+func TestNewJobsWithAHigherPriorityOvertakeTheBacklogOfABusyWorker(t *testing.T) {
+	t.Parallel()
+	tasks := taskOptions{"mail": {LanePriorities: map[string]int{"urgent": 1}}, "reset": {Priority: 1}}
+	for _, name := range []string{"mail/urgent", "reset"} {
+		for _, producer := range []string{"Go", "SQL"} {
+			t.Run(name+"/"+producer, func(t *testing.T) {
+				t.Parallel()
+				r := harness.NewRig(t)
+				r.EnqueueMany("mail", 100, nil)
+				log := newStartLog()
+				open := make(chan struct{})
+				r.Start(workerOf(r, 1, tasks, func(ctx context.Context, job *rebase.Job) error {
+					log <- job
+					select {
+					case <-open:
+					case <-ctx.Done():
+					}
+					return nil
+				}))
+				running := log.take(t, 1)[0]
+				task, lane, _ := strings.Cut(name, "/")
+				if producer == "Go" {
+					r.EnqueueMany(task, 20, inLane(lane))
+				} else {
+					r.Exec(`select rebase.enqueue($1, lane => $2) from generate_series(1, 20)`, task, lane)
+				}
+				ahead := r.Count(`status = 'running' and id <= 100`) - 1
+				close(open)
+				next := log.take(t, 20+ahead)
+				require.Len(t, slices.DeleteFunc(slices.Clone(next), func(j *rebase.Job) bool { return j.ID <= 100 }), 20, "%v", streaks(next))
+				require.Equal(t, 1, r.Ends(running.ID, rebase.StatusSucceeded).Runs, "the running job was not interrupted")
+			})
+		}
+	}
+}
+
 // Guarantee 18.
 func TestAHighPriorityThatCannotUseASlotLeavesItToLowerOnes(t *testing.T) {
 	t.Parallel()
