@@ -3,7 +3,7 @@
 // After each step, the test waits until the queue is at rest, and checks these rules:
 //
 //  1. A job that may start while a slot is free starts without a fallback poll, a retry timer or a heartbeat.
-//  2. The lanes of a task take turns.
+//  2. Higher priorities start first, and the lanes of a task take turns if their priorities are equal.
 //  3. No slot of a schedule is missed.
 //  4. After RunOnce, no job is left that could run, including the jobs that its handlers have caused.
 //  5. Explain returns a true reason for each waiting job.

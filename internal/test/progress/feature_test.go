@@ -21,6 +21,7 @@ var features = []struct {
 	{"fleet", 100, fleet},
 	{"lanes", 70, lanes},
 	{"limits", 70, limits},
+	{"priorities", 50, priorities},
 	{"pauses", 40, pauses},
 	{"delays", 50, delays},
 	{"retries", 50, retries},

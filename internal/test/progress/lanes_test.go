@@ -1,7 +1,7 @@
 package progress
 
-// Lanes take turns. Each worker has its own order, and a claim can take several jobs of a lane. The rule therefore counts the
-// claims with which one worker serves one lane while another lane waits.
+// Lanes of equal priority take turns. Each worker has its own order, and a claim can take several jobs of a lane.
+// The rule therefore counts the claims with which one worker serves one lane while another lane waits.
 
 import (
 	"maps"
@@ -72,7 +72,8 @@ func (t turns) check(w *world, before, after *view) {
 	for l := range waiting {
 		for _, j := range served {
 			o := overtake{l, j.lane(), j.Worker}
-			if j.Task != l.task || slices.Contains(t[o], j.Fence) {
+			goesFirst := w.priority(j.lane()) > w.priority(l)
+			if j.Task != l.task || goesFirst || slices.Contains(t[o], j.Fence) {
 				continue
 			}
 			if t[o] = append(t[o], j.Fence); len(t[o]) > mostOvertakes {
