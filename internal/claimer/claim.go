@@ -32,11 +32,11 @@ func (k *Claimer) claim(c *planner.Claim) error {
 	if len(c.Probes) > 0 {
 		reads = append(reads, probe(v, &c.Reads))
 	}
-	if len(c.Peeks) > 0 {
-		reads = append(reads, peek(v, &c.Reads))
-	}
 	if len(c.Recent) > 0 {
 		reads = append(reads, recent(v, &c.Reads))
+	}
+	if len(c.Peeks) > 0 {
+		reads = append(reads, peek(v, &c.Reads))
 	}
 	if err := k.commit(batches, slices.Concat(first, claims, reads)); err != nil {
 		return err

@@ -100,14 +100,15 @@ func recent(v claimsql.Variant, r *planner.Reads) pg.Statement {
 // peek returns the statement for r.Peeks.
 func peek(v claimsql.Variant, r *planner.Reads) pg.Statement {
 	var ord int
-	var us *int64
+	var us, worked *int64
 	v.Replacements = false // a job that a replacement postpones is rare, and the poll after the peek leaves it out
 	st := v.Statement(claimsql.Peek, r.Peeks)
 	st.Rows = pg.Each(func() {
 		if d := pg.Microseconds(us); d >= 0 {
 			r.Found.DueIn(r.Peeks[ord-1], d)
 		}
-	}, &ord, &us)
+		r.Found.Worked = pg.Microseconds(worked)
+	}, &ord, &us, &worked)
 	return st
 }
 

@@ -55,9 +55,12 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 	p.pace.claimed(took, jobs >= r.jobs, jobs < r.jobs && !backlog && !untried)
 	if jobs > 0 {
 		p.named = nil
-		p.pace.foundJobs(p.sleep.Asleep(), took, now)
+		p.pace.foundJobs(p.sleep.Asleep(), took-c.Found.Worked, now)
 		p.sleep.FoundJobs()
 		p.rescues.foundJobs()
+	}
+	if p.pace.few {
+		p.sleep.KeepsUp(p.listening(), now)
 	}
 	p.afterClaim(r, jobs, more, now)
 }

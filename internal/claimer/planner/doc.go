@@ -34,7 +34,7 @@
 // it claims and polls, without giving up the locks. Package sleep keeps the phase:
 //
 //	phase      polls all tasks                     next phase
-//	awake      PollInterval, doubling to 30 s      drowsy, when it has no job to claim and LISTEN works
+//	awake      PollInterval, doubling to 30 s      drowsy, when LISTEN works and it has no job to claim, or 1 to 23 s after a burst
 //	drowsy                                         dozing, when Lock succeeds; otherwise awake
 //	dozing     now, then 50 ms, doubling to 30 s   sleeping, when such a poll shows that all transactions from before the locks have ended
 //	sleeping   every 30 s: the fallback poll

@@ -16,7 +16,7 @@ func (p *Planner) Notified(task string, now time.Time) {
 		return
 	}
 	p.byName[task].throttle.SlotMayBeFree()
-	if p.sleep.Notified(p.pace.quickest, now) {
+	if p.sleep.Notified(p.pace.commit, now) {
 		p.wakeUp()
 	}
 	p.alarm.Signal.Set()

@@ -139,6 +139,7 @@ func (p *Planner) waitForTimerOr(until, now time.Time) Wait {
 }
 
 func (p *Planner) wait(until time.Time) Wait {
+	p.order.Pause()
 	p.alarm.BeginWait()
 	return Wait{Until: until}
 }

@@ -60,6 +60,9 @@ func (p *Planner) open(t *task) {
 	if !t.open && !p.caughtUp { // during a backlog, no poll shows which kind of claims the task needs
 		p.search.ProbeNext()
 	}
+	if p.ranked && !p.counts(t) { // the task probably has a job, so lower priorities must not claim ahead in the same statement
+		t.turns.Lanes.Add("")
+	}
 	t.open = true
 	t.recheckAt = loop.Never
 	p.named = nil // the claim must also include this task

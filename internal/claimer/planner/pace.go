@@ -27,7 +27,7 @@ type pace struct {
 	sent       time.Time     // when the last claim was planned
 	found      time.Time     // when a claim last found a job
 	took       time.Duration // smoothed time of a claim
-	quickest   time.Duration // the time of the quickest of the recent claims that have found jobs; 0 before the first
+	commit     time.Duration // the shortest recent time of a claim's commit, with its round trip; 0 before the first
 	hurryUntil time.Time     // until then, no claim waits for more jobs
 	filled     bool          // the last claim has filled its room
 	few        bool          // the last claim found fewer jobs than it had room for, and left none
@@ -69,10 +69,11 @@ func (c *pace) claimed(took time.Duration, filled, few bool) {
 	c.few = few
 }
 
-// foundJobs adapts the gap to a claim that has found jobs.
-func (c *pace) foundJobs(asleep bool, took time.Duration, now time.Time) {
+// foundJobs adapts the gap to a claim that has found jobs. commit is an upper limit of the time of its commit.
+func (c *pace) foundJobs(asleep bool, commit time.Duration, now time.Time) {
 	// The estimate rises slowly: a busy server must not make the worker release its locks, and then claim all tasks.
-	c.quickest = min(took, cmp.Or(c.quickest+c.quickest/1000, took))
+	commit = max(commit, time.Microsecond)
+	c.commit = min(commit, cmp.Or(c.commit+c.commit/1000, commit))
 	switch {
 	case asleep || !c.streaming(now):
 		c.gap = shortGap

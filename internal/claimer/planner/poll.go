@@ -97,6 +97,7 @@ func (p *Planner) pollOf(tasks []*task, now time.Time) *Poll {
 		t.ReadBeginsLocked()
 		poll.Surveys = append(poll.Surveys, Survey{Task: t.Name, Unlaned: true})
 	}
+	p.order.Pause()
 	p.polls.began = now
 	p.rescues.pollBegins(timed && !p.resumed && !p.alarm.ClaimDue(now))
 	p.alarm.PollBegins()

@@ -201,3 +201,18 @@ func TestARejectedJobIsTriedAgainDuringTheBacklogOfAnotherTask(t *testing.T) {
 		f.delivers(claim, "b", "")
 	}
 }
+
+// A worker that finds jobs with each claim would otherwise claim all its tasks indefinitely.
+func TestAWorkerTriesToSleepAgainSomeTimeAfterABurst(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	for range 64 {
+		f.Notified("a", f.now)
+	}
+	next[planner.Unlock](f)
+	f.pass(990 * ms)
+	f.delivers(f.claim(), "a", "")
+	f.pass(10 * ms)
+	f.delivers(f.claim(), "a", "")
+	next[planner.Lock](f)
+}

@@ -108,6 +108,7 @@ type Findings struct {
 	After  map[string]string        // the lanes after which incomplete surveys continue
 	Missed map[string]bool          // Recent has not read all the jobs that it was asked for
 	Next   map[string]time.Duration // until the next job is due, if a poll or a peek has found one; zero if a peek has found a due job
+	Worked time.Duration            // how long a claim has taken on the server before its commit; zero without a peek
 	Oldest int64                    // the id of the oldest open transaction
 	Drawn  int64                    // the transaction id that a poll has drawn, or 0
 }

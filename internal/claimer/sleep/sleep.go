@@ -27,6 +27,10 @@ const (
 	shortestBurstGap = time.Millisecond
 	longestBurstGap  = 12 * time.Millisecond
 
+	// A worker cannot see the end of a burst while it finds jobs. So it falls asleep again after this multiple of the burst's time.
+	awakeFactor   = 30
+	shortestAwake = time.Second
+
 	// Wake-ups are frequent if this many arrive within this time.
 	frequentWakeups = 12
 	frequentWindow  = 240 * time.Millisecond
@@ -57,9 +61,10 @@ type State struct {
 	timed      bool      // a timer has made it due, and not the locks
 	busyUntil  time.Time // when a worker without a free slot releases its locks, or loop.Never
 
-	expectBy time.Time   // when a wake-up that must arrive counts as lost, or loop.Never
-	wakeups  []time.Time // the times of the last notifications, the oldest first
-	burst    bool        // a burst of notifications has ended the last sleep
+	expectBy   time.Time   // when a wake-up that must arrive counts as lost, or loop.Never
+	wakeups    []time.Time // the times of the last notifications, the oldest first
+	burst      bool        // a burst of notifications has ended the last sleep
+	awakeUntil time.Time   // when the worker tries to sleep again after that burst
 
 	firstInterval time.Duration // the worker's PollInterval
 	interval      time.Duration // until the next poll of a worker that holds no locks
@@ -209,6 +214,7 @@ func (s *State) Notified(commit time.Duration, now time.Time) (burst bool) {
 	if len(s.wakeups) < burstWakeups || now.Sub(s.wakeups[0]) >= burstWakeups*gap {
 		return false
 	}
+	s.awakeUntil = now.Add(max(awakeFactor*now.Sub(s.wakeups[0]), shortestAwake))
 	s.wakeups = s.wakeups[:0]
 	s.burst = true
 	return true
@@ -240,3 +246,11 @@ func (s *State) TakeMissedWakeup(now time.Time) bool {
 
 // AfterBurst reports whether a burst has woken the worker, and it has not slept since.
 func (s *State) AfterBurst() bool { return s.burst }
+
+// KeepsUp records that a claim has left no job. A worker whose time after a burst is over then falls asleep.
+func (s *State) KeepsUp(listening bool, now time.Time) {
+	if s.phase == awake && listening && s.burst && !now.Before(s.awakeUntil) {
+		s.awakeUntil = now.Add(shortestAwake) // in case it does not get the locks
+		s.phase = drowsy
+	}
+}

@@ -122,6 +122,9 @@ func (o *Order) Claimed(d Division, full bool) {
 	}
 }
 
+// Pause records that no claim follows immediately. The next one is for all priorities again.
+func (o *Order) Pause() { o.exhausted = nil }
+
 // IsolatedBatch returns the batch for one isolated job of the task.
 func IsolatedBatch(t *Task) *Batch {
 	part := Part{Request: Request{Task: t, Want: 1}, Queued: t.Lanes.Len()}
