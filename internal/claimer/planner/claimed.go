@@ -55,7 +55,7 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 	p.pace.claimed(took, jobs >= r.jobs, jobs < r.jobs && !backlog && !untried)
 	if jobs > 0 {
 		p.named = nil
-		p.pace.foundJobs(p.sleep.Asleep(), took-c.Found.Worked, now)
+		p.pace.foundJobs(p.sleep.Asleep(), p.Worker.Fleet(), took-c.Found.Worked, now)
 		p.sleep.FoundJobs()
 		p.rescues.foundJobs()
 	}
@@ -149,7 +149,8 @@ func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 		p.alarm.ClaimNow()
 	case r.named:
 		p.idleWhileBlocked(r, now)
-	case p.sleep.AfterBurst() && p.pace.streaming(now) && p.listening():
+	case p.sleep.BurstLasts(p.pace.found, now) && p.listening():
+		p.pace.widenGap(p.Worker.Fleet())
 		p.alarm.ClaimBy(now.Add(p.pace.gap))
 	default:
 		p.alarm.PollNow()

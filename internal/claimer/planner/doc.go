@@ -25,7 +25,7 @@
 //
 // A Claim, Search or Poll that fails goes to Failed, which makes a claim of all tasks due.
 //
-// A claim that has found fewer jobs than it had room for is followed by a gap: the next claim begins 2 to 16 ms after it (pace.go).
+// A claim that has found fewer jobs than it had room for is followed by a gap: the next claim begins 2 to 40 ms after it (pace.go).
 // There is no gap for jobs that the worker itself has made due, and none when a limit ends.
 //
 // # When a worker sleeps
@@ -67,7 +67,7 @@
 //	a claim leaves lanes or priorities that may have jobs           a claim
 //	a claim fills its room of two or more jobs                      a claim
 //	any other claim that finds jobs                                 awake: a claim; asleep: a poll
-//	a claim finds no job                                            a poll; after a burst, claims until none has found a job for 20 ms
+//	a claim finds no job                                            a poll; after a burst, claims until none has found a job for 250 ms
 //	a poll finds due jobs                                           a claim of the tasks that it names
 //	that claim finds no job, because the jobs are blocked           idle, and these tasks are tried again after 50 ms to 1 s
 //	a poll finds no due job                                         idle

@@ -57,7 +57,7 @@ func TestTheNextJobOfASeriesIsClaimedWithoutAGap(t *testing.T) {
 	round.Succeeded = 1
 	f.d.Confirm(round)
 	f.delivers(f.claim(), "a", "x")
-	require.Equal(t, 3*ms, f.waits())
+	require.Equal(t, 2500*time.Microsecond, f.waits())
 
 	f.d.Wake("a") // the worker has released a parent
 	f.claim()

@@ -12,13 +12,15 @@ const (
 	refillGap = 5 * time.Millisecond
 	// fairRefillGap is the same for a worker with several tasks: a single job of one task must not wait long for those of another.
 	fairRefillGap = 2 * time.Millisecond
-	// shortGap is the time between claims that find few jobs. While they keep finding some, it grows to longGap.
-	shortGap = 2 * time.Millisecond
-	longGap  = 10 * time.Millisecond
+	// shortGap is the time between claims that find few jobs. While they keep finding some, it grows to longGap for each
+	// worker of the fleet, because each of these claims includes all tasks.
+	shortGap   = 2 * time.Millisecond
+	longGap    = 10 * time.Millisecond
+	longestGap = 40 * time.Millisecond
 	// sleepingGap is that time in a sleeping worker while wake-ups are frequent. Its claims are so small that their number determines
 	// their cost.
 	sleepingGap = 16 * time.Millisecond
-	// streamGap is the time without a job after which a stream of jobs has ended.
+	// streamGap is the time without a job after which a stream of jobs has ended, unless claims are further apart.
 	streamGap = 20 * time.Millisecond
 )
 
@@ -57,7 +59,7 @@ func (c *pace) refillAt(tasks int) time.Time {
 }
 
 // streaming reports whether a claim has found a job a moment ago.
-func (c *pace) streaming(now time.Time) bool { return now.Sub(c.found) < streamGap }
+func (c *pace) streaming(now time.Time) bool { return now.Sub(c.found) < max(streamGap, 3*c.gap) }
 
 func (c *pace) hurry(until time.Time) { c.hurryUntil = until }
 
@@ -70,7 +72,7 @@ func (c *pace) claimed(took time.Duration, filled, few bool) {
 }
 
 // foundJobs adapts the gap to a claim that has found jobs. commit is an upper limit of the time of its commit.
-func (c *pace) foundJobs(asleep bool, commit time.Duration, now time.Time) {
+func (c *pace) foundJobs(asleep bool, fleet int, commit time.Duration, now time.Time) {
 	// The estimate rises slowly: a busy server must not make the worker release its locks, and then claim all tasks.
 	commit = max(commit, time.Microsecond)
 	c.commit = min(commit, cmp.Or(c.commit+c.commit/1000, commit))
@@ -78,9 +80,13 @@ func (c *pace) foundJobs(asleep bool, commit time.Duration, now time.Time) {
 	case asleep || !c.streaming(now):
 		c.gap = shortGap
 	case c.few:
-		c.gap = min(c.gap+shortGap/2, longGap)
+		c.widenGap(fleet)
 	}
 	c.found = now
+}
+
+func (c *pace) widenGap(fleet int) {
+	c.gap = min(c.gap+c.gap/4, longGap*time.Duration(max(fleet, 1)), longestGap)
 }
 
 // jobsAreDue lets the next claim follow without a gap.

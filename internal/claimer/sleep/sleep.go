@@ -27,6 +27,9 @@ const (
 	shortestBurstGap = time.Millisecond
 	longestBurstGap  = 12 * time.Millisecond
 
+	// burstPause is the time without a job after which a burst is over. It is long, because other workers may take the jobs, and one
+	// worker that sleeps makes all enqueues notify again.
+	burstPause = 250 * time.Millisecond
 	// A worker cannot see the end of a burst while it finds jobs. So it falls asleep again after this multiple of the burst's time.
 	awakeFactor   = 30
 	shortestAwake = time.Second
@@ -64,6 +67,7 @@ type State struct {
 	expectBy   time.Time   // when a wake-up that must arrive counts as lost, or loop.Never
 	wakeups    []time.Time // the times of the last notifications, the oldest first
 	burst      bool        // a burst of notifications has ended the last sleep
+	burstAt    time.Time   // when that burst was complete
 	awakeUntil time.Time   // when the worker tries to sleep again after that burst
 
 	firstInterval time.Duration // the worker's PollInterval
@@ -217,6 +221,7 @@ func (s *State) Notified(commit time.Duration, now time.Time) (burst bool) {
 	s.awakeUntil = now.Add(max(awakeFactor*now.Sub(s.wakeups[0]), shortestAwake))
 	s.wakeups = s.wakeups[:0]
 	s.burst = true
+	s.burstAt = now
 	return true
 }
 
@@ -244,8 +249,10 @@ func (s *State) TakeMissedWakeup(now time.Time) bool {
 	return true
 }
 
-// AfterBurst reports whether a burst has woken the worker, and it has not slept since.
-func (s *State) AfterBurst() bool { return s.burst }
+// BurstLasts reports whether a burst has woken the worker, and may not be over. found is the time at which it last found a job.
+func (s *State) BurstLasts(found, now time.Time) bool {
+	return s.burst && now.Sub(loop.Max(found, s.burstAt)) < burstPause
+}
 
 // KeepsUp records that a claim has left no job. A worker whose time after a burst is over then falls asleep.
 func (s *State) KeepsUp(listening bool, now time.Time) {

@@ -53,7 +53,7 @@ func (b *Batch) idle() bool {
 // chooseLanes chooses the lanes of each part. Each part gets at least one.
 func (b *Batch) chooseLanes() {
 	spare := spareLanes
-	if b.Counted {
+	if b.Counted && b.Parts[0].LastStop != stop.NoJob {
 		spare = min(spare, 2*b.Wanted)
 	}
 	left := b.Wanted + spare
@@ -118,18 +118,6 @@ func (p *Part) Move(reason stop.Reason, throttled func(lane string) bool) {
 			p.Task.Lanes.AddServed(lane)
 		}
 	}
-}
-
-// leftJobs reports whether one of the batch's lanes has delivered its whole share, and is still queued.
-func (b *Batch) leftJobs() bool {
-	for _, p := range b.Parts {
-		for lane := range p.Taken {
-			if p.Task.Lanes.Has(lane) {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // HasMore reports after Move whether the lane may have more due jobs.

@@ -17,8 +17,12 @@ import (
 const (
 	// maxCounted is the number of counted batches in a claim. With more, each would bring too few jobs for its cost.
 	maxCounted = 4
+	// maxUnfilled is the number of claims with unused room after which lower priorities get it in any case. Searches can keep finding lanes
+	// whose jobs are blocked.
+	maxUnfilled = 16
 	// spareLanes is the number of lanes that a batch names in addition to those it has room for: other workers may have emptied some.
-	// A counted batch reads the limits of each lane that it names, under its task's lock, so it has at most twice its room of them.
+	// A counted batch reads the limits of each lane that it names, under its task's lock, so it has only twice its room of them,
+	// unless they were too few at its last claim.
 	spareLanes = 100
 )
 
@@ -43,6 +47,7 @@ type Order struct {
 	served    int64 // tasks that claims have reached
 	isolated  int   // claims of isolated jobs
 	exhausted *int  // this priority and higher ones had no more jobs at the last claim; nil if the next claim is for all
+	unfilled  int   // consecutive claims that have left out lower priorities, and have not filled their room
 }
 
 // Served moves a task to the end.
@@ -76,9 +81,9 @@ type Room struct {
 // A Division contains the batches of a claim.
 type Division struct {
 	Batches  []*Batch
-	Jobs     int  // the maximum number of jobs
-	Outranks bool // lower priorities were left out, so another claim must follow
-	lowest   int  // the lowest priority that was not left out
+	Jobs     int     // the maximum number of jobs
+	Outranks bool    // lower priorities were left out, so another claim must follow
+	tiers    []*tier // that were not left out, if others were; the lowest priority last
 }
 
 // Divide divides a room. The requests must be in the order of their turns.
@@ -92,7 +97,9 @@ func (o *Order) Divide(requests []Request, room Room) (d Division) {
 	served := highest(parts)
 	if served < len(parts) {
 		d.Outranks = true
-		d.lowest = parts[served-1].tier.priority
+		for _, p := range parts[:served] {
+			d.tiers = append(d.tiers, p.tier)
+		}
 	}
 	groups := group(parts[:served])
 	left := room.Jobs
@@ -117,8 +124,16 @@ func (o *Order) Divide(requests []Request, room Room) (d Division) {
 // Claimed records the result of a division whose parts have been moved. full reports that the claim has filled its room.
 func (o *Order) Claimed(d Division, full bool) {
 	o.exhausted = nil
-	if d.Outranks && !full && !slices.ContainsFunc(d.Batches, (*Batch).leftJobs) {
-		o.exhausted = &d.lowest
+	if full || !d.Outranks {
+		o.unfilled = 0
+		return
+	}
+	o.unfilled++
+	// A tier that the claim has not reached still has its lanes, or its guess.
+	mayHaveJobs := func(t *tier) bool { return len(t.member) > 0 }
+	if o.unfilled >= maxUnfilled || !slices.ContainsFunc(d.tiers, mayHaveJobs) {
+		o.exhausted = &d.tiers[len(d.tiers)-1].priority
+		o.unfilled = 0
 	}
 }
 
