@@ -51,7 +51,7 @@ type Config struct {
 	Limits     func() bool                                   // reports whether the schema has limits that change at run time
 	Seen       func()                                        // called when an enqueue with Replace may wait for a job of this worker
 	NextExpiry func(time.Time)                               // receives the time at which the next lease ends
-	Refused    func(int64, error)                            // called when the database rejects the result of a job
+	Rejected   func(int64, error)                            // called when the database rejects the result of a job
 	Lost       func(error)                                   // called when the connection has broken
 }
 

@@ -166,7 +166,7 @@ func (r *Recorder) unwritten(round *dispatch.Round, n int, err error) error {
 	}
 	if a := r.d.PutBack(round, lost); a != nil {
 		r.Log.Error("rebase: recording a result failed; retrying", "job_id", a.ID, "task", a.Task, "error", err, "worker", r.Worker)
-		r.Refused(a.ID, err)
+		r.Rejected(a.ID, err)
 	}
 	if pg.IsRejected(err) {
 		return nil // the next attempt is planned
