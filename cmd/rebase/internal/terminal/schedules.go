@@ -3,6 +3,7 @@ package terminal
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -48,15 +49,16 @@ func slotsOf(s *rebase.ScheduleState) string {
 	if s.Every == 0 {
 		return Clean(s.Cron)
 	}
-	text := "every "
+	var text strings.Builder
+	text.WriteString("every ")
 	left := s.Every
 	for _, name := range []string{"d", "h", "min", "s"} {
 		if n := left / periods[name]; n > 0 {
-			text += fmt.Sprintf("%d%c", n, name[0])
-			left = left % periods[name]
+			fmt.Fprintf(&text, "%d%c", n, name[0])
+			left %= periods[name]
 		}
 	}
-	return text
+	return text.String()
 }
 
 func zoneOf(s *rebase.ScheduleState) string {
