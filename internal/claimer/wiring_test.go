@@ -44,6 +44,7 @@ func TestNothingIsClaimedWhileNoLeaseCanBeRenewed(t *testing.T) {
 	run.Reach.Claims.Report(time.Now(), nil)
 	require.False(t, claims())
 	run.Reach.Results.Report(time.Now(), nil)
+	require.False(t, run.Dispatcher.Alarm.Waits(), "the end of the outage ends the claimer's wait")
 	require.True(t, claims())
 }
 

@@ -37,7 +37,11 @@ func (a *Alarm) bringForward(at *time.Time, t time.Time) {
 }
 
 // Wake makes a claim for all tasks due now.
-func (a *Alarm) Wake() { a.WakeBy(time.Time{}) }
+// It sets the signal even if such a claim was already due, because the claimer may have been unable to send it.
+func (a *Alarm) Wake() {
+	a.wakeAt = time.Time{}
+	a.Signal.Set()
+}
 
 // WakeBy makes a claim for all tasks due at t at the latest.
 func (a *Alarm) WakeBy(t time.Time) { a.bringForward(&a.wakeAt, t) }
