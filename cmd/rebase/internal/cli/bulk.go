@@ -151,6 +151,11 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 	}
 	parked := b.restrict(s)
 	f, err := b.find(ctx, s, flags.Limit, a.yes && !a.dryRun)
+	ends := b.name == "cancel" || b.name == "delete"
+	cutOff := flags.Limit > 0 && len(f.ids) == flags.Limit
+	if err == nil && ends && f.linked && cutOff {
+		s, f, err = b.firstToEnd(ctx, s, f)
+	}
 	resumable := s.Last != nil && s.Filter.Family == 0 && database.TooLong(err)
 	switch {
 	case err != nil && !resumable:
@@ -195,6 +200,33 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 	}
 	fmt.Fprintf(a.Out, "%s %s of %s\n", b.done, terminal.Number(n), terminal.Plural(total, b.noun))
 	return err
+}
+
+// firstToEnd replaces linked jobs that a limit has cut off by as many of those that must end first, and returns their search. The end of
+// the first jobs of a sequence would start the others.
+func (b *bulk) firstToEnd(ctx context.Context, s *search, first *found) (*search, *found, error) {
+	ids := first.ids
+	for !s.Done() {
+		place := s.Filter.Cursor
+		rest, err := b.find(ctx, s, 0, true)
+		advanced := database.TooLong(err) && s.Filter.Cursor != place
+		if err != nil && !advanced {
+			return s, new(found), err
+		}
+		ids = append(ids, rest.ids...)
+	}
+	ids, err := s.DB.SortForEnding(ctx, ids)
+	if err != nil {
+		return s, new(found), err
+	}
+	chosen, err := newSearch(ctx, s.DB, s.flags)
+	if err != nil {
+		return s, new(found), err
+	}
+	b.restrict(chosen)
+	chosen.Filter.IDs = ids[:min(len(ids), s.flags.Limit)]
+	f, err := b.find(ctx, chosen, 0, true)
+	return chosen, f, err
 }
 
 // restrict adds the conditions of the command to the search. Without a limit in time, the search might not end, because new jobs
