@@ -63,7 +63,7 @@ func (k *Claimer) Rescues() int {
 }
 
 // Statements are the statements of this package for the newest schema, by their names, for tests of their plans.
-var Statements = StatementsFor(&schema.Features{Replacements: true, Limits: true, Details: true, Conditions: true, DueIndex: true, LaneRates: true})
+var Statements = StatementsFor(&schema.Features{Replacements: true, Limits: true, Details: true, Conditions: true, DueIndex: true, LaneRates: true, Floors: true})
 
 // StatementsFor returns the statements that a worker sends to a schema with these features.
 func StatementsFor(f *schema.Features) map[string]string {

@@ -96,7 +96,7 @@ order by n.count desc, n.kind, n.node`, from, until)
 // pg_stat_statements replaces them by parameters.
 var marks = []struct{ text, name string }{
 	{"select n.lane from walk w", "claim of a reaped job"},
-	{"insert into rebase.claims (token, locked_until, lease, worker, ids)\n  select $1::bigint", "claim"},
+	{"$2::text, array_agg(c.id)", "claim"},
 	{"coalesce(j.started_at, now()", "results"},
 	{"delete from rebase.claims", "claims that are over"},
 	{"select pg_catalog.set_config(", "settings"},

@@ -57,7 +57,7 @@ var proofs = []planted{
 		{"internal/recorder/succeed.go", "-j.fence", "-abs(j.fence)"},
 	}, "", "", []string{"rows"}},
 	{"sleep", "a worker sleeps on although an open transaction has already checked for sleepers", []swap{
-		{"internal/claimer/poll.go", "min(now.Sub(k.sleep.since)+rampFirst, longestPoll)", "longestPoll"},
+		{"internal/claimer/sleep/sleep.go", "min(now.Sub(s.since)+firstStragglerPoll, LongestPoll)", "LongestPoll"},
 	}, "", "", []string{"wakes"}},
 	{"notify", "no worker is notified of a new job", nil, "notify", "", []string{"wakes"}},
 	{"key", "the unique index of keys is not one", nil, "key", "", []string{"keys"}},
