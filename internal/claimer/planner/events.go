@@ -16,7 +16,7 @@ func (p *Planner) Notified(task string, now time.Time) {
 		return
 	}
 	p.byName[task].throttle.SlotMayBeFree()
-	if p.sleep.Notified(p.pace.commit, now) {
+	if p.sleep.Notified(p.pace.commitTime(), now) {
 		p.wakeUp()
 	}
 	p.alarm.Signal.Set()

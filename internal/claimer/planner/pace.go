@@ -20,6 +20,8 @@ const (
 	// sleepingGap is that time in a sleeping worker while wake-ups are frequent. Its claims are so small that their number determines
 	// their cost.
 	sleepingGap = 16 * time.Millisecond
+	// trustedCommits is the number of claims from which the quickest one shows the time of a commit.
+	trustedCommits = 16
 	// streamGap is the time without a job after which a stream of jobs has ended, unless claims are further apart.
 	streamGap = 20 * time.Millisecond
 )
@@ -30,6 +32,7 @@ type pace struct {
 	found      time.Time     // when a claim last found a job
 	took       time.Duration // smoothed time of a claim
 	commit     time.Duration // the shortest recent time of a claim's commit, with its round trip; 0 before the first
+	commits    int           // claims that have found jobs
 	hurryUntil time.Time     // until then, no claim waits for more jobs
 	filled     bool          // the last claim has filled its room
 	few        bool          // the last claim found fewer jobs than it had room for, and left none
@@ -74,6 +77,7 @@ func (c *pace) claimed(took time.Duration, filled, few bool) {
 // foundJobs adapts the gap to a claim that has found jobs. commit is an upper limit of the time of its commit.
 func (c *pace) foundJobs(asleep bool, fleet int, commit time.Duration, now time.Time) {
 	// The estimate rises slowly: a busy server must not make the worker release its locks, and then claim all tasks.
+	c.commits++
 	commit = max(commit, time.Microsecond)
 	c.commit = min(commit, cmp.Or(c.commit+c.commit/1000, commit))
 	switch {
@@ -83,6 +87,14 @@ func (c *pace) foundJobs(asleep bool, fleet int, commit time.Duration, now time.
 		c.widenGap(fleet)
 	}
 	c.found = now
+}
+
+// commitTime returns an upper limit of the time of a commit, or 0 while it is unknown. The first claims also prepare their statements.
+func (c *pace) commitTime() time.Duration {
+	if c.commits < trustedCommits {
+		return 0
+	}
+	return c.commit
 }
 
 func (c *pace) widenGap(fleet int) {

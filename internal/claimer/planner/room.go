@@ -57,7 +57,7 @@ func (p *Planner) room(now time.Time) *Room {
 		}
 		ahead := 0
 		outranked := t.turns.Lanes.Priority() < urgent
-		if claimsAhead && !outranked {
+		if claimsAhead {
 			ahead = p.ahead(t)
 		}
 		if ahead > 0 {
@@ -68,7 +68,7 @@ func (p *Planner) room(now time.Time) *Room {
 		allAhead += ahead
 		want := t.RoomLocked() + ahead
 		t.Skipped = want <= 0
-		if outranked { // a job that is claimed ahead would take the next slot
+		if outranked { // its room for jobs ahead goes to the higher priority, which so need not wait until the buffer is empty
 			want = min(want, max(r.free, 0))
 			r.outranked = r.outranked || want == 0
 		}
@@ -78,6 +78,10 @@ func (p *Planner) room(now time.Time) *Room {
 	}
 	r.jobs = min(r.free+min(allAhead, p.aheadCap()+allLeaving), p.Worker.Bound(MaxRoom))
 	if r.jobs <= 0 || len(r.tasks) == 0 {
+		return nil
+	}
+	hasJobs := func(t *task) bool { return t.turns.Lanes.Len() > 0 && !t.throttled() }
+	if r.outranked && !slices.ContainsFunc(r.tasks, hasJobs) { // the higher priority has no room either
 		return nil
 	}
 	r.isolated = p.nextIsolated(r)

@@ -1,6 +1,7 @@
 package planner_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -77,4 +78,14 @@ func TestResultsThatCannotBeWrittenStopClaims(t *testing.T) {
 	require.True(t, f.d.Alarm.AwaitsRoom())
 	dispatch.SetLoad(f.d, planner.MaxUnsaved-1, 0)
 	f.claim()
+}
+
+func TestAHigherPriorityIsClaimedWhileLowerJobsAreBuffered(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "a", Mean: ms}, &dispatch.Task{Name: "b", Priority: 1})
+	f.pollsNothing()
+	low := slices.Repeat([]dispatch.Attempt{{Task: "a"}}, 10)
+	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: low})
+	f.d.Wake("b")
+	require.Equal(t, []string{"b"}, tasksOf(f.claim()))
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/claimer/rejected"
+	"github.com/rebasejobs/rebase/internal/dispatch"
 )
 
 // 2,883 polls a day, not 43,200.
@@ -123,17 +124,23 @@ func TestAWorkerReleasesItsLocksAfterABurstAndClaims(t *testing.T) {
 // Transactions that notify commit one after the other, so a slow disk limits their rate.
 func TestSlowCommitsMakeABurstOfFewerWakeUps(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t).doze()
-	f.pass(sec)
-	f.Notified("a", f.now)
-	claim := f.claim()
-	f.pass(5 * ms)
-	f.delivers(claim, "a", "")
-	for range 64 {
-		f.pass(5 * ms)
-		f.Notified("a", f.now)
+	for claims, burst := range map[int]bool{1: false, 16: true} { // a single claim is slow because it is the first
+		f := newFixture(t).doze()
+		for i := range claims {
+			f.pass(sec)
+			f.Notified("a", f.now)
+			claim := f.claim()
+			f.pass(5 * ms)
+			f.delivers(claim, "a", "")
+			f.d.Finish(f.started[i], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+		}
+		for range 64 {
+			f.pass(5 * ms)
+			f.Notified("a", f.now)
+		}
+		locked, _, _ := f.Sleeping(f.now)
+		require.Equal(t, !burst, locked, "after %d claims", claims)
 	}
-	next[planner.Unlock](f)
 }
 
 func TestAWorkerWithoutAFreeSlotReleasesItsLocksAfterHalfASecond(t *testing.T) {

@@ -214,7 +214,7 @@ func (s *State) Notified(commit time.Duration, now time.Time) (burst bool) {
 	if len(s.wakeups) > burstWakeups {
 		s.wakeups = slices.Delete(s.wakeups, 0, 1)
 	}
-	gap := min(max(commit+commit/2, shortestBurstGap), longestBurstGap)
+	gap := min(max(commit+commit/4, shortestBurstGap), longestBurstGap)
 	if len(s.wakeups) < burstWakeups || now.Sub(s.wakeups[0]) >= burstWakeups*gap {
 		return false
 	}
