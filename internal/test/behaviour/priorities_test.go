@@ -169,8 +169,11 @@ func TestEachOfSeveralWorkersStartsHigherPrioritiesFirst(t *testing.T) {
 // Guarantee 18: only the jobs that the worker has already claimed can start before them.
 func TestNewJobsWithAHigherPriorityOvertakeTheBacklogOfABusyWorker(t *testing.T) {
 	t.Parallel()
-	tasks := taskOptions{"mail": {LanePriorities: map[string]int{"urgent": 1}}, "reset": {Priority: 1}}
-	for _, name := range []string{"mail/urgent", "reset"} {
+	for name, tasks := range map[string]taskOptions{
+		"mail/urgent": {"mail": {LanePriorities: map[string]int{"urgent": 1}}},
+		// The claim that finds the first job of another task can also take mails ahead. A limit for lanes prevents that.
+		"reset": {"mail": {LaneConcurrency: 1000}, "reset": {Priority: 1}},
+	} {
 		for _, producer := range []string{"Go", "SQL"} {
 			t.Run(name+"/"+producer, func(t *testing.T) {
 				t.Parallel()
