@@ -51,6 +51,7 @@ func TestClaimsThatTakeTooLongGetSmaller(t *testing.T) {
 
 // The same where it is the server that ends them, by statement_timeout.
 func TestClaimsThatTheServerEndsGetSmaller(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.EnqueueMany("x", 100, nil)

@@ -29,6 +29,7 @@ func punctual(r *harness.Rig, id int64) {
 
 // From elsewhere, to a sleeper, by a delay and by a time; a later one first.
 func TestADelayedJobStartsWhenItIsDue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Sleeper(nil, "a")

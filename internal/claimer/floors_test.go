@@ -154,6 +154,7 @@ func TestAHeadLookFindsWhatLiesBelowTheFloor(t *testing.T) {
 // Under a held snapshot a worker gets a floor by itself, and a job that comes in
 // below it while a long stream keeps every claim full runs long before the stream ends.
 func TestAStragglerBelowTheFloorOfABusyLaneRunsWithinABound(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	holdSnapshot(t, pool)

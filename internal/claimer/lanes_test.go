@@ -45,6 +45,7 @@ func TestAThousandLanesOfOneJobEachAreDrained(t *testing.T) {
 
 // A job that comes in a lane of its own doesn't wait behind the hundreds of another.
 func TestALaneOfManyDoesNotDelayALaneOfOne(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	harness.EnqueueMany(t, pool, "laned", 300, &rebase.EnqueueOptions{Lane: "many"})
@@ -69,6 +70,7 @@ func TestALaneOfManyDoesNotDelayALaneOfOne(t *testing.T) {
 // This also holds when the worker knows that jobs are quick, and takes many at the same time:
 // from each lane that it sees for the first time, it takes no more jobs than it has free slots.
 func TestAFirstLookAtLanesTakesALittleOfEach(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	lanes := make(chan string, 1000)
@@ -128,6 +130,7 @@ func TestLanesShareTheSlots(t *testing.T) {
 // With LaneConcurrency 2 no lane ever has three jobs running, over two workers; every
 // lane gets its two; and jobs without a lane aren't limited.
 func TestLaneConcurrencyHoldsAcrossWorkers(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	var mu sync.Mutex

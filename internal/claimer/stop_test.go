@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func inLane(name string) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Lane: name} }
@@ -40,6 +41,7 @@ func TestLanesTakeTurnsUnderALimit(t *testing.T) {
 }
 
 func TestTheEndOfAJobRefillsTheSlotOfALimit(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, lane := range []string{"", "a"} {
 		r := harness.NewRig(t)
