@@ -48,7 +48,7 @@ func (p *Planner) searchOrClaim(r *Room, now time.Time) Step {
 	backlog := !p.pace.few && !p.sleep.Asleep()
 	c := search.Claim{Resumed: r.resumed, Competes: backlog || p.ranked}
 	for _, t := range r.tasks {
-		if !r.named && p.searches(t) {
+		if !r.named && p.searchesFor(t, r) {
 			c.Tasks = append(c.Tasks, &t.search)
 		}
 	}
@@ -57,6 +57,16 @@ func (p *Planner) searchOrClaim(r *Room, now time.Time) Step {
 		return &Search{Reads: p.readsOf(plan), room: r}
 	}
 	return p.probingClaim(r, p.readsOf(plan), now)
+}
+
+// searchesFor reports whether a claim needs a search for the task. If priorities compete, even a task without known lanes needs one: a
+// lower priority would get the slot before a probe has found the task's first lane.
+func (p *Planner) searchesFor(t *task, r *Room) bool {
+	competes := len(r.tasks) > 1 || len(t.LanePriorities) > 0
+	if p.ranked && competes {
+		return !t.throttled()
+	}
+	return p.searches(t)
 }
 
 // readsOf returns the statements of a plan. A task without limits needs no search for its jobs without a lane, because each claim

@@ -78,6 +78,9 @@ func (m *priorityModel) competes(w *world, v *view, h *job, name string) bool {
 	if o == nil || m.metered[h.Task] || o.Rate.Jobs+o.LaneRate.Jobs > 0 {
 		return false
 	}
+	if h.RunAt.Year() == 9999 { // a worker without a free slot finds the nudge only with its next claim
+		return false
+	}
 	running := v.count(func(j *job) bool { return j.started && j.Worker == name && j.Task == h.Task })
 	if o.Concurrency > 0 && running >= o.Concurrency {
 		return false
