@@ -28,7 +28,7 @@ func TestDeliveriesHaveThePrioritiesOfTheOptions(t *testing.T) {
 	}
 	d := r.dispatcher(webhook.Static(map[string]webhook.Endpoint{"analytics": endpoint, "payments": endpoint}), opts)
 	clear(opts.LanePriorities) // New has copied the map
-	for range 6 {
+	for range 4 { // with more, unrecorded results could fill the slots of a lane, and a lower priority would rightly start
 		for _, id := range []string{"analytics", "payments"} {
 			_, err := d.Send(t.Context(), nil, webhook.Delivery{Endpoint: id, Event: "order.paid", Body: []byte(paid)})
 			require.NoError(t, err)
@@ -44,7 +44,7 @@ func TestDeliveriesHaveThePrioritiesOfTheOptions(t *testing.T) {
 	}, nil)
 	n, err := w.RunOnce(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 18, n)
+	require.Equal(t, 12, n)
 	require.Equal(t, []string{"payments", "mail", "analytics"}, slices.Compact(order))
 }
 
