@@ -28,7 +28,7 @@ func TestDeliveriesHaveThePrioritiesOfTheOptions(t *testing.T) {
 	}
 	d := r.dispatcher(webhook.Static(map[string]webhook.Endpoint{"analytics": endpoint, "payments": endpoint}), opts)
 	clear(opts.LanePriorities) // New has copied the map
-	for range 4 { // with more, unrecorded results could fill the slots of a lane, and a lower priority would rightly start
+	for range 4 {              // with more, unrecorded results could fill the slots of a lane, and a lower priority would rightly start
 		for _, id := range []string{"analytics", "payments"} {
 			_, err := d.Send(t.Context(), nil, webhook.Delivery{Endpoint: id, Event: "order.paid", Body: []byte(paid)})
 			require.NoError(t, err)
