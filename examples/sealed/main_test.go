@@ -21,8 +21,9 @@ func TestTheDatabaseContainsNoPersonalData(t *testing.T) {
 	require.NoError(t, run(ctx, pgtest.URL(t, pool), &out, pgtest.Logger(t)))
 	require.Contains(t, out.String(), "a letter to Ada, 12 St James's Square\n")
 	require.Contains(t, out.String(), "a letter to Grace, Arlington\n")
+	// Base64 has no quotes or spaces inside, so random ciphertext cannot match.
 	var readable int
-	require.NoError(t, pool.QueryRow(ctx, `select count(*) from rebase.jobs where payload::text ~ 'Ada|Grace|James'`).Scan(&readable))
+	require.NoError(t, pool.QueryRow(ctx, `select count(*) from rebase.jobs where payload::text ~ '"Ada"|"Grace"|St James'`).Scan(&readable))
 	require.Zero(t, readable)
 	keys.ByName = nil
 	require.ErrorContains(t, new(Sealed[Letter]).UnmarshalJSON([]byte(`{"key": "2026", "data": ""}`)), `the key "2026" is unknown`)
