@@ -93,6 +93,9 @@ func (p *Planner) applyBatch(b *turns.Batch, now time.Time) {
 		t.throttle.Stopped(reason, b.Reply.Tokens, now)
 		p.checkResumedLanes(t, part, now)
 		p.rescues.claimed(t, jobs)
+		if jobs > 0 && p.sleep.Sound() && !t.resumed {
+			t.silence.foundJobs()
+		}
 	}
 }
 

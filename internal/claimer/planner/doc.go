@@ -56,6 +56,7 @@
 //	Enqueued by this process                           its task, unless a notification will come; quick polls before the commit
 //	a retry is due, or a task has room again           that task (dispatch.Alarm)
 //	a pass of this worker has released jobs            the tasks of the wake-ups of the next 10 ms, even if another worker is on watch
+//	a claim has found a job that no event has announced            that task, after 20 ms, doubling to 30 s (silence.go)
 //	LimitsChanged, a missing wake-up, an error         all tasks
 //	Queue.Wake, a rejected job, other maintenance      all tasks
 //	Listening: notifications begin or cease            all tasks, or quick polls

@@ -15,7 +15,9 @@ func (p *Planner) Notified(task string, now time.Time) {
 	if !p.wakeups.Wakeup(task, p.Worker.Fleet(), now) {
 		return
 	}
-	p.byName[task].throttle.SlotMayBeFree()
+	t := p.byName[task]
+	t.throttle.SlotMayBeFree()
+	t.silence.announced()
 	if p.sleep.Notified(p.pace.commitTime(), now) {
 		p.wakeUp()
 	}

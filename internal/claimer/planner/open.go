@@ -25,7 +25,7 @@ func (p *Planner) openDue(now time.Time) {
 		p.expectOwnJobs(now)
 	}
 	if p.sleep.TakeFullPoll(now) {
-		p.openAll()
+		p.reopenAll()
 		p.alarm.PollNow()
 	}
 	for _, name := range p.wakeups.Take(now) {
@@ -38,6 +38,8 @@ func (p *Planner) openDue(now time.Time) {
 		case !now.Before(t.recheckAt):
 			p.open(t)
 			p.rescues.recheck(t)
+		case t.silence.takeRead(now):
+			p.reopen(t)
 		}
 	}
 }
@@ -55,8 +57,14 @@ func (p *Planner) expectOwnJobs(now time.Time) {
 	p.sleep.ExpectWakeup(wakeup.Longest, now)
 }
 
-// open opens a task, and makes a claim due.
+// open opens a task for an event, and makes a claim due.
 func (p *Planner) open(t *task) {
+	t.silence.announced()
+	p.reopen(t)
+}
+
+// reopen is open for a task in which the worker expects no job.
+func (p *Planner) reopen(t *task) {
 	if !t.open && !p.caughtUp { // during a backlog, no poll shows which kind of claims the task needs
 		p.search.ProbeNext()
 	}
@@ -70,6 +78,13 @@ func (p *Planner) open(t *task) {
 }
 
 func (p *Planner) openAll() {
+	for _, t := range p.tasks {
+		t.silence.announced()
+	}
+	p.reopenAll()
+}
+
+func (p *Planner) reopenAll() {
 	for _, t := range p.tasks {
 		t.open = true
 	}
@@ -91,6 +106,7 @@ func (p *Planner) close(t *task, found *Findings, position int64, now time.Time)
 	t.recheckAt = loop.Never
 	t.turns.Lanes.Clear()
 	t.search.Polled()
+	t.silence.closed(now)
 	p.closeUntil(t, p.planNextJob(t, found, now), position, now)
 }
 
@@ -118,6 +134,7 @@ func (p *Planner) nextOpening() time.Time {
 	next := loop.Min(p.alarm.WakeAt(), loop.Min(p.sleep.Next(), p.wakeups.Next()))
 	for _, t := range p.tasks {
 		next = loop.Min(next, loop.Min(t.ClaimAtLocked(), t.recheckAt))
+		next = loop.Min(next, t.silence.readAt)
 	}
 	return next
 }

@@ -77,6 +77,7 @@ type task struct {
 	turns    turns.Task
 	search   search.Task
 	throttle throttle.Task
+	silence  silence
 
 	open      bool          // see open.go
 	resumed   bool          // a limit allows a claim of this task again
@@ -89,6 +90,7 @@ func New(c Config, d *dispatch.Dispatcher) *Planner {
 	p := &Planner{Config: c, d: d, alarm: &d.Alarm, byName: map[string]*task{}, sleep: sleep.New(c.PollInterval), pace: newPace()}
 	for _, t := range d.Tasks {
 		one := &task{Task: t, turns: turns.NewTask(t.Name, t.Priority, t.LanePriorities), search: search.Task{Name: t.Name}, recheckAt: loop.Never}
+		one.silence = newSilence()
 		p.tasks = append(p.tasks, one)
 		p.byName[t.Name] = one
 	}

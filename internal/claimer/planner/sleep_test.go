@@ -185,6 +185,43 @@ func TestClaimsOfOtherTasksDoNotPostponeTheFallbackPoll(t *testing.T) {
 	require.Len(t, f.poll().Surveys, 2)
 }
 
+func TestAJobWithoutANotificationBeginsQuickReadsOfItsTask(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	f.pass(f.waits())
+	poll := f.poll()
+	poll.Found.Lanes["b"] = []string{""}
+	f.Polled(poll, f.now)
+	for range 2 { // the second job arrives during the series, and begins it again
+		f.delivers(f.claim(), "b", "")
+		f.settle()
+		for _, want := range []time.Duration{20 * ms, 40 * ms, 80 * ms} {
+			require.Equal(t, want, f.waits())
+			f.pass(want)
+			claim := f.claim()
+			require.Equal(t, []string{"b"}, tasksOf(claim))
+			f.Claimed(claim, f.now)
+		}
+		f.pass(f.waits())
+	}
+}
+
+func TestAJobWhoseNotificationArrivesLateBeginsNoQuickReads(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	f.pass(f.waits())
+	poll := f.poll()
+	poll.Found.Lanes["b"] = []string{""}
+	f.Polled(poll, f.now)
+	claim := f.claim()
+	f.Notified("b", f.now)
+	f.delivers(claim, "b", "")
+	f.settle()
+	f.pass(f.waits()) // the gap before the claim for the notification
+	f.settle()
+	require.Greater(t, f.waits(), 29*sec)
+}
+
 // No notification reports the commit.
 func TestAnEnqueueThatDoesNotNotifyStartsQuickPollsInASleepingWorker(t *testing.T) {
 	t.Parallel()
