@@ -58,8 +58,10 @@ var (
 		"service with .1 and with .200 tasks",
 		onlyRebase, serviceRate, serviceForm{part: "1", tasks: 1}, serviceForm{part: "200", tasks: 200})
 	serviceByMode = serviceScenario("service.mode", "What does a job cost without prepared statements?",
-		"service with .prepared statements, and with pgx's mode cache_describe (.describe)",
-		onlyRebase, serviceRate, serviceForm{part: "prepared"}, serviceForm{part: "describe", mode: "cache_describe"})
+		"service with .prepared statements, with pgx's mode cache_describe (.describe), and with that mode only for enqueues (.direct)",
+		onlyRebase, serviceRate, serviceForm{part: "prepared"},
+		serviceForm{part: "describe", producerMode: "cache_describe", workerMode: "cache_describe"},
+		serviceForm{part: "direct", producerMode: "cache_describe"})
 )
 
 // A serviceForm is a variant of the service. Zero fields select the ordinary service.
@@ -68,7 +70,8 @@ type serviceForm struct {
 	tasks   int
 	workers int
 	mixed   bool
-	mode    string // pgx's default_query_exec_mode, for the workers and the producer
+
+	producerMode, workerMode string // pgx's default_query_exec_mode
 }
 
 func serviceScenario(name, asks, about string, who []*systems.System, rate float64, forms ...serviceForm) *scenario {
@@ -185,19 +188,19 @@ func (d *deployment) prepare(ctx context.Context) (err error) {
 	if err := d.db.Leave(ctx); err != nil {
 		return err
 	}
-	if err := d.startChild(ctx, producerConns); err != nil {
+	if err := d.startChild(ctx, producerConns, d.form.producerMode); err != nil {
 		return err
 	}
 	for range cmp.Or(d.form.workers, serviceWorkers) {
-		if err := d.startChild(ctx, workerConns); err != nil {
+		if err := d.startChild(ctx, workerConns, d.form.workerMode); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *deployment) startChild(ctx context.Context, conns int) error {
-	address, err := d.address(conns)
+func (d *deployment) startChild(ctx context.Context, conns int, mode string) error {
+	address, err := d.address(conns, mode)
 	if err != nil {
 		return err
 	}
@@ -211,15 +214,15 @@ func (d *deployment) startChild(ctx context.Context, conns int) error {
 }
 
 // address returns the address for a child with a pool of the given size.
-func (d *deployment) address(conns int) (string, error) {
+func (d *deployment) address(conns int, mode string) (string, error) {
 	u, err := url.Parse(d.db.URL)
 	if err != nil {
 		return "", err
 	}
 	q := u.Query()
 	q.Set("pool_max_conns", strconv.Itoa(conns))
-	if d.form.mode != "" {
-		q.Set("default_query_exec_mode", d.form.mode)
+	if mode != "" {
+		q.Set("default_query_exec_mode", mode)
 	}
 	u.RawQuery = q.Encode()
 	return systems.Counted(u.String())
