@@ -5,7 +5,7 @@
 -- sequence is its job with the smallest place. The head has the turn from its release until it leaves the sequence.
 --
 -- When a job of a sequence ends:
---   1. Trigger. The statement that sets finished_at fires rebase_changed. A failed attempt that will be retried does not set it, so the
+--   1. Trigger. The statement that sets finished_at fires z_rebase_changed. A failed attempt that will be retried does not set it, so the
 --      job keeps the turn.
 --   2. Nudge. rebase.changed inserts the job's id into rebase.nudges, in the same transaction. The next job is still parked at the commit.
 --   3. Wake. If the attempt has recorded its own result, or a reaper has made the job a dead letter, that worker runs a pass next. If it
@@ -33,7 +33,8 @@ create table rebase.conditions (
   failed   boolean not null default false, -- the job has a place and is a dead letter
   sequence text collate "C",
   after    bigint[],
-  awaits   text collate "C"    -- the signal that ends the job's wait; '' for the end of its children
+  awaits   text collate "C",   -- the signal that ends the job's wait; '' for the end of its children
+  any_outcome boolean not null default false -- the jobs before it and those of "after" need only end
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 
 -- The first entry of a sequence is its head. A job that commits late can have a smaller id than the job with the turn, so the turn
@@ -94,8 +95,8 @@ end
 $$;
 revoke all on function rebase.keep_parked from public;
 
--- rebase.release sets rebase.releasing.
-create or replace trigger rebase_unparked after update of run_at on rebase.jobs
+-- rebase.release sets rebase.releasing. The name is late for the same reason as that of z_rebase_changed.
+create or replace trigger z_rebase_unparked after update of run_at on rebase.jobs
   for each row when (new.detailed and old.run_at = '9999-12-31 00:00Z' and new.run_at <> old.run_at and old.finished_at is null
     and current_setting('rebase.releasing', true) is distinct from 'true')
   execute function rebase.keep_parked();

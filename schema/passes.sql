@@ -37,7 +37,16 @@ end
 $$;
 grant execute on function rebase.first_nudge to public;
 
--- Inserts a nudge when a job that is marked as detailed ends, is retried or is deleted, and makes sure that a worker runs a pass.
+-- Returns the mode of rebase.wake for triggers, which is the setting rebase.notify.
+create or replace function rebase.notify_mode() returns integer
+  language sql stable
+begin atomic
+  select case current_setting('rebase.notify', true) when '2' then 2 when '1' then 1 else 0 end;
+end;
+revoke all on function rebase.notify_mode from public;
+
+-- Inserts a nudge when a job that is marked as detailed ends, gets another outcome, is retried or is deleted, and makes sure that a worker
+-- runs a pass.
 create or replace function rebase.changed() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
@@ -70,14 +79,23 @@ begin
     return null;
   end if;
   perform rebase.wake_waiters(old.id);
+  if old.finished_at is null or old.dead then
+    -- A job can begin to wait for this one before the commit, and this transaction cannot see it. Any worker's poll finds the nudge.
+    perform rebase.wake(old.task, rebase.notify_mode());
+  end if;
   return null;
 end
 $$;
 revoke all on function rebase.changed from public;
 
--- Claims and renewals do not set finished_at. A BEFORE trigger would lock each updated row before it checks the condition.
-create or replace trigger rebase_changed after update of finished_at on rebase.jobs
-  for each row when (new.detailed and (new.finished_at is null) <> (old.finished_at is null)) execute function rebase.changed();
+-- Claims and renewals set neither column, but they do set status. A dead letter cannot get another status without a change of dead. A
+-- change between succeeded and cancelled affects no waiting job. A BEFORE trigger would lock each updated row before it checks the condition.
+--
+-- This trigger can update its row again, and triggers fire in the order of their names. Its name is late, so that a trigger that copies
+-- changes, such as that of pg_repack, sees the two versions in the right order.
+create or replace trigger z_rebase_changed after update of finished_at, dead on rebase.jobs
+  for each row when (new.detailed and ((new.finished_at is null) <> (old.finished_at is null) or new.dead <> old.dead and new.finished_at is not null))
+  execute function rebase.changed();
 
 create or replace trigger rebase_deleted after delete on rebase.jobs
   for each row when (old.detailed) execute function rebase.changed();
@@ -85,13 +103,12 @@ create or replace trigger rebase_deleted after delete on rebase.jobs
 create or replace trigger rebase_truncated after truncate on rebase.jobs execute function rebase.changed();
 
 -- Wakes the tasks of the jobs that wait for this job: its parent, the next job in its sequence, and at most 20 dependents. It also wakes
--- the job's own task if the job waits for children. One worker is enough, because its poll finds all nudges. The setting rebase.notify is
--- the mode of rebase.wake.
+-- the job's own task if the job waits for children. One worker is enough, because its poll finds all nudges.
 create or replace function rebase.wake_waiters(job bigint) returns void
   language plpgsql
 as $$
 declare
-  mode constant integer := case current_setting('rebase.notify', true) when '2' then 2 when '1' then 1 else 0 end;
+  mode constant integer := rebase.notify_mode();
 begin
   if mode <> 2 then
     perform rebase.wake(j.task, mode)
@@ -316,7 +333,7 @@ begin
     return;
   end if;
   free := rebase.ready(free);
-  perform set_config('rebase.releasing', 'true', true); -- spares each job the trigger rebase_unparked
+  perform set_config('rebase.releasing', 'true', true); -- spares each job the trigger z_rebase_unparked
   with parents as (
     update rebase.details d set waits = false where d.id = any(free)
   ), turns as (

@@ -22,7 +22,7 @@ var parts = []struct {
 	holds  func(*harness.Rig) bool
 }{
 	{"the turn", rewrite("release", "then -c.id end", "then c.place end"), lateJobWaits},
-	{"the guard", execute(`drop trigger rebase_unparked on rebase.jobs`), hurriedJobWaits},
+	{"the guard", execute(`drop trigger z_rebase_unparked on rebase.jobs`), hurriedJobWaits},
 	{"a new nudge for a locked job", rewrite("pass", "if later <> '{}' then", "if false then"), lockedJobIsReleasedLater},
 	{"the nudge of a job that begins to wait", rewrite("condition_set", "values (new.id)", "select new.id where new.awaits is null"), earlySignalEndsTheWait},
 	{"the mark on an awaited job", rewrite("mark", "set detailed = true", "set detailed = j.detailed"), plainJobCausesANudge},

@@ -98,10 +98,12 @@ func apply(ctx context.Context, tx pgx.Tx, m migration) error {
 	if err := probeServer(ctx, tx); err != nil {
 		return err
 	}
-	// Citus would copy the functions to its nodes, but not the tables. Other servers ignore its setting.
+	// Citus would copy the functions to its nodes, but not the tables. Other servers ignore its setting. PostgreSQL has
+	// transaction_timeout since version 17.
 	_, err := tx.Exec(ctx, `select pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true),
 		pg_catalog.set_config('lock_timeout', '2s', true), pg_catalog.set_config('statement_timeout', '0', true),
-		pg_catalog.set_config('citus.enable_ddl_propagation', 'off', true)`)
+		pg_catalog.set_config('citus.enable_ddl_propagation', 'off', true),
+		(select pg_catalog.set_config('transaction_timeout', '0', true) where pg_catalog.current_setting('transaction_timeout', true) is not null)`)
 	if err != nil {
 		return err
 	}
@@ -194,7 +196,8 @@ from (values
   (19, pg_catalog.to_regproc('rebase.enqueue_parked') is not null),
   (20, pg_catalog.to_regclass('rebase.activity') is not null),
   (21, pg_catalog.to_regproc('rebase.apply_keys') is not null),
-  (22, pg_catalog.to_regproc('rebase.first_nudge') is not null)
+  (22, pg_catalog.to_regproc('rebase.first_nudge') is not null),
+  (23, pg_catalog.to_regproc('rebase.notify_mode') is not null)
 ) v (version, there)
 where v.there and pg_catalog.to_regclass('rebase.jobs') is not null`).Scan(&version)
 	return version, err

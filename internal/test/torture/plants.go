@@ -41,7 +41,7 @@ create trigger spoil before update on rebase.details for each row execute functi
 create function mixed.spoil() returns trigger language plpgsql as 'begin new.payload := old.payload; return new; end';
 create trigger spoil before update of payload on rebase.jobs for each row execute function mixed.spoil()`,
 	// RunNow starts a job before its turn.
-	"guard": `drop trigger rebase_unparked on rebase.jobs`,
+	"guard": `drop trigger z_rebase_unparked on rebase.jobs`,
 	// A lane forgets the tokens that it has used.
 	"bucket": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';
