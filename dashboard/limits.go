@@ -138,17 +138,17 @@ func (v *view) changeLimits(ctx context.Context) (effect, error) {
 }
 
 // rateLimitedSQL returns the jobs that have caused the current hold of a lane, and so wait until its end. It relies on jobs_unfinished.
-const rateLimitedSQL = `
+var rateLimitedSQL = `
 select x.id
 from rebase.limits l
 cross join lateral (
-  select p.id, p.history
+  select p.id, ` + schema.LastEntry("p") + ` as last
   from rebase.jobs p
   where p.finished_at is null and p.crashes = 0 and p.task = l.task and p.lane = l.lane and p.run_at > now() and p.run_at < l.held_until + interval '1 min'
   order by p.run_at desc, p.id desc
   limit 1000
 ) x
-where l.task = $1 and l.lane = $2 and l.held_until > now() and x.history -> -1 ->> 'outcome' = 'snoozed' and x.history -> -1 ->> 'error' <> ''`
+where l.task = $1 and l.lane = $2 and l.held_until > now() and x.last ->> 'outcome' = 'snoozed' and x.last ->> 'error' <> ''`
 
 // setLimits sets limits. If that ends a hold, it makes the rate-limited jobs due, and returns their number.
 func (v *view) setLimits(ctx context.Context, l rebase.Limits) (released int, err error) {

@@ -31,6 +31,8 @@ var outcomes = map[string]Step{
 	"released":  {Mark: "cancelled", Text: "was put back", Note: "The worker shut down. No attempt was used."},
 	"crashed":   {Mark: "failed", Text: "ended without a result", Note: "The worker died or lost its connection."},
 	"broken":    {Mark: "failed", Text: "could not start", Note: "The worker could not read the job."},
+	"marked":    {Mark: "succeeded", Text: "marked as succeeded"},
+	"edited":    {Mark: "pending", Text: "edited"},
 }
 
 // Steps returns the history of a job, from its enqueue to its next attempt.
@@ -54,10 +56,14 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 		s.At = a.EndedAt
 		s.Worker = a.Worker
 		s.Error = a.Error
-		if a.Outcome != "cancelled" || !a.StartedAt.IsZero() {
-			s.Text = fmt.Sprintf("attempt %d %s", a.Attempt, s.Text)
-		} else {
+		switch {
+		case a.Outcome == "marked", a.Outcome == "edited":
+			s.Note = a.Error
+			s.Error = ""
+		case a.Outcome == "cancelled" && a.StartedAt.IsZero():
 			s.Text = "cancelled"
+		default:
+			s.Text = fmt.Sprintf("attempt %d %s", a.Attempt, s.Text)
 		}
 		if !a.StartedAt.IsZero() {
 			s.After = a.EndedAt.Sub(a.StartedAt)
@@ -79,7 +85,7 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 		list = append(list, Step{At: j.RunAt, Mark: "later", Text: fmt.Sprintf("attempt %d of %d is due in %s", j.Attempts+1, j.MaxAttempts, Age(j.RunAt.Sub(now)))})
 	case j.Status == rebase.StatusPending:
 		list = append(list, Step{At: j.RunAt, Mark: "pending", Text: fmt.Sprintf("attempt %d of %d is due", j.Attempts+1, j.MaxAttempts)})
-	case j.Status == rebase.StatusSucceeded && last != "succeeded":
+	case j.Status == rebase.StatusSucceeded && last != "succeeded" && last != "marked":
 		s := Step{At: *j.FinishedAt, Mark: "succeeded", Text: fmt.Sprintf("attempt %d succeeded", max(j.Attempts, 1)), Worker: j.LockedBy}
 		if j.StartedAt != nil {
 			s.After = j.FinishedAt.Sub(*j.StartedAt)

@@ -66,10 +66,11 @@ type Function string
 const (
 	ApplyReplacements Function = "apply_replacements" // and rebase.cancel_replacements
 	ApplyKeys         Function = "apply_keys"
+	ForgetSteps       Function = "forget_steps"
 	FirstNudge        Function = "first_nudge" // and the other objects of schema/floors.sql
 )
 
-var functions = []Function{ApplyReplacements, ApplyKeys, FirstNudge}
+var functions = []Function{ApplyReplacements, ApplyKeys, ForgetSteps, FirstNudge}
 
 // An Access describes the objects that exist, and the privileges that the role has on them. In the zero value, none exists.
 type Access struct {

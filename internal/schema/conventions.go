@@ -24,6 +24,12 @@ const (
 	ChosenAttemptsSQL = `'` + ChosenAttempts + `'`
 )
 
+// The outcomes of the entries that Queue.MarkSucceeded and Queue.Edit add to a job's history.
+const (
+	Marked = "marked"
+	Edited = "edited"
+)
+
 // RejectedKey is the member of rebase.workers.limits that lists the jobs whose claims the database rejects. The other members are
 // tasks, and no task has this name. RejectedKeySQL is the SQL literal.
 const (

@@ -81,6 +81,11 @@ const History = `(case
       when pg_catalog.jsonb_array_length(j.history) operator(pg_catalog.>=) 20 then j.history operator(pg_catalog.-) 0
       else j.history end)`
 
+// LastEntry is the latest entry in the history of a job that is not an edit, or null. job is an alias of rebase.jobs.
+func LastEntry(job string) string {
+	return `(jsonb_path_query_array(` + job + `.history, '$[*] ? (@.outcome != "` + Edited + `")') -> -1)`
+}
+
 // Limiting selects those rows o of rebase.limits that apply now.
 const Limiting = `(o.slots is not null or o.jobs is not null or o.paused or o.held_until > now())`
 

@@ -82,10 +82,10 @@ func (r *Reader) Groups(ctx context.Context, task string, since time.Time) ([]*G
 
 // retriesSQL relies on jobs_unfinished, and examines $3 jobs of the task $2. In each lane, retries are due after the jobs that have not run.
 // It leaves out jobs that have snoozed or waited since their failure. A wait adds no entry to the history.
-const retriesSQL = `
+var retriesSQL = `
 select x.id, x.task, x.lane, coalesce(left(x.last_error, 4000), ''), x.updated_at, now()
 from (
-  select p.id, p.task, p.lane, p.last_error, p.updated_at, p.status, p.attempts, p.runs, p.history -> -1 as last
+  select p.id, p.task, p.lane, p.last_error, p.updated_at, p.status, p.attempts, p.runs, ` + schema.LastEntry("p") + ` as last
   from rebase.jobs p
   where p.finished_at is null and p.crashes = 0 and p.task = $2 and p.run_at < ` + schema.Parked + `
   order by p.task desc, p.lane desc, p.run_at desc, p.id desc

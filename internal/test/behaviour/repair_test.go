@@ -1,0 +1,258 @@
+package behaviour_test
+
+// MarkSucceeded and Edit. The operator has the documented role and a queue of its own, so only notifications reach the workers.
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+func operatorOf(r *harness.Rig) *rebase.Queue {
+	return rebase.New(harness.PoolAs(r.T, r.Pool, "operator"), nil)
+}
+
+func lastEntry(j *rebase.Job) rebase.Attempt { return j.History[len(j.History)-1] }
+
+func TestTheJobsThatWaitForAMarkedJobStartWithoutAPoll(t *testing.T) {
+	t.Parallel()
+	for _, status := range []rebase.Status{rebase.StatusFailed, rebase.StatusPending} {
+		t.Run(string(status), func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			operator := operatorOf(r)
+			head := r.Enqueue("a", &rebase.EnqueueOptions{Sequence: "s", IdempotencyKey: "k", Delay: time.Hour})
+			awaited := r.Enqueue("unserved", nil)
+			waiting := map[int64]int64{
+				head:    r.Enqueue("a", &rebase.EnqueueOptions{Sequence: "s"}),
+				awaited: r.Enqueue("a", &rebase.EnqueueOptions{After: []int64{awaited}}),
+			}
+			passAll(r)
+			if status == rebase.StatusFailed {
+				r.Ended(head, status)
+				r.Ended(awaited, status)
+				r.Enqueue("a", &rebase.EnqueueOptions{IdempotencyKey: "k", Delay: time.Hour}) // Retry would fail
+			} else {
+				parent := r.Enqueue("a", above(rebase.Item{Task: "unserved"}))
+				waiting[r.Listed(rebase.Filter{Parent: parent})[0]] = parent
+			}
+			passAll(r)
+			s := r.Sleeper(nil, "a")
+			for id, next := range waiting {
+				s.Sleeps()
+				require.NoError(t, operator.MarkSucceeded(t.Context(), id, "done by hand"))
+				s.Starts(next)
+				job, err := r.Q.Wait(t.Context(), id)
+				require.NoError(t, err)
+				require.Equal(t, rebase.StatusSucceeded, job.Status)
+				require.Equal(t, "marked", lastEntry(job).Outcome)
+				require.Equal(t, *job.FinishedAt, lastEntry(job).EndedAt.UTC())
+				require.Contains(t, r.Explain(id).String(), "was marked as succeeded at")
+				require.Contains(t, r.Explain(id).String(), "done by hand")
+			}
+		})
+	}
+}
+
+func TestMarkingAParkedJobKeepsTheOrderOfTheOthers(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	ids := r.EnqueueMany("a", 3, &rebase.EnqueueOptions{Sequence: "s"})
+	parent := r.Enqueue("b", above(rebase.Item{Task: "c"}))
+	passAll(r)
+	require.NoError(t, r.Q.MarkSucceeded(t.Context(), ids[1], ""))
+	require.NoError(t, r.Q.MarkSucceeded(t.Context(), parent, ""))
+	passAll(r)
+	require.True(t, r.Job(ids[2]).Parked())
+	require.Equal(t, 1, r.Once("c", nil, harness.Succeed))
+	require.Equal(t, 2, r.Once("a", nil, harness.Succeed))
+	require.Zero(t, r.Count(`status <> 'succeeded'`))
+	require.Zero(t, r.Job(ids[1]).Runs+r.Job(parent).Runs)
+}
+
+func TestARepairReportsAJobThatItCannotChange(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	ctx := t.Context()
+	ids := r.EnqueueMany("a", 3, nil)
+	r.Exec(`update rebase.jobs set status = 'running', fence = 7 where id = $1`, ids[0])
+	r.Exec(`insert into rebase.steps (job, kind, name, value) select id, 'step', 'x', '1' from rebase.jobs`)
+	r.Ended(ids[1], rebase.StatusCancelled)
+	r.Ended(ids[2], rebase.StatusSucceeded)
+	const allSQL = `select jsonb_agg(j order by id)::text || (select count(*) from rebase.steps) from rebase.jobs j`
+	before := harness.Ask[string](r, allSQL)
+
+	edit := rebase.Edit{Payload: 1, ForgetSteps: []string{"x"}}
+	for i, status := range []rebase.Status{rebase.StatusRunning, rebase.StatusCancelled, rebase.StatusSucceeded} {
+		requireStateError(t, r.Q.Edit(ctx, ids[i], edit), ids[i], status, "edit")
+	}
+	requireStateError(t, r.Q.MarkSucceeded(ctx, ids[0], ""), ids[0], rebase.StatusRunning, "mark succeeded")
+	requireStateError(t, r.Q.MarkSucceeded(ctx, ids[1], ""), ids[1], rebase.StatusCancelled, "mark succeeded")
+	require.NoError(t, r.Q.MarkSucceeded(ctx, ids[2], "again"))
+	require.ErrorIs(t, r.Q.MarkSucceeded(ctx, 99, ""), rebase.ErrNotFound)
+	require.ErrorIs(t, r.Q.Edit(ctx, 99, edit), rebase.ErrNotFound)
+	require.Equal(t, before, harness.Ask[string](r, allSQL))
+}
+
+func TestAnInvalidEditChangesNothing(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("a", nil)
+	r.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'step', 'x', '1'), ($1, 'signal', 'y', '1')`, id)
+	for want, edit := range map[string]rebase.Edit{
+		`payload: it is nil`:                 {},
+		`the edit names no step`:             {Payload: json.RawMessage(nil)},
+		`it is nil, and the edit`:            {Payload: (*int)(nil)},
+		`base64`:                             {Payload: []byte("{}")},
+		`NUL`:                                {Payload: "\x00", ForgetSteps: []string{"x"}},
+		`bytes`:                              {Payload: strings.Repeat("x", 2<<20)},
+		`at byte`:                            {Payload: json.RawMessage(`{"a":`)},
+		`name: step ""`:                      {ForgetSteps: []string{""}},
+		`"a": name: the job has no step "y"`: {Payload: 1, ForgetSteps: []string{"x", "y"}},
+	} {
+		err := r.Q.Edit(t.Context(), id, edit)
+		require.ErrorAs(t, err, new(*rebase.PayloadError))
+		require.ErrorContains(t, err, want)
+		require.NotContains(t, err.Error(), `task ""`)
+	}
+	require.Equal(t, 1, r.Count(`payload = 'null' and history is null`))
+	require.Equal(t, 2, harness.Ask[int](r, `select count(*)::int from rebase.steps`))
+}
+
+func TestAnEditedDeadLetterKeepsItsTurnAndItsOtherSteps(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	operator := operatorOf(r)
+	first := r.Enqueue("a", &rebase.EnqueueOptions{Sequence: "s", IdempotencyKey: "k"})
+	next := r.Enqueue("a", &rebase.EnqueueOptions{Sequence: "s"})
+	var calls []string
+	handle := func(ctx context.Context, job *rebase.Job) error {
+		for _, name := range []string{"reserve", "charge"} {
+			_, err := rebase.Step(ctx, job, name, func(context.Context) (int, error) {
+				calls = append(calls, name+" "+string(job.Payload))
+				return 0, nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+		if job.ID == first && string(job.Payload) == "null" {
+			return rebase.Permanent(errors.New("no amount"))
+		}
+		return nil
+	}
+	require.Equal(t, 1, r.Once("a", nil, handle))
+	want := r.Job(first)
+
+	require.NoError(t, operator.Edit(t.Context(), first, rebase.Edit{Payload: 5}))
+	require.NoError(t, operator.Edit(t.Context(), first, rebase.Edit{ForgetSteps: []string{"charge"}}))
+	got := r.Job(first)
+	require.Equal(t, "edited", lastEntry(got).Outcome)
+	require.Equal(t, []string{"no amount", "changed the payload", "forgot the steps: charge"},
+		[]string{got.History[0].Error, got.History[1].Error, got.History[2].Error})
+	want.Payload = json.RawMessage("5")
+	want.History = got.History
+	require.Equal(t, want, got)
+	require.Zero(t, r.Once("a", nil, handle))
+
+	require.NoError(t, operator.Retry(t.Context(), first))
+	require.Equal(t, 2, r.Once("a", nil, handle))
+	require.Equal(t, []string{"reserve null", "charge null", "charge 5", "reserve null", "charge null"}, calls)
+	require.Equal(t, rebase.StatusSucceeded, r.Job(next).Status)
+}
+
+func TestAnEditChangesNoReasonToWait(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	head := r.Enqueue("snoozes", &rebase.EnqueueOptions{Sequence: "s"})
+	ids := []int64{
+		head, r.Enqueue("snoozes", &rebase.EnqueueOptions{Sequence: "s"}), r.Enqueue("a", &rebase.EnqueueOptions{After: []int64{head}}),
+		r.Enqueue("a", above(rebase.Item{Task: "a"})), r.Enqueue("sleeps", nil),
+	}
+	r.Once("snoozes", nil, func(context.Context, *rebase.Job) error { return rebase.Snooze(time.Hour) })
+	r.Exec(`update rebase.jobs set attempts = 1 where id = $1`, head) // it has also failed before
+	r.Once("sleeps", nil, func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "nap", time.Hour) })
+	for _, id := range ids {
+		before := r.Explain(id)
+		require.NoError(t, r.Q.Edit(t.Context(), id, rebase.Edit{Payload: 1}))
+		passAll(r)
+		after := r.Explain(id)
+		require.Equal(t, before.Reason, after.Reason)
+		require.Equal(t, before.Job.RunAt, after.Job.RunAt)
+	}
+}
+
+func TestAJobBeginsAForgottenWaitAgain(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("a", nil)
+	var nap atomic.Int64
+	nap.Store(int64(time.Hour))
+	r.Handle("a", nil, func(ctx context.Context, job *rebase.Job) error {
+		return job.Sleep(ctx, "nap", time.Duration(nap.Load()))
+	})
+	r.Until(func() bool { return r.Explain(id).Awaits != nil }, "the job sleeps")
+	nap.Store(0)
+	require.NoError(t, operatorOf(r).Edit(t.Context(), id, rebase.Edit{ForgetSteps: []string{"nap"}}))
+	r.Ends(id, rebase.StatusSucceeded)
+}
+
+func TestARepairFollowsEarlierReplacementsAndKeepsUniqueFor(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	operator := operatorOf(r)
+	ctx := t.Context()
+	replace := func(v int) int64 {
+		done, err := r.Q.Enqueue(ctx, "a", v, &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true})
+		require.NoError(t, err)
+		return done.ID
+	}
+	id := replace(1)
+	replace(2)
+	require.NoError(t, operator.Edit(ctx, id, rebase.Edit{Payload: 3}))
+	require.Equal(t, 1, r.Once("a", nil, harness.Succeed))
+	require.JSONEq(t, "3", string(r.Job(id).Payload))
+
+	id = replace(4)
+	replace(5)
+	require.NoError(t, operator.MarkSucceeded(ctx, id, ""))
+	require.JSONEq(t, "5", string(r.Job(id).Payload))
+	require.Zero(t, r.Once("a", nil, harness.Succeed))
+
+	unique := &rebase.EnqueueOptions{IdempotencyKey: "u", UniqueFor: time.Hour}
+	require.NoError(t, operator.MarkSucceeded(ctx, r.Enqueue("a", unique), ""))
+	again, err := r.Q.Enqueue(ctx, "a", nil, unique)
+	require.NoError(t, err)
+	require.True(t, again.Duplicate)
+}
+
+func TestOnlyARoleThatMayChangeJobsCanRepairThem(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("a", nil)
+	for _, role := range []string{"reader", "producer"} {
+		pool := harness.PoolAs(t, r.Pool, role)
+		q := rebase.New(pool, nil)
+		require.ErrorContains(t, q.MarkSucceeded(t.Context(), id, ""), "permission denied")
+		require.ErrorContains(t, q.Edit(t.Context(), id, rebase.Edit{Payload: 1}), "permission denied")
+		require.ErrorContains(t, second(pool.Exec(t.Context(), `select rebase.forget_steps($1, '{x}')`, id)), "permission denied")
+	}
+}
+
+func TestARepairNeedsTheMigration(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("a", nil)
+	r.Exec(`drop function rebase.forget_steps`)
+	require.ErrorAs(t, r.Q.MarkSucceeded(t.Context(), id, ""), new(*rebase.SchemaError))
+	require.ErrorAs(t, r.Q.Edit(t.Context(), id, rebase.Edit{Payload: 1}), new(*rebase.SchemaError))
+}

@@ -1,0 +1,193 @@
+package rebase
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// MarkSucceeded and Edit repair a job in its place, so the jobs that wait for it keep their order. Both change only a pending job or
+// a dead letter, under the lock of its row, and add an entry to its history. The triggers on rebase.jobs do the rest.
+
+// prepareRepair applies the replacements of the job's key, so that an earlier enqueue cannot undo the repair.
+func (q *Queue) prepareRepair(ctx context.Context, id int64) error {
+	access, err := q.replacements().Job(ctx, id)
+	if err != nil {
+		return err
+	}
+	if !access.HasFunction(schema.ForgetSteps) { // older triggers ignore a dead letter that succeeds
+		return &SchemaError{Supports: schema.NewestVersion(), Reason: "MarkSucceeded and Edit need version 23; migrate the schema"}
+	}
+	return nil
+}
+
+// repairedHistory returns the history of the job j with an entry that is not a run. text is an SQL expression.
+func repairedHistory(outcome, text string) string {
+	return schema.History + ` ||
+      jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'ended_at', now(), 'outcome', '` + outcome + `', 'error', ` + text + `)`
+}
+
+// markSQL selects by id; see retrySQL. With the fence 0, the trigger wakes the workers of the jobs that wait.
+var markSQL = `
+with old as (
+  select j.id, j.status
+  from rebase.jobs j
+  where j.id = $1::bigint
+  for no key update
+), w as (
+  update rebase.jobs j
+  set status = 'succeeded', dead = false, fence = 0, crashes = 0, setbacks = 0, finished_at = now(), updated_at = now(),
+    history = ` + repairedHistory(schema.Marked, `$2::text`) + `
+  from old
+  where j.id = old.id and old.status in ('pending', 'failed')
+  returning j.id
+)
+select old.status, w.id is not null or old.status = 'succeeded'
+from old left join w on true`
+
+// MarkSucceeded ends a dead letter or a pending job as succeeded, without running it. Call it when you have done the
+// job's work by hand, or when the work is no longer needed and the jobs that wait for it should run. The History gets
+// an entry with the Outcome "marked" and the first 500 characters of the reason.
+//
+// Other jobs continue as after any success: the next job of its Sequence, the jobs that have it in After, and its Parent.
+// This also applies if the job itself was still waiting. Its Children continue. Retention counts from the call.
+// No event is reported, and the counts of the workers do not include the job.
+//
+// The job stands for all enqueues with Replace that were committed before the call. Later ones make a new job.
+//
+// Marking a job that has succeeded is not an error, and changes nothing. MarkSucceeded returns a *StateError if the job is
+// running or cancelled, ErrNotFound if it does not exist, and a *SchemaError if the schema is not migrated.
+func (q *Queue) MarkSucceeded(ctx context.Context, id int64, reason string) error {
+	result := new(stateResult)
+	err := q.prepareRepair(ctx, id)
+	if err == nil {
+		err = q.pool.Round(ctx, pg.Statement{SQL: markSQL, Args: []any{id, payload.Storable(reason, 500)}, Rows: result.read})
+	}
+	if err != nil {
+		return fmt.Errorf("rebase: mark succeeded: job %d: %w", id, err)
+	}
+	if err := result.check(id, "mark succeeded"); err != nil {
+		return err
+	}
+	q.ended()
+	return nil
+}
+
+// An Edit contains the changes that Queue.Edit makes. At least one field must be set.
+type Edit struct {
+	// Payload replaces the job's payload, and is encoded as in Enqueue. If it is nil, a nil pointer or a nil
+	// json.RawMessage, the job keeps its payload.
+	Payload any
+
+	// ForgetSteps are the names of steps whose stored outcomes are deleted, so that they run again. The name of a Sleep
+	// or of a signal deletes all waits with that name. The signals that these waits have received are lost. If the
+	// job is in such a wait, it becomes due and begins the wait again.
+	ForgetSteps []string
+}
+
+// hasPayload reports whether the edit replaces the payload.
+func (e Edit) hasPayload() bool {
+	if raw, ok := e.Payload.(json.RawMessage); ok {
+		return raw != nil
+	}
+	v := reflect.ValueOf(e.Payload)
+	nilPointer := v.Kind() == reflect.Pointer && v.IsNil()
+	return v.IsValid() && !nilPointer
+}
+
+// encode returns the new payload, or nil. If the edit is not valid, it returns the field and the reason.
+func (e Edit) encode(maxPayload int) (text *string, field, reason string) {
+	for _, name := range e.ForgetSteps {
+		if reason := payload.CheckTask(name); reason != "" {
+			return nil, "name", fmt.Sprintf("step %q: %s", payload.Storable(name, 100), reason)
+		}
+	}
+	switch {
+	case e.hasPayload():
+		raw, reason := payload.Encode(e.Payload, maxPayload)
+		return new(string(raw)), "payload", reason
+	case len(e.ForgetSteps) == 0:
+		return nil, "payload", "it is nil, and the edit names no step"
+	}
+	return nil, "", ""
+}
+
+// describe returns the text for the history. It contains no payload and no value, because Redact could not find them there.
+func (e Edit) describe() string {
+	var parts []string
+	if e.hasPayload() {
+		parts = append(parts, "changed the payload")
+	}
+	if names := slices.Compact(slices.Sorted(slices.Values(e.ForgetSteps))); len(names) > 0 {
+		parts = append(parts, "forgot the steps: "+strings.Join(names, ", "))
+	}
+	return payload.Storable(strings.Join(parts, "; "), 500)
+}
+
+// editSQL selects by id; see retrySQL. It wakes the workers of a pending job, because a claim may have skipped the locked row.
+var editSQL = `
+with old as materialized (
+  select j.id, j.status, j.task
+  from rebase.jobs j
+  where j.id = $1::bigint
+  for no key update
+), steps as materialized (
+  select f.missing, f.waited
+  from old
+  cross join lateral rebase.forget_steps(old.id, $3::text[]) f
+), w as (
+  update rebase.jobs j
+  set payload = coalesce($2::text::jsonb, j.payload),
+    run_at = case when steps.waited and old.status = 'pending' then least(j.run_at, now()) else j.run_at end,
+    history = ` + repairedHistory(schema.Edited, `$4::text`) + `
+  from old, steps
+  where j.id = old.id and old.status in ('pending', 'failed') and steps.missing is null
+  returning j.status
+)
+select old.status, w.status is not null, old.task, coalesce(steps.missing, ''),
+  rebase.wake(old.task, case when w.status = 'pending' then $5::int else 2 end)
+from old
+cross join steps
+left join w on true`
+
+// Edit changes a pending job or a dead letter in place. The job keeps its id, its idempotency key, its place in its
+// Sequence, its attempts, its checkpoint and the steps that the edit does not name. A dead letter stays one: call Retry
+// next. The History gets an entry with the Outcome "edited", which does not contain the old payload.
+//
+// Edit follows the enqueues with Replace that were committed before the call. A later one replaces the payload again.
+//
+// Edit returns a *PayloadError, and changes nothing, if the payload cannot be stored or the job has no step with one of
+// the names. It returns a *StateError if the job is running, has succeeded or is cancelled, ErrNotFound if it does not
+// exist, and a *SchemaError if the schema is not migrated.
+func (q *Queue) Edit(ctx context.Context, id int64, edit Edit) error {
+	call := fmt.Sprintf("edit: job %d", id)
+	text, field, reason := edit.encode(q.maxPayload)
+	if reason != "" {
+		return &PayloadError{Field: field, Reason: reason, call: call}
+	}
+	var result stateResult
+	var task, missing string
+	err := q.prepareRepair(ctx, id)
+	if err == nil {
+		args := []any{id, text, edit.ForgetSteps, edit.describe(), int32(q.notify)}
+		err = q.pool.Round(ctx, pg.Statement{SQL: editSQL, Args: args, Rows: pg.Scan(&result.status, &result.done, &task, &missing, nil)})
+	}
+	if err != nil {
+		return fmt.Errorf("rebase: %s: %w", call, err)
+	}
+	if missing != "" {
+		return &PayloadError{Task: payload.Storable(task, 100), Field: "name", Reason: fmt.Sprintf("the job has no step %q", missing), call: call}
+	}
+	if err := result.check(id, "edit"); err != nil {
+		return err
+	}
+	q.Wake()
+	return nil
+}

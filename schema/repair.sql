@@ -1,0 +1,33 @@
+-- The part of Queue.Edit for which an operator has no privileges. The statements of Edit and MarkSucceeded are in repair.go.
+
+-- Deletes the steps and waits with these names from a pending job or a dead letter. Signals that the job has not received stay. If the job
+-- has nothing with one of the names, the function deletes nothing and returns that name.
+--
+-- "waited" means that the job was in one of the waits. The caller must then make the job due, so that it begins the wait again.
+create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out waited boolean)
+  language plpgsql strict security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off set row_security = off
+as $$
+declare
+  its_run_at timestamptz;
+begin
+  perform rebase.require_operator();
+  -- An attempt writes steps under this lock, and reads them only once.
+  select j.run_at from rebase.jobs j where j.id = job and j.status in ('pending', 'failed') for no key update into its_run_at;
+  if not found then
+    return;
+  end if;
+  select n.name
+  from unnest(names) n (name)
+  where n.name collate "C" not in (select e.name from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal')
+  limit 1 into missing;
+  if missing is not null then
+    return;
+  end if;
+  delete from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal' and e.name = any(names);
+  update rebase.conditions c set awaits = null where c.id = job and c.awaits = any(names) and c.due = its_run_at;
+  waited := found;
+end
+$$;
+grant execute on function rebase.forget_steps to public;
