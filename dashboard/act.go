@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -67,6 +68,9 @@ func (v *view) act() page {
 
 // do runs an action on a task, or on jobs.
 func (v *view) do(ctx context.Context, do string) (effect, error) {
+	if err := v.readForm(); err != nil {
+		return effect{}, err
+	}
 	task := v.Query.Get("task")
 	back := redirect(v.Screen, nil)
 	if v.Screen == "task" {
@@ -90,6 +94,10 @@ func (v *view) do(ctx context.Context, do string) (effect, error) {
 		return v.restart(ctx)
 	case "copy":
 		return v.enqueueCopy(ctx)
+	case "edit":
+		return v.saveEdit(ctx)
+	case "mark":
+		return v.mark(ctx)
 	case "fire", "pause-schedule", "resume-schedule", "delete-schedule":
 		return v.changeSchedule(ctx, do)
 	case "ping", "enable", "disable":
@@ -111,6 +119,23 @@ func (v *view) do(ctx context.Context, do string) (effect, error) {
 	}
 	return v.changeJobs(ctx, do, q, f)
 }
+
+// formMemory is the size up to which the files of a multipart form stay in memory. The dashboard's own forms have no files.
+const formMemory = 32 << 20
+
+// readForm parses the body of the request. PostFormValue ignores errors, so an action would take a lost field for an empty one.
+func (v *view) readForm() error {
+	err := v.r.ParseForm()
+	if err == nil {
+		err = v.r.ParseMultipartForm(formMemory)
+	}
+	if err != nil && !errors.Is(err, http.ErrNotMultipart) {
+		return errBadForm
+	}
+	return nil
+}
+
+var errBadForm = &rebase.PayloadError{Field: "form", Reason: "it is too long or not valid, so nothing was changed"}
 
 // reason returns the reason of an action, for example of a cancellation.
 func (v *view) reason(done string) string {
@@ -223,6 +248,10 @@ func (v *view) Did() *did {
 		return &did{Mark: "succeeded", Text: "The job was restarted."}
 	case "signal":
 		return &did{Mark: "succeeded", Text: "The signal was sent."}
+	case "edit":
+		return &did{Mark: "succeeded", Text: "The job was edited."}
+	case "mark":
+		return &did{Mark: "succeeded", Text: "The job was marked as succeeded."}
 	case "copy":
 		return &did{Mark: "succeeded", Text: "The copy was enqueued. This is its page."}
 	}

@@ -34,7 +34,7 @@ import (
 type Options struct {
 	// Operator returns the name of the user of a request if this user may act: retry, cancel, pause
 	// and so on. It returns "" for a user who may only read. The name is in the log line of each
-	// action and in the reason of a cancellation. If nil, no user can act.
+	// action and in the reason of a cancellation or a marked success. If nil, no user can act.
 	Operator func(*http.Request) string
 	// Redact removes the data that no user may see. It gets a copy of each job before the dashboard
 	// shows it, and can change it. The errors of a job are in LastError and in the Error of each entry

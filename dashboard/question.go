@@ -19,7 +19,7 @@ type question struct {
 }
 
 var questions = map[string]func(*view, context.Context) (question, error){
-	"restart": (*view).askRestart, "disable": (*view).askDisable, "unsubscribe": (*view).askUnsubscribe,
+	"restart": (*view).askRestart, "disable": (*view).askDisable, "unsubscribe": (*view).askUnsubscribe, "mark": (*view).askMark,
 }
 
 func (v *view) askDisable(context.Context) (question, error) {

@@ -91,6 +91,9 @@ func (v *view) signal(ctx context.Context) (effect, error) {
 	if err != nil {
 		return effect{}, err
 	}
+	if v.r.ContentLength > 0 && len(v.r.PostForm) == 0 { // the body is not a form, or a middleware has failed to parse it
+		return effect{}, errBadForm
+	}
 	name := cmp.Or(v.Query.Get("signal"), v.r.PostFormValue("signal"))
 	e := effect{about: []any{"job_id", id, "signal", name}, page: redirect("job", url.Values{"id": {fmt.Sprint(id)}, "did": {"signal"}})}
 	value, err := parseJSON("value", cmp.Or(strings.TrimSpace(v.typed("value")), "null"))

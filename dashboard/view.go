@@ -166,6 +166,8 @@ func (v *view) show(ctx context.Context) (page, error) {
 		return v.job(ctx)
 	case "copy":
 		return v.copy(ctx)
+	case "edit":
+		return v.edit(ctx)
 	case "schedule":
 		return v.schedule(ctx)
 	case "dead":
@@ -189,7 +191,7 @@ func (v *view) Section() string {
 	switch v.Screen {
 	case "task":
 		return ""
-	case "job", "copy":
+	case "job", "copy", "edit":
 		return "jobs"
 	case "schedule":
 		return "schedules"

@@ -91,6 +91,36 @@ $$;
 -- +goose StatementEnd
 revoke all on function rebase.wake_waiters from public;
 
+-- +goose StatementBegin
+create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out waited boolean)
+  language plpgsql strict security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off set row_security = off
+as $$
+declare
+  its_run_at timestamptz;
+begin
+  perform rebase.require_operator();
+  -- An attempt writes steps under this lock, and reads them only once.
+  select j.run_at from rebase.jobs j where j.id = job and j.status in ('pending', 'failed') for no key update into its_run_at;
+  if not found then
+    return;
+  end if;
+  select n.name
+  from unnest(names) n (name)
+  where n.name collate "C" not in (select e.name from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal')
+  limit 1 into missing;
+  if missing is not null then
+    return;
+  end if;
+  delete from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal' and e.name = any(names);
+  update rebase.conditions c set awaits = null where c.id = job and c.awaits = any(names) and c.due = its_run_at;
+  waited := found;
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.forget_steps to public;
+
 -- A trigger locks its table until the commit, so triggers come last. This weaker lock first waits for a vacuum, and blocks no job.
 do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
 create or replace trigger z_rebase_changed after update of finished_at, dead on rebase.jobs

@@ -27,6 +27,14 @@ type change struct {
 	allowed func(rebase.Status) bool
 }
 
+// complement returns the words that follow the jobs in a sentence.
+func (c change) complement() string {
+	if c.name == markName {
+		return " as succeeded"
+	}
+	return ""
+}
+
 func finished(s rebase.Status) bool {
 	return s != rebase.StatusPending && s != rebase.StatusRunning
 }
@@ -122,7 +130,7 @@ func (a *app) change(ctx context.Context, d *database.DB, c change, args []strin
 			return err
 		}
 	}
-	if c.ends() && len(ids) > 1 {
+	if c.releases() && len(ids) > 1 {
 		if ids, err = d.SortForEnding(ctx, ids); err != nil {
 			return err
 		}
@@ -168,7 +176,7 @@ func (a *app) question(ctx context.Context, d *database.DB, c change, ids []int6
 	case a.dryRun, a.yes:
 		return ""
 	case len(ids) > 1:
-		return fmt.Sprintf("This will %s %s.", c.verb, terminal.Plural(len(ids), "job"))
+		return fmt.Sprintf("This will %s %s%s.", c.verb, terminal.Plural(len(ids), "job"), c.complement())
 	case c.name != "retry" || !a.InTTY:
 		return ""
 	}
@@ -245,9 +253,9 @@ func (a *app) tell(c change, id int64, err error) error {
 	case err != nil:
 		return nil
 	case a.dryRun:
-		_, err = fmt.Fprintf(a.Out, "would %s job %d\n", c.verb, id)
+		_, err = fmt.Fprintf(a.Out, "would %s job %d%s\n", c.verb, id, c.complement())
 	default:
-		_, err = fmt.Fprintf(a.Out, "%s job %d\n", c.done, id)
+		_, err = fmt.Fprintf(a.Out, "%s job %d%s\n", c.done, id, c.complement())
 	}
 	return err
 }

@@ -17,6 +17,9 @@ import (
 // ends reports whether the change ends jobs without a success.
 func (c change) ends() bool { return c.name == "cancel" || c.name == "delete" }
 
+// releases reports whether the change can start the jobs that wait for a changed one.
+func (c change) releases() bool { return c.ends() || c.name == markName }
+
 // awaitsOthers reports whether a job is parked for its Sequence or After. Queue.RunNow does not start it.
 func awaitsOthers(j *rebase.Job) bool { return j.Parked() && !j.WaitsForChildren() }
 
@@ -29,7 +32,7 @@ func (a *app) noteParents(c change, ids ...int64) {
 	switch {
 	case c.name == "run-now":
 		fmt.Fprintf(a.Err, "note: this starts job %d without waiting for its children.%s\n", ids[0], more)
-	case c.ends():
+	case c.releases():
 		fmt.Fprintf(a.Err, "note: the children of job %d do not end with it.%s To cancel them:\n  %s cancel --family %[1]d\n", ids[0], more, a.Program())
 	}
 }

@@ -36,17 +36,28 @@ const inputPatience = 5 * time.Second
 type JSON struct {
 	Name    string // the name of the value in messages
 	command string // the command, with the arguments that precede the value
-	without string // the meaning of null
+	without string // the meaning of a missing value
+	keeps   bool   // a missing value is nil, and not null
 }
 
-// The payload of enqueue, and the value of signal.
+// The payloads of enqueue and edit, and the value of signal.
 var (
-	Payload = JSON{"payload", "enqueue TASK", "a job without a payload"}
-	Value   = JSON{"value", "signal ID NAME", "a signal without a value"}
+	Payload    = JSON{"payload", "enqueue TASK", "a job without a payload", false}
+	NewPayload = JSON{"payload", "edit ID", "an edit that keeps the payload", true}
+	Value      = JSON{"value", "signal ID NAME", "a signal without a value", false}
 )
+
+// missing returns the result of Read if there is no value, and a word for it.
+func (j JSON) missing() (json.RawMessage, string) {
+	if j.keeps {
+		return nil, "unchanged"
+	}
+	return json.RawMessage("null"), "null"
+}
 
 // Read returns the JSON in UTF-8. args contains at most one argument.
 func (j JSON) Read(ctx context.Context, s terminal.Streams, args []string) (json.RawMessage, error) {
+	none, word := j.missing()
 	switch {
 	case len(args) > 0 && args[0] != "-":
 		return j.toUTF8([]byte(args[0]))
@@ -57,7 +68,7 @@ func (j JSON) Read(ctx context.Context, s terminal.Streams, args []string) (json
 		}
 		return j.toUTF8(raw)
 	case !s.InPiped:
-		return json.RawMessage("null"), nil
+		return none, nil
 	}
 	patience := time.NewTimer(inputPatience)
 	defer patience.Stop()
@@ -67,9 +78,9 @@ func (j JSON) Read(ctx context.Context, s terminal.Streams, args []string) (json
 	}
 	if len(raw) == 0 { // cron and CI systems use a pipe without a writer
 		if raw != nil { // otherwise readInput has given up, with a note
-			fmt.Fprintf(s.Err, "note: standard input is empty, so the %s is null\n", j.Name)
+			fmt.Fprintf(s.Err, "note: standard input is empty, so the %s is %s\n", j.Name, word)
 		}
-		return json.RawMessage("null"), nil
+		return none, nil
 	}
 	text, err := j.toUTF8(raw)
 	if err != nil {
@@ -101,7 +112,8 @@ func (j JSON) readInput(ctx context.Context, s terminal.Streams, giveUp <-chan t
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	case <-giveUp:
-		fmt.Fprintf(s.Err, "note: standard input was empty for %s, so the %s is null. To wait for the input, pass the argument -\n", inputPatience, j.Name)
+		_, word := j.missing()
+		fmt.Fprintf(s.Err, "note: standard input was empty for %s, so the %s is %s. To wait for the input, pass the argument -\n", inputPatience, j.Name, word)
 		return nil, nil
 	case <-began:
 	}

@@ -259,7 +259,7 @@ func (p *Printer) history(j *rebase.Job) {
 }
 
 func outcomeCell(outcome string) cell {
-	styles := map[string]style{"succeeded": green, "failed": red, "dead": red, "crashed": red, "setback": yellow, "snoozed": yellow}
+	styles := map[string]style{"succeeded": green, "marked": green, "failed": red, "dead": red, "crashed": red, "setback": yellow, "snoozed": yellow}
 	return cell{Clean(outcome), styles[outcome]}
 }
 

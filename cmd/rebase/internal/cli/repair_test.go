@@ -1,0 +1,58 @@
+package cli_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+)
+
+func TestMarkSucceededLetsASequenceContinue(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	for range 4 {
+		d.enqueue("order", &rebase.EnqueueOptions{Sequence: "s"})
+	}
+	d.end(1, rebase.StatusFailed, time.Minute, "boom")
+	require.Equal(t, "would mark job 1 as succeeded\n", d.ok("mark-succeeded", "1", "--dry-run"))
+	require.Contains(t, d.fails(5, "mark-succeeded", "1", "2"), "This will mark 2 jobs as succeeded.")
+	require.Zero(t, d.count(`status = 'succeeded'`))
+
+	require.Equal(t, "marked job 2 as succeeded\nmarked job 1 as succeeded\n", d.ok("mark-succeeded", "1", "2", "--yes", "--reason", "by hand"),
+		"the end of job 1 must not start job 2")
+	require.Regexp(t, `(?s)was marked as succeeded.*history.*marked +by hand`, d.ok("show", "1"))
+	d.drain("order", order(time.Hour))
+	require.Equal(t, 1, d.job(3).Runs)
+
+	d.ok("cancel", "4")
+	require.Contains(t, d.fails(4, "mark-succeeded", "4"), "job 4 is cancelled")
+	require.Contains(t, d.fails(3, "mark-succeeded", "9"), "there is no job 9")
+}
+
+func TestEditChangesOnlyWhatItIsGiven(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.enqueue("order", nil)
+	d.drain("order", order(time.Hour))
+	require.Equal(t, "edited job 1\n", d.ok("edit", "1", `{"n": 1}`))
+	require.Contains(t, d.fails(2, "edit", "1"), "pass a payload, or --forget-step")
+	require.Contains(t, d.fails(2, "edit", "1", `{'n': 2}`), "double quotation marks")
+	require.Contains(t, d.fails(2, "edit", "1", "", "--forget-step", "charge"), "payload")
+	require.Contains(t, d.fails(2, "edit", "1", "2", "--forget-step", "chrage"), `--forget-step: the job has no step "chrage"`)
+	require.Contains(t, d.fails(3, "edit", "9", "2"), "there is no job 9")
+	require.Contains(t, d.ok("show", "1"), "ch_1")
+
+	d.piped = true
+	r := d.run("edit", "1", "--forget-step", "charge", "--json")
+	require.Equal(t, result{out: `{"id":1,"done":true,"dry_run":false,"error":null}` + "\n", err: "note: standard input is empty, so the payload is unchanged\n"}, r)
+	require.JSONEq(t, `{"n": 1}`, string(d.job(1).Payload))
+	require.NotContains(t, d.ok("show", "1"), "ch_1")
+
+	d.stdin = `{"n": 3}`
+	d.ok("edit", "1")
+	require.JSONEq(t, `{"n": 3}`, string(d.job(1).Payload))
+	d.ok("cancel", "1")
+	require.Contains(t, d.fails(4, "edit", "1"), "job 1 is cancelled")
+}

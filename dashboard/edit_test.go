@@ -1,0 +1,132 @@
+package dashboard_test
+
+// Editing a job, marking it as succeeded, and forms that cannot be read.
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// declined makes job 1, a dead letter with a step, and job 2 behind it.
+func (s *site) declined() {
+	for range 2 {
+		_, err := s.Q.Enqueue(s.t.Context(), "pay", map[string]string{"kind": "card", "to": "hush"}, &rebase.EnqueueOptions{Sequence: "s"})
+		require.NoError(s.t, err)
+	}
+	s.Once("pay", nil, func(ctx context.Context, job *rebase.Job) error {
+		_, err := rebase.Step(ctx, job, "quote & \u202e", func(context.Context) (string, error) { return "hush", nil })
+		return rebase.Permanent(errors.Join(err, errors.New("4242 declined")))
+	})
+}
+
+func (s *site) editAction() string { return s.get("edit?id=1").links("do=edit")[0] }
+
+func TestAnOperatorEditsADeadLetterAndMarksIt(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.declined()
+	require.NotEmpty(t, s.get(jobPath(1)).links("edit?id=1"))
+	action := s.editAction()
+	a := s.post(action, url.Values{"payload": {`{"typed":`}, "forget": {url.QueryEscape("quote & \u202e")}})
+	require.Equal(t, http.StatusBadRequest, a.code)
+	require.Regexp(t, `(?s)it is not JSON.*typed.* checked>`, a.body)
+
+	a = s.post(action, url.Values{"payload": {`{"n": 1}`}, "forget": {url.QueryEscape("quote & \u202e")}})
+	require.Regexp(t, `(?s)The job was edited.*edited changed the payload; forgot the steps: quote`, a.text())
+	require.JSONEq(t, `{"n": 1}`, string(s.Job(1).Payload))
+	require.Empty(t, s.Explain(1).Steps)
+	require.Equal(t, rebase.StatusFailed, s.status(1))
+
+	question := s.get(s.get(jobPath(2)).links("do=mark&id=1")[0])
+	require.Equal(t, "Mark job 1 of pay as succeeded?", question.heading())
+	a = s.post(question.links("do=mark")[0], url.Values{"reason": {"paid by hand"}})
+	require.Regexp(t, `Job 1 was marked as succeeded .*: marked by ann: paid by hand`, a.heading())
+	require.NotContains(t, a.text(), "attempt 1 succeeded")
+	require.Equal(t, 1, s.Once("pay", nil, harness.Succeed))
+	require.Equal(t, http.StatusConflict, s.get("edit?id=1").code)
+}
+
+func TestAnOldFormDoesNotOverwriteANewerPayload(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.declined()
+	action := s.editAction()
+	require.NoError(t, s.Q.Edit(t.Context(), 1, rebase.Edit{Payload: 7}))
+	a := s.post(action, url.Values{"payload": {"8"}})
+	require.Contains(t, a.text(), "it has changed since you opened the form")
+	untouched := "{\r\n  \"to\": \"hush\",\r\n  \"kind\": \"card\"\r\n}"
+	require.Equal(t, http.StatusOK, s.post(action, url.Values{"payload": {untouched}, "forget": {url.QueryEscape("quote & \u202e")}}).code)
+	require.JSONEq(t, "7", string(s.Job(1).Payload))
+
+	s.post(a.links("do=edit")[0], url.Values{"payload": {"8"}})
+	require.JSONEq(t, "8", string(s.Job(1).Payload))
+}
+
+func TestAnEditNeitherRevealsNorOverwritesWhatRedactHides(t *testing.T) {
+	t.Parallel()
+	s := redacting(t, func(j *rebase.Job) {
+		copy(j.Payload, bytes.ReplaceAll(j.Payload, []byte("hush"), []byte("****")))
+		for i := range j.History {
+			j.History[i].Error = strings.ReplaceAll(j.History[i].Error, "hush", "****")
+		}
+	})
+	s.declined()
+	stored := s.Job(1).Payload
+	form := s.get("edit?id=1")
+	require.NotContains(t, form.body, "<textarea")
+	refused := s.post(s.editAction(), url.Values{"payload": {"1"}})
+	require.Equal(t, http.StatusBadRequest, refused.code)
+	edited := s.post(s.editAction(), url.Values{"forget": {url.QueryEscape("quote & \u202e")}})
+	require.Contains(t, edited.text(), "The job was edited")
+	require.Equal(t, stored, s.Job(1).Payload)
+	marked := s.post("job?do=mark&id=1", url.Values{"reason": {"paid to hush"}})
+	require.NotContains(t, form.body+refused.body+edited.body+marked.body, "hush")
+
+	s = redacting(t, func(j *rebase.Job) {
+		if bytes.Contains(j.Payload, []byte("card")) {
+			j.LastError = "hidden"
+			j.History = nil
+		}
+	})
+	s.declined()
+	require.Contains(t, s.post(s.editAction(), url.Values{"payload": {`"cash"`}}).text(), "which other parts of the job are hidden")
+	a := s.post(s.editAction(), url.Values{"payload": {`"card"`}})
+	require.Contains(t, a.text(), "The job was edited")
+	require.NotContains(t, a.body, "4242")
+}
+
+func TestAReaderCannotRepair(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.declined()
+	for _, a := range []answer{s.get("edit?id=1"), s.get("confirm?do=mark&id=1"), s.post("edit?do=edit&id=1", nil), s.post("job?do=mark&id=1", nil)} {
+		require.Equal(t, http.StatusForbidden, a.code)
+	}
+}
+
+func TestAFormThatCannotBeReadSendsNoSignal(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", &rebase.EnqueueOptions{Delay: time.Hour})
+	const form = "application/x-www-form-urlencoded"
+	for _, c := range []struct{ contentType, body string }{
+		{form, "value=" + strings.Repeat("1", 11<<20)}, {form, "a=1&value=%zz"}, {"application/json", `{"value": 1}`}, {"multipart/form-data; boundary=x", "1"},
+	} {
+		r := httptest.NewRequest(http.MethodPost, prefix+"job?do=signal&id=1&signal=go", strings.NewReader(c.body))
+		r.Header.Set("Content-Type", c.contentType)
+		require.Equal(t, http.StatusBadRequest, s.do(r).code, c.contentType)
+	}
+	require.Empty(t, s.Explain(1).Signals)
+}
