@@ -3,6 +3,7 @@ package rebase
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/rebasejobs/rebase/internal/insert"
@@ -20,6 +21,9 @@ func (r *run) warnOfFeatures() {
 	var off []string
 	if !f.Topics {
 		off = append(off, "Task.Failed")
+	}
+	if !f.Sources && slices.ContainsFunc(r.w.topics, isCancelledTopic) {
+		off = append(off, "Task.Cancelled")
 	}
 	if !f.Replacements {
 		off = append(off, "Replace", "Debounce")

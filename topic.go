@@ -21,8 +21,30 @@ import (
 // The transaction that records the failure also creates these jobs, so none is lost. During a rolling deploy, workers
 // of a version without topics record failures without creating such jobs.
 //
-// The job of a subscriber can also fail and be published. Such a chain ends after ten events, with a log message.
+// [Job].Source is the id of the failed job, which retention keeps until the subscribers have succeeded. The job of a
+// subscriber can also fail and be published. Such a chain ends after ten events, with a log message.
 func (t Task[T]) Failed() Topic[T] { return Topic[T](insert.FailedTopic + string(t)) }
+
+// Cancelled returns the topic of the task's cancellations: "cancelled:" and the task's name. The transaction that cancels
+// a job also creates a job for each subscribed task, as described at [Task.Failed]. This applies to every way of
+// cancelling, including SQL, After and a handler's ErrCancelled. Delete publishes nothing.
+//
+// The subscriber can read the steps of the cancelled job with [StoredStep] and [Job].Source. The cancelled handler may
+// still be inside a [Step], whose value is then not stored, so undo an effect by its idempotency key. A Retry of the
+// cancelled job skips its stored steps, even if they were undone, so its last step must check your own data.
+func (t Task[T]) Cancelled() Topic[T] { return Topic[T](insert.CancelledTopic + string(t)) }
+
+func isCancelledTopic(topic string) bool {
+	return strings.HasPrefix(topic, insert.CancelledTopic) && topic != insert.CancelledTopic
+}
+
+// checkedName returns the part of a topic that must be a valid name. The prefix before the name of a task does not count.
+func checkedName(topic string) string {
+	if isCancelledTopic(topic) {
+		return strings.TrimPrefix(topic, insert.CancelledTopic)
+	}
+	return strings.TrimPrefix(topic, insert.FailedTopic)
+}
 
 // A Topic is the name of a kind of event, with the type of its payload:
 //
@@ -102,13 +124,13 @@ func (q *Queue) encodeEvent(topic string, data any, opts *EnqueueOptions) ([]*in
 		own.IdempotencyKey = topic + ":" + opts.IdempotencyKey
 		opts = &own
 	}
-	return q.encode([]Item{{strings.TrimPrefix(topic, insert.FailedTopic), data, opts}}, reason)
+	return q.encode([]Item{{checkedName(topic), data, opts}}, reason)
 }
 
 func (w *Worker) subscribe(topic, task string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, name := range []string{strings.TrimPrefix(topic, insert.FailedTopic), task} {
+	for _, name := range []string{checkedName(topic), task} {
 		if reason := payload.CheckTask(name); reason != "" {
 			panic(fmt.Sprintf("rebase: Subscribe: topic %q, task %q: %s", topic, task, reason))
 		}
@@ -128,7 +150,7 @@ const unsubscribeSQL = `delete from rebase.subscriptions where topic = $1 and ta
 // Unsubscribe ends a subscription. Jobs that exist already are not deleted. A worker whose code declares the
 // subscription writes it again when it starts. Unsubscribe returns ErrNotFound if the subscription does not exist.
 func (q *Queue) Unsubscribe(ctx context.Context, topic, task string) error {
-	for field, name := range map[string]string{"topic": strings.TrimPrefix(topic, insert.FailedTopic), "task": task} {
+	for field, name := range map[string]string{"topic": checkedName(topic), "task": task} {
 		if reason := payload.CheckTask(name); reason != "" {
 			return &PayloadError{Task: payload.Storable(task, 100), Field: field, Reason: reason, call: "unsubscribe"}
 		}

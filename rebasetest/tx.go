@@ -96,6 +96,11 @@ func workTx(ctx context.Context, tx pgx.Tx, w *rebase.Worker, task string, id in
 		return nil, err
 	}
 	a.Outcome = o
+	if o.Kind == dispatch.Cancelled { // the statement that records this also publishes it
+		if err := run.Subscribe(ctx, tx, insert.CancelledTopic+task); err != nil {
+			return nil, fmt.Errorf("record the result of job %d: %w", a.ID, err)
+		}
+	}
 	result, err := recordTx(ctx, tx, a, run.Recorder.Notify)
 	if err == nil {
 		err = followTx(ctx, tx, run, a, result)

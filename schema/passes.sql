@@ -154,7 +154,7 @@ begin
     update rebase.jobs j set run_at = '9999-12-31 00:00Z' where j.id = job;
   end if;
   if succeeded then
-    delete from rebase.steps e where e.job = reopen.job;
+    delete from rebase.steps e where e.job = reopen.job and e.item is null; -- see signals.sql
   end if;
   perform from rebase.details d where d.id = its_parent for key share; -- see rebase.release
 end
@@ -218,6 +218,7 @@ as $$
 declare
   ids bigint[]; pending bigint[]; over bigint[]; deleted bigint[]; unmarked bigint[];
   heads bigint[]; candidates bigint[]; later bigint[]; places tid[];
+  others integer := 0; -- the tasks and keys that have got a job in another way than by a release
 begin
   -- This check replaces a grant, which existing scripts for roles do not contain.
   if not has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), 'rebase.jobs', 'update') then
@@ -251,10 +252,16 @@ begin
   end if;
   select s.heads, later || s.locked from rebase.advance_sequences(ids) s into heads, later;
   select s.waiting, later || s.locked from rebase.settle_dependencies(pending, over, most, mode) s into candidates, later;
+  if candidates is not null then
+    others := rebase.wake_subscribers(candidates, mode);
+  end if;
+  if over || unmarked is not null then
+    select others + f.moved, later || f.locked from rebase.forward_signals(over || unmarked, mode) f into others, later;
+  end if;
   if deleted is not null then
     delete from rebase.conditions c where c.id = any(deleted);
     delete from rebase.dependencies e where e.job = any(deleted);
-    delete from rebase.steps e where e.job = any(deleted);
+    delete from rebase.steps e where e.job = any(deleted) and e.item is null; -- see signals.sql
   end if;
 
   -- Release the heads of the sequences, and the ready jobs among the dependents, the parents and the jobs that await a signal.
@@ -262,7 +269,7 @@ begin
     select unnest(candidates || rebase.waiters(ids))
     union
     select i.id from unnest(pending) i (id) where (select c.awaits from rebase.conditions c where c.id = i.id) is not null);
-  select r.released, later || r.locked
+  select others + r.released, later || r.locked
   from rebase.release(array(select unnest(heads) union select unnest(rebase.ready(candidates))), mode) r into released, later;
   if later <> '{}' then
     insert into rebase.nudges (job) select distinct unnest(later);

@@ -10,7 +10,7 @@
 --   step    the value of a step
 --   signal  a signal that the job has not received yet; n orders the signals, so senders never conflict
 --   wait    the nth wait of a name; value is null while it is open, [v] after a signal, and [] after the timeout
--- The condition kind > 'signal' selects steps and waits. The table has one index, so a plan for a small table also fits a large one.
+-- The condition kind > 'signal' selects steps and waits. The table has one index for jobs, so a plan for a small table also fits a large one.
 create table rebase.steps (
   job      bigint,
   n        bigint default 0,
@@ -20,8 +20,14 @@ create table rebase.steps (
   kind     text collate "C",
   name     text collate "C",               -- '' in a wait for children
   value    json,                           -- not jsonb, because later runs must get the same bytes as the first one
+  key_task text collate "C",               -- these three are null except in a signal to a key; see signals.sql
+  key_hash bytea,
+  item     jsonb,
   primary key (job, kind, name, n)
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
+
+-- The signals of a key. Only the statements of signals.sql have the predicate.
+create index steps_keyed on rebase.steps (key_hash) where key_hash is not null;
 
 -- Locks the job, and marks it as detailed, so that its rows are deleted with it. If the attempt with the token has lost the job, the
 -- error RB001 also prevents a commit that was sent in the same batch. With "completed", the attempt may have called CompleteTx.

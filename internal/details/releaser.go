@@ -2,6 +2,7 @@ package details
 
 import (
 	"context"
+	"encoding/json"
 	"log/slog"
 	"sync"
 	"time"
@@ -125,7 +126,10 @@ func (r *Releaser) Do(ctx context.Context, now time.Time) error {
 
 func (r *Releaser) slowDown() { r.pause = min(max(2*r.pause, shortestPause), longestPause) }
 
-const passSQL = `select taken, released, put_off from rebase.pass($1::int, coalesce($2::bigint[], '{}'), $3::int, $4::boolean)`
+// passSQL also returns the signals that rebase.forward_signals has listed for the log.
+const passSQL = `
+select taken, released, put_off, coalesce(current_setting('rebase.unreceived', true), '')
+from rebase.pass($1::int, coalesce($2::bigint[], '{}'), $3::int, $4::boolean)`
 
 // pass runs one pass, and reports whether another one must follow. It halves a pass that the database rejects.
 func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err error) {
@@ -135,10 +139,11 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 		r.omitted = nil
 	}
 	var taken, released, putOff int
+	var unreceived string
 	most := r.most.Of(passRows)
 	var left bool // nudges remain, including those that this pass has inserted
 	err = r.Session.Round(ctx, r.Lease.Round(),
-		pg.Statement{SQL: passSQL, Args: []any{most, r.omitted, r.Notify, true}, Rows: pg.Scan(&taken, &released, &putOff)},
+		pg.Statement{SQL: passSQL, Args: []any{most, r.omitted, r.Notify, true}, Rows: pg.Scan(&taken, &released, &putOff, &unreceived)},
 		pg.Statement{SQL: NudgedSQL(r.Features()), Rows: pg.Scan(&left)})
 	switch {
 	case pg.IsRejected(err) && most == 1:
@@ -149,6 +154,7 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 	case err != nil:
 		return true, err
 	}
+	r.logUnreceived(unreceived)
 	if released > 0 {
 		r.Dispatcher.WakeNotified()
 	}
@@ -159,6 +165,21 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 		r.pause = 0
 	}
 	return taken != 0 && left, nil
+}
+
+// logUnreceived logs the jobs that have succeeded without receiving all their signals. list is a JSON array, or "".
+func (r *Releaser) logUnreceived(list string) {
+	var jobs []struct {
+		Job, Signals int64
+		Task, Name   string
+	}
+	if list == "" || json.Unmarshal([]byte(list), &jobs) != nil {
+		return
+	}
+	for _, j := range jobs {
+		r.Log.Warn("rebase: a job has succeeded without receiving all its signals",
+			"job_id", j.Job, "task", j.Task, "signals", j.Signals, "name", j.Name, "worker", r.Worker)
+	}
 }
 
 // firstSQL returns the statement that finds the job of the nudge that a pass of one takes. It relies on nudges_made, or on the primary key.

@@ -3,6 +3,9 @@ package insert
 import (
 	"context"
 	"log/slog"
+	"regexp"
+	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -10,10 +13,29 @@ import (
 )
 
 // An event becomes one job for each task that subscribes to its topic. The table rebase.subscriptions contains the subscribers. A
-// dead letter is an event of the topic "failed:" and the task's name.
+// dead letter is an event of the topic "failed:" and the task's name, and a cancellation one of "cancelled:"; see schema/topics.sql.
 
-// FailedTopic begins the name of the topic of a task's dead letters.
-const FailedTopic = "failed:"
+// The prefixes of the topics of a task's dead letters and cancellations.
+const (
+	FailedTopic    = "failed:"
+	CancelledTopic = "cancelled:"
+)
+
+// sourcePattern matches the key of a subscriber's job, and captures the id of the job that has ended.
+const sourcePattern = `^(?:failed|cancelled):.*:([0-9]{1,18}):[0-9]+$`
+
+var sourceKey = regexp.MustCompile(sourcePattern)
+
+// SourceOf returns the id of the failed or cancelled job that a key names, or 0.
+func SourceOf(key string) (id int64) {
+	if !strings.HasPrefix(key, FailedTopic) && !strings.HasPrefix(key, CancelledTopic) { // every claim calls SourceOf
+		return 0
+	}
+	if match := sourceKey.FindStringSubmatch(key); match != nil {
+		id, _ = strconv.ParseInt(match[1], 10, 64) // 18 digits fit
+	}
+	return id
+}
 
 // subscribers has the order of the tasks, so that two publishers with the same key cannot deadlock. u.task is the topic.
 const subscribers = `join rebase.subscriptions s on s.topic operator(pg_catalog.=) u.task
@@ -76,11 +98,11 @@ const ownRowSQL = `(
       select case when x.ahead < 2147483648 then pg_xact_status((t.id + x.ahead)::text::xid8) = 'in progress' end
       from (select pg_current_xact_id()::text::bigint) t (id), lateral (select (p.xmin::text::bigint - t.id) & 4294967295) x (ahead))`
 
-// maxHops is the length at which a chain of events ends, in which the job of each dead letter fails again. Otherwise tasks that
+// maxHops is the length at which a chain of events ends, in which the job of each subscriber also fails or is cancelled. Otherwise tasks that
 // subscribe to each other would make jobs indefinitely.
 const maxHops = "10"
 
-// hopsSQL counts the events that have led to the job d, up to maxHops. The key of an event's job contains the id of the dead letter,
+// hopsSQL counts the events that have led to the job d, up to maxHops. The key of an event's job contains the id of its source,
 // so the count needs no column, and includes the events of older binaries. It relies on jobs_pkey.
 const hopsSQL = `(
     with recursive chain (hops, id, key) as (
@@ -91,48 +113,73 @@ const hopsSQL = `(
       cross join lateral (
         select p.id, p.idempotency_key
         from rebase.jobs p
-        where p.id = substring(c.key from '^` + FailedTopic + `.*:([0-9]{1,18}):[0-9]+$')::bigint
+        where p.id = substring(c.key from '` + sourcePattern + `')::bigint
         limit 1
       ) o
       where c.hops < ` + maxHops + ` and o.id < c.id
     )
     select max(hops) from chain)`
 
-// failedSQL makes the jobs for the subscribers of those of the jobs $1 that have become dead letters in this transaction. It returns
-// the jobs at which a chain ends, or one row with the id 0.
-const failedSQL = `
+// endedSQL returns the statement that follows the ends of the jobs $1 in this transaction. It makes the jobs for the subscribers of dead
+// letters. A trigger has made those for cancellations, but wakes no worker from a worker's session. The statement returns the jobs at which
+// a chain ends, or one row with the id 0. With keepsSource, it needs rebase.keep_source.
+func endedSQL(keepsSource bool) string {
+	detailed, marked, kept := ``, ``, ``
+	if keepsSource {
+		detailed = `, detailed`
+		marked = `, true`
+		kept = `, rebase.keep_source(j.id, substring(j.idempotency_key from '` + sourcePattern + `')::bigint)`
+	}
+	return `
 with event as materialized (
   select d.*, s.task as subscriber, ` + hopsSQL + ` >= ` + maxHops + ` as ends
   from unnest($1::bigint[]) i (id)
   cross join lateral (
-    select p.id, p.task, p.lane, p.payload, p.meta, p.idempotency_key, format('%s%s:%s:%s', '` + FailedTopic + `', p.task, p.id, p.runs) as key
+    select p.id, p.status, p.task, p.lane, p.payload, p.meta, p.idempotency_key, format('%s%s:%s:%s', '` + FailedTopic + `', p.task, p.id, p.runs) as key
     from rebase.jobs p
-    where p.id = i.id and p.status = 'failed' and ` + ownRowSQL + `
+    where p.id = i.id and p.status in ('failed', 'cancelled') and ` + ownRowSQL + `
     limit 1
   ) d
-  join rebase.subscriptions s on s.topic = '` + FailedTopic + `' || d.task
+  join rebase.subscriptions s on s.topic = d.status || ':' || d.task
 ), made as (
-  insert into rebase.jobs as j (task, lane, payload, meta, idempotency_key, key_hash)
-  select e.subscriber, e.lane, e.payload, e.meta, e.key, substring(sha256(convert_to(e.key, 'UTF8')) from 1 for 16)
+  insert into rebase.jobs as j (task, lane, payload, meta, idempotency_key, key_hash` + detailed + `)
+  select e.subscriber, e.lane, e.payload, e.meta, e.key, substring(sha256(convert_to(e.key, 'UTF8')) from 1 for 16)` + marked + `
   from event e
-  where not e.ends
+  where e.status = 'failed' and not e.ends
   order by 1, 6
   ` + unlessTaken + `
-  returning j.task
+  returning j.task` + kept + `
 )
-select distinct coalesce(e.id, 0), coalesce(e.task, ''), w.asked
-from (select count(rebase.wake(t.task, $2::int)) from (select made.task from made group by made.task) t) w (asked)
+select distinct coalesce(e.id, 0), coalesce(e.task, ''), coalesce(e.status, ''), w.asked
+from (
+  select count(rebase.wake(t.task, $2::int))
+  from (select made.task from made union select c.subscriber from event c where c.status = 'cancelled') t
+) w (asked)
 left join event e on e.ends`
+}
 
-// Failed returns the statement that publishes dead letters. It follows the statement that records them, in the same transaction.
-func Failed(ids []int64, notify int32, log *slog.Logger, worker string) pg.Statement {
+var (
+	failedSQL     = endedSQL(false)
+	failedKeptSQL = endedSQL(true)
+)
+
+// Failed returns the statement that publishes dead letters, and wakes the subscribers of cancellations. It follows the statement that
+// records them, in the same transaction. keepsSource reports whether the schema has rebase.keep_source.
+func Failed(ids []int64, notify int32, keepsSource bool, log *slog.Logger, worker string) pg.Statement {
+	sql := failedSQL
+	if keepsSource {
+		sql = failedKeptSQL
+	}
 	var id, asked int64
-	var task string
-	return pg.Statement{SQL: failedSQL, Args: []any{ids, notify}, Rows: pg.Each(func() {
-		if id != 0 {
+	var task, status string
+	return pg.Statement{SQL: sql, Args: []any{ids, notify}, Rows: pg.Each(func() {
+		switch status {
+		case "failed":
 			log.Error("rebase: a dead letter was not published, because its chain of events is too long", "job_id", id, "task", task, "worker", worker)
+		case "cancelled":
+			log.Error("rebase: a cancellation was not published, because its chain of events is too long", "job_id", id, "task", task, "worker", worker)
 		}
-	}, &id, &task, &asked)}
+	}, &id, &task, &status, &asked)}
 }
 
 // subscribeSQL writes the subscriptions that do not exist. It locks no row.

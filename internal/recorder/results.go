@@ -202,10 +202,10 @@ func (r *Recorder) statements(round *dispatch.Round) []pg.Statement {
 	return all
 }
 
-// failures returns the ids of the jobs that may become dead letters.
+// failures returns the ids of the jobs that may become dead letters, or that their handlers have cancelled.
 func failures(list []*dispatch.Attempt) (ids []int64) {
 	for _, a := range list {
-		if kind := a.Outcome.Kind; kind == dispatch.Failed || kind == dispatch.Dead {
+		if kind := a.Outcome.Kind; kind == dispatch.Failed || kind == dispatch.Dead || kind == dispatch.Cancelled {
 			ids = append(ids, a.ID)
 		}
 	}

@@ -27,6 +27,7 @@ type Features struct {
 	Activity     bool // rebase.activity
 	DueIndex     bool // rebase.jobs_due
 	Floors       bool // rebase.first_nudge, rebase.claims_of, and the columns that they read
+	Sources      bool // rebase.keep_source, and the trigger that publishes cancellations
 
 	// Missing lists the privileges that the role lacks on tables that exist.
 	Missing string
@@ -63,6 +64,7 @@ func (a Access) Features() Features {
 		Activity:     usable[Activity],
 		DueIndex:     a.exists("jobs_due"),
 		Floors:       a.CanCall(FirstNudge),
+		Sources:      a.HasFunction(KeepSource),
 		Missing:      strings.Join(missing, "; "),
 	}
 }
@@ -111,7 +113,7 @@ func (w *Watch) Read(ctx context.Context, db pg.Querier) error {
 // Do implements recorder.Duty.
 func (w *Watch) Do(ctx context.Context, now time.Time) error {
 	f := w.Features()
-	if f.Topics && f.Replacements && f.LaneRates && f.Steps && f.Nudges && f.DueIndex && f.Activity && f.Floors {
+	if f.Topics && f.Replacements && f.LaneRates && f.Steps && f.Nudges && f.DueIndex && f.Activity && f.Floors && f.Sources {
 		w.Set(loop.Never)
 		return nil
 	}

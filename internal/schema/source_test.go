@@ -85,7 +85,7 @@ func TestTheComparisonFindsEachKindOfDifference(t *testing.T) {
 		`alter function rebase.pass security invoker`:                                "function pass",
 		`grant execute on function rebase.enqueue to public`:                         "function enqueue",
 		`create function rebase.wake() returns int return 1`:                         "function wake",
-		`alter table rebase.jobs disable trigger z_rebase_changed`:                     "trigger z_rebase_changed",
+		`alter table rebase.jobs disable trigger z_rebase_changed`:                   "trigger z_rebase_changed",
 		`drop trigger free_key on rebase.jobs`:                                       "trigger free_key",
 	} {
 		tx, err := pool.Begin(t.Context())

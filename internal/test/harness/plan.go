@@ -388,8 +388,9 @@ var PlanWants = map[string]PlanWant{
 			array_fill(null::timestamptz, '{50}'), array_fill('0'::text, '{50}'), array_fill(3, '{50}'), array_fill(null::text, '{50}'), array_fill(null::text, '{50}'), array_fill(null::text, '{50}'), 0`),
 		Buffers: 2500, Sorts: true,
 	},
-	"publishSQL": {Since: 6, Args: FixedArgs(`'event', '', '{}', null, null, '0', 3, null, null, null, 0`), Buffers: 300, Sorts: true},
-	"failedSQL":  {Since: 6, Args: func(f *PlanTable) string { return f.Running + ", 0" }, Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 1000, Sorts: true},
+	"publishSQL":    {Since: 6, Args: FixedArgs(`'event', '', '{}', null, null, '0', 3, null, null, null, 0`), Buffers: 300, Sorts: true},
+	"failedSQL":     {Since: 6, Args: func(f *PlanTable) string { return f.Running + ", 0" }, Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 1000, Sorts: true},
+	"failedKeptSQL": {Since: 23, Args: func(f *PlanTable) string { return f.Running + ", 0" }, Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 1000, Sorts: true},
 	"replacementsSQL": {
 		Since:   7,
 		Args:    FixedArgs(`'{plain}', '{""}', '{1}', array[null], array[null::timestamptz], '{0}', '{3}', array[null], '{new}', '{00}', '{f}', array[null], 0`),
