@@ -5,10 +5,32 @@ create table rebase.keys (
   task     text collate "C",
   key_hash bytea,
   until    timestamptz not null,
+  job      bigint, -- the job that had the key when it was taken; a duplicate returns this id after the job has ended
   primary key (task, key_hash)
 );
 
 create index keys_until on rebase.keys (until);
+
+-- Records the job of a key that was taken. A restored row keeps its job.
+create or replace function rebase.record_job() returns trigger
+  language plpgsql security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.keys k
+  set job = (
+    select j.id from rebase.jobs j
+    where j.task = new.task and j.key_hash = new.key_hash and j.finished_at is null and j.key_hash is not null)
+  where k.task = new.task and k.key_hash = new.key_hash and (tg_op = 'UPDATE' or new.job is null);
+  return null;
+end
+$$;
+revoke all on function rebase.record_job from public;
+
+-- A key is taken before its job is inserted, so the trigger fires at the commit. This serves the enqueues of all releases.
+create constraint trigger record_job after insert or update of until on rebase.keys
+  deferrable initially deferred for each row execute function rebase.record_job();
 
 -- Takes a key for a time, and reports whether it was free. It has the privileges of its caller.
 create or replace function rebase.take_key(task text, idempotency_key text, unique_for interval) returns boolean

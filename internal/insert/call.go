@@ -41,8 +41,10 @@ func InTx(ctx context.Context, tx pg.Querier, jobs []*Job, notify int32) error {
 	if err := s.enqueue(ctx, jobs); err != nil {
 		return Error(err)
 	}
-	if st, ok := findDuplicates(jobs); ok {
-		return Error(s.run(ctx, st))
+	for _, st := range findDuplicates(jobs) {
+		if err := s.run(ctx, st); err != nil {
+			return Error(err)
+		}
 	}
 	return nil
 }
@@ -79,8 +81,8 @@ func commit(ctx context.Context, pool *pgxpool.Pool, jobs []*Job, notify int32) 
 	} else {
 		err = sender{pool, notify}.insert(ctx, jobs)
 	}
-	if st, ok := findDuplicates(jobs); ok && err == nil {
-		_ = pg.Pool{Pool: pool}.Trip(ctx, st)
+	if all := findDuplicates(jobs); all != nil && err == nil {
+		_ = pg.Pool{Pool: pool}.Trip(ctx, all...)
 	}
 	return err
 }

@@ -31,22 +31,47 @@ const holder = `
   and finished_at is null and key_hash is not null
   offset 0`
 
-// duplicatesSQL is a statement of its own, because the snapshot of the insert can be older than the commit of the other job.
-var duplicatesSQL = `
+// uniqueHolder is holder for a key with UniqueFor, whose job may have ended. It also relies on the primary keys. It reads keys.job
+// from the whole row, because older schemas lack that column.
+const uniqueHolder = `
+  select coalesce((` + holder + `), (
+    select x.id
+    from rebase.jobs x
+    where x.id operator(pg_catalog.=) (
+      select pg_catalog.jsonb_extract_path_text(pg_catalog.to_jsonb(k), 'job')::pg_catalog.int8
+      from rebase.keys k
+      where k.task operator(pg_catalog.=) u.task and k.key_hash operator(pg_catalog.=) ` + keyHash + `)
+    and x.task operator(pg_catalog.=) u.task and x.key_hash operator(pg_catalog.=) ` + keyHash + `
+  ), 0) as id`
+
+// holdersOf returns a statement of its own, because the snapshot of the insert can be older than the commit of the other job.
+func holdersOf(holder string) string {
+	return `
 select u.ord, j.id
 from ` + keyColumns.fewRows() + `
 cross join lateral (` + holder + `) j
 where ` + pg.Replan
+}
 
-// findDuplicates returns the statement that sets the ids of the duplicates. It reports false if the caller gets no duplicate.
-func findDuplicates(jobs []*Job) (pg.Statement, bool) {
-	duplicates := where(jobs, func(j *Job) bool { return j.Duplicate && !j.isChild() })
-	if len(duplicates) == 0 {
-		return pg.Statement{}, false
+var (
+	duplicatesSQL       = holdersOf(holder)
+	uniqueDuplicatesSQL = holdersOf(uniqueHolder)
+)
+
+// findDuplicates returns the statements that set the ids of the duplicates that the caller gets. Only jobs with UniqueFor need rebase.keys.
+func findDuplicates(jobs []*Job) (all []pg.Statement) {
+	find := func(sql string, unique bool) {
+		duplicates := where(jobs, func(j *Job) bool { return j.Duplicate && !j.isChild() && j.holdsKey() == unique })
+		if len(duplicates) == 0 {
+			return
+		}
+		var ord, id int64
+		read := pg.Each(func() { duplicates[ord-1].ID = id }, &ord, &id)
+		all = append(all, pg.Statement{SQL: sql, Args: keyColumns.arrays(duplicates), Rows: read})
 	}
-	var ord, id int64
-	read := pg.Each(func() { duplicates[ord-1].ID = id }, &ord, &id)
-	return pg.Statement{SQL: duplicatesSQL, Args: keyColumns.arrays(duplicates), Rows: read}, true
+	find(duplicatesSQL, false)
+	find(uniqueDuplicatesSQL, true)
+	return all
 }
 
 var replacementColumns = keyedColumns.and(

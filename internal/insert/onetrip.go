@@ -14,18 +14,23 @@ import (
 // indexesSQL gives plans that stay cheap when a small table grows. A scan in a user's trigger then looks expensive enough for JIT.
 const indexesSQL = `select pg_catalog.set_config('enable_seqscan', 'off', true), pg_catalog.set_config('jit', 'off', true)`
 
-// holderSQL is duplicatesSQL for one job.
-var holderSQL = `select j.id from ` + keyColumns.row() + ` cross join lateral (` + holder + `) j`
+// These are duplicatesSQL and uniqueDuplicatesSQL for one job.
+var (
+	holderSQL       = `select j.id from ` + keyColumns.row() + ` cross join lateral (` + holder + `) j`
+	uniqueHolderSQL = `select j.id from ` + keyColumns.row() + ` cross join lateral (` + uniqueHolder + `) j`
+)
 
 func commitOne(ctx context.Context, pool *pgxpool.Pool, j *Job, notify int32) error {
 	sql := replaceOneSQL
+	find := holderSQL
 	c := replacementColumns
 	if j.holdsKey() {
 		sql = holdOneSQL
+		find = uniqueHolderSQL
 		c = holdOneColumns
 	}
 	return pg.Pool{Pool: pool}.Trip(ctx,
 		pg.Statement{SQL: indexesSQL},
 		pg.Statement{SQL: sql, Args: c.values(j, notify), Rows: j.readOne},
-		pg.Statement{SQL: holderSQL, Args: keyColumns.values(j), Rows: pg.Scan(&j.ID)})
+		pg.Statement{SQL: find, Args: keyColumns.values(j), Rows: pg.Scan(&j.ID)})
 }

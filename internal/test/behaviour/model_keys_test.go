@@ -19,7 +19,7 @@ func (m *model) enqueueItem(rt *rapid.T, item rebase.Item, holder *modelJob) *mo
 	require.NoError(rt, err)
 	if holder != nil {
 		require.True(rt, done[0].Duplicate)
-		if m.jobs[holder.id] != nil && !holder.finished() {
+		if m.jobs[holder.id] != nil && (!holder.finished() || item.Options.UniqueFor > 0) {
 			require.Equal(rt, holder.id, done[0].ID)
 		}
 		return nil
