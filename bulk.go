@@ -51,7 +51,8 @@ type bulk struct {
 	rejection error              // the error of the first job in rejected
 	rejected  []int64            // jobs whose change the database has rejected
 	skipped   []int64            // jobs that another transaction had locked
-	spared    []int64            // jobs whose end would release a job of the remainder
+	spared    listing.Report     // jobs that must not change before a job of the remainder
+	keyless   listing.Report     // finished jobs whose keys are taken
 }
 
 // all changes the jobs that the filter selects, and returns their number.
@@ -62,9 +63,8 @@ func (b *bulk) all(ctx context.Context, f *listing.Filter, from *listing.Place) 
 	}
 	if err != nil {
 		err = fmt.Errorf("rebase: %s: %w", b.call, err)
-	} else if b.room() > 0 {
-		b.reportLocked(ctx)
 	}
+	b.report(ctx, err == nil && b.room() > 0)
 	return b.n, errors.Join(err, b.rejection)
 }
 
@@ -101,13 +101,35 @@ func (b *bulk) run(ctx context.Context, f *listing.Filter, from *listing.Place) 
 	return b.revisit(ctx, f)
 }
 
-// reportLocked reports the jobs that stayed locked.
-func (b *bulk) reportLocked(ctx context.Context) {
-	if n := listing.Skipped(ctx); n != nil {
-		*n += len(b.skipped)
-	} else if len(b.skipped) > 0 {
+// loggedJobs is the maximum number of jobs for which Redrive logs a line.
+const loggedJobs = 100
+
+// report reports the jobs that the operation has left. Locked jobs count only if it was complete, and has therefore returned to them.
+func (b *bulk) report(ctx context.Context, complete bool) {
+	if !complete {
+		b.skipped = nil
+		b.spared = nil
+	}
+	left := slices.Clone(b.keyless)
+	for _, id := range b.rejected {
+		left = append(left, listing.Left{ID: id, Cause: listing.Rejected})
+	}
+	for _, id := range b.skipped {
+		left = append(left, listing.Left{ID: id, Cause: listing.IsLocked})
+	}
+	left = append(left, b.spared...)
+	if r := listing.ReportOf(ctx); r != nil {
+		*r = append(*r, left...)
+		return
+	}
+	if len(b.skipped) > 0 {
 		b.q.log.Warn("rebase: an operation has skipped jobs because other transactions have locked them",
 			"operation", b.call, "jobs", len(b.skipped), "job_ids", idList(b.skipped))
+	}
+	if b.reopens {
+		for _, l := range left[:min(len(left), loggedJobs)] {
+			b.q.log.Warn("rebase: Redrive has left a job", "job_id", l.ID, "reason", l.Why(), "jobs", len(left))
+		}
 	}
 }
 
@@ -134,6 +156,9 @@ func (b *bulk) changeListed(ctx context.Context, f *listing.Filter, from *listin
 				linked = append(linked, id)
 			}
 		default:
+			if row.Job.Any() {
+				b.order.Add(id, row.Job)
+			}
 			batch = append(batch, id)
 		}
 		if len(batch) < b.room() {
@@ -189,7 +214,10 @@ func (b *bulk) revisit(ctx context.Context, f *listing.Filter) error {
 
 // takeSkipped removes the skipped and the spared jobs from the remainder, and returns them in order.
 func (b *bulk) takeSkipped() []int64 {
-	ids := slices.Concat(b.skipped, b.spared)
+	ids := b.skipped
+	for _, l := range b.spared {
+		ids = append(ids, l.ID)
+	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	b.order.Sort(ids)
@@ -225,7 +253,6 @@ func (b *bulk) change(ctx context.Context, f *listing.Filter, ids []int64) error
 			return err
 		}
 		return b.change(ctx, f, ids[half:])
-	case isKeyTaken(err):
 	case isTaken(err):
 		b.skip(ids[0])
 	default:
@@ -234,13 +261,13 @@ func (b *bulk) change(ctx context.Context, f *listing.Filter, ids []int64) error
 	return nil
 }
 
-// changeable returns the jobs that are not in the remainder, and spares those that it waits for.
+// changeable returns the jobs that are not in the remainder, and spares those that must follow it.
 func (b *bulk) changeable(ids []int64) (free []int64) {
 	for _, id := range ids {
-		switch {
+		switch holder := b.remainder.Holder(id); {
 		case b.remainder.Has(id):
-		case b.remainder.WaitsFor(id):
-			b.spared = append(b.spared, id)
+		case holder != 0:
+			b.spared = append(b.spared, listing.Left{ID: id, Cause: listing.HeldBack, Other: holder})
 			b.remainder.Add(id)
 		default:
 			free = append(free, id)
@@ -272,10 +299,15 @@ func (b *bulk) commit(ctx context.Context, f *listing.Filter, ids, waiters []int
 	if b.count != "" {
 		all = append(all, pg.Statement{SQL: b.count, Rows: pg.Scan(&n)})
 	}
+	var keyless listing.Report
+	if b.reopens {
+		all = append(all, findKeyless(&keyless))
+	}
 	if err := b.q.pool.Try(ctx, append(all, b.also...)...); err != nil {
 		return nil, err
 	}
 	b.n += n
+	b.keyless = append(b.keyless, keyless...)
 	b.after()
 	loop.Sleep(time.Since(began)/2, ctx.Done()) // leaves the server to the workers
 	return skipped, nil
@@ -358,6 +390,20 @@ with u as materialized (
 )
 select count(*), (select count(asked.answer) from asked) from w`
 
+// keylessSQL returns the jobs that redriveSQL has left out, and those that have their keys. It uses the indexes in the same way.
+const keylessSQL = `
+select i.id, coalesce((
+  select k.id from rebase.jobs k
+  where k.task = x.task and k.key_hash = x.key_hash and k.finished_at is null and k.key_hash is not null), 0)
+from unnest(` + listing.Locked + `) i (id)
+cross join lateral (select p.task, p.key_hash, p.finished_at from rebase.jobs p where p.id = i.id limit 1) x
+where x.finished_at is not null and x.key_hash is not null`
+
+func findKeyless(into *listing.Report) pg.Statement {
+	l := listing.Left{Cause: listing.KeyTaken}
+	return pg.Statement{SQL: keylessSQL, Rows: pg.Each(func() { *into = append(*into, l) }, &l.ID, &l.Other)}
+}
+
 // Redrive makes dead letters pending again, as Retry does with a single job, and returns their number. It takes the
 // oldest dead letters that the filter selects, at most limit. If limit is zero or negative, there is no limit. An
 // empty filter selects all dead letters.
@@ -365,13 +411,14 @@ select count(*), (select count(asked.answer) from asked) from w`
 // If the filter's Status is StatusCancelled, Redrive takes cancelled jobs instead. Any Status other than these two is a
 // *PayloadError.
 //
-// Parents follow the other jobs, so that they wait for their children again. Cancelled jobs with Sequence or After come
-// last, in the order of their ids. A limit takes the first jobs of this order.
+// Parents follow the other jobs, so that they wait for their children again. Cancelled jobs with Sequence or After, and dead
+// letters that have left their sequences, come last, in the order of their ids. A limit takes the first jobs of this order.
 //
 // Redrive takes only jobs that had ended before it began, and each of them once. It skips a job if an unfinished job
 // has its idempotency key, or if another transaction keeps the row or the key locked; see CancelAll. If the database
-// rejects the change of a job, the others are still redriven, and the error names the job. If ctx ends, committed changes
-// remain.
+// rejects the change of a job, the others are still redriven, and the error names the job. A locked or rejected job
+// also holds back the selected jobs that would wait for it. Redrive logs a warning with the reason for each of the first
+// 100 jobs that it leaves. If ctx ends, committed changes remain.
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
 	f.Status = cmp.Or(f.Status, StatusFailed)
 	if f.Status != StatusFailed && f.Status != StatusCancelled {

@@ -180,13 +180,14 @@ func (v *view) changeJobs(ctx context.Context, do string, q url.Values, s select
 		return e, err
 	}
 	shown := url.Values{}
-	var locked int
-	ctx = listing.WithSkipped(ctx, &locked)
+	var left listing.Report
+	ctx = listing.WithReport(ctx, &left)
 	switch do {
 	case "redrive":
 		e.jobs, err = v.redrive(ctx, f, redriven(s).statuses)
-		if len(q["id"]) > 0 { // f has ids if Redact has narrowed it
-			shown.Set("tried", q.Get("id"))
+		addLeft(shown, left)
+		if tried := without(q.Get("id"), left); tried != "" { // f has ids if Redact has narrowed it
+			shown.Set("tried", tried)
 			shown.Set("of", v.Query.Get("rest"))
 		}
 	case "run":
@@ -198,7 +199,7 @@ func (v *view) changeJobs(ctx context.Context, do string, q url.Values, s select
 	default:
 		err = &rebase.PayloadError{Field: "selection", Reason: "this action changes one job at a time"}
 	}
-	if locked > 0 {
+	if locked := left.Count(listing.IsLocked); locked > 0 {
 		e.about = append(e.about, "locked", locked)
 		shown.Set("locked", fmt.Sprint(locked))
 	}
@@ -274,6 +275,9 @@ func (v *view) changed() *did {
 	}
 	if locked, _ := strconv.Atoi(v.Query.Get("locked")); locked > 0 {
 		d = &did{Mark: "watch", Text: d.Text + " Another session has locked " + format.Plural(locked, "job") + ", which did not change. Repeat the action later."}
+	}
+	if v.Query.Has("left") {
+		d.Mark = "watch"
 	}
 	if v.Query.Has("more") {
 		d = &did{Mark: "watch", Text: d.Text + " More jobs may match than one action can change."}

@@ -130,3 +130,14 @@ func TestAFormThatCannotBeReadSendsNoSignal(t *testing.T) {
 	}
 	require.Empty(t, s.Explain(1).Signals)
 }
+
+func TestThePageAfterARedriveNamesTheJobsThatStayed(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Ended(s.Enqueue("a", harness.Keyed("k")), rebase.StatusFailed)
+	s.Enqueue("a", harness.Keyed("k"))
+	s.dead("a", "boom", 1)
+	a := s.confirm("confirm?do=redrive&from=dead&id=1+3")
+	require.Contains(t, a.text(), "1 job was redriven. unchanged Job 1: job 2 has its idempotency key. See job 2")
+	require.NotContains(t, a.text(), "failed again")
+}

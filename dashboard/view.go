@@ -257,7 +257,7 @@ func (v *view) failure(err error, spent time.Duration) page {
 		return message(http.StatusConflict, "Nothing was changed: the job is "+string(e.Status), "Its state has changed since you opened the page.")
 	}
 	if e, ok := errors.AsType[*rebase.KeyTakenError](err); ok {
-		return message(http.StatusConflict, "Nothing was changed: a newer job has the same key", fmt.Sprintf("It is job %d.", e.ID))
+		return message(http.StatusConflict, "Nothing was changed: a newer job has the same key", fmt.Sprintf("It is job %d. %s", e.ID, keyAdvice))
 	}
 	if e, ok := errors.AsType[*rebase.SchemaError](err); ok {
 		return message(http.StatusServiceUnavailable, "The schema is older than this service: run “rebase migrate”", e.Reason)

@@ -1,10 +1,6 @@
 package listing
 
-import (
-	"context"
-
-	"github.com/rebasejobs/rebase/internal/pg"
-)
+import "github.com/rebasejobs/rebase/internal/pg"
 
 // An operation on many jobs first locks the jobs of a page. It waits for no lock, and learns which jobs it has skipped.
 
@@ -13,7 +9,7 @@ const Locked = `current_setting('rebase.locked')::bigint[]`
 
 // Lock returns the statement that locks those of the jobs that the filter's fields and the condition on j still select: a job may have
 // changed since it was listed. It stores the jobs that another transaction has locked in skipped. A deletion needs a stronger lock than
-// an update. If it skips one of the waiters, Locked is empty, because the end of another job could release that waiter. The statement keeps
+// an update. If it skips one of the waiters, Locked is empty, because the change of another job could break their order. The statement keeps
 // the order of the jobs, and relies on the primary key.
 func (f *Filter) Lock(ids, waiters []int64, condition string, deletes bool, skipped *[]int64) pg.Statement {
 	strength := `no key update`
@@ -34,18 +30,4 @@ with tried as materialized (
 select set_config('rebase.locked', array(select i.id from tried i where i.locked and (s.ids && $20::bigint[]) is not true order by i.ord)::text, true), s.ids
 from skipped s`,
 		Args: append(f.args(ids, Place{}, 0), waiters), Rows: pg.Scan(nil, skipped)}
-}
-
-type skippedKey struct{}
-
-// WithSkipped returns a context in which operations add the number of jobs that stayed locked to *n, instead of logging it.
-// The command line and the dashboard use it: for other callers, such jobs are not an error.
-func WithSkipped(ctx context.Context, n *int) context.Context {
-	return context.WithValue(ctx, skippedKey{}, n)
-}
-
-// Skipped returns the counter of WithSkipped, or nil.
-func Skipped(ctx context.Context) *int {
-	n, _ := ctx.Value(skippedKey{}).(*int)
-	return n
 }

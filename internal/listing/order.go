@@ -43,16 +43,20 @@ const (
 	openAfterSQL      = `case when j.detailed and j.finished_at is null then (select c.after from rebase.conditions c where c.id = j.id) end`
 	followsSQL        = `case when j.detailed then (
     select coalesce(c.place > 0, c.after is not null and j.finished_at is null) from rebase.conditions c where c.id = j.id) end`
-	followedSQL = `case when j.detailed and j.status = 'cancelled' then (
-    select c.sequence is not null or c.after is not null from rebase.conditions c where c.id = j.id) end`
-	awaitedSQL     = `(select true from rebase.dependencies e where e.awaited = j.id and e.outcome is null limit 1)`
-	openParentSQL  = `case when j.detailed then (select d.parent from rebase.details d where d.id = j.id and not d.ended) end`
-	waitsSQL       = `case when j.detailed then (select d.waits from rebase.details d where d.id = j.id) end`
-	hasChildrenSQL = `(select true from rebase.details d where d.parent = j.id limit 1)`
-	inFamilySQL    = `(select d.waits or d.parent is not null from rebase.details d where d.id = j.id)`
+	followedSQL = `case when j.detailed then (
+    select case when j.dead then c.sequence is not null and c.place is null else c.sequence is not null or c.after is not null end
+    from rebase.conditions c where c.id = j.id) end`
+	leftSequenceSQL = `case when j.detailed then (select c.sequence from rebase.conditions c where c.id = j.id and (c.place is null or not j.dead)) end`
+	afterSQL        = `case when j.detailed then (select c.after from rebase.conditions c where c.id = j.id) end`
+	parentSQL       = `case when j.detailed then (select d.parent from rebase.details d where d.id = j.id) end`
+	awaitedSQL      = `(select true from rebase.dependencies e where e.awaited = j.id and e.outcome is null limit 1)`
+	openParentSQL   = `case when j.detailed then (select d.parent from rebase.details d where d.id = j.id and not d.ended) end`
+	waitsSQL        = `case when j.detailed then (select d.waits from rebase.details d where d.id = j.id) end`
+	hasChildrenSQL  = `(select true from rebase.details d where d.parent = j.id limit 1)`
+	inFamilySQL     = `(select d.waits or d.parent is not null from rebase.details d where d.id = j.id)`
 )
 
-// linkColumns are SQL expressions for the fields of Links. A job is also linked if it is a follower, or has a sequence or a parent.
+// linkColumns are SQL expressions for the fields of Links. A job is also linked if it is a follower or has a sequence.
 type linkColumns struct{ linked, follower, sequence, after, parent string }
 
 func (c linkColumns) sql() string {
@@ -68,7 +72,7 @@ func Ending(ctx context.Context, pool pg.Pool) (*Order, error) {
 	}
 	c := linkColumns{linked: `false`}
 	if access.Can("select", schema.Details) {
-		c.linked = waitsSQL
+		c.linked = waitsSQL + ` or ` + openParentSQL + ` is not null`
 		c.parent = openParentSQL
 	}
 	if access.Can("select", schema.Conditions) {
@@ -82,8 +86,8 @@ func Ending(ctx context.Context, pool pg.Pool) (*Order, error) {
 	return &Order{columns: c.sql()}, nil
 }
 
-// Reopening returns the order in which dead letters and cancelled jobs are made pending. A dead letter keeps its place in its
-// sequence, so only a cancelled job counts as a follower.
+// Reopening returns the order in which dead letters and cancelled jobs are made pending. A dead letter that still has its place in its
+// sequence does not count as a follower.
 func Reopening(ctx context.Context, pool pg.Pool) (*Order, error) {
 	access, err := schema.AccessOf(ctx, pool)
 	if err != nil {
@@ -92,9 +96,12 @@ func Reopening(ctx context.Context, pool pg.Pool) (*Order, error) {
 	var c linkColumns
 	if access.Can("select", schema.Details) {
 		c.linked = hasChildrenSQL
+		c.parent = parentSQL
 	}
 	if access.Can("select", schema.Conditions) {
 		c.follower = followedSQL
+		c.sequence = leftSequenceSQL
+		c.after = afterSQL
 	} else {
 		c.follower = possibleFollower(access, `j.status = 'cancelled'`)
 	}
@@ -125,9 +132,12 @@ func readLinks(rows pgx.Rows, first int) (Links, error) {
 	l.sequence = r.Text(nil)
 	r.Scan(&l.after)
 	l.parent = r.Int()
-	l.Linked = l.Linked || l.follower || l.sequence != "" || l.parent != 0
+	l.Linked = l.Linked || l.follower || l.sequence != ""
 	return l, r.Err
 }
+
+// Any reports whether the job has links that Add must record. A job that is not linked can still have a parent that must follow it.
+func (l Links) Any() bool { return l.Linked || l.parent != 0 || l.after != nil }
 
 // Add records the links of a job, and reports whether the job is new.
 func (o *Order) Add(id int64, l Links) bool {
@@ -160,9 +170,12 @@ func (o *Order) Sort(ids []int64) {
 	}
 }
 
-// Waiters returns those of the jobs that may be released if a later job of the order ends without them.
+// Waiters returns those of the jobs without which a later one of them must not change.
 func (o *Order) Waiters(ids []int64) (waiters []int64) {
-	if o.reopens {
+	if o.reopens { // any job can be one for which a later job waits
+		if slices.ContainsFunc(ids, func(id int64) bool { return o.links[id].Any() }) {
+			return ids
+		}
 		return nil
 	}
 	for _, id := range ids {
@@ -193,17 +206,17 @@ func SortForEnding(ctx context.Context, pool pg.Pool, ids []int64) ([]int64, err
 	return append(others, linked...), nil
 }
 
-// A Remainder contains the jobs that an operation has not ended. The jobs that they wait for must also stay.
+// A Remainder contains the jobs that an operation has left. The jobs that must follow them in the order also stay.
 type Remainder struct {
 	order     *Order
 	jobs      map[int64]bool
-	awaited   map[int64]bool
-	sequences map[string]bool
+	followers map[int64]int64  // jobs that must follow a job that stays, and that job
+	sequences map[string]int64 // the smallest id among the jobs of each sequence that stay
 }
 
 // Remainder returns an empty Remainder.
 func (o *Order) Remainder() *Remainder {
-	return &Remainder{order: o, jobs: map[int64]bool{}, awaited: map[int64]bool{}, sequences: map[string]bool{}}
+	return &Remainder{order: o, jobs: map[int64]bool{}, followers: map[int64]int64{}, sequences: map[string]int64{}}
 }
 
 // Add records that the jobs stay.
@@ -212,10 +225,14 @@ func (r *Remainder) Add(ids ...int64) {
 		l := r.order.links[id]
 		r.jobs[id] = true
 		if l.sequence != "" {
-			r.sequences[l.sequence] = true
+			r.sequences[l.sequence] = min(id, cmp.Or(r.sequences[l.sequence], id))
+		}
+		if r.order.reopens {
+			r.followers[l.parent] = id
+			continue
 		}
 		for _, awaited := range l.after {
-			r.awaited[awaited] = true
+			r.followers[awaited] = id
 		}
 	}
 }
@@ -223,8 +240,19 @@ func (r *Remainder) Add(ids ...int64) {
 // Has reports whether the job stays.
 func (r *Remainder) Has(id int64) bool { return r.jobs[id] }
 
-// WaitsFor reports whether a job that stays waits for this one, which must be later in the order.
-func (r *Remainder) WaitsFor(id int64) bool {
+// Holder returns a job that stays and must change before this one, or 0.
+func (r *Remainder) Holder(id int64) int64 {
 	l := r.order.links[id]
-	return r.awaited[id] || r.sequences[l.sequence] || r.jobs[l.parent]
+	inSequence := r.sequences[l.sequence]
+	before := []int64{l.parent}
+	if r.order.reopens {
+		before = l.after
+		if inSequence > id {
+			inSequence = 0
+		}
+	}
+	if i := slices.IndexFunc(before, r.Has); i >= 0 {
+		return before[i]
+	}
+	return cmp.Or(r.followers[id], inSequence)
 }

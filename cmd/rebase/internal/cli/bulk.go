@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -180,7 +181,7 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 	what := terminal.Plural(len(f.ids), b.noun) + terminal.Counts(f.tasks)
 	switch {
 	case a.dryRun && a.JSON:
-		return errors.Join(err, a.bulkRecord(b, len(f.ids), 0, 0))
+		return errors.Join(err, a.bulkRecord(b, len(f.ids), 0, nil))
 	case a.dryRun:
 		fmt.Fprintf(a.Out, "would %s %s\n", b.verb, what)
 		return err
@@ -189,14 +190,17 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 			return err
 		}
 	}
-	var locked int
-	total, n, failed := a.changeAll(listing.WithSkipped(ctx, &locked), b, s, f)
-	if locked > 0 {
+	var left listing.Report
+	total, n, failed := a.changeAll(listing.WithReport(ctx, &left), b, s, f)
+	if b.name == "redrive" {
+		a.printLeft(left)
+	}
+	if locked := left.Count(listing.IsLocked); locked > 0 {
 		fmt.Fprintf(a.Err, "rebase: skipped %s that another session has locked: repeat the command\n", terminal.Plural(locked, "job"))
 	}
 	err = cmp.Or(failed, err)
 	if a.JSON {
-		return errors.Join(err, a.bulkRecord(b, total, n, locked))
+		return errors.Join(err, a.bulkRecord(b, total, n, left))
 	}
 	fmt.Fprintf(a.Out, "%s %s of %s\n", b.done, terminal.Number(n), terminal.Plural(total, b.noun))
 	return err
@@ -256,10 +260,14 @@ func (b *bulk) restrict(s *search) (parked map[int64]bool) {
 }
 
 // bulkRecord prints the output of --json.
-func (a *app) bulkRecord(b *bulk, matched, changed, locked int) error {
+func (a *app) bulkRecord(b *bulk, matched, changed int, left listing.Report) error {
 	more := ""
-	if locked > 0 {
+	if locked := left.Count(listing.IsLocked); locked > 0 {
 		more = fmt.Sprintf(`,"locked":%d`, locked)
+	}
+	if len(left) > 0 && b.name == "redrive" {
+		list, _ := json.Marshal(left) // numbers and constants
+		more += `,"left":` + string(list)
 	}
 	_, err := fmt.Fprintf(a.Out, `{"matched":%d,"%s":%d,"dry_run":%t%s}`+"\n", matched, strings.ReplaceAll(b.done, " ", "_"), changed, a.dryRun, more)
 	return err

@@ -56,3 +56,16 @@ func TestEditChangesOnlyWhatItIsGiven(t *testing.T) {
 	d.ok("cancel", "1")
 	require.Contains(t, d.fails(4, "edit", "1"), "job 1 is cancelled")
 }
+
+func TestRedriveNamesEachJobThatItLeaves(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	keyed := &rebase.EnqueueOptions{IdempotencyKey: "k"}
+	d.end(d.enqueue("order", keyed), rebase.StatusFailed, time.Minute, "boom")
+	d.enqueue("order", keyed)
+	r := d.run("redrive", "--yes")
+	require.Equal(t, "redriven 0 of 1 dead letter\n", r.out)
+	require.Regexp(t, `^rebase: left job 1: job 2 has its idempotency key\nnote: .*cancel the job that has the key`, r.err)
+	require.Zero(t, r.code)
+	require.JSONEq(t, `{"matched":1,"redriven":0,"dry_run":false,"left":[{"id":1,"reason":"key_taken","other":2}]}`, d.run("redrive", "--yes", "--json").out)
+}

@@ -1,0 +1,67 @@
+package listing
+
+import (
+	"context"
+	"fmt"
+)
+
+// An operation on many jobs returns only a number and an error, and a job that stays is usually not an error. So the operation logs these
+// jobs. The command line and the dashboard collect them through the context instead.
+
+// A Cause is the reason why an operation has left a job. The command line prints these values.
+type Cause string
+
+const (
+	IsLocked Cause = "locked"    // another transaction has locked the job or its key
+	KeyTaken Cause = "key_taken" // the other job is unfinished and has the same idempotency key
+	Rejected Cause = "rejected"  // the database has rejected the change
+	HeldBack Cause = "held_back" // the other job stays, and the change would break their order
+)
+
+// Left describes a selected job that an operation has not changed.
+type Left struct {
+	ID    int64 `json:"id"`
+	Cause Cause `json:"reason"`
+	Other int64 `json:"other,omitempty"` // the job that is the cause; 0 if there is none, or if it has just ended
+}
+
+// Why returns the reason as a clause.
+func (l Left) Why() string {
+	switch {
+	case l.Cause == IsLocked:
+		return "another session has locked it"
+	case l.Cause == Rejected:
+		return "the database has rejected the change"
+	case l.Cause == HeldBack:
+		return fmt.Sprintf("it must keep its order with job %d, which has not changed", l.Other)
+	case l.Other == 0:
+		return "another job had its idempotency key"
+	}
+	return fmt.Sprintf("job %d has its idempotency key", l.Other)
+}
+
+// A Report contains the jobs that operations have left.
+type Report []Left
+
+// Count returns the number of jobs with the cause.
+func (r Report) Count(c Cause) (n int) {
+	for _, l := range r {
+		if l.Cause == c {
+			n++
+		}
+	}
+	return n
+}
+
+type reportKey struct{}
+
+// WithReport returns a context in which operations append the jobs that they leave to r, instead of logging them.
+func WithReport(ctx context.Context, r *Report) context.Context {
+	return context.WithValue(ctx, reportKey{}, r)
+}
+
+// ReportOf returns the report of WithReport, or nil.
+func ReportOf(ctx context.Context) *Report {
+	r, _ := ctx.Value(reportKey{}).(*Report)
+	return r
+}
