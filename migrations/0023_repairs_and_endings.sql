@@ -2,6 +2,10 @@
 -- Waiting jobs can be repaired, and can follow any outcome. Steps can fail for good, and cancellations are published. The files in
 -- schema/ explain these definitions.
 
+-- An enqueue with UniqueFor locks rebase.keys before rebase.jobs, so this table comes first. The weaker locks wait for a vacuum, and block no job.
+do $$ begin lock table rebase.jobs, rebase.conditions, rebase.keys in share update exclusive mode; end $$;
+alter table rebase.keys add column job bigint;
+
 -- These weaker locks first wait for a vacuum, and block no job.
 do $$ begin lock table rebase.jobs, rebase.conditions in share update exclusive mode; end $$;
 
@@ -279,6 +283,24 @@ $$;
 revoke all on function rebase.unkey_signals from public;
 
 -- +goose StatementBegin
+create or replace function rebase.record_job() returns trigger
+  language plpgsql security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.keys k
+  set job = (
+    select j.id from rebase.jobs j
+    where j.task = new.task and j.key_hash = new.key_hash and j.finished_at is null and j.key_hash is not null)
+  where k.task = new.task and k.key_hash = new.key_hash and (tg_op = 'UPDATE' or new.job is null);
+  return null;
+end
+$$;
+-- +goose StatementEnd
+revoke all on function rebase.record_job from public;
+
+-- +goose StatementBegin
 create or replace function rebase.notify_mode() returns integer
   language sql stable
 begin atomic
@@ -508,5 +530,8 @@ do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
 create or replace trigger z_rebase_changed after update of finished_at, dead on rebase.jobs
   for each row when (new.detailed and ((new.finished_at is null) <> (old.finished_at is null) or new.dead <> old.dead and new.finished_at is not null))
   execute function rebase.changed();
+
+create constraint trigger record_job after insert or update of until on rebase.keys
+  deferrable initially deferred for each row execute function rebase.record_job();
 
 insert into rebase.migrations (version, min_reader) values (23, 1);
