@@ -18,7 +18,7 @@ import (
 type StepKind string
 
 const (
-	KindStep     StepKind = "step"     // Step or StepTx
+	KindStep     StepKind = "step"     // Step, StepTx, Try or TryTx
 	KindAwait    StepKind = "await"    // Signal.Await
 	KindSleep    StepKind = "sleep"    // Job.Sleep
 	KindChildren StepKind = "children" // Job.AwaitChildren
@@ -30,7 +30,8 @@ type StepState string
 
 const (
 	StepDone     StepState = "done"      // a step is stored, a Sleep has reached its deadline, or the children have ended
-	StepOpen     StepState = "open"      // a wait has no outcome, or a signal has not been received
+	StepOpen     StepState = "open"      // a wait has no outcome, a step has tries left, or a signal has not been received
+	StepFailed   StepState = "failed"    // the last try of a step has failed
 	StepReceived StepState = "received"  // a signal has ended the wait
 	StepTimedOut StepState = "timed_out" // an Await has reached its deadline
 )
@@ -40,12 +41,15 @@ type StepInfo struct {
 	Kind     StepKind
 	Name     string // empty for KindChildren
 	State    StepState
-	At       time.Time // when the step was stored, the wait began, or the signal was sent
-	Deadline time.Time // of a Sleep, or of an Await with a timeout; otherwise zero
+	At       time.Time // when the step or its latest try ended, the wait began, or the signal was sent
+	Deadline time.Time // of a Sleep or of an Await with a timeout, or the time of the next try; otherwise zero
 	// Value is the value of the step or the signal, and Size its length in bytes. Value is nil if there
 	// is none, or if it has more than 1 KiB.
 	Value json.RawMessage
 	Size  int
+	// Tries is the number of failed tries of a Try, and Error the error of the latest one.
+	Tries int
+	Error string
 }
 
 const maxShownValue = 1 << 10
@@ -63,14 +67,15 @@ func (x *Explanation) readSteps(ctx context.Context, pool pg.Pool, a schema.Acce
 	var children int
 	err := pool.Read(ctx,
 		pg.Statement{SQL: details.AwaitedSQL, Args: []any{x.Job.ID, x.Job.RunAt, maxChildrenLeft}, Rows: pg.Scan(&awaits, &children)},
-		pg.Statement{SQL: details.ListSQL, Args: []any{x.Job.ID, maxShownValue}, Rows: pg.Each(func() {
+		pg.Statement{SQL: details.ListSQL(a.HasFunction(schema.Journal)), Args: []any{x.Job.ID, maxShownValue}, Rows: pg.Each(func() {
 			e.At = e.At.UTC()
 			e.Value = value
 			value = nil
 			x.addStep(e, deadline, sleeps, ended)
-		}, &e.Kind, &e.Name, &e.At, &deadline, &sleeps, &ended, &e.Size, &value)})
+		}, &e.Kind, &e.Name, &e.At, &deadline, &sleeps, &ended, &e.Size, &value, &e.Tries, &e.Error)})
 	if awaits != nil && x.Job.Status == StatusPending && x.Job.RunAt.After(x.At) && !x.Job.Parked() {
-		if i := slices.IndexFunc(x.Steps, func(e StepInfo) bool { return e.State == StepOpen && e.Name == *awaits }); i >= 0 {
+		awaited := func(e StepInfo) bool { return e.Kind != KindStep && e.State == StepOpen && e.Name == *awaits }
+		if i := slices.IndexFunc(x.Steps, awaited); i >= 0 {
 			x.Awaits = &x.Steps[i]
 			x.children = children
 		}
@@ -91,7 +96,11 @@ func (x *Explanation) addStep(e StepInfo, deadline *time.Time, sleeps, ended boo
 		e.State = StepOpen
 		x.Signals = append(x.Signals, e)
 		return
+	case e.Kind == "try":
+		x.addTries(e, deadline)
+		return
 	case e.Kind == KindStep:
+		x.takeTries(&e)
 	case e.Name == "":
 		e.Kind = KindChildren
 		e.Value = nil
@@ -108,6 +117,48 @@ func (x *Explanation) addStep(e StepInfo, deadline *time.Time, sleeps, ended boo
 		e.State = StepReceived
 	}
 	x.Steps = append(x.Steps, e)
+}
+
+// addTries adds a step of which only failed tries are known. next is the time of the next one.
+func (x *Explanation) addTries(e StepInfo, next *time.Time) {
+	e.Kind = KindStep
+	e.State = StepFailed
+	if next != nil {
+		e.State = StepOpen
+		e.Deadline = next.UTC()
+	}
+	x.Steps = append(x.Steps, e)
+}
+
+// takeTries moves the failed tries of a step that has succeeded since into e.
+func (x *Explanation) takeTries(e *StepInfo) {
+	if i := slices.IndexFunc(x.Steps, func(s StepInfo) bool { return s.Tries > 0 && s.Name == e.Name }); i >= 0 {
+		e.Tries = x.Steps[i].Tries
+		e.Error = x.Steps[i].Error
+		x.Steps = slices.Delete(x.Steps, i, i+1)
+	}
+}
+
+// nextTry returns the step for whose next try the job waits, or nil.
+func (x *Explanation) nextTry() (next *StepInfo) {
+	if x.In == 0 || !x.Job.waitedIn(x.Job.Runs) {
+		return nil
+	}
+	for i, e := range x.Steps {
+		earlier := next == nil || e.Deadline.Before(next.Deadline)
+		if e.Kind == KindStep && e.Deadline.After(x.At) && earlier {
+			next = &x.Steps[i]
+		}
+	}
+	return next
+}
+
+// inStep names the step in which the latest attempt has failed, as a part of a sentence.
+func (j *Job) inStep() string {
+	if step := j.lastEntry().Step; step != "" {
+		return fmt.Sprintf(", in step %q", step)
+	}
+	return ""
 }
 
 // wait returns the reason of a job that is in a wait, and its description.
@@ -132,7 +183,7 @@ func (x *Explanation) wait() (reason Reason, text string) {
 		text = fmt.Sprintf("waits for %q, at most %s more", w.Name, left)
 	}
 	for _, e := range slices.Backward(x.Steps) {
-		if e.Kind == KindStep {
+		if e.Kind == KindStep && e.State == StepDone {
 			return reason, text + fmt.Sprintf("; its last step was %q", e.Name)
 		}
 	}

@@ -50,6 +50,11 @@ func (r *run) warnOfFeatures() {
 	if !f.Steps {
 		off = append(off, "Step", "Sleep", "Await")
 	}
+	for _, t := range r.w.tasks {
+		if t.perStep && !f.Tries {
+			off = append(off, fmt.Sprintf("TaskOptions.PerStep of %q", t.name))
+		}
+	}
 	switch options := strings.Join(off, ", "); {
 	case f.Missing != "":
 		r.log.Warn("rebase: the role lacks privileges on some tables; functions that need them are off", "missing", f.Missing, "options", options, "worker", r.id)

@@ -96,12 +96,14 @@ func (r *run) endLate() time.Duration {
 // database.
 func (r *run) judgeTimeout(a *dispatch.Attempt) dispatch.Outcome {
 	o := dispatch.Outcome{Kind: dispatch.Failed, Cause: ErrTimeout, Err: "attempt timed out after " + a.Timeout().String()}
+	_, _, steps := a.Ending()
+	o.Step = journalOf(steps).interrupted()
 	if !loop.Guarded(func() {
-		o.Delay = r.delay(a, a.Number, ErrTimeout)
+		o.Delay = r.delay(a, a.Attempts(), ErrTimeout)
 		r.suspect(a, &o, ErrTimeout)
 	}) {
 		r.log.Error("rebase: Backoff called runtime.Goexit; the default is used", "worker", r.id)
-		o.Delay = defaultBackoff.delay(a.Number)
+		o.Delay = defaultBackoff.delay(a.Attempts())
 	}
 	return o
 }
@@ -112,9 +114,13 @@ const maxSetbacks = 25
 // judge returns the outcome for a handler's error. cause is the cause of the context's end, or nil. judge calls methods of
 // the error and other functions of the user. If they panic or call runtime.Goexit, the attempt has failed.
 func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Outcome) {
-	completing, wait := a.Ending()
+	completing, wait, steps := a.Ending()
+	s := journalOf(steps)
+	if p := s.panicked(); p != nil {
+		err = p
+	}
 	if _, panicked := err.(*PanicError); wait != nil && !panicked { // errors.AsType would call methods of the user
-		return dispatch.Outcome{Kind: dispatch.Snoozed, Delay: max(time.Until(wait.Until), minRetry), Cause: wait.Snooze, Wait: wait}
+		return r.judgeWait(cause, a, s.failureBesideWait(err), wait)
 	}
 	if err == nil && !completing {
 		return dispatch.Outcome{Kind: dispatch.Succeeded}
@@ -122,8 +128,32 @@ func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Out
 	if err == nil {
 		err = dispatch.ErrNotCommitted // The recorder ignores it if the row shows that the transaction was committed.
 	}
+	return r.judgeFailure(cause, a, err)
+}
+
+// judgeWait returns the outcome of a run that has begun to wait. failure is the error of a step that ran alongside the wait, or nil.
+func (r *run) judgeWait(cause error, a *dispatch.Attempt, failure error, wait *dispatch.Wait) dispatch.Outcome {
+	waits := dispatch.Outcome{Kind: dispatch.Snoozed, Delay: max(time.Until(wait.Until), minRetry), Cause: wait.Snooze, Wait: wait}
+	if failure == nil {
+		return waits
+	}
+	o := r.judgeFailure(cause, a, failure)
+	if polls := o.Kind == dispatch.Snoozed && o.Hold == 0; polls { // a signal must still end the wait
+		waits.Delay = min(waits.Delay, o.Delay)
+		return waits
+	}
+	return o
+}
+
+// judgeFailure is judge for an error that is not nil.
+func (r *run) judgeFailure(cause error, a *dispatch.Attempt, err error) (o dispatch.Outcome) {
+	_, _, steps := a.Ending()
 	text := "(its text could not be read)"
-	if !loop.Guarded(func() { text = payload.ErrorText(err); o = r.judgeError(cause, a, err, text) }) {
+	if !loop.Guarded(func() {
+		text = payload.ErrorText(err)
+		o = r.judgeError(cause, a, err, text)
+		o.Step = journalOf(steps).blame(err, o.Err)
+	}) {
 		r.log.Error("rebase: a function that classifies a handler's error called runtime.Goexit; using the default", "worker", r.id)
 		o = defaultFailure(a, err, text)
 	}
@@ -131,7 +161,7 @@ func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Out
 }
 
 func defaultFailure(a *dispatch.Attempt, err error, text string) dispatch.Outcome {
-	return dispatch.Outcome{Kind: dispatch.Failed, Delay: defaultBackoff.delay(a.Number), Err: text, Cause: err}
+	return dispatch.Outcome{Kind: dispatch.Failed, Delay: defaultBackoff.delay(a.Attempts()), Err: text, Cause: err}
 }
 
 func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text string) (o dispatch.Outcome) {
@@ -155,18 +185,23 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 		o.Kind = dispatch.Cancelled
 	case cause == ErrShutdown || cause == ErrLeaseLost:
 		o.Kind = dispatch.Released
-	case a.Setbacks < maxSetbacks && r.infrastructure(err):
+	case a.UsedSetbacks() < maxSetbacks && r.infrastructure(err):
 		o.Kind = dispatch.Setback
-		o.Delay = r.delay(a, a.Setbacks+1, err)
+		o.Delay = r.delay(a, a.UsedSetbacks()+1, err)
 	default:
 		o.Kind = dispatch.Failed
-		o.Delay = r.delay(a, a.Number, err)
+		o.Delay = r.delay(a, a.Attempts(), err)
 		r.suspect(a, &o, err)
 	}
 	return o
 }
 
-func (r *run) delay(a *dispatch.Attempt, n int, err error) (d time.Duration) {
+func (r *run) delay(a *dispatch.Attempt, n int, err error) time.Duration {
+	return r.delayBy(r.w.names[a.Task].backoff, n, err)
+}
+
+// delayBy returns the delay after the nth failure, whose error is err.
+func (r *run) delayBy(backoff Backoff, n int, err error) (d time.Duration) {
 	defer func() {
 		eachError(err, func(err error) {
 			if after, ok := err.(*retryAfterError); ok {
@@ -175,7 +210,7 @@ func (r *run) delay(a *dispatch.Attempt, n int, err error) (d time.Duration) {
 		})
 	}()
 	defer r.guard("Backoff", func() { d = defaultBackoff.delay(n) })
-	return r.w.names[a.Task].backoff.delay(n)
+	return backoff.delay(n)
 }
 
 func (r *run) guard(name string, instead func()) {

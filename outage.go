@@ -31,12 +31,12 @@ func (r *run) infrastructure(err error) (is bool) {
 // suspect marks a failure that may be the result of an outage: an error of a connection, or a commit of CompleteTx that a
 // failover has lost. Most jobs that use CompleteTx have succeeded, so these results must not wait.
 func (r *run) suspect(a *dispatch.Attempt, o *dispatch.Outcome, err error) {
-	if a.Setbacks >= maxSetbacks || !r.w.opts.defaultInfrastructure {
+	if a.UsedSetbacks() >= maxSetbacks || !r.w.opts.defaultInfrastructure {
 		return
 	}
 	if err == dispatch.ErrNotCommitted || isCut(err) {
 		o.Doubtful = err != dispatch.ErrNotCommitted
-		o.Setback = r.delay(a, a.Setbacks+1, err)
+		o.Setback = r.delay(a, a.UsedSetbacks()+1, err)
 	}
 }
 

@@ -73,7 +73,7 @@ func TestEachCallWithATransactionSendsTheAnchorInIt(t *testing.T) {
 	api, err := os.ReadFile("../api/rebase.txt")
 	require.NoError(t, err)
 	for _, m := range regexp.MustCompile(`(?m)^(?:func (?:\(.*?\) )?|\t)(\w+).*\(.*pgx\.Tx[,)]`).FindAllStringSubmatch(string(api), -1) {
-		require.True(t, calls[m[1]] != nil || m[1] == "StepTx" || m[1] == "Archive", "%s has no case", m[1])
+		require.True(t, calls[m[1]] != nil || m[1] == "StepTx" || m[1] == "TryTx" || m[1] == "Archive", "%s has no case", m[1])
 	}
 
 	r := harness.NewRig(t)
@@ -97,6 +97,13 @@ func TestEachCallWithATransactionSendsTheAnchorInIt(t *testing.T) {
 	require.NoError(t, inHandler(t, r.Q, func(ctx context.Context, job *rebase.Job, _ int64) error {
 		return second(rebase.StepTx(ctx, job, "step", anchored))
 	}), "StepTx")
+	require.NoError(t, inHandler(t, r.Q, func(ctx context.Context, job *rebase.Job, _ int64) error {
+		_, failed, err := rebase.TryTx(ctx, job, "try", anchored, nil)
+		if failed != nil {
+			return failed
+		}
+		return err
+	}), "TryTx")
 	require.NoError(t, inArchive(r, r.Q, func(ctx context.Context, tx pgx.Tx) error { return second(anchored(ctx, tx)) }), "Archive")
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/format"
 )
 
-// The timeline of a job's steps, waits and signals, and the form that sends a signal. Their values are not a part of the job, so
-// Redact cannot remove anything from them. Only a user who may see everything sees them.
+// The timeline of a job's steps, waits and signals, and the form that sends a signal. Their values and errors are not a part of the job,
+// so Redact cannot remove anything from them. Only a user who may see everything sees them.
 
 type journal struct {
 	Lines  []line
@@ -27,7 +27,7 @@ type journal struct {
 type line struct {
 	At               time.Time
 	Mark, Name, Text string
-	Value            string
+	Value, Error     string
 	Note             string
 }
 
@@ -44,6 +44,9 @@ func (v *view) journal(x *rebase.Explanation) (j journal) {
 		default:
 			l.Value = string(s.Value)
 		}
+		if v.SeesAll() {
+			l.Error = s.Error
+		}
 		j.Lines = append(j.Lines, l)
 	}
 	if w := x.Awaits; w != nil {
@@ -59,6 +62,14 @@ func describeStep(s rebase.StepInfo, x *rebase.Explanation) (mark, text string) 
 	open := s.State == rebase.StepOpen
 	until := format.At(x.At, s.Deadline).Text + " UTC"
 	switch {
+	case s.State == rebase.StepFailed:
+		return "failed", fmt.Sprintf("failed for good in try %d", s.Tries)
+	case s.Kind == rebase.KindStep && open && x.Job.FinishedAt != nil:
+		return "cancelled", fmt.Sprintf("had failed in try %d when the job ended", s.Tries)
+	case s.Kind == rebase.KindStep && open:
+		return "watch", fmt.Sprintf("failed in try %d; the next try is due at %s", s.Tries, until)
+	case s.Kind == rebase.KindStep && s.Tries > 0:
+		return "succeeded", fmt.Sprintf("is done, in try %d", s.Tries+1)
 	case s.Kind == rebase.KindStep:
 		return "succeeded", "is done"
 	case s.Kind == rebase.KindSignal:

@@ -19,6 +19,8 @@ alter table rebase.conditions add column any_outcome boolean not null default fa
 alter table rebase.steps add column key_task text collate "C", add column key_hash bytea, add column item jsonb;
 create index steps_keyed on rebase.steps (key_hash) where key_hash is not null;
 
+alter table rebase.steps add column size integer, add column tries integer, add column error text, add column kept boolean;
+
 -- The files in schema/ explain these definitions.
 
 -- +goose StatementBegin
@@ -402,6 +404,8 @@ begin
   end if;
   if succeeded then
     delete from rebase.steps e where e.job = reopen.job and e.item is null; -- see signals.sql
+  else
+    perform rebase.reset_tries(job);
   end if;
   perform from rebase.details d where d.id = its_parent for key share; -- see rebase.release
 end
@@ -479,6 +483,136 @@ end
 $$;
 -- +goose StatementEnd
 grant execute on function rebase.pass to public;
+
+-- +goose StatementBegin
+create or replace function rebase.store_step(job bigint, token bigint, name text, value text) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  perform rebase.hold_job(job, token, true);
+  insert into rebase.steps (job, kind, name, value, size) values (job, 'step', name, value::json, octet_length(value));
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.store_step to public;
+
+-- +goose StatementBegin
+create or replace function rebase.renew_attempts(job bigint, token bigint) returns boolean
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.jobs j set attempts = 1, setbacks = 0 where j.id = job and j.fence = token;
+  return true;
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.renew_attempts to public;
+
+-- +goose StatementBegin
+create or replace function rebase.journal(of_job bigint, largest integer)
+  returns table (waits boolean, name text, n bigint, value text, size integer, tries integer, error text, kept boolean, remaining bigint)
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return query
+  select e.kind = 'wait', e.name collate "default", e.n, case when s.bytes <= largest then e.value::text end, s.bytes, e.tries, e.error, e.kept,
+    (case when e.kind = 'try' then extract(epoch from e.deadline - statement_timestamp()) * 1000000 end)::bigint
+  from rebase.steps e
+  cross join lateral (select coalesce(e.size, octet_length(e.value::text)) offset 0) s (bytes)
+  where e.job = of_job and e.kind > 'signal';
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.journal to public;
+
+-- +goose StatementBegin
+create or replace function rebase.stored_value(of_job bigint, waits boolean, of_name text, nth bigint) returns text
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return (
+    select e.value::text from rebase.steps e
+    where e.job = of_job and e.kind = case when waits then 'wait' else 'step' end and e.name = of_name and e.n = nth);
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.stored_value to public;
+
+-- +goose StatementBegin
+create or replace function rebase.stored_steps(of_job bigint) returns table (waits boolean, name text, n bigint, value text)
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return query
+  select e.kind = 'wait', e.name collate "default", e.n, case when e.kind = 'try' then '!' else e.value::text end
+  from rebase.steps e
+  where e.job = of_job and e.kind > 'signal' and (e.kind <> 'try' or e.deadline is null);
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.stored_steps to public;
+
+-- +goose StatementBegin
+create or replace function rebase.fail_try(job bigint, token bigint, name text, nth integer, error text, took interval, delay interval) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+#variable_conflict use_column
+begin
+  perform rebase.hold_job(fail_try.job, token, false);
+  insert into rebase.steps (job, kind, name, tries, error, deadline)
+  values (fail_try.job, 'try', fail_try.name, nth, fail_try.error, statement_timestamp() + delay)
+  on conflict (job, kind, name, n) do update set at = excluded.at, tries = excluded.tries, error = excluded.error, deadline = excluded.deadline;
+  update rebase.jobs j
+  set last_error = fail_try.error,
+    history = (case when jsonb_typeof(j.history) is distinct from 'array' then '[]' when jsonb_array_length(j.history) >= 20 then j.history - 0 else j.history end) ||
+      jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', statement_timestamp() - took, 'ended_at', statement_timestamp(),
+        'worker', j.locked_by, 'outcome', 'tried', 'error', left(fail_try.error, 500), 'step', fail_try.name)
+  where j.id = fail_try.job;
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.fail_try to public;
+
+-- +goose StatementBegin
+create or replace function rebase.keep_failures(job bigint, token bigint, names text[]) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  perform rebase.hold_job(job, token, false);
+  update rebase.steps e set kept = true where e.job = keep_failures.job and e.kind = 'try' and e.name = any(names);
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.keep_failures to public;
+
+-- +goose StatementBegin
+create or replace function rebase.reset_tries(of_job bigint) returns void
+  language plpgsql
+as $$
+begin
+  delete from rebase.steps e
+  where e.job = of_job and e.kind = 'try' and e.kept is null and not exists (
+    select from rebase.steps l
+    where l.job = of_job and l.kind in ('step', 'wait')
+    and case when e.deadline is null then l.at >= e.at else l.kind = 'step' and l.name = e.name end);
+end
+$$;
+-- +goose StatementEnd
+revoke all on function rebase.reset_tries from public;
 
 -- +goose StatementBegin
 create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out waited boolean)

@@ -1,4 +1,5 @@
-// A span for each step that runs. A step whose value is stored does no work, and gets no span.
+// A span for each step that runs. A step whose value is stored does no work, and gets no span. The name of a step
+// often contains an item, so it is an attribute and not a part of the span's name.
 
 package rebaseotel
 
@@ -15,7 +16,7 @@ var errStepPanicked = errors.New("the step panicked or called runtime.Goexit")
 
 // step is the argument of Job.WrapSteps. The span of the attempt records the value of a panic.
 func (t *Telemetry) step(ctx context.Context, name string, step func(context.Context) error) {
-	ctx, span := t.tracer.Start(ctx, "step "+name, trace.WithAttributes(stepKey.String(name)))
+	ctx, span := t.tracer.Start(ctx, "step", trace.WithAttributes(stepKey.String(name)))
 	err := errStepPanicked
 	defer func() {
 		o := judge(nil, err, true, nil)

@@ -38,7 +38,8 @@ func TestEachStepThatRunsIsASpanOfItsAttempt(t *testing.T) {
 		}
 		return job.Sleep(ctx, "nap", time.Hour)
 	})
-	attempts, charge, ships := r.named("process order"), r.only("step charge"), r.named("step ship")
+	attempts, steps := r.named("process order"), r.named("step")
+	charge, ships := steps[0], steps[1:]
 	require.Len(t, attempts, 3)
 	require.Len(t, ships, 3)
 	require.Equal(t, attempts[0].SpanContext.SpanID(), charge.Parent.SpanID())
@@ -50,4 +51,23 @@ func TestEachStepThatRunsIsASpanOfItsAttempt(t *testing.T) {
 	}
 	require.Equal(t, "panic", attrs(ships[1].Attributes)["error.type"])
 	require.Equal(t, "snoozed", attrs(attempts[2].Attributes)["messaging.rebase.outcome"])
+}
+
+func TestEachTryIsASpanWithItsOwnError(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, rebaseotel.Options{})
+	r.enqueue(rebase.Item{Task: "order"})
+	r.once("order", rebase.WorkerOptions{}, func(ctx context.Context, job *rebase.Job) error {
+		boom := func(context.Context) (int, error) { return 0, errBoom }
+		_, _, last := rebase.Try(ctx, job, "deposit", boom, &rebase.TryOptions{MaxAttempts: 1})
+		_, _, again := rebase.Try(ctx, job, "refund", boom, &rebase.TryOptions{Backoff: func(int) time.Duration { return time.Hour }})
+		return errors.Join(last, again)
+	})
+	tries := r.named("step")
+	require.Len(t, tries, 2)
+	for _, try := range tries {
+		require.Equal(t, codes.Error, try.Status.Code)
+		require.Equal(t, errBoom.Error(), try.Status.Description)
+	}
+	require.Equal(t, "snoozed", attrs(r.only("process order").Attributes)["messaging.rebase.outcome"])
 }

@@ -187,7 +187,7 @@ func recordTx(ctx context.Context, tx pgx.Tx, a *dispatch.Attempt, notify int32)
 	switch rebase.Status(status) {
 	case rebase.StatusPending:
 		r.Delay = a.Outcome.Delay
-		if w := a.Outcome.Wait; w != nil {
+		if w := a.Outcome.Wait; w != nil && !w.Timer {
 			r.Awaits = w.Name
 		}
 	case rebase.StatusFailed:

@@ -8,21 +8,27 @@ import (
 
 // The deadline of a wait is stored, so running the job early does not end the wait. A test moves the deadline instead.
 
+// skipSQL moves the deadline that comes first: that of the job's wait, or of a try.
 const skipSQL = `
-with skipped as (
-  update rebase.steps e
-  set deadline = statement_timestamp()
-  from rebase.conditions c
-  join rebase.jobs j on j.id = c.id and j.status = 'pending' and j.run_at = c.due
-  where c.id = $1 and e.job = c.id and e.kind = 'wait' and e.name = c.awaits and e.name <> '' and e.value is null
-  returning e.job
+with next as (
+  select e.ctid
+  from rebase.jobs j
+  join rebase.steps e on e.job = j.id and e.value is null and e.deadline is not null
+  left join rebase.conditions c on c.id = j.id and c.due = j.run_at
+  where j.id = $1 and j.status = 'pending' and case e.kind
+    when 'wait' then e.name = c.awaits
+    else j.run_at > statement_timestamp() and not exists (select from rebase.steps s where s.job = e.job and s.kind = 'step' and s.name = e.name) end
+  order by e.deadline
+  limit 1
+), skipped as (
+  update rebase.steps e set deadline = statement_timestamp() where e.ctid = (select next.ctid from next) returning e.job
 )
 update rebase.jobs set run_at = statement_timestamp() where id in (select job from skipped)
 returning id`
 
-// SkipWait skips the time for which the job waits in a Sleep or an Await. The job is then due, and [WorkOne] continues
-// it: the Sleep returns, and the Await times out unless its signal has been sent. If the job is in no such wait, SkipWait
-// fails the test.
+// SkipWait skips the time for which the job waits in a Sleep, in an Await, or for the next try of a Try. The job is then due,
+// and [WorkOne] continues it: the Sleep returns, the Await times out unless its signal has been sent, or the try runs. If the
+// job is in no such wait, SkipWait fails the test.
 func SkipWait(t TB, tx pgx.Tx, job *rebase.Job) {
 	t.Helper()
 	if job == nil {

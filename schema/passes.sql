@@ -129,7 +129,8 @@ revoke all on function rebase.wake_waiters from public;
 
 -- Resets a job that is pending again after its end. A pass could do this too late, because a claim or another pass may come first.
 --
--- The job loses its result and its progress. If it had succeeded, it also loses its checkpoint and its steps. It is parked if it has a
+-- The job loses its result and its progress. If it had succeeded, it also loses its checkpoint and its steps. Otherwise its steps get new
+-- tries. It is parked if it has a
 -- sequence, dependencies or unfinished children, and keeps the turn if it has it. "parked" means that its run_at is already that of a parked job.
 create or replace function rebase.reopen(job bigint, succeeded boolean, parked boolean) returns void
   language plpgsql
@@ -155,6 +156,8 @@ begin
   end if;
   if succeeded then
     delete from rebase.steps e where e.job = reopen.job and e.item is null; -- see signals.sql
+  else
+    perform rebase.reset_tries(job);
   end if;
   perform from rebase.details d where d.id = its_parent for key share; -- see rebase.release
 end

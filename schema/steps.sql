@@ -9,13 +9,14 @@
 -- The kinds of rows are:
 --   step    the value of a step
 --   signal  a signal that the job has not received yet; n orders the signals, so senders never conflict
+--   try     the failed tries of a step; see tries.sql. If the step has succeeded since, it also has a row of the kind step
 --   wait    the nth wait of a name; value is null while it is open, [v] after a signal, and [] after the timeout
--- The condition kind > 'signal' selects steps and waits. The table has one index for jobs, so a plan for a small table also fits a large one.
+-- The condition kind > 'signal' selects all but signals. The table has one index for jobs, so a plan for a small table also fits a large one.
 create table rebase.steps (
   job      bigint,
   n        bigint default 0,
   at       timestamptz not null default statement_timestamp(),
-  deadline timestamptz,                    -- of a wait; null for children
+  deadline timestamptz,                    -- of a wait, null for children; or the time of the next try, null after the last one
   sleeps   boolean not null default false, -- the wait is a Sleep
   kind     text collate "C",
   name     text collate "C",               -- '' in a wait for children
@@ -23,6 +24,10 @@ create table rebase.steps (
   key_task text collate "C",               -- these three are null except in a signal to a key; see signals.sql
   key_hash bytea,
   item     jsonb,
+  size     integer,                        -- of a step's value in bytes, so that no reader has to decompress it; null before version 23
+  tries    integer,                        -- the number of failed tries
+  error    text,                           -- of the latest try
+  kept     boolean,                        -- true if a retry of the job must not delete the failure; otherwise null
   primary key (job, kind, name, n)
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 
@@ -58,19 +63,70 @@ create or replace function rebase.store_step(job bigint, token bigint, name text
 as $$
 begin
   perform rebase.hold_job(job, token, true);
-  insert into rebase.steps (job, kind, name, value) values (job, 'step', name, value::json);
+  insert into rebase.steps (job, kind, name, value, size) values (job, 'step', name, value::json, octet_length(value));
 end
 $$;
 grant execute on function rebase.store_step to public;
 
--- Returns the steps and waits of a job.
+-- Makes the attempt with the token the first one of its job, for TaskOptions.PerStep. The statement that stores the progress calls it, so
+-- the reaper finds the same count after a crash. It returns true.
+create or replace function rebase.renew_attempts(job bigint, token bigint) returns boolean
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.jobs j set attempts = 1, setbacks = 0 where j.id = job and j.fence = token;
+  return true;
+end
+$$;
+grant execute on function rebase.renew_attempts to public;
+
+-- Returns the steps, tries and waits of a job. A value of more than "largest" bytes is null. size is null if there is no value, and
+-- "remaining" is the number of microseconds until the next try.
+create or replace function rebase.journal(of_job bigint, largest integer)
+  returns table (waits boolean, name text, n bigint, value text, size integer, tries integer, error text, kept boolean, remaining bigint)
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return query
+  select e.kind = 'wait', e.name collate "default", e.n, case when s.bytes <= largest then e.value::text end, s.bytes, e.tries, e.error, e.kept,
+    (case when e.kind = 'try' then extract(epoch from e.deadline - statement_timestamp()) * 1000000 end)::bigint
+  from rebase.steps e
+  cross join lateral (select coalesce(e.size, octet_length(e.value::text)) offset 0) s (bytes)
+  where e.job = of_job and e.kind > 'signal';
+end
+$$;
+grant execute on function rebase.journal to public;
+
+-- Returns a value that rebase.journal has left out, or null if it no longer exists.
+create or replace function rebase.stored_value(of_job bigint, waits boolean, of_name text, nth bigint) returns text
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return (
+    select e.value::text from rebase.steps e
+    where e.job = of_job and e.kind = case when waits then 'wait' else 'step' end and e.name = of_name and e.n = nth);
+end
+$$;
+grant execute on function rebase.stored_value to public;
+
+-- Returns the steps and waits of a job to released workers, which know no tries. A step that has failed gets a value that is not JSON, so
+-- such a worker neither takes it for a success nor runs it again.
 create or replace function rebase.stored_steps(of_job bigint) returns table (waits boolean, name text, n bigint, value text)
   language plpgsql stable
   set search_path = pg_catalog, pg_temp
   set enable_seqscan = off set jit = off
 as $$
 begin
-  return query select e.kind = 'wait', e.name collate "default", e.n, e.value::text from rebase.steps e where e.job = of_job and e.kind > 'signal';
+  return query
+  select e.kind = 'wait', e.name collate "default", e.n, case when e.kind = 'try' then '!' else e.value::text end
+  from rebase.steps e
+  where e.job = of_job and e.kind > 'signal' and (e.kind <> 'try' or e.deadline is null);
 end
 $$;
 grant execute on function rebase.stored_steps to public;
@@ -172,3 +228,60 @@ begin
 end
 $$;
 revoke all on function rebase.signal from public;
+
+-- The failures of steps that have tries of their own. steps.sql has the table, and the rules for these functions.
+--
+-- After its last try, a step has failed, and all runs take the branch for that failure. A retry of the job deletes the failure, unless that
+-- branch may have had an effect. The effect of a step comes before its value is stored, so the attempt marks the failure as kept before it
+-- begins the next step.
+
+-- Stores that the nth try of a step has failed, and adds it to the job's history. The next try is due after the delay. If the delay is
+-- null, the step has failed.
+create or replace function rebase.fail_try(job bigint, token bigint, name text, nth integer, error text, took interval, delay interval) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+#variable_conflict use_column
+begin
+  perform rebase.hold_job(fail_try.job, token, false);
+  insert into rebase.steps (job, kind, name, tries, error, deadline)
+  values (fail_try.job, 'try', fail_try.name, nth, fail_try.error, statement_timestamp() + delay)
+  on conflict (job, kind, name, n) do update set at = excluded.at, tries = excluded.tries, error = excluded.error, deadline = excluded.deadline;
+  update rebase.jobs j
+  set last_error = fail_try.error,
+    history = (case when jsonb_typeof(j.history) is distinct from 'array' then '[]' when jsonb_array_length(j.history) >= 20 then j.history - 0 else j.history end) ||
+      jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', statement_timestamp() - took, 'ended_at', statement_timestamp(),
+        'worker', j.locked_by, 'outcome', 'tried', 'error', left(fail_try.error, 500), 'step', fail_try.name)
+  where j.id = fail_try.job;
+end
+$$;
+grant execute on function rebase.fail_try to public;
+
+-- Marks the failures of these steps as kept.
+create or replace function rebase.keep_failures(job bigint, token bigint, names text[]) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  perform rebase.hold_job(job, token, false);
+  update rebase.steps e set kept = true where e.job = keep_failures.job and e.kind = 'try' and e.name = any(names);
+end
+$$;
+grant execute on function rebase.keep_failures to public;
+
+-- Gives new tries to the steps of a job that is retried; see rebase.reopen. A failure stays if it is kept, or if a step or a wait is newer:
+-- released workers mark no failure. A step that has succeeded keeps the record of its tries.
+create or replace function rebase.reset_tries(of_job bigint) returns void
+  language plpgsql
+as $$
+begin
+  delete from rebase.steps e
+  where e.job = of_job and e.kind = 'try' and e.kept is null and not exists (
+    select from rebase.steps l
+    where l.job = of_job and l.kind in ('step', 'wait')
+    and case when e.deadline is null then l.at >= e.at else l.kind = 'step' and l.name = e.name end);
+end
+$$;
+revoke all on function rebase.reset_tries from public;

@@ -52,7 +52,7 @@ func waits(list []*dispatch.Attempt) []pg.Statement {
 	var ids, fences []int64
 	var names []string
 	for _, a := range list {
-		if w := a.Outcome.Wait; w != nil {
+		if w := a.Outcome.Wait; w != nil && !w.Timer {
 			ids = append(ids, a.ID)
 			fences = append(fences, a.Claim.Token)
 			names = append(names, w.Name)

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -13,8 +14,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg/sqltx"
 )
 
-// A handler stores its steps and waits through the application's pool. Each call is one round trip to a function of schema/steps.sql.
-// The statements work under any search_path.
+// A handler stores its steps and waits through the application's pool. Each call is one round trip to a function of schema/steps.sql or
+// schema/tries.sql. The statements work under any search_path.
 
 // LostState is the SQLSTATE with which these functions report that the attempt no longer holds its job.
 const LostState = "RB001"
@@ -24,6 +25,9 @@ type Steps struct {
 	Job, Token int64
 	Pool       pg.Pool
 	Tx         pgx.Tx // the transaction of a test, which replaces the pool; nil in a worker
+
+	// Renews is set while progress must make the attempt the first one of its job.
+	Renews atomic.Bool
 
 	mu sync.Mutex // guards Tx
 }
@@ -35,24 +39,111 @@ type Key struct {
 	N    int
 }
 
+// An Entry is what earlier runs have stored for a step or a wait.
+type Entry struct {
+	Size  int    // of the value; 0 if there is none
+	Value []byte // nil if there is none, or if Value must read it
+
+	Tries int       // that have failed
+	Error string    // of the latest try
+	Due   time.Time // of the next try, on the local clock; zero if there is none
+	Kept  bool      // a retry of the job keeps the failure
+}
+
+// Done reports whether the step or the wait has a value.
+func (e Entry) Done() bool { return e.Size > 0 }
+
+// Failed reports whether the last try of the step has failed.
+func (e Entry) Failed() bool { return !e.Done() && e.Tries > 0 && e.Due.IsZero() }
+
+// Retries reports whether the step waits for another try.
+func (e Entry) Retries() bool { return !e.Done() && !e.Due.IsZero() }
+
+// LargestEager is the size of the largest value that Journal reads.
+const LargestEager = 8 << 10
+
+const journalSQL = `
+select waits, name, n, value, coalesce(size, 0), coalesce(tries, 0), coalesce(error, ''), kept is true, remaining
+from rebase.journal($1::pg_catalog.int8, $2::pg_catalog.int4)`
+
+// Journal returns the entries of all steps and waits.
+func (s *Steps) Journal(ctx context.Context) (map[Key]Entry, error) {
+	all := map[Key]Entry{}
+	var k Key
+	var e Entry
+	var remaining *int64
+	read := pg.Each(func() {
+		if remaining != nil {
+			e.Due = time.Now().Add(time.Duration(*remaining) * time.Microsecond)
+		}
+		if !all[k].Done() { // a value replaces the tries of its step
+			all[k] = e
+		}
+		e = Entry{}
+	}, &k.Wait, &k.Name, &k.N, &e.Value, &e.Size, &e.Tries, &e.Error, &e.Kept, &remaining)
+	return all, s.run(ctx, pg.Statement{SQL: journalSQL, Args: []any{s.Job, LargestEager}, Rows: read})
+}
+
 const storedSQL = `select * from rebase.stored_steps($1::pg_catalog.int8)`
 
-// Stored returns the values of all steps and waits. That of an open wait is nil.
-func (s *Steps) Stored(ctx context.Context) (map[Key][]byte, error) {
-	all := map[Key][]byte{}
+// Stored is Journal for a schema without tries. It reads all values.
+func (s *Steps) Stored(ctx context.Context) (map[Key]Entry, error) {
+	all := map[Key]Entry{}
 	var k Key
 	var value []byte
 	read := pg.Each(func() {
-		all[k] = value
+		all[k] = Entry{Value: value, Size: len(value)}
 		value = nil
 	}, &k.Wait, &k.Name, &k.N, &value)
 	return all, s.run(ctx, pg.Statement{SQL: storedSQL, Args: []any{s.Job}, Rows: read})
 }
 
+const valueSQL = `select rebase.stored_value($1::pg_catalog.int8, $2::pg_catalog.bool, $3::pg_catalog.text, $4::pg_catalog.int8)`
+
+// Value reads a value that Journal has left out. It returns nil if the value was deleted since.
+func (s *Steps) Value(ctx context.Context, k Key) (value []byte, err error) {
+	ctx, stop := lingering(ctx) // a small value is also returned after the end of ctx
+	defer stop()
+	err = s.run(ctx, pg.Statement{SQL: valueSQL, Args: []any{s.Job, k.Wait, k.Name, k.N}, Rows: pg.Scan(&value)})
+	return value, err
+}
+
+const renewSQL = `rebase.renew_attempts($1::pg_catalog.int8, $2::pg_catalog.int8)`
+
+// progress returns a statement that stores progress of the job $1 with the token $2. It also renews the attempts if that is needed.
+func (s *Steps) progress(sql string, args ...any) pg.Statement {
+	if s.Renews.Load() {
+		sql += ", " + renewSQL
+	}
+	return pg.Statement{SQL: sql, Args: append([]any{s.Job, s.Token}, args...)}
+}
+
+const failSQL = `
+select rebase.fail_try($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int4, $5::pg_catalog.text,
+  $6::pg_catalog.interval, $7::pg_catalog.interval)`
+
+// Fail stores that the nth try of a step has failed. The next one is due after the delay. If the delay is zero, the step has failed.
+func (s *Steps) Fail(ctx context.Context, name string, nth int, text string, took, delay time.Duration) error {
+	var next *string
+	if delay > 0 {
+		next = new(pg.Interval(delay))
+	}
+	ctx, stop := lingering(ctx)
+	defer stop()
+	return s.run(ctx, s.progress(failSQL, name, nth, text, pg.Interval(took), next))
+}
+
+const keepSQL = `select rebase.keep_failures($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text[])`
+
+// Keep makes a retry of the job keep the failures of these steps.
+func (s *Steps) Keep(ctx context.Context, names []string) error {
+	return s.run(ctx, pg.Statement{SQL: keepSQL, Args: []any{s.Job, s.Token, names}})
+}
+
 const storeSQL = `select rebase.store_step($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.text)`
 
 func (s *Steps) store(name string, value []byte) pg.Statement {
-	return pg.Statement{SQL: storeSQL, Args: []any{s.Job, s.Token, name, string(value)}}
+	return s.progress(storeSQL, name, string(value))
 }
 
 // Store calls f, and stores its value.
@@ -112,8 +203,12 @@ from rebase.await($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text,
 
 // Await begins or continues a wait. The outcome is [v] after a signal, and [] after the timeout. It is nil if the job must wait.
 func (s *Steps) Await(ctx context.Context, k Key, timeout time.Duration, sleeps bool) (outcome []byte, remaining time.Duration, err error) {
+	sql := awaitSQL
+	if s.Renews.Load() {
+		sql += ` where case when outcome is null then true else ` + renewSQL + ` end`
+	}
 	var us *int64
-	err = s.run(ctx, pg.Statement{SQL: awaitSQL, Args: []any{s.Job, s.Token, k.Name, k.N, pg.Interval(timeout), sleeps}, Rows: pg.Scan(&outcome, &us)})
+	err = s.run(ctx, pg.Statement{SQL: sql, Args: []any{s.Job, s.Token, k.Name, k.N, pg.Interval(timeout), sleeps}, Rows: pg.Scan(&outcome, &us)})
 	return outcome, pg.Microseconds(us), err
 }
 
@@ -160,13 +255,22 @@ func (s *Steps) savepoint(ctx context.Context, f func(context.Context, pgx.Tx) (
 // SignalSQL sends the signal $2 with the value $3 to the job $1. $4 is the NotifyMode.
 const SignalSQL = `select rebase.signal($1::pg_catalog.int8, $2::pg_catalog.text, $3::pg_catalog.text::pg_catalog.jsonb, $4::pg_catalog.int4)`
 
-// ListSQL returns the steps, waits and signals of the job $1 in the order of their times. A value of more than $2 bytes is null.
-const ListSQL = `
-select e.kind, e.name, e.at, e.deadline, e.sleeps, e.value is not null, coalesce(octet_length(v.text), 0), case when octet_length(v.text) <= $2 then v.text end
+// ListSQL returns the steps, tries, waits and signals of the job $1 in the order of their times. A value of more than $2 bytes is null.
+// hasTries reports whether the schema has the columns of version 23.
+func ListSQL(hasTries bool) string {
+	size, tries := `null::int`, `0, ''`
+	if hasTries {
+		size = `e.size`
+		tries = `coalesce(e.tries, 0), coalesce(e.error, '')`
+	}
+	return `
+select e.kind, e.name, e.at, e.deadline, e.sleeps, e.value is not null, coalesce(` + size + `, octet_length(v.text), 0),
+  case when octet_length(v.text) <= $2 then v.text end, ` + tries + `
 from rebase.steps e
-cross join lateral (select (case when e.kind = 'wait' then e.value -> 0 else e.value end)::text offset 0) v (text)
+cross join lateral (select (case when ` + size + ` > $2 then null when e.kind = 'wait' then e.value -> 0 else e.value end)::text offset 0) v (text)
 where e.job = $1
 order by e.at, e.n`
+}
 
 // AwaitedSQL returns the name for which the job $1 waits if its run_at is $2, and the number of its unfinished children, at most $3.
 const AwaitedSQL = `

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/loop"
 )
 
 // A Claim is the result of one claim statement: the jobs whose rows have its token.
@@ -26,8 +28,8 @@ const (
 	settled               // recorded, given back or lost
 )
 
-// An Attempt is a claimed job. The exported fields do not change after the claim, except Outcome and Recorded. The dispatcher's lock
-// guards the others.
+// An Attempt is a claimed job. The exported fields do not change after the claim, except Outcome, Recorded, and those
+// that a method sets. The dispatcher's lock guards the others.
 type Attempt struct {
 	ID         int64
 	Task, Lane string
@@ -46,6 +48,8 @@ type Attempt struct {
 	took    time.Duration           // until the handler returned
 	limit                           // of this attempt
 	cancel  context.CancelCauseFunc // set while the handler runs
+	renewal *renewal                // the context of limit, if progress restarts the timeout
+	renewed bool                    // progress has made the attempt the first one
 
 	abandoned  bool // the outcome was decided while the handler was still running
 	lost       bool // abandoned because another worker or an operator took the job
@@ -64,6 +68,7 @@ type Attempt struct {
 // A Wait is a wait of a handler that has no outcome yet. The job is snoozed until its deadline, and a pass can make it due earlier.
 type Wait struct {
 	Name   string    // of the signal; "" for the end of the job's children
+	Timer  bool      // the job waits only for the next try of a step, so Name has no meaning
 	Until  time.Time // on the local clock, not before the deadline
 	Snooze error     // the error that the handler got
 }
@@ -98,6 +103,7 @@ type Outcome struct {
 	Delay time.Duration
 	Err   string // the text for last_error
 	Cause error  // the handler's error, for events
+	Step  string // the step in which the attempt has failed; "" if there is none
 	// Hold is the time for which no other job of the lane may begin.
 	Hold time.Duration
 	// Held reports that the table contains the hold. The job then needs no delay of its own, and keeps its place in the lane.
@@ -162,18 +168,35 @@ func (a *Attempt) Complete() (took time.Duration, ok bool) {
 	return time.Since(a.began), true
 }
 
-// Ending reports whether Complete was called, and returns the wait that the handler has begun, or nil.
-func (a *Attempt) Ending() (completing bool, wait *Wait) {
+// Ending reports whether Complete was called, and returns the wait that the handler has begun and the value of Journal. Both can be nil.
+func (a *Attempt) Ending() (completing bool, wait *Wait, journal any) {
 	a.Claim.d.Lock()
 	defer a.Claim.d.Unlock()
-	return a.completing, a.wait
+	return a.completing, a.wait, a.journal
 }
 
-// SetWait records that the job must wait, whatever its handler returns.
+// SetWait records that the job must wait, whatever its handler returns. Several tries and one signal can be awaited at the same time. The
+// earliest deadline applies.
 func (a *Attempt) SetWait(w *Wait) {
 	a.Claim.d.Lock()
 	defer a.Claim.d.Unlock()
-	a.wait = w
+	if a.wait == nil {
+		a.wait = w
+		return
+	}
+	both := *a.wait
+	if both.Timer {
+		both = *w
+	}
+	both.Until = loop.Min(a.wait.Until, w.Until)
+	a.wait = &both
+}
+
+// SetHistory records that the job has a history now, so that its success gets an entry.
+func (a *Attempt) SetHistory() {
+	a.Claim.d.Lock()
+	defer a.Claim.d.Unlock()
+	a.Plain = false
 }
 
 // Journal returns the value of the first call's create.

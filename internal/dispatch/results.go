@@ -40,6 +40,9 @@ const staleAfter = 15 * time.Minute
 func (d *Dispatcher) save(a *Attempt, o Outcome) {
 	a.state = finished
 	a.Outcome = o
+	if a.renewed {
+		a.Number = 1
+	}
 	d.reconsider(a)
 	b := &d.outbox
 	if a.Outcome.Doubtful {
@@ -52,10 +55,12 @@ func (d *Dispatcher) save(a *Attempt, o Outcome) {
 	d.Changed.Set()
 }
 
-// reconsider turns a doubtful failure into a setback if the worker's own connection broke during the attempt or shortly
-// before it.
+// WasCut reports whether the worker's own connection broke during the attempt or shortly before it. It needs no lock.
+func (a *Attempt) WasCut() bool { return a.Claim.d.Cut().After(a.began.Add(-staleAfter)) }
+
+// reconsider turns a doubtful failure into a setback after such a break.
 func (d *Dispatcher) reconsider(a *Attempt) {
-	if o := &a.Outcome; o.Setback > 0 && d.Cut().After(a.began.Add(-staleAfter)) {
+	if o := &a.Outcome; o.Setback > 0 && a.WasCut() {
 		o.Doubtful = false
 		o.Kind = Setback
 		o.Delay = o.Setback

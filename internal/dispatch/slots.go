@@ -21,7 +21,12 @@ func (d *Dispatcher) begin(a *Attempt, now time.Time) {
 	a.task.running++
 	d.running++
 	d.begun++
-	a.limit = a.task.limitFor(now, d.Causes.Timeout)
+	if t := a.task; t.PerStep && t.Timeout > 0 {
+		a.renewal = newRenewal(t.handlers, t.Timeout, d.Causes.Timeout)
+		a.limit = limit{ctx: a.renewal, deadline: now.Add(t.Timeout)}
+	} else {
+		a.limit = t.limitFor(now, d.Causes.Timeout)
+	}
 	d.arm(a.deadline)
 	d.arm(a.Claim.deadline)
 	if a.Crashes != 0 {
@@ -82,6 +87,7 @@ func (d *Dispatcher) Finish(a *Attempt, o Outcome, now time.Time) (next *Attempt
 	d.Lock()
 	defer d.Unlock()
 	a.cancel = nil
+	a.renewal.stop()
 	if a.abandoned {
 		d.abandoned--
 		return nil, a.lost

@@ -11,6 +11,7 @@ type Task struct {
 	Limit     int // of the task's jobs that run at the same time
 	LaneLimit int // the same for a lane, over all workers; zero: no limit
 	Timeout   time.Duration
+	PerStep   bool // progress renews the attempts and the timeout
 	// Rate is the number of jobs that may begin in a second, over all workers, and Burst how many of them at the same time. Zero: no limit.
 	Rate  float64
 	Burst int

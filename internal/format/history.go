@@ -25,6 +25,7 @@ var outcomes = map[string]Step{
 	"succeeded": {Mark: "succeeded", Text: "succeeded"},
 	"failed":    {Mark: "failed", Text: "failed"},
 	"dead":      {Mark: "failed", Text: "failed for good"},
+	"tried":     {Mark: "watch", Note: "No attempt was used."},
 	"snoozed":   {Mark: "later", Text: "was snoozed", Note: "The handler postponed the job. No attempt was used."},
 	"cancelled": {Mark: "cancelled", Text: "was cancelled"},
 	"setback":   {Mark: "watch", Text: "was stopped by the database", Note: "No attempt was used."},
@@ -62,6 +63,10 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 			s.Error = ""
 		case a.Outcome == "cancelled" && a.StartedAt.IsZero():
 			s.Text = "cancelled"
+		case a.Outcome == "tried":
+			s.Text = fmt.Sprintf("a try of step %q failed", a.Step)
+		case a.Step != "":
+			s.Text = fmt.Sprintf("attempt %d, in step %q, %s", a.Attempt, a.Step, s.Text)
 		default:
 			s.Text = fmt.Sprintf("attempt %d %s", a.Attempt, s.Text)
 		}

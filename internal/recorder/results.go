@@ -21,14 +21,14 @@ import (
 // jobs, workers are notified once. Package rebasetest runs it in a long transaction, so it does not use now().
 const recordSQL = `
 with u as materialized (
-  select x.*, u.ord, u.kind, u.error, u.delay::interval as delay, u.took::interval as took,
+  select x.*, u.ord, u.kind, u.error, u.step, u.delay::interval as delay, u.took::interval as took,
     case
       when u.kind in ('succeeded', 'cancelled') then u.kind
       when u.kind = 'dead' or u.kind = 'failed' and x.attempts >= x.max_attempts then 'failed'
       else 'pending'
     end as ends
-  from rows from (unnest($1::bigint[]), unnest($2::bigint[]), unnest($3::text[]), unnest($4::text[]), unnest($5::text[]), unnest($6::text[]))
-    with ordinality as u (id, fence, kind, error, delay, took, ord)
+  from rows from (unnest($1::bigint[]), unnest($2::bigint[]), unnest($3::text[]), unnest($4::text[]), unnest($5::text[]), unnest($6::text[]),
+    unnest($8::text[])) with ordinality as u (id, fence, kind, error, delay, took, step, ord)
   cross join lateral (
     select p.ctid, p.attempts, p.max_attempts
     from rebase.jobs p
@@ -51,9 +51,10 @@ with u as materialized (
     last_error = case when u.kind = 'released' then j.last_error else coalesce(u.error, j.last_error) end,
     history = case
       when u.took is null or u.kind = 'succeeded' and j.attempts = 1 and j.history is null then j.history
-      else ` + schema.History + ` ||
+      else ` + schema.History + ` || (
         jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', coalesce(j.started_at, statement_timestamp() - u.took),
-          'ended_at', statement_timestamp(), 'worker', j.locked_by, 'outcome', u.kind, 'error', left(coalesce(u.error, ''), 500))
+          'ended_at', statement_timestamp(), 'worker', j.locked_by, 'outcome', u.kind, 'error', left(coalesce(u.error, ''), 500)) ||
+        jsonb_strip_nulls(jsonb_build_object('step', u.step)))
     end,
     updated_at = statement_timestamp()
   from u
@@ -221,6 +222,7 @@ func Record(round *dispatch.Round, notify int32) pg.Statement {
 	errs := make([]*string, n)
 	delays := make([]*string, n)
 	tooks := make([]*string, n)
+	steps := make([]*string, n)
 	for i, a := range round.Others {
 		o := &a.Outcome
 		ids[i] = a.ID
@@ -228,6 +230,9 @@ func Record(round *dispatch.Round, notify int32) pg.Statement {
 		kinds[i] = o.Kind
 		if o.Err != "" {
 			errs[i] = &o.Err
+		}
+		if o.Step != "" {
+			steps[i] = &o.Step
 		}
 		if o.Kind == dispatch.Broken {
 			delays[i] = new(pg.Interval(time.Minute))
@@ -241,7 +246,7 @@ func Record(round *dispatch.Round, notify int32) pg.Statement {
 	var ord int
 	var asked int64
 	var status string
-	return pg.Statement{SQL: recordSQL, Args: []any{ids, fences, kinds, errs, delays, tooks, notify},
+	return pg.Statement{SQL: recordSQL, Args: []any{ids, fences, kinds, errs, delays, tooks, notify, steps},
 		Rows: pg.Each(func() { round.Ended[ord-1] = status }, &ord, &status, &asked)}
 }
 

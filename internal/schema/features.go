@@ -24,6 +24,7 @@ type Features struct {
 	LaneRates    bool // rebase.lane_buckets, and Limits
 	Conditions   bool // rebase.conditions and rebase.dependencies, and Details
 	Steps        bool // rebase.steps, and Conditions
+	Tries        bool // rebase.journal, the functions and columns that came with it, and Steps
 	Activity     bool // rebase.activity
 	DueIndex     bool // rebase.jobs_due
 	Floors       bool // rebase.first_nudge, rebase.claims_of, and the columns that they read
@@ -61,6 +62,7 @@ func (a Access) Features() Features {
 		LaneRates:    usable[Limits] && usable[Buckets] && usable[LaneBuckets],
 		Conditions:   usable[Details] && usable[Conditions],
 		Steps:        usable[Details] && usable[Conditions] && usable[Steps],
+		Tries:        usable[Details] && usable[Conditions] && usable[Steps] && a.CanCall(Journal),
 		Activity:     usable[Activity],
 		DueIndex:     a.exists("jobs_due"),
 		Floors:       a.CanCall(FirstNudge),
@@ -113,7 +115,7 @@ func (w *Watch) Read(ctx context.Context, db pg.Querier) error {
 // Do implements recorder.Duty.
 func (w *Watch) Do(ctx context.Context, now time.Time) error {
 	f := w.Features()
-	if f.Topics && f.Replacements && f.LaneRates && f.Steps && f.Nudges && f.DueIndex && f.Activity && f.Floors && f.Sources {
+	if f.Topics && f.Replacements && f.LaneRates && f.Tries && f.Nudges && f.DueIndex && f.Activity && f.Floors && f.Sources {
 		w.Set(loop.Never)
 		return nil
 	}
@@ -124,3 +126,6 @@ func (w *Watch) Do(ctx context.Context, now time.Time) error {
 	}
 	return err
 }
+
+// Journal stands for the objects for tries and PerStep, which came with the same migration.
+const Journal = ForgetSteps

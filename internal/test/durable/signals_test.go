@@ -100,7 +100,7 @@ func TestOnlyADeadLetterKeepsASignalAfterItsEnd(t *testing.T) {
 func TestASignalOfTheWrongTypeCostsOneAttemptAndIsDropped(t *testing.T) {
 	r := newRig(t)
 	r.Exec(`select rebase.signal($1, 'approved', '"yes"')`, r.id)
-	require.Contains(t, r.run(r.flow, pending, "ask").LastError, `wait "approved": task "order": value: the signal "yes" was dropped`)
+	require.Contains(t, r.run(r.flow, pending, "ask").LastError, `wait "approved": task "order": value: a signal was dropped: json: cannot unmarshal string`)
 	r.send(7)
 	r.runNow()
 	require.Equal(t, 2, r.run(r.flow, succeeded, 7, "ship").Attempts)

@@ -202,10 +202,10 @@ func TestABrokenRuleIsAPermanentErrorThatNamesItsField(t *testing.T) {
 			return errors.Join(second(rebase.Step(ctx, j, "a", one)), second(rebase.Step(ctx, j, "a", one)))
 		}},
 		"large value": {"value", func(ctx context.Context, j *rebase.Job) error {
-			if _, err := rebase.Step(ctx, j, "fits", returning(strings.Repeat("x", 64<<10-2))); err != nil {
+			if _, err := rebase.Step(ctx, j, "fits", returning(strings.Repeat("x", 1<<20-2))); err != nil {
 				return errors.New(err.Error())
 			}
-			return second(rebase.Step(ctx, j, "a", returning(strings.Repeat("x", 64<<10-1))))
+			return second(rebase.Step(ctx, j, "a", returning(strings.Repeat("x", 1<<20-1))))
 		}},
 		"no JSON": {"value", func(ctx context.Context, j *rebase.Job) error {
 			return second(rebase.Step(ctx, j, "a", returning(func() {})))

@@ -341,7 +341,7 @@ var PlanWants = map[string]PlanWant{
 	"recordSQL": {
 		Args: func(f *PlanTable) string {
 			fill := func(s string) string { return "array_fill(" + s + "::text, array[cardinality(" + f.Running + ")])" }
-			return f.Running + ", " + f.Tokens + ", " + fill("'failed'") + ", " + fill("'boom'") + ", " + fill("'1 s'") + ", " + fill("'1 s'") + ", 0"
+			return f.Running + ", " + f.Tokens + ", " + fill("'failed'") + ", " + fill("'boom'") + ", " + fill("'1 s'") + ", " + fill("'1 s'") + ", 0, " + fill("'step'")
 		},
 		Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 3500, Sorts: true,
 	},

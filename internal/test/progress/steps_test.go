@@ -48,6 +48,7 @@ func steps() feature {
 			return err
 		}),
 	}
+	waits = append(waits, m.tries()...)
 	return feature{
 		endings: waits,
 		operations: []operation{

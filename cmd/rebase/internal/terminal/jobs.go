@@ -109,6 +109,7 @@ type attemptRecord struct {
 	Worker    string     `json:"worker"`
 	Outcome   string     `json:"outcome"`
 	Error     string     `json:"error"`
+	Step      *string    `json:"step"`
 }
 
 func recordOf(j *rebase.Job, awaits Awaits) jobRecord {
@@ -124,7 +125,7 @@ func recordOf(j *rebase.Job, awaits Awaits) jobRecord {
 		r.RunAt = nil // a parent keeps the time of its row, because scripts expect a time
 	}
 	for _, h := range j.History {
-		r.History = append(r.History, attemptRecord{h.Attempt, h.Run, OrNull(h.StartedAt), h.EndedAt, h.Worker, h.Outcome, h.Error})
+		r.History = append(r.History, attemptRecord{h.Attempt, h.Run, OrNull(h.StartedAt), h.EndedAt, h.Worker, h.Outcome, h.Error, OrNull(h.Step)})
 	}
 	return r
 }
@@ -247,19 +248,19 @@ func (p *Printer) history(j *rebase.Job) {
 		return
 	}
 	fmt.Fprintf(p.Out, "\n%s\n", p.paint(bold, "history"))
-	t := p.table(">  RUN", ">ATTEMPT", "ENDED", "OUTCOME", ">TOOK", "WORKER", "ERROR")
+	t := p.table(">  RUN", ">ATTEMPT", "ENDED", "OUTCOME", ">TOOK", "WORKER", "STEP?", "ERROR")
 	for _, h := range j.History {
 		took := ""
 		if !h.StartedAt.IsZero() {
 			took = Age(h.EndedAt.Sub(h.StartedAt))
 		}
-		t.add(h.Run, h.Attempt, Instant(h.EndedAt), outcomeCell(h.Outcome), took, Clean(h.Worker), firstLine(h.Error))
+		t.add(h.Run, h.Attempt, Instant(h.EndedAt), outcomeCell(h.Outcome), took, Clean(h.Worker), Clean(h.Step), firstLine(h.Error))
 	}
 	t.flush(p.Out)
 }
 
 func outcomeCell(outcome string) cell {
-	styles := map[string]style{"succeeded": green, "marked": green, "failed": red, "dead": red, "crashed": red, "setback": yellow, "snoozed": yellow}
+	styles := map[string]style{"succeeded": green, "marked": green, "failed": red, "dead": red, "crashed": red, "setback": yellow, "tried": yellow, "snoozed": yellow}
 	return cell{Clean(outcome), styles[outcome]}
 }
 

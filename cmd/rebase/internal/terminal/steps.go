@@ -52,7 +52,7 @@ func (p *Printer) steps(x *rebase.Explanation) {
 		return
 	}
 	fmt.Fprintf(p.Out, "\n%s\n", p.paint(bold, "steps"))
-	t := p.table("  KIND", "NAME", "STATE", "AT", "DEADLINE?", "VALUE")
+	t := p.table("  KIND", "NAME", "STATE", "AT", "DEADLINE?", "FAILED TRIES?", "VALUE")
 	for _, s := range all {
 		state := cell{strings.ReplaceAll(string(s.State), "_", " "), green}
 		deadline := ""
@@ -60,6 +60,8 @@ func (p *Printer) steps(x *rebase.Explanation) {
 		switch {
 		case s.Kind == rebase.KindSignal:
 			state = cell{"not received", yellow}
+		case s.State == rebase.StepFailed:
+			state.style = red
 		case s.State == rebase.StepOpen, s.State == rebase.StepTimedOut:
 			state.style = yellow
 		}
@@ -69,7 +71,14 @@ func (p *Printer) steps(x *rebase.Explanation) {
 		if s.Value == nil && s.Size > 0 {
 			value = "(" + Plural(s.Size, "byte") + ")"
 		}
-		t.add("  "+string(s.Kind), Label(s.Name), state, Instant(s.At), deadline, value)
+		tries := ""
+		if s.Tries > 0 {
+			tries = fmt.Sprint(s.Tries)
+		}
+		if s.Tries > 0 && s.State != rebase.StepDone {
+			value = "error: " + firstLine(s.Error)
+		}
+		t.add("  "+string(s.Kind), Label(s.Name), state, Instant(s.At), deadline, tries, value)
 	}
 	t.flush(p.Out)
 }
@@ -82,11 +91,13 @@ type stepRecord struct {
 	Deadline *time.Time       `json:"deadline"`
 	Value    json.RawMessage  `json:"value"`
 	Size     int              `json:"size"`
+	Tries    int              `json:"tries"`
+	Error    *string          `json:"error"`
 }
 
 func stepsOf(steps []rebase.StepInfo) (list []stepRecord) {
 	for _, s := range steps {
-		list = append(list, stepRecord{s.Kind, s.Name, s.State, s.At, OrNull(s.Deadline), s.Value, s.Size})
+		list = append(list, stepRecord{s.Kind, s.Name, s.State, s.At, OrNull(s.Deadline), s.Value, s.Size, s.Tries, OrNull(s.Error)})
 	}
 	return list
 }

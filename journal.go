@@ -1,0 +1,257 @@
+package rebase
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/details"
+	"github.com/rebasejobs/rebase/internal/dispatch"
+	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// The journal of a run decides whether a step or a wait returns a stored outcome, may begin, or is refused.
+//
+// When the job has begun to wait, nothing new begins, because the handler may have ignored the wait's error. A call that an earlier run has
+// begun cannot depend on that wait, so it continues. A try that is due therefore runs even if another goroutine has reached its wait first.
+
+const (
+	maxSteps  = 1000     // and waits, of one job
+	maxValues = 64 << 20 // bytes of the values of one job, after which no step or wait begins
+)
+
+// A journal contains the steps and waits of one run.
+type journal struct {
+	job *Job
+	db  details.Steps
+
+	waiting sync.Mutex // held during a wait
+
+	mu      sync.Mutex                    // guards the following fields
+	entries map[details.Key]details.Entry // of earlier runs; zero for the other steps and waits that count for maxSteps
+	bytes   int                           // of all values
+	calls   map[details.Key]int           // counts this run's steps, and its waits with an outcome; the N of each key is zero
+	unkept  []string                      // the steps whose failures the handler has got, and which a Retry would delete
+	wraps   []func(context.Context, string, func(context.Context) error)
+
+	faults faults
+}
+
+// journal returns nil if no worker has given the job to a handler.
+func (j *Job) journal() *journal {
+	if j == nil || j.run == nil {
+		return nil
+	}
+	a := j.attempt
+	return a.Journal(func() any {
+		return &journal{job: j, db: details.Steps{Job: a.ID, Token: a.Claim.Token, Pool: j.run.w.q.pool, Tx: j.run.tx}}
+	}).(*journal)
+}
+
+// journalOf returns the journal that an attempt has stored, or nil.
+func journalOf(stored any) *journal {
+	s, _ := stored.(*journal)
+	return s
+}
+
+// begin counts a step, or sets the number of a wait. It returns what earlier runs have stored. Unless that is an outcome, the call must go on.
+func (s *journal) begin(ctx context.Context, key *details.Key) (details.Entry, error) {
+	if err := s.panicked(); err != nil {
+		return details.Entry{}, err
+	}
+	e, unkept, err := s.admit(ctx, key)
+	switch {
+	case err != nil:
+	case len(unkept) > 0:
+		err = s.keep(ctx, *key, unkept)
+	case e.Done() && e.Value == nil:
+		e.Value, err = s.read(ctx, *key)
+	}
+	return e, err
+}
+
+// admit is the part of begin that needs the lock. If the call is new, unkept are the failures because of which the handler may make it.
+func (s *journal) admit(ctx context.Context, key *details.Key) (e details.Entry, unkept []string, err error) {
+	_, wait, _ := s.job.attempt.Ending()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.loadLocked(ctx); err != nil {
+		return e, nil, err
+	}
+	n := s.calls[*key]
+	repeated := n > 0 && !key.Wait
+	if key.Wait {
+		key.N = n
+	}
+	e, known := s.entries[*key]
+	secondWait := wait != nil && !wait.Timer && key.Wait && !e.Done()
+	continues := known && !repeated && !secondWait
+	if wait != nil && !continues {
+		return e, nil, wait.Snooze
+	}
+	if reason := payload.CheckTask(key.Name); reason != "" && !key.Wait {
+		return e, nil, s.refuse(*key, "name", reason)
+	}
+	if repeated {
+		return e, nil, s.refuse(*key, "name", "it occurs twice in one run; in a loop, add the item to the name")
+	}
+	if !key.Wait {
+		s.calls[*key]++
+	}
+	switch {
+	case e.Done() || e.Failed():
+		return e, nil, nil
+	case ctx.Err() != nil:
+		return e, nil, fmt.Errorf("rebase: %s: %w", callOf(*key), context.Cause(ctx))
+	case known:
+		return e, nil, nil
+	case len(s.entries) >= maxSteps:
+		return e, nil, s.refuse(*key, "steps", fmt.Sprintf("the job already has %d steps and waits; continue in a new job", maxSteps))
+	case s.bytes >= maxValues:
+		return e, nil, s.refuse(*key, "steps", fmt.Sprintf("the job already has %d MiB of values; continue in a new job", s.bytes>>20))
+	}
+	s.entries[*key] = details.Entry{}
+	return e, slices.Clone(s.unkept), nil
+}
+
+// loadLocked reads the entries of earlier runs once.
+func (s *journal) loadLocked(ctx context.Context) error {
+	if s.entries != nil {
+		return nil
+	}
+	a := s.job.attempt
+	features := s.job.run.schema.Features()
+	if !features.Steps {
+		return &SchemaError{Supports: schema.NewestVersion(), Reason: "steps and waits need the tables rebase.steps and rebase.conditions of version 18, and their privileges"}
+	}
+	read := s.db.Journal
+	if !features.Tries {
+		read = s.db.Stored
+	}
+	entries := map[details.Key]details.Entry{}
+	if a.Resumes() {
+		var err error
+		entries, err = read(ctx)
+		if err != nil {
+			return fmt.Errorf("rebase: read the steps: %w", err)
+		}
+	}
+	for _, e := range entries {
+		s.bytes += e.Size
+	}
+	if s.job.waitedIn(s.job.Runs - 1) {
+		hastenTry(entries)
+	}
+	s.entries = entries
+	s.calls = map[details.Key]int{}
+	s.db.Renews.Store(features.Tries && a.NeedsRenewal())
+	return nil
+}
+
+// read returns a large value. The journal does not keep it.
+func (s *journal) read(ctx context.Context, key details.Key) ([]byte, error) {
+	value, err := s.db.Value(ctx, key)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("rebase: %s: read the stored value: %w", callOf(key), err)
+	case value == nil: // nothing deletes a value while an attempt holds the job
+		return nil, ErrLeaseLost
+	}
+	return value, nil
+}
+
+// keep makes a Retry keep the failures of these steps, before the call with the key can have an effect.
+func (s *journal) keep(ctx context.Context, key details.Key, names []string) error {
+	if err := s.written(ctx, key, s.db.Keep(ctx, names)); err != nil {
+		s.forget(key, true)
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unkept = slices.DeleteFunc(s.unkept, func(name string) bool { return slices.Contains(names, name) })
+	return nil
+}
+
+// forget stops counting a call that has stored nothing. If certain is false, its value may be stored, so its name stays taken.
+func (s *journal) forget(key details.Key, certain bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.entries[key].Tries == 0 {
+		delete(s.entries, key)
+	}
+	if certain && !key.Wait {
+		delete(s.calls, key)
+	}
+}
+
+// take counts a step again after forget, because its failure is about to be stored.
+func (s *journal) take(key details.Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.entries[key] = details.Entry{}
+	s.calls[key] = 1
+}
+
+// progressed records that a failed try or a value of the given size is stored.
+func (s *journal) progressed(size int) {
+	s.mu.Lock()
+	s.bytes += size
+	s.mu.Unlock()
+	if s.job.run.schema.Features().Tries {
+		s.job.attempt.Renew()
+		s.db.Renews.Store(false)
+	}
+}
+
+// A waitError is the error of a call because of which the job waits.
+type waitError struct {
+	call   string
+	snooze error
+}
+
+func (e *waitError) Error() string { return "rebase: " + e.call + ": " + e.snooze.Error() }
+func (e *waitError) Unwrap() error { return e.snooze }
+
+// snooze makes the job wait for a signal or a try, and returns the error for the handler.
+func (s *journal) snooze(key details.Key, d time.Duration) error {
+	err := &waitError{callOf(key), Snooze(d)}
+	s.job.attempt.SetWait(&dispatch.Wait{Name: key.Name, Timer: !key.Wait, Until: time.Now().Add(d), Snooze: err})
+	return err
+}
+
+// written translates the error of a statement that writes a step or a wait.
+func (s *journal) written(ctx context.Context, key details.Key, err error) error {
+	s.job.attempt.SetDetailed() // also after an error, because the reply to the commit may be lost
+	switch {
+	case err == nil:
+		return nil
+	case sqlState(err) == details.LostState:
+		return ErrLeaseLost
+	case context.Cause(ctx) == ErrLeaseLost:
+		return fmt.Errorf("rebase: %s: %w: %w", callOf(key), ErrLeaseLost, err)
+	}
+	return fmt.Errorf("rebase: %s: %w", callOf(key), err)
+}
+
+// refuse returns an error that another attempt would repeat.
+func (s *journal) refuse(key details.Key, field, reason string) error {
+	return refusal(s.job.attempt.Task, key, field, reason)
+}
+
+func refusal(task string, key details.Key, field, reason string) error {
+	return Permanent(&PayloadError{Task: payload.Storable(task, 100), Field: field, Reason: reason, call: callOf(key)})
+}
+
+// callOf names a step or a wait in errors.
+func callOf(key details.Key) string {
+	switch {
+	case !key.Wait:
+		return fmt.Sprintf("step %q", payload.Storable(key.Name, 100))
+	case key.Name == "":
+		return "wait for children"
+	}
+	return fmt.Sprintf("wait %q", payload.Storable(key.Name, 100))
+}

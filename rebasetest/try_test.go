@@ -1,0 +1,43 @@
+package rebasetest_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/rebasetest"
+)
+
+func TestAJobRunsFromTryToTry(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.mail("ada", nil)
+	w := b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error {
+		_, failed, err := rebase.TryTx(ctx, job, "deposit", func(ctx context.Context, tx pgx.Tx) (any, error) {
+			return tx.Exec(ctx, `select 1/0`)
+		}, &rebase.TryOptions{Backoff: func(int) time.Duration { return time.Hour }})
+		if err != nil {
+			return err
+		}
+		_, err = rebase.Step(ctx, job, "refund", func(context.Context) (any, error) { return nil, nil })
+		return errors.Join(err, failed)
+	}, nil)
+
+	result := rebasetest.WorkOne(t, b.tx, w, sendMail)
+	require.Equal(t, []any{rebase.EventSnoozed, ""}, []any{result.Outcome, result.Awaits}, "%v", result.Err)
+	require.Greater(t, result.Delay, 50*time.Minute)
+
+	rebasetest.SkipWait(t, b.tx, result.Job)
+	require.Len(t, rebasetest.WorkOne(t, b.tx, w, sendMail).Job.History, 2)
+
+	result = rebasetest.WorkJob(t, b.tx, w, result.Job)
+	require.Equal(t, rebase.EventDead, result.Outcome)
+	failed, ok := errors.AsType[*rebase.StepError](result.Err)
+	require.True(t, ok)
+	require.Equal(t, 3, failed.Tries)
+}

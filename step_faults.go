@@ -1,0 +1,156 @@
+package rebase
+
+import (
+	"context"
+	"errors"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/payload"
+)
+
+// The worker sees only what a handler returns, and steps can run on other goroutines. So the journal remembers the steps that have not
+// succeeded. The worker uses them to name the step of a failure, and to find the failures that a wait or a goroutine would hide.
+// The methods that the worker calls accept a nil journal.
+
+// faults are the steps of a run that are running or have failed.
+type faults struct {
+	mu    sync.Mutex
+	steps []fault     // the latest one is the last; each name occurs once
+	panic *PanicError // the first panic on another goroutine than the handler's
+}
+
+type fault struct {
+	step        string
+	err         error // nil while the step runs, and after a panic on the handler's goroutine
+	interrupted bool  // the step's context had ended
+	besideWait  bool  // the job had begun to wait
+}
+
+// set replaces the fault of a step. f may be nil.
+func (all *faults) set(step string, f *fault) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.steps = slices.DeleteFunc(all.steps, func(f fault) bool { return f.step == step })
+	if f != nil {
+		all.steps = append(all.steps, *f)
+	}
+}
+
+// latest returns the latest fault that matches, or zero. match may call methods of the user's errors, so it runs without the lock.
+func (s *journal) latest(match func(fault) bool) fault {
+	if s == nil {
+		return fault{}
+	}
+	s.faults.mu.Lock()
+	steps := slices.Clone(s.faults.steps)
+	s.faults.mu.Unlock()
+	for _, f := range slices.Backward(steps) {
+		if match(f) {
+			return f
+		}
+	}
+	return fault{}
+}
+
+// started records that the function of a step begins.
+func (s *journal) started(step string) { s.faults.set(step, &fault{step: step}) }
+
+// returned records the error that the handler gets from a step.
+func (s *journal) returned(ctx context.Context, step string, err error) {
+	if err == nil {
+		s.faults.set(step, nil)
+		return
+	}
+	_, waits := err.(*waitError)
+	_, panicked := err.(*PanicError) // catch has recorded it for the step that panicked
+	if waits || panicked {
+		return
+	}
+	_, wait, _ := s.job.attempt.Ending()
+	s.faults.set(step, &fault{step: step, err: err, interrupted: ctx.Err() != nil, besideWait: wait != nil})
+}
+
+// catch calls f, and turns a panic that would end the process into an error. On the handler's goroutine, the panic continues, because the
+// handler and its Middleware may recover it.
+func (s *journal) catch(step string, f func() error) (err error) {
+	returned := false
+	defer func() {
+		if returned {
+			return
+		}
+		stack := string(debug.Stack()) // it contains the outermost frames even if it is shortened
+		if strings.Contains(stack, handlerFrame) {
+			return
+		}
+		p := &PanicError{Value: recover(), Stack: stack}
+		err = p
+		s.faults.set(step, &fault{step: step, err: p})
+		s.faults.mu.Lock()
+		defer s.faults.mu.Unlock()
+		if s.faults.panic == nil {
+			s.faults.panic = p
+		}
+	}()
+	err = f()
+	returned = true
+	return err
+}
+
+// handlerFrame is in the stack of each handler's goroutine.
+const handlerFrame = ".(*run).call("
+
+// panicked returns the error with which the attempt must fail because a step has panicked, or nil.
+func (s *journal) panicked() error {
+	if s == nil {
+		return nil
+	}
+	s.faults.mu.Lock()
+	defer s.faults.mu.Unlock()
+	if s.faults.panic == nil {
+		return nil
+	}
+	return s.faults.panic
+}
+
+// failureBesideWait returns the error of a step that has failed during the wait, or before it if the handler has returned that error.
+func (s *journal) failureBesideWait(returned error) (err error) {
+	loop.Guarded(func() {
+		defer func() { _ = recover() }() // in a method of the user's error
+		err = s.latest(func(f fault) bool {
+			if f.err == nil || f.interrupted {
+				return false
+			}
+			return f.besideWait || errors.Is(returned, f.err)
+		}).err
+	})
+	return err
+}
+
+// interrupted returns the step that was running when the attempt timed out, or "".
+func (s *journal) interrupted() string {
+	return s.latest(func(f fault) bool { return f.err == nil || f.interrupted }).step
+}
+
+// blame returns the step that has caused the handler's error, whose text is given, or "". It compares texts, because handlers also wrap
+// errors with %v.
+func (s *journal) blame(err error, text string) (step string) {
+	if s == nil || text == "" {
+		return ""
+	}
+	defer func() { _ = recover() }() // in a method of the user's error
+	_, panicked := err.(*PanicError)
+	step = s.latest(func(f fault) bool {
+		if f.err == nil {
+			return panicked
+		}
+		return errors.Is(err, f.err) || strings.Contains(text, payload.ErrorText(f.err))
+	}).step
+	if failed, ok := errors.AsType[*StepError](err); ok {
+		step = failed.Step
+	}
+	return payload.Storable(step, 255)
+}

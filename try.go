@@ -1,0 +1,273 @@
+package rebase
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/details"
+	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// A Try is a step whose failure is stored, so that all runs take the same branch. The handler learns of a failure only after it is stored.
+// Only an error that the function itself has returned uses a try. If anything else ends the function, its outcome is unknown, and the
+// job's attempts apply as for any step. schema/tries.sql describes what a Retry does.
+
+// TryOptions are the options of Try and TryTx. A nil pointer and zero fields select the defaults.
+type TryOptions struct {
+	// MaxAttempts is the maximum number of tries. If zero, the job's MaxAttempts.
+	MaxAttempts int
+	// Backoff returns the delay after a failed try. If nil, the task's Backoff.
+	Backoff Backoff
+	// Timeout is the time after which the context of a try ends. The function must then return, and its
+	// error uses a try. It must not be longer than the task's Timeout. If zero, only the task's
+	// Timeout applies, which fails the job's attempt and uses no try.
+	Timeout time.Duration
+}
+
+// StepError is the stored failure of a [Try]. All runs get the same one, so it contains only the text of the function's error.
+// It is Permanent: if the handler returns it, the job becomes a dead letter.
+type StepError struct {
+	Step    string // the name of the step
+	Tries   int    // the number of tries, all of which have failed
+	Message string // the text of the last error, at most 4,000 characters
+}
+
+func (e *StepError) Error() string {
+	return fmt.Sprintf("step %q failed in try %d: %s", e.Step, e.Tries, e.Message)
+}
+
+// Unwrap returns a Permanent error with the Message.
+func (e *StepError) Unwrap() error { return Permanent(errors.New(e.Message)) }
+
+// Try is a [Step] with retries of its own, whose final failure is stored. Use it if the handler reacts to the failure, for
+// example by undoing other steps. The handler must return err if it is not nil. Otherwise either v is the value, or
+// failed is the failure, and later runs get the same outcome.
+//
+// If f returns an error and a try is left, err makes the job wait, as with [Signal.Await]. The job then holds no slot and uses
+// no attempt. Each failed try is in the job's History. Permanent ends the tries, and RetryAfter lengthens the delay.
+//
+// No try is used if ctx has ended, if an outage of the database is the cause, or if f returns Snooze, RateLimited or ErrCancelled.
+// err is then the error of f. A panic, a crash and the task's Timeout fail the job's attempt, and also use no try. So f can run
+// more often than MaxAttempts, and must be idempotent.
+//
+// [Queue.Retry] gives a failed step new tries, unless the job has begun or stored another step or wait after the failure. So put
+// each reaction to a failure into a step.
+//
+// Tries may run at the same time, but not inside a step. Do not let the err of one try cancel the context of the others.
+// If an option is invalid, err is a *PayloadError that is also Permanent. The other errors are those of Step. Without a worker,
+// Try makes its tries without delays.
+func Try[T any](ctx context.Context, job *Job, name string, f func(context.Context) (T, error), opts *TryOptions) (v T, failed *StepError, err error) {
+	return plainCall(job, name, f).try(ctx, opts)
+}
+
+// TryTx is [Try] in a transaction, like [StepTx]. The transaction of a failed try is rolled back. If the database rejects the
+// commit because of a constraint or a conflict, the try has also failed.
+func TryTx[T any](ctx context.Context, job *Job, name string, f func(context.Context, pgx.Tx) (T, error), opts *TryOptions) (v T, failed *StepError, err error) {
+	c := txCall(job, name, f)
+	if c.journal == nil {
+		return v, nil, notRunning("TryTx")
+	}
+	return c.try(ctx, opts)
+}
+
+func (c *stepCall[T]) try(ctx context.Context, opts *TryOptions) (v T, failed *StepError, err error) {
+	o := *cmp.Or(opts, new(TryOptions))
+	if field, reason := o.invalid(); reason != "" {
+		return v, nil, refusal(c.task(), c.key, field, reason)
+	}
+	c.limit(o.Timeout)
+	if c.journal == nil {
+		return c.tryWithoutWorker(ctx, o)
+	}
+	v, failed, err = c.tryOnce(ctx, o)
+	c.journal.returned(ctx, c.key.Name, err)
+	return v, failed, err
+}
+
+func (o TryOptions) invalid() (field, reason string) {
+	switch {
+	case o.MaxAttempts < 0 || o.MaxAttempts > math.MaxInt32:
+		return "max_attempts", fmt.Sprintf("%d is not between 0 and %d", o.MaxAttempts, math.MaxInt32)
+	case o.Timeout < 0:
+		return "timeout", fmt.Sprintf("%v is negative", o.Timeout)
+	}
+	return "", ""
+}
+
+// limit gives the function a timeout. The statement that stores its value has none.
+func (c *stepCall[T]) limit(timeout time.Duration) {
+	if timeout == 0 {
+		return
+	}
+	f := c.f
+	c.f = func(ctx context.Context, tx pgx.Tx) (T, error) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return f(ctx, tx)
+	}
+}
+
+// tryOnce returns the stored outcome, or makes the next try if it is due.
+func (c *stepCall[T]) tryOnce(ctx context.Context, o TryOptions) (v T, failed *StepError, err error) {
+	s := c.journal
+	if err := s.checkTry(ctx, c.key, o); err != nil {
+		return v, nil, err
+	}
+	stored, err := s.begin(ctx, &c.key)
+	switch {
+	case err != nil:
+		return v, nil, err
+	case stored.Done():
+		v, err = decodeValue[T](c.key, stored.Value)
+		return v, nil, err
+	case stored.Failed():
+		return v, s.failure(c.key, stored), nil
+	case time.Until(stored.Due) > 0:
+		return v, nil, s.snooze(c.key, time.Until(stored.Due))
+	}
+	began := time.Now()
+	v, own, err := c.run(ctx)
+	took := time.Since(began)
+	if !own || !s.usesTry(ctx, err) {
+		return v, nil, err
+	}
+	failed, err = s.failTry(ctx, c.key, stored.Tries+1, o, err, took)
+	return v, failed, err
+}
+
+// checkTry returns an error if the step cannot have tries here.
+func (s *journal) checkTry(ctx context.Context, key details.Key, o TryOptions) error {
+	if !s.job.run.schema.Features().Tries {
+		return &SchemaError{Supports: schema.NewestVersion(), Reason: "Try and TryTx need version 23, and the privileges for steps"}
+	}
+	if outer, inside := ctx.Value(s).(string); inside {
+		return s.refuse(key, "steps", fmt.Sprintf("a Try must not be inside the step %q", outer))
+	}
+	if limit := s.job.attempt.Timeout(); limit > 0 && o.Timeout > limit {
+		return s.refuse(key, "timeout", fmt.Sprintf("%v is longer than the task's Timeout, %v", o.Timeout, limit))
+	}
+	return nil
+}
+
+// isFailure reports whether the error of a step's function means that the step did not work, and not that the run must end.
+func isFailure(ctx context.Context, err error) bool {
+	_, snoozed := errors.AsType[*snoozeError](err)
+	_, limited := errors.AsType[*rateLimitedError](err)
+	return ctx.Err() == nil && !snoozed && !limited && !errors.Is(err, ErrCancelled) && !errors.Is(err, ErrLeaseLost)
+}
+
+func isPermanent(err error) bool {
+	_, is := errors.AsType[*permanentError](err)
+	return is
+}
+
+// usesTry reports whether the function's error uses a try. It does not if the worker will record it as a setback; see outage.go.
+func (s *journal) usesTry(ctx context.Context, err error) bool {
+	r, a := s.job.run, s.job.attempt
+	switch {
+	case !isFailure(ctx, err) || s.panicked() != nil:
+		return false
+	case isPermanent(err) || a.UsedSetbacks() >= maxSetbacks:
+		return true
+	case r.infrastructure(err):
+		return false
+	case !r.w.opts.defaultInfrastructure || !isCut(err) || r.tx != nil:
+		return true
+	}
+	if !a.WasCut() && !errors.Is(err, context.DeadlineExceeded) { // the worker's own session may be the last that a crashing server ends
+		loop.Sleep(r.dispatcher.Doubt, ctx.Done())
+	}
+	return !a.WasCut() && ctx.Err() == nil
+}
+
+// failTry stores that the nth try has failed with cause. It returns the failure after the last try, and otherwise the error of the wait.
+func (s *journal) failTry(ctx context.Context, key details.Key, n int, o TryOptions, cause error, took time.Duration) (*StepError, error) {
+	r, a := s.job.run, s.job.attempt
+	most := cmp.Or(o.MaxAttempts, a.MaxAttempts)
+	if o.Backoff == nil {
+		o.Backoff = r.w.names[a.Task].backoff
+	}
+	var delay time.Duration
+	if n < most && !isPermanent(cause) {
+		delay = r.delayBy(o.Backoff, n, cause)
+	}
+	text := payload.ErrorText(cause)
+	s.take(key)
+	a.SetHistory()
+	if err := s.written(ctx, key, s.db.Fail(ctx, key.Name, n, text, took, delay)); err != nil {
+		return nil, err
+	}
+	s.progressed(0)
+	s.faults.set(key.Name, nil)
+	about := []any{"job_id", a.ID, "task", a.Task, "step", key.Name, "try", n, "max_tries", most, "worker", r.id, "error", payload.Storable(text, 500)}
+	if delay > 0 {
+		r.log.Log(ctx, r.w.opts.FailureLevel, "rebase: a try failed; the step will run again", append(about, "retry_in", delay)...)
+		return nil, s.snooze(key, delay)
+	}
+	r.log.Warn("rebase: a step failed for good; its handler continues", about...)
+	return s.failure(key, details.Entry{Tries: n, Error: text}), nil
+}
+
+// failure returns a stored failure for the handler.
+func (s *journal) failure(key details.Key, e details.Entry) *StepError {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !e.Kept {
+		s.unkept = append(s.unkept, key.Name)
+	}
+	return &StepError{Step: key.Name, Tries: e.Tries, Message: e.Error}
+}
+
+// triedOutcome is the Outcome of a failed try in a job's history.
+const triedOutcome = "tried"
+
+// waitedIn reports whether the run with this number, which must be the latest one that has ended, has ended with a wait. Any other end
+// adds an entry to the history.
+func (j *Job) waitedIn(run int) bool {
+	last := j.lastEntry()
+	return last.Outcome == triedOutcome || last.Run < run
+}
+
+// hastenTry makes the next try due, if the job has waited for nothing else. The run is then early only if RunNow or a test has started it.
+func hastenTry(entries map[details.Key]details.Entry) {
+	var key details.Key
+	var next details.Entry
+	for k, e := range entries {
+		if k.Wait && !e.Done() {
+			return
+		}
+		earlier := !next.Retries() || e.Due.Before(next.Due)
+		if e.Retries() && earlier {
+			key = k
+			next = e
+		}
+	}
+	if next.Retries() {
+		next.Due = loop.Min(next.Due, time.Now())
+		entries[key] = next
+	}
+}
+
+func (c *stepCall[T]) tryWithoutWorker(ctx context.Context, o TryOptions) (v T, failed *StepError, err error) {
+	most := cmp.Or(o.MaxAttempts, cmp.Or(c.job, new(Job)).MaxAttempts, schema.DefaultMaxAttempts)
+	for n := 1; ; n++ {
+		value, err := c.f(ctx, nil)
+		switch {
+		case err == nil:
+			_, v, err = c.roundTrip(value)
+			return v, nil, err
+		case !isFailure(ctx, err):
+			return v, nil, err
+		case n >= most || isPermanent(err):
+			return v, &StepError{Step: c.key.Name, Tries: n, Message: payload.ErrorText(err)}, nil
+		}
+	}
+}
