@@ -32,13 +32,14 @@ type jobPage struct {
 	Gap     bool   // the history has lost its first runs
 	State   struct{ Pending, Waits, Parent, Parked, Running, Ended bool }
 
-	Body     []format.Piece // the decoded body of a webhook
-	Journal  journal
-	Live     *running
-	Links    []Link
-	Picture  *picture
-	Blockers []*rebase.Job // dead letters for which the job waits
-	Behind   int           // jobs that wait in the sequence of this dead letter; at most rebase.BlockedCap
+	Body        []format.Piece // the decoded body of a webhook
+	Journal     journal
+	Live        *running
+	Links       []Link
+	Picture     *picture
+	Blockers    []*rebase.Job // dead letters for which the job waits
+	Subscribers []int64       // the jobs whose source is this one
+	Behind      int           // jobs that wait in the sequence of this dead letter; at most rebase.BlockedCap
 }
 
 // shownPayload is the maximum size of the part of a payload that the page shows, in bytes.
@@ -64,7 +65,7 @@ func (v *view) job(ctx context.Context) (page, error) {
 	}
 	j := x.Job
 	sequence := x.Job.Sequence
-	p := &jobPage{Job: j, Find: v.Query.Get("find"), Gap: j.Runs > 20}
+	p := &jobPage{Job: j, Find: v.Query.Get("find"), Gap: j.Runs > 20, Subscribers: x.Subscribers}
 	p.State.Pending = j.Status == rebase.StatusPending
 	p.State.Running = j.Status == rebase.StatusRunning
 	p.State.Ended = j.FinishedAt != nil

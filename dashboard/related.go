@@ -40,12 +40,13 @@ type box struct {
 // An edge leads from a job to one that waits for it.
 type edge struct{ from, to int64 }
 
-// These statements return edges of the jobs $1. They rely on details_parent, dependencies_awaited and the primary keys.
+// These statements return edges of the jobs $1. They rely on details_parent, dependencies_awaited and the primary keys. A dependency with
+// the n 0 links a subscriber to its source, for which it does not wait.
 const (
 	childrenSQL   = `select d.id, p.id from unnest($1::bigint[]) p (id) cross join lateral (select x.id from rebase.details x where x.parent = p.id order by x.id limit 200) d`
 	afterSQL      = `select a.id, c.id from rebase.conditions c cross join lateral unnest(c.after) a (id) where c.id = any($1::bigint[])`
 	parentsSQL    = `select d.id, d.parent from rebase.details d where d.id = any($1::bigint[]) and d.parent is not null`
-	dependentsSQL = `select p.id, d.job from unnest($1::bigint[]) p (id) cross join lateral (select x.job from rebase.dependencies x where x.awaited = p.id limit 200) d`
+	dependentsSQL = `select p.id, d.job from unnest($1::bigint[]) p (id) cross join lateral (select x.job from rebase.dependencies x where x.awaited = p.id and x.n > 0 limit 200) d`
 
 	// urgentSQL chooses the jobs that an operator most likely wants to see. Deleted jobs are not among them.
 	urgentSQL = `

@@ -69,6 +69,9 @@ func (t *Telemetry) startProcess(ctx context.Context, job *rebase.Job) (context.
 	if job.Lane != "" {
 		attrs = append(attrs, laneKey.String(job.Lane))
 	}
+	if job.Source != 0 {
+		attrs = append(attrs, sourceKey.String(strconv.FormatInt(job.Source, 10)))
+	}
 	return t.tracer.Start(ctx, "process "+job.Task, trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(attrs...), trace.WithLinks(links...))
 }
 

@@ -51,6 +51,7 @@ const (
 	maxAttemptsKey = attribute.Key("messaging.rebase.max_attempts")
 	runKey         = attribute.Key("messaging.rebase.run")
 	laneKey        = attribute.Key("messaging.rebase.lane")
+	sourceKey      = attribute.Key("messaging.rebase.source")
 	stepKey        = attribute.Key("messaging.rebase.step")
 	outcomeKey     = attribute.Key("messaging.rebase.outcome")
 	rateLimitedKey = attribute.Key("messaging.rebase.rate_limited")

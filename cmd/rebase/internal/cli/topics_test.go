@@ -40,3 +40,16 @@ func TestListFindsAnEventByItsKey(t *testing.T) {
 	require.Contains(t, d.run("list", "--key", "order-4201").err, "--event-key order-4201")
 	require.Equal(t, []int64{1}, ids(decode[row](t, d.ok("list", "--event-key", "order-4201", "--json"))))
 }
+
+func TestShowNamesTheSourceAndTheSubscribersOfACancellation(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.exec(`insert into rebase.subscriptions (topic, task) values ('cancelled:checkout', 'release')`)
+	d.enqueue("checkout", nil)
+	d.ok("cancel", "1")
+	require.Regexp(t, `(?m)^subscribers +2$`, d.ok("show", "1"))
+	require.Regexp(t, `(?m)^source +1$`, d.ok("show", "2"))
+	require.Contains(t, d.ok("show", "1", "--json"), `"subscribers":[2]`)
+	require.Contains(t, d.ok("show", "2", "--json"), `"source":1`)
+	d.ok("unsubscribe", "cancelled:checkout", "release", "--yes")
+}

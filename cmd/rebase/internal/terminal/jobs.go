@@ -150,17 +150,23 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 			Reason      rebase.Reason  `json:"reason"`
 			Explanation string         `json:"explanation"`
 			WaitsFor    []int64        `json:"waits_for,omitempty"`
+			Source      int64          `json:"source,omitempty"`
+			Subscribers []int64        `json:"subscribers,omitempty"`
 			Children    map[string]int `json:"children,omitempty"`
 			Capped      bool           `json:"children_capped,omitempty"`
 			Steps       []stepRecord   `json:"steps,omitempty"`
 			Signals     []stepRecord   `json:"signals,omitempty"`
-		}{recordOf(x.Job, awaitsOf(x)), x.Reason, x.String(), x.WaitsFor, children.Counts, children.Capped, stepsOf(x.Steps), stepsOf(x.Signals)})
+		}{recordOf(x.Job, awaitsOf(x)), x.Reason, x.String(), x.WaitsFor, x.Job.Source, x.Subscribers, children.Counts, children.Capped, stepsOf(x.Steps), stepsOf(x.Signals)})
 	}
 	j := x.Job
 	fmt.Fprintf(p.Out, "%s\n\n", p.wrap(Clean(x.String()), ""))
 	parent := ""
 	if j.Parent != 0 {
 		parent = fmt.Sprint(j.Parent)
+	}
+	source := ""
+	if j.Source != 0 {
+		source = fmt.Sprint(j.Source)
 	}
 	at := func(t *time.Time) string {
 		if t == nil || t.IsZero() {
@@ -187,6 +193,8 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		"after", IDs(j.After, len(j.After)),
 		"waits for", IDs(x.WaitsFor, len(x.WaitsFor)),
 		"parent", parent,
+		"source", source,
+		"subscribers", IDs(x.Subscribers, 10),
 		"children", children.Describe(Number),
 		"progress", progress(j.Progress),
 		"slot", at(&j.Slot),
