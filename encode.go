@@ -85,7 +85,7 @@ func (item Item) spec() insert.Spec {
 	return insert.Spec{
 		Task: item.Task, Payload: item.Payload, Lane: o.Lane, Meta: o.Meta, Delay: o.Delay, RunAt: o.RunAt, MaxAttempts: o.MaxAttempts,
 		Key: o.IdempotencyKey, Replace: o.Replace, Debounce: o.Debounce, MaxWait: o.MaxWait, UniqueFor: o.UniqueFor,
-		Parent: o.Parent, HasChildren: len(o.Children) > 0, Sequence: o.Sequence, After: o.After,
+		Parent: o.Parent, HasChildren: len(o.Children) > 0, Sequence: o.Sequence, After: o.After, AnyOutcome: o.AnyOutcome,
 	}
 }
 

@@ -407,3 +407,20 @@ func ExampleMiddleware() {
 		log.Fatal(err)
 	}
 }
+
+// The cleanup runs when the import has ended, even if it has failed for good or was cancelled.
+func ExampleEnqueueOptions_anyOutcome() {
+	var queue *rebase.Queue // from rebase.New
+	ctx := context.Background()
+
+	const ImportFile, DeleteFile rebase.Task[string] = "import-file", "delete-file"
+
+	imported, err := ImportFile.Enqueue(ctx, queue, "upload-7.csv", nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	_, err = DeleteFile.Enqueue(ctx, queue, "upload-7.csv", &rebase.EnqueueOptions{After: []int64{imported.ID}, AnyOutcome: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+}

@@ -63,6 +63,7 @@ type Topic[T any] string
 //
 // With a Sequence, each subscribed task receives the events of that sequence in order, also those of different topics. The
 // Sequence of its jobs is the task's name, a colon and the event's Sequence, so a subscriber that fails stops no other.
+// With AnyOutcome, a subscriber also receives the event if an earlier one has become a dead letter.
 //
 // In REPEATABLE READ and SERIALIZABLE, only the subscriptions in the transaction's snapshot get a job.
 //

@@ -54,3 +54,20 @@ func TestWorkJobDoesNotRunAJobBeforeItsTurn(t *testing.T) {
 		require.Equal(t, rebase.EventSucceeded, rebasetest.WorkJob(t, b.tx, w, job).Outcome)
 	}
 }
+
+func TestAJobWithAnyOutcomeRunsAfterADeadLetter(t *testing.T) {
+	t.Parallel()
+	const post rebase.Task[int] = "post"
+	r := harness.NewRig(t)
+	tx := r.Begin(pgx.TxOptions{})
+	enqueue := func(opts rebase.EnqueueOptions) int64 {
+		return harness.One(t)(post.EnqueueTx(t.Context(), r.Q, tx, 0, &opts))
+	}
+	first, second := enqueue(rebase.EnqueueOptions{Sequence: "s"}), enqueue(rebase.EnqueueOptions{Sequence: "s", AnyOutcome: true})
+	third := enqueue(rebase.EnqueueOptions{After: []int64{second}, AnyOutcome: true})
+	w := r.Worker(nil)
+	post.Handle(w, func(context.Context, *rebase.Job, int) error { return rebase.Permanent(harness.ErrBoom) }, nil)
+	for _, want := range []int64{first, second, third} {
+		require.Equal(t, want, rebasetest.WorkOne(t, tx, w, post).Job.ID)
+	}
+}

@@ -101,8 +101,9 @@ revoke all on function rebase.enqueue from public;
 
 -- Inserts a job with a sequence or with dependencies, and returns its id, or null if its key is taken. The job is parked, and due is its
 -- earliest start. The insert into rebase.conditions causes a nudge, and the woken worker runs the pass; see order.sql.
-create or replace function rebase.enqueue_parked(
-  id bigint, task text, payload jsonb, due timestamptz, max_attempts integer, idempotency_key text, lane text, meta jsonb, sequence text, after bigint[]
+create or replace function rebase.enqueue_waiting(
+  id bigint, task text, payload jsonb, due timestamptz, max_attempts integer, idempotency_key text, lane text, meta jsonb, sequence text, after bigint[],
+  any_outcome boolean
 ) returns bigint
   language plpgsql
   set enable_seqscan = off
@@ -112,38 +113,50 @@ as $$
 declare
   awaited bigint;
 begin
-  if octet_length(enqueue_parked.sequence) > 255 then
-    raise exception 'sequence: it has % bytes, and may have 255', octet_length(enqueue_parked.sequence) using errcode = 'invalid_parameter_value';
+  if octet_length(enqueue_waiting.sequence) > 255 then
+    raise exception 'sequence: it has % bytes, and may have 255', octet_length(enqueue_waiting.sequence) using errcode = 'invalid_parameter_value';
   end if;
-  if cardinality(enqueue_parked.after) > 100 then
-    raise exception 'after: it has % ids, and may have 100', cardinality(enqueue_parked.after) using errcode = 'invalid_parameter_value';
+  if cardinality(enqueue_waiting.after) > 100 then
+    raise exception 'after: it has % ids, and may have 100', cardinality(enqueue_waiting.after) using errcode = 'invalid_parameter_value';
   end if;
-  foreach awaited in array coalesce(enqueue_parked.after, '{}') loop
-    if (select j.id from rebase.jobs j where j.id = awaited) is null or awaited > enqueue_parked.id then
+  foreach awaited in array coalesce(enqueue_waiting.after, '{}') loop
+    if (select j.id from rebase.jobs j where j.id = awaited) is null or awaited > enqueue_waiting.id then
       raise exception 'after: job % does not exist', coalesce(awaited::text, 'null') using errcode = 'invalid_parameter_value';
     end if;
   end loop;
   insert into rebase.jobs (id, task, lane, payload, meta, run_at, max_attempts, idempotency_key, key_hash, detailed)
-  values (enqueue_parked.id, enqueue_parked.task, coalesce(enqueue_parked.lane, ''),
-    rebase.checked(enqueue_parked.task, enqueue_parked.lane, enqueue_parked.max_attempts, coalesce(enqueue_parked.payload, 'null'), enqueue_parked.meta),
-    enqueue_parked.meta, '9999-12-31 00:00Z', coalesce(enqueue_parked.max_attempts, 3), enqueue_parked.idempotency_key,
-    substring(sha256(convert_to(enqueue_parked.idempotency_key, 'UTF8')) from 1 for 16), true)
+  values (enqueue_waiting.id, enqueue_waiting.task, coalesce(enqueue_waiting.lane, ''),
+    rebase.checked(enqueue_waiting.task, enqueue_waiting.lane, enqueue_waiting.max_attempts, coalesce(enqueue_waiting.payload, 'null'), enqueue_waiting.meta),
+    enqueue_waiting.meta, '9999-12-31 00:00Z', coalesce(enqueue_waiting.max_attempts, 3), enqueue_waiting.idempotency_key,
+    substring(sha256(convert_to(enqueue_waiting.idempotency_key, 'UTF8')) from 1 for 16), true)
   on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing;
   if not found then
     return null;
   end if;
-  insert into rebase.conditions (id, parked, due, sequence, place, after)
-  values (enqueue_parked.id, true, enqueue_parked.due::rebase.run_time, enqueue_parked.sequence,
-    case when enqueue_parked.sequence is not null then enqueue_parked.id end,
-    (select array_agg(distinct a.id) from unnest(enqueue_parked.after) a (id)));
-  perform rebase.wake(enqueue_parked.task, 0);
-  return enqueue_parked.id;
+  insert into rebase.conditions (id, parked, due, sequence, place, after, any_outcome)
+  values (enqueue_waiting.id, true, enqueue_waiting.due::rebase.run_time, enqueue_waiting.sequence,
+    case when enqueue_waiting.sequence is not null then enqueue_waiting.id end,
+    (select array_agg(distinct a.id) from unnest(enqueue_waiting.after) a (id)), coalesce(enqueue_waiting.any_outcome, false));
+  perform rebase.wake(enqueue_waiting.task, 0);
+  return enqueue_waiting.id;
+end
+$$;
+grant execute on function rebase.enqueue_waiting to public;
+
+-- The released form of rebase.enqueue_waiting, without any_outcome.
+create or replace function rebase.enqueue_parked(
+  id bigint, task text, payload jsonb, due timestamptz, max_attempts integer, idempotency_key text, lane text, meta jsonb, sequence text, after bigint[]
+) returns bigint
+  language plpgsql
+as $$
+begin
+  return rebase.enqueue_waiting(id, task, payload, due, max_attempts, idempotency_key, lane, meta, sequence, after, false);
 end
 $$;
 grant execute on function rebase.enqueue_parked to public;
 
 -- Enqueues a JSON array of objects, and returns a row for each of them, in their order: its id, or null for a duplicate. The members are
--- the parameters of rebase.enqueue, and replace, debounce, max_wait, unique_for, sequence and after.
+-- the parameters of rebase.enqueue, and replace, debounce, max_wait, unique_for, sequence and after, which can have any_outcome.
 --
 -- A batch without these six members is one insert. Any other batch is enqueued job by job. Both go in the order of the keys, and keys with
 -- unique_for come first, as in Go, so that batches cannot deadlock. The ids are collected in an array, because each change of a jsonb
@@ -193,7 +206,7 @@ begin
     from jsonb_array_elements(enqueue_many.jobs) with ordinality a (value, ord)
     cross join lateral jsonb_to_record(a.value) as o (
       task text, payload jsonb, run_at timestamptz, delay interval, max_attempts integer, idempotency_key text, lane text, meta jsonb,
-      replace boolean, debounce interval, max_wait interval, unique_for interval, sequence text, after bigint[])
+      replace boolean, debounce interval, max_wait interval, unique_for interval, sequence text, after bigint[], any_outcome boolean)
     order by o.unique_for is null, o.task collate "C", sha256(convert_to(o.idempotency_key, 'UTF8')), a.ord
   loop
     if (item.replace or item.debounce is not null) and item.unique_for is not null
@@ -207,8 +220,8 @@ begin
         raise exception 'job %: sequence and after: they cannot be combined with replace or debounce', item.ord using errcode = 'invalid_parameter_value';
       end if;
       job := case when item.unique_for is null or rebase.take_key(item.task, item.idempotency_key, item.unique_for) then
-        rebase.enqueue_parked(ids[item.ord], item.task, item.payload, coalesce(item.run_at, statement_timestamp() + item.delay), item.max_attempts,
-          nullif(item.idempotency_key, ''), item.lane, item.meta, nullif(item.sequence, ''), nullif(item.after, '{}')) end;
+        rebase.enqueue_waiting(ids[item.ord], item.task, item.payload, coalesce(item.run_at, statement_timestamp() + item.delay), item.max_attempts,
+          nullif(item.idempotency_key, ''), item.lane, item.meta, nullif(item.sequence, ''), nullif(item.after, '{}'), item.any_outcome) end;
     elsif item.unique_for is not null then
       job := rebase.enqueue_for(item.task, item.idempotency_key, item.unique_for, item.payload, item.run_at, item.delay, item.max_attempts, item.lane, item.meta);
     elsif item.debounce is not null then

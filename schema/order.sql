@@ -13,6 +13,7 @@
 --      deletion, rebase.wake_waiters wakes the task of the next job, and the claim of the woken worker finds the nudge.
 --   4. Pass. rebase.pass deletes the nudge, and calls rebase.advance_sequences. A job that has succeeded, is cancelled or is deleted leaves
 --      its sequence: its place becomes null. A dead letter keeps its place, and blocks the sequence until it is retried or deleted.
+--      If the next job has any_outcome, that job counts as the head, and the dead letter leaves when that job gets the turn.
 --   5. Turn. If the head is now a parked job, rebase.release locks it, and rebase.ready checks that its dependencies have succeeded. The
 --      head gets the turn: its place becomes minus its id.
 --   6. Release. The same statement sets run_at to the present, or to the job's own start if that is later. rebase.wake notifies the
@@ -51,7 +52,9 @@ create table rebase.dependencies (
   awaited bigint not null,
   n       integer,
   wakes   boolean not null default false, -- the worker of the awaited job may not know that the end of that job needs a pass
-  outcome text collate "C",               -- of the awaited job: succeeded, cancelled or deleted; null while it can still succeed
+  -- Of the awaited job: succeeded, cancelled or deleted; null while it can still succeed. If the waiting job has any_outcome, the value
+  -- is 'any' until the awaited job has ended, and then 'succeeded'.
+  outcome text collate "C",
   primary key (job, n)
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 grant select on rebase.dependencies to public;
@@ -59,15 +62,68 @@ grant select on rebase.dependencies to public;
 -- A scan marks a deduplicated entry as dead only if all its rows are. Each pass of a fan-out would read hundreds of settled rows again.
 create index dependencies_awaited on rebase.dependencies (awaited, outcome) with (deduplicate_items = off);
 
+-- Returns the dependencies on a job that have no outcome yet. If "dead", it returns only those that a dead letter fulfils.
+create or replace function rebase.open_dependencies(awaited bigint, dead boolean) returns table (job bigint, wakes boolean)
+  language sql stable
+begin atomic
+  select p.job, p.wakes from rebase.dependencies p where p.awaited = open_dependencies.awaited and p.outcome is null and dead is not true
+  union all
+  select p.job, p.wakes from rebase.dependencies p where p.awaited = open_dependencies.awaited and p.outcome = 'any';
+end;
+revoke all on function rebase.open_dependencies from public;
+
+-- Returns the next value of dependencies.outcome, from its present value and the status of the awaited job. That is null if it is deleted.
+create or replace function rebase.outcome(copied text, status text) returns text
+  language sql immutable
+begin atomic
+  select case
+    when copied = 'any' then case when status in ('pending', 'running') then 'any' else 'succeeded' end
+    when status is null then 'deleted'
+    when status in ('succeeded', 'cancelled') then status
+    end;
+end;
+revoke all on function rebase.outcome from public;
+
+-- Inserts those dependencies of a job that do not exist.
+create or replace function rebase.insert_dependencies(c rebase.conditions) returns void
+  language plpgsql
+as $$
+begin
+  insert into rebase.dependencies (job, awaited, n, outcome)
+  select c.id, a.id, a.n, case when c.any_outcome then 'any' end from unnest(c.after) with ordinality a (id, n)
+  on conflict do nothing;
+end
+$$;
+revoke all on function rebase.insert_dependencies from public;
+
 -- Inserts the dependencies of a new job, and a nudge for a job that begins to wait. The statement that writes the row wakes a worker,
 -- or is that of a worker.
+--
+-- A pass acts on these rows as the owner. So a role that cannot change jobs may only describe a job that its statement has inserted parked.
 create or replace function rebase.condition_set() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
+declare
+  enqueued boolean;
 begin
-  if tg_op = 'INSERT' and new.after is not null then
-    insert into rebase.dependencies (job, awaited, n) select new.id, a.id, a.n from unnest(new.after) with ordinality a (id, n);
+  if tg_op = 'INSERT' then
+    select j.created_at = statement_timestamp() and j.run_at = '9999-12-31 00:00Z'
+      and new.parked and not new.failed and new.awaits is null
+      and case when new.sequence is null then new.place is null and new.after <> '{}' else new.place = new.id end
+    from rebase.jobs j where j.id = new.id into enqueued;
+    if enqueued is not true then
+      if not has_table_privilege(coalesce(nullif(current_setting('role'), 'none'), session_user), 'rebase.jobs', 'update') then
+        raise exception 'only the enqueue of job % may insert its conditions', new.id using errcode = 'insufficient_privilege';
+      end if;
+      if not found then -- a restore of the data copies the dependencies and the nudges itself, and the jobs after them
+        return null;
+      end if;
+    end if;
+    if new.after is not null then
+      perform rebase.insert_dependencies(new);
+    end if;
   end if;
   insert into rebase.nudges (job) values (new.id);
   return null;
@@ -101,6 +157,47 @@ create or replace trigger z_rebase_unparked after update of run_at on rebase.job
     and current_setting('rebase.releasing', true) is distinct from 'true')
   execute function rebase.keep_parked();
 
+-- Returns the job of a sequence that has the turn, or gets it next. That is its first job, or the first one after dead letters if it has
+-- any_outcome. It returns no row if a dead letter blocks the sequence. It relies on conditions_place.
+create or replace function rebase.head(name text) returns table (id bigint, parked boolean)
+  language sql stable
+begin atomic
+  select case when f.failed then n.id else f.id end, case when f.failed then n.parked else f.parked end
+  from (
+    select p.id, p.parked, p.failed, p.place from rebase.conditions p
+    where p.sequence = name collate "C" and p.place is not null order by p.place limit 1) f
+  left join lateral (
+    select p.id, p.parked, p.any_outcome from rebase.conditions p
+    where f.failed and p.sequence = name collate "C" and p.place > f.place and not p.failed order by p.place limit 1) n on true
+  where not f.failed or n.any_outcome;
+end;
+revoke all on function rebase.head from public;
+
+-- Removes the dead letters before those of the ready jobs that have any_outcome from their sequences. It returns the jobs that must wait
+-- for another pass, because a job before them is locked or is no longer a dead letter. rebase.reopen takes the same lock.
+create or replace function rebase.pass_dead_letters(ids bigint[]) returns bigint[]
+  language plpgsql
+as $$
+declare
+  passed bigint[]; later bigint[];
+begin
+  with earlier as materialized (
+    select i.id as ready, e.id, (select p.failed from rebase.conditions p where p.id = e.id for update skip locked) as held
+    from unnest(ids) i (id)
+    cross join lateral (select p.sequence, p.place, p.any_outcome from rebase.conditions p where p.id = i.id limit 1) c
+    cross join lateral (select p.id from rebase.conditions p where c.any_outcome and p.sequence = c.sequence and p.place < c.place offset 0) e
+  )
+  select array_agg(e.id) filter (where e.ready not in (select x.ready from earlier x where x.held is not true)),
+    array_agg(e.ready) filter (where e.held is not true)
+  from earlier e into passed, later;
+  if passed is not null then
+    update rebase.conditions c set place = null, failed = false where c.id = any(passed);
+  end if;
+  return later;
+end
+$$;
+revoke all on function rebase.pass_dead_letters from public;
+
 -- Copies the status of the jobs into their places. It returns the parked heads of their sequences, and the jobs whose rows are locked. It
 -- reads the status again under the lock, which rebase.reopen also takes.
 create or replace function rebase.advance_sequences(ids bigint[], out heads bigint[], out locked bigint[])
@@ -131,12 +228,7 @@ begin
     left join lateral (select p.status from rebase.jobs p where p.id = c.id limit 1) j on true)
   where c.id = any(free);
 
-  heads := array(
-    select h.id
-    from unnest(names) s (name)
-    cross join lateral (
-      select p.id, p.parked from rebase.conditions p where p.sequence = s.name collate "C" and p.place is not null order by p.place limit 1) h
-    where h.parked);
+  heads := array(select h.id from unnest(names) s (name) cross join lateral rebase.head(s.name) h where h.parked);
 end
 $$;
 revoke all on function rebase.advance_sequences from public;
@@ -159,7 +251,7 @@ $$;
 revoke all on function rebase.mark from public;
 
 -- Copies the outcomes of the jobs for which these jobs wait. Success is final; the other outcomes follow a Retry. It returns the waiting
--- jobs that need another pass. A dead letter has no outcome, so its dependents continue to wait.
+-- jobs that need another pass. A dead letter has no outcome, so its dependents continue to wait, unless they have any_outcome.
 --
 -- A job that is not marked as detailed ends without a nudge. So the mark comes first, and a later statement reads the status: either that
 -- statement sees the end, or the end fires the trigger.
@@ -178,7 +270,7 @@ begin
 
   with edge as materialized (
     select e.ctid, i.id, e.outcome as copied, j.detailed, j.status = 'running' and mode <> 2 and not e.wakes as wakes,
-      case when j.status is null then 'deleted' when j.status in ('succeeded', 'cancelled') then j.status end as outcome
+      rebase.outcome(e.outcome, j.status) as outcome
     from unnest(waiting) i (id)
     cross join lateral (select p.ctid, p.awaited, p.outcome, p.wakes from rebase.dependencies p where p.job = i.id offset 0) e
     left join lateral (select p.status, p.detailed from rebase.jobs p where p.id = e.awaited limit 1) j on true
@@ -187,13 +279,12 @@ begin
     -- No join with edge: a plan that was made for a small table would read a whole index.
     update rebase.dependencies e
     set (outcome, wakes) = (
-      select case when j.status is null then 'deleted' when j.status in ('succeeded', 'cancelled') then j.status end,
-        coalesce(j.status = 'running', false) and mode <> 2
+      select rebase.outcome(e.outcome, j.status), coalesce(j.status = 'running', false) and mode <> 2
       from (select) one
       left join lateral (select p.status from rebase.jobs p where p.id = e.awaited limit 1) j on true)
     where e.ctid = any(array(select edge.ctid from edge where edge.wakes or edge.outcome is distinct from edge.copied))
   )
-  select array_agg(edge.id) from edge where edge.outcome is null and edge.detailed is null into later;
+  select array_agg(edge.id) from edge where coalesce(edge.outcome, 'any') = 'any' and edge.detailed is null into later;
   return later;
 end
 $$;
@@ -214,7 +305,7 @@ begin
     from unnest(waiting) i (id)
     cross join lateral (
       select x.* from (select p.awaited, p.outcome from rebase.dependencies p where p.job = i.id offset 0) x
-      where x.outcome <> 'succeeded' limit 1) e
+      where x.outcome in ('cancelled', 'deleted') limit 1) e
     where (select p.status from rebase.jobs p where p.id = i.id) = 'pending'
   )
   select jsonb_object_agg(d.id, d.reason), array_agg(d.id) filter (where d.held), array_agg(d.id) filter (where d.held is null)
@@ -249,7 +340,8 @@ begin
     union all
     select i.id, e.job
     from unnest(over) i (id)
-    cross join lateral (select p.job from rebase.dependencies p where p.awaited = i.id and p.outcome is null limit share) e
+    left join lateral (select p.dead from rebase.jobs p where p.id = i.id limit 1) j on true
+    cross join lateral (select p.job from rebase.open_dependencies(i.id, j.dead) p limit share) e
   ), weighed as (
     select b.id, b.nudged, 3 + last.n as cost
     from (select brought.id, min(brought.nudged) from brought group by brought.id) b (id, nudged)
@@ -265,7 +357,7 @@ end
 $$;
 revoke all on function rebase.choose_waiting from public;
 
--- Settles dependencies of the pending jobs, and those on the jobs that are over: succeeded, cancelled or deleted. It returns the waiting
+-- Settles dependencies of the pending jobs, and those on the jobs that are over: they have ended or are deleted. It returns the waiting
 -- jobs, and those that need another pass because of a lock. New nudges cover the work that does not fit into a pass of "most" nudges.
 create or replace function rebase.settle_dependencies(pending bigint[], over bigint[], most integer, mode integer, out waiting bigint[], out locked bigint[])
   language plpgsql
@@ -274,7 +366,7 @@ declare
   awaited_jobs bigint[]; dependents bigint[]; postponed bigint[];
 begin
   select
-    array(select i.id from unnest(over) i (id) where (select true from rebase.dependencies p where p.awaited = i.id and p.outcome is null limit 1)),
+    array(select i.id from unnest(over) i (id) where (select true from rebase.open_dependencies(i.id, false) limit 1)),
     array(select i.id from unnest(pending) i (id) where (select true from rebase.dependencies p where p.job = i.id limit 1))
   into awaited_jobs, dependents;
   if awaited_jobs = '{}' and dependents = '{}' then
@@ -284,7 +376,10 @@ begin
   locked := rebase.copy_outcomes(waiting, mode);
   locked := locked || rebase.cancel_dependents(waiting);
   insert into rebase.nudges (job)
-  select i.id from unnest(awaited_jobs) i (id) where (select true from rebase.dependencies p where p.awaited = i.id and p.outcome is null limit 1)
+  select i.id
+  from unnest(awaited_jobs) i (id)
+  left join lateral (select p.dead from rebase.jobs p where p.id = i.id limit 1) j on true
+  where (select true from rebase.open_dependencies(i.id, j.dead) limit 1)
   union all
   select unnest(postponed);
 end

@@ -6,7 +6,7 @@
 --
 -- Workers run the passes; see Releaser in internal/details. A worker begins when it has ended a job that is marked as detailed, or when its
 -- poll has found a nudge, and continues until no nudge is left. Any other session that inserts a nudge wakes the task of a waiting job.
--- order.sql follows the end of a job in a sequence step by step.
+-- order.sql follows the end of a job in a sequence step by step. reconcile.sql finds the changes whose nudges are missing.
 --
 -- A pass waits for no row. It skips a locked job, and inserts a new nudge for it. The functions without settings run under those of
 -- rebase.pass or rebase.changed. Each subquery can use only one index, so a plan that was made for small tables also fits large ones.
@@ -55,10 +55,10 @@ as $$
 begin
   if tg_op = 'TRUNCATE' then
     -- The ids may begin again. These tables cannot be truncated here if the statement also names them.
+    delete from rebase.details;
     delete from rebase.conditions;
     delete from rebase.dependencies;
     delete from rebase.steps;
-    insert into rebase.nudges (job) select d.id from rebase.details d;
     return null;
   end if;
   insert into rebase.nudges (job) values (old.id);
@@ -74,7 +74,7 @@ begin
     -- An attempt has ended its job, and its worker runs the pass. So CompleteTx does not notify, and its transaction can be prepared. The
     -- exception is a job that got a dependent job while it was running.
     perform rebase.wake((select j.task from rebase.jobs j where j.id = e.job), 0)
-    from (select p.job, p.wakes from rebase.dependencies p where p.awaited = old.id and p.outcome is null limit 20) e
+    from (select p.job, p.wakes from rebase.open_dependencies(old.id, false) p limit 20) e
     where e.wakes;
     return null;
   end if;
@@ -119,7 +119,7 @@ begin
       from (select p.sequence, p.place from rebase.conditions p where p.id = job limit 1) c
       cross join lateral (select p.id from rebase.conditions p where p.sequence = c.sequence and p.place > c.place order by p.place limit 1) n
       union all
-      (select p.job from rebase.dependencies p where p.awaited = wake_waiters.job and p.outcome is null limit 20)
+      (select p.job from rebase.open_dependencies(wake_waiters.job, false) p limit 20)
     ) w (id)
     cross join lateral (select p.task from rebase.jobs p where p.id = w.id limit 1) j;
   end if;
@@ -219,7 +219,7 @@ create or replace function rebase.pass(most integer, omitted bigint[], mode inte
   set enable_seqscan = off set enable_bitmapscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
 declare
-  ids bigint[]; pending bigint[]; over bigint[]; deleted bigint[]; unmarked bigint[];
+  ids bigint[]; pending bigint[]; over bigint[]; dead bigint[]; deleted bigint[]; unmarked bigint[];
   heads bigint[]; candidates bigint[]; later bigint[]; places tid[];
   others integer := 0; -- the tasks and keys that have got a job in another way than by a release
 begin
@@ -239,11 +239,11 @@ begin
     delete from rebase.nudges x where x.ctid = any(places) returning x.job
   )
   select coalesce(sum(i.nudges), 0), array_agg(i.id), array_agg(i.id) filter (where j.status = 'pending'),
-    array_agg(i.id) filter (where j.status is null or j.status in ('succeeded', 'cancelled')),
+    array_agg(i.id) filter (where j.status is null or j.status in ('succeeded', 'cancelled')), array_agg(i.id) filter (where j.status = 'failed'),
     array_agg(i.id) filter (where j.status is null), array_agg(i.id) filter (where j.status is not null and j.detailed is null)
   from (select gone.job, count(*) from gone group by gone.job) i (id, nudges)
   left join lateral (select p.status, p.detailed from rebase.jobs p where p.id = i.id limit 1) j on true
-  into taken, ids, pending, over, deleted, unmarked;
+  into taken, ids, pending, over, dead, deleted, unmarked;
   if taken = 0 then
     return;
   end if;
@@ -254,7 +254,7 @@ begin
     later := later || rebase.mark(unmarked);
   end if;
   select s.heads, later || s.locked from rebase.advance_sequences(ids) s into heads, later;
-  select s.waiting, later || s.locked from rebase.settle_dependencies(pending, over, most, mode) s into candidates, later;
+  select s.waiting, later || s.locked from rebase.settle_dependencies(pending, over || dead, most, mode) s into candidates, later;
   if candidates is not null then
     others := rebase.wake_subscribers(candidates, mode);
   end if;
@@ -284,7 +284,7 @@ grant execute on function rebase.pass to public;
 
 -- Returns those of the jobs that are waiting although all their conditions hold:
 --   sequence      the job is the head
---   dependencies  all of them have succeeded
+--   dependencies  each id of "after" has a row, and all of them have succeeded
 --   children      all of them have ended, in any way
 --   signal        a signal with the awaited name is stored
 -- A job that waits for a signal is not parked. It is waiting while its run_at is still the deadline that conditions.due records.
@@ -302,10 +302,9 @@ begin
       select d.waits and j.run_at = '9999-12-31 00:00Z' as parent, case when c.due = j.run_at and c.due > statement_timestamp() then c.awaits end as awaits
     ) w
     where j.status = 'pending' and (c.parked or w.parent or w.awaits is not null) and case
-      when c.parked and c.sequence is not null and i.id <> (
-        select h.id from rebase.conditions h where h.sequence = c.sequence and h.place is not null order by h.place limit 1) then false
-      when c.parked and c.after is not null and (
-        select bool_or(e.outcome is distinct from 'succeeded') from rebase.dependencies e where e.job = i.id) then false
+      when c.parked and c.sequence is not null and i.id is distinct from (select h.id from rebase.head(c.sequence) h) then false
+      when c.parked and c.after is not null and cardinality(c.after) > (
+        select count(*) filter (where e.outcome = 'succeeded') from rebase.dependencies e where e.job = i.id) then false
       -- Children mostly end in order, so details_open has its dead entries at the front. With an equality, the primary key would also
       -- provide the order.
       when w.parent or w.awaits = '' then (
@@ -329,7 +328,7 @@ create or replace function rebase.release(ids bigint[], mode integer, out releas
   language plpgsql
 as $$
 declare
-  free bigint[]; tasks text[];
+  free bigint[]; later bigint[]; tasks text[];
 begin
   with tried as materialized (
     select i.id, (select true from rebase.jobs p where p.id = i.id for no key update skip locked)
@@ -343,6 +342,11 @@ begin
     return;
   end if;
   free := rebase.ready(free);
+  later := rebase.pass_dead_letters(free);
+  if later is not null then
+    free := array(select unnest(free) except select unnest(later));
+    locked := locked || later;
+  end if;
   perform set_config('rebase.releasing', 'true', true); -- spares each job the trigger z_rebase_unparked
   with parents as (
     update rebase.details d set waits = false where d.id = any(free)

@@ -35,6 +35,9 @@ type Delivery struct {
 	// good stops its sequence until it is redelivered or deleted. Endpoints do not share sequences. If
 	// empty, deliveries can overtake each other.
 	Sequence string
+	// AnyOutcome sends the delivery even if an earlier one of its Sequence has failed for good. If that
+	// one is redelivered later, the endpoint receives it out of order.
+	AnyOutcome bool
 	// Meta is stored with the job, for example for tracing. It is not sent. It can have up to 16 KiB.
 	Meta map[string]string
 }
@@ -112,7 +115,7 @@ func (v *Delivery) own(name string) string {
 
 // item returns the job of the delivery.
 func (v *Delivery) item(id string, maxAttempts int) rebase.Item {
-	opts := &rebase.EnqueueOptions{Lane: v.Endpoint, MaxAttempts: maxAttempts, Meta: v.Meta}
+	opts := &rebase.EnqueueOptions{Lane: v.Endpoint, MaxAttempts: maxAttempts, Meta: v.Meta, AnyOutcome: v.AnyOutcome}
 	if v.Key != "" {
 		opts.IdempotencyKey = v.own(v.Key)
 	}

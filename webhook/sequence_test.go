@@ -52,3 +52,19 @@ func TestEndpointsDoNotShareSequences(t *testing.T) {
 	_, err = d.Send(t.Context(), nil, webhook.Delivery{Endpoint: "a", Sequence: "\x00"})
 	require.ErrorAs(t, err, new(*rebase.PayloadError))
 }
+
+func TestADeliveryWithAnyOutcomeFollowsOneThatHasFailedForGood(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	to := receive(t, func(int, http.ResponseWriter) {})
+	d := r.to(to.addr, nil)
+	sent, err := d.SendAll(t.Context(), nil, []webhook.Delivery{
+		{Endpoint: "shop", Body: []byte("placed"), Sequence: "order 7"},
+		{Endpoint: "shop", Body: []byte("paid"), Sequence: "order 7", AnyOutcome: true},
+	})
+	require.NoError(t, err)
+	_, err = r.pool.Exec(t.Context(), `update rebase.jobs set status = 'failed', dead = true, finished_at = now() where id = $1`, sent[0].JobID)
+	require.NoError(t, err)
+	require.Equal(t, 1, r.once(d))
+	require.Equal(t, "paid", string(to.all()[0].body))
+}

@@ -23,13 +23,16 @@ const (
 
 // conditions are the options for which a job is parked.
 type conditions struct {
-	parked   bool
-	sequence *string
-	after    []int64    // sorted
-	due      *time.Time // the RunAt
+	parked     bool
+	sequence   *string
+	after      []int64    // sorted
+	due        *time.Time // the RunAt
+	anyOutcome bool
 }
 
 func (j *Job) isParked() bool { return j.parked }
+
+func (j *Job) takesAnyOutcome() bool { return j.anyOutcome }
 
 func (j *Job) encodeConditions(s *Spec) (field, reason string) {
 	if s.Sequence == "" && len(s.After) == 0 {
@@ -60,6 +63,7 @@ func (j *Job) encodeConditions(s *Spec) (field, reason string) {
 	}
 	j.parked = true
 	j.after = after
+	j.anyOutcome = s.AnyOutcome
 	j.due = j.runAt
 	j.runAt = &EndOfTime
 	j.atOnce = false
@@ -81,41 +85,58 @@ var conditionColumns = columns{
 	newColumn("due", "timestamptz", func(j *Job) *time.Time { return j.due }),
 }
 
-// intoConditions returns a common table expression that inserts the conditions of the jobs made. from joins them with u.
-func intoConditions(sequence, from string) string {
-	return `, conditions as (
-  insert into rebase.conditions (id, parked, sequence, place, after, due)
+// parking has the statements for parked jobs, and their columns.
+type parking struct {
+	batchColumns, eventColumns columns
+	batchSQL                   string // familySQL for a batch that also has parked jobs
+	eventSQL                   string // gives each subscriber a sequence of its own, so that one subscriber cannot stop another
+}
+
+// Older schemas have no column for AnyOutcome, so only calls with that option name it.
+var (
+	plainParking      = newParking(conditionColumns, ``, ``)
+	anyOutcomeParking = newParking(conditionColumns.and(newColumn("any_outcome", "bool", (*Job).takesAnyOutcome)), `, any_outcome`, `, u.any_outcome`)
+)
+
+func parkingOf(jobs ...*Job) *parking {
+	if slices.ContainsFunc(jobs, (*Job).takesAnyOutcome) {
+		return anyOutcomeParking
+	}
+	return plainParking
+}
+
+// newParking returns statements that also insert the values into the targets of rebase.conditions.
+func newParking(c columns, targets, values string) *parking {
+	// intoConditions returns a common table expression that inserts the conditions of the jobs made. from joins them with u.
+	intoConditions := func(sequence, from string) string {
+		return `, conditions as (
+  insert into rebase.conditions (id, parked, sequence, place, after, due` + targets + `)
   select made.id, true, ` + sequence + `, case when u.sequence is not null then made.id end, u.after::pg_catalog.int8[],
-    coalesce(u.due, pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval))
+    coalesce(u.due, pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval))` + values + `
   from ` + from + `
   where u.parked
 )`
-}
-
-var parkedColumns = linkColumns.and(conditionColumns...)
-
-// parkedSQL is familySQL for a batch that also has parked jobs.
-var parkedSQL = keyedBatch{
-	columns: parkedColumns,
-	id:      drawnID,
-	targets: keyedTargets + `, detailed`,
-	values:  keyedValues + `, case when ` + linked + ` or u.parked then true end`,
-	also:    intoDetails + intoConditions(`u.sequence`, madeJobs),
-}.sql()
-
-var parkedEventColumns = keyedColumns.and(conditionColumns...)
-
-// publishParkedSQL gives each subscriber a sequence of its own, so that one subscriber cannot stop another.
-var publishParkedSQL = `
+	}
+	p := &parking{batchColumns: linkColumns.and(c...), eventColumns: keyedColumns.and(c...)}
+	p.batchSQL = keyedBatch{
+		columns: p.batchColumns,
+		id:      drawnID,
+		targets: keyedTargets + `, detailed`,
+		values:  keyedValues + `, case when ` + linked + ` or u.parked then true end`,
+		also:    intoDetails + intoConditions(`u.sequence`, madeJobs),
+	}.sql()
+	p.eventSQL = `
 with made as (
   insert into rebase.jobs as j (task, ` + keyedTargets + `, detailed)
   select s.task, ` + keyedValues + `, true
-  from ` + parkedEventColumns.row() + `
+  from ` + p.eventColumns.row() + `
   ` + subscribers + `
   ` + unlessTaken + `
   returning j.id, j.task
-)` + intoConditions(`pg_catalog.textcat(pg_catalog.textcat(made.task, ':'), u.sequence)`, parkedEventColumns.row()+`, made`) + `
-select made.id, made.task, ` + parkedEventColumns.wake("made.task") + ` from made`
+)` + intoConditions(`pg_catalog.textcat(pg_catalog.textcat(made.task, ':'), u.sequence)`, p.eventColumns.row()+`, made`) + `
+select made.id, made.task, ` + p.eventColumns.wake("made.task") + ` from made`
+	return p
+}
 
 // existingSQL returns those of the jobs $1 that exist. It relies on jobs_pkey.
 const existingSQL = `

@@ -27,6 +27,7 @@ type Spec struct {
 	Meta        map[string]string
 	Sequence    string
 	After       []int64
+	AnyOutcome  bool
 
 	Parent                       int64
 	ChildOf                      *Job // the job of the same call that has this one among its children

@@ -131,7 +131,8 @@ func (j *Job) isDefault(notify int32) bool {
 func manyStatement(jobs []*Job, notify int32) pg.Statement {
 	switch {
 	case slices.ContainsFunc(jobs, (*Job).isParked):
-		return pg.Statement{SQL: parkedSQL, Args: parkedColumns.arrays(jobs, notify), Rows: readKeyed(jobs)}
+		p := parkingOf(jobs...)
+		return pg.Statement{SQL: p.batchSQL, Args: p.batchColumns.arrays(jobs, notify), Rows: readKeyed(jobs)}
 	case slices.ContainsFunc(jobs, (*Job).isLinked):
 		return pg.Statement{SQL: familySQL, Args: linkColumns.arrays(jobs, notify), Rows: readKeyed(jobs)}
 	case slices.ContainsFunc(jobs, (*Job).hasKey):

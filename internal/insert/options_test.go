@@ -93,6 +93,10 @@ var optionCases = map[string]struct {
 		opts: options{After: []int64{parentID}}, sql: members{"after": []int64{parentID}}, refused: "child parent replacement function",
 		want: parked + fmt.Sprintf(`c.after = '{%d}') and id in (select job from rebase.dependencies)`, parentID),
 	},
+	"AnyOutcome": {
+		opts: options{After: []int64{parentID}, AnyOutcome: true}, sql: members{"after": []int64{parentID}, "any_outcome": true},
+		refused: "child parent replacement function", want: parked + `c.any_outcome) and id in (select job from rebase.dependencies where outcome = 'any')`,
+	},
 }
 
 func TestEachEnqueueOptionHasACase(t *testing.T) {
@@ -272,6 +276,6 @@ func TestAnOptionThatTheSchemaCannotStoreIsASchemaError(t *testing.T) {
 			require.NoError(t, err, name)
 		}
 	}
-	require.ElementsMatch(t, []string{"Replace again", "Debounce again", "MaxWait again", "UniqueFor", "Children", "Parent", "Sequence", "Sequence delayed", "After"}, refused)
+	require.ElementsMatch(t, []string{"Replace again", "Debounce again", "MaxWait again", "UniqueFor", "Children", "Parent", "Sequence", "Sequence delayed", "After", "AnyOutcome"}, refused)
 	require.ErrorAs(t, paths["topic"](r, options{}, nil), new(*rebase.SchemaError))
 }

@@ -73,8 +73,9 @@ func Publish(ctx context.Context, tx pg.Querier, event *Job, notify int32) (jobs
 	st := pg.Statement{Rows: pg.Each(func() { jobs = append(jobs, new(j)) }, &j.ID, &j.Task, &asked)}
 	switch {
 	case event.parked:
-		st.SQL = publishParkedSQL
-		st.Args = parkedEventColumns.values(event, notify)
+		p := parkingOf(event)
+		st.SQL = p.eventSQL
+		st.Args = p.eventColumns.values(event, notify)
 	case event.isDefault(notify):
 		st.SQL = publishDefaultSQL
 		st.Args = []any{event.Task, event.Payload}

@@ -20,6 +20,7 @@ var needs = map[schema.Table]string{
 	schema.Limits:        "limits need version 8",
 	schema.Details:       "Children and Parent need version 9",
 	schema.Conditions:    "Sequence and After need version 18",
+	schema.AnyOutcome:    "AnyOutcome needs version 23",
 }
 
 // MissingMigration returns the reason if err means that the schema is too old for an option. Otherwise it returns "". It serves calls on
@@ -33,6 +34,9 @@ func MissingMigration(err error) (reason string) {
 			return reason
 		}
 	}
+	if strings.Contains(err.Error(), "any_outcome") {
+		return needs[schema.AnyOutcome]
+	}
 	if strings.Contains(err.Error(), "detailed") { // the column that comes with rebase.details
 		return needs[schema.Details]
 	}
@@ -44,6 +48,8 @@ func MissingMigration(err error) (reason string) {
 func MissingTable(ctx context.Context, db pg.Querier, known *schema.KnownTables, jobs []*Job, event bool) (reason string, err error) {
 	var newest schema.Table
 	switch {
+	case slices.ContainsFunc(jobs, (*Job).takesAnyOutcome):
+		newest = schema.AnyOutcome
 	case slices.ContainsFunc(jobs, (*Job).isParked):
 		newest = schema.Conditions
 	case slices.ContainsFunc(jobs, (*Job).isLinked):

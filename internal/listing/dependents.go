@@ -22,7 +22,7 @@ limit $2`
 // result is sorted. If capped, there may be more. It returns none if the role cannot read the dependencies.
 func Dependents(ctx context.Context, pool pg.Pool, ids []int64) (dependents []int64, capped bool, err error) {
 	access, err := schema.AccessOf(ctx, pool)
-	if err != nil || !access.Can("select", schema.Conditions) {
+	if err != nil || !access.Can("select", schema.Dependencies) {
 		return nil, false, err
 	}
 	seen := map[int64]bool{}

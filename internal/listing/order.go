@@ -49,11 +49,12 @@ const (
 	leftSequenceSQL = `case when j.detailed then (select c.sequence from rebase.conditions c where c.id = j.id and (c.place is null or not j.dead)) end`
 	afterSQL        = `case when j.detailed then (select c.after from rebase.conditions c where c.id = j.id) end`
 	parentSQL       = `case when j.detailed then (select d.parent from rebase.details d where d.id = j.id) end`
-	awaitedSQL      = `(select true from rebase.dependencies e where e.awaited = j.id and e.outcome is null limit 1)`
-	openParentSQL   = `case when j.detailed then (select d.parent from rebase.details d where d.id = j.id and not d.ended) end`
-	waitsSQL        = `case when j.detailed then (select d.waits from rebase.details d where d.id = j.id) end`
-	hasChildrenSQL  = `(select true from rebase.details d where d.parent = j.id limit 1)`
-	inFamilySQL     = `(select d.waits or d.parent is not null from rebase.details d where d.id = j.id)`
+	awaitedSQL      = `(select true from rebase.dependencies e where e.awaited = j.id and e.outcome is null
+    union all select true from rebase.dependencies e where e.awaited = j.id and e.outcome = 'any' limit 1)`
+	openParentSQL  = `case when j.detailed then (select d.parent from rebase.details d where d.id = j.id and not d.ended) end`
+	waitsSQL       = `case when j.detailed then (select d.waits from rebase.details d where d.id = j.id) end`
+	hasChildrenSQL = `(select true from rebase.details d where d.parent = j.id limit 1)`
+	inFamilySQL    = `(select d.waits or d.parent is not null from rebase.details d where d.id = j.id)`
 )
 
 // linkColumns are SQL expressions for the fields of Links. A job is also linked if it is a follower or has a sequence.

@@ -20,6 +20,7 @@ type purge struct {
 	settings string // the settings of the application's sessions; see applicationSQL
 	details  bool   // the schema has rebase.details
 	awaited  bool   // the schema has rebase.conditions
+	cautious bool   // the role cannot read a table that shows which jobs are needed, so all jobs with details stay
 	stuck    []stuckJob
 	locked   int // number of jobs that may be deleted
 }
@@ -123,15 +124,20 @@ func (s *Sweep) purge(ctx context.Context, p *purge) error {
 }
 
 // lockable returns the part of a statement that locks the jobs that may be deleted.
-func (p *purge) lockable() string { return purgeableSQL + p.unneeded() + lockedSQL }
+func (p *purge) lockable() string {
+	return purgeableSQL + p.unneeded(`x.finished_at < now() - $2::interval`) + lockedSQL
+}
 
-// unneeded returns the conditions that exclude the jobs that other jobs still need.
-func (p *purge) unneeded() (sql string) {
+// unneeded returns the conditions that exclude the jobs that other jobs still need. old is true if the job x is old enough to be deleted.
+func (p *purge) unneeded(old string) (sql string) {
+	if p.cautious {
+		sql += ` and j.detailed is null`
+	}
 	if p.details {
 		sql += childSQL
 	}
-	if p.awaited {
-		sql += ` and not ` + details.Awaited
+	if p.awaited && !p.cautious {
+		sql += ` and not ` + details.Awaited(`x.dead = j.dead and `+old)
 	}
 	return sql
 }

@@ -82,8 +82,8 @@ type Config struct {
 	Session           *pg.Session   // the recorder's connection
 	Succeeded, Failed time.Duration // the times for which jobs are kept; if negative, indefinitely
 	// NewBatch returns a batch for the user's Archive function. If nil, there is no such function.
-	NewBatch                  func() Batch
-	Keys, Details, Conditions func() bool // report whether the schema has the table of this name
+	NewBatch                                func() Batch
+	Keys, Details, Conditions, Dependencies func() bool // report whether the worker can use the table of this name
 	// Deleted requests a pass, which deletes the steps and conditions of deleted jobs. Their nudges wake no worker.
 	Deleted func()
 	// Archiving is true while the user's function runs, which may be longer than the worker.
@@ -148,6 +148,7 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 	part := s.parts[0]
 	began := time.Now()
 	p := &purge{ids: part, keep: keep, dead: s.dead, few: s.few, settings: s.settings, details: s.Details(), awaited: s.Conditions()}
+	p.cautious = p.awaited && !s.Dependencies()
 	if err := s.purge(ctx, p); err != nil {
 		return s.failed(ctx, began, err)
 	}

@@ -30,6 +30,8 @@ const (
 	Dependencies  Table = "dependencies"
 	Steps         Table = "steps"
 	Activity      Table = "activity"
+
+	AnyOutcome Table = "any_outcome" // a column of Conditions; only Has applies to it
 )
 
 const allPrivileges = "select insert update delete"
@@ -54,7 +56,7 @@ var tables = []tableEntry{
 	{name: LaneBuckets, worker: allPrivileges, columns: `task text, lane text, full_at timestamptz`},
 	{name: Conditions, worker: allPrivileges,
 		columns: `id bigint, place bigint, due timestamptz, parked boolean, failed boolean, sequence text, after bigint[], awaits text`},
-	{name: Dependencies},
+	{name: Dependencies, worker: "select"},
 	{name: Steps, worker: allPrivileges, columns: `job bigint, n bigint, at timestamptz, kind text, name text, value jsonb`},
 	{name: Activity, worker: allPrivileges},
 }
@@ -67,10 +69,11 @@ const (
 	ApplyReplacements Function = "apply_replacements" // and rebase.cancel_replacements
 	ApplyKeys         Function = "apply_keys"
 	ForgetSteps       Function = "forget_steps"
+	Repair            Function = "repair"
 	FirstNudge        Function = "first_nudge" // and the other objects of schema/floors.sql
 )
 
-var functions = []Function{ApplyReplacements, ApplyKeys, ForgetSteps, FirstNudge}
+var functions = []Function{ApplyReplacements, ApplyKeys, ForgetSteps, Repair, FirstNudge}
 
 // An Access describes the objects that exist, and the privileges that the role has on them. In the zero value, none exists.
 type Access struct {
@@ -95,6 +98,10 @@ where o.id is not null
 union all
 select 'jobs', 'update'
 where pg_catalog.has_any_column_privilege(pg_catalog.to_regclass('rebase.jobs'), 'update')
+union all
+select 'any_outcome', ''
+from pg_catalog.pg_attribute c
+where c.attrelid operator(pg_catalog.=) pg_catalog.to_regclass('rebase.conditions') and c.attname operator(pg_catalog.=) 'any_outcome'
 union all
 select 'jobs_due', ''
 from pg_catalog.pg_index i

@@ -48,5 +48,5 @@ const (
 	WakeLock    = "7236" // 0 to 15: the bucket of a task, shared by its sleeping workers; 16: rebase.fold_counters
 	LimitLock   = "7237" // the hash of a task, for a claim that counts running jobs or takes tokens
 	ReplaceLock = "7238" // 0, for the worker that applies replacements
-	PassLock    = "7239" // 0, for rebase.pass
+	PassLock    = "7239" // 0, for rebase.pass; 1, for rebase.repair
 )

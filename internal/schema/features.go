@@ -29,6 +29,7 @@ type Features struct {
 	DueIndex     bool // rebase.jobs_due
 	Floors       bool // rebase.first_nudge, rebase.claims_of, and the columns that they read
 	Sources      bool // rebase.keep_source, and the trigger that publishes cancellations
+	Repairs      bool // rebase.repair, and Nudges
 
 	// Missing lists the privileges that the role lacks on tables that exist.
 	Missing string
@@ -67,6 +68,7 @@ func (a Access) Features() Features {
 		DueIndex:     a.exists("jobs_due"),
 		Floors:       a.CanCall(FirstNudge),
 		Sources:      a.HasFunction(KeepSource),
+		Repairs:      usable[Nudges] && a.CanCall(Repair),
 		Missing:      strings.Join(missing, "; "),
 	}
 }
@@ -115,7 +117,7 @@ func (w *Watch) Read(ctx context.Context, db pg.Querier) error {
 // Do implements recorder.Duty.
 func (w *Watch) Do(ctx context.Context, now time.Time) error {
 	f := w.Features()
-	if f.Topics && f.Replacements && f.LaneRates && f.Tries && f.Nudges && f.DueIndex && f.Activity && f.Floors && f.Sources {
+	if f.Topics && f.Replacements && f.LaneRates && f.Tries && f.Nudges && f.DueIndex && f.Activity && f.Floors && f.Repairs && f.Sources {
 		w.Set(loop.Never)
 		return nil
 	}

@@ -7,3 +7,9 @@ alter trigger rebase_changed on rebase.jobs rename to z_rebase_changed;
 alter trigger rebase_unparked on rebase.jobs rename to z_rebase_unparked;
 
 alter table rebase.conditions add column any_outcome boolean not null default false;
+
+create table rebase.repairs (
+  one        boolean primary key default true,
+  after      bigint,
+  checked_at timestamptz not null
+);

@@ -1,0 +1,126 @@
+package schema
+
+import (
+	"context"
+	"regexp"
+	"strings"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+)
+
+// A restore without privileges, or an administrator's change, can leave a schema on which workers start but do not work correctly. This
+// file finds these problems in the catalog. It needs no privilege, so it also serves a role that Check rejects.
+
+// A Problem is a fault of the database's configuration.
+type Problem struct {
+	Text   string `json:"problem"`
+	Repair string `json:"repair"` // the statement with which the schema's owner repairs it
+}
+
+// requiredTables are the tables without which a worker does not start; see checkServerSQL.
+var requiredTables = []tableEntry{
+	{name: "migrations", worker: "select"},
+	{name: "paused", worker: "select"},
+	{name: "jobs", worker: allPrivileges},
+	{name: Claims, worker: allPrivileges},
+	{name: "workers", worker: allPrivileges},
+	{name: "counters", worker: allPrivileges},
+	{name: "schedules", worker: allPrivileges},
+	{name: "schedule_slots", worker: allPrivileges},
+}
+
+// problemsSQL gets the tables $1 with the privileges $2 that a worker needs, the functions $3 that every role may call, and the functions
+// $4 that need a grant.
+const problemsSQL = `
+with space as (
+  select n.oid from pg_namespace n where n.nspname = 'rebase'
+), relation as (
+  select c.* from pg_class c join space on space.oid = c.relnamespace
+), routine as (
+  select p.* from pg_proc p join space on space.oid = p.pronamespace
+), lacking (privileges, object) as (
+  select 'USAGE', 'SCHEMA rebase' from space where not has_schema_privilege(space.oid, 'usage')
+  union all
+  select upper(string_agg(p.name, ', ' order by p.n)), 'rebase.' || c.relname
+  from unnest($1::text[], $2::text[]) w (name, privileges)
+  join relation c on c.relname = w.name
+  cross join lateral unnest(string_to_array(w.privileges, ' ')) with ordinality p (name, n)
+  where not has_table_privilege(c.oid, p.name)
+  group by c.relname
+  union all
+  select 'USAGE', 'SEQUENCE rebase.jobs_id_seq' from relation c
+  where case when c.relname = 'jobs_id_seq' then not has_sequence_privilege(c.oid, 'usage') end
+  union all
+  select 'EXECUTE', 'FUNCTION rebase.' || p.proname from routine p
+  where (p.proname = any($3::text[]) or p.proname = 'signal') and not has_function_privilege(p.oid, 'execute')
+), problem (rank, text, repair) as (
+  select 1, format('every role can call rebase.%s with the privileges of its owner', p.proname),
+    format('REVOKE EXECUTE ON FUNCTION rebase.%I FROM PUBLIC;', p.proname)
+  from routine p
+  where p.prosecdef and p.proname = any($4::text[]) and has_function_privilege('public', p.oid, 'execute')
+  union all
+  select 2, format('each session caches %s ids, so the jobs of a Sequence can run out of order', s.seqcache), 'ALTER SEQUENCE rebase.jobs_id_seq CACHE 1;'
+  from relation c
+  join pg_sequence s on s.seqrelid = c.oid
+  where c.relname = 'jobs_id_seq' and s.seqcache > 1
+  union all
+  select 3, format('row-level security can hide rows of rebase.%s from its owner, and workers treat a hidden job as deleted', c.relname),
+    format('ALTER TABLE rebase.%I NO FORCE ROW LEVEL SECURITY;', c.relname)
+  from relation c
+  join pg_roles o on o.oid = c.relowner
+  where c.relrowsecurity and c.relforcerowsecurity and not o.rolsuper and not o.rolbypassrls
+  and c.relname in ('jobs', 'details', 'conditions', 'dependencies', 'steps', 'nudges')
+  union all
+  select 4, format('the role lacks %s on %s', l.privileges, regexp_replace(l.object, '^[A-Z]+ ', '')),
+    format('GRANT %s ON %s TO %I;', l.privileges, l.object, current_user)
+  from lacking l
+)
+select p.text, p.repair from problem p order by p.rank, p.repair collate "C"`
+
+// Problems returns the privileges of a worker that the pool's role lacks, the functions that every role can call although they need a
+// grant, and the settings that break the order of jobs.
+func Problems(ctx context.Context, pool pg.Pool) (problems []Problem, err error) {
+	public, private, err := functionGrants()
+	if err != nil {
+		return nil, err
+	}
+	var names, privileges []string
+	for _, list := range [][]tableEntry{requiredTables, tables} {
+		for _, t := range list {
+			names = append(names, string(t.name))
+			privileges = append(privileges, t.worker)
+		}
+	}
+	var p Problem
+	err = pool.Read(ctx, pg.Statement{
+		SQL: problemsSQL, Args: []any{names, privileges, public, private},
+		Rows: pg.Each(func() { problems = append(problems, p) }, &p.Text, &p.Repair),
+	})
+	return problems, err
+}
+
+var (
+	publicGrant  = regexp.MustCompile(`(?m)^(grant|revoke) \w+ on function ([^;]*)\s(?:to|from) public;`)
+	functionName = regexp.MustCompile(`rebase\.(\w+)`)
+)
+
+// functionGrants returns the functions that the migrations grant to every role, and those that they revoke.
+func functionGrants() (public, private []string, err error) {
+	all, err := loadMigrations()
+	granted := map[string]bool{}
+	for _, m := range all {
+		for _, statement := range publicGrant.FindAllStringSubmatch(m.sql, -1) {
+			for _, name := range functionName.FindAllStringSubmatch(statement[2], -1) {
+				granted[name[1]] = strings.HasPrefix(statement[0], "grant")
+			}
+		}
+	}
+	for name, toPublic := range granted {
+		if toPublic {
+			public = append(public, name)
+		} else {
+			private = append(private, name)
+		}
+	}
+	return public, private, err
+}

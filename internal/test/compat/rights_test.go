@@ -1,0 +1,98 @@
+package compat
+
+// testdata/grants has the grants that each release documents. The comparison reads the catalog, so it also covers new objects.
+
+import (
+	"context"
+	"io/fs"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+// rightsSQL returns all that the role $1 may do in the schema, including what it gets from public.
+const rightsSQL = `
+with relation as (
+  select * from pg_class where relnamespace = 'rebase'::regnamespace
+)
+select format('%s on %s.%s', p, c.relname, a.attname)
+from relation c
+join pg_attribute a on a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped
+cross join unnest('{select,insert,update,references}'::text[]) p
+where case when c.relkind in ('r', 'v') then has_column_privilege($1::name, c.oid, a.attnum, p) end
+union all
+select format('%s on %s', p, c.relname) from relation c, unnest('{select,insert,update,delete,truncate,trigger}'::text[]) p
+where case when c.relkind in ('r', 'v') then has_table_privilege($1::name, c.oid, p) end
+union all
+select format('%s on %s', p, c.relname) from relation c, unnest('{usage,select,update}'::text[]) p
+where case when c.relkind = 'S' then has_sequence_privilege($1::name, c.oid, p) end
+union all
+select 'execute on ' || proname from pg_proc where pronamespace = 'rebase'::regnamespace and has_function_privilege($1::name, oid, 'execute')
+union all
+select p || ' on the schema' from unnest('{usage,create}'::text[]) p where has_schema_privilege($1::name, 'rebase', p)
+order by 1`
+
+// roles are the documented roles, each with the blocks of grants that it gets.
+var roles = [][]string{{"worker"}, {"producer"}, {"enqueuer"}, {"operator"}, {"scheduler", "operator"}, {"reader"}}
+
+// repeatsGrants reports whether docs/upgrading.md tells the administrator to repeat the role's grants.
+func repeatsGrants(kinds []string) bool {
+	return slices.Contains(kinds, "operator") || kinds[0] == "reader"
+}
+
+// grantFrom runs those grants of the file that are for one of the kinds.
+func grantFrom(r *harness.Rig, file, role string, kinds []string) {
+	text, err := os.ReadFile(file)
+	require.NoError(r.T, err)
+	grants := regexp.MustCompile(`(?m)^(GRANT [^;]*\sTO )(?:`+strings.Join(kinds, "|")+`);`).FindAllStringSubmatch(string(text), -1)
+	require.NotEmpty(r.T, grants)
+	for _, grant := range grants {
+		r.Exec(grant[1] + role)
+	}
+}
+
+func TestARoleOfEachReleaseHasTheRightsOfANewOneAfterTheUpgrade(t *testing.T) {
+	t.Parallel()
+	pgtest.InCheck(t)
+	eachRelease(t, func(t *testing.T, release string) {
+		r, fresh := harness.NewRigOn(t, pgtest.Empty(t)), harness.NewRig(t)
+		migrations, err := fs.Glob(os.DirFS(released(t, release)), "migrations/*.sql")
+		require.NoError(t, err)
+		r.MigrateTo(len(migrations))
+		name := func(kinds []string) string { return kinds[0] + "_" + r.Pool.Config().ConnConfig.Database }
+		for _, kinds := range roles {
+			r.Exec("create role " + name(kinds))
+			t.Cleanup(func() {
+				_, err := r.Pool.Exec(context.Background(), "drop owned by "+name(kinds)+"; drop role "+name(kinds))
+				require.NoError(t, err)
+			})
+			grantFrom(r, "testdata/grants/"+release+".sql", name(kinds), kinds)
+		}
+		require.NoError(t, r.Q.Migrate(t.Context()))
+
+		compare := func(kinds []string, documented string) {
+			want := harness.List[string](fresh, rightsSQL, documented)
+			require.Equal(t, want, harness.List[string](r, rightsSQL, name(kinds)), kinds[0])
+		}
+		documented := map[string]string{}
+		for _, kinds := range roles {
+			if repeatsGrants(kinds) {
+				grantFrom(r, harness.Root("docs/deploying.md"), name(kinds), kinds)
+			}
+			documented[kinds[0]] = harness.Role(t, fresh.Pool, kinds...)
+			compare(kinds, documented[kinds[0]])
+		}
+
+		// A restore without privileges drops these grants.
+		r.Exec(`revoke all on all tables in schema rebase from public`)
+		fresh.Exec(`revoke all on all tables in schema rebase from public`)
+		compare(roles[0], documented["worker"])
+	})
+}
