@@ -85,7 +85,7 @@ func newWorker(queue *rebase.Queue) *rebase.Worker {
 	Report.Handle(worker, takes[string](2*time.Second), nil)
 	SyncCRM.Handle(worker, syncCRM(time.Now()), &rebase.TaskOptions{LaneConcurrency: 2, Backoff: func(int) time.Duration { return 25 * time.Second }})
 	PostEntry.Handle(worker, postEntry, nil)
-	Refund.Handle(worker, refund, nil)
+	Refund.Handle(worker, refund, &rebase.TaskOptions{PerStep: true})
 	Import.Handle(worker, importRows, nil)
 	return worker
 }

@@ -5,9 +5,11 @@ package durable_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -24,7 +26,7 @@ func TestTheRecipesAreThoseOfTheDocument(t *testing.T) {
 		return strings.Join(strings.Fields(string(text)), " ")
 	}
 	page, source := words(harness.Root("docs/steps.md")), words("recipes_test.go")
-	for _, heading := range []string{"## Undo a step", "## An endless loop"} {
+	for _, heading := range []string{"## Undo a step", "## An agent loop", "## An endless loop"} {
 		_, section, _ := strings.Cut(page, heading)
 		_, code, found := strings.Cut(section, "```go")
 		require.True(t, found, heading)
@@ -32,8 +34,6 @@ func TestTheRecipesAreThoseOfTheDocument(t *testing.T) {
 		require.Contains(t, source, code)
 	}
 }
-
-var ErrAccountClosed = errors.New("the account is closed")
 
 // A Bank notes the effects of a transfer.
 type Bank struct {
@@ -51,50 +51,120 @@ func (b *Bank) refund(context.Context) (any, error) {
 	return nil, nil
 }
 
-func (b *Bank) deposit(context.Context) error {
+func (b *Bank) deposit(context.Context) (any, error) {
 	if b.failure == nil {
 		b.note("deposit")
 	}
-	return b.failure
+	return nil, b.failure
 }
 
 func (b *Bank) transfer(ctx context.Context, job *rebase.Job) error {
-	if _, err := rebase.Step(ctx, job, "withdraw", b.withdraw); err != nil {
-		return err
+	tries := &rebase.TryOptions{MaxAttempts: 3, Timeout: time.Minute}
+	_, failed, err := rebase.Try(ctx, job, "withdraw", b.withdraw, tries)
+	if err != nil {
+		return err // also if the job must wait for the next try
 	}
-	deposited, err := rebase.Step(ctx, job, "deposit", func(ctx context.Context) (bool, error) {
-		err := b.deposit(ctx)
-		if errors.Is(err, ErrAccountClosed) {
-			return false, nil // final: this value is stored
-		}
-		return true, err // after any other error, the next attempt calls deposit again
-	})
-	if err != nil || deposited {
+	if failed != nil {
+		return failed // there is nothing to undo
+	}
+	_, failed, err = rebase.Try(ctx, job, "deposit", b.deposit, tries)
+	if err != nil || failed == nil {
 		return err
 	}
 	if _, err := rebase.Step(ctx, job, "refund", b.refund); err != nil {
 		return err
 	}
-	return rebase.Permanent(ErrAccountClosed)
+	return failed
+}
+
+func (b *Bank) serve(worker *rebase.Worker) {
+	worker.Register("transfer", b.transfer, &rebase.TaskOptions{PerStep: true})
+}
+
+// served runs the job of a recipe to its end, without the delays of its retries.
+func served(r *rig, task string, payload any, serve func(*rebase.Worker)) *rebase.Job {
+	worker := r.Worker(&rebase.WorkerOptions{Backoff: harness.At(0)})
+	serve(worker)
+	r.id = harness.One(r.T)(r.Q.Enqueue(r.T.Context(), task, payload, nil))
+	running := r.Start(worker)
+	r.Until(func() bool { return r.Job(r.id).FinishedAt != nil }, "the job has ended")
+	require.NoError(r.T, running.Stop())
+	return r.Job(r.id)
 }
 
 func TestARefundedTransferIsNotDepositedByARetry(t *testing.T) {
-	b := &Bank{rig: newRig(t), failure: ErrAccountClosed}
-	b.run(b.transfer, rebase.StatusFailed, "withdraw", "refund")
+	b := &Bank{rig: newRig(t), failure: harness.ErrBoom}
+	job := served(b.rig, "transfer", nil, b.serve)
+	require.Equal(t, `step "deposit" failed in try 3: boom`, job.LastError)
 	b.failure = nil
-	require.NoError(t, b.Q.Retry(t.Context(), b.id))
-	b.run(b.transfer, rebase.StatusFailed)
+	b.retry()
+	b.Once("transfer", nil, b.transfer)
+	require.Equal(t, []any{failed, "withdraw", "refund"}, append([]any{b.Status(b.id)}, b.seen...))
 }
 
-func TestATransferContinuesWithoutARefundAfterAnOutage(t *testing.T) {
+func TestATransferWhoseDepositFailsOnceIsNotRefunded(t *testing.T) {
 	b := &Bank{rig: newRig(t), failure: harness.ErrBoom}
-	b.Exec(`update rebase.jobs set max_attempts = 2`)
-	b.run(b.transfer, rebase.StatusPending, "withdraw")
-	b.runNow()
-	b.run(b.transfer, rebase.StatusFailed)
+	b.run(b.transfer, pending, "withdraw")
 	b.failure = nil
-	require.NoError(t, b.Q.Retry(t.Context(), b.id))
-	b.run(b.transfer, rebase.StatusSucceeded, "deposit")
+	b.runNow()
+	b.run(b.transfer, succeeded, "deposit")
+}
+
+type Reply struct{ Text, Tool string }
+
+// An Agent asks for two tools, of which the first one is broken. Each call of its model fails once.
+type Agent struct{ calls int }
+
+func (a *Agent) askModel(_ context.Context, messages []string) (Reply, error) {
+	if a.calls++; a.calls%2 == 1 {
+		return Reply{}, harness.ErrBoom
+	}
+	if tool := map[int]string{1: "broken", 3: "search"}[len(messages)]; tool != "" {
+		return Reply{Text: "use " + tool, Tool: tool}, nil
+	}
+	return Reply{Text: strings.Join(messages, "; ")}, nil
+}
+
+func (a *Agent) callTool(_ context.Context, tool string) (string, error) {
+	if tool == "broken" {
+		return "", harness.ErrBoom
+	}
+	return "42", nil
+}
+
+func (a *Agent) answer(ctx context.Context, job *rebase.Job, question string) error {
+	messages := []string{question}
+	for turn := range 100 {
+		reply, err := rebase.Step(ctx, job, fmt.Sprint("think ", turn), func(ctx context.Context) (Reply, error) {
+			return a.askModel(ctx, messages)
+		})
+		if err != nil {
+			return err
+		}
+		if reply.Tool == "" {
+			return job.SetResult(reply.Text)
+		}
+		output, failed, err := rebase.Try(ctx, job, fmt.Sprint("act ", turn), func(ctx context.Context) (string, error) {
+			return a.callTool(ctx, reply.Tool)
+		}, nil)
+		if err != nil {
+			return err
+		}
+		if failed != nil {
+			output = "the tool failed: " + failed.Message // the model decides what follows
+		}
+		messages = append(messages, reply.Text, output)
+	}
+	return rebase.Permanent(errors.New("no answer after 100 turns"))
+}
+
+func (a *Agent) serve(worker *rebase.Worker) {
+	rebase.Handle(worker, "answer", a.answer, &rebase.TaskOptions{PerStep: true, Timeout: 5 * time.Minute})
+}
+
+func TestAnAgentOutlivesMoreFailuresThanItHasAttempts(t *testing.T) {
+	job := served(newRig(t), "answer", "why", new(Agent).serve)
+	require.JSONEq(t, `"why; use broken; the tool failed: boom; use search; 42"`, string(job.Result), job.LastError)
 }
 
 func TestAnEndlessLoopKeepsItsIDAndItsSignals(t *testing.T) {
@@ -117,7 +187,7 @@ func TestAnEndlessLoopKeepsItsIDAndItsSignals(t *testing.T) {
 			return err
 		}
 		return rebase.Snooze(0)
-	}, nil)
+	}, &rebase.TaskOptions{PerStep: true})
 	id := harness.One(t)(Tally.Enqueue(t.Context(), queue, 0, harness.Keyed("account-7")))
 	for _, n := range []int{1, 10, 100} {
 		require.NoError(t, Add.Send(t.Context(), queue, id, n))
