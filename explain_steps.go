@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/details"
@@ -153,12 +154,14 @@ func (x *Explanation) nextTry() (next *StepInfo) {
 	return next
 }
 
-// inStep names the step in which the latest attempt has failed, as a part of a sentence.
+// inStep names the step in which the latest attempt has failed, as a part of a sentence, unless the error names it.
 func (j *Job) inStep() string {
-	if step := j.lastEntry().Step; step != "" {
-		return fmt.Sprintf(", in step %q", step)
+	step := j.lastEntry().Step
+	name := fmt.Sprintf("step %q", step)
+	if step == "" || strings.Contains(firstLine(j.LastError), name) {
+		return ""
 	}
-	return ""
+	return ", in " + name
 }
 
 // wait returns the reason of a job that is in a wait, and its description.

@@ -32,13 +32,17 @@ select d.id, coalesce(d.progress ->> 'at', ''), coalesce(left(d.saved::text, 500
 from rebase.details d
 where d.id = any($1::bigint[])`
 
-// deadlinesSQL returns the times at which the attempts of the jobs $1 time out.
-var deadlinesSQL = `
-select j.id, j.started_at + t.seconds * interval '1 second'
+// deadlinesSQL returns the times at which the attempts of the jobs $1 time out. With PerStep, the time begins at the latest progress.
+func deadlinesSQL(a schema.Access) string {
+	return `
+select j.id, greatest(j.started_at, (
+    select max(s.at) from ` + a.Rows(schema.Steps) + ` s where w.limits -> j.task ? 'per_step' and s.job = j.id and s.kind <> 'signal'
+  )) + t.seconds * interval '1 second'
 from rebase.jobs j
 join rebase.workers w on w.id = j.locked_by
 cross join lateral (select ` + schema.Timeout(`j.task`) + `) t (seconds)
 where j.id = any($1::bigint[]) and j.status = 'running' and j.started_at is not null and t.seconds > 0`
+}
 
 // running returns an entry for each of the jobs, which are redacted.
 func (v *view) running(ctx context.Context, jobs []*rebase.Job) (map[int64]*running, error) {
@@ -50,9 +54,13 @@ func (v *view) running(ctx context.Context, jobs []*rebase.Job) (map[int64]*runn
 		runs[j.ID] = j.Status == rebase.StatusRunning
 		ids = append(ids, j.ID)
 	}
+	access, err := schema.AccessOf(ctx, v.Pool)
+	if err != nil {
+		return nil, err
+	}
 	var id int64
 	var deadline time.Time
-	err := v.Pool.Read(ctx, pg.Statement{SQL: deadlinesSQL, Args: []any{ids}, Rows: pg.Each(func() {
+	err = v.Pool.Read(ctx, pg.Statement{SQL: deadlinesSQL(access), Args: []any{ids}, Rows: pg.Each(func() {
 		if deadline.After(v.Now) {
 			all[id].TimesOut = format.Age(deadline.Sub(v.Now))
 		}
@@ -60,9 +68,8 @@ func (v *view) running(ctx context.Context, jobs []*rebase.Job) (map[int64]*runn
 	if err != nil {
 		return nil, err
 	}
-	access, err := schema.AccessOf(ctx, v.Pool)
-	if err != nil || !access.Can("select", schema.Details) {
-		return all, err
+	if !access.Can("select", schema.Details) {
+		return all, nil
 	}
 	var at, saved string
 	return all, v.Pool.Read(ctx, pg.Statement{SQL: runningSQL, Args: []any{ids}, Rows: pg.Each(func() {

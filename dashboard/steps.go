@@ -44,7 +44,7 @@ func (v *view) journal(x *rebase.Explanation) (j journal) {
 		default:
 			l.Value = string(s.Value)
 		}
-		if v.SeesAll() {
+		if v.SeesAll() && s.State != rebase.StepDone {
 			l.Error = s.Error
 		}
 		j.Lines = append(j.Lines, l)

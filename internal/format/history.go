@@ -25,7 +25,7 @@ var outcomes = map[string]Step{
 	"succeeded": {Mark: "succeeded", Text: "succeeded"},
 	"failed":    {Mark: "failed", Text: "failed"},
 	"dead":      {Mark: "failed", Text: "failed for good"},
-	"tried":     {Mark: "watch", Note: "No attempt was used."},
+	"tried":     {Mark: "watch"},
 	"snoozed":   {Mark: "later", Text: "was snoozed", Note: "The handler postponed the job. No attempt was used."},
 	"cancelled": {Mark: "cancelled", Text: "was cancelled"},
 	"setback":   {Mark: "watch", Text: "was stopped by the database", Note: "No attempt was used."},
@@ -86,6 +86,8 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 		list = append(list, Step{Mark: "later", Text: "waits for other jobs"})
 	case Endless(now, j):
 		list = append(list, Step{Mark: "later", Text: "continues when its wait ends"})
+	case j.Status == rebase.StatusPending && j.RunAt.After(now) && last == "tried":
+		list = append(list, Step{At: j.RunAt, Mark: "later", Text: "continues in " + Age(j.RunAt.Sub(now))})
 	case j.Status == rebase.StatusPending && j.RunAt.After(now):
 		list = append(list, Step{At: j.RunAt, Mark: "later", Text: fmt.Sprintf("attempt %d of %d is due in %s", j.Attempts+1, j.MaxAttempts, Age(j.RunAt.Sub(now)))})
 	case j.Status == rebase.StatusPending:

@@ -111,6 +111,7 @@ func (r *Recorder) limitsLocked() string {
 		LaneRate  float64 `json:"lane_rate,omitzero"`
 		LaneBurst int     `json:"lane_burst,omitzero"`
 		Timeout   float64 `json:"timeout"`
+		PerStep   bool    `json:"per_step,omitzero"`
 
 		Priority       int            `json:"priority,omitzero"`
 		LanePriorities map[string]int `json:"lane_priorities,omitempty"`
@@ -120,12 +121,13 @@ func (r *Recorder) limitsLocked() string {
 		limited := t.Limit != r.d.Concurrency || t.LaneLimit > 0 || t.Rate > 0 || t.LaneRate > 0
 		ownTimeout := max(t.Timeout, 0) != max(r.Timeout, 0)
 		prioritized := t.Priority != 0 || len(t.LanePriorities) > 0
-		if limited || ownTimeout || prioritized {
+		if limited || ownTimeout || prioritized || t.PerStep {
 			l := limit{Slots: t.Limit, Lane: t.LaneLimit, Rate: t.Rate, Burst: t.Burst, Timeout: max(t.Timeout, 0).Seconds()}
 			if t.LaneRate > 0 {
 				l.LaneRate = t.LaneRate
 				l.LaneBurst = t.LaneBurst
 			}
+			l.PerStep = t.PerStep
 			l.Priority = t.Priority
 			l.LanePriorities = t.LanePriorities
 			all[t.Name] = l

@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -66,4 +67,20 @@ func TestSignalRefusesWhatCannotBeSent(t *testing.T) {
 	require.Contains(t, d.fails(2, "signal", "1", "approved", "value.json"), "rebase signal ID NAME < FILE")
 	require.Contains(t, d.fails(2, "signal", "1", "approved", `"`+strings.Repeat("x", 1<<16)+`"`), "value")
 	require.NotContains(t, d.ok("show", "1"), "steps")
+}
+
+func TestShowListsTriesAndNamesTheStepsOfFailures(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.enqueue("transfer", nil)
+	d.drain("transfer", func(ctx context.Context, j *rebase.Job) error {
+		refuse := func(context.Context) (any, error) { return nil, errors.New("closed\x1b[2J") }
+		_, _, last := rebase.Try(ctx, j, "deposit", refuse, &rebase.TryOptions{MaxAttempts: 1})
+		_, _, again := rebase.Try(ctx, j, "refund", refuse, &rebase.TryOptions{Backoff: func(int) time.Duration { return time.Hour }})
+		return errors.Join(last, again)
+	})
+	shown := d.ok("show", "1")
+	require.Regexp(t, `(?s)for try 2 of step "refund".*step +deposit +failed .* 1 +error: closed.*step +refund +open .*tried .* deposit +closed`, shown)
+	require.NotContains(t, shown, "\x1b")
+	require.Regexp(t, `"outcome":"tried".*"step":"deposit".*"state":"failed".*"tries":1,"error":"closed`, d.ok("show", "1", "--json"))
 }

@@ -109,7 +109,7 @@ type attemptRecord struct {
 	Worker    string     `json:"worker"`
 	Outcome   string     `json:"outcome"`
 	Error     string     `json:"error"`
-	Step      *string    `json:"step"`
+	Step      string     `json:"step,omitzero"`
 }
 
 func recordOf(j *rebase.Job, awaits Awaits) jobRecord {
@@ -125,7 +125,7 @@ func recordOf(j *rebase.Job, awaits Awaits) jobRecord {
 		r.RunAt = nil // a parent keeps the time of its row, because scripts expect a time
 	}
 	for _, h := range j.History {
-		r.History = append(r.History, attemptRecord{h.Attempt, h.Run, OrNull(h.StartedAt), h.EndedAt, h.Worker, h.Outcome, h.Error, OrNull(h.Step)})
+		r.History = append(r.History, attemptRecord{h.Attempt, h.Run, OrNull(h.StartedAt), h.EndedAt, h.Worker, h.Outcome, h.Error, h.Step})
 	}
 	return r
 }

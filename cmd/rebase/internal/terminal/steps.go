@@ -91,13 +91,13 @@ type stepRecord struct {
 	Deadline *time.Time       `json:"deadline"`
 	Value    json.RawMessage  `json:"value"`
 	Size     int              `json:"size"`
-	Tries    int              `json:"tries"`
-	Error    *string          `json:"error"`
+	Tries    int              `json:"tries,omitzero"`
+	Error    string           `json:"error,omitzero"`
 }
 
 func stepsOf(steps []rebase.StepInfo) (list []stepRecord) {
 	for _, s := range steps {
-		list = append(list, stepRecord{s.Kind, s.Name, s.State, s.At, OrNull(s.Deadline), s.Value, s.Size, s.Tries, OrNull(s.Error)})
+		list = append(list, stepRecord{s.Kind, s.Name, s.State, s.At, OrNull(s.Deadline), s.Value, s.Size, s.Tries, s.Error})
 	}
 	return list
 }
