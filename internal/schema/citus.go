@@ -3,6 +3,8 @@ package schema
 import (
 	"context"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -23,4 +25,34 @@ func CitusWarning(ctx context.Context, pool pg.Pool) (string, error) {
 	}
 	return "Citus is installed, and rebase.jobs has no trigger two_phase: a transaction that writes to a distributed table " +
 		`can commit without its job. See "Citus" in docs/deploying.md`, nil
+}
+
+// leftoversSQL returns a statement for each object that Citus may have copied from migrations 1 to 10. Released binaries ran those on
+// the coordinator with propagation on.
+const leftoversSQL = `
+select s.sql
+from (
+  select 1, pg_catalog.format('drop function %s', p.oid::regprocedure)
+  from pg_catalog.pg_proc p
+  where p.pronamespace = pg_catalog.to_regnamespace('rebase') and p.proname in ('wake', 'checked', 'enqueue', 'enqueue_many', 'cancel',
+    'fold_counters', 'publish', 'replace', 'debounce', 'enqueue_for', 'drop_replacements')
+  union all
+  select 2, 'drop domain rebase.run_time'
+  from pg_catalog.pg_type t
+  where t.typnamespace = pg_catalog.to_regnamespace('rebase') and t.typname = 'run_time') s (step, sql)
+order by s.step`
+
+// dropLeftovers prepares a database without rebase.jobs for the first migration. It fails if another object depends on a leftover.
+func dropLeftovers(ctx context.Context, tx pgx.Tx) error {
+	rows, _ := tx.Query(ctx, leftoversSQL) // CollectRows returns the error
+	statements, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return err
+	}
+	for _, sql := range statements {
+		if _, err := tx.Exec(ctx, sql); err != nil {
+			return err
+		}
+	}
+	return nil
 }

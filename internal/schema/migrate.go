@@ -98,11 +98,12 @@ func apply(ctx context.Context, tx pgx.Tx, m migration) error {
 	if err := probeServer(ctx, tx); err != nil {
 		return err
 	}
-	// Citus would copy the functions to its nodes, but not the tables. Other servers ignore its setting. PostgreSQL has
+	// Citus would copy the functions to its nodes, and may take over the tables. Other servers ignore its settings. PostgreSQL has
 	// transaction_timeout since version 17.
 	_, err := tx.Exec(ctx, `select pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true),
 		pg_catalog.set_config('lock_timeout', '2s', true), pg_catalog.set_config('statement_timeout', '0', true),
-		pg_catalog.set_config('citus.enable_ddl_propagation', 'off', true),
+		pg_catalog.set_config('citus.enable_ddl_propagation', 'off', true), pg_catalog.set_config('citus.use_citus_managed_tables', 'off', true),
+		pg_catalog.set_config('citus.enable_schema_based_sharding', 'off', true),
 		(select pg_catalog.set_config('transaction_timeout', '0', true) where pg_catalog.current_setting('transaction_timeout', true) is not null)`)
 	if err != nil {
 		return err
@@ -120,6 +121,11 @@ func apply(ctx context.Context, tx pgx.Tx, m migration) error {
 	existing, err := existingVersion(ctx, tx)
 	if err != nil {
 		return err
+	}
+	if existing == 0 {
+		if err := dropLeftovers(ctx, tx); err != nil {
+			return fmt.Errorf("drop the functions that Citus has copied to this node: %w", err)
+		}
 	}
 	if existing >= m.version { // only the file's last statement, which records it, is missing
 		m.sql = m.sql[strings.LastIndex(m.sql, "insert into rebase.migrations"):]

@@ -69,7 +69,8 @@ func (e *Endpoints) migratePatiently(ctx context.Context) error {
 
 // settingsSQL limits the wait for each lock, and keeps Citus from copying the schema to its nodes.
 const settingsSQL = `
-select set_config('lock_timeout', '2s', true), set_config('statement_timeout', '0', true), set_config('citus.enable_ddl_propagation', 'off', true)`
+select set_config('lock_timeout', '2s', true), set_config('statement_timeout', '0', true), set_config('citus.enable_ddl_propagation', 'off', true),
+  set_config('citus.use_citus_managed_tables', 'off', true), set_config('citus.enable_schema_based_sharding', 'off', true)`
 
 // stateSQL runs first, because a statement fails if it names a table that does not exist.
 const (
