@@ -2,9 +2,12 @@ package rebase
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase/internal/bridge"
 )
@@ -14,8 +17,42 @@ import (
 // which the user also writes must therefore call anchor.
 
 func init() {
-	bridge.Join = func(queue any, node *bridge.Node) { queue.(*Queue).node.Store(node) }
+	bridge.Join = func(queue any, node *bridge.Node) { queue.(*Queue).join(node) }
+	bridge.NodeOf = func(job any) string { return job.(*Job).nodeName() }
 	bridge.QueueOf = func(worker any) any { return worker.(*Worker).q }
+}
+
+func (q *Queue) join(node *bridge.Node) {
+	q.node.Store(node)
+	if q.events != nil {
+		q.events.node.Store(&node.Name)
+	}
+}
+
+// nodeName returns "" outside a handler, and outside a cluster.
+func (j *Job) nodeName() string {
+	if j.run == nil {
+		return ""
+	}
+	if node := j.run.w.q.node.Load(); node != nil {
+		return node.Name
+	}
+	return ""
+}
+
+// isNodeDown reports whether err shows that a node of the queue's cluster cannot be reached: from this process, or from the
+// server of Citus that has returned the error.
+func (q *Queue) isNodeDown(err error) bool {
+	node := q.node.Load()
+	if node == nil {
+		return false
+	}
+	if e, ok := errors.AsType[*pgconn.ConnectError](err); ok {
+		return e.Config != nil && node.IsMember != nil && node.IsMember(e.Config)
+	}
+	code := sqlState(err)
+	isCitus := node.Anchor != nil
+	return isCitus && strings.HasPrefix(code, "08") && code != "08P01" // connection exceptions, except protocol_violation
 }
 
 // anchor sends the anchor if the queue is that of a node of Citus.

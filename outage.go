@@ -41,8 +41,8 @@ func (r *run) suspect(a *dispatch.Attempt, o *dispatch.Outcome, err error) {
 }
 
 // isInfrastructure is the default of WorkerOptions.IsInfrastructure. It reports whether err alone proves that the
-// job is not to blame: the pool is closed, the worker's own database cannot be connected to, or a server ended or
-// rejected the session.
+// job is not to blame: the pool is closed, the worker's own database or another node of its cluster cannot be
+// connected to, or a server ended or rejected the session.
 func (q *Queue) isInfrastructure(err error) bool {
 	if e, ok := errors.AsType[*pgconn.ConnectError](err); ok && e.Config != nil {
 		own := q.pool.Config().ConnConfig
@@ -51,7 +51,7 @@ func (q *Queue) isInfrastructure(err error) bool {
 		}
 	}
 	code := sqlState(err)
-	return strings.HasPrefix(code, "57P0") || code == "53300" || isClosedPool(err)
+	return strings.HasPrefix(code, "57P0") || code == "53300" || isClosedPool(err) || q.isNodeDown(err)
 }
 
 // isCut reports whether err can be the result of a broken connection to the database. CompleteTx returns ErrLeaseLost

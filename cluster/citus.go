@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
@@ -23,14 +24,15 @@ import (
 // transaction that has begun on it. Its queue is therefore an ordinary one, in local tables.
 //
 // The source reads the catalog from the coordinator at most every five seconds, when it is asked. An old catalog is safe: a
-// transaction on another node than that of its rows is slower, but its anchor keeps it atomic (anchor.go).
+// transaction on another node than that of its rows is slower, but its anchor keeps it atomic (citus_anchor.go).
 type citus struct {
 	coordinator *server
 	table       string
 	opts        rebase.Options
 	maxAge      time.Duration
 	hashes      hashes
-	answered    atomic.Pointer[Node] // the node that has answered askAny last
+	answered    atomic.Pointer[Node]      // the node that has answered askAny last
+	unanswered  atomic.Pointer[time.Time] // when borrow last found no node that answers
 
 	last    atomic.Pointer[reading] // nil until a reading has ended
 	expired atomic.Bool
@@ -77,8 +79,17 @@ func (s *citus) join(srv *server, group int32, pool *pgxpool.Pool) {
 	opts := s.opts
 	opts.Logger = opts.Logger.With("node", nameOf(group))
 	srv.node = &Node{Name: nameOf(group), Pool: pool, Queue: rebase.New(pool, &opts)}
-	bridge.Join(srv.node.Queue, &bridge.Node{Anchor: func(ctx context.Context, tx pgx.Tx) error { return s.anchor(ctx, tx, srv.node) }})
+	bridge.Join(srv.node.Queue, &bridge.Node{
+		Name:     srv.node.Name,
+		Anchor:   func(ctx context.Context, tx pgx.Tx) error { return s.anchor(ctx, tx, srv.node) },
+		IsMember: s.isMember,
+	})
 	s.servers[group] = srv
+}
+
+func (s *citus) isMember(config *pgconn.Config) bool {
+	r := s.last.Load()
+	return r != nil && leadsTo(config, r.members)
 }
 
 // nameOf uses the group, which stays the same when a standby replaces its primary.
@@ -175,18 +186,22 @@ func (s *citus) connect(c *catalog) ([]member, error) {
 			s.join(srv, p.Group, pool)
 		}
 		srv.moveTo(p)
-		members = append(members, member{Node: srv.node, address: addressOf(p.Host, p.Port, own.Database), state: c.stateOf(p), firstID: int64(p.Group) << idBits})
+		members = append(members, member{
+			Node: srv.node, address: addressOf(p.Host, p.Port, own.Database), state: c.stateOf(p),
+			firstID: int64(p.Group) << idBits, unsynced: !p.HasMetadata,
+		})
 	}
 	return members, nil
 }
 
 // askAny calls ask until a member answers: first the one that answered last, then the others in random order, and the
-// coordinator last. A node that hangs therefore delays only the calls of the first three seconds.
+// coordinator last. A node that hangs therefore delays only the calls of the first three seconds. Unmigrated nodes are not
+// asked, because the application may be unable to reach them.
 func (s *citus) askAny(ctx context.Context, members []member, ask func(context.Context, member) error) (err error) {
-	order := slices.Clone(members)
+	order := slices.DeleteFunc(slices.Clone(members), func(m member) bool { return m.state == Unmigrated && m.Node != s.coordinator.node })
 	rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-	rank := map[*Node]int{s.answered.Load(): -1}
-	rank[s.coordinator.node] = 1
+	rank := map[*Node]int{s.coordinator.node: 1}
+	rank[s.answered.Load()] = -1
 	slices.SortStableFunc(order, func(a, b member) int { return rank[a.Node] - rank[b.Node] })
 	for _, m := range order {
 		short, cancel := context.WithTimeout(ctx, patience)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -51,6 +52,13 @@ func allAnchorsSQL(expression string) string {
 	return fmt.Sprintf(`select %s from pg_catalog.generate_series(0, %d) n order by n`, expression, anchorRows-1)
 }
 
+// unmarkSQL stops Citus from copying the domain and the functions to new nodes. It marked them if an older Migrate has created them.
+const unmarkSQL = `
+select pg_catalog.citus_unmark_object_distributed(o.classid, o.objid, o.objsubid, false)
+from pg_catalog.pg_dist_object o
+cross join lateral pg_catalog.pg_identify_object(o.classid, o.objid, o.objsubid) i
+where i.schema = 'rebase' and i.type in ('function', 'type')`
+
 // prepare creates the table of anchors. It is colocated, so that each node with tenants also has anchors.
 func (s *citus) prepare(ctx context.Context) error {
 	r := s.read(ctx, patience)
@@ -59,6 +67,9 @@ func (s *citus) prepare(ctx context.Context) error {
 	}
 	if len(r.tenants.shards) < 2 {
 		return schemaError(fmt.Sprintf("table %q must have at least two shards", s.table))
+	}
+	if _, err := s.coordinator.node.Pool.Exec(ctx, unmarkSQL); err != nil && sqlState(err) != "42501" { // insufficient_privilege
+		return fmt.Errorf("keep the functions of rebase local to the coordinator: %w", err)
 	}
 	keyType := r.tenants.keyType
 	return createOnce(ctx, s.coordinator.node.Pool, anchorTable, func(tx pgx.Tx) error {
@@ -121,9 +132,7 @@ func (s *citus) anchor(ctx context.Context, tx pgx.Tx, node *Node) (err error) {
 	}
 	sql := r.anchors.local[node.Name]
 	if sql == "" {
-		if sql, err = s.borrow(ctx, r); err != nil {
-			return err
-		}
+		sql = s.borrow(ctx, r)
 	}
 	if _, err = tx.Exec(ctx, sql); sqlState(err) == "42501" { // insufficient_privilege
 		return fmt.Errorf("grant INSERT on it and USAGE on its schema, on the coordinator and with citus.enable_ddl_propagation on: %w", err)
@@ -132,13 +141,22 @@ func (s *citus) anchor(ctx context.Context, tx pgx.Tx, node *Node) (err error) {
 }
 
 // borrow returns an anchor for a node without two shards, such as the coordinator. It is that of a node that has just answered,
-// because the transaction would fail with a node that is down.
-func (s *citus) borrow(ctx context.Context, r *reading) (sql string, err error) {
+// because the transaction would fail with a node that is down. If none answers the application, Citus may still reach them.
+func (s *citus) borrow(ctx context.Context, r *reading) string {
+	sql := r.anchors.anywhere
+	if at := s.unanswered.Load(); at != nil && time.Since(*at) < time.Minute {
+		return sql
+	}
 	lenders := slices.DeleteFunc(slices.Clone(r.members), func(m member) bool { return r.anchors.local[m.Name] == "" })
-	sql = r.anchors.anywhere
-	err = s.askAny(ctx, lenders, func(ctx context.Context, m member) error {
+	err := s.askAny(ctx, lenders, func(ctx context.Context, m member) error {
+		if err := m.Pool.Ping(ctx); err != nil {
+			return err
+		}
 		sql = r.anchors.local[m.Name]
-		return m.Pool.Ping(ctx)
+		return nil
 	})
-	return sql, err
+	if err != nil && ctx.Err() == nil {
+		s.unanswered.Store(new(time.Now()))
+	}
+	return sql
 }

@@ -21,15 +21,16 @@ type catalog struct {
 
 // A primary is the server of a group that accepts writes.
 type primary struct {
-	Group   int32
-	Host    string
-	Port    uint16
-	Drained bool
+	Group       int32
+	Host        string
+	Port        uint16
+	HasMetadata bool
+	Drained     bool
 }
 
 // A layout contains the shards of a distributed table, in the order of their hashes.
 type layout struct {
-	keyType string // the type of the distribution column in SQL
+	keyType string // the type of the distribution column in SQL, with its collation
 	shards  []shard
 }
 
@@ -57,7 +58,7 @@ const groupSQL = `select groupid from pg_catalog.pg_dist_local_group`
 
 // primariesSQL omits nodes that have never been active. Reference tables are on all nodes, and do not count as their shards.
 const primariesSQL = `
-select n.groupid, n.nodename, n.nodeport, not n.shouldhaveshards and not exists (
+select n.groupid, n.nodename, n.nodeport, n.hasmetadata, not n.shouldhaveshards and not exists (
   select from pg_catalog.pg_dist_placement p
   join pg_catalog.pg_dist_shard s using (shardid)
   where p.groupid = n.groupid and s.shardminvalue is not null)
@@ -79,7 +80,7 @@ func readCatalog(ctx context.Context, pool *pgxpool.Pool, table string, old *cat
 		return nil, err
 	}
 	if c.tenants == nil {
-		return nil, schemaError(fmt.Sprintf("table %.100q does not exist, or Citus does not distribute it by hash", table))
+		return nil, schemaError(fmt.Sprintf("table %.100q does not exist, or Citus does not distribute it by hash; schema-based sharding is not supported", table))
 	}
 	c.roster, err = readRoster(ctx, pool)
 	if err != nil {
@@ -113,9 +114,11 @@ func checkCoordinator(ctx context.Context, pool *pgxpool.Pool) error {
 
 // layoutSQL uses one placement of each shard. The type has no modifier, because a cast to varchar(n) would cut a key.
 const layoutSQL = `
-select pg_catalog.format_type(a.atttypid, -1), s.maxima, s.groups
+select pg_catalog.format_type(a.atttypid, -1) || coalesce(' collate ' || nullif(a.attcollation, y.typcollation)::regcollation::text, ''),
+  s.maxima, s.groups
 from pg_catalog.pg_dist_partition t
 join pg_catalog.pg_attribute a on a.attrelid = t.logicalrelid and a.attname = pg_catalog.column_to_column_name(t.logicalrelid, t.partkey)
+join pg_catalog.pg_type y on y.oid = a.atttypid
 cross join lateral (
   select pg_catalog.array_agg(x.max order by x.max) as maxima, pg_catalog.array_agg(x.groupid order by x.max) as groups
   from (

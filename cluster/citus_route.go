@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"encoding/hex"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,7 +45,8 @@ func (s *citus) place(ctx context.Context, key any) (string, error) {
 		return "", err
 	}
 	name := nameOf(r.tenants.shards[r.tenants.shardOf(hash)].Group)
-	if !slices.ContainsFunc(r.members, func(m member) bool { return m.Name == name && m.state != Unmigrated }) {
+	usable := func(m member) bool { return m.Name == name && m.state != Unmigrated && !m.unsynced }
+	if !slices.ContainsFunc(r.members, usable) {
 		return nameOf(0), nil
 	}
 	return name, nil
@@ -52,15 +54,17 @@ func (s *citus) place(ctx context.Context, key any) (string, error) {
 
 // keyText returns a key in the text form of PostgreSQL, or the reason why it has none.
 func keyText(key any) (text, reason string) {
-	if id, ok := key.([16]byte); ok {
-		return hex.EncodeToString(id[:]), ""
-	}
 	value, _ := driver.DefaultParameterConverter.ConvertValue(key) // nil after an error
 	switch v := value.(type) {
 	case int64:
 		return strconv.FormatInt(v, 10), ""
 	case string:
 		return v, payload.CheckText(v, 2000)
+	}
+	uuid := reflect.TypeFor[[16]byte]()
+	if v := reflect.Indirect(reflect.ValueOf(key)); v.Kind() == reflect.Array && v.CanConvert(uuid) {
+		id := v.Convert(uuid).Interface().([16]byte)
+		return hex.EncodeToString(id[:]), ""
 	}
 	return "", "a key must be an integer, a string or a UUID"
 }

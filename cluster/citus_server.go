@@ -3,6 +3,10 @@ package cluster
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
@@ -20,6 +24,9 @@ type server struct {
 // open returns a pool with the coordinator's configuration. It does not wait for a connection.
 func (s *server) open(config *pgxpool.Config, p primary) (*pgxpool.Pool, error) {
 	s.at.Store(&p)
+	if err := leaveSocket(config.ConnConfig, p); err != nil {
+		return nil, err
+	}
 	redirect(&config.ConnConfig.Config, p)
 	before := config.BeforeConnect
 	config.BeforeConnect = func(ctx context.Context, cc *pgx.ConnConfig) error {
@@ -37,6 +44,34 @@ func (s *server) moveTo(p primary) {
 	if old := s.at.Swap(&p); old.Host != p.Host || old.Port != p.Port {
 		s.node.Pool.Reset()
 	}
+}
+
+// leaveSocket gives a configuration for a Unix socket the TLS settings of its address, which pgx has dropped. It parses the address
+// again with the node's host.
+func leaveSocket(c *pgx.ConnConfig, p primary) error {
+	if network, _ := pgconn.NetworkAddress(c.Host, c.Port); network != "unix" || c.TLSConfig != nil {
+		return nil
+	}
+	address := c.ConnString()
+	port := strconv.Itoa(int(p.Port))
+	if strings.HasPrefix(address, "postgres://") || strings.HasPrefix(address, "postgresql://") {
+		base, query, _ := strings.Cut(address, "?")
+		values, _ := url.ParseQuery(query) // pgx has parsed it before
+		values.Set("host", p.Host)
+		values.Set("port", port)
+		address = base + "?" + strings.ReplaceAll(values.Encode(), "+", "%20")
+	} else {
+		address += " host='" + p.Host + "' port=" + port
+	}
+	parsed, err := pgconn.ParseConfig(address)
+	if err != nil {
+		return fmt.Errorf("the TLS settings for %s: %w", nameOf(p.Group), err)
+	}
+	c.Host = parsed.Host
+	c.Port = parsed.Port
+	c.TLSConfig = parsed.TLSConfig
+	c.Fallbacks = parsed.Fallbacks
+	return nil
 }
 
 // redirect replaces the hosts of a configuration. It keeps the fallbacks of the first host, such as that of sslmode=prefer.

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/cluster"
@@ -18,4 +19,19 @@ func TestAPoolOfANodeNeverFallsBackToTheCoordinatorAndChecksItsOwnCertificate(t 
 	require.Equal(t, []*pgconn.FallbackConfig{{Host: "node.example", Port: 3}}, config.Fallbacks)
 	require.Equal(t, "node.example", config.Host)
 	require.EqualValues(t, 3, config.Port)
+}
+
+func TestAPoolOfANodeUsesTLSAlthoughTheCoordinatorIsOnASocket(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"host=/run/pg dbname=db sslmode=require", "postgres:///db?host=/run/pg&sslmode=require"} {
+		config, err := pgxpool.ParseConfig(address)
+		require.NoError(t, err)
+		pool, err := cluster.OpenNode(config, "node.example", 3) // it does not connect
+		require.NoError(t, err)
+		defer pool.Close()
+		got := pool.Config().ConnConfig
+		require.NotNil(t, got.TLSConfig, address)
+		require.Empty(t, got.Fallbacks, address)
+		require.Equal(t, "node.example", got.Host)
+	}
 }

@@ -28,16 +28,25 @@ func TestCitus(t *testing.T) {
 	t.Parallel()
 	url := citusURL(t)
 	for name, test := range map[string]func(*testing.T, string){
-		"each call is atomic with remote rows, and only with the anchor": testAtomicity,
-		"a transaction on the node of its tenant prepares nothing":       testLocal,
-		"keys of each type find the node of their shard":                 testRoutes,
-		"bad keys, tables and pools get typed errors":                    testBadInput,
-		"jobs follow a shard move, an added and a removed node":          testLife,
-		"a node follows its new address":                                 testNewAddress,
-		"keys find their nodes while the coordinator hangs":              testCoordinatorHangs,
-		"a node without shards works while another node is down":         testBorrowedAnchor,
-		"the features work with rows on both nodes":                      testFeatures,
-		"the documented grants are enough":                               testGrants,
+		"each call is atomic with remote rows, and only with the anchor":   testAtomicity,
+		"a transaction on the node of its tenant prepares nothing":         testLocal,
+		"keys of each type find the node of their shard":                   testRoutes,
+		"bad keys, tables and pools get typed errors":                      testBadInput,
+		"jobs follow a shard move, an added and a removed node":            testLife,
+		"a node follows its new address":                                   testNewAddress,
+		"keys find their nodes while the coordinator hangs":                testCoordinatorHangs,
+		"a node without shards works while another node is down":           testBorrowedAnchor,
+		"the features work with rows on both nodes":                        testFeatures,
+		"the documented grants are enough":                                 testGrants,
+		"nodes migrate after an older binary has migrated the coordinator": testLeftovers,
+		"migrations work where Citus manages local tables":                 testManagedTables,
+		"an outage of another node uses no attempt":                        testRemoteOutage,
+		"enqueues are atomic if only the coordinator is reachable":         testOnlyCoordinator,
+		"a node without metadata gets no transactions and is reported":     testNoMetadata,
+		"a node with the jobs of another group is a copy":                  testUnnamedCopy,
+		"the preconditions are checked":                                    testPreconditions,
+		"a blocking move stops no other tenant with separate anchors":      testSeparateAnchors,
+		"a sequence on a stored node keeps its order during moves":         testStoredNode,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, url) })
 	}
@@ -97,12 +106,15 @@ func testLocal(t *testing.T, url string) {
 	}
 }
 
+type tenantID [16]byte
+
 func testRoutes(t *testing.T, url string) {
 	for keyType, key := range map[string]func(i int) any{
-		"smallint":   func(i int) any { return int8(-i) },
-		"varchar(9)": func(i int) any { return new(fmt.Sprint("ü'", i)) },
+		"smallint":         func(i int) any { return int8(-i) },
+		"varchar(9)":       func(i int) any { return new(fmt.Sprint("ü'", i)) },
+		`text collate "C"`: func(i int) any { return fmt.Sprint("k", i) },
 		"uuid": func(i int) any {
-			return []any{[16]byte{byte(i)}, pgtype.UUID{Bytes: [16]byte{byte(i)}, Valid: true}}[i%2]
+			return []any{[16]byte{byte(i)}, pgtype.UUID{Bytes: [16]byte{byte(i)}, Valid: true}, tenantID{byte(i)}}[i%3]
 		},
 	} {
 		c := newCitus(t, url, 2)

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
@@ -65,9 +66,24 @@ type source interface {
 // A member is a node that the source lists.
 type member struct {
 	*Node
-	address string
-	state   State
-	firstID int64 // the smallest id of the node's new jobs; 0 if the nodes share their range
+	address  string
+	state    State
+	firstID  int64 // the smallest id of the node's new jobs; 0 if the nodes share their range
+	unsynced bool  // Citus keeps no metadata on the node, so the node has no distributed tables
+}
+
+func namesOf(members []member) []string {
+	names := make([]string, len(members))
+	for i, m := range members {
+		names[i] = m.Name
+	}
+	return names
+}
+
+// leadsTo reports whether a connection with the configuration goes to one of the members.
+func leadsTo(config *pgconn.Config, members []member) bool {
+	address := addressOf(config.Host, config.Port, config.Database)
+	return slices.ContainsFunc(members, func(m member) bool { return m.address == address })
 }
 
 // patience limits a query that only reports on a node.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // Hurry makes the cluster check its nodes often. Call it before all other methods.
@@ -13,6 +14,11 @@ func (c *Cluster) Hurry() *Cluster {
 		s.maxAge = c.every
 	}
 	return c
+}
+
+// OpenNode returns the pool for a node of Citus.
+func OpenNode(coordinator *pgxpool.Config, host string, port uint16) (*pgxpool.Pool, error) {
+	return new(server).open(coordinator, primary{Host: host, Port: port})
 }
 
 func Redirect(c *pgconn.Config, host string, port uint16) {

@@ -18,7 +18,10 @@ import (
 // watch surveys the nodes, and stores the counts of drained nodes in the roster.
 func (r *run) watch(ctx context.Context) {
 	all, roster, err := r.c.survey(ctx, false)
-	for _, s := range all {
+	for i, s := range all {
+		if original := r.copies[s.Name]; original != "" {
+			all[i].setCopied(original)
+		}
 		counted := entry{Name: s.Name, Address: s.Address, Left: unknown}
 		if s.State == Drained {
 			counted.Left = s.Left
@@ -82,7 +85,7 @@ func (p *post) examineLocked(ctx context.Context, f *finding) {
 		p.rejection = nil
 		return
 	}
-	f.problem = cmp.Or(p.rejection, unready).Error()
+	f.problem = cmp.Or(p.obstacle, p.rejection, unready).Error()
 	f.stuck = errors.Is(p.worker.Live(), bridge.ErrStuck)
 }
 

@@ -20,7 +20,7 @@ import (
 
 // Migrate calls Queue.Migrate on all nodes, and creates the schema rebase_cluster. A new node gets the subscriptions of the
 // home node, so that it loses no event before its first worker starts. If a node fails, Migrate continues with the others,
-// and returns a *NodeError for each one that failed. It is safe to call from several processes at the same time.
+// and returns a *NodeError for each one that failed or is [Copied]. It is safe to call from several processes at the same time.
 //
 // After Migrate was called, Run also migrates the nodes that are added to Citus later.
 func (c *Cluster) Migrate(ctx context.Context) error {
@@ -45,8 +45,8 @@ func (c *Cluster) migrate(ctx context.Context, wanted func(member) bool) error {
 		switch roster, err := home(); {
 		case err != nil && i == 0:
 			errs[i] = err
-		case err == nil && errs[i] == nil && wanted(m) && !entered(roster, m.Name):
-			errs[i] = c.admit(ctx, m, members)
+		case err == nil && errs[i] == nil && wanted(m):
+			errs[i] = c.admit(ctx, m, members, roster)
 		}
 		if errs[i] != nil {
 			errs[i] = &NodeError{Node: m.Name, Err: errs[i]}
@@ -124,8 +124,14 @@ select pg_catalog.setval('rebase.jobs_id_seq', $1::bigint)
 from rebase.jobs_id_seq
 where last_value < $1::bigint`
 
-// admit prepares a node that is not in the roster, and enters it.
-func (c *Cluster) admit(ctx context.Context, m member, members []member) error {
+// admit gives a node its name. Unless the node is a copy or is in the roster, admit then prepares it, and enters it.
+func (c *Cluster) admit(ctx context.Context, m member, members []member, roster []entry) error {
+	if err := m.inherit(ctx, members); err != nil {
+		return err
+	}
+	if err := m.identify(ctx, members); err != nil || entered(roster, m.Name) {
+		return err
+	}
 	if m.firstID > 0 {
 		if _, err := m.Pool.Exec(ctx, firstIDSQL, m.firstID); err != nil {
 			return fmt.Errorf("set the ids of its jobs: %w", err)
@@ -134,11 +140,7 @@ func (c *Cluster) admit(ctx context.Context, m member, members []member) error {
 	if err := c.copySubscriptions(ctx, m.Pool); err != nil {
 		return fmt.Errorf("copy the subscriptions: %w", err)
 	}
-	names := make([]string, len(members))
-	for i, other := range members {
-		names[i] = other.Name
-	}
-	if err := cmp.Or(strike(ctx, c.home.Pool, m.address, names), enter(ctx, c.home.Pool, m)); err != nil {
+	if err := cmp.Or(strike(ctx, c.home.Pool, m.address, namesOf(members)), enter(ctx, c.home.Pool, m)); err != nil {
 		return fmt.Errorf("enter it in rebase_cluster.nodes: %w", err)
 	}
 	return nil

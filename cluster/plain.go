@@ -7,6 +7,9 @@ import (
 	"log/slog"
 	"net"
 	"strconv"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
@@ -18,6 +21,7 @@ import (
 type plain struct {
 	list   []member
 	placer func(context.Context, any) (string, error)
+	first  atomic.Pointer[[]entry] // the first roster that was read
 }
 
 // New returns a cluster of plain databases. It does no I/O. place returns the name of the node that has the rows of a key.
@@ -35,6 +39,10 @@ func New(nodes []*Node, place func(ctx context.Context, key any) (string, error)
 		if err := p.add(n); err != nil {
 			panic(fmt.Sprintf("rebase: cluster.New: node %d: %v", i, err))
 		}
+	}
+	isMember := func(config *pgconn.Config) bool { return leadsTo(config, p.list) }
+	for _, n := range nodes {
+		bridge.Join(n.Queue, &bridge.Node{Name: n.Name, IsMember: isMember})
 	}
 	return newCluster(p, nodes[0], loggerOf(nodes[0].Queue))
 }
@@ -57,7 +65,6 @@ func (p *plain) add(n *Node) error {
 			return fmt.Errorf("node %d also has the name %q", i, n.Name)
 		}
 	}
-	bridge.Join(n.Queue, new(bridge.Node))
 	config := n.Pool.Config().ConnConfig
 	m := member{Node: n, address: addressOf(config.Host, config.Port, config.Database), state: Active}
 	if n.Drained {
@@ -76,6 +83,13 @@ func (p *plain) place(ctx context.Context, key any) (string, error) {
 		return "", errors.New("New was called without the function place")
 	}
 	return p.placer(ctx, key)
+}
+
+// firstRoster returns the first roster that it was called with. A node that was entered later belongs to a newer list, which is
+// being deployed.
+func (p *plain) firstRoster(roster []entry) []entry {
+	p.first.CompareAndSwap(nil, &roster)
+	return *p.first.Load()
 }
 
 func (p *plain) members(context.Context) ([]member, error) { return p.list, nil }

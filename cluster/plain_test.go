@@ -246,3 +246,29 @@ func TestADatabaseWithoutCitusIsRefused(t *testing.T) {
 		require.ErrorContains(t, err, "does not have the extension citus")
 	}
 }
+
+func TestAProcessWithTheOldListDoesNotReportANodeThatIsBeingAdded(t *testing.T) {
+	t.Parallel()
+	a, b := harness.NewRig(t), harness.NewRig(t)
+	old := plain("", a)
+	require.NoError(t, old.Migrate(t.Context()))
+	untilStatus(a, old, "a", is(cluster.Active, 0))
+	require.NoError(t, plain("", a, b).Migrate(t.Context()))
+	require.Zero(t, untilStatus(a, old, "b", func(cluster.Status) bool { return true }))
+}
+
+func TestAFailedConnectToAnotherNodeUsesNoAttempt(t *testing.T) {
+	t.Parallel()
+	a := harness.NewRig(t)
+	member, proxy := harness.NewRig(t).Behind()
+	harness.Kill(proxy)
+	stranger, proxy := a.Behind()
+	harness.Kill(proxy)
+	plain("", a, member)
+	later := &rebase.WorkerOptions{Backoff: rebase.Exponential(time.Hour, 1, time.Hour)}
+	for other, want := range map[*harness.Rig]rebase.Status{member: rebase.StatusPending, stranger: rebase.StatusFailed} {
+		id := a.Enqueue(string(want), &rebase.EnqueueOptions{MaxAttempts: 1})
+		a.Once(string(want), later, func(ctx context.Context, _ *rebase.Job) error { return other.Pool.Ping(ctx) })
+		require.Equal(t, want, a.Job(id).Status)
+	}
+}

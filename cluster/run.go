@@ -21,6 +21,7 @@ type run struct {
 	schedules []rebase.Schedule
 	working   sync.WaitGroup
 	logged    map[string]string // the last problem of each node in the log
+	copies    map[string]string // the original of each unmigrated node that is a copy
 
 	mu       sync.Mutex // guards the following fields, and the fields of the posts that name it
 	posts    map[string]*post
@@ -33,6 +34,7 @@ type run struct {
 type post struct {
 	worker    *rebase.Worker
 	stop      context.CancelFunc
+	obstacle  error // why the worker may not start; run.mu guards it
 	rejection error // why the last Worker.Run has returned early; run.mu guards it
 }
 
@@ -56,7 +58,7 @@ func (c *Cluster) Schedule(s rebase.Schedule) {
 // each node, also for nodes that are added later. worker must return a new worker on the node's Queue, and its handlers must
 // use the node's Pool. WorkerOptions.Concurrency applies to each node.
 //
-// If a node is down or its schema does not fit, Run logs the problem and tries again, and the other workers continue. Run
+// If a node is down or [Copied], or its schema does not fit, Run logs the problem and tries again, and the other workers continue. Run
 // returns nil after a clean shutdown, and otherwise a *NodeError for each worker that has left jobs.
 func (c *Cluster) Run(ctx context.Context, worker func(*Node) *rebase.Worker) error {
 	r, err := c.start(worker)
@@ -105,7 +107,8 @@ func pause(ctx context.Context, d time.Duration) bool {
 func (r *run) follow(ctx context.Context) {
 	members, _ := r.c.source.members(ctx)
 	r.staff(ctx, members)
-	unmigrated := func(m member) bool { return m.state == Unmigrated }
+	r.findCopies(ctx, members)
+	unmigrated := func(m member) bool { return m.state == Unmigrated && r.copies[m.Name] == "" }
 	if r.c.migrates.Load() && slices.ContainsFunc(members, unmigrated) {
 		bounded, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
@@ -114,6 +117,25 @@ func (r *run) follow(ctx context.Context) {
 		}
 		members, _ = r.c.source.members(ctx)
 		r.staff(ctx, members)
+	}
+}
+
+// findCopies examines the members that have no post.
+func (r *run) findCopies(ctx context.Context, members []member) {
+	errs := make([]error, len(members))
+	each(members, func(i int, m member) {
+		if m.state != Unmigrated {
+			return
+		}
+		if own, _ := readIdentity(ctx, m.Pool); own.name != "" { // Migrate reports the error, and names the others
+			errs[i] = m.identify(ctx, members)
+		}
+	})
+	r.copies = map[string]string{}
+	for _, err := range errs {
+		if e, ok := errors.AsType[*copyError](err); ok {
+			r.copies[e.node] = e.original
+		}
 	}
 }
 
@@ -152,7 +174,7 @@ func (r *run) open(ctx context.Context, m member) *post {
 	p := &post{worker: w, stop: stop}
 	r.working.Go(func() {
 		defer stop()
-		r.work(listed, m.Name, p)
+		r.work(listed, m, p)
 		if ctx.Err() == nil {
 			r.countRemoved(ctx, m)
 		}
@@ -160,16 +182,34 @@ func (r *run) open(ctx context.Context, m member) *post {
 	return p
 }
 
-// work runs the worker until ctx ends. Worker.Run returns earlier only if the schema does not fit.
-func (r *run) work(ctx context.Context, name string, p *post) {
+// work runs the worker until ctx ends, once the node is known not to be a copy. Worker.Run returns earlier only if the schema does
+// not fit.
+func (r *run) work(ctx context.Context, m member, p *post) {
 	for again := true; again; again = pause(ctx, r.c.every) {
+		if !r.cleared(ctx, m, p) {
+			continue
+		}
 		err := p.worker.Run(ctx)
 		r.mu.Lock()
 		if _, unfit := errors.AsType[*rebase.SchemaError](err); unfit {
 			p.rejection = err
 		} else if err != nil {
-			r.unclean = append(r.unclean, &NodeError{Node: name, Err: err})
+			r.unclean = append(r.unclean, &NodeError{Node: m.Name, Err: err})
 		}
 		r.mu.Unlock()
 	}
+}
+
+// cleared reports whether the worker may start.
+func (r *run) cleared(ctx context.Context, m member, p *post) bool {
+	members, _ := r.c.source.members(ctx) // watch reports the error
+	err := m.identify(ctx, members)
+	_, isCopy := errors.AsType[*copyError](err)
+	if err != nil && !isCopy {
+		err = fmt.Errorf("rebase: the worker is waiting for the database: %w", err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p.obstacle = err
+	return err == nil
 }

@@ -24,6 +24,9 @@ const (
 	Drained State = "drained"
 	// Removed is a node that has left the cluster, and that was not seen without jobs. No worker serves it.
 	Removed State = "removed"
+	// Copied is a node whose database is a copy of another node's, for example a promoted standby. No worker serves it until
+	// `rebase adopt` has discarded the copied jobs. With Citus, its transactions go to the coordinator.
+	Copied State = "copied"
 )
 
 // A Status describes a node.
@@ -31,11 +34,14 @@ type Status struct {
 	Name    string
 	Address string // host:port/database
 	State   State
-	Node    *Node // nil if the node is Unmigrated or Removed
+	Node    *Node // nil if the node is Unmigrated or Removed, or is a Copied node of Citus
 	Err     error // why the node does not answer; nil if it answers or was not asked
 	// Left is the number of unfinished jobs, dead letters and schedules of Queue.SetSchedule on a node that is Drained or
 	// Removed. It is -1 if that number is unknown, and 0 in the other states.
 	Left int64
+
+	original string // of a Copied node
+	unsynced bool   // see member
 }
 
 // Problem returns "" if the node needs no operator. Otherwise it returns the fault and the next step.
@@ -44,10 +50,16 @@ func (s Status) Problem() string {
 	switch {
 	case s.Err != nil:
 		return fmt.Sprintf("The node does not answer, and its jobs wait for it: %v", s.Err)
+	case s.State == Copied:
+		return (&copyError{node: s.Name, original: s.original}).Error()
 	case s.State == Unmigrated:
 		return "The node has no queue yet. Call Cluster.Migrate, or run `rebase migrate` for the cluster."
+	case s.unsynced:
+		return "The node has no metadata of Citus, so its jobs cannot use distributed tables, and new transactions go to the coordinator. " +
+			"Call start_metadata_sync_to_node."
 	case s.State == Removed && s.Left == unknown:
-		return fmt.Sprintf("The node at %s was removed without being drained, and may still have jobs. To run them, add it again and migrate. %s", s.Address, forget)
+		return fmt.Sprintf("The node at %s was removed without being drained, and may still have jobs. To run them, add it again and migrate. %s "+
+			"If the node is new, keep the row, and update the list of this process.", s.Address, forget)
 	case s.State == Removed:
 		return fmt.Sprintf("The node at %s was removed, and no worker serves it. Jobs and schedules left: %d. To run them, add it again and migrate. %s", s.Address, s.Left, forget)
 	case s.State == Drained && s.Left > 0:
@@ -67,7 +79,7 @@ func (c *Cluster) Status(ctx context.Context) ([]Status, error) {
 		each(all, func(i int, s Status) {
 			counted := func(e entry) bool { return e.Name == s.Name && e.Left != unknown }
 			if s.State == Active && s.Err == nil && slices.ContainsFunc(roster, counted) {
-				all[i] = member{Node: s.Node, address: s.Address, state: Drained}.status(ctx, true)
+				all[i] = member{Node: s.Node, address: s.Address, state: Drained}.status(ctx)
 			}
 		})
 	}
@@ -83,13 +95,20 @@ func (c *Cluster) survey(ctx context.Context, ping bool) (all []Status, roster [
 	all = make([]Status, len(members))
 	var unread error
 	each(members, func(i int, m member) {
-		all[i] = m.status(ctx, ping)
 		if i == 0 {
 			roster, unread = readRoster(ctx, c.home.Pool)
 		}
+		all[i] = m.status(ctx)
+		if ping && all[i].Err == nil {
+			all[i].Err = all[i].examine(ctx, m, members)
+		}
 	})
+	known := roster
+	if p, listed := c.source.(*plain); listed && unread == nil {
+		known = p.firstRoster(roster)
+	}
 	for _, e := range roster {
-		if e.Left != 0 && !slices.ContainsFunc(members, func(m member) bool { return m.Name == e.Name }) {
+		if e.Left != 0 && entered(known, e.Name) && !slices.Contains(namesOf(members), e.Name) {
 			all = append(all, Status{Name: e.Name, Address: e.Address, State: Removed, Left: e.Left})
 		}
 	}
@@ -99,17 +118,30 @@ func (c *Cluster) survey(ctx context.Context, ping bool) (all []Status, roster [
 	return all, roster, err
 }
 
-func (m member) status(ctx context.Context, ping bool) Status {
-	s := Status{Name: m.Name, Address: m.address, State: m.state}
+func (m member) status(ctx context.Context) Status {
+	s := Status{Name: m.Name, Address: m.address, State: m.state, unsynced: m.unsynced}
 	if m.state != Unmigrated {
 		s.Node = m.Node
 	}
 	if m.state == Drained {
 		s.Left, s.Err = countLeft(ctx, m.Pool)
-	} else if ping {
-		s.Err = m.Pool.Ping(ctx)
 	}
 	return s
+}
+
+// examine asks the node, and changes the status if the node is a copy.
+func (s *Status) examine(ctx context.Context, m member, members []member) error {
+	own, err := readIdentity(ctx, m.Pool)
+	if original := own.compare(ctx, m, members).original; original != "" {
+		s.setCopied(original)
+	}
+	return err
+}
+
+func (s *Status) setCopied(original string) {
+	s.State = Copied
+	s.Left = 0
+	s.original = original
 }
 
 // leftSQL uses the indexes jobs_unfinished, jobs_reaped and jobs_dead.

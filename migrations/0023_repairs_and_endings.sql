@@ -22,6 +22,15 @@ create table rebase.repairs (
   checked_at timestamptz not null
 );
 
+create table rebase.node (
+  single  boolean primary key default true check (single),
+  id      uuid not null default gen_random_uuid(),
+  name    text not null,
+  copy_as text
+);
+grant select on rebase.node to public;
+select rebase.copy_grants('rebase.workers', 'rebase.node');
+
 alter table rebase.steps add column key_task text collate "C", add column key_hash bytea, add column item jsonb;
 create index steps_keyed on rebase.steps (key_hash) where key_hash is not null;
 

@@ -94,7 +94,7 @@ jobs:
         with:
           go-version: stable
       - run: docker compose -f examples/cluster/compose.yaml up --wait
-      - run: go test -race -v -run Citus ./cluster
+      - run: go test -race -v -run '^TestCitus$' ./cluster
       - run: go run ./examples/cluster -citus "$REBASE_TEST_CITUS_URL"
 
   # api/*.txt shows in a review what the exported API gains and loses. What a change breaks, apidiff

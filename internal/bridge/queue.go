@@ -9,6 +9,7 @@ import (
 	"log/slog"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -25,6 +26,9 @@ var (
 
 	// QueueOf returns the *rebase.Queue of a *rebase.Worker.
 	QueueOf func(worker any) any
+
+	// NodeOf returns the name of the node on which a handler has got a *rebase.Job, or "".
+	NodeOf func(job any) string
 )
 
 // ErrStuck is in the error of Worker.Live if the worker is running.
@@ -32,6 +36,9 @@ var ErrStuck = errors.New("rebase: the worker's loop has not continued")
 
 // A Node is the part of a cluster that its queues know.
 type Node struct {
+	Name string
+	// IsMember reports whether a connection goes to a node of the same cluster. It may be nil.
+	IsMember func(*pgconn.Config) bool
 	// Anchor makes the queue's writes in tx atomic with the transaction's writes to other nodes. It is nil for plain databases.
 	Anchor func(ctx context.Context, tx pgx.Tx) error
 }

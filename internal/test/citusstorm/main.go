@@ -2,7 +2,7 @@
 
 // Citusstorm runs a shop on a private Citus. REBASE_PG_BIN must name binaries that have the extension.
 //
-//	go run ./internal/test/citusstorm           crashes servers, moves a shard, adds and drains a node, and audits all orders
+//	go run ./internal/test/citusstorm           crashes servers, moves a shard, adds, drains and clones a node, and audits all orders
 //	go run ./internal/test/citusstorm -share    measures the work of each server with 1, 2 and 4 nodes (Linux)
 //
 // It exits with 1 if an order lacks its job or its effect, if a job lacks its order, or if an effect is doubled.

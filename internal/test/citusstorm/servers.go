@@ -10,10 +10,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/rebasejobs/rebase/internal/test/child"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 )
 
-// A citus is a list of private servers. The first one is the coordinator, and the index of each is its group.
+// A citus is a list of private servers. The first one is the coordinator, and the index of each is its group until the coordinator crashes.
 type citus []server
 
 type server struct {
@@ -44,18 +45,43 @@ func startCitus(ctx context.Context, nodes int) (c citus, err error) {
 	return c, err
 }
 
-// add starts a server and adds it to the catalog.
-func (c *citus) add(ctx context.Context) error {
-	s, err := pgserver.Start(ctx, pgserver.Config{Settings: settings, Durable: true})
+// start starts a server, and appends it. standbyOf is a port, or 0.
+func (c *citus) start(ctx context.Context, standbyOf int) (server, error) {
+	s, err := pgserver.Start(ctx, pgserver.Config{Settings: settings, Durable: true, StandbyOf: standbyOf})
 	if err != nil {
-		return err
+		return server{}, err
 	}
 	pool, err := pgxpool.New(ctx, s.URL("postgres"))
 	if err != nil {
-		return errors.Join(err, s.Close())
+		return server{}, errors.Join(err, s.Close())
 	}
 	*c = append(*c, server{s, pool})
-	if _, err := pool.Exec(ctx, `create extension citus`); err != nil {
+	return server{s, pool}, nil
+}
+
+// clone promotes a standby of a group to a new group, which takes half of its shards.
+func (c *citus) clone(ctx context.Context, group int) error {
+	port := (*c)[group].Port()
+	s, err := c.start(ctx, port)
+	if err != nil {
+		return err
+	}
+	if err := child.Until(ctx, s.pool, "the standby streams", `select exists (select from pg_stat_wal_receiver where status = 'streaming')`); err != nil {
+		return err
+	}
+	if err := c.call(ctx, `citus_add_clone_node('127.0.0.1', $1, '127.0.0.1', $2)`, s.Port(), port); err != nil {
+		return err
+	}
+	return c.call(ctx, `citus_promote_clone_and_rebalance((select nodeid from pg_dist_node where nodeport = $1))`, s.Port())
+}
+
+// add starts a server and adds it to the catalog.
+func (c *citus) add(ctx context.Context) error {
+	s, err := c.start(ctx, 0)
+	if err != nil {
+		return err
+	}
+	if _, err := s.pool.Exec(ctx, `create extension citus`); err != nil {
 		return err
 	}
 	if len(*c) == 1 {

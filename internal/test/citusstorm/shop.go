@@ -23,7 +23,7 @@ import (
 // A shop places orders of 1,000 customers. The job of an order reads it, inserts an effect, and calls CompleteTx.
 type shop struct {
 	*cluster.Cluster
-	rough  bool // a tenth of the transactions roll back, and half of them begin on a random node
+	rough  bool // a tenth of the transactions roll back, a tenth of the jobs are delayed, and half of the transactions begin on a random node
 	anchor bool
 	stop   func() error
 
@@ -120,7 +120,11 @@ func (s *shop) place(ctx context.Context) error {
 		if _, err := tx.Exec(ctx, `insert into orders values ($1, $2)`, o.Customer, o.ID); err != nil {
 			return err
 		}
-		if _, err := ship.EnqueueTx(ctx, node.Queue, tx, o, nil); err != nil || !s.rough || rand.N(10) > 0 {
+		var opts rebase.EnqueueOptions
+		if s.rough && rand.N(10) == 0 {
+			opts.Delay = 15 * time.Second // so that a clone has waiting jobs
+		}
+		if _, err := ship.EnqueueTx(ctx, node.Queue, tx, o, &opts); err != nil || !s.rough || rand.N(10) > 0 {
 			return err
 		}
 		return errRollback

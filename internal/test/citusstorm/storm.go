@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase/cluster"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/child"
 )
 
@@ -40,20 +41,37 @@ func (c *citus) events(s *shop) []event {
 		}},
 		crash(3),
 		{"remove server 1 when it has no jobs", func(ctx context.Context) error {
-			if err := s.untilEmpty(ctx, "group-1"); err != nil {
+			if err := s.until(ctx, "group-1", cluster.Drained); err != nil {
 				return err
 			}
 			return c.call(ctx, `citus_remove_node('127.0.0.1', $1)`, (*c)[1].Port())
 		}},
-		crash(2), crash(3),
+		{"clone server 2 as server 4", func(ctx context.Context) error { return c.clone(ctx, 2) }},
+		crash(2),
+		{"adopt server 4", func(ctx context.Context) error { return s.adopt(ctx, (*c)[4]) }},
+		crash(3), crash(4),
 	}
 }
 
-// untilEmpty waits until Status reports a drained node without jobs.
-func (s *shop) untilEmpty(ctx context.Context, name string) error {
+// adopt discards the jobs of a clone, when the cluster has reported it.
+func (s *shop) adopt(ctx context.Context, clone server) error {
+	var name string
+	if err := clone.pool.QueryRow(ctx, `select 'group-' || groupid from pg_dist_local_group`).Scan(&name); err != nil {
+		return err
+	}
+	if err := s.until(ctx, name, cluster.Copied); err != nil {
+		return err
+	}
+	result, err := bridge.Adopt(ctx, s.Cluster, bridge.Adoption{Node: name})
+	fmt.Printf("        discarded %d unfinished jobs of %s\n", result.Jobs, result.Original)
+	return err
+}
+
+// until waits until Status reports the state for a node, with no jobs left.
+func (s *shop) until(ctx context.Context, name string, state cluster.State) error {
 	for {
 		all, _ := s.Status(ctx) // the coordinator may be recovering
-		if slices.ContainsFunc(all, func(n cluster.Status) bool { return n.Name == name && n.State == cluster.Drained && n.Left == 0 }) {
+		if slices.ContainsFunc(all, func(n cluster.Status) bool { return n.Name == name && n.State == state && n.Left == 0 }) {
 			return nil
 		}
 		if err := child.Pause(ctx, time.Second); err != nil {

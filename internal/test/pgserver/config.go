@@ -39,6 +39,10 @@ type Config struct {
 	// AlsoRemove is a directory that is removed together with the server's own.
 	// If empty, there is none.
 	AlsoRemove string
+
+	// StandbyOf is the port of another private server. If it is not zero, the new
+	// server is a streaming standby of that one.
+	StandbyOf int
 }
 
 // settings returns everything that is written into postgresql.conf, apart from

@@ -103,8 +103,12 @@ func (s *Server) create(ctx context.Context) (err error) {
 }
 
 func (s *Server) initdb(ctx context.Context) error {
-	proc, err := s.launch(filepath.Join(s.bin, "initdb"), "-D", s.dataDir(), "-U", "postgres",
-		"-A", "trust", "-E", "UTF8", "--locale=C", "-N")
+	program, args := "initdb", []string{"-A", "trust", "-E", "UTF8", "--locale=C"}
+	if s.cfg.StandbyOf != 0 {
+		program = "pg_basebackup"
+		args = []string{"-h", "127.0.0.1", "-p", strconv.Itoa(s.cfg.StandbyOf), "-R", "--checkpoint=fast"}
+	}
+	proc, err := s.launch(filepath.Join(s.bin, program), append(args, "-D", s.dataDir(), "-U", "postgres", "-N")...)
 	if err != nil {
 		return err
 	}

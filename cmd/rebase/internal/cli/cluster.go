@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
 // Commands on a cluster. With --node, a command runs on that node as on any database. Some commands can also run on all nodes.
@@ -160,7 +162,29 @@ func (a *app) onAll(ctx context.Context, c *database.Cluster, status []cluster.S
 	return reported(cmp.Or(code, a.unlisted(listErr)))
 }
 
-// onNode runs a command on a node, even if the node has just failed to answer: the command has more time.
+// preconditions returns the warnings of check about the node of a cluster.
+func (a *app) preconditions(ctx context.Context) ([]string, error) {
+	if a.cluster == nil {
+		return nil, nil
+	}
+	return bridge.Preconditions(ctx, a.cluster.Cluster, a.Node)
+}
+
+// grace is the time that a node gets after it has failed to answer Status, unless --timeout is longer than its default.
+const grace = 5 * time.Second
+
+// awaken gives a slow node a second chance, which is short enough that a frozen node does not hold up the command.
+func (a *app) awaken(ctx context.Context, n *cluster.Node) error {
+	limit := a.timeout
+	if limit <= defaultTimeout {
+		limit = min(limit, grace)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return n.Pool.Ping(ctx)
+}
+
+// onNode runs a command on a node.
 func (a *app) onNode(ctx context.Context, c *database.Cluster, s cluster.Status, f fanOut, args []string) *outcome {
 	o := new(outcome)
 	own := *a
@@ -190,6 +214,11 @@ func (a *app) onNode(ctx context.Context, c *database.Cluster, s cluster.Status,
 	}
 	if err := f.failed[s.Name]; err != nil {
 		return fail(err)
+	}
+	if s.Node != nil && s.Err != nil {
+		if err := a.awaken(ctx, s.Node); err != nil {
+			return fail(err)
+		}
 	}
 	if s.Node != nil {
 		err := f.run(&own, ctx, c.DB(s.Node), args)

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
@@ -180,4 +181,42 @@ func TestCitusIsRefusedOnADatabaseWithoutIt(t *testing.T) {
 	for _, args := range [][]string{{"migrate"}, {"stats"}, {"nodes"}, {"list", "--node", "coordinator"}} {
 		require.Contains(t, d.settled(6, args...).err, "does not have the extension citus", args)
 	}
+}
+
+func TestAdoptDiscardsTheJobsOfACopyAfterAConfirmation(t *testing.T) {
+	t.Parallel()
+	eu := newDesk(t)
+	eu.enqueue("mail", nil)
+	eu.settled(0, "migrate", "--nodes", eu.as("eu"))
+	us := newDeskOn(t, pgtest.Copy(t, eu.pool))
+	eu.setNodes(eu.as("eu"), us.as("us"))
+	require.Contains(t, eu.settled(1, "migrate").err, "rebase adopt --node us")
+	require.Regexp(t, `us +copied +yes`, eu.settled(1, "nodes").out)
+	require.Contains(t, eu.settled(7, "health").err, `node us: The node is a copy of node "eu"`)
+
+	require.Contains(t, eu.fails(2, "adopt"), "--node is missing")
+	require.Contains(t, eu.fails(2, "adopt", "--node", "us", "--copied-at", "noon"), "want a time")
+	require.Contains(t, eu.fails(3, "adopt", "--node", "mars"), "no such node")
+	require.Contains(t, eu.fails(1, "adopt", "--node", "eu", "--yes"), "not a copy")
+	eu.settled(5, "adopt", "--node", "us")
+	require.JSONEq(t, `{"original": "eu", "jobs": 1, "schedules": 0, "kept": 0, "dry_run": true}`, eu.ok("adopt", "--node", "us", "--dry-run", "--json"))
+	require.Equal(t, 1, us.count("true"))
+	require.Equal(t, "deleted the copies of 1 job and 0 schedules of node eu (newer and kept: 0)\n", eu.ok("adopt", "--node", "us", "--yes"))
+	require.Zero(t, us.count("true"))
+	require.Equal(t, 1, eu.count("true"))
+	eu.settled(0, "nodes")
+}
+
+func TestAFrozenNodeDoesNotHoldUpACommandForItsWholeTimeout(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	eu, us := newDesk(t), newDesk(t)
+	frozen, proxy := harness.NewRig(t).Behind()
+	proxy.BlackHole(true)
+	eu.setNodes(eu.as("eu"), "asia="+pgtest.URL(t, frozen.Pool)+"&connect_timeout=100", us.as("us"))
+	began := time.Now()
+	r := eu.run("pause", "mail")
+	require.Less(t, time.Since(began), 28*time.Second)
+	require.Contains(t, r.err, "node asia: ")
+	require.True(t, us.isPaused("mail"))
 }
