@@ -47,19 +47,23 @@ func TestTheExportedAPIIsTheRecordedOne(t *testing.T) {
 // A program can combine an older prom or otel with a newer root module. So the internal names that they use must stay like exported ones.
 func TestTheInternalNamesThatNestedModulesUseAreRecordedAndUnchanged(t *testing.T) {
 	t.Parallel()
-	recorded, err := os.ReadFile("api/internal_health.txt")
-	require.NoError(t, err)
-	require.Subset(t, harness.APILines(exportedAPI(t, "internal/health")), harness.APILines(string(recorded)))
+	records := map[string]string{}
+	for _, name := range []string{"health", "bridge"} {
+		recorded, err := os.ReadFile("api/internal_" + name + ".txt")
+		require.NoError(t, err)
+		require.Subset(t, harness.APILines(exportedAPI(t, "internal/"+name)), harness.APILines(string(recorded)))
+		records[name] = string(recorded)
+	}
 
 	for _, f := range slices.Concat(parsePackage(t, token.NewFileSet(), "prom"), parsePackage(t, token.NewFileSet(), "otel")) {
 		for _, spec := range f.Imports {
 			if _, name, ok := strings.Cut(spec.Path.Value, "rebasejobs/rebase/internal/"); ok {
-				require.Equal(t, `health"`, name, "the names of this package are not recorded")
+				require.Contains(t, records, strings.TrimSuffix(name, `"`), "the names of this package are not recorded")
 			}
 		}
 		for n := range ast.Preorder(f) {
-			if s, ok := n.(*ast.SelectorExpr); ok && types.ExprString(s.X) == "health" {
-				require.Regexp(t, `(?m)^(func |type |\t)`+s.Sel.Name+`\b`, string(recorded), "add the name to api/internal_health.txt")
+			if s, ok := n.(*ast.SelectorExpr); ok && records[types.ExprString(s.X)] != "" {
+				require.Regexp(t, `(?m)^(func |type |\t)`+s.Sel.Name+`\b`, records[types.ExprString(s.X)], "add the name to api/internal_%s.txt", s.X)
 			}
 		}
 	}

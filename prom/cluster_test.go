@@ -4,6 +4,7 @@
 package prom_test
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
@@ -63,7 +65,7 @@ func scrapeUntil(t *testing.T, g prometheus.Gatherer, want map[string]float64) (
 				for _, l := range m.GetLabel() {
 					fmt.Fprintf(&key, " %s=%s", l.GetName(), l.GetValue())
 				}
-				got[key.String()] = m.GetGauge().GetValue()
+				got[key.String()] = m.GetGauge().GetValue() + m.GetCounter().GetValue()
 			}
 		}
 		both := maps.Clone(got)
@@ -131,4 +133,26 @@ func TestNodesAreReadAtTheSameTime(t *testing.T) {
 		proxy.Close()
 	}
 	require.NoError(t, await(t, scraped))
+}
+
+func TestCountersAndHistogramsHaveTheLabelOfTheirNode(t *testing.T) {
+	t.Parallel()
+	metrics := prom.New(&prom.Options{NodeLabel: true})
+	nodes := []*cluster.Node{nodeWith(t, "eu", 1), nodeWith(t, "us", 2)}
+	for _, n := range nodes {
+		n.Queue = rebase.New(n.Pool, &rebase.Options{OnEvent: metrics.OnEvent, Logger: quiet()})
+	}
+	cluster.New(nodes, nil)
+	for _, n := range nodes {
+		w := rebase.NewWorker(n.Queue, &rebase.WorkerOptions{Middleware: []rebase.Middleware{metrics.Middleware}})
+		w.Register("mail", func(context.Context, *rebase.Job) error { return nil }, nil)
+		_, err := w.RunOnce(t.Context())
+		require.NoError(t, err)
+	}
+	families, _ := scrapeUntil(t, registered(metrics), map[string]float64{
+		"rebase_jobs_succeeded_total node=eu task=mail": 1, "rebase_jobs_succeeded_total node=us task=mail": 2,
+	})
+	for _, f := range families {
+		require.Len(t, f.GetMetric(), 2, f.GetName())
+	}
 }

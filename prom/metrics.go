@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
 // Options are the options of New. A nil pointer and zero fields select the defaults.
@@ -25,6 +26,8 @@ type Options struct {
 	// Buckets are the upper bounds of the buckets of both histograms, in seconds and in increasing
 	// order. If nil, there are 15 buckets from 1 ms to 1 h.
 	Buckets []float64
+	// NodeLabel adds the label node to all counters and histograms, for the queues of a cluster.
+	NodeLabel bool
 }
 
 // defaultBuckets range from the duration of an empty handler to more than 900 s, which is the default timeout of an
@@ -38,7 +41,8 @@ type Metrics struct {
 	limited  *prometheus.CounterVec // no event distinguishes RateLimited from Snooze, so Middleware counts it
 	duration *prometheus.HistogramVec
 	wait     *prometheus.HistogramVec
-	seen     sync.Map // names of the tasks whose counters exist
+	byNode   bool
+	seen     sync.Map // the tasks and nodes whose counters exist
 }
 
 // counted contains the counter for each kind of event.
@@ -69,19 +73,20 @@ func New(opts *Options) *Metrics {
 		buckets = defaultBuckets
 	}
 	checkBuckets(buckets)
-	m := &Metrics{counters: map[rebase.EventKind]*prometheus.CounterVec{}}
+	m := &Metrics{counters: map[rebase.EventKind]*prometheus.CounterVec{}, byNode: opts.NodeLabel}
+	labels := m.labels("task", "node")
 	for _, c := range counted {
-		m.counters[c.kind] = prometheus.NewCounterVec(prometheus.CounterOpts{Name: c.name, Help: c.help}, taskLabel)
+		m.counters[c.kind] = prometheus.NewCounterVec(prometheus.CounterOpts{Name: c.name, Help: c.help}, labels)
 	}
 	m.limited = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "rebase_jobs_rate_limited_total", Help: "Attempts whose handler returned RateLimited. They are also counted as snoozed.",
-	}, taskLabel)
+	}, labels)
 	m.duration = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "rebase_handler_duration_seconds", Help: "Duration of handlers, including those that failed.", Buckets: buckets,
-	}, taskLabel)
+	}, labels)
 	m.wait = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "rebase_jobs_wait_seconds", Help: "Time between the moment when a job was due and its claim, by the database's clock.", Buckets: buckets,
-	}, taskLabel)
+	}, labels)
 	return m
 }
 
@@ -99,22 +104,33 @@ func checkBuckets(buckets []float64) {
 
 // OnEvent counts an event. Set rebase.Options.OnEvent to this method, or call it from your own function.
 func (m *Metrics) OnEvent(ev rebase.Event) {
-	m.begin(ev.Task)
+	labels := m.begin(ev.Task, ev.Node)
 	if c := m.counters[ev.Kind]; c != nil {
-		c.WithLabelValues(ev.Task).Inc()
+		c.WithLabelValues(labels...).Inc()
 	}
 }
 
-// begin creates the counters of a task.
-func (m *Metrics) begin(task string) {
-	if _, known := m.seen.Load(task); known {
-		return
+// labels returns the names or the values of the labels.
+func (m *Metrics) labels(task, node string) []string {
+	if m.byNode {
+		return []string{task, node}
+	}
+	return []string{task}
+}
+
+// begin creates the counters of a task on a node, and returns the values of their labels.
+func (m *Metrics) begin(task, node string) []string {
+	labels := m.labels(task, node)
+	key := [2]string{task, node}
+	if _, known := m.seen.Load(key); known {
+		return labels
 	}
 	for _, c := range m.counters {
-		c.WithLabelValues(task)
+		c.WithLabelValues(labels...)
 	}
-	m.limited.WithLabelValues(task)
-	m.seen.Store(task, nil)
+	m.limited.WithLabelValues(labels...)
+	m.seen.Store(key, nil)
+	return labels
 }
 
 // Middleware measures the duration of handlers. Add it as the first element of rebase.WorkerOptions.Middleware, so that the
@@ -124,16 +140,16 @@ func (m *Metrics) begin(task string) {
 // another second. And it counts the handlers that return RateLimited.
 func (m *Metrics) Middleware(next rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
-		m.begin(job.Task)
+		labels := m.begin(job.Task, bridge.NodeOf(job))
 		// UpdatedAt is the time of the claim. Both times are by the database's clock, because this host's clock may be
 		// wrong.
-		m.wait.WithLabelValues(job.Task).Observe(max(job.UpdatedAt.Sub(job.RunAt), 0).Seconds())
+		m.wait.WithLabelValues(labels...).Observe(max(job.UpdatedAt.Sub(job.RunAt), 0).Seconds())
 		began := time.Now()
 		// Deferred, so that handlers that panic are also measured.
-		defer func() { m.duration.WithLabelValues(job.Task).Observe(time.Since(began).Seconds()) }()
+		defer func() { m.duration.WithLabelValues(labels...).Observe(time.Since(began).Seconds()) }()
 		err := next(ctx, job)
 		if is(err, rateLimited) && !is(err, permanent) {
-			m.limited.WithLabelValues(job.Task).Inc()
+			m.limited.WithLabelValues(labels...).Inc()
 		}
 		return err
 	}
