@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/rebasejobs/rebase"
 )
@@ -27,6 +28,8 @@ func operators() feature {
 				w.step(fmt.Sprint("Retry ", j), func() error { return unlessKeyTaken(w.operator.Retry(w.ctx, j.ID)) })
 			})
 		}},
+		{2, func(w *world) { w.withJob((*job).repairable, func(j *job) { mark(w, j) }) }},
+		{2, func(w *world) { w.withJob((*job).repairable, func(j *job) { edit(w, j) }) }},
 		{1, func(w *world) {
 			w.step("Redrive", func() error { return unlessKeyTaken(errorOf(w.operator.Redrive(w.ctx, rebase.Filter{}, 0))) })
 		}},
@@ -37,6 +40,29 @@ func operators() feature {
 			bulk(w, "DeleteAll", func(f rebase.Filter) (int, error) { return w.operator.DeleteAll(w.ctx, f) })
 		}},
 	}}
+}
+
+func (j *job) repairable() bool { return j.pending() || j.Status == rebase.StatusFailed }
+
+// mark requires that the job succeeds without a run. The other rules require that the jobs which wait for it start.
+func mark(w *world, j *job) {
+	before := w.view
+	w.discard(fmt.Sprint("MarkSucceeded ", j), func() error { return w.operator.MarkSucceeded(w.ctx, j.ID, "") })
+	started := slices.ContainsFunc(w.view.startedSince(before), func(r run) bool { return r.ID == j.ID })
+	if started || w.view.job(j.ID).Status != rebase.StatusSucceeded {
+		w.fail(w.view, "%v was not marked as succeeded", j)
+	}
+}
+
+// edit requires that the job gets the payload, and that a dead letter stays one. The other rules require that it still waits.
+func edit(w *world, j *job) {
+	version := w.version()
+	w.step(fmt.Sprint("Edit ", j), func() error { return w.operator.Edit(w.ctx, j.ID, rebase.Edit{Payload: version}) })
+	is := w.view.job(j.ID)
+	retried := !j.unfinished() && is.unfinished()
+	if is.Version != version || retried {
+		w.fail(w.view, "after the edit, %v is %s and has the payload %d, and not %d", j, is.Status, is.Version, version)
+	}
 }
 
 // discard is a step that may end jobs before they have run.

@@ -1,6 +1,7 @@
 package progress
 
-// Sequence and After. The story copies both options into Meta, so the model reads only rebase.jobs.
+// Sequence, After and AnyOutcome. The story copies these options into Meta, so the model reads rebase.jobs. It reads rebase.conditions only to
+// learn whether a dead letter has left its sequence, and checks that it was allowed to.
 //
 // A pass is invisible to the model. Two outcomes depend on whether one has run: a job that is retried after its end may still have
 // its turn, and a success that was undone by Retry or Delete may still count. The model then allows both.
@@ -19,9 +20,10 @@ import (
 
 // A condition is what a job was enqueued with.
 type condition struct {
-	Sequence  string
-	After     []int64
-	Published bool
+	Sequence   string
+	After      []int64
+	Published  bool
+	AnyOutcome bool
 }
 
 type edge struct{ job, awaited int64 }
@@ -29,7 +31,7 @@ type edge struct{ job, awaited int64 }
 type orderModel struct {
 	conditions map[int64]condition // as first seen, because Replace changes Meta
 	turn       map[string]int64    // the last job that had the turn
-	succeeded  map[edge]bool       // at some time since the enqueue
+	succeeded  map[edge]bool       // at some time since the enqueue; with AnyOutcome, any end counts
 }
 
 // The event of a dead letter can inherit its Meta.
@@ -37,6 +39,8 @@ const conditionsSQL = `
 select id, task, (meta ->> 'condition')::jsonb
 from rebase.jobs
 where meta ? 'condition' and coalesce(idempotency_key, '') not like 'failed:%'`
+
+const leftSQL = `select j.id from rebase.jobs j join rebase.conditions c using (id) where j.dead and c.sequence is not null and c.place is null`
 
 func order() feature {
 	m := &orderModel{conditions: map[int64]condition{}, turn: map[string]int64{}, succeeded: map[edge]bool{}}
@@ -91,12 +95,13 @@ func (m *orderModel) draw(w *world, o *rebase.EnqueueOptions, published bool) {
 	if o.IdempotencyKey = pick(w, "", "", "", "k"); o.IdempotencyKey != "" && (o.After != nil || published) {
 		o.IdempotencyKey = "ordered"
 	}
+	o.AnyOutcome = w.chance(30)
 	m.note(w, o, published)
 }
 
 // note copies the conditions into Meta.
 func (*orderModel) note(w *world, o *rebase.EnqueueOptions, published bool) {
-	text, err := json.Marshal(condition{o.Sequence, o.After, published})
+	text, err := json.Marshal(condition{o.Sequence, o.After, published, o.AnyOutcome})
 	require.NoError(w.t, err)
 	o.Meta = map[string]string{"condition": string(text)}
 }
@@ -113,6 +118,8 @@ func (m *orderModel) matters(j *job) bool {
 
 func operateOn(w *world, j *job) {
 	switch {
+	case j.repairable() && w.chance(30):
+		pick(w, mark, mark, edit)(w, j)
 	case !j.claimed() && w.chance(50):
 		w.discard(fmt.Sprint("Delete ", j), func() error { return w.operator.Delete(w.ctx, j.ID) })
 	case j.unfinished():
@@ -127,6 +134,7 @@ func (m *orderModel) relay(w *world) {
 	items, sequence := w.items(3), fmt.Sprint("relay ", w.at)
 	for _, item := range items {
 		item.Options.Sequence = sequence
+		item.Options.AnyOutcome = w.chance(30)
 		m.note(w, item.Options, false)
 	}
 	w.step("all running jobs succeed", func() error {
@@ -167,7 +175,12 @@ func (m *orderModel) cancelSequence(w *world) {
 	})
 }
 
-func (m *orderModel) observe(_ *view, b *pgx.Batch) {
+func (m *orderModel) observe(v *view, b *pgx.Batch) {
+	collect(b, leftSQL, func(rows []*struct{ ID int64 }) {
+		for _, r := range rows {
+			v.job(r.ID).left = true
+		}
+	})
 	type row struct {
 		ID        int64
 		Task      string
@@ -186,17 +199,23 @@ func (m *orderModel) observe(_ *view, b *pgx.Batch) {
 // blocks reports whether later jobs must wait for the job.
 func (j *job) blocks() bool { return j.unfinished() || j.Status == rebase.StatusFailed }
 
-func (j *job) hasTurn() bool { return j.blocks() && !j.parked() }
+func (j *job) hasPlace() bool { return j.blocks() && !j.left }
+
+func (j *job) hasTurn() bool { return j.hasPlace() && !j.parked() }
 
 // members returns the jobs that have a place in the sequence, by their ids.
 func (m *orderModel) members(v *view, sequence string) []*job {
-	return v.where(func(j *job) bool { return sequence != "" && m.conditions[j.ID].Sequence == sequence && j.blocks() })
+	return v.where(func(j *job) bool { return sequence != "" && m.conditions[j.ID].Sequence == sequence && j.hasPlace() })
 }
 
-// heads returns the jobs that can be the first of the sequence.
+// heads returns the jobs that can be the first of the sequence. If a job with AnyOutcome follows a dead letter, it returns both.
 func (m *orderModel) heads(v *view, sequence string) []*job {
 	members := m.members(v, sequence)
 	if i := slices.IndexFunc(members, (*job).hasTurn); i >= 0 {
+		others := slices.Delete(slices.Clone(members), i, i+1)
+		if !members[i].unfinished() && len(others) > 0 && others[0].parked() && m.conditions[others[0].ID].AnyOutcome {
+			return []*job{members[i], others[0]}
+		}
 		return members[i : i+1]
 	}
 	if i := slices.IndexFunc(members, func(j *job) bool { return j.ID == m.turn[sequence] }); i > 0 {
@@ -214,26 +233,40 @@ func (m *orderModel) behind(v *view, j *job) bool {
 // unmet reports whether a job of After has certainly not succeeded.
 func (m *orderModel) unmet(v *view, j *job) bool {
 	return slices.ContainsFunc(m.conditions[j.ID].After, func(id int64) bool {
-		return v.job(id).Status != rebase.StatusSucceeded && !m.succeeded[edge{j.ID, id}]
+		return !m.fulfils(v.job(id), j) && !m.succeeded[edge{j.ID, id}]
 	})
+}
+
+// fulfils reports whether a job of After has the outcome for which j waits.
+func (m *orderModel) fulfils(awaited, j *job) bool {
+	if m.conditions[j.ID].AnyOutcome {
+		return !awaited.unfinished()
+	}
+	return awaited.Status == rebase.StatusSucceeded
 }
 
 func (j *job) discarded() bool { return j.Status == "" || j.Status == rebase.StatusCancelled }
 
 // doomed reports whether a job of After is cancelled or deleted.
 func (m *orderModel) doomed(v *view, j *job) bool {
-	return slices.ContainsFunc(m.conditions[j.ID].After, func(id int64) bool { return v.job(id).discarded() })
+	return slices.ContainsFunc(m.conditions[j.ID].After, func(id int64) bool { return m.dooms(v.job(id), j) })
+}
+
+func (m *orderModel) dooms(awaited, j *job) bool {
+	return awaited.discarded() && !m.fulfils(awaited, j)
 }
 
 // holds returns no reason for a job that must be cancelled, so the story waits for that.
 func (m *orderModel) holds(_ *world, v *view, j *job) []rebase.Reason {
 	c := m.conditions[j.ID]
-	if !j.parked() || slices.ContainsFunc(c.After, func(id int64) bool { return v.job(id).discarded() && !m.succeeded[edge{j.ID, id}] }) {
+	if !j.parked() || slices.ContainsFunc(c.After, func(id int64) bool { return m.dooms(v.job(id), j) && !m.succeeded[edge{j.ID, id}] }) {
 		return nil
 	}
+	heads := m.heads(v, c.Sequence)
+	uncertain := len(heads) > 1 && heads[0].unfinished()
 	return slices.Concat(
-		when(m.behind(v, j) || len(m.heads(v, c.Sequence)) > 1, rebase.ReasonSequence),
-		when(slices.ContainsFunc(c.After, func(id int64) bool { return v.job(id).blocks() }), rebase.ReasonAfter),
+		when(m.behind(v, j) || uncertain, rebase.ReasonSequence),
+		when(slices.ContainsFunc(c.After, func(id int64) bool { return v.job(id).blocks() && !m.fulfils(v.job(id), j) }), rebase.ReasonAfter),
 	)
 }
 
@@ -247,8 +280,11 @@ func (m *orderModel) check(w *world, before, after *view) {
 		if c.After != nil && was.parked() && j.discarded() && !started && !w.discarding && !m.doomed(before, j) && !m.doomed(after, j) {
 			w.fail(after, "%v was cancelled without a cause", j)
 		}
+		if j.left && !was.left && !m.followed(before, after, j) {
+			w.fail(after, "the dead letter %v has left its sequence, although no job with AnyOutcome follows it", j)
+		}
 		for _, id := range c.After {
-			if after.job(id).Status == rebase.StatusSucceeded {
+			if m.fulfils(after.job(id), j) {
 				m.succeeded[edge{j.ID, id}] = true
 			}
 		}
@@ -261,6 +297,14 @@ func (m *orderModel) check(w *world, before, after *view) {
 	}
 }
 
+// followed reports whether a job with AnyOutcome was in the job's sequence during the step.
+func (m *orderModel) followed(before, after *view, j *job) bool {
+	return slices.ContainsFunc(slices.Concat(before.jobs, after.jobs), func(o *job) bool {
+		c := m.conditions[o.ID]
+		return o.ID != j.ID && o.unfinished() && c.AnyOutcome && c.Sequence == m.conditions[j.ID].Sequence
+	})
+}
+
 // checkRelease requires that a job which has become due in this step has overtaken no job.
 func (m *orderModel) checkRelease(w *world, before, after *view, j *job) {
 	if m.unmet(after, j) {
@@ -268,7 +312,7 @@ func (m *orderModel) checkRelease(w *world, before, after *view, j *job) {
 	}
 	sequence := m.conditions[j.ID].Sequence
 	for _, other := range m.members(after, sequence) {
-		if was := before.job(other.ID); other.ID < j.ID && m.turn[sequence] != j.ID && (was.blocks() || was.Status == "") {
+		if was := before.job(other.ID); other.ID < j.ID && m.turn[sequence] != j.ID && (was.hasPlace() || was.Status == "") {
 			w.fail(after, "%v has overtaken %v", j, other)
 		}
 	}

@@ -58,6 +58,7 @@ func steps() feature {
 			}},
 			{3, func(w *world) { m.send(w, func(j *job) bool { return j.waits == rebase.ReasonSignal }) }},
 			{1, func(w *world) { m.send(w, (*job).blocks) }},
+			{2, m.forget},
 			{3, func(w *world) {
 				e := pick(w, w.endings()...)
 				w.withJob(func(j *job) bool { return j.started && w.view.job(j.Parent).waits != "" }, func(j *job) { w.end(j, e) })
@@ -173,6 +174,22 @@ func (m *stepModel) send(w *world, match func(*job) bool) {
 		w.step(fmt.Sprint("SendTx to ", j), func() error {
 			return inTx(w.ctx, q, func(tx pgx.Tx) error { return approved.SendTx(w.ctx, q, tx, j.ID, v) })
 		})
+	})
+}
+
+// forget lets the first step of a job run again. The other rules require that its wait and its other steps stay.
+func (m *stepModel) forget(w *world) {
+	stored := func(j *job) (ok bool) {
+		m.with(j.ID, func(l *journal) { ok = l.calls["first"] > 0 })
+		return ok && j.repairable()
+	}
+	w.withJob(stored, func(j *job) {
+		m.with(j.ID, func(l *journal) { l.calls["first"] = 0 })
+		w.step(fmt.Sprint("forget a step of ", j), func() error { return w.operator.Edit(w.ctx, j.ID, rebase.Edit{ForgetSteps: []string{"first"}}) })
+		x, err := w.operator.Explain(w.ctx, j.ID)
+		if err != nil || slices.ContainsFunc(x.Steps, func(s rebase.StepInfo) bool { return s.Name == "first" }) {
+			w.fail(w.view, "%v has not forgotten its step (error: %v)", j, err)
+		}
 	})
 }
 

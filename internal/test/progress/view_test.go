@@ -36,6 +36,7 @@ type job struct {
 	started  bool          // its handler waits at the gate
 	replaced bool          // a replacement is not yet in the row; the fields above include it
 	waits    rebase.Reason // not empty in a Sleep, Await or AwaitChildren that outlasts the story
+	left     bool          // a dead letter that has left its sequence
 	holds    []rebase.Reason
 }
 
@@ -49,7 +50,8 @@ func (j *job) parked() bool { return j.pending() && j.RunAt.Year() > 9000 }
 
 const jobsSQL = `
 select j.id, j.task, j.lane, j.status::text, j.run_at, j.attempts, j.fence, coalesce(j.locked_by, ''), coalesce(j.idempotency_key, ''),
-  coalesce(d.parent, 0), j.payload::int, coalesce(j.history -> -1 ->> 'outcome' = 'snoozed', false)
+  coalesce(d.parent, 0), j.payload::int,
+  coalesce(jsonb_path_query_array(j.history, '$[*].outcome ? (@ != "edited")') ->> -1 = 'snoozed', false)
 from rebase.jobs j
 left join rebase.details d on d.id = j.id
 order by j.id`

@@ -35,7 +35,7 @@ import (
 // Rules are the names of the rules.
 var Rules = []string{
 	"families", "latest", "replaced", "exclusive", "unique", "topics", "turn", "order", "after", "cascades", "rates", "lane_rates", "slot_limits",
-	"step_once", "step_kept", "step_value", "joins", "signals", "roles", "leftovers",
+	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "roles", "leftovers",
 }
 
 //go:embed *.sql
@@ -97,7 +97,7 @@ func (l *Load) prepare(ctx context.Context, plant string) error {
 	for _, m := range grants.FindAllStringSubmatch(string(page), -1) {
 		script = append(script, "create role "+m[1]+" login", m[2])
 	}
-	for _, name := range []string{"evidence.sql", "order.sql", "limits.sql", "steps.sql", "summary.sql"} {
+	for _, name := range []string{"evidence.sql", "order.sql", "limits.sql", "steps.sql", "repair.sql", "summary.sql"} {
 		sql, err := scripts.ReadFile(name)
 		if err != nil {
 			return err

@@ -25,9 +25,11 @@ import (
 )
 
 type payload struct {
-	N, Parent int64
-	Sequence  string  `json:",omitempty"`
-	After     []int64 `json:",omitempty"`
+	N, Parent  int64
+	Sequence   string  `json:",omitempty"`
+	After      []int64 `json:",omitempty"`
+	AnyOutcome bool    `json:",omitempty"`
+	Edits      int     `json:",omitempty"`
 }
 
 var errPlanned = errors.New("as planned")
@@ -156,7 +158,8 @@ func (l *Load) insert(ctx context.Context, tx pgx.Tx, r *rand.Rand, what string)
 		return err
 	case "Publish":
 		p.Sequence = pick(r, "", sequence(r, p.N))
-		if _, err = topic.PublishTx(ctx, q, tx, p, &rebase.EnqueueOptions{Sequence: p.Sequence}); err == nil {
+		p.AnyOutcome = r.IntN(4) == 0
+		if _, err = topic.PublishTx(ctx, q, tx, p, &rebase.EnqueueOptions{Sequence: p.Sequence, AnyOutcome: p.AnyOutcome}); err == nil {
 			_, err = tx.Exec(ctx, "insert into mixed.events values ($1)", p.N)
 		}
 		return err

@@ -66,7 +66,7 @@ func (l *Load) produceOrdered(ctx context.Context, r *rand.Rand) (string, error)
 func (l *Load) insertOrdered(ctx context.Context, tx pgx.Tx, r *rand.Rand, task string, n int) error {
 	items, lane := make([]rebase.Item, n), pick(r, "a", "b", "c")
 	for i := range items {
-		p := payload{N: l.n.Add(1)}
+		p := payload{N: l.n.Add(1), AnyOutcome: r.IntN(3) == 0}
 		if task == "ordered" && r.IntN(4) > 0 || r.IntN(6) == 0 {
 			p.Sequence = sequence(r, p.N)
 		}
@@ -77,7 +77,7 @@ func (l *Load) insertOrdered(ctx context.Context, tx pgx.Tx, r *rand.Rand, task 
 			}
 			p.After = append(p.After, id)
 		}
-		o := &rebase.EnqueueOptions{Sequence: p.Sequence, After: p.After, Lane: lane, MaxAttempts: 20}
+		o := &rebase.EnqueueOptions{Sequence: p.Sequence, After: p.After, AnyOutcome: p.AnyOutcome, Lane: lane, MaxAttempts: 20}
 		if task == "ordered" && r.IntN(5) == 0 {
 			o.IdempotencyKey, o.Delay = fmt.Sprint(p.N/40), 300*time.Millisecond
 		}
@@ -90,10 +90,14 @@ func (l *Load) insertOrdered(ctx context.Context, tx pgx.Tx, r *rand.Rand, task 
 // operateOrdered acts on a job that waits, or that others may wait for.
 func (l *Load) operateOrdered(ctx context.Context, r *rand.Rand) (what string, err error) {
 	q := rebase.New(l.operator, nil)
-	what = pick(r, "Cancel one", "Cancel one", "Delete one", "Retry one", "Retry one", "RunNow one", "RunNow ordered", "Redrive blockers", "lock one", "Explain")
+	what = pick(r, "Cancel one", "Cancel one", "Delete one", "Retry one", "Retry one", "RunNow one", "RunNow ordered", "Redrive blockers", "lock one", "Explain",
+		"MarkSucceeded", "MarkSucceeded", "MarkSucceeded", "Edit", "Edit", "Edit")
 	if r.IntN(50) == 0 {
 		_, err = q.CancelAll(ctx, rebase.Filter{Sequence: sequence(r, l.n.Load())}, "by an operator")
 		return "CancelAll sequence", err
+	}
+	if what == "MarkSucceeded" || what == "Edit" {
+		return what, l.repair(ctx, r, what)
 	}
 	// A failover between the query and the call can give the id to a job of another task, so the calls that discard jobs name both.
 	f := rebase.Filter{Task: pick(r, "ordered", "ordered", "ordered", "flow", "metered", "mail"), IDs: []int64{0}}

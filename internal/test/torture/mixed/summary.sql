@@ -1,5 +1,6 @@
 create view mixed.checked as
-table mixed.checked_keys union all table mixed.checked_order union all table mixed.checked_limits union all table mixed.checked_steps;
+table mixed.checked_keys union all table mixed.checked_order union all table mixed.checked_limits union all table mixed.checked_steps
+union all table mixed.checked_repairs;
 
 create view mixed.leftovers (rule, job, wrong, text) as
 select 'leftovers', id, finished_at is null, format('%s is %s, due at %s, with key %L: %s; dead letters: %s', task, status, run_at, idempotency_key, payload,
@@ -26,6 +27,12 @@ union all
 select 'Sequence', count(*) from ran join mixed.members using (id) where sequence is not null
 union all
 select 'After', count(*) from ran join mixed.members using (id) where after <> '{}'
+union all
+select 'AnyOutcome', count(*) from ran join mixed.members using (id) where any_outcome
+union all
+select 'MarkSucceeded', count(*) from mixed.repairs where what = 'marked'
+union all
+select 'Edit', count(*) from mixed.repairs where what = 'edited'
 union all
 select 'Limits.Rate of a lane', count(distinct id) from mixed.claims where lane = 'c'
 union all

@@ -1,0 +1,41 @@
+//go:build unix
+
+// MarkSucceeded and Edit. repair.sql has their rule, and the rules of order.sql judge their effect on other jobs.
+
+package mixed
+
+import (
+	"context"
+	"math/rand/v2"
+
+	"github.com/rebasejobs/rebase"
+)
+
+// repairableSQL returns a dead letter of the task $1 if $2 is true, or else one of its newest unfinished jobs, which may be running.
+const repairableSQL = `
+select id, payload
+from (select * from rebase.jobs where task = $1::text and (dead or finished_at is null) order by dead and $2::boolean desc, id desc limit 10) j
+order by dead and $2::boolean desc, random()
+limit 1`
+
+func (l *Load) repair(ctx context.Context, r *rand.Rand, what string) error {
+	q := rebase.New(l.operator, nil)
+	task := pick(r, "ordered", "ordered", "metered", "mail")
+	if what == "Edit" { // the rules of steps need each flow to end by itself
+		task = pick(r, task, "flow")
+	}
+	var id int64
+	var p payload
+	if err := l.operator.QueryRow(ctx, repairableSQL, task, r.IntN(2) == 0).Scan(&id, &p); err != nil {
+		return err
+	}
+	if what == "MarkSucceeded" {
+		return q.MarkSucceeded(ctx, id, "by an operator")
+	}
+	p.Edits++
+	edit := rebase.Edit{Payload: p}
+	if task == "flow" && r.IntN(2) == 0 {
+		edit.ForgetSteps = []string{"rest"} // the other steps must stay
+	}
+	return q.Edit(ctx, id, edit)
+}
