@@ -56,14 +56,20 @@ const (
 	placedSQL   = ` and c.place is not null`
 )
 
+// deadOfSequenceSQL relies on jobs_dead. A dead letter has no place once a job with AnyOutcome has passed it.
+const deadOfSequenceSQL = `select j.id from rebase.jobs j where j.dead and (select c.sequence from rebase.conditions c where c.id = j.id) = $1::text`
+
 // members returns the ids of the members in ascending order.
 func (f *Filter) members(ctx context.Context, pool pg.Pool) ([]int64, error) {
 	if f.Sequence == "" {
 		return f.named(ctx, pool)
 	}
 	sql := sequenceSQL
-	if f.Unfinished || slices.Contains([]string{"pending", "running", "failed"}, f.Status) {
+	switch {
+	case f.Unfinished, f.Status == "pending", f.Status == "running":
 		sql += placedSQL
+	case f.Status == "failed":
+		sql = deadOfSequenceSQL
 	}
 	ids, err := readIDs(ctx, pool, sql, f.Sequence)
 	slices.Sort(ids)
