@@ -86,9 +86,9 @@ type Edit struct {
 	// json.RawMessage, the job keeps its payload.
 	Payload any
 
-	// ForgetSteps are the names of steps whose stored outcomes are deleted, so that they run again. The name of a Sleep
-	// or of a signal deletes all waits with that name. The signals that these waits have received are lost. If the
-	// job is in such a wait, it becomes due and begins the wait again.
+	// ForgetSteps are the names of steps whose stored outcomes are deleted, so that they run again. A Try gets
+	// all its tries again. The name of a Sleep or of a signal deletes all waits with that name. The signals that
+	// these waits have received are lost. If the job is in such a wait, it becomes due and begins the wait again.
 	ForgetSteps []string
 }
 
@@ -161,7 +161,8 @@ left join w on true`
 // Sequence, its attempts, its checkpoint and the steps that the edit does not name. A dead letter stays one: call Retry
 // next. The History gets an entry with the Outcome "edited", which does not contain the old payload.
 //
-// Edit follows the enqueues with Replace that were committed before the call. A later one replaces the payload again.
+// Edit follows the enqueues with Replace that were committed before the call. A later one replaces the payload again,
+// and its MaxWait counts from the edit.
 //
 // Edit returns a *PayloadError, and changes nothing, if the payload cannot be stored or the job has no step with one of
 // the names. It returns a *StateError if the job is running, has succeeded or is cancelled, ErrNotFound if it does not

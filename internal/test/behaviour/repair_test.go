@@ -6,15 +6,18 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func operatorOf(r *harness.Rig) *rebase.Queue {
@@ -170,6 +173,33 @@ func TestAnEditedDeadLetterKeepsItsTurnAndItsOtherSteps(t *testing.T) {
 	require.Equal(t, rebase.StatusSucceeded, r.Job(next).Status)
 }
 
+// A retry keeps the failure of a Try if a later step has run.
+func TestAForgottenTryGetsItsTriesAgain(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("a", nil)
+	handle := func(ctx context.Context, job *rebase.Job) error {
+		_, failure, err := rebase.Try(ctx, job, "charge", func(context.Context) (int, error) {
+			if job.Runs == 1 {
+				return 0, rebase.Permanent(harness.ErrBoom)
+			}
+			return 1, nil
+		}, nil)
+		if err != nil {
+			return err
+		}
+		if _, err := rebase.Step(ctx, job, "notify", func(context.Context) (int, error) { return 0, nil }); err != nil || failure == nil {
+			return err
+		}
+		return rebase.Permanent(failure)
+	}
+	r.Once("a", nil, handle)
+	require.NoError(t, operatorOf(r).Edit(t.Context(), id, rebase.Edit{ForgetSteps: []string{"charge"}}))
+	require.NoError(t, r.Q.Retry(t.Context(), id))
+	r.Once("a", nil, handle)
+	require.Equal(t, rebase.StatusSucceeded, r.Job(id).Status)
+}
+
 func TestAnEditChangesNoReasonToWait(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
@@ -248,11 +278,30 @@ func TestOnlyARoleThatMayChangeJobsCanRepairThem(t *testing.T) {
 	}
 }
 
-func TestARepairNeedsTheMigration(t *testing.T) {
+// The role gets its grants on the schema of a release, so they cover only the tables of that time.
+func TestAnOperatorOfAnOlderSchemaCanRepairAfterTheMigration(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
-	id := r.Enqueue("a", nil)
-	r.Exec(`drop function rebase.forget_steps`)
-	require.ErrorAs(t, r.Q.MarkSucceeded(t.Context(), id, ""), new(*rebase.SchemaError))
-	require.ErrorAs(t, r.Q.Edit(t.Context(), id, rebase.Edit{Payload: 1}), new(*rebase.SchemaError))
+	for _, version := range []int{5, 10, 20} {
+		t.Run(fmt.Sprint(version), func(t *testing.T) {
+			if version != 10 {
+				pgtest.InCheck(t)
+			}
+			t.Parallel()
+			ctx := t.Context()
+			r := harness.NewRigOn(t, pgtest.Empty(t))
+			r.MigrateTo(version)
+			pool := harness.PoolAs(t, r.Pool, "reader")
+			r.Exec(`grant update, delete on rebase.jobs to ` + pgx.Identifier{"reader_" + pool.Config().ConnConfig.Database}.Sanitize())
+			operator := rebase.New(pool, nil)
+			id := r.Enqueue("a", nil)
+			require.ErrorAs(t, operator.MarkSucceeded(ctx, id, ""), new(*rebase.SchemaError))
+			require.ErrorAs(t, operator.Edit(ctx, id, rebase.Edit{Payload: 1}), new(*rebase.SchemaError))
+
+			require.NoError(t, r.Q.Migrate(ctx))
+			r.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'step', 'x', '1')`, id)
+			require.NoError(t, operator.Edit(ctx, id, rebase.Edit{Payload: 1, ForgetSteps: []string{"x"}}))
+			require.NoError(t, operator.MarkSucceeded(ctx, id, ""))
+			require.Empty(t, r.Explain(id).Steps)
+		})
+	}
 }

@@ -125,11 +125,16 @@ func TestTheDocumentedOperatorWorksOnAllNodes(t *testing.T) {
 	eu.exec(fmt.Sprintf(`grant usage on schema rebase_cluster to %s; grant select on rebase_cluster.nodes to %[1]s`, home))
 	eu.enqueue("mail", nil)
 	id := us.enqueue("mail", nil)
-	for _, args := range [][]string{{"resume", "mail"}, {"cancel", fmt.Sprint(id), "--node", "us"}, {"stats"}, {"health"}, {"nodes"}} {
+	repaired := fmt.Sprint(us.enqueue("mail", nil))
+	for _, args := range [][]string{
+		{"edit", repaired, "7", "--node", "us"}, {"mark-succeeded", repaired, "--node", "us"},
+		{"resume", "mail"}, {"cancel", fmt.Sprint(id), "--node", "us"}, {"stats"}, {"health"}, {"nodes"},
+	} {
 		require.Empty(t, eu.settled(0, args...).err, args)
 	}
 	require.False(t, eu.isPaused("mail") || us.isPaused("mail"))
 	require.Equal(t, 1, us.count(`status = 'cancelled'`))
+	require.Equal(t, 1, us.count(`status = 'succeeded' and payload = '7'`))
 }
 
 func TestEachCommandWorksOnTheNamedNodeOnly(t *testing.T) {
