@@ -38,6 +38,9 @@ var calls = map[string]call{
 	"SendTx": func(ctx context.Context, q *rebase.Queue, tx pgx.Tx, _ *rebase.Job, other int64) error {
 		return rebase.Signal[int]("signal").SendTx(ctx, q, tx, other, 1)
 	},
+	"SendOrStartTx": func(ctx context.Context, q *rebase.Queue, tx pgx.Tx, _ *rebase.Job, _ int64) error {
+		return second(rebase.Signal[int]("signal").SendOrStartTx(ctx, q, tx, rebase.Item{Task: "new", Options: harness.Keyed("key")}, 1))
+	},
 	"CompleteTx": func(ctx context.Context, _ *rebase.Queue, tx pgx.Tx, job *rebase.Job, _ int64) error {
 		return job.CompleteTx(ctx, tx)
 	},

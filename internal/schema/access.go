@@ -71,9 +71,11 @@ const (
 	ForgetSteps       Function = "forget_steps"
 	Repair            Function = "repair"
 	FirstNudge        Function = "first_nudge" // and the other objects of schema/floors.sql
+	KeepSource        Function = "keep_source" // and the trigger that publishes cancellations
+	SignalKey         Function = "signal_key"
 )
 
-var functions = []Function{ApplyReplacements, ApplyKeys, ForgetSteps, Repair, FirstNudge}
+var functions = []Function{ApplyReplacements, ApplyKeys, ForgetSteps, Repair, FirstNudge, KeepSource, SignalKey}
 
 // An Access describes the objects that exist, and the privileges that the role has on them. In the zero value, none exists.
 type Access struct {
@@ -202,7 +204,16 @@ type KnownTables struct{ latest atomic.Pointer[Access] }
 
 // Has reports whether the table exists. It queries db unless an earlier call has found the table.
 func (k *KnownTables) Has(ctx context.Context, db pg.Querier, t Table) (bool, error) {
-	if a := k.latest.Load(); a != nil && a.Has(t) {
+	return k.exists(ctx, db, string(t))
+}
+
+// HasFunction is Has for a function.
+func (k *KnownTables) HasFunction(ctx context.Context, db pg.Querier, f Function) (bool, error) {
+	return k.exists(ctx, db, string(f))
+}
+
+func (k *KnownTables) exists(ctx context.Context, db pg.Querier, name string) (bool, error) {
+	if a := k.latest.Load(); a != nil && a.exists(name) {
 		return true, nil
 	}
 	a, err := AccessIn(ctx, db)
@@ -210,5 +221,5 @@ func (k *KnownTables) Has(ctx context.Context, db pg.Querier, t Table) (bool, er
 		return false, err
 	}
 	k.latest.Store(&a)
-	return a.Has(t), nil
+	return a.exists(name), nil
 }

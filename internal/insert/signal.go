@@ -1,0 +1,23 @@
+package insert
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+)
+
+// A signal to a key stores the columns of its job, so that a pass can insert that job again; see schema/signals.sql.
+
+// signalKeySQL takes the id of the key's job, the name, the value and the NotifyMode after the columns.
+var signalKeySQL = fmt.Sprintf(`
+select rebase.signal_key($%d::pg_catalog.int8, $%d::pg_catalog.text, $%d::pg_catalog.text::pg_catalog.jsonb, $%d::pg_catalog.int4, u.task, `,
+	len(keyedColumns)+1, len(keyedColumns)+2, len(keyedColumns)+3, len(keyedColumns)+4) + keyedValues + `)
+from ` + keyedColumns.row()
+
+// Signal sends a signal to the key of a job that InTx has just inserted, or has found to be a duplicate. It reports false if the key's job
+// has too many signals.
+func Signal(ctx context.Context, tx pg.Querier, j *Job, name, value string, notify int32) (fits bool, err error) {
+	err = tx.QueryRow(ctx, signalKeySQL, keyedColumns.values(j, j.ID, name, value, notify)...).Scan(&fits)
+	return fits, pg.AdviseCaller(err)
+}
