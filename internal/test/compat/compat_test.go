@@ -40,9 +40,9 @@ func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // commands lists the programs that are built with each library.
 var commands = map[string][]string{
-	firstRelease:  {"worker", "fill"},
-	secondRelease: {"worker", "fill", "features", "operate"},
-	thirdRelease:  {"worker", "fill", "features", "operate", "flows"},
+	firstRelease:  {"worker", "fill", "cancel"},
+	secondRelease: {"worker", "fill", "cancel", "features", "operate"},
+	thirdRelease:  {"worker", "fill", "cancel", "features", "operate", "flows"},
 	today:         {"worker", "flows"},
 }
 
