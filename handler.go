@@ -86,7 +86,7 @@ func (r *run) endLate() time.Duration {
 	late, next := r.dispatcher.Expire(time.Now())
 	for _, a := range late {
 		r.log.Warn("rebase: attempt timed out; its slot is free, and its handler's result will be discarded",
-			"job_id", a.ID, "task", a.Task, "attempt", a.Number, "worker", r.id, "timeout", a.Timeout())
+			"job_id", a.ID, "task", a.Task, "attempt", a.Attempts(), "worker", r.id, "timeout", a.Timeout())
 		r.dispatcher.TimedOut(a, r.judgeTimeout(a))
 	}
 	return next

@@ -34,6 +34,7 @@ type journal struct {
 	entries map[details.Key]details.Entry // of earlier runs; zero for the other steps and waits that count for maxSteps
 	bytes   int                           // of all values
 	calls   map[details.Key]int           // counts this run's steps, and its waits with an outcome; the N of each key is zero
+	outer   map[details.Key]details.Key   // the step around each step that is inside another
 	unkept  []string                      // the steps whose failures the handler has got, and which a Retry would delete
 	wraps   []func(context.Context, string, func(context.Context) error)
 
@@ -101,6 +102,9 @@ func (s *journal) admit(ctx context.Context, key *details.Key) (e details.Entry,
 	if !key.Wait {
 		s.calls[*key]++
 	}
+	if name, inside := ctx.Value(s).(string); inside {
+		s.outer[*key] = details.Key{Name: name}
+	}
 	switch {
 	case e.Done() || e.Failed():
 		return e, nil, nil
@@ -147,6 +151,7 @@ func (s *journal) loadLocked(ctx context.Context) error {
 	}
 	s.entries = entries
 	s.calls = map[details.Key]int{}
+	s.outer = map[details.Key]details.Key{}
 	s.db.Renews.Store(features.Tries && a.NeedsRenewal())
 	return nil
 }
@@ -183,8 +188,29 @@ func (s *journal) forget(key details.Key, certain bool) {
 		delete(s.entries, key)
 	}
 	if certain && !key.Wait {
-		delete(s.calls, key)
+		s.freeLocked(key)
 	}
+}
+
+// freeLocked lets the handler call a step again, and with it the stored steps inside it.
+func (s *journal) freeLocked(key details.Key) {
+	delete(s.calls, key)
+	for inner, outer := range s.outer {
+		if outer == key && s.entries[inner].Done() {
+			delete(s.outer, inner)
+			s.freeLocked(inner)
+		}
+	}
+}
+
+// stored records the value of a step. The journal keeps it only if the step around it can fail and be called again.
+func (s *journal) stored(key details.Key, value []byte) {
+	s.mu.Lock()
+	if _, inside := s.outer[key]; inside {
+		s.entries[key] = details.Entry{Value: value, Size: len(value)}
+	}
+	s.mu.Unlock()
+	s.progressed(len(value))
 }
 
 // take counts a step again after forget, because its failure is about to be stored.

@@ -149,7 +149,7 @@ func (s *journal) blame(err error, text string) (step string) {
 		}
 		return errors.Is(err, f.err) || strings.Contains(text, payload.ErrorText(f.err))
 	}).step
-	if failed, ok := errors.AsType[*StepError](err); ok {
+	if failed, ok := errors.AsType[*StepError](err); ok && failed != nil {
 		step = failed.Step
 	}
 	return payload.Storable(step, 255)

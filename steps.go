@@ -144,7 +144,7 @@ func (c *stepCall[T]) store(ctx context.Context) (v T, own bool, err error) {
 	if err := s.written(ctx, c.key, err); err != nil {
 		return v, c.inTx && isRejectedCommit(err), err
 	}
-	s.progressed(len(raw))
+	s.stored(c.key, raw)
 	return v, false, nil
 }
 

@@ -41,11 +41,14 @@ type StepError struct {
 }
 
 func (e *StepError) Error() string {
+	if e == nil {
+		return "a nil *rebase.StepError was returned as an error; return it only if it is not nil"
+	}
 	return fmt.Sprintf("step %q failed in try %d: %s", e.Step, e.Tries, e.Message)
 }
 
 // Unwrap returns a Permanent error with the Message.
-func (e *StepError) Unwrap() error { return Permanent(errors.New(e.Message)) }
+func (e *StepError) Unwrap() error { return Permanent(errors.New(cmp.Or(e, new(StepError)).Message)) }
 
 // Try is a [Step] with retries of its own, whose final failure is stored. Use it if the handler reacts to the failure, for
 // example by undoing other steps. The handler must return err if it is not nil. Otherwise either v is the value, or

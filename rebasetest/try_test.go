@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -15,7 +16,20 @@ import (
 
 func TestAJobRunsFromTryToTry(t *testing.T) {
 	t.Parallel()
-	b := newBench(t)
+	t.Run("pgx", func(t *testing.T) { fromTryToTry(t, newBench(t)) })
+	t.Run("database/sql", func(t *testing.T) {
+		b := newBench(t)
+		db := stdlib.OpenDBFromPool(b.pool)
+		defer db.Close()
+		tx, err := db.BeginTx(t.Context(), nil)
+		require.NoError(t, err)
+		defer tx.Rollback()
+		b.tx = rebase.SQL(tx)
+		fromTryToTry(t, b)
+	})
+}
+
+func fromTryToTry(t *testing.T, b *bench) {
 	b.mail("ada", nil)
 	w := b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error {
 		_, failed, err := rebase.TryTx(ctx, job, "deposit", func(ctx context.Context, tx pgx.Tx) (any, error) {
@@ -40,4 +54,5 @@ func TestAJobRunsFromTryToTry(t *testing.T) {
 	failed, ok := errors.AsType[*rebase.StepError](result.Err)
 	require.True(t, ok)
 	require.Equal(t, 3, failed.Tries)
+	require.Equal(t, failed.Error(), result.Job.LastError, "the refund has worked")
 }

@@ -258,15 +258,21 @@ end
 $$;
 grant execute on function rebase.fail_try to public;
 
--- Marks the failures of these steps as kept.
+-- Marks the failures of these steps as kept. If a failover has lost one of them, the attempt must not act on it.
 create or replace function rebase.keep_failures(job bigint, token bigint, names text[]) returns void
   language plpgsql
   set search_path = pg_catalog, pg_temp
   set enable_seqscan = off set jit = off
 as $$
+declare
+  marked integer;
 begin
   perform rebase.hold_job(job, token, false);
-  update rebase.steps e set kept = true where e.job = keep_failures.job and e.kind = 'try' and e.name = any(names);
+  update rebase.steps e set kept = true where e.job = keep_failures.job and e.kind = 'try' and e.name = any(names) and e.deadline is null;
+  get diagnostics marked = row_count;
+  if marked < cardinality(names) then
+    raise exception 'job % has lost the failure of a step', job using errcode = 'RB001';
+  end if;
 end
 $$;
 grant execute on function rebase.keep_failures to public;

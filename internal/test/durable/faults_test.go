@@ -62,6 +62,16 @@ func TestAStepThatHasFailedCanBeCalledAgainInTheSameRun(t *testing.T) {
 	require.NotNil(t, r.Explain(r.id).Awaits)
 }
 
+func TestAStepThatIsCalledAgainSkipsTheStoredStepsInsideIt(t *testing.T) {
+	r := newRig(t)
+	r.run(func(ctx context.Context, job *rebase.Job) (err error) {
+		for _, result := range []error{harness.ErrBoom, nil} {
+			_, err = rebase.Step(ctx, job, "outer", func(ctx context.Context) (int, error) { return 1, errors.Join(r.step(ctx, job, "inner"), result) })
+		}
+		return err
+	}, succeeded, "inner")
+}
+
 func TestAWaitHidesNoFailureOfAParallelStep(t *testing.T) {
 	// beside returns a handler whose step ends with the result of then, after the job has begun to sleep.
 	beside := func(then func(cancel func()) error) rebase.Handler {

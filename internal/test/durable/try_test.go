@@ -143,6 +143,38 @@ func TestNoStepFollowsAFailureThatARetryCanStillDelete(t *testing.T) {
 	r.run(r.saga(nil, works), succeeded, "deposit", "withdraw", "deposit")
 }
 
+func TestNoStepFollowsAFailureThatAFailoverHasLost(t *testing.T) {
+	r := newRig(t)
+	r.run(func(ctx context.Context, job *rebase.Job) error {
+		_, _ = r.try(ctx, job, "deposit", harness.ErrBoom, oneTry)
+		r.note(second(r.Pool.Exec(ctx, `delete from rebase.steps`)), r.step(ctx, job, "refund"))
+		return nil
+	}, succeeded, "deposit", nil, rebase.ErrLeaseLost)
+}
+
+func TestANilStepErrorThatIsReturnedExplainsItself(t *testing.T) {
+	r := newRig(t)
+	job := r.run(func(ctx context.Context, job *rebase.Job) error {
+		failure, _ := r.try(ctx, job, "deposit", nil, nil)
+		return failure
+	}, failed, "deposit")
+	require.Contains(t, job.LastError, "return it only if it is not nil")
+}
+
+func TestAShutdownDuringATryUsesNoTry(t *testing.T) {
+	pgtest.InCheck(t)
+	r := newRig(t)
+	began := make(chan struct{})
+	w := r.Handle(task, &rebase.WorkerOptions{ShutdownTimeout: 3 * time.Second}, func(ctx context.Context, job *rebase.Job) error {
+		_, _, err := rebase.Try(ctx, job, "deposit", func(ctx context.Context) (int, error) { close(began); return 0, harness.UntilDone(ctx, job) }, oneTry)
+		return err
+	})
+	harness.Await(t, began)
+	w.Cancel()
+	<-w.Done
+	require.Zero(t, r.rows("rebase.steps"))
+}
+
 func TestRetryRepeatsAFailedCompensationAndNotTheStepBeforeIt(t *testing.T) {
 	r := newRig(t)
 	h := func(refund error) rebase.Handler {
