@@ -39,7 +39,7 @@ var words = map[health.Kind]string{
 	health.KindRetries: "retrying", health.KindEndpoint: "retrying", health.KindSequenceBlocked: "blocked", health.KindDependencyFailed: "blocked", health.KindNotReleased: "stuck",
 	health.KindScheduleLate: "late", health.KindScheduleHalted: "halted", health.KindScheduleBlocked: "blocked", health.KindWorkerSilent: "silent", health.KindWorkersDied: "died",
 	health.KindAbandoned: "hanging", health.KindTaskPaused: "paused", health.KindLanePaused: "paused", health.KindNotifications: "filling up", health.KindSnapshot: "growing",
-	health.KindUnchecked: "unknown",
+	health.KindUnchecked: "unknown", health.KindLooping: "no progress", health.KindUnreceived: "waiting", health.KindScheduleFailed: "failed",
 }
 
 // Word returns the text next to the mark.
@@ -72,6 +72,10 @@ func (f problem) Repair() *repair {
 	switch f.Action {
 	case health.RetryJob:
 		return post("Run it again", "job", "retry", job)
+	case health.RetryInstead: // the verdict then recommends the retry
+		return ask(fmt.Sprint("Cancel job ", f.Twin), "cancel", url.Values{"id": {fmt.Sprint(f.Twin)}})
+	case health.MarkSucceeded:
+		return ask("Mark as succeeded", "mark", job)
 	case health.CancelJob:
 		return ask("Cancel it", "cancel", job)
 	case health.RestartJob:
@@ -103,7 +107,7 @@ func (f problem) Link() string { _, address := f.link(); return address }
 func (f problem) link() (text, address string) {
 	task := url.Values{"task": {f.Task}}
 	switch {
-	case f.Kind == health.KindDeadLetters:
+	case f.Kind == health.KindDeadLetters, f.Action == health.Redrive:
 		return "See the errors", selection.Link("dead", task)
 	case f.Kind == health.KindHold, f.Kind == health.KindLanePaused, f.Kind == health.KindLaneFull, f.Kind == health.KindEndpoint:
 		return "See the task", selection.Link("task", task)

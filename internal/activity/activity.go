@@ -1,7 +1,7 @@
-// Package activity keeps the recent past of each task for charts: how many jobs ended, how long they waited, and how long they ran.
+// Package activity keeps the recent past of each task for charts and symptoms: how many jobs ended, how long they waited, and how long they ran.
 //
 // Workers add up their results in memory and add the sums to rebase.activity, so there is no write for each job. The table has at
-// most 108 rows for each task. The figures are for people, and are not exact: a worker that dies loses its last sums.
+// most 109 rows for each task. The figures are for people, and are not exact: a worker that dies loses its last sums.
 package activity
 
 import (

@@ -28,6 +28,8 @@ type Config struct {
 	Log      *slog.Logger
 	Session  *pg.Session // the recorder's
 	Features func() *schema.Features
+	// StartWithin has an entry for each task of the worker, which is zero if the task declares none.
+	StartWithin map[string]time.Duration
 }
 
 // A Writer is a duty of the recorder, and belongs to its goroutine.
@@ -36,8 +38,9 @@ type Writer struct {
 	*loop.Timer
 
 	sums   map[key]Sum
-	pruned time.Time
-	said   bool // a rejection of the sums has been logged
+	pruned time.Time // the round that prunes also stores StartWithin
+	owes   bool      // a task declares StartWithin, which must be stored even if no job runs
+	said   bool      // a rejection of the sums has been logged
 }
 
 type key struct {
@@ -49,7 +52,16 @@ func (k key) middle() time.Time { return time.Unix(k.minute*60+30, 0) }
 
 // NewWriter returns a writer for the loop that waits for the signal.
 func NewWriter(c Config, signal loop.Signal) *Writer {
-	return &Writer{Config: c, Timer: loop.NewTimer(signal, loop.Never), sums: map[key]Sum{}}
+	w := &Writer{Config: c, sums: map[key]Sum{}}
+	first := loop.Never
+	for _, d := range c.StartWithin {
+		if d > 0 {
+			w.owes = true
+			first = time.Now()
+		}
+	}
+	w.Timer = loop.NewTimer(signal, first)
+	return w
 }
 
 // Add counts those of the attempts whose results are recorded.
@@ -81,8 +93,12 @@ func (s *Sum) count(a *dispatch.Attempt) {
 	switch a.Recorded {
 	case dispatch.Succeeded:
 		s.Succeeded++
-	case dispatch.Failed:
+	case dispatch.Failed, dispatch.Setback:
 		s.Retried++
+	case dispatch.Snoozed:
+		if a.Outcome.Err != "" { // RateLimited, or a try of a step
+			s.Retried++
+		}
 	case dispatch.Dead:
 		s.Dead++
 	}
@@ -136,15 +152,23 @@ where a.ctid = any(array(
 func (w *Writer) Do(ctx context.Context, now time.Time) error {
 	w.Set(loop.Never)
 	maps.DeleteFunc(w.sums, func(k key, _ Sum) bool { return now.Sub(k.middle()).Abs() > keepFor })
-	if len(w.sums) == 0 {
+	if len(w.sums) == 0 && !w.owes {
+		return nil
+	}
+	if !w.Features().Activity { // until another process has migrated the schema
+		w.Set(now.Add(time.Minute))
 		return nil
 	}
 	statements := []pg.Statement{w.write(now)}
-	if now.Sub(w.pruned) > time.Hour {
+	if w.owes || now.Sub(w.pruned) > time.Hour {
 		w.pruned = now
-		statements = append(statements, pg.Statement{SQL: pruneSQL})
+		statements = []pg.Statement{declare(w.StartWithin), w.write(now), {SQL: pruneSQL}}
 	}
 	err := w.Session.Round(ctx, w.Lease.Round(), statements...)
+	w.owes = w.owes && err != nil
+	if w.owes {
+		w.Set(now.Add(writeAfter))
+	}
 	if !pg.IsRejected(err) {
 		clear(w.sums) // also if the outcome is unknown: a run must not count twice
 		w.said = false

@@ -35,6 +35,22 @@ func (d Deliveries) Amount(n int) string {
 // countedEndpoints is the maximum number of endpoints whose unfinished deliveries are counted.
 const countedEndpoints = 5000
 
+// eachLaneSQL finds at most $3 lanes of the task $1 by a loose scan of jobs_unfinished. Its last row can be null.
+const eachLaneSQL = `
+with recursive lanes (lane, n) as (
+  select (
+    select p.lane from rebase.jobs p
+    where p.finished_at is null and p.crashes = 0 and p.task = $1
+    order by p.lane limit 1), 1
+  union all
+  select (
+    select p.lane from rebase.jobs p
+    where p.finished_at is null and p.crashes = 0 and p.task = $1 and p.lane > l.lane
+    order by p.lane limit 1), l.n + 1
+  from lanes l
+  where l.lane is not null and l.n < $3
+)`
+
 const (
 	// unfinishedSQL relies on jobs_unfinished, and finds the lanes by a loose scan of at most $3 steps. It reads $2
 	// deliveries in all, at least 20 of each lane. Those that are due last come first, because they have failed. The

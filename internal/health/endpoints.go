@@ -1,7 +1,6 @@
 package health
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/rebasejobs/rebase"
@@ -18,6 +17,8 @@ func (f Finding) ofEndpoint() Finding {
 	}
 	return f
 }
+
+const examinedEndpoints = 1000
 
 // A failing endpoint has deliveries that wait for a retry.
 type failing struct {
@@ -54,20 +55,16 @@ order by c.n desc, l.lane
 limit $4`
 }
 
-func (st *state) endpoints(ctx context.Context) (list []Finding, _ error) {
+func (st *state) endpoints() (list []Finding) {
 	t := st.task(webhook.Task)
 	mayRetry := t.Retrying != 0 || t.Capped
 	if t.Paused || !mayRetry {
-		return nil, nil
+		return nil
 	}
-	endpoints, err := rows[failing](ctx, st, failingSQL(st.access), t.Task, rebase.StatsCap, 2*examinedLanes, shown)
-	for _, e := range endpoints {
-		j, err := st.job(ctx, e.Job)
-		if err != nil {
-			return list, err
-		}
+	for _, e := range rows[failing](st, failingSQL(st.access), t.Task, rebase.StatsCap, examinedEndpoints, shown) {
+		j := st.explain(e.Job).Job
 		lane := st.lane(t.Task, e.ID)
-		f := Finding{Kind: KindEndpoint, Level: Watch, Short: "an endpoint does not accept deliveries", Task: t.Task, Lane: lane.whole, Job: e.Job,
+		f := Finding{Kind: KindEndpoint, Short: "an endpoint does not accept deliveries", Task: t.Task, Lane: lane.whole, Job: e.Job,
 			Status: rebase.StatusPending, Action: lane.action(PauseLane),
 			Text: "An endpoint does not accept deliveries: ", Strong: jobsWait(e.Retrying, e.Capped) + " for a retry", Rest: ".",
 			Next: "Inform its owner. Pause its lane until it is repaired: paused deliveries use no attempt, and other endpoints continue."}
@@ -78,7 +75,10 @@ func (st *state) endpoints(ctx context.Context) (list []Finding, _ error) {
 		if j.LastError != "" {
 			f.Rest += " The latest failed" + with(j.LastError) + "."
 		}
+		if len(list) == 0 {
+			f.cause = failuresOf(t.Task)
+		}
 		list = append(list, f.ofEndpoint())
 	}
-	return list, err
+	return list
 }

@@ -7,14 +7,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/selection"
 )
 
-// Verdict returns the heading for statistics, and the findings as text. It runs only checks that read nothing else.
+// Verdict returns the heading for statistics, and the findings as text. It reads nothing else.
 func Verdict(s *rebase.Stats) (heading string, findings []string) {
-	st := stateOf(&selection.Reader{Now: s.At}, s)
-	var list []Finding
-	for _, check := range []func(context.Context) ([]Finding, error){st.rejected, st.notifications, st.died, st.snapshot} {
-		found, _ := check(context.Background()) // these do no I/O
-		list = append(list, found...)
-	}
+	st := stateOf(context.Background(), &selection.Reader{Now: s.At}, s)
+	st.err = context.Canceled // it reads nothing
+	list := st.find()
 	r := new(Report)
 	r.conclude(list)
 	for _, f := range r.Findings {

@@ -1,62 +1,86 @@
 package health
 
 import (
-	"cmp"
-	"context"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/selection"
-	"github.com/rebasejobs/rebase/webhook"
 )
 
-// Jobs that fail, and jobs that the database does not let start.
+// The explanations of failures: the most frequent error, and the lane if there is only one.
 
-// rejected returns due jobs whose claims the database rejects, one for each task. The entry for a whole task is its first.
-func (st *state) rejected(context.Context) (list []Finding, _ error) {
-	for _, s := range slices.CompactFunc(slices.Clone(st.SetAside), func(x, y rebase.SetAsideJob) bool { return x.Task == y.Task }) {
-		f := Finding{Kind: KindRejected, Level: Act, Short: "the database rejects jobs of " + s.Task, Task: s.Task, Job: s.ID, Status: rebase.StatusPending,
-			Text: fmt.Sprintf("The database does not let job %d of %s start", s.ID, s.Task), Rest: ".",
-			Next: "A constraint, an index or a trigger that was added to rebase.jobs is the cause. Correct or drop it."}
-		if s.ID == 0 {
-			f.Text = "The database does not let any job of " + s.Task + " start"
+func failuresOf(task string) string { return "failures " + task }
+
+// failed reports whether the latest run of an unfinished job has failed.
+func failed(j *rebase.Job) bool {
+	for _, a := range slices.Backward(j.History) {
+		if a.Outcome != schema.Edited {
+			return a.Run >= j.Runs-1 && a.Outcome != "snoozed"
 		}
-		if text := st.reader.Rejection(s.Error); text != selection.Hidden {
-			f.Text += ": "
-			f.Strong = format.Short(300, text)
-			f.Rest = ""
-		}
-		list = append(list, f)
-		st.explained[s.Task] = true
 	}
-	return first(list), nil
+	return j.Attempts > 0 && j.Status == rebase.StatusPending
 }
 
-// deadLetters returns the tasks of which jobs failed for good within the last hour, those with the most jobs first.
-func (st *state) deadLetters(ctx context.Context) (list []Finding, _ error) {
-	groups, err := st.reader.Groups(ctx, "", st.At.Add(-time.Hour))
-	byTask := map[string][]*selection.Group{}
-	for _, g := range groups {
-		byTask[g.Task] = append(byTask[g.Task], g)
+// deadLetters describes the dead letters of the last hour or, if there are none, of the last day.
+func (st *state) deadLetters(t rebase.TaskStats) Finding {
+	since := st.At.Add(-time.Hour)
+	if t.Failed == 0 {
+		since = st.At.Add(-24 * time.Hour)
 	}
-	for _, task := range slices.Sorted(maps.Keys(byTask)) {
-		all := sum(byTask[task])
-		jobs := format.Plural(format.Capped(all.Count, selection.MaxGrouped), "job")
-		f := Finding{
-			Kind: KindDeadLetters, Level: Act, Short: jobs + " of " + task + " failed", Task: task, Lane: all.Lane, Status: rebase.StatusFailed, Action: Redrive,
-			Text: task + ": ", Strong: jobs + " failed for good", Rest: errorsOf(byTask[task]) + ". " + st.period(all),
-			Next: "Fix the cause, and redrive them.", Bars: bars(all.Minutes), Since: st.At.Add(-time.Hour), harm: int64(all.Count),
-		}
-		if all.Lane != "" {
-			f.Text = st.lane(task, all.Lane).quoted() + " of " + f.Text
-		}
-		list = append(list, f.ofEndpoint())
+	var groups []*selection.Group
+	if st.err == nil {
+		groups, st.err = st.reader.Groups(st.ctx, t.Task, since)
 	}
-	return worst(list), err
+	f := Finding{Kind: KindDeadLetters, Short: "jobs of " + t.Task + " failed", Task: t.Task, Status: rebase.StatusFailed, cause: failuresOf(t.Task),
+		Text: t.Task + ": ", Strong: "jobs failed for good", Rest: ".", Next: "Examine their errors."}
+	if len(groups) == 0 {
+		return f
+	}
+	all := sum(groups)
+	jobs := format.Plural(format.Capped(all.Count, selection.MaxGrouped), "job")
+	f.Short = jobs + " of " + t.Task + " failed"
+	f.Strong = jobs + " failed for good"
+	f.Rest = errorsOf(groups) + ". " + st.period(all)
+	if t.Failed > 0 && t.Succeeded > 0 {
+		f.Rest += " In about the same time, " + format.Number(t.Succeeded) + " succeeded."
+	}
+	f.Bars = bars(all.Minutes)
+	f.Since = since
+	st.blame(&f, t, groups)
+
+	newest := groups[0].IDs[:min(groups[0].Count, 100)]
+	twins := rows[twin](st, twinsSQL, newest, 0)
+	switch {
+	case st.err != nil:
+	case len(twins) == all.Count:
+		f.Next = fmt.Sprintf("They cannot be redriven, because newer jobs have their keys, such as job %d. When those have succeeded, delete the dead letters.", twins[0].ID)
+	case strings.Contains(groups[0].Text, staleStep):
+		f.Next = "A stored value no longer fits the code. Restore the old type, or edit the jobs to forget that step. Then redrive them."
+	default:
+		f.Action = Redrive
+		f.Next = "If they should have succeeded, fix the cause and redrive them."
+		if len(twins) > 0 {
+			f.Next += fmt.Sprintf(" Redrive leaves those whose keys newer jobs have, such as job %d, whose key job %d has.", twins[0].Dead, twins[0].ID)
+		}
+	}
+	return f
+}
+
+// blame adds the lane of the failures. If they are many, it also adds their error, by which they join those of other tasks.
+func (st *state) blame(f *Finding, t rebase.TaskStats, groups []*selection.Group) {
+	all := sum(groups)
+	f.Lane = all.Lane
+	if f.Lane != "" {
+		f.Text = st.lane(t.Task, f.Lane).quoted() + " of " + f.Text
+	}
+	if g := groups[0]; g.Text != "" && g.Count >= 3 && 2*g.Count > all.Count {
+		f.fault = string(f.Kind) + g.Text
+	}
 }
 
 // sum returns a group that describes the jobs of all groups.
@@ -116,51 +140,43 @@ func bars(minutes []int32) (list []bar) {
 	return list
 }
 
-// many is the number of retries that are worth a line. In a healthy queue, most waiting jobs can be retries, because
-// others start immediately.
-const many = 100
-
-// retries returns the tasks whose waiting jobs have mostly failed, for example because a service does not answer. Webhooks are
-// checked for each endpoint.
-func (st *state) retries(ctx context.Context) (list []Finding, _ error) {
-	tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t rebase.TaskStats) bool {
-		counted := -t.Parked // with Retrying; recount has changed Ready and Scheduled
-		for _, n := range t.Attempts {
-			counted += n
-		}
-		return t.Retrying < many || 2*t.Retrying <= counted || t.Paused || t.Task == webhook.Task
-	})
-	slices.SortStableFunc(tasks, func(x, y rebase.TaskStats) int { return cmp.Compare(y.Retrying, x.Retrying) })
-	for _, t := range first(tasks) {
-		groups, err := st.reader.Retries(ctx, t.Task)
-		if err != nil {
-			return list, err
-		}
-		if len(groups) == 0 || 2*sum(groups).Count < many { // Stats also counts jobs that have failed once, and now sleep or wait
-			continue
-		}
-		f := Finding{
-			Kind: KindRetries, Level: Watch, Short: "most jobs of " + t.Task + " have failed and run again", Task: t.Task, Status: rebase.StatusPending, Action: PauseTask,
-			Text: t.Task + ": ", Strong: TaskRow{TaskStats: t}.Amount(t.Retrying) + " waiting jobs have failed", Rest: " and will run again.",
-			Next: "If a service does not answer, pause the task until it does: a paused job uses no attempt.",
-		}
-		if text := errorsOf(groups); text != "" {
-			f.Rest += " They failed" + text + "."
-		}
-		f.Lane = sum(groups).Lane
-		if f.Lane != "" {
-			if isPaused(t, f.Lane) {
-				continue
-			}
-			f.Text = st.lane(t.Task, f.Lane).quoted() + " of " + f.Text
-			f.Action = PauseLane
-			f.Next = "If a service does not answer, pause the lane until it does: a paused job uses no attempt."
-		}
-		list = append(list, f)
+// retries describes the jobs of a task that have failed and will run again.
+func (st *state) retries(t rebase.TaskStats) Finding {
+	var groups []*selection.Group
+	if st.err == nil {
+		groups, st.err = st.reader.Retries(st.ctx, t.Task)
 	}
-	return list, nil
+	f := Finding{
+		Kind: KindRetries, Short: "jobs of " + t.Task + " fail and run again", Task: t.Task, Status: rebase.StatusPending, Action: PauseTask, cause: failuresOf(t.Task),
+		Text: t.Task + ": ", Strong: "jobs have failed", Rest: " and will run again.",
+		Next: "If a service does not answer, pause the task until it does: a paused job uses no attempt.",
+	}
+	if t.Failing > 1 {
+		f.Strong = TaskRow{TaskStats: t}.Amount(t.Failing) + " waiting jobs have failed"
+	}
+	if t.FailingFor >= behind {
+		f.Short = "jobs of " + t.Task + " have been failing for " + format.Age(t.FailingFor)
+		f.Rest += " For " + format.Age(t.FailingFor) + ", hardly any run has succeeded."
+	}
+	if len(groups) == 0 {
+		f.cause = heldCause(t, f.cause)
+		return f
+	}
+	if text := errorsOf(groups); text != "" {
+		f.Rest += " They failed" + text + "."
+	}
+	st.blame(&f, t, groups)
+	if f.Lane != "" {
+		f.Action = PauseLane
+		f.Next = "If a service does not answer, pause the lane until it does: a paused job uses no attempt."
+	}
+	return f
 }
 
-func isPaused(t rebase.TaskStats, lane string) bool {
-	return slices.ContainsFunc(t.Limits, func(l rebase.Limits) bool { return l.Paused && l.Lane == lane })
+// heldCause returns the cause of a hold of the task, if its failures are refused calls.
+func heldCause(t rebase.TaskStats, otherwise string) string {
+	if t.Retrying == 0 && len(t.Limits) > 0 {
+		return holdOf(t.Task, t.Limits[0].Lane)
+	}
+	return otherwise
 }

@@ -30,6 +30,8 @@ type Kind string
 const (
 	KindNoWorker         Kind = "no-worker"
 	KindUnserved         Kind = "unserved"
+	KindLooping          Kind = "looping"
+	KindUnreceived       Kind = "unreceived"
 	KindHung             Kind = "hung"
 	KindStalled          Kind = "stalled"
 	KindLocked           Kind = "locked"
@@ -47,6 +49,7 @@ const (
 	KindScheduleLate     Kind = "schedule-late"
 	KindScheduleHalted   Kind = "schedule-halted"
 	KindScheduleBlocked  Kind = "schedule-blocked"
+	KindScheduleFailed   Kind = "schedule-failed"
 	KindWorkerSilent     Kind = "worker-silent"
 	KindWorkersDied      Kind = "workers-died"
 	KindAbandoned        Kind = "abandoned"
@@ -63,6 +66,8 @@ type Action string
 // The actions.
 const (
 	RetryJob      Action = "retry-job"
+	RetryInstead  Action = "retry-instead" // cancel Twin, then retry the job
+	MarkSucceeded Action = "mark-succeeded"
 	CancelJob     Action = "cancel-job"
 	RestartJob    Action = "restart-job" // cancel, then retry
 	Redrive       Action = "redrive"     // the dead letters of the task
@@ -94,13 +99,18 @@ type Finding struct {
 	Topic    string        `json:"topic,omitempty"`
 	Worker   string        `json:"worker,omitempty"`
 	Job      int64         `json:"job,omitempty"`
+	Twin     int64         `json:"twin,omitempty"`   // the newer job that has the key of Job
 	Status   rebase.Status `json:"status,omitempty"` // with Task and Lane, it selects the jobs to examine
 
 	Text, Strong, Rest string    `json:"-"` // the parts of Sentence; the middle one is the most important
 	Bars               []bar     `json:"-"` // failures in the last hour
 	Since              time.Time `json:"-"` // the start of this hour
 
-	harm int64 // orders the findings of a kind: how long the problem has lasted, or the number of jobs
+	heading string // of a report that has nothing worse than this unknown finding
+	cause   string // findings with the same one are one finding; "" if it is unique
+	fault   string // the error of the jobs; tasks that fail with the same one have one outage
+	also    string // the sentence that this finding adds to another one with its cause
+	added   int    // the number of findings that have added a sentence
 }
 
 // A bar is a part of a chart with 30 bars, whose height is 20.
@@ -117,21 +127,46 @@ func actIf(urgent bool) Level {
 	return Watch
 }
 
-func rank(f Finding) int { return slices.Index([]Level{Act, Unknown, Watch}, f.Level) }
+func (l Level) rank() int { return slices.Index([]Level{Act, Unknown, Watch}, l) }
 
-// worst returns the findings with the most harm.
-func worst(list []Finding) []Finding {
-	slices.SortStableFunc(list, func(x, y Finding) int {
-		return cmp.Or(cmp.Compare(rank(x), rank(y)), cmp.Compare(y.harm, x.harm))
-	})
-	return first(list)
+// merged joins the findings that have the same key. The first one keeps its text, and gets the highest level.
+func merged(list []Finding, key func(Finding) string) (rest []Finding) {
+	for _, f := range list {
+		i := slices.IndexFunc(rest, func(r Finding) bool { return key(r) == key(f) })
+		if i < 0 || key(f) == "" {
+			rest = append(rest, f)
+			continue
+		}
+		into := &rest[i]
+		worse := f.Level.rank() < into.Level.rank()
+		if worse && into.Kind == KindDeadLetters { // a few dead letters are not the cause
+			*into = f
+			continue
+		}
+		if worse {
+			into.Level = f.Level
+		}
+		if f.also != "" && into.added < shown {
+			into.Rest += " " + f.also
+			into.added++
+		}
+	}
+	return rest
 }
-
-func first[T any](list []T) []T { return list[:min(len(list), shown)] }
 
 // conclude sets the findings, the worst first, and derives the verdict from them.
 func (r *Report) conclude(list []Finding) {
-	slices.SortStableFunc(list, func(x, y Finding) int { return cmp.Compare(rank(x), rank(y)) })
+	list = merged(list, func(f Finding) string { return f.cause })
+	for i := range list {
+		list[i].also = "Jobs of " + list[i].Task + " fail with the same error."
+	}
+	list = merged(list, func(f Finding) string { return f.fault })
+	slices.SortStableFunc(list, func(x, y Finding) int { return cmp.Compare(x.Level.rank(), y.Level.rank()) })
+	count := map[Kind]int{}
+	list = slices.DeleteFunc(list, func(f Finding) bool {
+		count[f.Kind]++
+		return count[f.Kind] > shown
+	})
 	r.Level = OK
 	r.Findings = []Finding{}
 	for _, f := range list {
@@ -153,12 +188,14 @@ func heading(list []Finding) (heading, title string) {
 	switch rest := len(list) - bad; {
 	case bad == 1 && rest == 0:
 		return "Act now: " + list[0].Short, "1 wrong"
+	case bad == 1 && list[1].Level == Unknown:
+		return "Act now: " + list[0].Short + "; " + list[1].Short, "1 wrong"
 	case bad == 1:
 		return fmt.Sprintf("Act now: %s; %s can wait", list[0].Short, format.Plural(rest, "more thing")), "1 wrong"
 	case bad > 1:
 		return fmt.Sprintf("Act now: %s, and %s", list[0].Short, format.Plural(bad-1, "more problem")), fmt.Sprint(bad, " wrong")
 	case rest > 0 && list[0].Level == Unknown:
-		heading = "Not everything could be checked, because the database is slow"
+		heading = list[0].heading
 		if rest > 1 {
 			heading += "; " + format.Plural(rest-1, "more thing") + " can wait"
 		}

@@ -1,9 +1,12 @@
 // Package health gives the verdict on a queue: whether an operator has to act now, what is wrong, and the next step. The dashboard, the
 // command line and the metrics all show this one verdict.
 //
-// Each check is one function that reads what it needs, and returns its findings. A check reads small tables, the running jobs, or a
-// limited number of entries of an index. It treats a table that the schema lacks, or that the role cannot read, as empty. Jobs that wait on
-// purpose are not a finding: those that are due later, parked, or under a rate.
+// The level follows from the symptoms in Stats, whatever their cause: level.go has the rules. The other files explain a symptom, and can
+// fail to do so. Notices describe states that are worth watching before a job suffers, such as a pause or a silent worker. Findings with
+// the same cause become one, with the highest of their levels. Only three states of the whole queue are urgent by themselves: no worker
+// runs passes, a schedule cannot fire, and PostgreSQL's notification queue fills up.
+//
+// Each read covers small tables, the running jobs, or a limited number of entries of an index.
 //
 // The module prom can be older than this one. The names that it uses are in api/internal_health.txt, and must not change.
 //
@@ -13,22 +16,13 @@ package health
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
-	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/selection"
-)
-
-// The times after which a state is a finding.
-const (
-	// patient is the time for which a task may have no worker, for example during a deployment.
-	patient = time.Minute
-	// behind is the time after which waiting jobs are worth a line.
-	behind = 5 * time.Minute
-	// stalled is the time after which an operator must act if no job starts or ends.
-	stalled = 15 * time.Minute
 )
 
 // A Report describes a queue.
@@ -43,12 +37,27 @@ type Report struct {
 	Empty bool      `json:"-"` // no worker has run, and no job or schedule was made
 }
 
-// checks are in the order of their findings within a level. A check that sets state.explained comes before those that read it.
-var checks = []func(*state, context.Context) ([]Finding, error){
-	(*state).unserved, (*state).rejected, (*state).hung, (*state).unreleased, (*state).haltedSchedules, (*state).blockedSchedules,
-	(*state).blockedSequences, (*state).failedDependencies, (*state).deadLetters, (*state).notifications,
-	(*state).holds, (*state).fullLanes, (*state).backlogs, (*state).endpoints, (*state).retries,
-	(*state).silentWorkers, (*state).died, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks,
+// notices come first, so a symptom with the same cause adds to their text.
+var notices = []func(*state) []Finding{
+	(*state).unserved, (*state).rejected, (*state).unreleased, (*state).haltedSchedules, (*state).notifications, (*state).holds,
+	(*state).endpoints, (*state).silentWorkers, (*state).died, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks,
+}
+
+// A symptom has a level, a size that orders the tasks, and an explanation.
+type symptom struct {
+	level    func(rebase.TaskStats) Level
+	size     func(rebase.TaskStats) int64
+	describe func(*state, rebase.TaskStats) Finding
+}
+
+// symptoms are in the order of their findings within a level. Late jobs come last, because the others are often their cause.
+var symptoms = []symptom{
+	{blockedLevel, func(t rebase.TaskStats) int64 { return int64(t.BlockedSequences) }, (*state).blocked},
+	{missedLevel, func(t rebase.TaskStats) int64 { return int64(t.Missed) }, (*state).missed},
+	{failedLevel, func(t rebase.TaskStats) int64 { return int64(t.Failed) }, (*state).deadLetters},
+	{failingLevel, func(t rebase.TaskStats) int64 { return int64(t.Failing) }, (*state).retries},
+	{stuckLevel, func(t rebase.TaskStats) int64 { return int64(t.Stuck) }, (*state).stuck},
+	{lateLevel, func(t rebase.TaskStats) int64 { return int64(t.Late) }, (*state).late},
 }
 
 // Operator returns a reader from which nothing is hidden. Its Now is by this host's clock.
@@ -69,35 +78,42 @@ func Of(ctx context.Context, q *rebase.Queue) (*Report, error) {
 // Check reports on a queue with the statistics s. It reads the rest of the state with r. If ctx ends before everything
 // was read, this is not an error, but a finding.
 func Check(ctx context.Context, r *selection.Reader, s *rebase.Stats) (*Report, error) {
-	st := stateOf(r, s)
-	list, err := st.find(ctx)
-	if err != nil {
-		if !selection.TimedOut(ctx, err) {
-			return nil, err
-		}
-		list = append(list, unchecked)
+	st := stateOf(ctx, r, s)
+	st.complete()
+	st.read(st.access.Read())
+	list := st.find()
+	if st.err != nil && !selection.TimedOut(ctx, st.err) {
+		return nil, st.err
 	}
 	report := &Report{At: s.At.UTC(), Tasks: st.tasks()}
-	report.conclude(list)
+	report.conclude(append(list, st.unchecked()...))
 	if len(s.Tasks)+len(s.Workers)+len(s.Totals)+len(st.served) == 0 {
-		empty, err := st.isEmpty(ctx)
-		report.Empty = err == nil && empty
+		st.read(pg.Statement{SQL: isEmptySQL, Rows: pg.Scan(&report.Empty)})
 	}
 	return report, nil
 }
 
-// find runs all checks, and returns the first error. It continues after ctx has ended, because some checks need only Stats.
-func (st *state) find(ctx context.Context) (list []Finding, err error) {
-	if err = st.complete(ctx); err == nil {
-		st.access, err = schema.AccessOf(ctx, st.reader.Pool)
-	}
-	for _, check := range checks {
-		if err != nil && !selection.TimedOut(ctx, err) {
-			break
+// isEmptySQL relies on the primary key.
+const isEmptySQL = `select not exists (select from rebase.jobs) and not exists (select from rebase.schedules) and not exists (select from rebase.workers)`
+
+// find returns the notices, and each symptom of the tasks in which it is worst. It continues after an error, because levels need only Stats.
+func (st *state) find() (list []Finding) {
+	for _, notice := range notices {
+		for _, f := range notice(st) {
+			f.Level = cmp.Or(f.Level, Watch)
+			list = append(list, f)
 		}
-		found, failure := check(st, ctx)
-		list = append(list, found...)
-		err = cmp.Or(err, failure)
 	}
-	return list, err
+	for _, s := range symptoms {
+		tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t rebase.TaskStats) bool { return s.level(t) == OK })
+		slices.SortStableFunc(tasks, func(x, y rebase.TaskStats) int {
+			return cmp.Or(cmp.Compare(s.level(x).rank(), s.level(y).rank()), cmp.Compare(s.size(y), s.size(x)))
+		})
+		for _, t := range tasks[:min(len(tasks), shown)] {
+			f := s.describe(st, t)
+			f.Level = s.level(t)
+			list = append(list, f.ofEndpoint())
+		}
+	}
+	return list
 }

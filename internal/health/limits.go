@@ -1,8 +1,7 @@
 package health
 
 import (
-	"context"
-	"fmt"
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -13,30 +12,31 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Jobs that wait because of a pause, a hold or the limit of their lane. A rate is not a finding: a backlog under a rate is its purpose.
+// Notices about pauses and holds. A pause is deliberate, so its jobs are never late.
 
-func (st *state) pausedTasks(context.Context) (list []Finding, _ error) {
-	for _, task := range slices.Sorted(maps.Keys(st.paused)) {
-		f := Finding{Kind: KindTaskPaused, Level: Watch, Short: task + " is paused", Task: task, Action: ResumeTask,
+func (st *state) pausedTasks() (list []Finding) {
+	tasks := slices.Sorted(maps.Keys(st.paused))
+	slices.SortStableFunc(tasks, func(x, y string) int { return cmp.Compare(st.task(y).OldestReady, st.task(x).OldestReady) })
+	for _, task := range tasks {
+		f := Finding{Kind: KindTaskPaused, Short: task + " is paused", Task: task, Action: ResumeTask,
 			Text: task + " has been paused for " + st.age(st.paused[task]), Rest: ".", Next: "Resume the task when the reason for the pause is gone."}
 		if t := st.task(task); t.Ready > 0 {
 			f.Text += ": "
 			f.Strong = waiting(t)
-			f.harm = int64(t.OldestReady)
 		}
 		list = append(list, f)
 	}
-	return worst(list), nil
+	return list
 }
 
-func (st *state) pausedLanes(context.Context) (list []Finding, _ error) {
+func (st *state) pausedLanes() (list []Finding) {
 	for _, t := range st.Tasks {
 		for _, l := range t.Limits {
 			if !l.Paused || len(list) == shown {
 				continue
 			}
 			lane := st.lane(l.Task, l.Lane)
-			f := Finding{Kind: KindLanePaused, Level: Watch, Short: lane.short() + " is paused", Task: l.Task, Lane: lane.whole, Action: lane.action(ResumeLane),
+			f := Finding{Kind: KindLanePaused, Short: lane.short() + " is paused", Task: l.Task, Lane: lane.whole, Action: lane.action(ResumeLane),
 				Text: lane.quoted() + " of " + l.Task + " is paused", Rest: ".", Next: "Resume the lane when the reason for the pause is gone."}
 			if l.Reason != "" {
 				f.Text += ": "
@@ -46,7 +46,7 @@ func (st *state) pausedLanes(context.Context) (list []Finding, _ error) {
 			list = append(list, f.ofEndpoint())
 		}
 	}
-	return list, nil
+	return list
 }
 
 // A hold stops a lane, or a whole task, after a handler has returned RateLimited.
@@ -88,17 +88,10 @@ order by l.held_until desc
 limit $2`
 }
 
-func (st *state) holds(ctx context.Context) (list []Finding, _ error) {
-	holds, err := rows[hold](ctx, st, holdsSQL(st.access), pg.Interval(behind), shown)
-	if err != nil {
-		return nil, err
-	}
-	for _, h := range holds {
-		j, err := st.job(ctx, h.Job)
-		if err != nil {
-			return list, err
-		}
-		f := Finding{Kind: KindHold, Level: Watch, Short: h.Task + " is on hold", Task: h.Task, Job: h.Job, Action: RemoveHold,
+func (st *state) holds() (list []Finding) {
+	for _, h := range rows[hold](st, holdsSQL(st.access), pg.Interval(behind), shown) {
+		j := st.explain(h.Job).Job
+		f := Finding{Kind: KindHold, Short: h.Task + " is on hold", Task: h.Task, Job: h.Job, Action: RemoveHold, cause: holdOf(h.Task, h.Lane),
 			Text: h.Task + " is on hold ", Strong: "for another " + st.age(h.Until),
 			Rest: ", until " + format.At(st.At, h.Until).Text + " UTC. A service has refused a call" + with(j.LastError) + ".",
 			Next: "Its jobs continue at that time. If the service accepts calls earlier, remove the hold."}
@@ -111,71 +104,15 @@ func (st *state) holds(ctx context.Context) (list []Finding, _ error) {
 		}
 		list = append(list, f.ofEndpoint())
 	}
-	return list, nil
+	return list
 }
 
-// A fullLane is at its limit, and more of its jobs are due.
-type fullLane struct {
-	Task, Lane  string
-	Held, Limit int
-	Set         bool // the limit was set at run time
-	Oldest      time.Time
-}
+func holdOf(task, lane string) string { return "hold " + task + "\n" + lane }
 
-// lanesSQL reads running jobs by the ids in rebase.claims. The oldest ready job of each lane is the first one in jobs_unfinished. A limit
-// that was set at run time overrides those of the workers. Lanes that also wait for a pause, a hold or their rate are left out.
-func lanesSQL(a schema.Access) string {
-	return `
-select h.task, h.lane, h.held, l.most, l.set, o.run_at
-from (
-  select x.task, x.lane, count(*)::int as held
-  from ` + schema.Held + `
-  where x.lane <> ''
-  group by x.task, x.lane
-) h
-cross join lateral (
-  select coalesce(s.slots, w.most) as most, s.slots is not null as set,
-    coalesce(s.paused or s.held_until > now(), false) or exists (
-      select from ` + a.Rows(schema.LaneBuckets) + ` b
-      where b.task = h.task and b.lane = h.lane and b.full_at > now()) as limited
-  from (
-    select min(` + schema.LaneSlots("h.task") + `) as most
-    from rebase.workers w
-    where ` + schema.Serving("h.task") + `
-  ) w
-  left join ` + a.Rows(schema.Limits) + ` s on s.task = h.task and s.lane = h.lane
-) l
-cross join lateral (
-  select p.run_at
-  from rebase.jobs p
-  where p.finished_at is null and p.crashes = 0 and p.task = h.task and p.lane = h.lane and p.status = 'pending' and p.run_at <= now()
-  order by p.run_at, p.id
-  limit 1
-) o
-where h.held >= l.most
-and not l.limited
-order by o.run_at
-limit 5`
-}
-
-func (st *state) fullLanes(ctx context.Context) (list []Finding, _ error) {
-	lanes, err := rows[fullLane](ctx, st, lanesSQL(st.access))
-	for _, l := range lanes {
-		if st.At.Sub(l.Oldest) < behind || st.explained[l.Task] || st.task(l.Task).Paused {
-			continue
-		}
-		lane := st.lane(l.Task, l.Lane)
-		f := Finding{Kind: KindLaneFull, Level: Watch, Short: lane.short() + " is at its limit", Task: l.Task, Lane: lane.whole, Status: rebase.StatusPending,
-			Text: fmt.Sprintf("%s of %s is at its limit of ", lane.quoted(), l.Task), Strong: format.Plural(l.Limit, "job"),
-			Rest: ". Its oldest job has waited for " + st.age(l.Oldest) + ".",
-			Next: "Other lanes continue. If this lane should be faster, raise LaneConcurrency."}
-		if l.Set {
-			f.Next = "Other lanes continue. The limit was set at run time. If this lane should be faster, raise or remove it."
-		}
-		list = append(list, f.ofEndpoint())
+// limitsOf returns the limits that were set for a lane at run time.
+func limitsOf(t rebase.TaskStats, lane string) rebase.Limits {
+	if i := slices.IndexFunc(t.Limits, func(l rebase.Limits) bool { return l.Lane == lane }); i >= 0 {
+		return t.Limits[i]
 	}
-	for _, f := range list {
-		st.explained[f.Task] = true
-	}
-	return list, err
+	return rebase.Limits{}
 }

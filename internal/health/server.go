@@ -1,7 +1,6 @@
 package health
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
@@ -10,40 +9,52 @@ import (
 
 // Problems of PostgreSQL that come from outside the queue.
 
-// unchecked is in the list if there was no time to search for all problems.
-var unchecked = Finding{
-	Kind: KindUnchecked, Level: Unknown, Short: "not everything could be checked",
-	Text: "The database was too slow: ", Strong: "not everything could be checked", Rest: ". There may be more problems than those in this list.",
-	Next: "Check again. If this remains, check the load of the database.",
+// unchecked reports that the findings are incomplete.
+func (st *state) unchecked() []Finding {
+	f := Finding{Kind: KindUnchecked, Level: Unknown, Short: "not everything could be checked", Strong: "not everything could be checked",
+		Rest: ". There may be more problems than those in this list."}
+	switch tables := strings.Join(st.access.Unreadable(), ", "); {
+	case st.err != nil:
+		f.heading = "Not everything could be checked, because the database is slow"
+		f.Text = "The database was too slow: "
+		f.Next = "Check again. If this remains, check the load of the database."
+	case tables != "":
+		f.heading = "Not everything could be checked, because the role lacks privileges"
+		f.Text = "The role cannot read " + tables + ": "
+		f.Next = "Grant it SELECT on these tables."
+	default:
+		return nil
+	}
+	return []Finding{f}
 }
 
 // notifications reports PostgreSQL's queue before it is full: enqueues then fail.
-func (st *state) notifications(context.Context) ([]Finding, error) {
+func (st *state) notifications() []Finding {
 	if st.NotificationQueue < 0.5 {
-		return nil, nil
+		return nil
 	}
 	return []Finding{{
 		Kind: KindNotifications, Level: Act, Short: "the notification queue is filling up",
 		Text: "PostgreSQL's notification queue is ", Strong: fmt.Sprintf("%.0f %% full", 100*st.NotificationQueue), Rest: ". When it is full, enqueues fail.",
 		Next: "A session that listens has been in a transaction for a long time. End it.", Command: "select pid, application_name, xact_start from pg_stat_activity order by xact_start limit 5;",
-	}}, nil
+	}}
 }
 
 // snapshot reports a session that keeps vacuum from removing rows.
-func (st *state) snapshot(context.Context) ([]Finding, error) {
+func (st *state) snapshot() []Finding {
 	h := st.Horizon
 	if h == nil {
-		return nil, nil
+		return nil
 	}
 	old := h.XIDs >= 1_000_000
 	if !h.Since.IsZero() {
 		old = st.At.Sub(h.Since) >= 2*behind
 	}
 	if !old {
-		return nil, nil
+		return nil
 	}
 	f := Finding{
-		Kind: KindSnapshot, Level: Watch, Short: "a " + h.Kind + " holds an old snapshot",
+		Kind: KindSnapshot, Short: "a " + h.Kind + " holds an old snapshot",
 		Text: fmt.Sprintf("The %s %s holds a snapshot, and %s began since.", h.Kind, h.Holder, format.Plural(int(h.XIDs), "transaction")),
 		Rest: " Jobs continue to run, but PostgreSQL cannot remove the rows of jobs that have ended since.",
 		Next: "End the " + h.Kind + " if it is not needed.",
@@ -60,7 +71,7 @@ func (st *state) snapshot(context.Context) ([]Finding, error) {
 	case h.Kind == "replication slot":
 		f.Command = "select pg_drop_replication_slot(" + name + ");  -- if its consumer is gone"
 	}
-	return []Finding{f}, nil
+	return []Finding{f}
 }
 
 func terminate(pid int) string { return fmt.Sprintf("select pg_terminate_backend(%d);", pid) }

@@ -18,33 +18,33 @@ import (
 
 // The data and the helpers that several checks use.
 
-// A state is Stats with the data that it lacks.
+// A state is Stats with the data that it lacks. It belongs to one call. After a read has failed, all reads return nothing, so a finding
+// keeps its level and loses only its explanation.
 type state struct {
 	*rebase.Stats
-	reader *selection.Reader
-	access schema.Access
-	served map[string]served
-	paused map[string]time.Time // the start of each task's pause
-	// explained are the tasks whose jobs wait for a reason that an earlier check has reported.
-	explained map[string]bool
+	ctx       context.Context
+	err       error // of the first read that has failed
+	reader    *selection.Reader
+	access    schema.Access
+	served    map[string]served
+	paused    map[string]time.Time // the start of each task's pause
+	sequences map[int64]string     // of the explained jobs, before Redact has seen them
 }
 
 // served describes the live workers of a task. Stats has this only for tasks with jobs.
 type served struct{ workers, slots int }
 
 // stateOf returns a state with its own list of tasks. Other requests read s, and recount changes the list.
-func stateOf(r *selection.Reader, s *rebase.Stats) *state {
+func stateOf(ctx context.Context, r *selection.Reader, s *rebase.Stats) *state {
 	own := *s
 	own.Tasks = slices.Clone(s.Tasks)
-	return &state{Stats: &own, reader: r, explained: map[string]bool{}}
+	return &state{Stats: &own, ctx: ctx, reader: r, sequences: map[int64]string{}}
 }
 
-// isEmptySQL relies on the primary key.
-const isEmptySQL = `select not exists (select from rebase.jobs) and not exists (select from rebase.schedules) and not exists (select from rebase.workers)`
-
-func (st *state) isEmpty(ctx context.Context) (empty bool, err error) {
-	err = st.reader.Pool.Read(ctx, pg.Statement{SQL: isEmptySQL, Rows: pg.Scan(&empty)})
-	return empty, err
+func (st *state) read(statements ...pg.Statement) {
+	if st.err == nil {
+		st.err = st.reader.Pool.Read(st.ctx, statements...)
+	}
 }
 
 const pausedSQL = `select z.task, z.paused_at from rebase.paused z`
@@ -57,20 +57,17 @@ where ` + schema.Alive + `
 group by n.task`
 
 // complete reads what tasks needs in addition to Stats.
-func (st *state) complete(ctx context.Context) error {
+func (st *state) complete() {
 	st.served = map[string]served{}
 	st.paused = map[string]time.Time{}
 	var task string
 	var since time.Time
 	var s served
-	err := st.reader.Pool.Read(ctx,
+	st.read(
 		pg.Statement{SQL: pausedSQL, Rows: pg.Each(func() { st.paused[task] = since }, &task, &since)},
 		pg.Statement{SQL: servedSQL, Rows: pg.Each(func() { st.served[task] = s }, &task, &s.workers, &s.slots)},
 	)
-	if err != nil {
-		return err
-	}
-	return st.recount(ctx)
+	st.recount()
 }
 
 // recountSQL relies on jobs_unfinished, and reads only the index.
@@ -87,7 +84,7 @@ cross join lateral (
 group by t.task`
 
 // recount counts the jobs of the first tasks again that Stats has not counted to the end. Stats divides its limit among the tasks.
-func (st *state) recount(ctx context.Context) error {
+func (st *state) recount() {
 	tasks := map[string]*rebase.TaskStats{}
 	var names []string
 	for i := range st.Tasks {
@@ -97,12 +94,12 @@ func (st *state) recount(ctx context.Context) error {
 		}
 	}
 	if len(tasks) == 0 {
-		return nil
+		return
 	}
 	var name string
 	var due, later int
 	var more bool
-	return st.reader.Pool.Read(ctx, pg.Statement{SQL: recountSQL, Args: []any{names[:min(len(names), 10)], rebase.StatsCap}, Rows: pg.Each(func() {
+	st.read(pg.Statement{SQL: recountSQL, Args: []any{names[:min(len(names), 10)], rebase.StatsCap}, Rows: pg.Each(func() {
 		t := tasks[name]
 		t.Ready = max(t.Ready, due-t.Running-t.ClaimedAhead)
 		t.Scheduled = max(t.Scheduled, later)
@@ -119,24 +116,32 @@ func (st *state) task(name string) rebase.TaskStats {
 }
 
 // rows runs a statement, and returns its rows as structs with the fields in the order of the columns.
-func rows[T any](ctx context.Context, st *state, sql string, args ...any) (list []T, err error) {
-	err = st.reader.Pool.Read(ctx, pg.Statement{SQL: sql, Args: args, Rows: func(rows pgx.Rows) (err error) {
+func rows[T any](st *state, sql string, args ...any) (list []T) {
+	st.read(pg.Statement{SQL: sql, Args: args, Rows: func(rows pgx.Rows) (err error) {
 		list, err = pgx.CollectRows(rows, pgx.RowToStructByPos[T])
 		return err
 	}})
-	return list, err
+	return list
 }
 
-// job returns a job as this user may see it. If the job does not exist, its fields are zero.
-func (st *state) job(ctx context.Context, id int64) (*rebase.Job, error) {
-	j, err := st.reader.Queue.Job(ctx, id)
-	if errors.Is(err, rebase.ErrNotFound) {
-		return new(rebase.Job), nil
+// explain returns the explanation of a job as this user may see it. If the job cannot be read, all its fields are zero.
+func (st *state) explain(id int64) *rebase.Explanation {
+	none := &rebase.Explanation{Job: new(rebase.Job)}
+	if id == 0 || st.err != nil {
+		return none
 	}
-	if err == nil {
-		st.reader.Hide(j)
+	x, err := st.reader.Queue.Explain(st.ctx, id)
+	if err != nil {
+		if !errors.Is(err, rebase.ErrNotFound) {
+			st.err = err
+		}
+		return none
 	}
-	return j, err
+	st.sequences[id] = x.Job.Sequence
+	lane := x.Job.Lane // state.lane hides it
+	st.reader.Hide(x.Job)
+	x.Job.Lane = lane
+	return x
 }
 
 // age formats the time between t and now.

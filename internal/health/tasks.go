@@ -15,10 +15,11 @@ import (
 
 // Task returns one task of a queue with the statistics s. It is a part of Check that reads less.
 func Task(ctx context.Context, r *selection.Reader, s *rebase.Stats, name string) (TaskRow, error) {
-	st := stateOf(r, s)
+	st := stateOf(ctx, r, s)
 	st.Tasks = slices.DeleteFunc(st.Tasks, func(t rebase.TaskStats) bool { return t.Task != name })
-	if err := st.complete(ctx); err != nil {
-		return TaskRow{}, err
+	st.complete()
+	if st.err != nil {
+		return TaskRow{}, st.err
 	}
 	for _, row := range st.tasks() {
 		if row.Task == name {
@@ -35,6 +36,9 @@ type TaskRow struct {
 	Unserved bool
 	moreDead bool // the queue has more dead letters than Stats counts
 }
+
+// Overdue reports whether the wait of the task's jobs needs an operator.
+func (t TaskRow) Overdue() bool { return lateLevel(t.TaskStats) == Act }
 
 // Dead formats the number of dead letters, which can be a lower bound.
 func (t TaskRow) Dead() string {
@@ -64,6 +68,8 @@ func (t TaskRow) Summary() string {
 		return fmt.Sprintf("No live worker serves %s, and %s", t.Task, waits)
 	case t.Workers == 0:
 		return "No live worker serves " + t.Task
+	case t.Ready == 0 && t.Parked > 0:
+		return fmt.Sprintf("%s for other jobs in %s", jobsWait(t.Parked, t.Capped), t.Task)
 	case t.Ready == 0 && t.Busy == 0:
 		return t.Task + " has nothing to do"
 	case t.Ready == 0:

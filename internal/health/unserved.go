@@ -1,7 +1,7 @@
 package health
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,33 +11,43 @@ import (
 	"github.com/rebasejobs/rebase/internal/format"
 )
 
-// Jobs and schedules for which no worker is alive.
+// Notices about tasks for which no worker is alive. A task with StartWithin needs none until its jobs are late.
 
-// unserved returns the tasks whose due jobs no worker runs, and the schedules that no worker fires.
-func (st *state) unserved(ctx context.Context) ([]Finding, error) {
-	late, err := st.late(ctx)
+func (st *state) unservedCause(task string) string {
 	if len(st.Workers) == 0 {
-		return st.deserted(late), err
+		return string(KindNoWorker)
 	}
-	var list []Finding
-	for _, task := range st.Unserved() {
-		t := st.task(task)
-		if t.Paused {
-			continue
-		}
+	return "unserved " + task
+}
+
+// expected reports whether the absence of workers is deliberate.
+func expected(t rebase.TaskStats) bool { return t.Paused || max(t.Late, t.Missed) < t.StartWithin }
+
+func allWaiting(t rebase.TaskStats) string { return jobsWait(max(t.Ready+t.Parked, 1), t.Capped) }
+
+// unserved returns the tasks whose waiting jobs no worker runs, the latest first.
+func (st *state) unserved() (list []Finding) {
+	tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t rebase.TaskStats) bool {
+		return t.Workers > 0 || t.Late == 0 || t.Ready+t.Parked == 0 || expected(t)
+	})
+	slices.SortStableFunc(tasks, func(x, y rebase.TaskStats) int { return cmp.Compare(y.Late, x.Late) })
+	if len(st.Workers) == 0 {
+		return st.deserted(tasks)
+	}
+	for _, t := range tasks {
 		f := Finding{
-			Kind: KindUnserved, Level: actIf(t.OldestReady >= patient), Short: "no worker serves " + task, Task: task, Status: rebase.StatusPending, harm: int64(t.OldestReady),
-			Text: fmt.Sprintf("No live worker serves task “%s”: ", task), Strong: waiting(t), Rest: fmt.Sprintf(", the oldest for %s.", format.Age(t.OldestReady)),
+			Kind: KindUnserved, Short: "no worker serves " + t.Task, Task: t.Task, Status: rebase.StatusPending, cause: st.unservedCause(t.Task),
+			Text: fmt.Sprintf("No live worker serves task “%s”: ", t.Task), Strong: allWaiting(t), Rest: fmt.Sprintf(", the oldest for %s.", format.Age(t.Late)),
 			Next: "Start a worker that has a handler for it.",
 		}
 		if len(t.Topics) > 0 {
 			f.subscribes(t)
-		} else if name := st.similar(task); name != "" {
+		} else if name := st.similar(t.Task); name != "" {
 			f.Next = fmt.Sprintf("Workers serve a task “%s”. Is the name mistyped where these jobs are made?", name)
 		}
 		list = append(list, f)
 	}
-	return slices.Concat(worst(list), st.unfired(late)), err
+	return list
 }
 
 // subscribes adds the topics of a task without workers. They continue to make jobs after its service has been retired.
@@ -53,37 +63,35 @@ func (f *Finding) subscribes(t rebase.TaskStats) {
 }
 
 // deserted returns what waits for a worker if none is alive. Jobs that a dead worker holds also wait, until a worker takes them back.
-func (st *state) deserted(late late) []Finding {
-	f := Finding{Kind: KindNoWorker, Short: "no worker is alive", Text: "No worker is alive: ",
-		Next: "Check the processes that run workers: have they ended, or can they not reach the database?"}
-	var due []rebase.TaskStats
-	held := 0
-	later := 0
-	var oldest time.Duration
+func (st *state) deserted(due []rebase.TaskStats) []Finding {
+	f := Finding{Kind: KindNoWorker, Short: "no worker is alive", Text: "No worker is alive: ", cause: string(KindNoWorker),
+		Next: "Check the processes that run workers: have they ended, or can they not reach the database? If a timer starts them, set StartWithin."}
+	var held, later, schedules int
+	var missed time.Duration
 	for _, t := range st.Tasks {
 		held += t.Running + t.ClaimedAhead
-		if t.Paused {
+		if expected(t) {
 			continue
 		}
-		later += t.Scheduled
-		if t.Ready > 0 || t.OldestReady > 0 {
-			due = append(due, t)
-			oldest = max(oldest, t.OldestReady)
+		later += t.Scheduled - t.Parked
+		if t.Missed > 0 && t.MissedJob == 0 {
+			schedules++
+			missed = max(missed, t.Missed)
+			f.Schedule = t.MissedSchedule
 		}
 	}
 	var facts []string
 	if len(due) == 1 {
 		f.Task = due[0].Task
-		facts = []string{waiting(due[0]) + ", the oldest for " + format.Age(oldest)}
+		facts = []string{allWaiting(due[0]) + ", the oldest for " + format.Age(due[0].Late)}
 	} else if len(due) > 1 {
-		facts = []string{fmt.Sprintf("jobs of %d tasks wait, the oldest for %s", len(due), format.Age(oldest))}
+		facts = []string{fmt.Sprintf("jobs of %d tasks wait, the oldest for %s", len(due), format.Age(due[0].Late))}
 	}
 	if held > 0 {
 		facts = append(facts, isAre(held, "job")+" held by workers that have gone silent")
 	}
-	if late.N > 0 {
-		f.Schedule = late.First
-		facts = append(facts, isAre(late.N, "schedule")+" late, by up to "+st.age(late.Since))
+	if schedules > 0 {
+		facts = append(facts, "schedules of "+format.Plural(schedules, "task")+" are late, by up to "+format.Age(missed))
 	}
 	if len(due) > 0 || len(facts) == 0 {
 		f.Status = rebase.StatusPending
@@ -94,7 +102,6 @@ func (st *state) deserted(late late) []Finding {
 	if len(facts) == 0 {
 		return nil
 	}
-	f.Level = actIf(oldest >= patient || held > 0 || late.N > 0)
 	f.Strong = facts[0]
 	f.Rest = strings.TrimPrefix(strings.Join(facts, "; "), facts[0]) + "."
 	if len(due) == 1 && len(due[0].Topics) > 0 {

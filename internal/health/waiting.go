@@ -1,170 +1,212 @@
 package health
 
 import (
-	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
-	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Jobs that have been due for a long time although their task has workers. A job counts only if no pause, hold or rate keeps it waiting,
-// so a lane that waits on purpose hides no problem of the other lanes.
+// The explanation of late jobs. It follows a late job to the job that keeps it waiting. If another finding describes the reason, the
+// late jobs get its cause, and become a part of it.
 
-// eachLaneSQL finds at most $3 lanes of the task $1 by a loose scan of jobs_unfinished. Its last row can be null.
-const eachLaneSQL = `
-with recursive lanes (lane, n) as (
-  select (
-    select p.lane from rebase.jobs p
-    where p.finished_at is null and p.crashes = 0 and p.task = $1
-    order by p.lane limit 1), 1
-  union all
-  select (
-    select p.lane from rebase.jobs p
-    where p.finished_at is null and p.crashes = 0 and p.task = $1 and p.lane > l.lane
-    order by p.lane limit 1), l.n + 1
-  from lanes l
-  where l.lane is not null and l.n < $3
-)`
-
-// oldestSQL returns the oldest job of the task $1 that nothing keeps waiting. It reads the first due job of each lane by jobs_unfinished,
-// and the first jobs of jobs_reaped. A rate is in use if its bucket has not been full for the time $2. For the time $2 after the end
-// of a hold, workers still catch up.
-func oldestSQL(a schema.Access) string {
-	return eachLaneSQL + `
-select x.id, x.run_at
-from (
-  select h.*
-  from lanes l
-  cross join lateral (
-    select p.id, p.lane, p.run_at
-    from rebase.jobs p
-    where p.finished_at is null and p.crashes = 0 and p.task = $1 and p.lane = l.lane and p.status = 'pending' and p.run_at <= now()
-    order by p.run_at, p.id
-    limit 1
-  ) h
-  union all
-  select r.id, r.lane, r.run_at
-  from (
-    select p.id, p.lane, p.run_at, p.status
-    from rebase.jobs p
-    where p.finished_at is null and p.crashes <> 0 and p.task = $1
-    order by p.task, p.lane, p.run_at, p.id
-    limit $3
-  ) r
-  where r.status = 'pending' and r.run_at <= now()
-) x
-where not exists (select from ` + a.Rows(schema.Buckets) + ` b where b.task = $1 and b.full_at > now() - $2::interval)
-and not exists (select from ` + a.Rows(schema.LaneBuckets) + ` b where b.task = $1 and b.lane = x.lane and b.full_at > now() - $2::interval offset 0)
-and not exists (
-  select from ` + a.Rows(schema.Limits) + ` o
-  where o.task = $1 and o.lane in ('', x.lane) and (o.paused or o.held_until > now() - $2::interval) offset 0)
-order by x.run_at, x.id
-limit 1`
-}
-
-const (
-	examinedTasks = 10
-	examinedLanes = 500 // of each task
-)
-
-// backlogs examines the tasks that are most likely to be stalled: those without limits and running jobs come first.
-func (st *state) backlogs(ctx context.Context) (list []Finding, _ error) {
-	tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t rebase.TaskStats) bool {
-		return t.OldestReady < behind || t.Workers == 0 || t.Paused || st.explained[t.Task]
-	})
-	excuses := func(t rebase.TaskStats) int {
-		return 2*min(t.Rate.Jobs+t.LaneRate.Jobs+len(t.Limits), 1) + min(t.Running+t.ClaimedAhead, 1)
+// late describes the late jobs of a task.
+func (st *state) late(t rebase.TaskStats) Finding {
+	x := st.explain(t.LateJob)
+	waits := jobsWait(max(t.Ready, 1), t.Capped)
+	if x.Job.Parked() {
+		waits = jobsWait(max(t.Parked, 1), t.Capped)
 	}
-	slices.SortStableFunc(tasks, func(x, y rebase.TaskStats) int {
-		return cmp.Or(cmp.Compare(excuses(x), excuses(y)), cmp.Compare(y.OldestReady, x.OldestReady))
-	})
-	for _, t := range tasks[:min(len(tasks), examinedTasks)] {
-		x, err := st.oldest(ctx, t)
-		if err != nil {
-			return worst(list), err
-		}
-		if x != nil && x.Job.Status == rebase.StatusPending && x.Reason != rebase.ReasonRateLimited && x.Reason != rebase.ReasonPaused {
-			list = append(list, st.backlog(t, x))
-		}
-	}
-	return worst(list), nil
-}
-
-// oldest explains the oldest job of the task that waits without a purpose. It returns nil if no such job has waited for long.
-func (st *state) oldest(ctx context.Context, t rebase.TaskStats) (*rebase.Explanation, error) {
-	// A bucket is full for moments between two claims. If all slots are busy, a rate that was used recently proves nothing.
-	recently := time.Minute
-	if t.Running+t.ClaimedAhead >= t.Slots {
-		recently = 0
-	}
-	var id int64
-	var due time.Time
-	err := st.reader.Pool.Read(ctx, pg.Statement{SQL: oldestSQL(st.access), Args: []any{t.Task, pg.Interval(recently), examinedLanes}, Rows: pg.Scan(&id, &due)})
-	if err != nil || id == 0 || st.At.Sub(due) < behind {
-		return nil, err
-	}
-	x, err := st.reader.Queue.Explain(ctx, id)
-	if errors.Is(err, rebase.ErrNotFound) {
-		return nil, nil
-	}
-	return x, err
-}
-
-// backlog describes a task by the explanation of its oldest job.
-func (st *state) backlog(t rebase.TaskStats, x *rebase.Explanation) Finding {
-	waits := st.At.Sub(x.Job.RunAt)
-	busy := t.Running + t.ClaimedAhead
 	f := Finding{
-		Kind: KindBehind, Level: Watch, Short: t.Task + " is behind", Task: t.Task, Job: x.Job.ID, Status: rebase.StatusPending, harm: int64(waits),
-		Text: t.Task + " is behind: ", Strong: waiting(t), Rest: ", the oldest for " + format.Age(waits) + ". ",
+		Kind: KindBehind, Short: t.Task + " is behind", Task: t.Task, Job: t.LateJob, Status: rebase.StatusPending,
+		Text: t.Task + " is behind: ", Strong: waits, Rest: ", the oldest for " + format.Age(t.Late) + ". ",
+		also: fmt.Sprintf("Of %s, %s, the oldest for %s.", t.Task, waits, format.Age(t.Late)),
 		Next: "Start more workers, or raise their Concurrency.",
 	}
-	claimable := x.Reason == rebase.ReasonWaiting || x.Reason == rebase.ReasonReaped || x.Reason == rebase.ReasonOutranked
-	// A worker that holds no job, although a higher priority has also waited for long, is stalled and not busy with that priority.
-	nothingStarts := x.Busy == 0 && st.At.Sub(x.HigherSince) >= stalled
-	outranked := claimable && x.HigherTask != "" && !nothingStarts
 	switch {
+	case t.Workers == 0:
+		f.cause = st.unservedCause(t.Task)
+		f.also = ""
+		f.Next = "Start a worker that has a handler for it."
+	case len(x.WaitsFor) > 0:
+		st.behindJob(&f, x)
+	default:
+		st.obstacle(&f, t, x)
+	}
+	f.Rest += trend(t)
+	if t.StartWithin > 0 {
+		f.Rest += " Its StartWithin is " + format.Age(t.StartWithin) + "."
+	} else if f.Kind == KindBehind {
+		f.Next += " If the task may wait this long, set its StartWithin."
+	}
+	return f
+}
+
+func trend(t rebase.TaskStats) string {
+	switch {
+	case t.Growing:
+		return " The backlog does not shrink."
+	case t.Drain > 0 && t.Capped:
+		return " The backlog shrinks, and needs at least " + format.Age(t.Drain) + "."
+	case t.Drain > 0:
+		return " The backlog shrinks, and will be gone in about " + format.Age(t.Drain) + "."
+	}
+	return ""
+}
+
+// behindJob explains a parked job by the first job before it that is not parked.
+func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
+	where := "They wait for"
+	if x.Reason == rebase.ReasonSequence {
+		where = st.sequence(f, x.Job) + " waits for"
+	}
+	for hops := 0; hops < 3 && len(x.WaitsFor) > 0; hops++ {
+		x = st.explain(x.WaitsFor[0])
+	}
+	j := x.Job
+	t := st.task(j.Task)
+	f.Rest += fmt.Sprintf("%s job %d of %s", where, j.ID, j.Task)
+	f.Job = j.ID
+	f.Next = fmt.Sprintf("Examine job %d. To continue without it, cancel it or mark it as succeeded.", j.ID)
+	switch {
+	case j.ID == 0:
+		f.Rest = ". " + unknownCause
+		f.Next = "Check again."
+	case x.Reason == rebase.ReasonFailed:
+		f.Rest += ", which failed for good" + with(j.LastError) + "."
+		f.cause = failuresOf(j.Task)
+	case failed(j):
+		f.Rest += ", which fails" + with(j.LastError) + "."
+		f.Next = "Fix the cause. The job then continues with its next attempt, or now with run-now. If its payload is wrong, edit it."
+		f.cause = failuresOf(j.Task)
+	case x.Reason == rebase.ReasonSignal && x.Awaits != nil:
+		f.Rest += ", which awaits the signal “" + format.Short(60, x.Awaits.Name) + "”."
+		f.Next = "Send that signal. To continue without the job, cancel it or mark it as succeeded."
+		f.cause = stuckOf(j.Task)
+	case x.Reason == rebase.ReasonScheduled:
+		f.Rest += ", which is due in " + format.Age(x.In) + "."
+	case j.ID == t.StuckJob:
+		f.Rest += ", which does not end."
+		f.cause = stuckOf(j.Task)
+	case x.Reason == rebase.ReasonUnserved:
+		f.Rest += ", whose task has no worker."
+		f.cause = st.unservedCause(j.Task)
+	case f.Sequence != "":
+		f.Rest += ". A sequence runs one job at a time."
+		f.Next = "If its jobs do not wait for slots, more workers do not help. Make the handler faster, or use more sequences."
+	default:
+		f.Rest += ", which has not ended."
+	}
+}
+
+const unknownCause = "The cause is not known."
+
+// obstacle explains a job that waits for no other job.
+func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation) {
+	busy := t.Running + t.ClaimedAhead
+	lane := st.lane(t.Task, x.Job.Lane)
+	lacksSlot := x.Reason == rebase.ReasonLaneBusy || x.Reason == rebase.ReasonSlotsBusy || x.Reason == rebase.ReasonOutranked
+	hanging := st.hangingRival(t)
+	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited for long.
+	outranked := x.HigherTask != "" && st.At.Sub(x.HigherSince) < stalled
+	switch {
+	case x.Job.ID == 0:
+		f.Rest += unknownCause
+	case x.Job.Parked():
+		f.Rest += "No worker has made it due."
+		f.cause = string(KindNotReleased)
+	case x.Reason == rebase.ReasonWorkerDied:
+		f.Rest += "Its worker has died."
+		f.cause = "worker " + x.Job.LockedBy
+		f.also = ""
+	case x.Reason == rebase.ReasonRejected:
+		f.Rest += "The database rejects its claim."
+		f.cause = "rejected " + t.Task
 	case x.Reason == rebase.ReasonLocked:
 		f.Kind = KindLocked
-		f.Level = actIf(waits >= stalled)
 		f.Short = "a session has locked a job of " + t.Task
 		f.Rest += fmt.Sprintf("PostgreSQL process %d has locked its row.", x.Blockers[0])
 		f.Next = "End the transaction of that session."
 		f.Command = terminate(x.Blockers[0])
-	case outranked:
+		f.cause = f.Command
+	case x.Reason == rebase.ReasonRateLimited:
+		f.Rest += "They wait for a rate."
+		f.Next = "If they should be faster, raise the rate."
+		f.cause = holdOf(t.Task, x.Job.Lane)
+	case lacksSlot && t.Stalled && hanging != "":
+		f.also = fmt.Sprintf("No slot is free for %s, of which %s%s", t.Task, f.Strong, f.Rest[:len(f.Rest)-1])
+		f.Rest += "Jobs of " + hanging + " hang in the slots."
+		f.cause = stuckOf(hanging)
+	case x.Reason == rebase.ReasonLaneBusy:
+		f.Kind = KindLaneFull
+		f.Short = lane.short() + " is at its limit"
+		f.Lane = lane.whole
+		f.Job = 0
+		f.Rest += fmt.Sprintf("%s of %s is at its limit of %s.", lane.quoted(), t.Task, format.Plural(x.LaneLimit, "job"))
+		f.Next = "Other lanes continue. If this lane should be faster, raise LaneConcurrency."
+		if limitsOf(t, x.Job.Lane).Slots > 0 {
+			f.Next = "Other lanes continue. The limit was set at run time. If this lane should be faster, raise or remove it."
+		}
+	case outranked, x.HigherTask != "" && x.Busy > 0:
 		f.Short = t.Task + " waits for higher priorities"
 		f.Rest += st.higher(x) + " has a higher priority, and its jobs take the slots."
 		f.Next = "If these jobs must not wait, start more workers, or limit the jobs that have the higher priority."
-	case x.Busy >= x.Slots && x.Slots == 1:
-		f.Rest += "Its only slot is busy."
-	case x.Busy >= x.Slots && busy < t.Slots:
-		f.Rest += fmt.Sprintf("All %d slots are busy, %d of them with its jobs.", x.Slots, busy)
+		f.cause = st.slotsOf(t.Task)
 	case x.Busy >= x.Slots:
-		f.Rest += fmt.Sprintf("All %d slots are busy.", x.Slots)
+		f.Rest += busySlots(x.Slots, busy)
+		f.cause = st.slotsOf(t.Task)
 	case x.Reason == rebase.ReasonSlotsBusy:
 		f.Kind = KindTaskFull
 		f.Short = t.Task + " is at its limit"
 		f.Rest += fmt.Sprintf("The task is at its limit of %s, which was set at run time.", format.Plural(busy, "job"))
 		f.Next = "If the task should be faster, raise or remove its limit."
-	case claimable && busy == 0 && waits >= stalled:
+	case t.Stalled && busy == 0:
 		f.Kind = KindStalled
-		f.Level = Act
 		f.Short = "workers start no jobs of " + t.Task
 		f.Text = "Workers start no jobs of " + t.Task + ": "
 		f.Rest += "No slot is busy, and no limit applies."
 		f.Next = "Read the log of its workers, and check their connections to the database. Restart a worker that starts nothing."
+		f.cause = st.slotsOf(t.Task)
 	default:
-		f.Rest += fmt.Sprintf("%d of %d slots run its jobs.", busy, t.Slots)
-		f.Next = fmt.Sprintf("Examine job %d: its explanation names the reason.", x.Job.ID)
+		f.Rest += fmt.Sprintf("%d of %d slots run its jobs. %s", busy, t.Slots, unknownCause)
+		f.Next = fmt.Sprintf("Examine job %d, and read the log of the workers.", x.Job.ID)
 	}
-	return f
+}
+
+func busySlots(slots, own int) string {
+	switch {
+	case slots == 1:
+		return "Its only slot is busy."
+	case own < slots:
+		return fmt.Sprintf("All %d slots are busy, %d of them with its jobs.", slots, own)
+	}
+	return fmt.Sprintf("All %d slots are busy.", slots)
+}
+
+// slotsOf returns the cause of the tasks that have the same workers.
+func (st *state) slotsOf(task string) string {
+	cause := "slots"
+	for _, w := range st.Workers {
+		if slices.Contains(w.Tasks, task) {
+			cause += " " + w.ID
+		}
+	}
+	return cause
+}
+
+// hangingRival returns a task whose jobs hang in a worker of t, or "".
+func (st *state) hangingRival(t rebase.TaskStats) string {
+	if t.Hanging > 0 {
+		return t.Task
+	}
+	for _, w := range st.Workers {
+		i := slices.IndexFunc(w.Tasks, func(task string) bool { return st.task(task).Hanging > 0 })
+		if i >= 0 && slices.Contains(w.Tasks, t.Task) {
+			return w.Tasks[i]
+		}
+	}
+	return ""
 }
 
 // higher names the task or lane that outranks a job, for the start of a sentence.

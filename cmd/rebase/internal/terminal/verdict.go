@@ -57,6 +57,10 @@ func actionOf(f *health.Finding) []string {
 	switch f.Action {
 	case health.RetryJob:
 		return []string{command("retry", job)}
+	case health.RetryInstead:
+		return []string{command("cancel", fmt.Sprint(f.Twin)), command("retry", job)}
+	case health.MarkSucceeded:
+		return []string{command("mark-succeeded", job)}
 	case health.CancelJob:
 		return []string{command("cancel", job)}
 	case health.RestartJob:

@@ -1,0 +1,114 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/format"
+)
+
+// Jobs that wait for a dead letter. The advice is checked against the jobs: a retry that the queue would refuse, or that would do the
+// work a second time, is not recommended.
+
+// blocked describes all jobs that wait for dead letters of a task, by the oldest dead letter.
+func (st *state) blocked(t rebase.TaskStats) Finding {
+	sequences := slices.DeleteFunc(slices.Clone(st.Blocked), func(b rebase.BlockedSequence) bool { return b.Task != t.Task })
+	slices.SortStableFunc(sequences, func(x, y rebase.BlockedSequence) int { return x.Since.Compare(y.Since) })
+	if len(sequences) == 0 && t.AwaitedDeadLetter == 0 {
+		return Finding{Kind: KindRejected, Task: t.Task, cause: "rejected " + t.Task} // the notice has the text
+	}
+	if len(sequences) == 0 {
+		j := st.explain(t.AwaitedDeadLetter).Job
+		f := Finding{Kind: KindDependencyFailed, Short: "jobs wait for a dead letter of " + t.Task, Task: t.Task, Job: t.AwaitedDeadLetter, cause: failuresOf(t.Task),
+			Strong: "Jobs with After wait", Rest: fmt.Sprintf(" for job %d of %s, which failed for good%s.", t.AwaitedDeadLetter, t.Task, with(j.LastError))}
+		st.adviseRetry(&f, j, "To continue without it, mark it as succeeded. If you delete it, the jobs that wait for it are cancelled.")
+		return f
+	}
+	b := sequences[0]
+	j := st.explain(b.ID).Job
+	f := Finding{Kind: KindSequenceBlocked, Short: "a sequence of " + b.Task + " is blocked", Task: b.Task, Job: b.ID, cause: failuresOf(t.Task),
+		Strong: jobsWait(b.Waiting, b.Waiting >= rebase.BlockedCap),
+		Rest:   fmt.Sprintf(" behind job %d of %s, which failed for good%s.", b.ID, b.Task, with(j.LastError))}
+	f.Text = st.sequence(&f, j) + " has been blocked for " + st.age(b.Since) + ": "
+	if j.Sequence != "" {
+		f.Short = "sequence " + format.Short(60, j.Sequence) + " is blocked"
+	}
+	st.adviseRetry(&f, j, "To continue without it, mark it as succeeded or delete it.")
+	if len(sequences) == 1 {
+		return f
+	}
+	all := format.Capped(len(sequences), rebase.BlockedCap) + " sequences"
+	f.Short = all + " of " + t.Task + " are blocked"
+	f.Rest += " " + all + " are blocked in all."
+	if f.Action == RetryJob {
+		f.Action = Redrive
+		f.Next = "Fix the cause, and redrive the dead letters of the task. Each one keeps its place in its sequence."
+	}
+	return f
+}
+
+// sequence names the sequence of a job that this user may see, for the start of a sentence. It adds a whole name to the finding.
+func (st *state) sequence(f *Finding, j *rebase.Job) string {
+	if j.Sequence == "" {
+		return "A sequence"
+	}
+	if st.sequences[j.ID] == j.Sequence {
+		f.Sequence = j.Sequence
+	}
+	return "Sequence “" + format.Short(60, j.Sequence) + "”"
+}
+
+// A twin is a newer job with the idempotency key of a dead letter.
+type twin struct {
+	Dead, ID int64
+	Status   rebase.Status
+}
+
+// twinsSQL returns the unfinished twins of the dead letters $1 by jobs_key. If there is none, it searches for one that has succeeded. No
+// index has the keys of those, so it reads the $2 jobs after the dead letter, and the newest $2 jobs, by the primary key.
+const twinsSQL = `
+select d.id, x.id, x.status
+from unnest($1::bigint[]) i (id)
+cross join lateral (select p.id, p.task, p.key_hash from rebase.jobs p where p.id = i.id and p.key_hash is not null limit 1) d
+cross join lateral (
+  (select p.id, p.status from rebase.jobs p where p.finished_at is null and p.task = d.task and p.key_hash = d.key_hash and p.id <> d.id)
+  union all
+  select s.id, s.status
+  from (
+    (select p.id, p.status, p.task, p.key_hash from rebase.jobs p where p.id > d.id order by p.id limit $2)
+    union all
+    (select p.id, p.status, p.task, p.key_hash from rebase.jobs p where p.id > d.id order by p.id desc limit $2)
+  ) s
+  where s.status = 'succeeded' and s.task = d.task and s.key_hash = d.key_hash
+  limit 1
+) x`
+
+const searchedJobs = 1000
+
+// adviseRetry sets the next step for a dead letter. otherwise is the way to continue without a retry.
+func (st *state) adviseRetry(f *Finding, j *rebase.Job, otherwise string) {
+	twins := rows[twin](st, twinsSQL, []int64{j.ID}, searchedJobs)
+	switch {
+	case st.err != nil || j.Status != rebase.StatusFailed:
+		f.Next = fmt.Sprintf("Examine job %d.", f.Job)
+	case len(twins) > 0 && twins[0].Status == rebase.StatusSucceeded:
+		f.Action = MarkSucceeded
+		f.Next = fmt.Sprintf("Job %d has the same key and has succeeded, so a retry would do the work twice. Mark job %d as succeeded.", twins[0].ID, j.ID)
+	case len(twins) > 0 && twins[0].Status == rebase.StatusRunning:
+		f.Next = fmt.Sprintf("Job %d has the same key and is running. If it succeeds, mark job %d as succeeded.", twins[0].ID, j.ID)
+	case len(twins) > 0:
+		f.Action = RetryInstead
+		f.Twin = twins[0].ID
+		f.Next = fmt.Sprintf("Job %d cannot be retried, because job %d has its key. Fix the cause, cancel job %[2]d, and retry job %[1]d. This keeps the order.", j.ID, f.Twin)
+	case strings.Contains(j.LastError, staleStep):
+		f.Next = fmt.Sprintf("A retry would fail again, because a stored value no longer fits the code. Edit job %d to forget that step, and then retry it.", j.ID)
+	default:
+		f.Action = RetryJob
+		f.Next = "Fix the cause, and retry that job. If its payload is wrong, edit it first. " + otherwise
+	}
+}
+
+// staleStep is a part of the error of a step whose type has changed.
+const staleStep = "decode the stored value"

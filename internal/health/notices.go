@@ -1,0 +1,146 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/format"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/selection"
+)
+
+// Notices about workers. A notice is worth watching before any job suffers. A symptom with the same cause raises its level.
+
+// rejected returns due jobs whose claims the database rejects, one for each task. The entry for a whole task is its first.
+func (st *state) rejected() (list []Finding) {
+	for _, s := range slices.CompactFunc(slices.Clone(st.SetAside), func(x, y rebase.SetAsideJob) bool { return x.Task == y.Task }) {
+		f := Finding{Kind: KindRejected, Short: "the database rejects jobs of " + s.Task, Task: s.Task, Job: s.ID, Status: rebase.StatusPending,
+			Text: fmt.Sprintf("The database does not let job %d of %s start", s.ID, s.Task), Rest: ".", cause: "rejected " + s.Task,
+			Next: "A constraint, an index or a trigger that was added to rebase.jobs is the cause. Correct or drop it."}
+		if s.ID == 0 {
+			f.Text = "The database does not let any job of " + s.Task + " start"
+		}
+		if text := st.reader.Rejection(s.Error); text != selection.Hidden {
+			f.Text += ": "
+			f.Strong = format.Short(300, text)
+		}
+		list = append(list, f)
+	}
+	return list
+}
+
+// A silent worker holds jobs, and sends no heartbeat.
+type silent struct {
+	ID          string
+	Held        int
+	Seen, Until time.Time // the worker's last heartbeat, and the end of its last lease
+}
+
+// silentSQL reads running jobs by the ids in rebase.claims, but only for workers that are not alive.
+const silentSQL = `
+select w.id, h.n, w.seen_at, h.until
+from rebase.workers w
+cross join lateral (select count(*)::int as n, max(k.locked_until) as until from ` + schema.Held + ` where k.worker = w.id) h
+where not (` + schema.Alive + `) and h.n > 0
+order by h.until, w.id
+limit $1`
+
+// silentWorkers returns the workers that have probably died, until their jobs are taken back.
+func (st *state) silentWorkers() (list []Finding) {
+	if len(st.Workers) == 0 {
+		return nil // deserted reports them
+	}
+	for _, w := range rows[silent](st, silentSQL, shown) {
+		f := Finding{Kind: KindWorkerSilent, Short: "a worker has gone silent", Worker: w.ID, cause: "worker " + w.ID,
+			Text: "Worker " + w.ID + " has sent no heartbeat for " + st.age(w.Seen) + ". It holds ", Strong: format.Plural(w.Held, "job"),
+			Rest: ", which other workers take back in " + format.Age(max(w.Until.Sub(st.At), time.Second)) + ".",
+			Next: "Check whether its process was killed, for example because it used too much memory, or cannot reach the database."}
+		if st.At.Sub(w.Until) >= patient {
+			f.Rest = ". Its lease ended " + st.age(w.Until) + " ago, but no worker has taken them back."
+			f.Next = "Search the log of the workers for “taking back”. A session may have locked the rows, or a trigger rejects the change."
+		}
+		list = append(list, f)
+	}
+	return list
+}
+
+// died reports workers that stopped without giving back their jobs, and handlers that do not stop.
+func (st *state) died() (list []Finding) {
+	if n := int(st.LeaseExpirations); n > 0 {
+		list = append(list, Finding{
+			Kind: KindWorkersDied, Short: "workers have died",
+			Text: "Workers stopped renewing their leases. ", Strong: format.Plural(n, "job") + " ran again", Rest: " or will, in this hour and the one before.",
+			Next: "Check whether processes were killed, for example because they used too much memory.",
+		})
+	}
+	if n := st.AbandonedHandlers; n > 0 {
+		list = append(list, Finding{
+			Kind: KindAbandoned, Short: "handlers do not stop",
+			Strong: isAre(n, "handler") + " still running", Rest: " after the end of the attempt.",
+			Next: "Such handlers ignore their context, and occupy memory until their process restarts. Restart it, and pass the context to each call that waits.",
+		})
+	}
+	return list
+}
+
+// nudgeSQL returns the oldest of the first 100 nudges, by the primary key, and the session that holds the lock of passes. A nudge has no
+// time, so its age is that of the last change or signal of its job. Unless $1 is true, the job itself must wait.
+func nudgeSQL(a schema.Access) string {
+	return `
+select n.id, n.job, x.task, c.at, coalesce((
+  select min(l.pid) from pg_locks l
+  where l.locktype = 'advisory' and l.granted and l.classid = ` + schema.PassLock + ` and l.objid = 0 and l.objsubid = 2
+  and l.database = (select d.oid from pg_database d where d.datname = current_database())), 0)
+from (select p.id, p.job from rebase.nudges p order by p.id limit 100) n
+cross join lateral (select p.task, p.status, p.run_at, p.updated_at from rebase.jobs p where p.id = n.job limit 1) x
+cross join lateral (
+  select greatest(x.updated_at, (select max(s.at) from ` + a.Rows(schema.Steps) + ` s where s.job = n.job and s.at <= now())) as at
+) c
+where x.status <> 'running' and ($1::boolean or x.status = 'pending' and x.run_at > now())
+order by c.at, n.id
+limit 1`
+}
+
+// stillNudgedSQL relies on the primary key.
+const stillNudgedSQL = `select exists (select from rebase.nudges n where n.id = $1)`
+
+// unreleased reports nudges that no worker reads. The waits of all tasks then never end. A pass also inserts nudges for old jobs, and the
+// next pass deletes them within milliseconds. Therefore a nudge counts only if it is still there a moment later.
+func (st *state) unreleased() []Finding {
+	if !st.access.Can("select", schema.Nudges) {
+		return nil
+	}
+	var nudge, job int64
+	var task string
+	var since time.Time
+	var pid int
+	mayBeParked := slices.ContainsFunc(st.Tasks, func(t rebase.TaskStats) bool { return t.Parked > 0 || t.Capped })
+	st.read(pg.Statement{SQL: nudgeSQL(st.access), Args: []any{mayBeParked}, Rows: pg.Scan(&nudge, &job, &task, &since, &pid)})
+	if job == 0 || st.At.Sub(since) < max(behind, st.task(task).StartWithin) {
+		return nil
+	}
+	select {
+	case <-st.ctx.Done():
+	case <-time.After(100 * time.Millisecond):
+	}
+	var still bool
+	st.read(pg.Statement{SQL: stillNudgedSQL, Args: []any{nudge}, Rows: pg.Scan(&still)})
+	if !still {
+		return nil
+	}
+	f := Finding{Kind: KindNotReleased, Level: Act, Short: "no worker makes parked jobs due", Job: job, cause: string(KindNotReleased),
+		Text: "No worker makes parked jobs due: ", Strong: "a change has waited for " + st.age(since), Rest: fmt.Sprintf(", that of job %d.", job),
+		Next: "Start a worker of the current release, for any task. If one is running, search its log for the error."}
+	if len(st.Workers) == 0 {
+		f.cause = string(KindNoWorker)
+	}
+	if pid != 0 {
+		f.Rest += fmt.Sprintf(" PostgreSQL process %d holds the lock that workers need for this.", pid)
+		f.Next = "If the same process still holds the lock when you check again, end it."
+		f.Command = terminate(pid)
+	}
+	return []Finding{f}
+}

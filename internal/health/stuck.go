@@ -1,0 +1,108 @@
+package health
+
+import (
+	"fmt"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/format"
+)
+
+// The explanations of jobs that do not end, and of schedules that miss their work.
+
+func stuckOf(task string) string { return "stuck " + task }
+
+// stuck describes the jobs of a task that do not end, by one of them.
+func (st *state) stuck(t rebase.TaskStats) Finding {
+	x := st.explain(t.StuckJob)
+	age := format.Age(t.Stuck)
+	f := Finding{Kind: KindLooping, Short: "jobs of " + t.Task + " do not end", Task: t.Task, Job: t.StuckJob, Text: t.Task + ": ", cause: stuckOf(t.Task),
+		Strong: fmt.Sprintf("job %d has made no progress for %s", t.StuckJob, age), Rest: ".",
+		Next: "Find out what it waits for. A job that needs this long should store a step or call SetProgress."}
+	switch {
+	case t.Hanging > 0:
+		f.Kind = KindHung
+		f.Status = rebase.StatusRunning
+		f.Action = RestartJob
+		f.Strong = isAre(t.Hanging, "job") + " running without an end or progress for " + age
+		f.Next = "Find out what the handlers wait for. Then restart the jobs, or their worker. A handler that needs this long should call SetProgress."
+	case t.Unreceived > 0:
+		f.Kind = KindUnreceived
+		f.Short = "jobs of " + t.Task + " get the wrong signal"
+		f.Strong = "at least " + jobsWait(t.Unreceived, false) + " for one signal"
+		f.Rest = ", after another one was sent."
+		if x.Awaits != nil && len(x.Signals) > 0 {
+			f.Rest += fmt.Sprintf(" Job %d awaits “%s”, and was sent “%s” %s ago.", x.Job.ID, format.Short(60, x.Awaits.Name), format.Short(60, x.Signals[0].Name), age)
+		}
+		f.Next = "If the sender uses a wrong name, correct it, and send the right signal to these jobs."
+	case failed(x.Job):
+		f.Kind = KindRetries
+		f.Short = "a job of " + t.Task + " keeps failing"
+		f.Strong = fmt.Sprintf("job %d has been failing for %s", t.StuckJob, age)
+		f.Rest = with(x.Job.LastError) + "."
+		f.Next = "Fix the cause. If its payload is wrong, edit or cancel the job."
+		f.cause = failuresOf(t.Task)
+	case x.Job.Runs > 0:
+		f.Rest = ", and has run " + format.Plural(x.Job.Runs, "time") + "."
+	}
+	return f
+}
+
+// missed describes the schedule of a task whose work is overdue.
+func (st *state) missed(t rebase.TaskStats) Finding {
+	name := t.MissedSchedule
+	age := format.Age(t.Missed)
+	f := Finding{Schedule: name, Task: t.Task, Job: t.MissedJob, also: fmt.Sprintf("Schedule “%s” is late by %s.", name, age)}
+	j := st.explain(t.MissedJob).Job
+	switch {
+	case t.MissedJob == 0:
+		f.Kind = KindScheduleLate
+		f.Short = "no worker fires schedule " + name
+		f.Task = ""
+		f.Action = PauseSchedule
+		f.Text = fmt.Sprintf("No worker fires schedule “%s”: ", name)
+		f.Strong = "it is late by " + age
+		f.Rest = "."
+		f.Next = "Only workers whose code declares a schedule fire it. Start one. If the schedule was removed from the code, pause it."
+		f.cause = string(KindScheduleLate)
+		if len(st.Workers) == 0 {
+			f.cause = string(KindNoWorker)
+			f.also = ""
+		}
+	case j.Status == rebase.StatusFailed:
+		f.Kind = KindScheduleFailed
+		f.Short = "the last run of schedule " + name + " has failed"
+		f.Text = fmt.Sprintf("Schedule “%s”: ", name)
+		f.Strong = "its last run has failed"
+		f.Rest = fmt.Sprintf("%s. That was job %d, for the slot of %s ago.", with(j.LastError), j.ID, age)
+		f.cause = failuresOf(t.Task)
+		st.adviseRetry(&f, j, "If its work is no longer needed, mark it as succeeded.")
+	default:
+		f.Kind = KindScheduleBlocked
+		f.Short = "schedule " + name + " misses its slots"
+		f.Text = fmt.Sprintf("Schedule “%s” has done ", name)
+		f.Strong = "no work for " + age
+		f.Rest = fmt.Sprintf(", because of its job %d of %s.", t.MissedJob, t.Task)
+		f.Next = fmt.Sprintf("Examine job %d.", t.MissedJob)
+		f.cause = stuckOf(t.Task)
+		if j.ID != 0 {
+			f.Rest += " It has NoOverlap, and that job has not ended."
+			f.Next = fmt.Sprintf("Find out why job %d does not end, or cancel it. The next slot then fires.", j.ID)
+			f.Action = CancelJob
+		}
+		if t.Workers == 0 {
+			f.cause = st.unservedCause(t.Task)
+		}
+	}
+	return f
+}
+
+const haltedSQL = `select s.id, s.error from rebase.schedules s where s.error is not null and not s.paused order by s.id limit $1`
+
+// haltedSchedules returns the schedules that will miss all their slots.
+func (st *state) haltedSchedules() (list []Finding) {
+	for _, s := range rows[struct{ ID, Error string }](st, haltedSQL, shown) {
+		list = append(list, Finding{Kind: KindScheduleHalted, Level: Act, Short: "schedule " + s.ID + " cannot fire", Schedule: s.ID,
+			Text: fmt.Sprintf("Schedule “%s” cannot fire: ", s.ID), Strong: st.reader.Rejection(s.Error), Next: "Correct the schedule, and set it again."})
+	}
+	return list
+}

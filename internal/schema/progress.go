@@ -1,0 +1,12 @@
+package schema
+
+// Progressed is the time at which a job last stored a step, began a wait or reported progress, or null. id is an SQL expression. It relies
+// on the primary keys. Workers of earlier releases do not store the time of a report, so their progress counts as new.
+func (a Access) Progressed(id string) string {
+	progress := `null`
+	if a.Can("select", Details) {
+		progress = `(select coalesce((d.progress ->> 'at')::timestamptz, now()) from rebase.details d where d.id = ` + id + ` and d.progress is not null)`
+	}
+	return `greatest(` + progress + `,
+    (select max(s.at) from ` + a.Rows(Steps) + ` s where s.job = ` + id + ` and s.kind in ('step', 'wait') and s.at <= now()))`
+}

@@ -1,0 +1,237 @@
+package rebase
+
+import (
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// The symptoms of jobs that have run: they fail, or they do not end. A few jobs that always fail must not look like an outage. So their
+// failures are compared with the successes since they began, even if those were hours ago.
+
+const (
+	sampledJobs = 1000 // over all tasks; each task has at least a hundredth of them
+	manyRuns    = 20   // a job that has run this often without progress goes round in circles
+)
+
+// failedSinceSQL returns, for the job j whose latest ended run has the number run, how many runs in a row have had an error, and when the
+// first of them started. A wait adds no entry to the history, but has a number. A run has an entry for each failed try. Users can change
+// the history, so nothing is cast.
+func failedSinceSQL(run string) string {
+	return `(
+  select count(distinct h.back)::int as failures, coalesce(min(h.entry ->> 'started_at'), '') as since, coalesce(min(h.back) = 1, false) as latest,
+    max(h.entry ->> 'outcome') filter (where h.back = 1) as outcome
+  from (
+    select v.entry, dense_rank() over (order by v.entry -> 'run' desc) as back
+    from jsonb_array_elements(case when jsonb_typeof(j.history) = 'array' then j.history end) v (entry)
+    where v.entry ->> 'outcome' not in ('` + schema.Edited + `', 'cancelled') and v.entry -> 'run' <= to_jsonb(` + run + `)
+  ) h
+  where h.entry ->> 'error' <> '' and h.entry -> 'run' = to_jsonb(` + run + ` - h.back + 1))`
+}
+
+// timeOr returns a time of the history, or a default.
+func timeOr(text string, otherwise time.Time) time.Time {
+	if t, err := time.Parse(time.RFC3339, text); err == nil {
+		return t
+	}
+	return otherwise
+}
+
+// A returnedJob has run, and has not ended.
+type returnedJob struct {
+	id         int64
+	running    bool
+	runs       int
+	failures   int    // in a row, up to the latest run
+	since      string // the start of the first of them
+	created    time.Time
+	progressed *time.Time // its latest step or progress
+	signalled  *time.Time // its oldest signal, if it waits for one with another name
+}
+
+// returnedSQL reads the jobs $1 and their steps by the primary keys. Retry leaves the history, but resets the attempts. After its
+// last try, a step no longer fails if the handler has continued.
+func returnedSQL(a schema.Access) string {
+	return `
+select j.task, j.id, j.status = 'running', j.runs,
+  case
+    when j.history is null then j.attempts - (j.status = 'running')::int
+    when not f.latest or j.attempts = 0 and f.outcome in ('failed', 'dead', 'crashed') then 0
+    when ` + pausedSQL(a, "j.task", "j.lane") + ` then 0
+    when f.outcome = 'tried' and (
+      select s.kind from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind > 'signal' order by s.at desc limit 1) <> 'try' then 0
+    else f.failures end,
+  f.since, j.created_at, case when ` + schema.Detailed + ` then ` + a.Progressed("j.id") + ` end,
+  (select (
+      select min(s.at) from ` + a.Rows(schema.Steps) + ` s
+      where s.job = j.id and s.kind = 'signal'
+      having bool_and(s.name <> c.awaits))
+    from ` + a.Rows(schema.Conditions) + ` c
+    where ` + schema.Detailed + ` and c.id = j.id and c.awaits <> '' and c.due = j.run_at
+    and exists (select from ` + a.Rows(schema.Steps) + ` w where w.job = j.id and w.kind = 'wait' and w.name = c.awaits and (to_jsonb(w) -> 'sleeps') = 'false'))
+from unnest($1::bigint[]) i (id)
+cross join lateral (select p.* from rebase.jobs p where p.id = i.id and p.finished_at is null limit 1) j
+cross join lateral ` + failedSinceSQL(`j.runs - (j.status = 'running')::int`) + ` f`
+}
+
+func (e *examination) readReturned() []pg.Statement {
+	tasks := e.tasksWith(func(t *TaskStats) bool { return len(e.of(t.Task).returned) > 0 })
+	if tasks == nil {
+		return nil
+	}
+	var ids []int64
+	for _, task := range tasks {
+		returned := e.of(task).returned
+		ids = append(ids, returned[:min(len(returned), max(sampledJobs/len(tasks), sampledJobs/100))]...)
+	}
+	return collect(e, func(s *signs) *[]returnedJob { return &s.sample }, func(j *returnedJob) []any {
+		return []any{&j.id, &j.running, &j.runs, &j.failures, &j.since, &j.created, &j.progressed, &j.signalled}
+	}, returnedSQL(e.access), ids)
+}
+
+// deadLetters describes the dead letters of a task from the last day.
+type deadLetters struct {
+	hour   int // of the last hour
+	newest time.Time
+	since  string // when the newest began to fail
+}
+
+// deadSQL counts the latest $1 dead letters by jobs_dead, and reads only the newest one of each task from the table.
+var deadSQL = `
+select d.task, d.hour, d.newest, f.since
+from (
+  select x.task, (count(*) filter (where x.finished_at > now() - interval '1 hour'))::int as hour, max(x.finished_at) as newest
+  from (select p.task, p.finished_at from rebase.jobs p where p.dead and p.finished_at > now() - interval '1 day' order by p.finished_at desc limit $1) x
+  group by x.task
+) d
+cross join lateral (select p.history, p.runs from rebase.jobs p where p.dead and p.finished_at = d.newest and p.task = d.task limit 1) j
+cross join lateral ` + failedSinceSQL(`j.runs`) + ` f`
+
+func (e *examination) readDead() []pg.Statement {
+	if e.DeadLetters == 0 {
+		return nil
+	}
+	var task string
+	var d deadLetters
+	return []pg.Statement{{SQL: deadSQL, Args: []any{StatsCap}, Rows: pg.Each(func() { e.of(task).dead = d }, &task, &d.hour, &d.newest, &d.since)}}
+}
+
+// setFailing sets the symptoms of failures.
+func (e *examination) setFailing(t *TaskStats) {
+	s := e.of(t.Task)
+	past := e.past[t.Task]
+	outage, fineUntil := past.Failing()
+	began := e.At.Add(-time.Hour) // of the failures, but at least an hour ago
+	fresh := 0                    // jobs that began to fail after the last success
+	count := func(jobs int, since time.Time) {
+		if since.Before(began) {
+			began = since
+		}
+		if !since.Before(fineUntil) {
+			fresh += jobs
+		}
+	}
+	for _, j := range s.sample {
+		mayRecover := j.running && j.failures == 1
+		if j.failures > 0 && !mayRecover {
+			t.Failing++
+			count(1, timeOr(j.since, e.At))
+		}
+	}
+	if t.Failing > 0 && t.Failing == len(s.sample) {
+		t.Failing = max(t.Failing, t.Retrying)
+	}
+	if !s.dead.newest.IsZero() {
+		t.LastFailed = s.dead.newest.UTC()
+		t.Failed = s.dead.hour
+		count(min(t.Failed, outage.Total().Dead), timeOr(s.dead.since, e.At))
+	}
+	t.Succeeded = past.Since(began.Add(-time.Minute)).Total().Succeeded
+
+	several := fresh >= 3
+	outweigh := t.Failing >= 3 && 4*t.Failing >= past.Total().Succeeded
+	uncounted := t.Capped && outage.Total().Retried >= 100 // the counted jobs have not run yet
+	affected := several || outweigh || uncounted
+	if len(outage) > 0 && affected {
+		t.FailingFor = e.ago(outage.Start())
+	}
+}
+
+// A runningJob has run for long or has lost its worker. If its id is 0, it stands for the other jobs that workers hold in its lane.
+type runningJob struct {
+	id     int64
+	lane   string
+	active *time.Time // its last sign of life
+	lost   *time.Time // the last sign of life of its worker, if that is dead
+}
+
+// runningSQL reads running jobs by the ids in rebase.claims, and the details only of those that started before the time $1.
+func runningSQL(a schema.Access) string {
+	return `
+select distinct x.task, case when coalesce(s.active, s.lost) is null then 0 else x.id end, x.lane, s.active, s.lost
+from ` + schema.Held + `
+left join rebase.workers w on w.id = k.worker
+cross join lateral (
+  select case when x.started_at < now() - $1::interval then greatest(x.started_at, ` + a.Progressed("x.id") + `) end as active,
+    case when not (` + schema.Alive + `) then w.seen_at when w.id is null and k.locked_until < now() then k.locked_until end as lost
+  offset 0
+) s
+order by 2`
+}
+
+func (e *examination) readRunning() []pg.Statement {
+	if e.tasksWith(func(t *TaskStats) bool { return t.Running+t.ClaimedAhead > 0 }) == nil {
+		return nil
+	}
+	return collect(e, func(s *signs) *[]runningJob { return &s.running }, func(j *runningJob) []any {
+		return []any{&j.id, &j.lane, &j.active, &j.lost}
+	}, runningSQL(e.access), pg.Interval(quietFor))
+}
+
+// hangs reports whether a job of the task has been running without progress for long, and for twice as long as any run of the last day.
+func (e *examination) hangs(task string, j runningJob) bool {
+	if j.active == nil || j.lost != nil {
+		return false
+	}
+	longest := time.Duration(e.past[task].Total().LongestRun * float64(time.Second))
+	return e.ago(*j.active) >= max(quietFor, 2*longest)
+}
+
+// setStuck sets the symptoms of jobs that do not end. StuckJob is a running job if one hangs.
+func (e *examination) setStuck(t *TaskStats) {
+	s := e.of(t.Task)
+	stuck := func(id int64, since time.Time) {
+		if d := e.ago(since); d >= quietFor && d > t.Stuck {
+			t.Stuck = d
+			t.StuckJob = id
+		}
+	}
+	for _, j := range s.running {
+		if e.hangs(t.Task, j) {
+			t.Hanging++
+			stuck(j.id, *j.active)
+		}
+	}
+	hanging := t.StuckJob
+	for _, j := range s.sample {
+		since := j.created
+		if j.failures > 0 {
+			since = timeOr(j.since, j.created)
+		}
+		if j.progressed != nil && j.progressed.After(since) {
+			since = *j.progressed
+		}
+		runsAgain := j.running && j.failures > 0
+		switch {
+		case j.signalled != nil && e.ago(*j.signalled) >= quietFor:
+			t.Unreceived++
+			stuck(j.id, *j.signalled)
+		case j.failures >= 3, runsAgain, j.runs >= manyRuns:
+			stuck(j.id, since)
+		}
+	}
+	if hanging != 0 {
+		t.StuckJob = hanging
+	}
+}
