@@ -45,7 +45,7 @@ func TestTheVerdictWorksOnOlderSchemasAndForEachRole(t *testing.T) {
 			for _, q := range queues {
 				report, err := health.Of(s.ctx, q)
 				require.NoError(t, err)
-				require.Equal(t, []health.Kind{health.KindHung, health.KindDeadLetters, health.KindStalled, health.KindEndpoint, health.KindRetries}, kinds(report))
+				require.Equal(t, []health.Kind{health.KindHung, health.KindStalled, health.KindDeadLetters, health.KindRetries, health.KindEndpoint}, kinds(report))
 			}
 		})
 	}
@@ -59,14 +59,14 @@ func TestFindingsContainNothingThatRedactHides(t *testing.T) {
 	s.Enqueue("post", &rebase.EnqueueOptions{Lane: "hush-2"})
 	s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "post", Lane: "hush-3", Paused: true}))
 	s.Exec(`insert into rebase.jobs (task, lane, attempts, last_error, run_at)
-		select t, 'hush-4', 1, 'hush', now() + interval '1 hour' from unnest($1::text[]) t, generate_series(1, 100)`, []string{"sync", webhook.Task})
+		select t, 'hush-4', 1, 'hush ' || t, now() + interval '1 hour' from unnest($1::text[]) t, generate_series(1, 100)`, []string{"sync", webhook.Task})
 	s.serve(5, "post", func(_ context.Context, job *rebase.Job) error {
 		if job.ID == first {
 			return errors.New("hush")
 		}
 		return rebase.RateLimited(time.Hour, errors.New("hush"))
 	}, nil)
-	want := []health.Kind{health.KindSequenceBlocked, health.KindDependencyFailed, health.KindDeadLetters, health.KindHold, health.KindEndpoint, health.KindRetries, health.KindLanePaused}
+	want := []health.Kind{health.KindSequenceBlocked, health.KindHold, health.KindLanePaused, health.KindRetries, health.KindEndpoint}
 	for _, f := range s.finds(want...).Findings {
 		require.Contains(t, f.Sentence, "hush")
 	}

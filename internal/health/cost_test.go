@@ -17,10 +17,11 @@ import (
 
 // fillSQL makes $1 jobs of 200 tasks with 50 lanes each: a tenth each of overdue jobs, retries and dead letters, and succeeded jobs.
 const fillSQL = `
-insert into rebase.jobs (task, lane, status, dead, finished_at, attempts, last_error, run_at)
+insert into rebase.jobs (task, lane, status, dead, finished_at, attempts, last_error, run_at, created_at)
 select case when t = 0 then $2 else 't' || t end, 'lane ' || i / 2000 % 50,
   case when k < 2 then 'pending' when k = 2 then 'failed' else 'succeeded' end, k = 2, case when k >= 2 then now() - i * interval '1 ms' end,
-  least(k, 1), case when k in (1, 2) then 'order ' || i || ': status 503' end, now() + case when k = 1 then interval '1 hour' else '-1 hour' end
+  least(k, 1), case when k in (1, 2) then 'order ' || i || ': status 503' end, now() + case when k = 1 then interval '1 hour' else '-1 hour' end,
+  now() - interval '1 hour'
 from generate_series(1, $1::int) i, lateral (select i % 200 as t, i / 200 % 10 as k) x`
 
 // jobsReadSQL returns the number of rows of rebase.jobs and entries of its indexes that the transaction has read.

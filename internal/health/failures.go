@@ -10,6 +10,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/format"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/selection"
+	"github.com/rebasejobs/rebase/webhook"
 )
 
 // The explanations of failures: the most frequent error, and the lane if there is only one.
@@ -159,7 +160,6 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 		f.Rest += " For " + format.Age(t.FailingFor) + ", hardly any run has succeeded."
 	}
 	if len(groups) == 0 {
-		f.cause = heldCause(t, f.cause)
 		return f
 	}
 	if text := errorsOf(groups); text != "" {
@@ -173,10 +173,19 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 	return f
 }
 
-// heldCause returns the cause of a hold of the task, if its failures are refused calls.
-func heldCause(t rebase.TaskStats, otherwise string) string {
-	if t.Retrying == 0 && len(t.Limits) > 0 {
-		return holdOf(t.Task, t.Limits[0].Lane)
+// ofEndpoint names the endpoint if the finding is about webhooks. All customers share that task, so it must not be paused for some of them.
+func (f Finding) ofEndpoint() Finding {
+	if f.Task != webhook.Task {
+		return f
 	}
-	return otherwise
+	f.Endpoint = f.Lane
+	if f.Kind == KindRetries {
+		f.Kind = KindEndpoint
+		f.Short = "webhooks fail"
+		f.Next = "Inform the owner of each endpoint that fails. Pause its lane until it is repaired: paused deliveries use no attempt, and other endpoints continue."
+	}
+	if f.Action == PauseTask {
+		f.Action = ""
+	}
+	return f
 }

@@ -40,7 +40,7 @@ type Report struct {
 // notices come first, so a symptom with the same cause adds to their text.
 var notices = []func(*state) []Finding{
 	(*state).unserved, (*state).rejected, (*state).unreleased, (*state).haltedSchedules, (*state).notifications, (*state).holds,
-	(*state).endpoints, (*state).silentWorkers, (*state).died, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks,
+	(*state).silentWorkers, (*state).died, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks,
 }
 
 // A symptom has a level, a size that orders the tasks, and an explanation.

@@ -108,6 +108,12 @@ func (s *scene) settles() {
 	s.passes("3 hours")
 }
 
+// watched are the oddities whose jobs are late, or show no progress. They are shown without an alarm.
+var watched = map[string]health.Kind{
+	"a backlog under a slow rate": health.KindBehind, "a backlog under a fast rate": health.KindBehind, "backlogs under the rates of lanes": health.KindBehind,
+	"a long job without progress beside free slots": health.KindHung,
+}
+
 func TestHealthySituationsCauseNoAlarm(t *testing.T) {
 	t.Parallel()
 	for name, cause := range oddities {
@@ -118,6 +124,11 @@ func TestHealthySituationsCauseNoAlarm(t *testing.T) {
 			cause(s)
 			for range 3 {
 				report := s.verdict()
+				if kind, ok := watched[name]; ok {
+					require.Equal(t, []health.Kind{kind}, kinds(report))
+					require.Equal(t, health.Watch, report.Level)
+					continue
+				}
 				require.Empty(t, report.Findings)
 				require.Equal(t, health.OK, report.Level)
 			}

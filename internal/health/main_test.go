@@ -82,9 +82,12 @@ func (s *scene) serve(slots int, task string, h rebase.Handler, opts *rebase.Tas
 	return s.run(s.worker(slots, task, h, opts))
 }
 
-// due enqueues jobs that have been due for 16 minutes.
+// due enqueues jobs that have been waiting for 16 minutes.
 func (s *scene) due(task, lane string, n int) []int64 {
-	return s.EnqueueMany(task, n, &rebase.EnqueueOptions{Lane: lane, RunAt: time.Now().Add(-16 * time.Minute)})
+	ids := s.EnqueueMany(task, n, &rebase.EnqueueOptions{Lane: lane, RunAt: time.Now().Add(-16 * time.Minute)})
+	s.Exec(`update rebase.jobs set created_at = created_at - interval '16 min' where id in (
+		select id from rebase.jobs where id = any($1) for no key update skip locked)`, ids)
+	return ids
 }
 
 // has waits until n jobs satisfy a condition.
@@ -117,6 +120,10 @@ func (s *scene) act(f health.Finding) {
 	switch f.Action {
 	case health.RetryJob:
 		err = s.Q.Retry(s.ctx, f.Job)
+	case health.RetryInstead:
+		err = errors.Join(s.Q.Cancel(s.ctx, f.Twin, ""), s.Q.Retry(s.ctx, f.Job))
+	case health.MarkSucceeded:
+		err = s.Q.MarkSucceeded(s.ctx, f.Job, "")
 	case health.CancelJob:
 		err = s.Q.Cancel(s.ctx, f.Job, "")
 	case health.RestartJob:

@@ -32,34 +32,18 @@ func (st *state) rejected() (list []Finding) {
 	return list
 }
 
-// A silent worker holds jobs, and sends no heartbeat.
-type silent struct {
-	ID          string
-	Held        int
-	Seen, Until time.Time // the worker's last heartbeat, and the end of its last lease
-}
-
-// silentSQL reads running jobs by the ids in rebase.claims, but only for workers that are not alive.
-const silentSQL = `
-select w.id, h.n, w.seen_at, h.until
-from rebase.workers w
-cross join lateral (select count(*)::int as n, max(k.locked_until) as until from ` + schema.Held + ` where k.worker = w.id) h
-where not (` + schema.Alive + `) and h.n > 0
-order by h.until, w.id
-limit $1`
-
 // silentWorkers returns the workers that have probably died, until their jobs are taken back.
 func (st *state) silentWorkers() (list []Finding) {
 	if len(st.Workers) == 0 {
 		return nil // deserted reports them
 	}
-	for _, w := range rows[silent](st, silentSQL, shown) {
+	for _, w := range rows[Worker](st, workersSQL(false)) {
 		f := Finding{Kind: KindWorkerSilent, Short: "a worker has gone silent", Worker: w.ID, cause: "worker " + w.ID,
 			Text: "Worker " + w.ID + " has sent no heartbeat for " + st.age(w.Seen) + ". It holds ", Strong: format.Plural(w.Held, "job"),
 			Rest: ", which other workers take back in " + format.Age(max(w.Until.Sub(st.At), time.Second)) + ".",
 			Next: "Check whether its process was killed, for example because it used too much memory, or cannot reach the database."}
-		if st.At.Sub(w.Until) >= patient {
-			f.Rest = ". Its lease ended " + st.age(w.Until) + " ago, but no worker has taken them back."
+		if st.At.Sub(*w.Until) >= patient {
+			f.Rest = ". Its lease ended " + st.age(*w.Until) + " ago, but no worker has taken them back."
 			f.Next = "Search the log of the workers for “taking back”. A session may have locked the rows, or a trigger rejects the change."
 		}
 		list = append(list, f)

@@ -42,6 +42,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		return sickness{
 			want: health.Finding{Kind: health.KindHung, Level: health.Act, Task: "pdf", Job: ids[0], Status: running, Action: health.RestartJob,
 				Sentence: "pdf: 5 jobs are running without an end or progress for 16 min. No slot is free for pdf, of which 3 jobs wait"},
+			after: []health.Kind{health.KindHung}, // the other four
 		}
 	},
 	"jobs of another task hang after their first progress": func(s *scene) sickness {
@@ -64,8 +65,8 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.serve(5, "sync", hangsOnce(1), &rebase.TaskOptions{LaneConcurrency: 1})
 		s.has(1, started)
 		s.passes("16 min")
-		return sickness{want: health.Finding{Kind: health.KindHung, Level: health.Act, Task: "sync", Lane: "acme", Job: ids[0], Status: running, Action: health.RestartJob,
-			Sentence: "Lane “acme” is at its limit"}}
+		return sickness{want: health.Finding{Kind: health.KindHung, Level: health.Act, Task: "sync", Job: ids[0], Status: running, Action: health.RestartJob,
+			Sentence: "No slot is free for sync, of which 2 jobs wait"}}
 	},
 	"the job of a schedule without overlap snoozes": func(s *scene) sickness {
 		w := s.worker(5, "poll", func(context.Context, *rebase.Job) error { return rebase.Snooze(time.Hour) }, nil)
@@ -76,7 +77,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		}, "a slot is missed")
 		s.passes("17 min")
 		return sickness{want: health.Finding{Kind: health.KindScheduleBlocked, Level: health.Act, Schedule: "feed", Task: "poll", Job: s.Listed(rebase.Filter{})[0],
-			Action: health.CancelJob, Sentence: "Schedule “feed” has made no job for 17 min. It has NoOverlap, and its job"}}
+			Action: health.CancelJob, Sentence: "Schedule “feed” has done no work for 17 min, because of its job ~ It has NoOverlap"}}
 	},
 	"a service refuses the calls of a lane": func(s *scene) sickness {
 		id := s.due("sync", "acme", 1)[0]
@@ -88,7 +89,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		}), nil)
 		s.has(1, `history is not null`)
 		s.due("sync", "acme", 3)
-		return sickness{want: health.Finding{Kind: health.KindHold, Level: health.Watch, Task: "sync", Lane: "acme", Job: id, Action: health.RemoveHold,
+		return sickness{want: health.Finding{Kind: health.KindHold, Level: health.Act, Task: "sync", Lane: "acme", Job: id, Action: health.RemoveHold,
 			Sentence: "Lane “acme” of sync is on hold for another 59 min, until ~ UTC. A service has refused a call with “crm: 429”."}}
 	},
 	"a busy worker is killed": func(s *scene) sickness {
@@ -125,8 +126,8 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.run(w)
 		s.has(36, `status = 'succeeded' or status = 'pending' and attempts = 1`)
 		return sickness{
-			want: health.Finding{Kind: health.KindEndpoint, Level: health.Watch, Task: webhook.Task, Lane: "b", Endpoint: "b", Job: anyJob, Status: pending, Action: health.PauseLane,
-				Sentence: "Endpoint “b” does not accept deliveries: 12 jobs wait for a retry. The latest failed with “webhook: status 400"},
+			want: health.Finding{Kind: health.KindEndpoint, Level: health.Watch, Task: webhook.Task, Lane: "b", Endpoint: "b", Status: pending, Action: health.PauseLane,
+				Sentence: "Lane “b” of webhook-delivery: 12 waiting jobs have failed and will run again. They failed with “webhook: status 400"},
 			after: []health.Kind{health.KindLanePaused},
 		}
 	},
@@ -192,7 +193,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.Enqueue("post", &rebase.EnqueueOptions{After: []int64{id}})
 		s.failsFirst("post", id)
 		return sickness{want: health.Finding{Kind: health.KindDependencyFailed, Level: health.Act, Task: "post", Job: id, Action: health.RetryJob,
-			Sentence: "1 job waits for job ~ of post, which failed for good 3 h ago with “boom”."}}
+			Sentence: "Jobs with After wait for job ~ of post, which failed for good with “boom”."}}
 	},
 	"no worker makes a parked job due": func(s *scene) sickness {
 		s.session(`select pg_advisory_xact_lock(` + schema.PassLock + `, 0)`)
@@ -238,7 +239,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.has(1, started)
 		id := s.due("backfill", "", 2)[0]
 		return sickness{
-			want: health.Finding{Kind: health.KindBehind, Level: health.Watch, Task: "backfill", Job: id, Status: pending,
+			want: health.Finding{Kind: health.KindBehind, Level: health.Act, Task: "backfill", Job: id, Status: pending,
 				Sentence: "2 jobs wait, the oldest for 16 min. Task mail has a higher priority", Next: "more workers"},
 			repair: func() { s.serve(5, "backfill", harness.Succeed, nil) },
 		}
@@ -247,6 +248,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "sync", Lane: "acme", Slots: 1}))
 		s.due("sync", "acme", 3)
 		s.serve(5, "sync", hangsOnce(1), nil)
+		s.has(1, started)
 		return sickness{
 			want:   health.Finding{Kind: health.KindLaneFull, Level: health.Watch, Task: "sync", Lane: "acme", Status: pending, Sentence: "limit of 1 job", Next: "raise or remove"},
 			repair: func() { s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "sync", Lane: "acme"})) },
@@ -318,9 +320,6 @@ func (s *scene) session(sql string) {
 	s.must(err)
 }
 
-// anyJob stands for an id that the test cannot know.
-const anyJob = -1
-
 func TestTheVerdictNamesEachCauseAndItsNextStepRepairsIt(t *testing.T) {
 	t.Parallel()
 	for name, cause := range sicknesses {
@@ -350,16 +349,14 @@ func TestTheVerdictNamesEachCauseAndItsNextStepRepairsIt(t *testing.T) {
 	}
 }
 
-// requireFinding compares a finding. In the wanted sentence, "~" stands for any text.
+// pattern returns the expression for a part of a sentence, in which "~" stands for any text.
+func pattern(text string) string { return strings.ReplaceAll(regexp.QuoteMeta(text), "~", ".*") }
+
 func requireFinding(t *testing.T, want, f health.Finding) {
 	t.Helper()
-	require.Regexp(t, strings.ReplaceAll(regexp.QuoteMeta(want.Sentence), "~", ".*"), f.Sentence)
+	require.Regexp(t, pattern(want.Sentence), f.Sentence)
 	require.Contains(t, f.Next, want.Next)
 	require.NotEmpty(t, f.Next)
-	if want.Job == anyJob {
-		require.Positive(t, f.Job)
-		want.Job = f.Job
-	}
 	subject := func(f health.Finding) []any {
 		return []any{f.Level, f.Action, f.Task, f.Lane, f.Schedule, f.Sequence, f.Endpoint, f.Topic, f.Worker, f.Job, f.Status}
 	}

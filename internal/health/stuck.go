@@ -36,6 +36,7 @@ func (st *state) stuck(t rebase.TaskStats) Finding {
 		f.Next = "If the sender uses a wrong name, correct it, and send the right signal to these jobs."
 	case failed(x.Job):
 		f.Kind = KindRetries
+		f.Lane = st.lane(t.Task, x.Job.Lane).whole
 		f.Short = "a job of " + t.Task + " keeps failing"
 		f.Strong = fmt.Sprintf("job %d has been failing for %s", t.StuckJob, age)
 		f.Rest = with(x.Job.LastError) + "."

@@ -21,7 +21,7 @@ func (st *state) late(t rebase.TaskStats) Finding {
 	f := Finding{
 		Kind: KindBehind, Short: t.Task + " is behind", Task: t.Task, Job: t.LateJob, Status: rebase.StatusPending,
 		Text: t.Task + " is behind: ", Strong: waits, Rest: ", the oldest for " + format.Age(t.Late) + ". ",
-		also: fmt.Sprintf("Of %s, %s, the oldest for %s.", t.Task, waits, format.Age(t.Late)),
+		also: fmt.Sprintf("In %s, %s, the oldest for %s.", t.Task, waits, format.Age(t.Late)),
 		Next: "Start more workers, or raise their Concurrency.",
 	}
 	switch {
@@ -110,6 +110,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	hanging := st.hangingRival(t)
 	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited for long.
 	outranked := x.HigherTask != "" && st.At.Sub(x.HigherSince) < stalled
+	betweenTokens := x.Reason == rebase.ReasonWaiting && t.Rate.Jobs+t.LaneRate.Jobs > 0 && !t.Stalled
 	switch {
 	case x.Job.ID == 0:
 		f.Rest += unknownCause
@@ -130,12 +131,12 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Next = "End the transaction of that session."
 		f.Command = terminate(x.Blockers[0])
 		f.cause = f.Command
-	case x.Reason == rebase.ReasonRateLimited:
+	case x.Reason == rebase.ReasonRateLimited, betweenTokens:
 		f.Rest += "They wait for a rate."
 		f.Next = "If they should be faster, raise the rate."
 		f.cause = holdOf(t.Task, x.Job.Lane)
 	case lacksSlot && t.Stalled && hanging != "":
-		f.also = fmt.Sprintf("No slot is free for %s, of which %s%s", t.Task, f.Strong, f.Rest[:len(f.Rest)-1])
+		f.also = fmt.Sprintf("No slot is free for %s, of which %s, the oldest for %s.", t.Task, f.Strong, format.Age(t.Late))
 		f.Rest += "Jobs of " + hanging + " hang in the slots."
 		f.cause = stuckOf(hanging)
 	case x.Reason == rebase.ReasonLaneBusy:

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/selection"
@@ -37,8 +37,9 @@ func (w Worker) Jobs() string {
 	return selection.Link("jobs", url.Values{"id": {strings.Trim(fmt.Sprint(w.IDs), "[]")}})
 }
 
-// workersSQL reads running jobs by the ids in rebase.claims.
-const workersSQL = `
+// workersSQL reads running jobs by the ids in rebase.claims. Unless alive is true, it leaves out the live workers.
+func workersSQL(alive bool) string {
+	return `
 select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, ` + schema.Alive + `, h.n, h.ids, h.since, h.until
 from rebase.workers w
 cross join lateral (
@@ -46,16 +47,14 @@ cross join lateral (
   from ` + schema.Held + `
   where k.worker = w.id
 ) h
-where ` + schema.Alive + ` or h.n > 0
+where (` + strconv.FormatBool(alive) + ` or not (` + schema.Alive + `)) and (` + schema.Alive + ` or h.n > 0)
 order by w.id
 limit 500`
+}
 
 // Workers returns at most 500 workers, in the order of their ids.
 func Workers(ctx context.Context, pool pg.Pool) ([]Worker, error) {
-	var list []Worker
-	err := pool.Read(ctx, pg.Statement{SQL: workersSQL, Rows: func(rows pgx.Rows) (err error) {
-		list, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Worker])
-		return err
-	}})
-	return list, err
+	st := &state{ctx: ctx, reader: &selection.Reader{Pool: pool}}
+	list := rows[Worker](st, workersSQL(true))
+	return list, st.err
 }

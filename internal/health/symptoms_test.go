@@ -1,0 +1,362 @@
+package health_test
+
+// Situations in which no single cause is at fault, with real workers. Time passes by SQL.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+// later moves all times into the past. No worker may be running.
+func (s *scene) later(interval string) {
+	s.passes(interval)
+	s.Exec(`update rebase.jobs set run_at = run_at - $1::interval where run_at < `+schema.Parked, interval)
+	s.Exec(`update rebase.jobs set slot = slot - $1::interval, history = (
+		select jsonb_agg(e || jsonb_build_object('started_at', (e ->> 'started_at')::timestamptz - $1::interval)) from jsonb_array_elements(history) e)`, interval)
+	s.Exec(`update rebase.conditions set due = due - $1::interval`, interval)
+	s.Exec(`update rebase.steps set deadline = deadline - $1::interval`, interval)
+	s.Exec(`update rebase.schedules set last_slot = last_slot - $1::interval`, interval)
+	s.Exec(`update rebase.activity set start = start - $1::interval, slot = nextval('rebase.jobs_id_seq') + 100 where span > 0`, interval)
+}
+
+// once runs the due jobs of a task. The worker has written its figures when once returns.
+func (s *scene) once(task string, h rebase.Handler, opts *rebase.TaskOptions) {
+	_, err := s.worker(10, task, h, opts).RunOnce(s.ctx)
+	s.must(err)
+}
+
+// idle adds a live worker that claims nothing, so that the state stays as it is.
+func (s *scene) idle(tasks ...string) {
+	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', $1, 5, '5 min')`, tasks)
+}
+
+// ran adds the figures of 15 minutes in each of which n jobs have succeeded after a wait.
+func (s *scene) ran(task string, n int, waited time.Duration) {
+	s.Exec(`insert into rebase.activity select 60, $1, 1000 + i, now() - i * interval '1 min', $2::int, $2::int, 0, 0, $2::int * $3::float8, 60, $3::float8, 1
+		from generate_series(1, 15) i`, task, n, waited.Seconds())
+}
+
+// arrive enqueues jobs as if they had arrived evenly during an interval.
+func (s *scene) arrive(task string, n int, interval string, opts *rebase.EnqueueOptions) {
+	ids := s.EnqueueMany(task, n, opts)
+	const ago = `$2::interval * (1 - (array_position($1::bigint[], id) - 1.0) / cardinality($1::bigint[]))`
+	s.Exec(`update rebase.conditions set due = due - `+ago+` where id = any($1)`, ids, interval)
+	s.Exec(`update rebase.jobs set created_at = created_at - `+ago+`, run_at = case when detailed then run_at else run_at - `+ago+` end where id = any($1)`, ids, interval)
+}
+
+// moves lets a sequence look as if its first job had just got the turn.
+func (s *scene) moves() {
+	s.Exec(`select from rebase.pass(10000, '{}', 2, true)`)
+}
+
+func returns(err error) rebase.Handler {
+	return func(context.Context, *rebase.Job) error { return err }
+}
+
+func awaits(ctx context.Context, job *rebase.Job) error {
+	_, _, err := rebase.Signal[bool]("approved").Await(ctx, job, 0)
+	return err
+}
+
+func ledger() *rebase.EnqueueOptions {
+	return &rebase.EnqueueOptions{Sequence: "ledger", MaxAttempts: 25}
+}
+
+// An outcome is the only finding of a situation. It is zero if all is well.
+type outcome struct {
+	kind     health.Kind
+	level    health.Level
+	sentence string
+}
+
+var situations = map[string]func(*scene) outcome{
+	"the first job of a sequence keeps failing": func(s *scene) outcome {
+		s.EnqueueMany("post", 40, ledger())
+		s.once("post", returns(errors.New("unknown account")), nil)
+		s.later("40 min")
+		s.idle("post")
+		return outcome{health.KindBehind, health.Act, "39 jobs wait, the oldest for 40 min. Sequence “ledger” waits for job 1 of post, which fails with “unknown account”."}
+	},
+	"the first job of a sequence awaits a signal": func(s *scene) outcome {
+		s.EnqueueMany("post", 40, ledger())
+		s.once("post", awaits, nil)
+		s.later("40 min")
+		s.idle("post")
+		return outcome{health.KindBehind, health.Act, "waits for job 1 of post, which awaits the signal “approved”."}
+	},
+	"one job follows a job that awaits a signal": func(s *scene) outcome {
+		s.EnqueueMany("post", 2, ledger())
+		s.once("post", awaits, nil)
+		s.later("40 min")
+		s.idle("post")
+		return outcome{health.KindBehind, health.Watch, "which awaits the signal"}
+	},
+	"jobs arrive faster than their sequence runs them": func(s *scene) outcome {
+		s.arrive("post", 480, "27 min", ledger())
+		s.moves()
+		s.ran("post", 6, 0)
+		s.idle("post")
+		return outcome{health.KindBehind, health.Act, "A sequence runs one job at a time. The backlog does not shrink."}
+	},
+	"a sequence is six hours behind, and catches up": func(s *scene) outcome {
+		s.EnqueueMany("post", 601, ledger())
+		s.later("6 hours")
+		s.moves()
+		s.ran("post", 2, 0)
+		s.idle("post")
+		return outcome{health.KindBehind, health.Watch, "600 jobs wait, the oldest for 6 h. ~ will be gone in about 5 h."}
+	},
+	"eight payouts fail again and again": func(s *scene) outcome {
+		s.EnqueueMany("pay", 8, &rebase.EnqueueOptions{MaxAttempts: 12})
+		for range 3 {
+			s.once("pay", returns(errors.New("certificate has expired")), &rebase.TaskOptions{Backoff: harness.At(10 * time.Minute)})
+			s.later("10 min")
+		}
+		s.Exec(`update rebase.jobs set run_at = now() + interval '1 hour'`)
+		s.idle("pay")
+		return outcome{health.KindRetries, health.Act, "8 waiting jobs have failed and will run again. For 3~ min, hardly any run has succeeded. They failed with “certificate has expired”."}
+	},
+	"three jobs of a large batch still fail": func(s *scene) outcome {
+		ids := s.EnqueueMany("pay", 100, &rebase.EnqueueOptions{MaxAttempts: 12})
+		for range 3 {
+			s.once("pay", func(_ context.Context, job *rebase.Job) error {
+				return map[bool]error{true: harness.ErrBoom}[job.ID <= ids[2]]
+			}, &rebase.TaskOptions{Backoff: harness.At(time.Hour)})
+			s.later("1 hour")
+		}
+		s.Exec(`update rebase.jobs set run_at = now() + interval '1 hour'`)
+		s.idle("pay")
+		return outcome{health.KindRetries, health.Watch, "has been failing for 3 h with “boom”."}
+	},
+	"jobs get a signal with a wrong name": func(s *scene) outcome {
+		s.EnqueueMany("order", 30, nil)
+		s.Exec(`select rebase.signal(id, 'approve') from rebase.jobs`)
+		s.once("order", awaits, nil)
+		s.later("40 min")
+		s.idle("order")
+		return outcome{health.KindUnreceived, health.Act, "at least 30 jobs wait for one signal~ awaits “approved”, and was sent “approve” 40 min ago."}
+	},
+	"a job polls without an end": func(s *scene) outcome {
+		s.Enqueue("poll", nil)
+		s.once("poll", returns(rebase.Snooze(2*time.Hour)), nil)
+		s.Exec(`update rebase.jobs set runs = 80`)
+		s.later("40 min")
+		s.idle("poll")
+		return outcome{health.KindLooping, health.Watch, "job 1 has made no progress for 40 min, and has run 80 times."}
+	},
+	"a backlog grows under a rate": func(s *scene) outcome {
+		s.arrive("mail", 2418, "40 min", nil)
+		s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "mail", Rate: rebase.Rate{Jobs: 6, Per: time.Minute}}))
+		s.ran("mail", 6, 35*time.Minute)
+		s.idle("mail")
+		return outcome{health.KindBehind, health.Act, "2,418 jobs wait, the oldest for 40 min. They wait for a rate. The backlog does not shrink."}
+	},
+	"a newsletter drains": func(s *scene) outcome {
+		s.EnqueueMany("mail", 1000, nil)
+		s.later("40 min")
+		s.ran("mail", 20, 35*time.Minute)
+		s.idle("mail")
+		return outcome{health.KindBehind, health.Watch, "will be gone in about 5~ min."}
+	},
+	"jobs have a RunAt in the past": func(s *scene) outcome {
+		s.EnqueueMany("mail", 10, &rebase.EnqueueOptions{RunAt: time.Now().Add(-5 * time.Hour)})
+		s.idle("mail")
+		return outcome{health.KindBehind, health.Watch, "The cause is not known."}
+	},
+	"a few mails bounce": func(s *scene) outcome {
+		s.EnqueueMany("mail", 200, nil)
+		s.once("mail", func(_ context.Context, job *rebase.Job) error {
+			return map[bool]error{true: rebase.Permanent(errors.New("550 no such mailbox"))}[job.ID%50 == 0]
+		}, nil)
+		s.idle("mail")
+		return outcome{health.KindDeadLetters, health.Watch, "4 jobs failed for good with “550 no such mailbox”.~ 196 succeeded."}
+	},
+	"a daily schedule failed in the night": func(s *scene) outcome {
+		s.must(s.Q.SetSchedule(s.ctx, rebase.Schedule{ID: "billing", Task: "bill", Every: 24 * time.Hour}))
+		s.Exec(`update rebase.schedules set next_slot = next_slot - interval '24 hours', next_run_at = next_run_at - interval '24 hours'`)
+		s.once("bill", returns(rebase.Permanent(harness.ErrBoom)), nil)
+		s.later("7 hours")
+		s.idle("bill")
+		return outcome{health.KindScheduleFailed, health.Act, "Schedule “billing”: its last run has failed with “boom”."}
+	},
+	"one outage fails two tasks": func(s *scene) outcome {
+		for _, task := range []string{"invoice", "mail"} {
+			s.EnqueueMany(task, 5, nil)
+			s.once(task, returns(rebase.Permanent(errors.New("smtp: 535"))), nil)
+		}
+		s.idle("invoice", "mail")
+		return outcome{health.KindDeadLetters, health.Act, "Jobs of mail fail with the same error."}
+	},
+	"a timer runs the worker": func(s *scene) outcome {
+		s.once("mail", harness.Succeed, &rebase.TaskOptions{StartWithin: 15 * time.Minute})
+		s.Enqueue("mail", nil)
+		s.Enqueue("mail", ledger())
+		s.Enqueue("mail", &rebase.EnqueueOptions{Delay: time.Hour})
+		s.must(s.Q.SetSchedule(s.ctx, rebase.Schedule{ID: "digest", Task: "mail", Every: time.Hour}))
+		s.Exec(`update rebase.schedules set next_run_at = now() - interval '9 min'`)
+		s.later("9 min")
+		return outcome{}
+	},
+	"the timer has stopped": func(s *scene) outcome {
+		s.once("mail", harness.Succeed, &rebase.TaskOptions{StartWithin: 15 * time.Minute})
+		s.Enqueue("mail", nil)
+		s.Enqueue("mail", ledger())
+		s.later("16 min")
+		return outcome{health.KindNoWorker, health.Act, "2 jobs wait, the oldest for 16 min."}
+	},
+	"a task must start within seconds": func(s *scene) outcome {
+		s.once("code", harness.Succeed, &rebase.TaskOptions{StartWithin: 10 * time.Second})
+		s.Enqueue("code", nil)
+		s.later("30 s")
+		s.idle("code")
+		return outcome{health.KindBehind, health.Act, "Its StartWithin is 10 s."}
+	},
+	"a deploy has removed StartWithin": func(s *scene) outcome {
+		s.once("mail", harness.Succeed, &rebase.TaskOptions{StartWithin: time.Hour})
+		s.Enqueue("mail", nil)
+		s.once("mail", harness.Succeed, nil)
+		s.due("mail", "", 1)
+		return outcome{health.KindNoWorker, health.Act, "1 job waits"}
+	},
+	"jobs wait behind a job of a paused task": func(s *scene) outcome {
+		s.must(s.Q.PauseTask(s.ctx, "charge"))
+		s.Enqueue("charge", ledger())
+		s.EnqueueMany("post", 20, ledger())
+		s.moves()
+		s.later("3 hours")
+		s.idle("charge", "post")
+		return outcome{health.KindTaskPaused, health.Watch, "charge has been paused"}
+	},
+}
+
+func TestTheLevelFollowsFromTheSymptoms(t *testing.T) {
+	t.Parallel()
+	for name, situation := range situations {
+		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "the first job of a sequence keeps failing", "a timer runs the worker", "a few mails bounce")
+			t.Parallel()
+			s := newScene(t)
+			want := situation(s)
+			report := s.verdict()
+			if want == (outcome{}) {
+				require.Empty(t, report.Findings)
+				return
+			}
+			require.Equal(t, []health.Kind{want.kind}, kinds(report), "%+v", report.Findings)
+			f := report.Findings[0]
+			t.Log(report.Heading, "|", f.Sentence, "|", f.Next)
+			require.Equal(t, want.level, report.Level)
+			require.Regexp(t, pattern(want.sentence), f.Sentence)
+
+			over, cancel := context.WithCancel(s.ctx)
+			cancel()
+			blind, err := health.Check(over, health.Operator(s.Q), s.Stats())
+			require.NoError(t, err)
+			require.Equal(t, want.level == health.Act, blind.Level == health.Act, "the level needs no explanation")
+			require.Contains(t, kinds(blind), health.KindUnchecked)
+			require.NotRegexp(t, `\b(0 jobs|job 0|0 of 0)\b`, fmt.Sprintf("%+v", blind.Findings))
+		})
+	}
+}
+
+// Each case makes the dead letter 1, for which other jobs wait, and returns the action that repairs it.
+var repairs = map[string]func(*scene) health.Action{
+	"a later job of the sequence has its key": func(s *scene) health.Action {
+		event := func(key string) { s.Enqueue("post", &rebase.EnqueueOptions{Sequence: "ledger", IdempotencyKey: key}) }
+		event("1")
+		event("2")
+		s.once("post", returns(rebase.Permanent(harness.ErrBoom)), nil)
+		event("1")
+		return health.RetryInstead
+	},
+	"a later job with its key has succeeded": func(s *scene) health.Action {
+		s.Enqueue("post", &rebase.EnqueueOptions{After: []int64{s.Enqueue("post", harness.Keyed("invoice"))}})
+		s.once("post", returns(rebase.Permanent(harness.ErrBoom)), nil)
+		s.Enqueue("post", harness.Keyed("invoice"))
+		s.once("post", harness.Succeed, nil)
+		return health.MarkSucceeded
+	},
+	"one outage has blocked 40 sequences": func(s *scene) health.Action {
+		for i := range 40 {
+			s.EnqueueMany("post", 2, &rebase.EnqueueOptions{Sequence: fmt.Sprint(i)})
+		}
+		s.once("post", returns(rebase.Permanent(harness.ErrBoom)), nil)
+		return health.Redrive
+	},
+}
+
+func TestTheAdviceForADeadLetterRepairsIt(t *testing.T) {
+	t.Parallel()
+	for name, block := range repairs {
+		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "a later job of the sequence has its key")
+			t.Parallel()
+			s := newScene(t)
+			want := block(s)
+			s.idle("post")
+			report := s.verdict()
+			require.Len(t, report.Findings, 1)
+			f := report.Findings[0]
+			t.Log(report.Heading, "|", f.Sentence, "|", f.Next)
+			require.Equal(t, want, f.Action)
+			s.act(f)
+			var order []int64
+			_, err := s.worker(1, "post", func(_ context.Context, job *rebase.Job) error {
+				order = append(order, job.ID)
+				return nil
+			}, nil).RunOnce(s.ctx)
+			require.NoError(t, err)
+			require.Empty(t, s.verdict().Findings)
+			require.Zero(t, s.Count(`finished_at is null`))
+			if want != health.Redrive {
+				require.Equal(t, map[health.Action][]int64{health.RetryInstead: {1, 2}, health.MarkSucceeded: {2}}[want], order)
+			}
+		})
+	}
+}
+
+func TestTheVerdictDoesNotRecommendARetryAfterTheTypeOfAStepHasChanged(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	s := newScene(t)
+	s.EnqueueMany("post", 2, ledger())
+	s.once("post", func(ctx context.Context, job *rebase.Job) error {
+		_, err := rebase.Step(ctx, job, "price", func(context.Context) (string, error) { return "7", nil })
+		return errors.Join(err, harness.ErrBoom)
+	}, nil)
+	s.later("1 hour")
+	s.Exec(`update rebase.jobs set max_attempts = 2`)
+	s.once("post", func(ctx context.Context, job *rebase.Job) error {
+		_, err := rebase.Step(ctx, job, "price", func(context.Context) (int, error) { return 7, nil })
+		return err
+	}, nil)
+	s.idle("post")
+	f := s.finds(health.KindSequenceBlocked).Findings[0]
+	require.Empty(t, f.Action)
+	require.Contains(t, f.Next, "Edit job 1 to forget that step")
+}
+
+func TestAVerdictWithoutAllTablesIsUnknown(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	s := newScene(t)
+	pool := harness.PoolAs(t, s.Pool, "reader")
+	var role string
+	require.NoError(t, pool.QueryRow(s.ctx, `select quote_ident(current_user)`).Scan(&role))
+	s.Exec(`revoke select on rebase.conditions from ` + role)
+	report, err := health.Of(s.ctx, rebase.New(pool, &rebase.Options{Logger: pgtest.Logger(t)}))
+	require.NoError(t, err)
+	require.Equal(t, health.Unknown, report.Level)
+	require.Contains(t, report.Findings[0].Sentence, "rebase.conditions")
+}
