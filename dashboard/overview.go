@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -59,6 +60,11 @@ func (v *view) writeVerdict(w http.ResponseWriter) {
 
 // Charted reports whether the table has charts.
 func (p *overviewPage) Charted() bool { return p.Sparks != nil }
+
+// HasParked reports whether the table needs a column for parked jobs.
+func (p *overviewPage) HasParked() bool {
+	return slices.ContainsFunc(p.Tasks, func(t health.TaskRow) bool { return t.Parked > 0 })
+}
 
 type emptyPage struct{ Schema bool }
 

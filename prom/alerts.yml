@@ -7,15 +7,49 @@
 groups:
   - name: rebase
     rules:
+      - alert: RebaseJobsLate
+        expr: max by (job, node, task) (rebase_findings{kind=~"behind|stalled|locked|lane-full|task-full|hold", level="act"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} are late, and do not become fewer in time.'
+          description: 'They wait for a slot, a rate, a priority, their turn or other jobs. The verdict names the reason. If the task may wait this long, set its StartWithin.'
+
+      - alert: RebaseJobsFail
+        expr: max by (job, node, task) (rebase_findings{kind=~"dead-letters|retries|endpoint", level="act"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ with $labels.node }}Node {{ . }}: {{ end }}A large share of the jobs of task {{ $labels.task }} fails.'
+          description: 'Many jobs have failed for good, or hardly any run has succeeded for 10 minutes. The verdict names the error.'
+
+      - alert: RebaseJobsDoNotEnd
+        expr: max by (job, node, task) (rebase_findings{kind=~"looping|unreceived"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} make no progress.'
+          description: 'They run again and again, or await one signal and were sent another. The verdict names a job.'
+
+      - alert: RebaseScheduleFailed
+        expr: max by (job, node, task) (rebase_findings{kind=~"schedule-failed"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ with $labels.node }}Node {{ . }}: {{ end }}The last run of a schedule of task {{ $labels.task }} has failed.'
+          description: 'Its next slot is more than an hour later. Fix the cause, and retry the job that the verdict names.'
+
       - alert: RebaseOldestReadyJobTooOld
         # Jobs of a paused task wait on purpose. So do jobs that wait for a rate, a limit or a
-        # hold. For a task with any of these, the verdict determines whether other jobs are late.
+        # hold. For a task with any of these, the verdict determines whether its jobs are too late.
+        # A task with StartWithin may wait for that time.
         expr: |
           max by (job, node, task) (rebase_jobs_oldest_ready_age_seconds) > 300
           unless max by (job, node, task) (rebase_task_paused) == 1
+          unless max by (job, node, task) (rebase_task_start_within_seconds) > max by (job, node, task) (rebase_task_late_seconds)
           unless (
             max by (job, node, task) (rebase_task_limits) > 0
-            unless max by (job, node, task) (rebase_findings{kind=~"behind|stalled|locked|hung"})
+            unless max by (job, node, task) (rebase_findings{kind=~"behind|stalled|locked|hung", level="act"})
           )
         for: 5m
         labels: {severity: critical}
@@ -39,7 +73,9 @@ groups:
           description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
 
       - alert: RebaseTaskUnserved
-        expr: max by (job, node, task) (rebase_task_unserved) == 1
+        expr: |
+          max by (job, node, task) (rebase_task_unserved) == 1
+          unless max by (job, node, task) (rebase_task_start_within_seconds) > max by (job, node, task) (rebase_task_late_seconds)
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -57,9 +93,10 @@ groups:
             or max by (job, node, task) (rebase_jobs_ready) and on (node, task) sum by (node, task) (increase(rebase_jobs_claimed_total[15m])) == 0
           )
           unless max by (job, node, task) (rebase_task_paused) == 1
+          unless max by (job, node, task) (rebase_task_start_within_seconds) > max by (job, node, task) (rebase_task_late_seconds)
           unless (
             max by (job, node, task) (rebase_task_limits) > 0
-            unless max by (job, node, task) (rebase_findings{kind=~"behind|stalled|locked|hung"})
+            unless max by (job, node, task) (rebase_findings{kind=~"behind|stalled|locked|hung", level="act"})
           )
         for: 5m
         labels: {severity: critical}

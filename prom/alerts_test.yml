@@ -682,3 +682,100 @@ tests:
             exp_annotations:
               summary: 'Node two: Jobs of task mail are due, and no job of the task has started for 15 minutes.'
               description: 'The task has live workers. Handlers that hang, or jobs of other tasks, occupy their slots.'
+
+  - name: behind for long, and only worth watching
+    interval: 1m
+    input_series:
+      - series: 'rebase_findings{job="shop", instance="a", kind="behind", level="act", task="mail"}'
+        values: '1x20'
+      - series: 'rebase_findings{job="shop", instance="a", kind="behind", level="watch", task="other"}'
+        values: '1x20'
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RebaseJobsLate, exp_alerts: []}
+      - eval_time: 15m
+        alertname: RebaseJobsLate
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop, task: mail}
+            exp_annotations:
+              summary: 'Jobs of task mail are late, and do not become fewer in time.'
+              description: 'They wait for a slot, a rate, a priority, their turn or other jobs. The verdict names the reason. If the task may wait this long, set its StartWithin.'
+
+  - name: dead-letters for long, and only worth watching
+    interval: 1m
+    input_series:
+      - series: 'rebase_findings{job="shop", instance="a", kind="dead-letters", level="act", task="mail"}'
+        values: '1x20'
+      - series: 'rebase_findings{job="shop", instance="a", kind="dead-letters", level="watch", task="other"}'
+        values: '1x20'
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RebaseJobsFail, exp_alerts: []}
+      - eval_time: 15m
+        alertname: RebaseJobsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop, task: mail}
+            exp_annotations:
+              summary: 'A large share of the jobs of task mail fails.'
+              description: 'Many jobs have failed for good, or hardly any run has succeeded for 10 minutes. The verdict names the error.'
+
+  - name: looping for long, and for a moment
+    interval: 1m
+    input_series:
+      - series: 'rebase_findings{job="shop", instance="a", kind="looping", level="act", task="mail"}'
+        values: '1x20'
+      - series: 'rebase_findings{job="shop", instance="a", kind="looping", level="watch", task="other"}'
+        values: '1 stale'
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RebaseJobsDoNotEnd, exp_alerts: []}
+      - eval_time: 15m
+        alertname: RebaseJobsDoNotEnd
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, task: mail}
+            exp_annotations:
+              summary: 'Jobs of task mail make no progress.'
+              description: 'They run again and again, or await one signal and were sent another. The verdict names a job.'
+
+  - name: schedule-failed for long, and for a moment
+    interval: 1m
+    input_series:
+      - series: 'rebase_findings{job="shop", instance="a", kind="schedule-failed", level="act", task="mail"}'
+        values: '1x20'
+      - series: 'rebase_findings{job="shop", instance="a", kind="schedule-failed", level="watch", task="other"}'
+        values: '1 stale'
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RebaseScheduleFailed, exp_alerts: []}
+      - eval_time: 15m
+        alertname: RebaseScheduleFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop, task: mail}
+            exp_annotations:
+              summary: 'The last run of a schedule of task mail has failed.'
+              description: 'Its next slot is more than an hour later. Fix the cause, and retry the job that the verdict names.'
+
+  - name: a task that may wait for 40 minutes, for a higher priority or for a timer
+    interval: 1m
+    input_series:
+      - series: 'rebase_jobs_oldest_ready_age_seconds{job="shop", instance="a", task="backfill"}'
+        values: '0+60x60'
+      - series: 'rebase_task_late_seconds{job="shop", instance="a", task="backfill"}'
+        values: '0+60x60'
+      - series: 'rebase_task_start_within_seconds{job="shop", instance="a", task="backfill"}'
+        values: '2400x60'
+      - series: 'rebase_jobs_ready{job="shop", instance="a", task="backfill"}'
+        values: '4x60'
+      - series: 'rebase_task_workers{job="shop", instance="a", task="backfill"}'
+        values: '1x60'
+      - series: 'rebase_jobs_claimed_total{job="shop", instance="a", task="backfill"}'
+        values: '7x60'
+      - series: 'rebase_task_unserved{job="shop", instance="a", task="backfill"}'
+        values: '1x60'
+    alert_rule_test:
+      - {eval_time: 39m, alertname: RebaseOldestReadyJobTooOld, exp_alerts: []}
+      - {eval_time: 39m, alertname: RebaseNothingStarts, exp_alerts: []}
+      - {eval_time: 39m, alertname: RebaseTaskUnserved, exp_alerts: []}
+      - eval_time: 50m
+        alertname: RebaseNothingStarts
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop, task: backfill}
+            exp_annotations:
+              summary: 'Jobs of task backfill are due, and no job of the task has started for 15 minutes.'
+              description: 'The task has live workers. Handlers that hang, or jobs of other tasks, occupy their slots.'

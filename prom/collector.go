@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"regexp"
 	"slices"
 	"sync"
@@ -104,6 +105,10 @@ func taskGauge(name, help string, value func(*taskState) float64) figure[*taskSt
 	return gauge(name, help, value, taskLabel...)
 }
 
+func secondsGauge(name, help string, value func(*taskState) time.Duration) figure[*taskState] {
+	return taskGauge(name, help, func(t *taskState) float64 { return value(t).Seconds() })
+}
+
 // busyGauge returns a taskGauge that is not reported for tasks without jobs.
 func busyGauge(name, help string, value func(*taskState) float64) figure[*taskState] {
 	f := taskGauge(name, help, value)
@@ -134,6 +139,14 @@ var taskFigures = []figure[*taskState]{
 	taskGauge("rebase_task_blocked_sequences", "Sequences whose jobs wait behind a dead letter of the task, among at most 100 of all tasks.", func(t *taskState) float64 { return float64(t.BlockedSequences) }),
 	taskGauge("rebase_task_replacements", "Enqueues with Replace or Debounce that no worker has taken over yet.", func(t *taskState) float64 { return float64(t.Replacements) }),
 	taskGauge("rebase_task_unserved", "1 if the task has due jobs and no live worker.", func(t *taskState) float64 { return number(t.unserved()) }),
+
+	secondsGauge("rebase_task_late_seconds", "Longest time that a job has waited beyond its own delay, sleep or signal. Pauses do not count.", func(t *taskState) time.Duration { return t.Late }),
+	busyGauge("rebase_task_start_within_seconds", "The task's StartWithin, or 0. Missing if the task has no jobs.", func(t *taskState) float64 { return t.StartWithin.Seconds() }),
+	{prometheus.NewDesc("rebase_task_drain_seconds", "Estimated time until the late jobs are gone; +Inf if they do not become fewer. Missing if it is unknown.", taskLabel, nil), prometheus.GaugeValue, (*taskState).drain},
+	taskGauge("rebase_task_failure_ratio", "Share of the jobs of about the last hour that are dead letters or wait after a failure, from 0 to 1.", (*taskState).failureRatio),
+	secondsGauge("rebase_task_failing_seconds", "Time for which at least nine in ten runs have failed.", func(t *taskState) time.Duration { return t.FailingFor }),
+	secondsGauge("rebase_task_stuck_seconds", "Longest time for which a job has run without progress; 0 below 15 minutes.", func(t *taskState) time.Duration { return t.Stuck }),
+	secondsGauge("rebase_task_missed_seconds", "Time for which the work of a schedule of the task has been overdue.", func(t *taskState) time.Duration { return t.Missed }),
 }
 
 // queueFigures are reported once for each queue.
@@ -170,6 +183,18 @@ func number(b bool) float64 {
 
 func (t *taskState) unserved() bool {
 	return len((&rebase.Stats{Tasks: []rebase.TaskStats{t.TaskStats}}).Unserved()) > 0
+}
+
+func (t *taskState) drain() (seconds float64, known bool) {
+	if t.Stalled || t.Growing || t.Blocked {
+		return math.Inf(1), true
+	}
+	return t.Drain.Seconds(), t.Drain > 0 || t.Late == 0
+}
+
+func (t *taskState) failureRatio() float64 {
+	failures := t.Failed + t.Failing
+	return float64(failures) / float64(max(failures+t.Succeeded, 1))
 }
 
 // limits returns the number of limits that can keep due jobs waiting. The rates that the workers declare also count, unless a limit

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -38,11 +39,13 @@ func TestABlockedSequenceAHoldAndRatesAreInAScrape(t *testing.T) {
 		require.Equal(t, want, [2]float64{r.value(name, "post"), r.value(name, "sync")}, name)
 	}
 	require.Zero(t, r.value("rebase_jobs_oldest_ready_age_seconds", "post"), "parked jobs are no backlog")
+	require.Positive(t, r.value("rebase_task_late_seconds", "post"))
+	require.True(t, math.IsInf(r.value("rebase_task_drain_seconds", "post"), 1))
+	require.EqualValues(t, 1, r.value("rebase_task_failure_ratio", "post"))
 	require.EqualValues(t, 3, r.value("rebase_verdict", ""))
 	r.compare(`
 # HELP rebase_findings Findings of the verdict, at most 5 of a kind. The task is empty if the finding is not about one.
 # TYPE rebase_findings gauge
-rebase_findings{kind="dead-letters",level="act",task="post"} 1
 rebase_findings{kind="hold",level="watch",task="sync"} 1
 rebase_findings{kind="sequence-blocked",level="act",task="post"} 1
 `, "rebase_findings")
@@ -65,14 +68,14 @@ func TestScrapesShareAVerdictForLongerThanStats(t *testing.T) {
 func TestAVerdictThatFailsIsIncompleteAndKeepsTheOtherMetrics(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.exec(`alter table rebase.schedules rename column no_overlap to renamed`)
+	r.exec(`alter table rebase.paused rename column paused_at to renamed`)
 	require.EqualValues(t, 2, r.value("rebase_verdict", ""))
 	require.EqualValues(t, 1, r.value("rebase_up", ""))
 }
 
 // byCounts are the kinds of findings whose alerts do not need the verdict.
 var byCounts = map[string]string{
-	"unserved": "RebaseTaskUnserved", "dead-letters": "RebaseDeadLettersGrow", "sequence-blocked": "RebaseSequenceBlocked", "hold": "RebaseOnHold",
+	"unserved": "RebaseTaskUnserved", "sequence-blocked": "RebaseSequenceBlocked",
 	"workers-died": "RebaseLeasesExpire", "abandoned": "RebaseHandlersAbandoned", "notifications": "RebaseNotificationQueueFills", "snapshot": "RebaseHorizonHeld",
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
@@ -36,6 +37,12 @@ type TaskRow struct {
 	Unserved bool
 	moreDead bool // the queue has more dead letters than Stats counts
 }
+
+// Waits returns the longest wait of a job, also if it is parked or paused.
+func (t TaskRow) Waits() time.Duration { return max(t.Late, t.OldestReady) }
+
+// Later returns the number of jobs that wait for a time.
+func (t TaskRow) Later() int { return t.Scheduled - t.Parked }
 
 // Overdue reports whether the wait of the task's jobs needs an operator.
 func (t TaskRow) Overdue() bool { return lateLevel(t.TaskStats) == Act }
@@ -69,7 +76,7 @@ func (t TaskRow) Summary() string {
 	case t.Workers == 0:
 		return "No live worker serves " + t.Task
 	case t.Ready == 0 && t.Parked > 0:
-		return fmt.Sprintf("%s for other jobs in %s", jobsWait(t.Parked, t.Capped), t.Task)
+		return fmt.Sprintf("In %s, %s for other jobs", t.Task, jobsWait(t.Parked, t.Capped))
 	case t.Ready == 0 && t.Busy == 0:
 		return t.Task + " has nothing to do"
 	case t.Ready == 0:
@@ -92,7 +99,7 @@ func (st *state) tasks() []TaskRow {
 	}
 	unserved := st.Unserved()
 	for _, t := range st.Tasks {
-		rows[t.Task] = TaskRow{TaskStats: t, Busy: min(t.Running+t.ClaimedAhead, t.Slots), Unserved: slices.Contains(unserved, t.Task)}
+		rows[t.Task] = TaskRow{TaskStats: t, Busy: min(t.Running+t.ClaimedAhead, t.Slots), Unserved: slices.Contains(unserved, t.Task) && !expected(t)}
 	}
 	var list []TaskRow
 	for _, row := range rows {

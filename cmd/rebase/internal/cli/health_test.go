@@ -54,7 +54,9 @@ func TestHealthHasAnExitCodeAndStatsKeepsItsOwn(t *testing.T) {
 	require.Regexp(t, `^{"level":"ok","headline":"All is well.*","at":"20.*","findings":\[\]}\n$`, d.ok("health", "--json"))
 	d.enqueue("-paused", nil)
 	d.ok("pause", "--", "-paused")
-	d.end(d.enqueue("mail", nil), rebase.StatusFailed, time.Minute, "550 \x1b[2J")
+	for range 3 {
+		d.end(d.enqueue("mail", nil), rebase.StatusFailed, time.Minute, "550 \x1b[2J")
+	}
 	r := d.run("health")
 	require.Equal(t, 7, r.code)
 	require.Regexp(t, `(?s)^Act now: .*\nact +.*550 \\x1b\[2J.*\n +rebase redrive --task mail\n`, r.out)

@@ -22,7 +22,7 @@ func (p *Printer) PrintStats(s *rebase.Stats, verdict *health.Report) error {
 			Verdict *verdictRecord `json:"verdict"`
 		}{statsOf(s), p.verdictOf(verdict)})
 	}
-	t := p.table("TASK", ">READY", ">SCHEDULED", ">PARKED?", ">RUNNING", ">AHEAD", ">RETRYING", ">OLDEST", ">DEAD", ">WORKERS", ">SLOTS", "STATE")
+	t := p.table("TASK", ">READY", ">SCHEDULED", ">PARKED?", ">RUNNING", ">AHEAD", ">RETRYING", ">OLDEST", ">LATE?", ">DEAD", ">WORKERS", ">SLOTS", "STATE")
 	for _, x := range s.Tasks {
 		if jobless(&x) {
 			continue
@@ -32,12 +32,16 @@ func (p *Printer) PrintStats(s *rebase.Stats, verdict *health.Report) error {
 		if x.OldestReady > 0 {
 			oldest = Age(x.OldestReady)
 		}
+		late := ""
+		if x.Late > x.OldestReady+time.Minute { // it includes parked jobs
+			late = Age(x.Late)
+		}
 		parked := ""
 		if x.Parked > 0 {
 			parked = Number(x.Parked) + plus
 		}
 		t.add(Label(x.Task), Number(x.Ready)+plus, Number(x.Scheduled)+plus, parked, Number(x.Running)+plus, Number(x.ClaimedAhead)+plus, Number(x.Retrying)+plus,
-			oldest, warn(Number(x.DeadLetters)+more(s.DeadLetters >= rebase.StatsCap), x.DeadLetters > 0, red), Number(x.Workers), Number(x.Slots), stateCell(x, s, verdict))
+			oldest, late, warn(Number(x.DeadLetters)+more(s.DeadLetters >= rebase.StatsCap), x.DeadLetters > 0, red), Number(x.Workers), Number(x.Slots), stateCell(x, s, verdict))
 	}
 	if len(t.rows) == 0 {
 		fmt.Fprintln(p.Out, "no unfinished jobs and no dead letters")
@@ -81,7 +85,7 @@ func stateCell(x rebase.TaskStats, s *rebase.Stats, verdict *health.Report) cell
 	case x.Paused:
 		c = cell{"paused", yellow}
 	case slices.Contains(s.Unserved(), x.Task):
-		c = cell{"no live worker", red}
+		c = warn("no live worker", x.Late >= x.StartWithin, red)
 	}
 	c = c.and(kindsCell(verdict, x.Task))
 	if x.BlockedSequences > 0 {
@@ -173,6 +177,38 @@ type taskRecord struct {
 	Slots        int         `json:"slots"`
 	Paused       bool        `json:"paused"`
 	taskNotes
+	Symptoms symptomsRecord `json:"symptoms"`
+}
+
+// symptomsRecord contains the symptoms of a task. The trend is "stalled", "growing", "shrinking" or "unknown", and empty if no job is late.
+type symptomsRecord struct {
+	StartWithin float64  `json:"start_within_seconds"`
+	Late        float64  `json:"late_seconds"`
+	Trend       string   `json:"trend"`
+	Drain       *float64 `json:"drain_seconds"`
+	Failing     int      `json:"failing"`
+	Failed      int      `json:"failed"`
+	Succeeded   int      `json:"succeeded"`
+	FailingFor  float64  `json:"failing_seconds"`
+	Stuck       float64  `json:"stuck_seconds"`
+	Missed      float64  `json:"missed_seconds"`
+}
+
+func symptomsOf(t *rebase.TaskStats) symptomsRecord {
+	r := symptomsRecord{StartWithin: t.StartWithin.Seconds(), Late: t.Late.Seconds(), Failing: t.Failing, Failed: t.Failed, Succeeded: t.Succeeded,
+		FailingFor: t.FailingFor.Seconds(), Stuck: t.Stuck.Seconds(), Missed: t.Missed.Seconds()}
+	switch {
+	case t.Stalled, t.Blocked:
+		r.Trend = "stalled"
+	case t.Growing:
+		r.Trend = "growing"
+	case t.Drain > 0:
+		r.Trend = "shrinking"
+		r.Drain = new(t.Drain.Seconds())
+	case t.Late > 0:
+		r.Trend = "unknown"
+	}
+	return r
 }
 
 type workerRecord struct {
@@ -202,7 +238,7 @@ func statsOf(s *rebase.Stats) statsRecord {
 	}
 	for _, t := range s.Tasks {
 		r.Tasks = append(r.Tasks, taskRecord{t.Task, t.Ready, t.Scheduled, t.Running, t.ClaimedAhead, t.Retrying, t.Capped,
-			t.OldestReady.Seconds(), t.Attempts, t.DeadLetters, t.Workers, t.Slots, t.Paused, notesOf(&t)})
+			t.OldestReady.Seconds(), t.Attempts, t.DeadLetters, t.Workers, t.Slots, t.Paused, notesOf(&t), symptomsOf(&t)})
 	}
 	for _, w := range s.Workers {
 		r.Workers = append(r.Workers, workerRecord{w.ID, w.Host, w.Tasks, w.Concurrency, w.StartedAt.UTC(), w.SeenAt.UTC(), w.Counters})
