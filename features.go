@@ -40,6 +40,9 @@ func (r *run) warnOfFeatures() {
 		if t.laneRate.Jobs > 0 && !f.LaneRates {
 			off = append(off, fmt.Sprintf("TaskOptions.LaneRate of %q", t.name))
 		}
+		if t.startWithin > 0 && !f.Activity {
+			off = append(off, fmt.Sprintf("TaskOptions.StartWithin of %q", t.name))
+		}
 	}
 	if !f.Details {
 		off = append(off, "Children", "SetProgress", "SetResult", "Save")

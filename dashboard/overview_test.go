@@ -55,7 +55,7 @@ func TestASlowDatabaseDoesNotLookHealthy(t *testing.T) {
 	require.Contains(t, s.get("").heading(), "Act now: 30 jobs of report failed")
 	slow.call.Store(new(func(ctx context.Context) { <-ctx.Done() }))
 	s.hurry()
-	a := s.shows("", "Not everything could be checked, because the database is slow")
+	a := s.shows("", "Act now: jobs of report failed; not everything could be checked")
 	require.Equal(t, http.StatusOK, a.code)
 	require.Contains(t, a.text(), "There may be more problems than those in this list")
 	require.Equal(t, http.StatusOK, s.shows("task?task=report", "some tables are missing").code)

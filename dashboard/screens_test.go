@@ -88,7 +88,7 @@ var troubles = []struct {
 		s.EnqueueMany("report", 2, nil)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
 	}},
-	{"a full lane", "No need to act now, but lane acme is at its limit", "Lane “acme” of lanes is at its limit of 1 job. Its oldest job has waited for 9 min", func(s *site) {
+	{"a full lane", "No need to act now, but lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 1 job.", func(s *site) {
 		running := s.EnqueueMany("lanes", 2, &rebase.EnqueueOptions{Lane: "acme"})[0]
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 		harness.NewRigOn(s.t, s.Pool).Claimed(running)
@@ -110,11 +110,11 @@ var troubles = []struct {
 		s.Exec(`update rebase.workers set seen_at = now() - interval '30 min'`)
 		s.Expire()
 	}},
-	{"late schedules without workers", "Act now: no worker is alive", "No worker is alive: 1 schedule is late, by up to 5 h", func(s *site) {
+	{"late schedules without workers", "Act now: no worker is alive", "No worker is alive: schedules of 1 task are late, by up to 5 h", func(s *site) {
 		s.Exec(`insert into rebase.schedules (id, task, cron, zone, next_run_at) values ('billing', 'report', '@hourly', 'UTC', now() - interval '5 hours')`)
 		s.Exec(`delete from rebase.workers`)
 	}},
-	{"late schedules with workers", "Act now: no worker fires schedule billing", "No worker fires schedule “billing”: it is late by 5 h, and 1 other schedule is also late.", func(s *site) {
+	{"late schedules with workers", "Act now: no worker fires schedule billing", "No worker fires schedule “billing”: it is late by 5 h.", func(s *site) {
 		s.Exec(`insert into rebase.schedules (id, task, cron, zone, next_run_at) select 'billing' || repeat('x', i), 'report', '@hourly', 'UTC', now() - interval '5 hours' + i * interval '1 hour' from generate_series(0, 1) i`)
 	}},
 	{"scheduled jobs without workers", "No need to act now, but no worker is alive", "No worker is alive: 2 jobs are due later.", func(s *site) {
@@ -127,13 +127,13 @@ var troubles = []struct {
 		}
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours' where id = $1`, s.Enqueue("zzz-billing", nil))
 	}},
-	{"jobs that fail and run again", "No need to act now, but most jobs of report have failed and run again", "report: 3,000 waiting jobs have failed and will run again.", func(s *site) {
+	{"jobs that fail and run again", "No need to act now, but jobs of report fail and run again", "report: 3,000 waiting jobs have failed and will run again.", func(s *site) {
 		s.EnqueueMany("report", 3000, &rebase.EnqueueOptions{MaxAttempts: 8})
 		s.Exec(`update rebase.jobs set attempts = 4, runs = 4, last_error = 'connection refused', run_at = now() + interval '1 hour'`)
 	}},
 	{"workers that start nothing", "Act now: workers start no jobs of report", "500 jobs wait, the oldest for 3 h. No slot is busy, and no limit applies. Read the log of its workers", func(s *site) {
 		s.EnqueueMany("report", 500, nil)
-		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours'`)
+		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours', created_at = now() - interval '3 hours'`)
 	}},
 	{"a task that waits for a paused lane", "No need to act now, but lane acme is paused", "Lane “acme” of report is paused: asked by them", func(s *site) {
 		s.EnqueueMany("report", 3, &rebase.EnqueueOptions{Lane: "acme"})
@@ -148,7 +148,7 @@ var troubles = []struct {
 		s.Enqueue("report", nil)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
 	}},
-	{"a lane with a limit that was set at run time", "No need to act now, but lane acme is at its limit", "at its limit of 2 jobs. Its oldest job has waited for 9 min. Other lanes continue. The limit was set at run time", func(s *site) {
+	{"a lane with a limit that was set at run time", "No need to act now, but lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 2 jobs. Other lanes continue. The limit was set at run time", func(s *site) {
 		ids := s.EnqueueMany("lanes", 3, &rebase.EnqueueOptions{Lane: "acme"})
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 		harness.NewRigOn(s.t, s.Pool).Claimed(ids[0])
@@ -158,7 +158,7 @@ var troubles = []struct {
 	{"two problems and a pause", "Act now: no worker serves reprot, and 1 more problem", "report has been paused", func(s *site) {
 		s.Enqueue("reprot", nil)
 		s.Exec(`update rebase.jobs set run_at = now() - interval '2 min'`)
-		s.dead("report", "refused", 1)
+		s.dead("lanes", "refused", 3)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
 	}},
 }

@@ -193,6 +193,7 @@ func full(t *testing.T) *prometheus.Registry {
 	require.NoError(t, m.Middleware(returns(nil))(t.Context(), &rebase.Job{Task: "x"}))
 	r := newRig(t)
 	r.enqueue("x", nil)
+	r.enqueue("later", &rebase.EnqueueOptions{Delay: time.Hour}) // its time to drain is known
 	reg := prometheus.NewPedanticRegistry()
 	reg.MustRegister(m, prom.NewCollector(r.q, &prom.CollectorOptions{Timeout: soonEnough}))
 	return reg

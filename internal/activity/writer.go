@@ -96,7 +96,9 @@ func (s *Sum) count(a *dispatch.Attempt) {
 	case dispatch.Failed, dispatch.Setback:
 		s.Retried++
 	case dispatch.Snoozed:
-		if a.Outcome.Err != "" { // RateLimited, or a try of a step
+		refused := a.Outcome.Hold > 0
+		tried := a.Outcome.Wait != nil && a.Outcome.Wait.Timer
+		if refused || tried {
 			s.Retried++
 		}
 	case dispatch.Dead:

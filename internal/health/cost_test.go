@@ -64,7 +64,7 @@ func TestTheVerdictReadsALimitedNumberOfJobs(t *testing.T) {
 	})
 	report, err := health.Check(ctx, r, stats)
 	require.NoError(t, err)
-	require.Subset(t, kinds(report), []health.Kind{health.KindDeadLetters, health.KindStalled, health.KindHold})
+	require.Subset(t, kinds(report), []health.Kind{health.KindDeadLetters, health.KindBehind, health.KindHold})
 	t.Logf("%d jobs: %d rounds read %d in %v", jobs, rounds, read()-before, time.Since(began))
 	require.Less(t, read()-before, jobsRead)
 	require.Less(t, rounds, 80)

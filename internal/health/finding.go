@@ -171,6 +171,7 @@ func (r *Report) conclude(list []Finding) {
 	r.Findings = []Finding{}
 	for _, f := range list {
 		f.Sentence = f.Text + f.Strong + f.Rest
+		f.cause = "" // it can contain a lane that Redact hides
 		r.Level = list[0].Level
 		r.Findings = append(r.Findings, f)
 	}

@@ -32,7 +32,9 @@ func (s *scene) later(interval string) {
 
 // once runs the due jobs of a task. The worker has written its figures when once returns.
 func (s *scene) once(task string, h rebase.Handler, opts *rebase.TaskOptions) {
-	_, err := s.worker(10, task, h, opts).RunOnce(s.ctx)
+	w := s.Worker(&rebase.WorkerOptions{Concurrency: 1, Backoff: harness.At(time.Hour)})
+	w.Register(task, h, opts)
+	_, err := w.RunOnce(s.ctx)
 	s.must(err)
 }
 
@@ -127,6 +129,20 @@ var situations = map[string]func(*scene) outcome{
 		s.idle("pay")
 		return outcome{health.KindRetries, health.Act, "8 waiting jobs have failed and will run again. For 3~ min, hardly any run has succeeded. They failed with “certificate has expired”."}
 	},
+	"steps fail in each try": func(s *scene) outcome {
+		s.EnqueueMany("pay", 8, nil)
+		for range 3 {
+			s.once("pay", func(ctx context.Context, job *rebase.Job) error {
+				charge := func(context.Context) (int, error) { return 0, errors.New("gateway is down") }
+				_, _, err := rebase.Try(ctx, job, "charge", charge, &rebase.TryOptions{MaxAttempts: 12, Backoff: harness.At(10 * time.Minute)})
+				return err
+			}, nil)
+			s.later("11 min")
+		}
+		s.Exec(`update rebase.jobs set run_at = now() + interval '1 hour'`)
+		s.idle("pay")
+		return outcome{health.KindRetries, health.Act, "8 waiting jobs have failed~ They failed with “~gateway is down”."}
+	},
 	"three jobs of a large batch still fail": func(s *scene) outcome {
 		ids := s.EnqueueMany("pay", 100, &rebase.EnqueueOptions{MaxAttempts: 12})
 		for range 3 {
@@ -160,7 +176,7 @@ var situations = map[string]func(*scene) outcome{
 		s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "mail", Rate: rebase.Rate{Jobs: 6, Per: time.Minute}}))
 		s.ran("mail", 6, 35*time.Minute)
 		s.idle("mail")
-		return outcome{health.KindBehind, health.Act, "2,418 jobs wait, the oldest for 40 min. They wait for a rate. The backlog does not shrink."}
+		return outcome{health.KindBehind, health.Act, "2,418 jobs wait, the oldest for 40 min. They wait for a rate or a hold. The backlog does not shrink."}
 	},
 	"a newsletter drains": func(s *scene) outcome {
 		s.EnqueueMany("mail", 1000, nil)
@@ -312,11 +328,10 @@ func TestTheAdviceForADeadLetterRepairsIt(t *testing.T) {
 			require.Equal(t, want, f.Action)
 			s.act(f)
 			var order []int64
-			_, err := s.worker(1, "post", func(_ context.Context, job *rebase.Job) error {
+			s.once("post", func(_ context.Context, job *rebase.Job) error {
 				order = append(order, job.ID)
 				return nil
-			}, nil).RunOnce(s.ctx)
-			require.NoError(t, err)
+			}, nil)
 			require.Empty(t, s.verdict().Findings)
 			require.Zero(t, s.Count(`finished_at is null`))
 			if want != health.Redrive {

@@ -132,8 +132,8 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Command = terminate(x.Blockers[0])
 		f.cause = f.Command
 	case x.Reason == rebase.ReasonRateLimited, betweenTokens:
-		f.Rest += "They wait for a rate."
-		f.Next = "If they should be faster, raise the rate."
+		f.Rest += "They wait for a rate or a hold."
+		f.Next = "If they should be faster, raise the rate or remove the hold."
 		f.cause = holdOf(t.Task, x.Job.Lane)
 	case lacksSlot && t.Stalled && hanging != "":
 		f.also = fmt.Sprintf("No slot is free for %s, of which %s, the oldest for %s.", t.Task, f.Strong, format.Age(t.Late))

@@ -91,7 +91,8 @@ from (
   order by p.task desc, p.lane desc, p.run_at desc, p.id desc
   limit $3
 ) x
-where x.status = 'pending' and x.attempts > 0 and (x.last is null or x.last ->> 'outcome' <> 'snoozed' and x.last ->> 'run' = x.runs::text)
+where x.status = 'pending' and (x.attempts > 0 or x.last ->> 'outcome' in ('tried', 'setback'))
+and (x.last is null or x.last ->> 'outcome' <> 'snoozed' and x.last ->> 'run' = x.runs::text)
 order by x.updated_at desc
 limit $1`
 
