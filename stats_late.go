@@ -28,8 +28,8 @@ type line struct {
 	id      int64
 	lane    string
 	since   time.Time
-	created time.Time
-	lines   int // the number of the task's lines, including those that are not in the sample
+	created time.Time // later than since if RunAt was in the past, which must not look like a long standstill
+	lines   int       // the number of the task's lines, including those that are not in the sample
 
 	waiting, arrived int     // its jobs, up to a limit, and those that came in the last third of the wait
 	seconds          float64 // the time in which they arrived
@@ -272,16 +272,18 @@ func (e *examination) laneTrends(task string) (trends []trend) {
 	sum := past.Total()
 	var moving []line
 	for _, l := range s.lanes {
-		waited := e.ago(l.since)
+		if e.within[task] > 0 && l.created.After(l.since) { // no job can start before it exists
+			l.since = l.created
+		}
+		waited := min(e.ago(l.since), e.ago(l.created))
 		// Without figures, as with workers of earlier releases, any running job shows that the lanes take turns.
 		runs := slices.ContainsFunc(s.running, func(j runningJob) bool {
 			itsTurn := j.lane == l.lane || sum.Runs == 0
 			return itsTurn && j.lost == nil && !e.hangs(task, j)
 		})
 		oldOnesLeave := sum.Runs > sum.Retried && 2*sum.LongestWait >= (waited-recently).Seconds()
-		isNew := e.ago(l.created) < time.Minute // its RunAt is in the past
 		switch {
-		case runs, oldOnesLeave, l.rated, isNew, waited < recently:
+		case runs, oldOnesLeave, l.rated, waited < recently:
 			moving = append(moving, l)
 		default:
 			trends = append(trends, trend{since: l.since, job: l.id, stalled: true})
@@ -291,7 +293,7 @@ func (e *examination) laneTrends(task string) (trends []trend) {
 		return trends
 	}
 	// Jobs that pass the old ones have hardly waited, and do not count.
-	left := min(float64(sum.Runs), 2*sum.Waited/max(e.ago(moving[0].since).Seconds(), 1))
+	left := min(float64(sum.Runs), 2*sum.Waited/max(min(e.ago(moving[0].since), e.ago(moving[0].created)).Seconds(), 1))
 	return append(trends, e.flow(moving, e.perSecond(left, past), math.Inf(1)))
 }
 
@@ -354,7 +356,7 @@ func (e *examination) flow(lines []line, speed, limit float64) trend {
 		seconds := min(float64(waiting)/(leaving-arriving), pg.MaxDelay.Seconds())
 		tr.drain = max(time.Duration(seconds), 1) * time.Second
 	default:
-		tr.growing = arrived >= fewArrivals
+		tr.growing = arrived >= fewArrivals && e.ago(oldest.created) >= recently
 	}
 	return tr
 }

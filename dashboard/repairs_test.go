@@ -32,7 +32,7 @@ func TestTheVerdictIsAvailableAsJSON(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
 	s.serve("a")
-	s.dead("a", "hush", 2)
+	s.dead("a", "hush", 3)
 	a := s.get("verdict.json")
 	var report health.Report
 	require.NoError(t, json.Unmarshal([]byte(a.body), &report))

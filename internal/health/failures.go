@@ -33,17 +33,17 @@ func (st *state) deadLetters(t rebase.TaskStats) Finding {
 	if t.Failed == 0 {
 		since = st.At.Add(-24 * time.Hour)
 	}
-	var groups []*selection.Group
-	if st.err == nil {
-		groups, st.err = st.reader.Groups(st.ctx, t.Task, since)
+	if st.dead[since] == nil && st.err == nil { // one read serves all tasks
+		st.dead[since], st.err = st.reader.Groups(st.ctx, "", since)
 	}
+	groups := slices.DeleteFunc(slices.Clone(st.dead[since]), func(g *selection.Group) bool { return g.Task != t.Task })
 	f := Finding{Kind: KindDeadLetters, Short: "jobs of " + t.Task + " failed", Task: t.Task, Status: rebase.StatusFailed, cause: failuresOf(t.Task),
 		Text: t.Task + ": ", Strong: "jobs failed for good", Rest: ".", Next: "Examine their errors."}
 	if len(groups) == 0 {
 		return f
 	}
 	all := sum(groups)
-	jobs := format.Plural(format.Capped(all.Count, selection.MaxGrouped), "job")
+	jobs := format.Plural(format.Capped(max(all.Count, t.Failed), selection.MaxGrouped), "job")
 	f.Short = jobs + " of " + t.Task + " failed"
 	f.Strong = jobs + " failed for good"
 	f.Rest = errorsOf(groups) + ". " + st.period(all)
@@ -58,7 +58,7 @@ func (st *state) deadLetters(t rebase.TaskStats) Finding {
 	twins := rows[twin](st, twinsSQL, newest, 0)
 	switch {
 	case st.err != nil:
-	case len(twins) == all.Count:
+	case len(twins) >= max(all.Count, t.Failed):
 		f.Next = fmt.Sprintf("They cannot be redriven, because newer jobs have their keys, such as job %d. When those have succeeded, delete the dead letters.", twins[0].ID)
 	case strings.Contains(groups[0].Text, staleStep):
 		f.Next = "A stored value no longer fits the code. Restore the old type, or edit the jobs to forget that step. Then redrive them."

@@ -27,8 +27,9 @@ type state struct {
 	reader    *selection.Reader
 	access    schema.Access
 	served    map[string]served
-	paused    map[string]time.Time // the start of each task's pause
-	sequences map[int64]string     // of the explained jobs, before Redact has seen them
+	paused    map[string]time.Time             // the start of each task's pause
+	dead      map[time.Time][]*selection.Group // the dead letters since a time
+	sequences map[int64]string                 // of the explained jobs, before Redact has seen them
 }
 
 // served describes the live workers of a task. Stats has this only for tasks with jobs.
@@ -38,7 +39,7 @@ type served struct{ workers, slots int }
 func stateOf(ctx context.Context, r *selection.Reader, s *rebase.Stats) *state {
 	own := *s
 	own.Tasks = slices.Clone(s.Tasks)
-	return &state{Stats: &own, ctx: ctx, reader: r, sequences: map[int64]string{}}
+	return &state{Stats: &own, ctx: ctx, reader: r, dead: map[time.Time][]*selection.Group{}, sequences: map[int64]string{}}
 }
 
 func (st *state) read(statements ...pg.Statement) {

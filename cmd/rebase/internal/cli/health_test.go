@@ -86,7 +86,7 @@ func TestStatsNamesHungSlots(t *testing.T) {
 		return d.count("started_at is not null") == 1 && !strings.Contains(d.ok("stats"), "no live workers")
 	})
 	d.ok("enqueue", "sync", "--delay", "1h")
-	d.exec(`update rebase.jobs set started_at = started_at - interval '16 minutes', run_at = now() - interval '16 minutes'`)
+	d.exec(`update rebase.jobs set started_at = started_at - interval '16 minutes', run_at = now() - interval '16 minutes', created_at = now() - interval '16 minutes'`)
 	require.Regexp(t, `(?ms)^sync [^\n]* hung$.* rebase cancel 1\n +rebase retry 1\n`, d.ok("stats"))
 }
 

@@ -195,7 +195,7 @@ func TestStatsShowsTasksWorkersAndWhatIsWrong(t *testing.T) {
 	d.ended(3, "dead", rebase.StatusFailed, time.Hour)
 	out := d.ok("stats")
 	require.Regexp(t, `(?m)^TASK +READY +SCHEDULED +RUNNING +AHEAD +RETRYING +OLDEST +DEAD +WORKERS +SLOTS +STATE$`, out)
-	require.Regexp(t, `(?m)^dead +0 +0 +0 +0 +0 +3 +0 +0$`, out)
+	require.Regexp(t, `(?m)^dead +0 +0 +0 +0 +0 +3 +0 +0 +dead letters$`, out)
 	require.Regexp(t, `(?m)^held +1 .* paused$`, out)
 	require.Regexp(t, `(?m)^unserved +1 .* no live worker$`, out)
 	require.Contains(t, out, "no live workers\n")
