@@ -1,7 +1,6 @@
 package health_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -9,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/health"
-	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
@@ -50,18 +48,7 @@ func TestTheVerdictReadsALimitedNumberOfJobs(t *testing.T) {
 		return n
 	}
 	before, rounds, began := read(), 0, time.Now()
-	ctx := r.Pool.ReadWith(s.ctx, func(ctx context.Context, statements ...pg.Statement) error {
-		rounds++
-		for _, st := range statements {
-			rows, _ := tx.Query(ctx, st.SQL, st.Args...) // Err returns the error
-			if st.Rows != nil {
-				require.NoError(t, st.Rows(rows))
-			}
-			rows.Close()
-			require.NoError(t, rows.Err())
-		}
-		return nil
-	})
+	ctx := r.Pool.ReadWith(s.ctx, readIn(t, tx, &rounds))
 	report, err := health.Check(ctx, r, stats)
 	require.NoError(t, err)
 	require.Subset(t, kinds(report), []health.Kind{health.KindDeadLetters, health.KindBehind, health.KindHold})
