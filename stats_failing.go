@@ -92,16 +92,16 @@ func (e *examination) readReturned() []pg.Statement {
 
 // deadLetters describes the dead letters of a task from the last day.
 type deadLetters struct {
-	hour   int // of the last hour
-	newest time.Time
-	since  string // when the newest began to fail
+	day, hour int // their number, and that of the last hour
+	newest    time.Time
+	since     string // when the newest began to fail
 }
 
 // deadSQL counts the latest $1 dead letters by jobs_dead, and reads only the newest one of each task from the table.
 var deadSQL = `
-select d.task, d.hour, d.newest, f.since
+select d.task, d.day, d.hour, d.newest, f.since
 from (
-  select x.task, (count(*) filter (where x.finished_at > now() - interval '1 hour'))::int as hour, max(x.finished_at) as newest
+  select x.task, count(*)::int as day, (count(*) filter (where x.finished_at > now() - interval '1 hour'))::int as hour, max(x.finished_at) as newest
   from (select p.task, p.finished_at from rebase.jobs p where p.dead and p.finished_at > now() - interval '1 day' order by p.finished_at desc limit $1) x
   group by x.task
 ) d
@@ -114,7 +114,7 @@ func (e *examination) readDead() []pg.Statement {
 	}
 	var task string
 	var d deadLetters
-	return []pg.Statement{{SQL: deadSQL, Args: []any{StatsCap}, Rows: pg.Each(func() { e.of(task).dead = d }, &task, &d.hour, &d.newest, &d.since)}}
+	return []pg.Statement{{SQL: deadSQL, Args: []any{StatsCap}, Rows: pg.Each(func() { e.of(task).dead = d }, &task, &d.day, &d.hour, &d.newest, &d.since)}}
 }
 
 // setFailing sets the symptoms of failures.
@@ -145,7 +145,7 @@ func (e *examination) setFailing(t *TaskStats) {
 	if !s.dead.newest.IsZero() {
 		t.LastFailed = s.dead.newest.UTC()
 		t.Failed = s.dead.hour
-		count(min(t.Failed, outage.Total().Dead), timeOr(s.dead.since, e.At))
+		count(min(s.dead.day, outage.Total().Dead), timeOr(s.dead.since, e.At))
 	}
 	t.Succeeded = past.Since(began.Add(-time.Minute)).Total().Succeeded
 

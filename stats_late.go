@@ -180,7 +180,7 @@ left join lateral (
   from rebase.jobs p
   where p.id = coalesce(
     nullif((select k.id from rebase.conditions k where k.sequence = h.sequence and k.place is not null order by k.place limit 1), h.id),
-    (select min(d.awaited) from ` + a.Rows(schema.Dependencies) + ` d where d.job = h.id and d.outcome is null))
+    (select min(d.awaited) from ` + a.Rows(schema.Dependencies) + ` d where d.job = h.id and d.outcome is distinct from 'succeeded'))
   limit 1
 ) j on true
 cross join lateral ` + failedSinceSQL(`j.runs - (j.status = 'running')::int`) + ` f

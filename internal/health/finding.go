@@ -106,11 +106,10 @@ type Finding struct {
 	Bars               []bar     `json:"-"` // failures in the last hour
 	Since              time.Time `json:"-"` // the start of this hour
 
-	heading string // of a report that has nothing worse than this unknown finding
-	cause   string // findings with the same one are one finding; "" if it is unique
-	fault   string // the error of the jobs; tasks that fail with the same one have one outage
-	also    string // the sentence that this finding adds to another one with its cause
-	added   int    // the number of findings that have added a sentence
+	cause string // findings with the same one are one finding; "" if it is unique
+	fault string // the error of the jobs; tasks that fail with the same one have one outage
+	also  string // the sentence that this finding adds to another one with its cause
+	added int    // the number of findings that have added a sentence
 }
 
 // A bar is a part of a chart with 30 bars, whose height is 20.
@@ -196,7 +195,7 @@ func heading(list []Finding) (heading, title string) {
 	case bad > 1:
 		return fmt.Sprintf("Act now: %s, and %s", list[0].Short, format.Plural(bad-1, "more problem")), fmt.Sprint(bad, " wrong")
 	case rest > 0 && list[0].Level == Unknown:
-		heading = list[0].heading
+		heading = "Not everything could be checked, because " + list[0].cause
 		if rest > 1 {
 			heading += "; " + format.Plural(rest-1, "more thing") + " can wait"
 		}

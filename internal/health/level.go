@@ -72,7 +72,9 @@ func failedLevel(t rebase.TaskStats) Level {
 // failingLevel is the level of jobs that will run again.
 func failingLevel(t rebase.TaskStats) Level {
 	fifth := t.Failing >= 3 && 4*t.Failing >= t.Succeeded
-	down := t.FailingFor > 0 && t.Failing >= t.Failed
+	hasUncounted := t.Capped && t.Failed == 0
+	retries := t.Failing >= max(t.Failed, 1) || hasUncounted
+	down := t.FailingFor > 0 && retries
 	switch {
 	case t.Paused:
 		return OK

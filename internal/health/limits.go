@@ -6,9 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
-	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
@@ -56,9 +54,9 @@ type hold struct {
 	Job        int64 // the job that returned RateLimited; 0 if it is gone
 }
 
-// holdsSQL returns the holds that last for more than a minute, or whose jobs have waited for $1: short holds are normal, unless they
-// follow each other. It examines 100 holds by jobs_unfinished. The rate-limited job keeps its place at the front of its lane, or is due at the
-// end of the hold if a worker of an earlier release has run it.
+// holdsSQL returns the holds that last for more than a minute. Short holds are normal, and show as symptoms if they follow each other. It
+// finds the rate-limited job by jobs_unfinished. That job keeps its place at the front of its lane, or is due at the end of the hold if a
+// worker of an earlier release has run it.
 func holdsSQL(a schema.Access) string {
 	return `
 select l.task, l.lane, l.held_until, coalesce((
@@ -77,19 +75,16 @@ select l.task, l.lane, l.held_until, coalesce((
   where x.last ->> 'outcome' = 'snoozed' and x.last ->> 'error' <> ''
   order by x.updated_at desc
   limit 1), 0)
-from (select o.* from ` + a.Rows(schema.Limits) + ` o where o.held_until > now() and not o.paused order by o.held_until desc limit 100) l
-where l.held_until > now() + interval '1 min' or (
-  select p.run_at
-  from rebase.jobs p
-  where p.finished_at is null and p.crashes = 0 and p.task = l.task and p.lane = l.lane
-  order by p.run_at, p.id
-  limit 1) < now() - $1::interval
-order by l.held_until desc
-limit $2`
+from (
+  select o.* from ` + a.Rows(schema.Limits) + ` o
+  where o.held_until > now() + interval '1 min' and not o.paused
+  order by o.held_until desc
+  limit $1
+) l`
 }
 
 func (st *state) holds() (list []Finding) {
-	for _, h := range rows[hold](st, holdsSQL(st.access), pg.Interval(behind), shown) {
+	for _, h := range rows[hold](st, holdsSQL(st.access), shown) {
 		j := st.explain(h.Job).Job
 		f := Finding{Kind: KindHold, Short: h.Task + " is on hold", Task: h.Task, Job: h.Job, Action: RemoveHold, cause: holdOf(h.Task, h.Lane),
 			Text: h.Task + " is on hold ", Strong: "for another " + st.age(h.Until),
@@ -108,11 +103,3 @@ func (st *state) holds() (list []Finding) {
 }
 
 func holdOf(task, lane string) string { return "hold " + task + "\n" + lane }
-
-// limitsOf returns the limits that were set for a lane at run time.
-func limitsOf(t rebase.TaskStats, lane string) rebase.Limits {
-	if i := slices.IndexFunc(t.Limits, func(l rebase.Limits) bool { return l.Lane == lane }); i >= 0 {
-		return t.Limits[i]
-	}
-	return rebase.Limits{}
-}

@@ -15,11 +15,11 @@ func (st *state) unchecked() []Finding {
 		Rest: ". There may be more problems than those in this list."}
 	switch tables := strings.Join(st.access.Unreadable(), ", "); {
 	case st.err != nil:
-		f.heading = "Not everything could be checked, because the database is slow"
+		f.cause = "the database is slow"
 		f.Text = "The database was too slow: "
 		f.Next = "Check again. If this remains, check the load of the database."
 	case tables != "":
-		f.heading = "Not everything could be checked, because the role lacks privileges"
+		f.cause = "the role lacks privileges"
 		f.Text = "The role cannot read " + tables + ": "
 		f.Next = "Grant it SELECT on these tables."
 	default:

@@ -206,6 +206,15 @@ var situations = map[string]func(*scene) outcome{
 		s.idle("bill")
 		return outcome{health.KindScheduleFailed, health.Act, "Schedule “billing”: its last run has failed with “boom”."}
 	},
+	"each hourly run fails": func(s *scene) outcome {
+		for _, pause := range []string{"61 min", "61 min", "20 min"} {
+			s.Enqueue("sync", nil)
+			s.once("sync", returns(rebase.Permanent(harness.ErrBoom)), nil)
+			s.later(pause)
+		}
+		s.idle("sync")
+		return outcome{health.KindDeadLetters, health.Act, "failed for good with “boom”"}
+	},
 	"one outage fails two tasks": func(s *scene) outcome {
 		for _, task := range []string{"invoice", "mail"} {
 			s.EnqueueMany(task, 5, nil)

@@ -68,10 +68,12 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 	t := st.task(j.Task)
 	f.Rest += fmt.Sprintf("%s job %d of %s", where, j.ID, j.Task)
 	f.Job = j.ID
+	f.also += fmt.Sprintf(" %s job %d.", where, j.ID)
 	f.Next = fmt.Sprintf("Examine job %d. To continue without it, cancel it or mark it as succeeded.", j.ID)
 	switch {
 	case j.ID == 0:
 		f.Rest = ". " + unknownCause
+		f.also = ""
 		f.Next = "Check again."
 	case x.Reason == rebase.ReasonFailed:
 		f.Rest += ", which failed for good" + with(j.LastError) + "."
@@ -122,7 +124,6 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.cause = "worker " + x.Job.LockedBy
 		f.also = ""
 	case x.Reason == rebase.ReasonRejected:
-		f.Rest += "The database rejects its claim."
 		f.cause = "rejected " + t.Task
 	case x.Reason == rebase.ReasonLocked:
 		f.Kind = KindLocked
@@ -146,7 +147,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Job = 0
 		f.Rest += fmt.Sprintf("%s of %s is at its limit of %s.", lane.quoted(), t.Task, format.Plural(x.LaneLimit, "job"))
 		f.Next = "Other lanes continue. If this lane should be faster, raise LaneConcurrency."
-		if limitsOf(t, x.Job.Lane).Slots > 0 {
+		if slices.ContainsFunc(t.Limits, func(l rebase.Limits) bool { return l.Lane == x.Job.Lane && l.Slots > 0 }) {
 			f.Next = "Other lanes continue. The limit was set at run time. If this lane should be faster, raise or remove it."
 		}
 	case outranked, x.HigherTask != "" && x.Busy > 0:
@@ -155,7 +156,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Next = "If these jobs must not wait, start more workers, or limit the jobs that have the higher priority."
 		f.cause = st.slotsOf(t.Task)
 	case x.Busy >= x.Slots:
-		f.Rest += busySlots(x.Slots, busy)
+		f.Rest += fmt.Sprintf("No slot is free. Its jobs have %d of %d.", min(busy, x.Slots), x.Slots)
 		f.cause = st.slotsOf(t.Task)
 	case x.Reason == rebase.ReasonSlotsBusy:
 		f.Kind = KindTaskFull
@@ -173,16 +174,6 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Rest += fmt.Sprintf("%d of %d slots run its jobs. %s", busy, t.Slots, unknownCause)
 		f.Next = fmt.Sprintf("Examine job %d, and read the log of the workers.", x.Job.ID)
 	}
-}
-
-func busySlots(slots, own int) string {
-	switch {
-	case slots == 1:
-		return "Its only slot is busy."
-	case own < slots:
-		return fmt.Sprintf("All %d slots are busy, %d of them with its jobs.", slots, own)
-	}
-	return fmt.Sprintf("All %d slots are busy.", slots)
 }
 
 // slotsOf returns the cause of the tasks that have the same workers.
