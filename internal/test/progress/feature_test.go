@@ -31,6 +31,8 @@ var features = []struct {
 	{"topics", 40, topics},
 	{"order", 50, order},
 	{"steps", 40, steps},
+	{"cancellations", 30, cancellations},
+	{"mailboxes", 30, mailboxes},
 	{"operators", 60, operators},
 	{"roles", 30, roles},
 }

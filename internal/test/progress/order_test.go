@@ -34,11 +34,11 @@ type orderModel struct {
 	succeeded  map[edge]bool       // at some time since the enqueue; with AnyOutcome, any end counts
 }
 
-// The event of a dead letter can inherit its Meta.
+// The event of a dead letter or a cancellation can inherit its Meta.
 const conditionsSQL = `
 select id, task, (meta ->> 'condition')::jsonb
 from rebase.jobs
-where meta ? 'condition' and coalesce(idempotency_key, '') not like 'failed:%'`
+where meta ? 'condition' and coalesce(idempotency_key, '') !~ '^(failed|cancelled):'`
 
 const leftSQL = `select j.id from rebase.jobs j join rebase.conditions c using (id) where j.dead and c.sequence is not null and c.place is null`
 

@@ -46,6 +46,20 @@ create trigger spoil before update of payload on rebase.jobs for each row execut
 	"bucket": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';
 create trigger spoil before insert on rebase.lane_buckets for each row execute function mixed.spoil()`,
+	// A Retry forgets that the deposit has failed.
+	"saga": `
+create function mixed.spoil() returns trigger language plpgsql security definer as $$
+begin
+  delete from rebase.steps where job = new.id and name = 'deposit';
+  return null;
+end $$;
+create trigger spoil after update on rebase.jobs for each row when (old.dead and not new.dead) execute function mixed.spoil()`,
+	// Some cancellations are not published.
+	"cleanup": `
+create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';
+create trigger spoil before insert on rebase.jobs for each row when (new.task = 'unwind' and random() < 0.3) execute function mixed.spoil()`,
+	// A signal to a key stays with a job that has succeeded.
+	"mailbox": `create or replace function rebase.left_over(task text, hash bytea) returns bigint[] language sql return '{}'::bigint[]`,
 	// Some steps commit their effects without their values.
 	"step": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';

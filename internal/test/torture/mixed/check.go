@@ -35,7 +35,7 @@ import (
 // Rules are the names of the rules.
 var Rules = []string{
 	"families", "latest", "replaced", "exclusive", "unique", "topics", "turn", "order", "after", "cascades", "rates", "lane_rates", "slot_limits",
-	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "roles", "leftovers",
+	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "sagas", "cleanups", "key_signals", "roles", "leftovers",
 }
 
 //go:embed *.sql
@@ -97,7 +97,7 @@ func (l *Load) prepare(ctx context.Context, plant string) error {
 	for _, m := range grants.FindAllStringSubmatch(string(page), -1) {
 		script = append(script, "create role "+m[1]+" login", m[2])
 	}
-	for _, name := range []string{"evidence.sql", "order.sql", "limits.sql", "steps.sql", "repair.sql", "summary.sql"} {
+	for _, name := range []string{"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "repair.sql", "summary.sql"} {
 		sql, err := scripts.ReadFile(name)
 		if err != nil {
 			return err
@@ -163,7 +163,7 @@ func (l *Load) judge(ctx context.Context, view string, r *verdict.Report) error 
 const seenSQL = `
 select 'mixed ' || task || ' ' || what, count(*) from mixed.audit where what not in ('running', 'pending', 'succeeded') group by 1
 union all
-select 'mixed flow across the failover', count(*) from mixed.torn`
+select 'mixed job with steps across the failover', count(*) from mixed.torn`
 
 // Check adds the violations and the use of each feature to the report. It must follow Settle and the end of the workers.
 func (l *Load) Check(ctx context.Context, r *verdict.Report) error {

@@ -59,6 +59,7 @@ func Work(ctx context.Context, like *pgxpool.Pool, opts rebase.WorkerOptions) er
 	for _, task := range []string{"parent", "child", "latest", "contested", "unique", "mail", "index", "alarm", "part"} {
 		rebase.Handle(w, task, handle, nil)
 	}
+	handleEnds(w, q)
 	topic.Subscribe(w, "mail")
 	topic.Subscribe(w, "index")
 	rebase.Task[payload]("child").Failed().Subscribe(w, "alarm")
@@ -89,11 +90,11 @@ type Load struct {
 // Run produces and operates until ctx ends. It first waits for the subscriptions.
 func (l *Load) Run(ctx context.Context, seed uint64) {
 	for ready := false; !ready && child.Pause(ctx, 100*time.Millisecond) == nil; {
-		_ = l.owner.QueryRow(ctx, "select count(*) = 3 from rebase.subscriptions").Scan(&ready) // the loop repeats it
+		_ = l.owner.QueryRow(ctx, "select count(*) = 4 from rebase.subscriptions").Scan(&ready) // the loop repeats it
 	}
 	var all sync.WaitGroup
 	for i, step := range []func(context.Context, *rand.Rand) (string, error){
-		l.produce, l.produce, l.operate, l.produceOrdered, l.produceOrdered, l.operateOrdered, l.signal,
+		l.produce, l.produce, l.operate, l.produceOrdered, l.produceOrdered, l.operateOrdered, l.signal, l.produceEnds, l.produceEnds, l.operateEnds,
 	} {
 		all.Go(func() {
 			r := rand.New(rand.NewPCG(seed, 3000+uint64(i)))

@@ -13,7 +13,10 @@ create function mixed.life(job bigint) returns bigint
 -- whose commit is missing. Even then no effect is doubled, and the job ends.
 create view mixed.torn as
 select distinct id
-from (select id, what, port <> lead(port) over (partition by id order by seq) as moved from mixed.audit where task = 'flow' and what <> 'released') a
+from (
+  select id, what, port <> lead(port) over (partition by id order by seq) as moved
+  from mixed.audit where task in ('flow', 'transfer', 'inbox') and what <> 'released'
+) a
 where what = 'running' and moved;
 
 create view mixed.checked_steps (rule, job, wrong, text) as

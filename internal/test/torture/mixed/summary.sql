@@ -1,6 +1,6 @@
 create view mixed.checked as
 table mixed.checked_keys union all table mixed.checked_order union all table mixed.checked_limits union all table mixed.checked_steps
-union all table mixed.checked_repairs;
+union all table mixed.checked_repairs union all table mixed.checked_ends;
 
 create view mixed.leftovers (rule, job, wrong, text) as
 select 'leftovers', id, finished_at is null, format('%s is %s, due at %s, with key %L: %s; dead letters: %s', task, status, run_at, idempotency_key, payload,
@@ -23,6 +23,12 @@ create view mixed.used (feature, jobs) as
 with ran as (select distinct id, task from mixed.audit where what = 'running')
 select f.feature, (select count(*) from ran where task = any(f.tasks))
 from (values ('Children', '{parent}'::text[]), ('Replace or Debounce', '{latest}'), ('UniqueFor', '{unique}'), ('topics', '{mail,index,alarm}'), ('LaneRate', '{metered}')) f (feature, tasks)
+union all
+select 'Try, and a refund', count(distinct n) from mixed.ledger where movement = 'refund'
+union all
+select 'Task.Cancelled', count(*) from ran where task = 'unwind'
+union all
+select 'SendOrStartTx', count(*) from ran where task = 'inbox'
 union all
 select 'Sequence', count(*) from ran join mixed.members using (id) where sequence is not null
 union all
