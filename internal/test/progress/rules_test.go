@@ -26,6 +26,7 @@ func (w *world) step(text string, call func() error) {
 	w.story.add("%-7v %s", w.at, text)
 	require.NoError(w.t, call(), "step %v: %s", w.at, text)
 	after := w.rest()
+	w.requireNoRepair(after)
 	for _, k := range w.workers {
 		if n := k.run.Claimer.Rescues(); n > k.rescues {
 			k.rescues, w.rescued = n, append(w.rescued, w.at)

@@ -61,7 +61,7 @@ var proofs = []planted{
 	}, "", "", []string{"wakes"}},
 	{"notify", "no worker is notified of a new job", nil, "notify", "", []string{"wakes"}},
 	{"key", "the unique index of keys is not one", nil, "key", "", []string{"keys"}},
-	{"family", "a retried child counts as ended", nil, "family", "", []string{"families"}},
+	{"family", "a retried child counts as ended", nil, "family", "", []string{"families", "repairs"}},
 	{"replace", "a waiting job keeps its old payload", nil, "replace", "", []string{"latest", "replaced"}},
 	{"guard", "RunNow starts a job before its turn", nil, "guard", "", []string{"turn", "order", "after"}},
 	{"bucket", "a lane forgets the tokens that it has used", nil, "bucket", "", []string{"lane_rates"}},

@@ -48,24 +48,25 @@ type plan struct {
 // A run is one seed under way.
 type run struct {
 	plan
-	seed    uint64
-	dir     string
-	record  *record.Record
-	server  *pgserver.Server
-	front   *faultnet.Proxy   // before the server, if another may take its place; nil without
-	standby *standby          // nil without
-	old     *pgserver.Server  // the primary that has been replaced, nil before
-	pooler  *pgbouncer.Pooler // nil without
-	watch   sync.WaitGroup    // the record's
-	proxies []*faultnet.Proxy
-	direct  *pgxpool.Pool // past all links, for the harness itself
-	app     *pgxpool.Pool // the enqueuers'
-	desk    *pgxpool.Pool // the operators'
-	fleet   *faults.Fleet
-	jobs    *enqueuers
-	ops     *operators
-	mixed   mixed.Load
-	adv     *faults.Adversary
+	seed     uint64
+	dir      string
+	record   *record.Record
+	server   *pgserver.Server
+	front    *faultnet.Proxy   // before the server, if another may take its place; nil without
+	standby  *standby          // nil without
+	old      *pgserver.Server  // the primary that has been replaced, nil before
+	pooler   *pgbouncer.Pooler // nil without
+	watch    sync.WaitGroup    // the record's
+	proxies  []*faultnet.Proxy
+	direct   *pgxpool.Pool // past all links, for the harness itself
+	app      *pgxpool.Pool // the enqueuers'
+	desk     *pgxpool.Pool // the operators'
+	fleet    *faults.Fleet
+	jobs     *enqueuers
+	ops      *operators
+	mixed    mixed.Load
+	adv      *faults.Adversary
+	unnudged []verdict.Violation // what watchFaults has found
 }
 
 // run runs a seed on a server of its own.
@@ -95,7 +96,7 @@ func (p plan) run(ctx context.Context, seed uint64) (_ *verdict.Report, err erro
 	}
 	report, err := rules.Check(ctx, rules.Run{Dir: r.dir, Visibility: r.Visibility, Keep: r.Keep, Server: r.direct, Old: r.old})
 	if err == nil {
-		err = r.mixed.Check(ctx, report)
+		err = errors.Join(r.mixed.Check(ctx, report), r.findRepairs(report))
 	}
 	if err != nil {
 		return nil, err
@@ -293,6 +294,7 @@ func (r *run) chaos(ctx context.Context, random *rand.Rand, d time.Duration, see
 	all.Go(func() { r.jobs.run(ctx, seed, r.Rate) })
 	all.Go(func() { r.ops.run(ctx, seed) })
 	all.Go(func() { r.mixed.Run(ctx, seed) })
+	all.Go(func() { r.watchFaults(ctx) })
 	r.adv.Run(ctx, random)
 	all.Wait()
 	return err
