@@ -184,6 +184,11 @@ func (f Finding) ofEndpoint() Finding {
 		f.Short = "webhooks fail"
 		f.Next = "Inform the owner of each endpoint that fails. Pause its lane until it is repaired: paused deliveries use no attempt, and other endpoints continue."
 	}
+	if f.Kind == KindEndpoint && f.Lane != "" {
+		f.Short = "endpoint " + format.Short(40, f.Lane) + " does not accept deliveries"
+		f.Text = "Endpoint “" + format.Short(40, f.Lane) + "”: "
+		f.Action = PauseLane
+	}
 	if f.Action == PauseTask {
 		f.Action = ""
 	}

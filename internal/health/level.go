@@ -60,12 +60,12 @@ func blockedLevel(t rebase.TaskStats) Level {
 // failedLevel is the level of dead letters. A small number needs a larger share.
 func failedLevel(t rebase.TaskStats) Level {
 	half := t.Failed >= 3 && t.Failed >= t.Succeeded
-	fifth := t.Failed >= 10 && 4*t.Failed >= t.Succeeded
+	tenth := t.Failed >= 10 && 9*t.Failed >= t.Succeeded
 	down := t.Failed > t.Failing && t.FailingFor >= outage
 	if t.LastFailed.IsZero() {
 		return OK
 	}
-	many := half || fifth || down
+	many := half || tenth || down
 	return actIf(many && !t.Paused && !othersFault(t))
 }
 

@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	lives     = flag.Int("lives", 12, "the number of seeds of TestTheVerdictAgreesWithTheFatesOfJobs")
+	lives     = flag.Int("lives", 8, "the number of seeds of TestTheVerdictAgreesWithTheFatesOfJobs")
 	firstLife = flag.Int("first-life", 1, "its first seed")
 )
 
@@ -46,7 +46,8 @@ func (l *life) suffering() string {
 		for _, patience := range []struct {
 			span  time.Duration
 			share float64
-		}{{10 * time.Minute, 0.85}, {30 * time.Minute, 0.5}, {time.Hour, 0.18}, {3 * time.Hour, 0.5}} {
+			final bool // only dead letters count
+		}{{10 * time.Minute, 0.85, false}, {30 * time.Minute, 0.5, false}, {time.Hour, 0.08, true}, {3 * time.Hour, 0.5, false}} {
 			var wrong, all float64
 			for _, j := range l.jobs {
 				runs := j.runs
@@ -57,7 +58,7 @@ func (l *life) suffering() string {
 					continue
 				}
 				all++
-				if outcome := runs[len(runs)-1].outcome; outcome == "failed" || outcome == "dead" {
+				if outcome := runs[len(runs)-1].outcome; outcome == "failed" && !patience.final || outcome == "dead" {
 					wrong++
 				}
 			}

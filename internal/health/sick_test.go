@@ -127,7 +127,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.has(36, `status = 'succeeded' or status = 'pending' and attempts = 1`)
 		return sickness{
 			want: health.Finding{Kind: health.KindEndpoint, Level: health.Watch, Task: webhook.Task, Lane: "b", Endpoint: "b", Status: pending, Action: health.PauseLane,
-				Sentence: "Lane “b” of webhook-delivery: 12 waiting jobs have failed and will run again. They failed with “webhook: status 400"},
+				Sentence: "Endpoint “b”: 12 waiting jobs have failed and will run again. They failed with “webhook: status 400"},
 			after: []health.Kind{health.KindLanePaused},
 		}
 	},
