@@ -65,6 +65,9 @@ var proofs = []planted{
 	{"replace", "a waiting job keeps its old payload", nil, "replace", "", []string{"latest", "replaced"}},
 	{"guard", "RunNow starts a job before its turn", nil, "guard", "", []string{"turn", "order", "after"}},
 	{"bucket", "a lane forgets the tokens that it has used", nil, "bucket", "", []string{"lane_rates"}},
+	{"saga", "a Retry forgets that a step has failed", nil, "saga", "", []string{"sagas"}},
+	{"cleanup", "some cancellations are not published", nil, "cleanup", "", []string{"cleanups", "sagas"}},
+	{"mailbox", "a signal to a key stays with a job that has succeeded", nil, "mailbox", "", []string{"key_signals", "leftovers"}},
 	{"step", "a step commits its effect without its value", nil, "step", "", []string{"step_once", "step_value"}},
 }
 
