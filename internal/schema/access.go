@@ -71,11 +71,12 @@ const (
 	ForgetSteps       Function = "forget_steps"
 	Repair            Function = "repair"
 	FirstNudge        Function = "first_nudge" // and the other objects of schema/floors.sql
+	Journal           Function = "journal"     // and the other objects for tries and PerStep
 	KeepSource        Function = "keep_source" // and the trigger that publishes cancellations
 	SignalKey         Function = "signal_key"
 )
 
-var functions = []Function{ApplyReplacements, ApplyKeys, ForgetSteps, Repair, FirstNudge, KeepSource, SignalKey}
+var functions = []Function{ApplyReplacements, ApplyKeys, ForgetSteps, Repair, FirstNudge, KeepSource, SignalKey, Journal}
 
 // An Access describes the objects that exist, and the privileges that the role has on them. In the zero value, none exists.
 type Access struct {

@@ -128,6 +128,3 @@ func (w *Watch) Do(ctx context.Context, now time.Time) error {
 	}
 	return err
 }
-
-// Journal stands for the objects for tries and PerStep, which came with the same migration.
-const Journal = ForgetSteps
