@@ -268,174 +268,6 @@ $$;
 revoke all on function rebase.wake_subscribers from public;
 
 -- +goose StatementBegin
-create or replace function rebase.left_over(task text, hash bytea) returns bigint[]
-  language plpgsql stable
-as $$
-begin
-  return array(
-    select s.job
-    from (select distinct e.job from rebase.steps e where e.key_hash = hash and e.key_task = task collate "C") s
-    where coalesce((select j.status = 'succeeded' from rebase.jobs j where j.id = s.job), true));
-end
-$$;
--- +goose StatementEnd
-revoke all on function rebase.left_over from public;
-
--- +goose StatementBegin
-create or replace function rebase.move_signals(task text, hash bytea, holder bigint) returns void
-  language plpgsql
-as $$
-declare
-  ended bigint[]; places tid[];
-begin
-  loop
-    ended := array_remove(rebase.left_over(task, hash), holder);
-    exit when ended = '{}';
-    places := array(
-      select e.ctid from rebase.steps e
-      where e.key_hash = hash and e.key_task = task collate "C" and array_position(ended, e.job) is not null
-      order by e.n
-      for update);
-    update rebase.steps e set job = holder where e.ctid = any(places);
-  end loop;
-end
-$$;
--- +goose StatementEnd
-revoke all on function rebase.move_signals from public;
-
--- +goose StatementBegin
-create or replace function rebase.signal_key(
-  holder bigint, name text, value jsonb, mode integer,
-  task text, lane text, payload jsonb, meta jsonb, run_at timestamptz, max_attempts integer, slot_zone text, idempotency_key text, hash bytea
-) returns boolean
-  language plpgsql security definer
-  set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set enable_bitmapscan = off set jit = off
-as $$
-declare
-  sender constant text := coalesce(nullif(current_setting('role'), 'none'), session_user);
-  fits boolean;
-begin
-  if not has_function_privilege(sender, 'rebase.signal'::regproc, 'execute') or not has_column_privilege(sender, 'rebase.jobs', 'task', 'insert') then
-    raise exception 'permission denied: a signal to a key needs the privileges to execute rebase.signal and to insert into rebase.jobs'
-      using errcode = 'insufficient_privilege';
-  end if;
-  perform rebase.move_signals(task, hash, holder);
-  fits := holder = 0 or (select count(*) from rebase.steps e where e.job = holder and e.kind = 'signal') < 1000;
-  if fits then
-    insert into rebase.steps (job, kind, name, n, value, key_task, key_hash, item)
-    values (holder, 'signal', name, nextval('rebase.jobs_id_seq'), value::text::json, task, hash, jsonb_build_object(
-      'lane', lane, 'payload', payload, 'meta', meta, 'run_at', run_at, 'max_attempts', max_attempts, 'slot_zone', slot_zone, 'key', idempotency_key));
-  end if;
-  insert into rebase.nudges (job) values (holder);
-  perform rebase.wake(task, mode);
-  return fits;
-end
-$$;
--- +goose StatementEnd
-grant execute on function rebase.signal_key to public;
-
--- +goose StatementBegin
-create or replace function rebase.forward_key(its_task text, hash bytea, mode integer) returns boolean
-  language plpgsql
-  set lock_timeout = '5ms'
-as $$
-declare
-  ended constant bigint[] := rebase.left_over(its_task, hash);
-  holder bigint; made bigint;
-begin
-  if ended = '{}' then
-    return true;
-  end if;
-  select j.id from rebase.jobs j where j.task = its_task collate "C" and j.key_hash = hash and j.finished_at is null into holder;
-  if holder is null and (select r.id from rebase.replacements r where r.task = its_task collate "C" and r.key_hash = hash limit 1) is null then
-    insert into rebase.jobs as j (task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash, detailed)
-    select its_task, s.item ->> 'lane', s.item -> 'payload', nullif(s.item -> 'meta', 'null'), greatest((s.item ->> 'run_at')::timestamptz, statement_timestamp()),
-      (s.item ->> 'max_attempts')::integer, s.item ->> 'slot_zone', s.item ->> 'key', hash, true
-    from (
-      select e.item from rebase.steps e
-      where e.key_hash = hash and e.key_task = its_task collate "C" and array_position(ended, e.job) is not null
-      order by e.n limit 1 for update) s
-    on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
-    returning j.id into made;
-    holder := made;
-  end if;
-  if holder is null then
-    return false;
-  end if;
-  perform rebase.move_signals(its_task, hash, holder);
-  if made is null then
-    insert into rebase.nudges (job) values (holder);
-  else
-    update rebase.steps e set n = -e.n, key_task = null, key_hash = null, item = null
-    where e.ctid = (select x.ctid from rebase.steps x where x.job = made order by x.n limit 1);
-    perform rebase.wake(its_task, mode);
-  end if;
-  return true;
-exception when lock_not_available then
-  return false;
-end
-$$;
--- +goose StatementEnd
-revoke all on function rebase.forward_key from public;
-
--- +goose StatementBegin
-create or replace function rebase.forward_signals(ids bigint[], mode integer, out moved integer, out locked bigint[])
-  language plpgsql
-as $$
-declare
-  leftover record; unreceived jsonb := '[]'; tried integer := 0; postponed bigint[];
-begin
-  moved := 0;
-  for leftover in
-    select i.id, j.task, s.key_task, s.key_hash, s.name, s.signals
-    from (select distinct unnest(ids)) i (id)
-    cross join lateral (
-      select e.key_task, e.key_hash, min(e.name) as name, count(*) as signals
-      from rebase.steps e where e.job = i.id and e.kind = 'signal' group by e.key_task, e.key_hash) s
-    left join lateral (select p.task, p.status from rebase.jobs p where p.id = i.id and s.signals > 0 limit 1) j on true
-    where j.status = 'succeeded' or j.status is null and s.key_hash is not null
-    order by random()
-  loop
-    if leftover.key_hash is null then
-      unreceived := unreceived || jsonb_build_object('job', leftover.id, 'task', leftover.task, 'name', leftover.name, 'signals', leftover.signals);
-      continue;
-    end if;
-    tried := tried + 1;
-    if tried > 32 and moved > 0 then
-      postponed := postponed || leftover.id;
-    elsif tried <= 32 and rebase.forward_key(leftover.key_task, leftover.key_hash, mode) then
-      moved := moved + 1;
-    else
-      locked := locked || leftover.id;
-    end if;
-  end loop;
-  if postponed is not null then
-    insert into rebase.nudges (job) select distinct unnest(postponed);
-  end if;
-  if unreceived <> '[]' then
-    perform set_config('rebase.unreceived', unreceived::text, true);
-  end if;
-end
-$$;
--- +goose StatementEnd
-revoke all on function rebase.forward_signals from public;
-
--- +goose StatementBegin
-create or replace function rebase.unkey_signals() returns trigger
-  language plpgsql security definer
-  set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
-as $$
-begin
-  update rebase.steps e set key_task = null, key_hash = null, item = null where e.job = old.id and e.kind = 'signal' and e.item is not null;
-  return null;
-end
-$$;
--- +goose StatementEnd
-revoke all on function rebase.unkey_signals from public;
-
--- +goose StatementBegin
 create or replace function rebase.record_job() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
@@ -1065,6 +897,174 @@ $$;
 grant execute on function rebase.stored_steps to public;
 
 -- +goose StatementBegin
+create or replace function rebase.left_over(task text, hash bytea) returns bigint[]
+  language plpgsql stable
+as $$
+begin
+  return array(
+    select s.job
+    from (select distinct e.job from rebase.steps e where e.key_hash = hash and e.key_task = task collate "C") s
+    where coalesce((select j.status = 'succeeded' from rebase.jobs j where j.id = s.job), true));
+end
+$$;
+-- +goose StatementEnd
+revoke all on function rebase.left_over from public;
+
+-- +goose StatementBegin
+create or replace function rebase.move_signals(task text, hash bytea, holder bigint) returns void
+  language plpgsql
+as $$
+declare
+  ended bigint[]; places tid[];
+begin
+  loop
+    ended := array_remove(rebase.left_over(task, hash), holder);
+    exit when ended = '{}';
+    places := array(
+      select e.ctid from rebase.steps e
+      where e.key_hash = hash and e.key_task = task collate "C" and array_position(ended, e.job) is not null
+      order by e.n
+      for update);
+    update rebase.steps e set job = holder where e.ctid = any(places);
+  end loop;
+end
+$$;
+-- +goose StatementEnd
+revoke all on function rebase.move_signals from public;
+
+-- +goose StatementBegin
+create or replace function rebase.signal_key(
+  holder bigint, name text, value jsonb, mode integer,
+  task text, lane text, payload jsonb, meta jsonb, run_at timestamptz, max_attempts integer, slot_zone text, idempotency_key text, hash bytea
+) returns boolean
+  language plpgsql security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set enable_bitmapscan = off set jit = off
+as $$
+declare
+  sender constant text := coalesce(nullif(current_setting('role'), 'none'), session_user);
+  fits boolean;
+begin
+  if not has_function_privilege(sender, 'rebase.signal'::regproc, 'execute') or not has_column_privilege(sender, 'rebase.jobs', 'task', 'insert') then
+    raise exception 'permission denied: a signal to a key needs the privileges to execute rebase.signal and to insert into rebase.jobs'
+      using errcode = 'insufficient_privilege';
+  end if;
+  perform rebase.move_signals(task, hash, holder);
+  fits := holder = 0 or (select count(*) from rebase.steps e where e.job = holder and e.kind = 'signal') < 1000;
+  if fits then
+    insert into rebase.steps (job, kind, name, n, value, key_task, key_hash, item)
+    values (holder, 'signal', name, nextval('rebase.jobs_id_seq'), value::text::json, task, hash, jsonb_build_object(
+      'lane', lane, 'payload', payload, 'meta', meta, 'run_at', run_at, 'max_attempts', max_attempts, 'slot_zone', slot_zone, 'key', idempotency_key));
+  end if;
+  insert into rebase.nudges (job) values (holder);
+  perform rebase.wake(task, mode);
+  return fits;
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.signal_key to public;
+
+-- +goose StatementBegin
+create or replace function rebase.forward_key(its_task text, hash bytea, mode integer) returns boolean
+  language plpgsql
+  set lock_timeout = '5ms'
+as $$
+declare
+  ended constant bigint[] := rebase.left_over(its_task, hash);
+  holder bigint; made bigint;
+begin
+  if ended = '{}' then
+    return true;
+  end if;
+  select j.id from rebase.jobs j where j.task = its_task collate "C" and j.key_hash = hash and j.finished_at is null into holder;
+  if holder is null and (select r.id from rebase.replacements r where r.task = its_task collate "C" and r.key_hash = hash limit 1) is null then
+    insert into rebase.jobs as j (task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash, detailed)
+    select its_task, s.item ->> 'lane', s.item -> 'payload', nullif(s.item -> 'meta', 'null'), greatest((s.item ->> 'run_at')::timestamptz, statement_timestamp()),
+      (s.item ->> 'max_attempts')::integer, s.item ->> 'slot_zone', s.item ->> 'key', hash, true
+    from (
+      select e.item from rebase.steps e
+      where e.key_hash = hash and e.key_task = its_task collate "C" and array_position(ended, e.job) is not null
+      order by e.n limit 1 for update) s
+    on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
+    returning j.id into made;
+    holder := made;
+  end if;
+  if holder is null then
+    return false;
+  end if;
+  perform rebase.move_signals(its_task, hash, holder);
+  if made is null then
+    insert into rebase.nudges (job) values (holder);
+  else
+    update rebase.steps e set n = -e.n, key_task = null, key_hash = null, item = null
+    where e.ctid = (select x.ctid from rebase.steps x where x.job = made order by x.n limit 1);
+    perform rebase.wake(its_task, mode);
+  end if;
+  return true;
+exception when lock_not_available then
+  return false;
+end
+$$;
+-- +goose StatementEnd
+revoke all on function rebase.forward_key from public;
+
+-- +goose StatementBegin
+create or replace function rebase.forward_signals(ids bigint[], mode integer, out moved integer, out locked bigint[])
+  language plpgsql
+as $$
+declare
+  leftover record; unreceived jsonb := '[]'; tried integer := 0; postponed bigint[];
+begin
+  moved := 0;
+  for leftover in
+    select i.id, j.task, s.key_task, s.key_hash, s.name, s.signals
+    from (select distinct unnest(ids)) i (id)
+    cross join lateral (
+      select e.key_task, e.key_hash, min(e.name) as name, count(*) as signals
+      from rebase.steps e where e.job = i.id and e.kind = 'signal' group by e.key_task, e.key_hash) s
+    left join lateral (select p.task, p.status from rebase.jobs p where p.id = i.id and s.signals > 0 limit 1) j on true
+    where j.status = 'succeeded' or j.status is null and s.key_hash is not null
+    order by random()
+  loop
+    if leftover.key_hash is null then
+      unreceived := unreceived || jsonb_build_object('job', leftover.id, 'task', leftover.task, 'name', leftover.name, 'signals', leftover.signals);
+      continue;
+    end if;
+    tried := tried + 1;
+    if tried > 32 and moved > 0 then
+      postponed := postponed || leftover.id;
+    elsif tried <= 32 and rebase.forward_key(leftover.key_task, leftover.key_hash, mode) then
+      moved := moved + 1;
+    else
+      locked := locked || leftover.id;
+    end if;
+  end loop;
+  if postponed is not null then
+    insert into rebase.nudges (job) select distinct unnest(postponed);
+  end if;
+  if unreceived <> '[]' then
+    perform set_config('rebase.unreceived', unreceived::text, true);
+  end if;
+end
+$$;
+-- +goose StatementEnd
+revoke all on function rebase.forward_signals from public;
+
+-- +goose StatementBegin
+create or replace function rebase.unkey_signals() returns trigger
+  language plpgsql security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.steps e set key_task = null, key_hash = null, item = null where e.job = old.id and e.kind = 'signal' and e.item is not null;
+  return null;
+end
+$$;
+-- +goose StatementEnd
+revoke all on function rebase.unkey_signals from public;
+
+-- +goose StatementBegin
 create or replace function rebase.fail_try(job bigint, token bigint, name text, nth integer, error text, took interval, delay interval) returns void
   language plpgsql
   set search_path = pg_catalog, pg_temp
@@ -1093,9 +1093,15 @@ create or replace function rebase.keep_failures(job bigint, token bigint, names 
   set search_path = pg_catalog, pg_temp
   set enable_seqscan = off set jit = off
 as $$
+declare
+  marked integer;
 begin
   perform rebase.hold_job(job, token, false);
-  update rebase.steps e set kept = true where e.job = keep_failures.job and e.kind = 'try' and e.name = any(names);
+  update rebase.steps e set kept = true where e.job = keep_failures.job and e.kind = 'try' and e.name = any(names) and e.deadline is null;
+  get diagnostics marked = row_count;
+  if marked < cardinality(names) then
+    raise exception 'job % has lost the failure of a step', job using errcode = 'RB001';
+  end if;
 end
 $$;
 -- +goose StatementEnd
@@ -1301,14 +1307,14 @@ create or replace trigger rebase_withdrawn after delete on rebase.jobs
 
 -- A trigger locks its table until the commit, so triggers come last. This weaker lock first waits for a vacuum, and blocks no job.
 do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
-create or replace trigger rebase_unkeyed after delete on rebase.jobs
-  for each row when (old.key_hash is not null and old.status <> 'succeeded') execute function rebase.unkey_signals();
-
--- A trigger locks its table until the commit, so triggers come last. This weaker lock first waits for a vacuum, and blocks no job.
-do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
 create or replace trigger z_rebase_changed after update of finished_at, dead on rebase.jobs
   for each row when (new.detailed and ((new.finished_at is null) <> (old.finished_at is null) or new.dead <> old.dead and new.finished_at is not null))
   execute function rebase.changed();
+
+-- A trigger locks its table until the commit, so triggers come last. This weaker lock first waits for a vacuum, and blocks no job.
+do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
+create or replace trigger rebase_unkeyed after delete on rebase.jobs
+  for each row when (old.key_hash is not null and old.status <> 'succeeded') execute function rebase.unkey_signals();
 
 -- +goose StatementBegin
 -- Existing roles get the privileges that the manual lists for new ones. A worker no longer relies on grants to public. A role that only
