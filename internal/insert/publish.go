@@ -125,7 +125,7 @@ const hopsSQL = `(
 // letters. A trigger has made those for cancellations, but wakes no worker from a worker's session. The statement returns the jobs at which
 // a chain ends, or one row with the id 0. With keepsSource, it needs rebase.keep_source.
 func endedSQL(keepsSource bool) string {
-	detailed, marked, kept := ``, ``, ``
+	var detailed, marked, kept string
 	if keepsSource {
 		detailed = `, detailed`
 		marked = `, true`
