@@ -8,6 +8,7 @@
 //  4. After RunOnce, no job is left that could run, including the jobs that its handlers have caused.
 //  5. Explain returns a true reason for each waiting job.
 //  6. No job overtakes another in its sequence, starts before its dependencies have the required outcome, or leaves a wait early.
+//  7. No job needs the walk that repairs missing nudges.
 //
 // A job that a busy worker has claimed ahead may wait there, even if another worker has a free slot.
 //
