@@ -346,7 +346,7 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 	if len(statuses) == 1 {
 		f.Status = statuses[0]
 	}
-	if l, from, err = f.listing(!slices.Contains(statuses, StatusSucceeded)); err != nil {
+	if l, from, err = q.listing(ctx, &f, !slices.Contains(statuses, StatusSucceeded)); err != nil {
 		return nil, nil, now, err
 	}
 	if now, err = q.clock(ctx); err != nil {
@@ -424,7 +424,7 @@ func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err er
 	if f.Status != StatusFailed && f.Status != StatusCancelled {
 		return 0, &PayloadError{Task: payload.Storable(f.Task, 100), Field: "Status", Reason: fmt.Sprintf("only failed and cancelled jobs can be redriven, not %s ones", payload.Storable(string(f.Status), 40)), call: "redrive"}
 	}
-	l, from, err := f.listing(false)
+	l, from, err := q.listing(ctx, &f, false)
 	if err != nil {
 		return 0, err
 	}
@@ -490,7 +490,7 @@ select count(*) + (select count(*) from keyed where keyed.done), (select count(t
 //
 // The filter applies to the fields that a job has after all enqueues with Replace. If such an enqueue waits for a running
 // job, CancelAll cancels both, provided that the filter selects the enqueue's Lane and Meta. A filter by status, error,
-// payload, family or sequence, or by ids alone, selects only the running job, unless it also has an IdempotencyKey.
+// payload, family, sequence or wait, or by ids alone, selects only the running job, unless it also has an IdempotencyKey.
 //
 // CancelAll ends each job before the jobs that it waits for, so it starts none of the selected jobs: a sequence ends from its last
 // job, and a parent ends before its children. Such jobs follow all others, and change only after CancelAll has listed all

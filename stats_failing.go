@@ -3,6 +3,7 @@ package rebase
 import (
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/listing"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -63,13 +64,9 @@ select j.task, j.id, j.status = 'running', j.runs,
       select s.kind from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind > 'signal' order by s.at desc limit 1) <> 'try' then 0
     else f.failures end,
   f.since, j.created_at, case when ` + schema.Detailed + ` then ` + a.Progressed("j.id") + ` end,
-  (select (
-      select min(s.at) from ` + a.Rows(schema.Steps) + ` s
-      where s.job = j.id and s.kind = 'signal'
-      having bool_and(s.name <> c.awaits))
+  (select (select min(u.at) from ` + listing.UnreceivedSQL(a, "j.id", "c.awaits") + ` u)
     from ` + a.Rows(schema.Conditions) + ` c
-    where ` + schema.Detailed + ` and c.id = j.id and c.awaits <> '' and c.due = j.run_at
-    and exists (select from ` + a.Rows(schema.Steps) + ` w where w.job = j.id and w.kind = 'wait' and w.name = c.awaits and (to_jsonb(w) -> 'sleeps') = 'false'))
+    where ` + schema.Detailed + ` and c.id = j.id and c.due = j.run_at)
 from unnest($1::bigint[]) i (id)
 cross join lateral (select p.* from rebase.jobs p where p.id = i.id and p.finished_at is null limit 1) j
 cross join lateral ` + failedSinceSQL(`j.runs - (j.status = 'running')::int`) + ` f`

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // A Filter selects jobs. A zero field selects all.
@@ -32,11 +33,15 @@ type Filter struct {
 	Sequence   string
 	Newest     bool // the newest jobs first
 	Unfinished bool // only jobs that have not finished
+
+	WaitsFor, Signal, Unreceived string        // see waits.go; they need the Status pending
+	Access                       schema.Access // needed only for these three
 }
 
 // The parameters $1 to $10 are the fields of the filter. Ids ($11), the place after which the page begins ($12 to $15), the size of the
-// page ($16), the length of a stretch ($17), Payload ($18) and EventKey ($19) follow. The planner knows the values, so a field that is
-// not set costs nothing. The last line mentions the other parameters, so that each has a type in every statement.
+// page ($16), the length of a stretch ($17), Payload ($18), EventKey ($19) and the fields for waits ($20 to $22) follow. The planner
+// knows the values, so a field that is not set costs nothing. The last line mentions the other parameters, so that each has a
+// type in every statement.
 const filterSQL = `
   ($1::text = '' or j.status = $1::text)
   and ($2::text = '' or j.task = $2::text)
@@ -50,7 +55,7 @@ const filterSQL = `
   and ($10::timestamptz is null or j.finished_at < $10::timestamptz)
   and ($19::text = '' or right(j.idempotency_key, length($19::text) + 1) = ':' || $19::text)
   and ($18::text = '' or position($18::text in j.payload::text) > 0)
-  and (true or num_nulls($11::bigint[], $12::timestamptz, $13::bigint, $14::text, $15::text, $16::bigint, $17::bigint) = 0)`
+  and (true or num_nulls($11::bigint[], $12::timestamptz, $13::bigint, $14::text, $15::text, $16::bigint, $17::bigint, $20::text, $21::text, $22::text) = 0)`
 
 func (f *Filter) args(ids []int64, after Place, size int) []any {
 	examined := stretch
@@ -59,7 +64,7 @@ func (f *Filter) args(ids []int64, after Place, size int) []any {
 	}
 	return []any{f.Status, f.Task, f.Lane, f.KeyHash, f.Error, f.Meta,
 		pg.Time(f.CreatedAfter), pg.Time(f.CreatedBefore), pg.Time(f.FinishedAfter), pg.Time(f.FinishedBefore),
-		ids, after.At, after.ID, after.Task, after.Lane, size, examined, f.Payload, f.EventKey}
+		ids, after.At, after.ID, after.Task, after.Lane, size, examined, f.Payload, f.EventKey, f.WaitsFor, f.Signal, f.Unreceived}
 }
 
 // stretch is the maximum number of rows that a statement examines.
@@ -77,7 +82,7 @@ const (
 // statement returns the SQL that reads a page of a walk. The last row of a stretch is in the result even if the filter
 // does not select it. The outer query keeps the order of the inner one. It does not repeat it, because the planner
 // would sort a whole stretch if the filter determines the first column of the order.
-func (w *walk) statement(columns string) string {
+func (w *walk) statement(f *Filter, columns string) string {
 	if w.ids != "" {
 		ids := `array(` + w.ids + w.last + `)`
 		if w.shortcut != "" {
@@ -90,12 +95,16 @@ from rebase.jobs j
 where j.id = any(` + ids + `) and` + filterSQL + `
 order by j.id desc limit $16`
 	}
+	where := w.where
+	if f.SelectsWaits() {
+		where += ` and j.run_at > now()` // the index skips a backlog
+	}
 	return `
 select j.matches, j.n = $17, ` + headSQL + columns + `
 from (
-  select j.*, (` + filterSQL + `) as matches, row_number() over (order by ` + w.order + `) as n
+  select j.*, (` + f.sql() + `) as matches, row_number() over (order by ` + w.order + `) as n
   from ` + w.from + ` j
-  where ` + w.where + `
+  where ` + where + `
   order by ` + w.order + `
   limit $17
 ) j
@@ -178,7 +187,7 @@ func (s *scan[T]) next(ctx context.Context) ([]Row[T], error) {
 	if s.filter.hasMembers() || s.searchesBacklog() {
 		return s.nextMembers(ctx)
 	}
-	page, err := s.query(ctx, s.walk.statement(s.Columns), nil)
+	page, err := s.query(ctx, s.walk.statement(s.filter, s.Columns), nil)
 	s.done = len(page) == 0
 	if !s.done {
 		last := page[len(page)-1]

@@ -19,7 +19,7 @@ func (f *Filter) Lock(ids, waiters []int64, condition string, deletes bool, skip
 	if f.Unfinished {
 		condition += ` and j.finished_at is null`
 	}
-	selected := `select true from rebase.jobs j where j.id = i.id and (` + condition + ` and` + filterSQL + `) is true`
+	selected := `select true from rebase.jobs j where j.id = i.id and (` + condition + ` and` + f.sql() + `) is true`
 	return pg.Statement{SQL: `
 with tried as materialized (
   select i.id, i.ord, (` + selected + ` for ` + strength + ` skip locked) as locked
@@ -27,7 +27,7 @@ with tried as materialized (
 ), skipped as materialized (
   select array(select i.id from tried i where i.locked is null and (` + selected + `) order by i.ord) as ids
 )
-select set_config('rebase.locked', array(select i.id from tried i where i.locked and (s.ids && $20::bigint[]) is not true order by i.ord)::text, true), s.ids
+select set_config('rebase.locked', array(select i.id from tried i where i.locked and (s.ids && $23::bigint[]) is not true order by i.ord)::text, true), s.ids
 from skipped s`,
 		Args: append(f.args(ids, Place{}, 0), waiters), Rows: pg.Scan(nil, skipped)}
 }

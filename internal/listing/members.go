@@ -16,10 +16,11 @@ func (f *Filter) hasMembers() bool {
 	return f.IDs != nil || f.Parent != 0 || f.Family != 0 || f.Sequence != ""
 }
 
-// searchesBacklog reports whether the scan searches the payloads of unfinished jobs, newest first. A statement of that walk examines
-// all these jobs, so the scan treats them as members.
+// searchesBacklog reports whether the scan searches the payloads or the waits of unfinished jobs, newest first. A statement of that walk
+// examines all these jobs, so the scan treats them as members.
 func (s *scan[T]) searchesBacklog() bool {
-	return s.filter.Payload != "" && s.walk.name == newestUnfinished.name
+	costly := s.filter.Payload != "" || s.filter.SelectsWaits()
+	return costly && s.walk.name == newestUnfinished.name
 }
 
 // backlogPart is the number of members that such a scan sorts at a time.
@@ -142,7 +143,7 @@ where ` + w.where
 const memberPage = 500
 
 // sortMembers sets s.ids to the members after s.place, in the order of the walk. For the children of a job in the order of their
-// ids, it reads only the next ones. It reads no payloads, because no stretch bounds its statements.
+// ids, it reads only the next ones. It reads no payloads or waits, because no stretch bounds its statements.
 func (s *scan[T]) sortMembers(ctx context.Context) (err error) {
 	f := *s.filter
 	down := s.walk.order == byIDDown
@@ -191,8 +192,9 @@ func (s *scan[T]) nextMembers(ctx context.Context) ([]Row[T], error) {
 		}
 	}
 	ids := s.ids[:min(len(s.ids), max(s.Size, memberPage))]
-	page, err := s.query(ctx, `select (`+filterSQL+`), false, `+headSQL+s.Columns+s.walk.membersSQL()+`
-and (i.ord = cardinality($11::bigint[]) or`+filterSQL+`)
+	selected := s.filter.sql()
+	page, err := s.query(ctx, `select (`+selected+`), false, `+headSQL+s.Columns+s.walk.membersSQL()+`
+and (i.ord = cardinality($11::bigint[]) or`+selected+`)
 order by i.ord
 limit $16`, ids)
 	if len(page) == s.Size {

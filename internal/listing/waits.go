@@ -1,0 +1,131 @@
+package listing
+
+import (
+	"context"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// A pending job that is not due waits for exactly one thing. waitSQL decides for which, and serves filters, lists and the summary. Its
+// order is that of Queue.Explain. It reads other tables only for jobs that are marked as detailed, and only by their ids.
+
+// The things for which a job can wait. They are the values of Filter.WaitsFor.
+const (
+	ForTime     = "time"
+	ForRetry    = "retry"
+	ForTurn     = "turn"
+	ForJobs     = "jobs"
+	ForChildren = "children"
+	ForSleep    = "sleep"
+	ForSignal   = "signal"
+)
+
+// Kinds are these values, in the order in which pages show them.
+var Kinds = []string{ForTime, ForRetry, ForTurn, ForJobs, ForChildren, ForSleep, ForSignal}
+
+// A Wait describes what a job waits for. It is zero if the job is due or is not pending.
+type Wait struct {
+	Kind string
+	// Name is that of the signal or the sleep, or "" in AwaitChildren. It is nil unless the handler has begun the wait.
+	Name *string
+	// Unreceived is the oldest signal of a job that awaits a signal and was sent only others.
+	Unreceived string
+}
+
+// UnreceivedSQL returns the name and the time of the signals of a job that awaits a signal and was sent only others. job and awaits are
+// expressions for its id and the name of its wait. It relies on the primary key of rebase.steps.
+func UnreceivedSQL(a schema.Access, job, awaits string) string {
+	if !a.Can("select", schema.Steps) {
+		return `(select null::text as name, null::timestamptz as at where false)`
+	}
+	return `(
+    select s.name, s.at from rebase.steps s
+    where s.job = ` + job + ` and s.kind = 'signal' and ` + awaits + ` <> '' and not ` + sleepsSQL(a, job, awaits) + `
+    and (select true from rebase.steps r where r.job = ` + job + ` and r.kind = 'signal' and r.name = ` + awaits + ` limit 1) is null
+    offset 0)`
+}
+
+// sleepsSQL reports whether the latest wait of a job with this name is a Sleep.
+func sleepsSQL(a schema.Access, job, name string) string {
+	if !a.Can("select", schema.Steps) {
+		return `false`
+	}
+	return `((select e.sleeps from rebase.steps e where e.job = ` + job + ` and e.kind = 'wait' and e.name = ` + name + ` order by e.n desc limit 1) is true)`
+}
+
+// waitSQL returns a relation with the kind, the name and the sequence of the wait of the job j. It is empty if the job does not wait. It
+// relies on the primary keys and on conditions_place.
+func waitSQL(a schema.Access) string {
+	return `(
+  select case
+      when x.parked and c.sequence is null and c.after is null then '` + ForChildren + `'
+      when x.parked and c.after is null then '` + ForTurn + `'
+      when x.parked and (select true from rebase.conditions p where p.sequence = c.sequence and p.place < c.place order by p.place limit 1) then '` + ForTurn + `'
+      when x.parked then '` + ForJobs + `'
+      when x.name = '' then '` + ForChildren + `'
+      when x.name is not null then case when ` + sleepsSQL(a, "j.id", "x.name") + ` then '` + ForSleep + `' else '` + ForSignal + `' end
+      when x.outcome = 'tried' then '` + ForRetry + `'
+      when x.outcome = 'snoozed' then '` + ForTime + `'
+      when j.attempts > 0 or j.crashes <> 0 or j.setbacks > 0 then '` + ForRetry + `'
+      else '` + ForTime + `'
+    end as kind, x.name, c.sequence
+  from (select) one
+  left join lateral (select p.sequence, p.place, p.after, p.awaits, p.due from rebase.conditions p where j.detailed and p.id = j.id limit 1) c on true
+  cross join lateral (
+    select j.detailed and j.run_at = ` + schema.Parked + ` as parked, case when c.due = j.run_at then c.awaits end as name,
+      ` + schema.LastEntry("j") + ` ->> 'outcome' as outcome
+  ) x
+  where j.status = 'pending' and j.run_at > now()
+  offset 0)`
+}
+
+// oldestUnreceivedSQL is Wait.Unreceived of the job j with the wait w.
+func oldestUnreceivedSQL(a schema.Access) string {
+	return `coalesce(case when w.kind = '` + ForSignal + `' then (select u.name from ` + UnreceivedSQL(a, "j.id", "w.name") + ` u order by u.at, u.name limit 1) end, '')`
+}
+
+// SelectsWaits reports whether the filter selects jobs by what they wait for.
+func (f *Filter) SelectsWaits() bool { return f.WaitsFor != "" || f.Signal != "" || f.Unreceived != "" }
+
+// NoWaits is the reason of the error if CanReadWaits is false.
+const NoWaits = "selecting jobs by their waits needs the tables rebase.conditions and rebase.steps, and the privilege to read them"
+
+// CanReadWaits reports whether the schema and the role allow such a filter.
+func CanReadWaits(a schema.Access) bool {
+	return a.Can("select", schema.Conditions) && a.Can("select", schema.Steps)
+}
+
+// sql returns the condition on the job j: filterSQL, and the fields that need newer tables.
+func (f *Filter) sql() string {
+	if !f.SelectsWaits() {
+		return filterSQL
+	}
+	return filterSQL + `
+  and (
+    select true from ` + waitSQL(f.Access) + ` w
+    where ($20::text = '' or w.kind = $20::text)
+    and ($21::text = '' or w.kind = '` + ForSignal + `' and w.name = $21::text)
+    and ($22::text = '' or (select true from ` + UnreceivedSQL(f.Access, "j.id", "w.name") + ` u where u.name = $22::text limit 1))) is true`
+}
+
+// Waits adds the waits of the jobs to a map, by id. It adds none if the role or the schema cannot provide them.
+func Waits(ctx context.Context, pool pg.Pool, ids []int64, into map[int64]Wait) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	access, err := schema.AccessOf(ctx, pool)
+	if err != nil || !access.Can("select", schema.Conditions) {
+		return err
+	}
+	var id int64
+	var w Wait
+	return pool.Read(ctx, pg.Statement{SQL: `
+select j.id, w.kind, w.name, ` + oldestUnreceivedSQL(access) + `
+from unnest($1::bigint[]) i (id)
+cross join lateral (select * from rebase.jobs p where p.id = i.id limit 1) j
+cross join lateral ` + waitSQL(access) + ` w`, Args: []any{ids}, Rows: pg.Each(func() {
+		into[id] = w
+		w = Wait{}
+	}, &id, &w.Kind, &w.Name, &w.Unreceived)})
+}
