@@ -6,7 +6,6 @@ import (
 	"github.com/rebasejobs/rebase/dashboard/internal/chart"
 	"github.com/rebasejobs/rebase/internal/activity"
 	"github.com/rebasejobs/rebase/internal/schema"
-	"github.com/rebasejobs/rebase/internal/selection"
 )
 
 // The charts of the overview and of a task. A page is still useful without them, so it leaves them out if the schema is older, if
@@ -21,11 +20,11 @@ func (s sparks) Of(task string) chart.Spark { return chart.SparkOf(s[task]) }
 func (v *view) sparks(ctx context.Context) (sparks, error) {
 	access, err := schema.AccessOf(ctx, v.Pool)
 	if err != nil || !activity.Readable(access) {
-		return nil, optional(ctx, err)
+		return nil, v.optional(ctx, "the charts", err)
 	}
 	all, err := activity.OfAll(ctx, v.Pool, v.Now)
 	if err != nil {
-		return nil, optional(ctx, err)
+		return nil, v.optional(ctx, "the charts", err)
 	}
 	return all, nil
 }
@@ -34,7 +33,7 @@ func (v *view) sparks(ctx context.Context) (sparks, error) {
 func (v *view) charts(ctx context.Context, task string) (*chart.Set, error) {
 	access, err := schema.AccessOf(ctx, v.Pool)
 	if err != nil || !activity.Readable(access) {
-		return nil, optional(ctx, err)
+		return nil, v.optional(ctx, "the charts", err)
 	}
 	ring := activity.Hour
 	if v.Query.Get("last") == "day" {
@@ -42,15 +41,7 @@ func (v *view) charts(ctx context.Context, task string) (*chart.Set, error) {
 	}
 	sums, err := activity.OfTask(ctx, v.Pool, ring, task, v.Now)
 	if err != nil {
-		return nil, optional(ctx, err)
+		return nil, v.optional(ctx, "the charts", err)
 	}
 	return chart.Of(ring, v.Now, sums), nil
-}
-
-// optional returns the error of a part that the page leaves out when its time is over.
-func optional(ctx context.Context, err error) error {
-	if selection.TimedOut(ctx, err) {
-		return nil
-	}
-	return err
 }

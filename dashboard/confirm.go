@@ -123,10 +123,12 @@ func (v *view) confirm(ctx context.Context) (page, error) {
 	if err := v.preview(ctx, p, f); err != nil {
 		return page{}, err
 	}
-	if p.N == 1 && len(p.Jobs) == 1 && f.Family == 0 {
-		if err := v.offerFamily(ctx, p, p.Jobs[0].ID); err != nil && !selection.TimedOut(ctx, err) {
-			return page{}, err
-		}
+	parts := []part{v.readWaits(ctx, p.Jobs)}
+	if p.single() && f.Family == 0 {
+		parts = append(parts, part{"the children of the job", func() error { return v.offerFamily(ctx, p, p.Jobs[0].ID) }})
+	}
+	if err := v.readParts(ctx, parts...); err != nil {
+		return page{}, err
 	}
 	p.Heading = p.question(q)
 	p.address(v, q)
@@ -175,10 +177,10 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 				p.N += n
 			}
 		}
-		if err != nil && !selection.TimedOut(ctx, err) {
+		p.Least = p.Least || err != nil
+		if err := v.optional(ctx, "the number of jobs", err); err != nil {
 			return err
 		}
-		p.Least = p.Least || err != nil
 	}
 	p.Jobs = s.Jobs
 	if p.statuses[0] == "" {
@@ -188,6 +190,9 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 	p.Least = p.Least || p.N >= rebase.StatsCap
 	return nil
 }
+
+// single reports whether the action is known to change exactly one job.
+func (p *confirmPage) single() bool { return p.N == 1 && len(p.Jobs) == 1 && !p.Least }
 
 // Amount formats the number of jobs.
 func (p *confirmPage) Amount() string {
@@ -210,7 +215,7 @@ func (p *confirmPage) question(q url.Values) string {
 		return fmt.Sprintf("No %s%s found in %s", p.Noun, of, format.Age(patience))
 	case p.N == 0:
 		return fmt.Sprintf("No %s%s to %s", p.Noun, of, strings.ToLower(p.Name))
-	case p.N == 1 && len(p.Jobs) == 1:
+	case p.single():
 		return fmt.Sprintf("%s job %d of %s?", p.Name, p.Jobs[0].ID, p.Jobs[0].Task)
 	}
 	return fmt.Sprintf("%s %s%s?", p.Name, format.Plural(p.Amount(), p.Noun), of)

@@ -55,7 +55,7 @@ func TestAnOperatorFollowsTheStepsOfAJobAndSendsItsSignal(t *testing.T) {
 	require.Regexp(t, `ask is done "ticket 7" \S+ approved is awaited, without a timeout`, a.text())
 	require.Contains(t, a.text(), "Duewhen its wait ends")
 	require.NotContains(t, a.text(), "Run now", "the handler would only wait again")
-	require.Contains(t, s.get("jobs").text(), "when its wait ends")
+	require.Contains(t, s.get("jobs").text(), "after signal")
 
 	send := a.links("do=signal")[0]
 	require.Equal(t, http.StatusBadRequest, s.post(send, url.Values{"value": {"yes"}}).code)

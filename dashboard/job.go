@@ -84,7 +84,7 @@ func (v *view) job(ctx context.Context) (page, error) {
 	}
 	p.Journal = v.journal(x)
 	p.Linked = len(j.IdempotencyKey) < 1000 // browsers and proxies limit the length of an address
-	if err := optional(ctx, v.surroundings(ctx, p, x, sequence)); err != nil {
+	if err := v.surroundings(ctx, p, x, sequence); err != nil {
 		return page{}, err
 	}
 	if v.Links != nil {
@@ -95,32 +95,44 @@ func (v *view) job(ctx context.Context) (page, error) {
 
 // surroundings reads the parts without which the page is still useful.
 func (v *view) surroundings(ctx context.Context, p *jobPage, x *rebase.Explanation, sequence string) error {
-	live, err := v.running(ctx, []*rebase.Job{p.Job})
-	p.Live = live[p.ID]
-	if err != nil {
-		return err
-	}
-	children, err := listing.CountChildren(ctx, v.Pool, p.ID)
-	p.Family = children.Describe(format.Number)
-	if err != nil {
-		return err
-	}
-	if len(x.WaitsFor) > 0 {
-		failed := new(selection.Found)
-		err := v.Search(ctx, failed, selection.Selection{Filter: rebase.Filter{IDs: x.WaitsFor, Status: rebase.StatusFailed}}, 5)
-		p.Blockers = failed.Jobs
-		if err != nil {
+	return v.readParts(ctx,
+		part{"whether a dead letter blocks this job", func() error { return v.findBlockers(ctx, p, x.WaitsFor) }},
+		part{"whether this job blocks its sequence", func() error { return v.countBehind(ctx, p, sequence) }},
+		part{"its checkpoint and its timeout", func() error {
+			live, err := v.running(ctx, []*rebase.Job{p.Job})
+			p.Live = live[p.ID]
 			return err
-		}
+		}},
+		part{"its children", func() error {
+			children, err := listing.CountChildren(ctx, v.Pool, p.ID)
+			p.Family = children.Describe(format.Number)
+			return err
+		}},
+		part{"related jobs", func() (err error) {
+			p.Picture, err = v.picture(ctx, x)
+			return err
+		}})
+}
+
+// findBlockers finds the first dead letters among the jobs.
+func (v *view) findBlockers(ctx context.Context, p *jobPage, ids []int64) error {
+	if len(ids) == 0 {
+		return nil
 	}
-	if sequence != "" && p.Status == rebase.StatusFailed {
-		n, err := v.Queue.Count(ctx, rebase.Filter{Sequence: sequence, Status: rebase.StatusPending, Limit: rebase.BlockedCap})
+	failed := new(selection.Found)
+	err := v.Search(ctx, failed, selection.Selection{Filter: rebase.Filter{IDs: ids, Status: rebase.StatusFailed}}, 5)
+	p.Blockers = failed.Jobs
+	return cmp.Or(err, failed.Unfinished())
+}
+
+func (v *view) countBehind(ctx context.Context, p *jobPage, sequence string) error {
+	if sequence == "" || p.Status != rebase.StatusFailed {
+		return nil
+	}
+	n, err := v.Queue.Count(ctx, rebase.Filter{Sequence: sequence, Status: rebase.StatusPending, Limit: rebase.BlockedCap})
+	if err == nil {
 		p.Behind = n[rebase.StatusPending]
-		if err != nil {
-			return err
-		}
 	}
-	p.Picture, err = v.picture(ctx, x)
 	return err
 }
 

@@ -57,7 +57,7 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	}
 	q := selection.Of(v.Query)
 	p.More = len(q) > len(selection.Of(url.Values{"task": q["task"], "status": q["status"], "state": q["state"]}))
-	if err := optional(ctx, v.complete(ctx, p, &f)); err != nil {
+	if err := v.complete(ctx, p, &f); err != nil {
 		return page{}, err
 	}
 	p.Of = q.Encode()
@@ -75,19 +75,23 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 }
 
 // complete adds the parts without which the page is still useful.
-func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection) (err error) {
+func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection) error {
 	p.Tabs = v.tabs()
+	parts := []part{v.readWaits(ctx, p.Jobs)}
 	if f.Status == rebase.StatusRunning {
-		p.Running, err = v.running(ctx, p.Jobs)
-		if err != nil {
+		parts = append(parts, part{"the progress of the jobs", func() (err error) {
+			p.Running, err = v.running(ctx, p.Jobs)
 			return err
-		}
+		}})
 	}
-	p.Tasks, err = v.taskNames(ctx)
-	if err != nil || p.More {
+	parts = append(parts, part{"the tasks that the filter suggests", func() (err error) {
+		p.Tasks, err = v.taskNames(ctx)
 		return err
+	}})
+	if !p.More {
+		parts = append(parts, part{"the numbers of the tabs", func() error { return v.countTabs(ctx, p.Tabs, f.Task) }})
 	}
-	return v.countTabs(ctx, p.Tabs, f.Task)
+	return v.readParts(ctx, parts...)
 }
 
 // list reads a page of jobs. Pending jobs are in the order of their index, by task, lane and run time: sorting them by
@@ -148,12 +152,17 @@ func describe(q url.Values) string {
 	rest.Del("state")
 	for _, c := range [][2]string{
 		{"task", " of %s"}, {"lane", " in lane %s"}, {"sequence", " in sequence %s"}, {"key", " with the key %s"}, {"event", " of events with the key %s"},
+		{"signal", " awaiting the signal %s"}, {"unreceived", " with the unreceived signal %s"},
 		{"payload", " whose payload contains %s"}, {"parent", " for which job %s waits"}, {"family", " in the family of job %s"},
 	} {
 		if rest.Has(c[0]) {
 			fmt.Fprintf(&text, c[1], format.Short(60, rest.Get(c[0])))
 			rest.Del(c[0])
 		}
+	}
+	if words := format.Waited[rest.Get("waits")]; words != "" {
+		text.WriteString(" waiting for " + words)
+		rest.Del("waits")
 	}
 	if len(rest) > 0 {
 		text.WriteString(" for this filter")
@@ -176,7 +185,7 @@ func (p *jobsPage) heading(f *selection.Selection, q url.Values) string {
 	case len(p.Jobs) == 0:
 		return "No " + text
 	case p.Next == "" && f.Cursor == "" && len(p.Jobs) == 1:
-		return "1 " + strings.Replace(text, "jobs", "job", 1)
+		return "1 " + strings.Replace(strings.Replace(text, "jobs", "job", 1), "waiting for their", "waiting for its", 1)
 	case p.Next == "" && f.Cursor == "":
 		return format.Number(len(p.Jobs)) + " " + text + order
 	}
@@ -212,8 +221,11 @@ func (v *view) glimpse(ctx context.Context, filters ...rebase.Filter) bool {
 	})
 }
 
-// HasLanes, HasKeys and HasErrors report whether a column has a value.
+// HasLanes, HasSequences, HasKeys and HasErrors report whether a column has a value.
 func (p *jobsPage) HasLanes() bool { return p.has(func(j *rebase.Job) string { return j.Lane }) }
+func (p *jobsPage) HasSequences() bool {
+	return p.has(func(j *rebase.Job) string { return j.Sequence })
+}
 func (p *jobsPage) HasKeys() bool {
 	return p.has(func(j *rebase.Job) string { return j.IdempotencyKey })
 }

@@ -58,7 +58,7 @@ func TestASlowDatabaseDoesNotLookHealthy(t *testing.T) {
 	a := s.shows("", "Act now: jobs of report failed; not everything could be checked")
 	require.Equal(t, http.StatusOK, a.code)
 	require.Contains(t, a.text(), "There may be more problems than those in this list")
-	require.Equal(t, http.StatusOK, s.shows("task?task=report", "some tables are missing").code)
+	require.Equal(t, http.StatusOK, s.shows("task?task=report", "these parts are unknown").code)
 }
 
 // The page for an outage shows the latest state that any request has read. The race detector finds changes to it.

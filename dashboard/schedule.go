@@ -10,7 +10,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
 	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/internal/selection"
 )
 
 // The screen "schedule" shows the last runs of one schedule. Ended jobs have no index by key, but the job of a slot ends after
@@ -62,7 +61,7 @@ func (v *view) schedule(ctx context.Context) (page, error) {
 	}})
 	for i := 0; i < len(p.Runs) && err == nil; i++ {
 		r := &p.Runs[i]
-		r.Key = id + "@" + r.Slot.UTC().Format(time.RFC3339)
+		r.Key = slotKey(id, r.Slot)
 		err = v.findRun(ctx, r, len(p.Runs)-i)
 	}
 	p.Heading = p.heading()
@@ -74,15 +73,12 @@ func (v *view) findRun(ctx context.Context, r *slotRun, left int) error {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/time.Duration(min(left, 4)))
 	defer cancel()
-	for _, f := range []rebase.Filter{{Unfinished: true}, {FinishedAfter: r.Fired}} {
+	for _, f := range []rebase.Filter{{Unfinished: true}, {Status: rebase.StatusFailed, FinishedAfter: r.Fired}, {FinishedAfter: r.Fired}} {
 		f.IdempotencyKey = r.Key
 		f.Limit = 1
 		for j, err := range v.Queue.Jobs(ctx, f) {
 			if err != nil {
-				if selection.TimedOut(ctx, err) {
-					return nil
-				}
-				return err
+				return v.optional(ctx, "the outcomes of some runs", err)
 			}
 			v.Hide(j)
 			r.Job = j
@@ -93,19 +89,29 @@ func (v *view) findRun(ctx context.Context, r *slotRun, left int) error {
 	return nil
 }
 
+// heading counts the outcomes. That of a job that was deleted or not found in time is unknown.
 func (p *schedulePage) heading() string {
 	count := map[rebase.Status]int{}
+	unknown := 0
 	for _, r := range p.Runs {
-		if r.Job != nil {
+		if r.Job == nil {
+			unknown++
+		} else {
 			count[r.Job.Status]++
 		}
 	}
 	runs := "its last " + format.Plural(len(p.Runs), "run")
+	rest := ""
+	if unknown > 0 {
+		rest = fmt.Sprintf(", and the outcome of %d is unknown", unknown)
+	}
 	switch {
 	case len(p.Runs) == 0:
 		return p.ID + " has not fired recently"
 	case count[rebase.StatusFailed] > 0:
-		return fmt.Sprintf("%s: %d of %s failed", p.ID, count[rebase.StatusFailed], runs)
+		return fmt.Sprintf("%s: %d of %s failed%s", p.ID, count[rebase.StatusFailed], runs, rest)
+	case unknown > 0 && count[rebase.StatusSucceeded] == 0:
+		return fmt.Sprintf("%s: the outcome of %d of %s is unknown", p.ID, unknown, runs)
 	}
-	return fmt.Sprintf("%s: %d of %s succeeded", p.ID, count[rebase.StatusSucceeded], runs)
+	return fmt.Sprintf("%s: %d of %s succeeded%s", p.ID, count[rebase.StatusSucceeded], runs, rest)
 }

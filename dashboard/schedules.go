@@ -20,10 +20,11 @@ type schedulesPage struct {
 	List    []*rebase.ScheduleState
 	Halted  []*rebase.ScheduleState
 	Delete  *rebase.ScheduleState // the schedule to delete, if the user confirms it
+	Last    map[string]outcome    // by schedule
 }
 
 func (v *view) schedules(ctx context.Context) (page, error) {
-	p := &schedulesPage{}
+	p := &schedulesPage{Last: map[string]outcome{}}
 	var next time.Time
 	for s, err := range v.Queue.Schedules(ctx) {
 		if err != nil {
@@ -42,6 +43,9 @@ func (v *view) schedules(ctx context.Context) (page, error) {
 		if s.ID == v.Query.Get("delete") && v.Operator != "" {
 			p.Delete = s
 		}
+	}
+	if err := v.optional(ctx, "the last outcomes", v.readOutcomes(ctx, p.List, p.Last)); err != nil {
+		return page{}, err
 	}
 	n := format.Plural(len(p.List), "schedule")
 	switch {

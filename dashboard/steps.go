@@ -33,9 +33,9 @@ type line struct {
 
 func (v *view) journal(x *rebase.Explanation) (j journal) {
 	all := slices.Concat(x.Steps, x.Signals)
-	slices.SortStableFunc(all, func(a, b rebase.StepInfo) int { return a.At.Compare(b.At) })
+	slices.SortStableFunc(all, func(a, b rebase.StepInfo) int { return timeOf(a).Compare(timeOf(b)) })
 	for _, s := range all {
-		l := line{At: s.At, Name: cmp.Or(s.Name, "children")}
+		l := line{At: timeOf(s), Name: cmp.Or(s.Name, "children")}
 		l.Mark, l.Text = describeStep(s, x)
 		switch {
 		case s.Size == 0 || string(s.Value) == "null" || !v.SeesAll():
@@ -55,6 +55,15 @@ func (v *view) journal(x *rebase.Explanation) (j journal) {
 	}
 	j.Open = len(all) > 0 && x.Job.Status != rebase.StatusSucceeded && x.Job.Status != rebase.StatusCancelled
 	return j
+}
+
+// timeOf returns the time of the event that a line describes. A wait that has reached its deadline has ended then.
+func timeOf(s rebase.StepInfo) time.Time {
+	slept := s.Kind == rebase.KindSleep && s.State == rebase.StepDone
+	if slept || s.State == rebase.StepTimedOut {
+		return cmp.Or(s.Deadline, s.At)
+	}
+	return s.At
 }
 
 // describeStep returns the mark of a step, and the words that follow its name.

@@ -20,8 +20,12 @@ type tab struct {
 
 func (v *view) tabs() (list []tab) {
 	add := func(status rebase.Status, state string) {
+		changes := []string{"status", string(status), "state", state, "cursor", "", "did", ""}
+		if status != rebase.StatusPending {
+			changes = append(changes, "waits", "", "signal", "", "unreceived", "")
+		}
 		list = append(list, tab{
-			Name: cmp.Or(state, string(status), "all"), Link: v.Self("status", string(status), "state", state, "cursor", "", "did", ""),
+			Name: cmp.Or(state, string(status), "all"), Link: v.Self(changes...),
 			Current: v.Query.Get("status") == string(status) && v.Query.Get("state") == state,
 		})
 	}
@@ -62,12 +66,7 @@ func (v *view) countTabs(ctx context.Context, tabs []tab, task string) error {
 		sum.Scheduled = row.Scheduled
 		sum.Capped = row.Capped
 	}
-	amount := func(n int, more bool) string {
-		if more {
-			return format.Number(n) + "+"
-		}
-		return format.Number(n)
-	}
+	amount := format.AtLeast
 	counts := map[string]string{
 		"ready": amount(sum.Ready, sum.Capped), "retrying": amount(sum.Retrying, sum.Capped), "scheduled": amount(sum.Scheduled, sum.Capped),
 		"running": amount(sum.Running, false), "failed": amount(sum.DeadLetters, s.DeadLetters >= rebase.StatsCap),

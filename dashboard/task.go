@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase/dashboard/internal/chart"
 	"github.com/rebasejobs/rebase/internal/format"
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/listing"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/selection"
@@ -26,7 +27,7 @@ type taskPage struct {
 	Lanes   []laneRow
 	Set     []limit // limits that were set at run time
 	Form    limitForm
-	Hasty   bool // the time of the page was over before everything was read
+	Waiting *waiting // nil if it is unknown
 	Errors  []*selection.Group
 	Retries []*selection.Group
 	Blocked []blocked
@@ -99,27 +100,7 @@ func (v *view) task(ctx context.Context) (page, error) {
 		return page{}, err
 	}
 	p := &taskPage{TaskRow: row}
-	err = v.Pool.Read(ctx,
-		pg.Statement{SQL: serversSQL, Args: []any{name}, Rows: func(rows pgx.Rows) (err error) {
-			p.Servers, err = pgx.CollectRows(rows, pgx.RowToStructByPos[server])
-			return err
-		}},
-		pg.Statement{SQL: laneRowsSQL, Args: []any{name, rebase.StatsCap}, Rows: func(rows pgx.Rows) (err error) {
-			p.Lanes, err = pgx.CollectRows(rows, pgx.RowToStructByPos[laneRow])
-			return err
-		}},
-	)
-	if err == nil {
-		p.Charts, err = v.charts(ctx, name)
-	}
-	if err == nil {
-		p.Errors, err = v.Groups(ctx, name, time.Time{})
-	}
-	if err == nil && p.Retrying > 0 {
-		p.Retries, err = v.Retries(ctx, name)
-	}
-	p.Hasty = err != nil
-	if p.Hasty && !selection.TimedOut(ctx, err) { // without the errors, the page is still useful
+	if err := v.readTask(ctx, p, s); err != nil {
 		return page{}, err
 	}
 	for i := range p.Lanes {
@@ -131,6 +112,40 @@ func (v *view) task(ctx context.Context) (page, error) {
 	p.Heading = p.heading()
 	p.Blocked = v.blocked(s, name)
 	return page{file: "task.html", Title: name, Data: p}, nil
+}
+
+// readTask reads the parts without which the page is still useful.
+func (v *view) readTask(ctx context.Context, p *taskPage, s *rebase.Stats) error {
+	return v.readParts(ctx,
+		part{"workers and lanes", func() error {
+			return v.Pool.Read(ctx,
+				pg.Statement{SQL: serversSQL, Args: []any{p.Task}, Rows: func(rows pgx.Rows) (err error) {
+					p.Servers, err = pgx.CollectRows(rows, pgx.RowToStructByPos[server])
+					return err
+				}},
+				pg.Statement{SQL: laneRowsSQL, Args: []any{p.Task, rebase.StatsCap}, Rows: func(rows pgx.Rows) (err error) {
+					p.Lanes, err = pgx.CollectRows(rows, pgx.RowToStructByPos[laneRow])
+					return err
+				}})
+		}},
+		part{"the charts", func() (err error) {
+			p.Charts, err = v.charts(ctx, p.Task)
+			return err
+		}},
+		part{"the errors of dead letters", func() (err error) {
+			p.Errors, err = v.Groups(ctx, p.Task, time.Time{})
+			return err
+		}},
+		part{"the errors of retries", func() (err error) {
+			if p.Retrying > 0 {
+				p.Retries, err = v.Retries(ctx, p.Task)
+			}
+			return err
+		}},
+		part{"what the jobs wait for", func() (err error) {
+			p.Waiting, err = v.summarize(ctx, s, p.Task)
+			return err
+		}})
 }
 
 // Prioritized reports whether the tables need a column for priorities.
@@ -156,10 +171,14 @@ func (p *taskPage) heading() string {
 	case p.Paused || p.Workers == 0 || p.Ready > 0 || p.Busy > 0:
 	case p.Retrying > 0:
 		return fmt.Sprintf("%s has %s that failed and will run again", p.Task, format.Plural(p.Amount(p.Retrying), "job"))
+	case p.Parked > 0:
+		return fmt.Sprintf("%s has %s waiting for other jobs, and none is due", p.Task, format.Plural(p.Amount(p.Parked), "job"))
 	case p.Charts != nil && p.Charts.Recent.Runs > 0:
 		r := p.Charts.Recent
 		return fmt.Sprintf("%s has no backlog: %s succeeded and %s failed within %s", p.Task,
 			format.Plural(r.Succeeded, "job"), format.Plural(r.Retried+r.Dead, "attempt"), format.Age(chart.RecentPeriods*p.Charts.Span))
+	case p.Waiting != nil && p.Waiting.Kinds[listing.ForSignal] > 0:
+		return fmt.Sprintf("%s has %s waiting for a signal, and none is due", p.Task, format.Plural(p.Waiting.Amount(p.Waiting.Kinds[listing.ForSignal]), "job"))
 	case p.Scheduled > 0:
 		return fmt.Sprintf("%s has %s for later, and none is due", p.Task, format.Plural(p.Amount(p.Scheduled), "job"))
 	}

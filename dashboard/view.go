@@ -17,6 +17,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
+	"github.com/rebasejobs/rebase/internal/listing"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/selection"
 	"github.com/rebasejobs/rebase/webhook"
@@ -39,6 +40,9 @@ type view struct {
 	Database string
 	Dead     int  // dead letters, at most rebase.StatsCap
 	delivers bool // a worker sends webhooks
+
+	waits   map[int64]listing.Wait // of the jobs that the page lists
+	unknown []string               // the parts that could not be read in time
 
 	page
 }
@@ -140,6 +144,7 @@ func (v *view) read() page {
 			return p
 		}
 	}
+	v.unknown = nil
 	return v.failure(err, time.Since(began))
 }
 
@@ -162,6 +167,8 @@ func (v *view) show(ctx context.Context) (page, error) {
 		return v.overview(ctx)
 	case "jobs":
 		return v.jobs(ctx)
+	case "waiting":
+		return v.waiting(ctx)
 	case "job":
 		return v.job(ctx)
 	case "copy":

@@ -9,11 +9,14 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/format"
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/selection"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -25,17 +28,21 @@ type webhooksPage struct {
 	Endpoints        []endpoint // at most shownEndpoints
 	Failing          []endpoint
 	Last             []delivery
-	Listed           bool // the store lists its endpoints
-	Enables, Disable bool // what the store can do
-	All              int  // number of endpoints
-	Counted          bool // some counts are lower bounds
+	Back             time.Time // if the search for the latest deliveries ended early, the time that it reached
+	Listed           bool      // the store lists its endpoints
+	Enables, Disable bool      // what the store can do
+	All              int       // number of endpoints
+	Counted          bool      // some counts are lower bounds
 }
 
 // An endpoint is an endpoint with its deliveries.
 type endpoint struct {
 	webhook.EndpointState
 	health.Deliveries
-	Jobs string // the address of its deliveries
+	Jobs  string // the address of its deliveries
+	Error string // of its latest failure; "" if it is unknown or hidden
+
+	lane string // the id, even if it is redacted
 }
 
 // A delivery is the job of a delivery.
@@ -77,7 +84,10 @@ func (v *view) webhooks(ctx context.Context) (page, error) {
 		p.add(v, state, byID[state.ID])
 	}
 	p.sort()
-	if err := v.deliveries(ctx, p); err != nil {
+	err = v.readParts(ctx,
+		part{"the errors of the endpoints", func() error { return v.endpointErrors(ctx, p.Shown()) }},
+		part{"the latest deliveries", func() error { return v.deliveries(ctx, p) }})
+	if err != nil {
 		return page{}, err
 	}
 	p.Heading = p.heading()
@@ -86,7 +96,7 @@ func (v *view) webhooks(ctx context.Context) (page, error) {
 
 // add adds an endpoint with the counts of its deliveries.
 func (p *webhooksPage) add(v *view, state webhook.EndpointState, counts health.Deliveries) {
-	e := endpoint{EndpointState: state, Deliveries: counts, Jobs: selection.JobsOf(webhook.Task, "lane", state.ID)}
+	e := endpoint{EndpointState: state, Deliveries: counts, Jobs: selection.JobsOf(webhook.Task, "lane", state.ID), lane: state.ID}
 	if lane, whole := v.VisibleLane(webhook.Task, state.ID); !whole {
 		e.Jobs = selection.JobsOf(webhook.Task)
 		if !p.Listed { // otherwise the id is part of the configuration
@@ -144,10 +154,59 @@ func (v *view) deliveries(ctx context.Context, p *webhooksPage) error {
 		_ = json.Unmarshal(j.Payload, &payload) // an unknown event is not shown
 		p.Last = append(p.Last, delivery{j, payload.Event})
 	}
-	if selection.TimedOut(ctx, err) {
+	p.Back = s.Back
+	return err
+}
+
+// Task returns the task of deliveries.
+func (*webhooksPage) Task() string { return webhook.Task }
+
+// Shown returns the endpoints whose trouble the page describes.
+func (p *webhooksPage) Shown() []endpoint { return p.Failing[:min(len(p.Failing), 10)] }
+
+// failedDeliveriesSQL returns a failed delivery of each of the endpoints $2: the one that is due last, by jobs_unfinished, or else the newest
+// among the latest $3 dead letters, by jobs_dead.
+const failedDeliveriesSQL = `
+select coalesce(
+  (select u.id
+  from (
+    select p.id, p.last_error from rebase.jobs p
+    where p.finished_at is null and p.crashes = 0 and p.task = $1 and p.lane = l.lane and p.run_at < ` + schema.Parked + `
+    order by p.run_at desc, p.id desc
+    limit $3) u
+  where u.last_error is not null
+  limit 1),
+  (select d.id
+  from (select p.id, p.lane from rebase.jobs p where p.dead and p.task = $1 order by p.finished_at desc limit $3) d
+  where d.lane = l.lane
+  limit 1), 0)
+from unnest($2::text[]) l (lane)`
+
+// endpointErrors sets the errors of the endpoints. It reads whole jobs, because Redact needs them.
+func (v *view) endpointErrors(ctx context.Context, list []endpoint) error {
+	if len(list) == 0 || !v.Texts() {
 		return nil
 	}
-	return err
+	var lanes []string
+	for _, e := range list {
+		lanes = append(lanes, e.lane)
+	}
+	var id int64
+	f := rebase.Filter{IDs: []int64{}}
+	err := v.Pool.Read(ctx, pg.Statement{SQL: failedDeliveriesSQL, Args: []any{webhook.Task, lanes, selection.MaxGrouped},
+		Rows: pg.Each(func() { f.IDs = append(f.IDs, id) }, &id)})
+	if err != nil {
+		return err
+	}
+	for j, err := range v.Queue.Jobs(ctx, f) {
+		if err != nil {
+			return err
+		}
+		i := slices.Index(f.IDs, j.ID)
+		v.Hide(j)
+		list[i].Error = j.LastError
+	}
+	return nil
 }
 
 // changeEndpoint runs an action on an endpoint or on a delivery.

@@ -15,7 +15,7 @@ import (
 // Funcs are the functions of templates.
 var Funcs = map[string]any{
 	"short": Short, "number": Number, "plural": Plural, "age": Age, "took": Took,
-	"ago": ago, "at": At, "full": full, "second": second, "stamp": stamp, "due": due, "mark": Mark, "endless": Endless,
+	"ago": ago, "at": At, "full": full, "second": second, "stamp": stamp, "next": next, "atLeast": AtLeast, "mark": Mark, "endless": Endless,
 }
 
 // Number groups digits by thousands.
@@ -31,6 +31,14 @@ func Number(n int) string {
 func Capped(n, limit int) string {
 	if n >= limit {
 		return Number(limit) + "+"
+	}
+	return Number(n)
+}
+
+// AtLeast formats a count, which is a lower bound if more is true.
+func AtLeast(n int, more bool) string {
+	if more {
+		return Number(n) + "+"
 	}
 	return Number(n)
 }
@@ -78,15 +86,24 @@ type Moment struct{ ISO, Text string }
 
 func momentOf(t time.Time, text string) Moment { return Moment{t.UTC().Format(time.RFC3339), text} }
 
-// ago formats a recent time as an age, and any other time as a date.
+// next is ago for a time that may be in the future.
+func next(now, t time.Time) Moment {
+	switch d := t.Sub(now); {
+	case d >= 24*time.Hour:
+		return At(now, t)
+	case d > 0:
+		return momentOf(t, "in "+Age(d))
+	}
+	return ago(now, t)
+}
+
+// ago formats a recent time as an age, and any other time as a date. An event can be later than now, which a page reads first.
 func ago(now, t time.Time) Moment {
 	switch d := now.Sub(t); {
 	case t.IsZero():
 		return Moment{Text: "never"}
-	case d >= 0 && d < time.Hour:
-		return momentOf(t, Age(d)+" ago")
-	case d < 0 && d > -24*time.Hour:
-		return momentOf(t, "in "+Age(d))
+	case d.Abs() < time.Hour:
+		return momentOf(t, Age(max(d, 0))+" ago")
 	}
 	return At(now, t)
 }
@@ -118,27 +135,6 @@ func stamp(now, t time.Time) Moment {
 		return second(t)
 	}
 	return momentOf(t, t.UTC().Format("2 Jan 15:04:05"))
-}
-
-// due returns the most important time of a job, in words.
-func due(now time.Time, j *rebase.Job) Moment {
-	switch {
-	case j.FinishedAt != nil:
-		return ago(now, *j.FinishedAt)
-	case j.Status == rebase.StatusRunning && j.StartedAt == nil:
-		return Moment{Text: "claimed ahead"}
-	case j.Status == rebase.StatusRunning:
-		return momentOf(*j.StartedAt, "for "+Age(now.Sub(*j.StartedAt)))
-	case j.WaitsForChildren():
-		return Moment{Text: "after its children"}
-	case j.Parked():
-		return Moment{Text: "after other jobs"}
-	case Endless(now, j):
-		return Moment{Text: "when its wait ends"}
-	case j.RunAt.After(now):
-		return momentOf(j.RunAt, "in "+Age(j.RunAt.Sub(now)))
-	}
-	return momentOf(j.RunAt, "due for "+Age(now.Sub(j.RunAt)))
 }
 
 // Endless reports whether a job is in a wait without a timeout. Its RunAt is then ten years after the start of the wait.

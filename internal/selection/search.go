@@ -44,6 +44,14 @@ type Found struct {
 	Last int64     // the id of that job
 }
 
+// Unfinished returns context.DeadlineExceeded if the deadline has ended the search, and otherwise nil.
+func (s *Found) Unfinished() error {
+	if s.Last != 0 {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
 // Search appends jobs to those found, up to a total of limit. If the deadline ends the search, this is not an error.
 //
 // With Redact, the database does not get the text to search in payloads. The jobs that it returned would determine how far the
@@ -106,7 +114,7 @@ func (r *Reader) Narrow(ctx context.Context, f Selection) (_ rebase.Filter, more
 	if f.State == "" && !mayBeHidden {
 		return f.Filter, false, nil
 	}
-	byID := rebase.Filter{IDs: []int64{}, Status: f.Status, Family: f.Family, Sequence: f.Sequence}
+	byID := rebase.Filter{IDs: []int64{}, Status: f.Status, Family: f.Family, Sequence: f.Sequence, WaitsFor: f.WaitsFor, Signal: f.Signal, Unreceived: f.Unreceived}
 	linked := false
 	for {
 		s := new(Found)

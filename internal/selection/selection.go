@@ -22,7 +22,10 @@ import (
 // change line breaks in the values of forms.
 func Of(q url.Values) url.Values {
 	s := url.Values{}
-	for _, name := range []string{"id", "parent", "family", "status", "state", "task", "lane", "sequence", "key", "event", "payload", "error", "meta", "after", "before", "ended-after", "ended-before"} {
+	for _, name := range []string{
+		"id", "parent", "family", "status", "state", "task", "lane", "sequence", "key", "event", "payload", "error", "meta", "after", "before", "ended-after", "ended-before",
+		"waits", "signal", "unreceived",
+	} {
 		if q.Get(name) != "" {
 			s[name] = q[name]
 		}
@@ -36,6 +39,9 @@ type Selection struct {
 	State string // divides pending jobs: one of States, or "" for all
 }
 
+// Waits reports whether the selection has a condition on what jobs wait for.
+func (f Selection) Waits() bool { return f.WaitsFor != "" || f.Signal != "" || f.Unreceived != "" }
+
 // States divide the pending jobs as Stats does: a job that is retrying is also ready or scheduled.
 var States = []string{"ready", "retrying", "scheduled"}
 
@@ -44,7 +50,11 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 	f = Selection{State: q.Get("state"), Filter: rebase.Filter{
 		Status: rebase.Status(q.Get("status")), Task: q.Get("task"), Lane: q.Get("lane"), Sequence: q.Get("sequence"),
 		IdempotencyKey: q.Get("key"), EventKey: q.Get("event"), PayloadContains: q.Get("payload"), ErrorContains: q.Get("error"), Cursor: q.Get("cursor"),
+		WaitsFor: q.Get("waits"), Signal: q.Get("signal"), Unreceived: q.Get("unreceived"),
 	}}
+	if f.Waits() {
+		f.Status = cmp.Or(f.Status, rebase.StatusPending)
+	}
 	validState := f.Status == rebase.StatusPending && slices.Contains(States, f.State)
 	if f.State != "" && !validState {
 		return f, &rebase.PayloadError{Field: "state", Reason: "want ready, retrying or scheduled, with the status pending"}
@@ -109,7 +119,7 @@ func Command(verb string, q url.Values) string {
 	}
 	for _, flag := range [][2]string{
 		{"status", "status"}, {"task", "task"}, {"lane", "lane"}, {"key", "key"}, {"error", "error"}, {"meta", "meta"}, {"parent", "parent"}, {"family", "family"},
-		{"sequence", "sequence"}, {"event", "event-key"}, {"payload", "payload"},
+		{"sequence", "sequence"}, {"event", "event-key"}, {"payload", "payload"}, {"waits", "waits-for"}, {"signal", "signal"}, {"unreceived", "unreceived"},
 		{"after", "created-after"}, {"before", "created-before"}, {"ended-after", "finished-after"}, {"ended-before", "finished-before"},
 	} {
 		if s := q.Get(flag[0]); s != "" {

@@ -116,7 +116,8 @@ func down(t *testing.T) *user {
 // screens returns the addresses of all screens in the current scene.
 func (u *user) screens() map[string]string {
 	u.t.Helper()
-	list := map[string]string{"overview": "", "jobs": "jobs", "dead": "dead", "schedules": "schedules", "workers": "workers", "webhooks": "webhooks", "missing": "nothing"}
+	list := map[string]string{"overview": "", "jobs": "jobs", "dead": "dead", "schedules": "schedules", "workers": "workers", "webhooks": "webhooks", "missing": "nothing",
+		"waiting": "waiting"}
 	job := harness.Ask[int64](u.Rig, `select coalesce(max(id), 0) from rebase.jobs where task = 'send-welcome' and status = 'pending'`)
 	if job == 0 {
 		return list
@@ -132,6 +133,8 @@ func (u *user) screens() map[string]string {
 	for screen, task := range map[string]string{"steps": "refund-order", "family": "close-month", "blocked": "post-entry"} {
 		if id := harness.Ask[int64](u.Rig, `select coalesce(max(id), 0) from rebase.jobs where task = $1`, task); id != 0 {
 			list[screen] = fmt.Sprintf("job?id=%d", id)
+			list["refunds"] = "task?task=refund-order"
+			list["pending"] = "jobs?status=pending&waits=signal"
 			list["ledger"] = "task?task=post-entry&last=day"
 		}
 	}
@@ -140,7 +143,7 @@ func (u *user) screens() map[string]string {
 
 // flows adds jobs with steps, children, a dependency and a blocked sequence, by a real worker.
 func (u *user) flows() {
-	u.Enqueue("refund-order", nil)
+	refunds := u.EnqueueMany("refund-order", 3, nil)
 	u.EnqueueMany("post-entry", 4, &rebase.EnqueueOptions{Sequence: "account-7"})
 	parts := &rebase.EnqueueOptions{Children: []rebase.Item{{Task: "sum-region"}, {Task: "sum-region", Options: &rebase.EnqueueOptions{Delay: time.Hour}}}}
 	month := u.Enqueue("close-month", &rebase.EnqueueOptions{Children: []rebase.Item{{Task: "sum-country", Options: parts}, {Task: "sum-country"}}})
@@ -156,6 +159,9 @@ func (u *user) flows() {
 			}
 			return err
 		}})
+	for _, id := range refunds[:2] {
+		require.NoError(u.t, rebase.Signal[bool]("approve").Send(u.t.Context(), u.Q, id, true))
+	}
 }
 
 // show opens a screen while the workers are alive.

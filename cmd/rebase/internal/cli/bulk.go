@@ -176,7 +176,7 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 		a.noteParents(b.change, f.parents...)
 	}
 	a.noteParked(parked)
-	a.noteWaits(b.change, s.Awaits)
+	a.noteWaits(b.change, s.Waits)
 	a.noteDependents(ctx, d, b.change, f.ids)
 	what := terminal.Plural(len(f.ids), b.noun) + terminal.Counts(f.tasks)
 	switch {

@@ -195,18 +195,18 @@ func (a *app) changeOne(ctx context.Context, d *database.DB, c change, id int64)
 	if err != nil {
 		return err
 	}
-	awaits := map[int64]string{}
+	waits := terminal.Waits{}
 	if c.name == "run-now" {
 		if j, err := d.Queue.Job(ctx, id); err == nil {
-			_ = d.Awaits(ctx, []*rebase.Job{j}, awaits) // only for a note
+			_ = d.Waits(ctx, []*rebase.Job{j}, waits) // only for a note
 		}
 	}
-	a.noteWaits(c, awaits)
+	a.noteWaits(c, waits)
 	do := c.do
 	if a.dryRun {
 		do = c.check
 	}
-	if err = do(ctx, d, id); err == nil && children.Unfinished() && len(awaits) == 0 {
+	if err = do(ctx, d, id); err == nil && children.Unfinished() && len(waits.Begun()) == 0 {
 		a.noteParents(c, id)
 	}
 	return err

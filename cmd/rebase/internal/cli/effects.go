@@ -3,8 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
@@ -45,10 +43,10 @@ func (a *app) noteParked(ids map[int64]bool) {
 }
 
 // noteWaits prints that run-now does not end the waits of jobs.
-func (a *app) noteWaits(c change, awaits map[int64]string) {
-	if c.name == "run-now" && len(awaits) > 0 {
+func (a *app) noteWaits(c change, waits terminal.Waits) {
+	if ids := waits.Begun(); c.name == "run-now" && len(ids) > 0 {
 		fmt.Fprintf(a.Err, "note: a job that sleeps or awaits something runs, and then waits again. This applies to %s. To end a sleep or a wait for a signal, use 'rebase signal'\n",
-			terminal.IDs(slices.Sorted(maps.Keys(awaits)), bulkExamples))
+			terminal.IDs(ids, bulkExamples))
 	}
 }
 

@@ -42,7 +42,7 @@ func TestListAndShowNameWhatAParkedJobWaitsFor(t *testing.T) {
 	d := ordered(t)
 	out := d.ok("list")
 	require.Regexp(t, `(?m)^ 2  pending  t +account-7 +0/3  in its turn$`, out)
-	require.Regexp(t, `(?m)^ 3  pending  t +0/3  after 1, 2$`, out)
+	require.Regexp(t, `(?m)^ 3  pending  t +0/3  after jobs 1, 2$`, out)
 	require.Equal(t, []int64{1, 2}, ids(decode[row](t, d.ok("list", "--sequence", "account-7", "--json"))))
 	require.Regexp(t, `sequence +account-7\nwaits for +1\n`, d.ok("show", "2"))
 	require.Regexp(t, `"run_at":null,.*"sequence":null,"after":\[1,2\],"parked":true,.*"waits_for":\[1,2\]`, d.ok("show", "3", "--json"))

@@ -46,12 +46,12 @@ func (a *app) runs(ctx context.Context, d *database.DB, id string, limit int) er
 	if err != nil {
 		return err
 	}
-	s := &database.Search{DB: d, Filter: rebase.Filter{Task: schedule.Task, Newest: true}, Statuses: []string{""}, Awaits: map[int64]string{},
+	s := &database.Search{DB: d, Filter: rebase.Filter{Task: schedule.Task, Newest: true}, Statuses: []string{""}, Waits: terminal.Waits{},
 		Skip: func(j *rebase.Job) bool {
 			slot, ok := strings.CutPrefix(j.IdempotencyKey, id+"@")
 			return !ok || j.Slot.IsZero() || strings.Contains(slot, "@")
 		}}
-	t := a.RunTable(terminal.Listing{Now: now, Awaits: s.Awaits})
+	t := a.RunTable(terminal.Listing{Now: now, Waits: s.Waits})
 	n := 0
 	err = s.Each(ctx, limit, func(j *rebase.Job) error {
 		n++

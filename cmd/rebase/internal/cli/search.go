@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/listing"
 	"github.com/spf13/cobra"
 )
 
@@ -19,6 +20,7 @@ import (
 func (a *app) addFilter(cmd *cobra.Command, f *input.Filter, limit int) {
 	f.AddTo(cmd, limit)
 	a.completeFlag(cmd, "task", a.taskNames)
+	a.completeFlag(cmd, "waits-for", fixed(listing.Kinds...))
 	a.completeFlag(cmd, "status", fixed(slices.Concat(f.Statuses, f.Named, []string{"all"})...))
 }
 
@@ -35,12 +37,12 @@ func newSearch(ctx context.Context, d *database.DB, f *input.Filter) (*search, e
 		return nil, err
 	}
 	filter, err := f.Filter(now)
-	return &search{database.Search{DB: d, Filter: filter, Statuses: f.Wanted(), Awaits: map[int64]string{}}, f, now}, err
+	return &search{database.Search{DB: d, Filter: filter, Statuses: f.Wanted(), Waits: terminal.Waits{}}, f, now}, err
 }
 
 // listing returns what a table of the found jobs needs.
 func (s *search) listing(payloads bool) terminal.Listing {
-	return terminal.Listing{Now: s.now, Awaits: s.Awaits, Payloads: payloads, Sought: s.Filter.PayloadContains}
+	return terminal.Listing{Now: s.now, Waits: s.Waits, Payloads: payloads, Sought: s.Filter.PayloadContains}
 }
 
 // endedEarly prints how far a search came that err has ended, and the command that continues it. It returns the error of the

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/listing"
 )
 
 // A Search reads the jobs that a filter selects, in pages. If no index serves the filter, the database may have to read the whole
@@ -15,7 +16,7 @@ type Search struct {
 	Statuses []string               // still to read; Filter.Cursor is a place in the jobs with the first one
 	Skip     func(*rebase.Job) bool // jobs that the filter cannot exclude; may be nil
 	Last     *rebase.Job            // the last job with the first status that was examined
-	Awaits   map[int64]string       // gets the waits of the jobs, before they are visited; see DB.Awaits
+	Waits    map[int64]listing.Wait // gets the waits of the jobs, before they are visited
 }
 
 // searchPage is the maximum number of jobs in a page.
@@ -39,7 +40,7 @@ func (s *Search) Each(ctx context.Context, limit int, visit func(*rebase.Job) er
 			size = min(size, limit-n)
 		}
 		jobs, err := s.page(ctx, size)
-		if failure := s.DB.Awaits(ctx, jobs, s.Awaits); err == nil {
+		if failure := s.DB.Waits(ctx, jobs, s.Waits); err == nil {
 			err = failure
 		}
 		for _, j := range jobs {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/listing"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -31,6 +32,7 @@ type Filter struct {
 
 	status                                                     []string
 	task, lane, key, eventKey, sequence, text, payload         string
+	waitsFor, signal, unreceived                               string
 	ids                                                        IDs
 	parent, family                                             int64
 	meta                                                       []string
@@ -55,6 +57,9 @@ func (f *Filter) AddTo(cmd *cobra.Command, limit int) {
 	f.set.StringVar(&f.key, "key", "", "jobs with this idempotency key")
 	f.set.StringVar(&f.eventKey, "event-key", "", "jobs of the events that were published with this key")
 	f.set.StringVar(&f.sequence, "sequence", "", "jobs of this sequence")
+	f.set.StringVar(&f.waitsFor, "waits-for", "", "jobs that wait for this `thing`: "+strings.Join(listing.Kinds, ", "))
+	f.set.StringVar(&f.signal, "signal", "", "jobs that await the signal with this `name`")
+	f.set.StringVar(&f.unreceived, "unreceived", "", "jobs that were sent the signal with this `name`, and await another one")
 	f.set.StringVar(&f.payload, "payload", "", "jobs whose payload contains this text")
 	f.set.StringVar(&f.text, "error", "", "jobs whose last error contains this text")
 	f.set.StringArrayVar(&f.meta, "meta", nil, "jobs with this metadata, `NAME=VALUE`; may be repeated")
@@ -79,6 +84,9 @@ func (f *Filter) Check() error {
 		if f.set.Changed(name) && id < 1 {
 			return &UsageError{"--" + name, fmt.Sprint(id), "want the number of a job"}
 		}
+	}
+	if f.waitsFor != "" && !slices.Contains(listing.Kinds, f.waitsFor) {
+		return &UsageError{"--waits-for", f.waitsFor, "want one of " + strings.Join(listing.Kinds, ", ")}
 	}
 	ParseStatuses(f.status)
 	for _, s := range f.status {
@@ -135,7 +143,11 @@ func (f *Filter) Wanted() []string {
 		}
 	}
 	defaultIsAll := f.Usual == nil || f.ended() || f.Newest
+	waits := f.waitsFor != "" || f.signal != "" || f.unreceived != ""
+	anyStatus := len(f.status) == 0 || slices.Contains(f.status, "all")
 	switch {
+	case waits && anyStatus && slices.Contains(f.Statuses, "pending"):
+		return []string{"pending"}
 	case slices.Contains(f.status, "all"), len(f.status) == 0 && defaultIsAll:
 		return all
 	case len(f.status) == 0:
@@ -159,7 +171,7 @@ func (f *Filter) Filter(now time.Time) (rebase.Filter, error) {
 	meta, err := ParseMeta(f.meta)
 	return rebase.Filter{
 		Task: f.task, Lane: f.lane, IdempotencyKey: f.key, ErrorContains: f.text, Meta: meta, IDs: f.ids, Parent: f.parent, Family: f.family,
-		EventKey: f.eventKey, Sequence: f.sequence, PayloadContains: f.payload,
+		EventKey: f.eventKey, Sequence: f.sequence, PayloadContains: f.payload, WaitsFor: f.waitsFor, Signal: f.signal, Unreceived: f.unreceived,
 		CreatedAfter: f.createdAfter.resolve(now), CreatedBefore: f.createdBefore.resolve(now),
 		FinishedAfter: f.finishedAfter.resolve(now), FinishedBefore: f.finishedBefore.resolve(now),
 		Newest: f.Newest, Cursor: f.cursor,
@@ -203,6 +215,7 @@ func (f *Filter) Continue(left int, statuses []string, cursor string) string {
 func FlagOf(field string) string {
 	flags := map[string]string{"Status": "--status", "Task": "--task", "Lane": "--lane", "IdempotencyKey": "--key", "ErrorContains": "--error", "Meta": "--meta", "Cursor": "--cursor",
 		"EventKey": "--event-key", "Sequence": "--sequence", "PayloadContains": "--payload", "sequence": "--sequence", "after": "--after",
+		"WaitsFor": "--waits-for", "Signal": "--signal", "Unreceived": "--unreceived",
 		"replace": "--replace", "debounce": "--debounce", "max_wait": "--max-wait", "unique_for": "--unique-for", "parent": "--parent",
 		"slots": "--slots", "rate": "--rate", "reason": "--reason"}
 	return cmp.Or(flags[field], field)

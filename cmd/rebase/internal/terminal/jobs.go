@@ -20,7 +20,7 @@ import (
 // A Listing contains what a table shows in addition to the rows of jobs.
 type Listing struct {
 	Now      time.Time // the time of the database
-	Awaits   Awaits
+	Waits    Waits
 	Payloads bool   // show a part of each payload
 	Sought   string // the text that this part should contain
 }
@@ -39,11 +39,19 @@ func (p *Printer) JobTable(l Listing) *JobTable {
 // Job adds a job. With JSON, it prints the job immediately.
 func (t *JobTable) Job(j *rebase.Job) error {
 	if t.p.JSON {
-		return t.p.PrintJSON(recordOf(j, t.Awaits))
+		return t.p.PrintJSON(recordOf(j, t.Waits))
 	}
-	t.addToList(j.ID, statusCell(j.Status), Label(j.Task), Label(j.Lane), Label(j.Sequence), fmt.Sprintf("%d/%d", j.Attempts, j.MaxAttempts),
-		t.Awaits.when(j, t.Now), t.excerpt(string(j.Payload)), firstLine(j.LastError))
+	t.addToList(j.ID, statusCell(j.Status), t.task(j.Task), Label(j.Lane), Label(j.Sequence), fmt.Sprintf("%d/%d", j.Attempts, j.MaxAttempts),
+		t.Waits.when(j, t.Now), t.excerpt(string(j.Payload)), firstLine(j.LastError))
 	return nil
+}
+
+// task formats the name of a task. On a terminal, a long one must leave room for the other columns.
+func (t *JobTable) task(name string) string {
+	if t.p.OutTTY {
+		return widths.Truncate(Label(name), 40, "…")
+	}
+	return Label(name)
 }
 
 // excerpt returns the part of a payload that the table shows. On a terminal, it leaves room for the error.
@@ -112,13 +120,13 @@ type attemptRecord struct {
 	Step      string     `json:"step,omitzero"`
 }
 
-func recordOf(j *rebase.Job, awaits Awaits) jobRecord {
+func recordOf(j *rebase.Job, waits Waits) jobRecord {
 	r := jobRecord{
 		ID: j.ID, Task: j.Task, Lane: j.Lane, Status: j.Status, RunAt: &j.RunAt, Attempts: j.Attempts, MaxAttempts: j.MaxAttempts, Runs: j.Runs,
 		IdempotencyKey: OrNull(j.IdempotencyKey), LockedBy: OrNull(j.LockedBy), LockedUntil: j.LockedUntil, StartedAt: j.StartedAt,
 		FinishedAt: j.FinishedAt, LastError: OrNull(j.LastError), Slot: OrNull(j.Slot), CreatedAt: j.CreatedAt, UpdatedAt: j.UpdatedAt,
 		Meta: j.Meta, Payload: j.Payload, Parent: OrNull(j.Parent), Progress: OrNull(j.Progress), Result: j.Result,
-		Sequence: OrNull(j.Sequence), After: j.After, Parked: j.Parked(), Awaits: awaits.name(j.ID),
+		Sequence: OrNull(j.Sequence), After: j.After, Parked: j.Parked(), Awaits: waits[j.ID].Name,
 	}
 	hasConditions := j.Sequence != "" || j.After != nil
 	if hasConditions && j.RunAt.Equal(schema.LastTime) {
@@ -156,7 +164,7 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 			Capped      bool           `json:"children_capped,omitempty"`
 			Steps       []stepRecord   `json:"steps,omitempty"`
 			Signals     []stepRecord   `json:"signals,omitempty"`
-		}{recordOf(x.Job, awaitsOf(x)), x.Reason, x.String(), x.WaitsFor, x.Job.Source, x.Subscribers, children.Counts, children.Capped, stepsOf(x.Steps), stepsOf(x.Signals)})
+		}{recordOf(x.Job, waitOf(x)), x.Reason, x.String(), x.WaitsFor, x.Job.Source, x.Subscribers, children.Counts, children.Capped, stepsOf(x.Steps), stepsOf(x.Signals)})
 	}
 	j := x.Job
 	fmt.Fprintf(p.Out, "%s\n\n", p.wrap(Clean(x.String()), ""))
@@ -177,7 +185,7 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 	runAt := at(&j.RunAt)
 	waitsIndefinitely := x.Awaits != nil && x.Awaits.Deadline.IsZero()
 	if j.Parked() || waitsIndefinitely {
-		runAt = awaitsOf(x).when(j, x.At)
+		runAt = waitOf(x).when(j, x.At)
 	} else if j.FinishedAt != nil && j.RunAt.Equal(schema.LastTime) {
 		runAt = "" // it was cancelled while it waited
 	}

@@ -120,12 +120,12 @@ func (p *Printer) RunTable(l Listing) *RunTable {
 // Run adds a job. With JSON, it prints the job immediately.
 func (t *RunTable) Run(j *rebase.Job) error {
 	if t.p.JSON {
-		return t.p.PrintJSON(recordOf(j, t.Awaits))
+		return t.p.PrintJSON(recordOf(j, t.Waits))
 	}
 	took := ""
 	if j.StartedAt != nil && j.FinishedAt != nil {
 		took = Age(j.FinishedAt.Sub(*j.StartedAt))
 	}
-	t.addToList(Instant(j.Slot), j.ID, statusCell(j.Status), fmt.Sprintf("%d/%d", j.Attempts, j.MaxAttempts), t.Awaits.when(j, t.Now), took, firstLine(j.LastError))
+	t.addToList(Instant(j.Slot), j.ID, statusCell(j.Status), fmt.Sprintf("%d/%d", j.Attempts, j.MaxAttempts), t.Waits.when(j, t.Now), took, firstLine(j.LastError))
 	return nil
 }

@@ -12,40 +12,6 @@ import (
 
 // The steps and waits of a job, and the signals that it has not received.
 
-// Awaits contains the jobs that are in a wait, by id: the name of the signal or sleep, or "" for the job's children.
-type Awaits map[int64]string
-
-// name returns the name of the job's wait, or nil if it is in none.
-func (w Awaits) name(id int64) *string {
-	if name, ok := w[id]; ok {
-		return &name
-	}
-	return nil
-}
-
-// awaitsOf returns the wait of an explained job.
-func awaitsOf(x *rebase.Explanation) Awaits {
-	if x.Awaits == nil {
-		return nil
-	}
-	return Awaits{x.Job.ID: x.Awaits.Name}
-}
-
-// when is like the function when, but also knows the waits.
-func (w Awaits) when(j *rebase.Job, now time.Time) string {
-	const endless = 5 * 365 * 24 * time.Hour // a wait without a timeout ends after ten years
-	switch name, ok := w[j.ID]; {
-	case !ok:
-		return when(j, now)
-	case name == "":
-		return "after its children"
-	case j.RunAt.Sub(now) > endless:
-		return "after signal " + Label(name)
-	default:
-		return "after signal " + Label(name) + ", or " + Since(now, j.RunAt)
-	}
-}
-
 func (p *Printer) steps(x *rebase.Explanation) {
 	all := slices.Concat(x.Steps, x.Signals)
 	if len(all) == 0 {

@@ -135,29 +135,6 @@ func Since(now, t time.Time) string {
 	return Age(now.Sub(t)) + " ago"
 }
 
-// when returns the most important time of a job, in words.
-func when(j *rebase.Job, now time.Time) string {
-	switch {
-	case j.FinishedAt != nil:
-		return Since(now, *j.FinishedAt)
-	case j.Status == rebase.StatusRunning && j.StartedAt == nil:
-		return "claimed ahead"
-	case j.Status == rebase.StatusRunning:
-		return "for " + Age(now.Sub(*j.StartedAt))
-	case j.WaitsForChildren():
-		return "after its children"
-	case j.Parked() && j.After == nil:
-		return "in its turn"
-	case j.Parked() && j.Sequence != "":
-		return "after " + IDs(j.After, 2) + ", in its turn"
-	case j.Parked():
-		return "after " + IDs(j.After, 2)
-	case j.RunAt.After(now):
-		return "due in " + Age(j.RunAt.Sub(now))
-	}
-	return "due for " + Age(now.Sub(j.RunAt))
-}
-
 // IDs formats the first ids of a list: "17, 18 and 3 more".
 func IDs(ids []int64, most int) string {
 	text := strings.ReplaceAll(strings.Trim(fmt.Sprint(ids[:min(len(ids), most)]), "[]"), " ", ", ")

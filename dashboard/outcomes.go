@@ -1,0 +1,71 @@
+package dashboard
+
+import (
+	"context"
+	"time"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/insert"
+	"github.com/rebasejobs/rebase/internal/pg"
+)
+
+// The last outcome of each schedule in a list. Ended jobs have no index by key, so one statement examines a limited number of the jobs
+// that ended after each slot fired. An outcome that it does not find is unknown.
+
+// An outcome is the job of a schedule's last slot. It is zero if it is unknown.
+type outcome struct {
+	ID     int64
+	Status rebase.Status
+}
+
+const (
+	maxOutcomes  = 1000   // schedules
+	examinedJobs = 50_000 // of each index, over all schedules
+)
+
+// outcomesSQL finds the jobs with the key hashes $4. It relies on jobs_key, jobs_dead and jobs_finished_at, and reads $5 entries at most.
+var outcomesSQL = `
+select s.id, j.id, j.status
+from rows from (unnest($1::text[]), unnest($2::text[]), unnest($3::timestamptz[]), unnest($4::bytea[])) s (id, task, slot, hash)
+cross join lateral (
+  select coalesce((select k.fired_at from rebase.schedule_slots k where k.schedule_id = s.id and k.slot = s.slot), s.slot) as at offset 0) fired
+cross join lateral (
+  (select p.id, p.status from rebase.jobs p where p.task = s.task and p.key_hash = s.hash and p.finished_at is null and p.key_hash is not null)
+  union all` + endedRunSQL(`p.dead`) + `
+  union all` + endedRunSQL(`not p.dead`) + `
+  limit 1
+) j`
+
+func endedRunSQL(index string) string {
+	return `
+  (select e.id, e.status
+  from (select p.id, p.status, p.key_hash from rebase.jobs p where ` + index + ` and p.finished_at >= fired.at order by p.finished_at limit $5) e
+  where e.key_hash = s.hash)`
+}
+
+// slotKey returns the idempotency key of the job of a slot.
+func slotKey(schedule string, slot time.Time) string {
+	return schedule + "@" + slot.UTC().Format(time.RFC3339)
+}
+
+// readOutcomes adds the outcomes that it finds to a map, by schedule.
+func (v *view) readOutcomes(ctx context.Context, schedules []*rebase.ScheduleState, into map[string]outcome) error {
+	var ids, tasks []string
+	var slots []time.Time
+	var hashes [][]byte
+	for _, s := range schedules {
+		if !s.LastSlot.IsZero() && len(ids) < maxOutcomes {
+			ids = append(ids, s.ID)
+			tasks = append(tasks, s.Task)
+			slots = append(slots, s.LastSlot)
+			hashes = append(hashes, insert.KeyHash(slotKey(s.ID, s.LastSlot)))
+		}
+	}
+	if ids == nil {
+		return nil
+	}
+	var id string
+	var o outcome
+	return v.Pool.Read(ctx, pg.Statement{SQL: outcomesSQL, Args: []any{ids, tasks, slots, hashes, examinedJobs / len(ids)},
+		Rows: pg.Each(func() { into[id] = o }, &id, &o.ID, &o.Status)})
+}
