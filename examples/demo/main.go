@@ -2,7 +2,8 @@
 //
 // Each order sends a mail, makes an invoice, and is copied to a CRM that is down for one minute in five. Now and then,
 // a refund waits for your approval, a report waits for its parts, an import shows its progress, and an entry of the
-// ledger fails and blocks its account. The program prints the address of the dashboard, and runs until you press Ctrl-C.
+// ledger fails and blocks its account. A schedule counts the stock each minute, and two partners get webhooks. The program
+// prints the address of the dashboard, and runs until you press Ctrl-C.
 //
 //	go run ./examples/demo
 package main
@@ -63,10 +64,16 @@ func run(ctx context.Context, url string, out io.Writer, logger *slog.Logger) er
 	address := listener.Addr().String()
 	fmt.Fprintf(out, "The dashboard is at http://%s/\nIts charts get a bar each minute. Press Ctrl-C to stop.\n", address)
 
+	hooks, client := newDispatcher(queue, address, logger)
+	defer client.CloseIdleConnections()
+	worker := newWorker(queue)
+	hooks.Register(worker)
+
 	// There is no login, so the dashboard listens only on loopback. With the host in the pattern, it also does not answer
 	// a site that has pointed its own name to this machine.
 	mux := http.NewServeMux()
-	mux.Handle("127.0.0.1/", dashboard.New(queue, &dashboard.Options{Operator: func(*http.Request) string { return "you" }}))
+	mux.Handle("127.0.0.1/", dashboard.New(queue, &dashboard.Options{Operator: func(*http.Request) string { return "you" }, Webhooks: hooks}))
+	mux.Handle("POST 127.0.0.1/partners/{id}", partners(time.Now()))
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 
 	ctx, stop := context.WithCancel(ctx)
@@ -74,8 +81,8 @@ func run(ctx context.Context, url string, out io.Writer, logger *slog.Logger) er
 	var parts sync.WaitGroup
 	var serving, working, selling error
 	parts.Go(func() { serving = server.Serve(listener); stop() })
-	parts.Go(func() { working = newWorker(queue).Run(ctx); stop() })
-	parts.Go(func() { selling = sell(ctx, pool, queue); stop() })
+	parts.Go(func() { working = worker.Run(ctx); stop() })
+	parts.Go(func() { selling = sell(ctx, pool, queue, hooks); stop() })
 	<-ctx.Done()
 	closing := server.Close()
 	parts.Wait()

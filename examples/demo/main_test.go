@@ -45,6 +45,8 @@ func TestTheDashboardShowsLiveTraffic(t *testing.T) {
 	refund := "job?id=" + harness.Itoa(harness.Ask[int64](r, `select min(id) from rebase.jobs where task = 'demo-refund'`))
 	r.Until(func() bool { return strings.Contains(get(refund, ""), "Value of the signal") }, "a refund waits for its approval")
 	r.Until(func() bool { return strings.Contains(get("", ""), "demo-sync-crm") }, "the overview has the tasks")
+	r.Until(func() bool { return strings.Contains(get("schedules", ""), "demo-stock") }, "there is a schedule")
+	r.Until(func() bool { return strings.Contains(get("webhooks", ""), "delivered") }, "a partner has received a webhook")
 	require.Equal(t, "404 page not found\n", get("", "other.example"))
 	stop()
 	require.NoError(t, harness.Await(t, ended))

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/webhook"
 )
 
 // An Order is the payload of the event and of most jobs.
@@ -32,14 +33,15 @@ const (
 	Import      rebase.Task[int]    = "demo-import" // the number of rows
 	SumRegion   rebase.Task[string] = "demo-sum-region"
 	Report      rebase.Task[string] = "demo-report"
+	CountStock  rebase.Task[string] = "demo-count-stock"
 
 	Approved rebase.Signal[bool] = "approved"
 )
 
 // sell makes about five orders a second until ctx ends.
-func sell(ctx context.Context, pool *pgxpool.Pool, queue *rebase.Queue) error {
+func sell(ctx context.Context, pool *pgxpool.Pool, queue *rebase.Queue, hooks *webhook.Dispatcher) error {
 	for n := 0; ; n++ {
-		err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return order(ctx, queue, tx, n) })
+		err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return order(ctx, queue, hooks, tx, n) })
 		if err == nil {
 			err = work(ctx, time.Duration((1+0.6*math.Sin(float64(n)/300))*float64(200*time.Millisecond)))
 		}
@@ -52,11 +54,14 @@ func sell(ctx context.Context, pool *pgxpool.Pool, queue *rebase.Queue) error {
 	}
 }
 
-func order(ctx context.Context, queue *rebase.Queue, tx pgx.Tx, n int) error {
+func order(ctx context.Context, queue *rebase.Queue, hooks *webhook.Dispatcher, tx pgx.Tx, n int) error {
 	o, customer := Order{Number: 4200 + n, Email: fmt.Sprintf("customer-%d@example.org", n%97)}, fmt.Sprint("customer-", n%7)
 	_, err := OrderPaid.PublishTx(ctx, queue, tx, o, &rebase.EnqueueOptions{IdempotencyKey: fmt.Sprint("order-", o.Number), Lane: customer})
 	if err == nil && n%5 == 0 {
 		_, err = PostEntry.EnqueueTx(ctx, queue, tx, o, &rebase.EnqueueOptions{Sequence: customer})
+	}
+	if err == nil && n%25 == 0 {
+		_, err = hooks.Publish(ctx, tx, webhook.Delivery{Event: "order.paid", Body: fmt.Appendf(nil, `{"order": %d}`, o.Number)})
 	}
 	if err != nil || n%300 != 0 {
 		return err
@@ -87,6 +92,9 @@ func newWorker(queue *rebase.Queue) *rebase.Worker {
 	PostEntry.Handle(worker, postEntry, nil)
 	Refund.Handle(worker, refund, &rebase.TaskOptions{PerStep: true})
 	Import.Handle(worker, importRows, nil)
+	CountStock.Handle(worker, takes[string](3*time.Second), nil)
+	worker.Schedule(rebase.Schedule{ID: "demo-stock", Every: time.Minute, Task: string(CountStock), Payload: "main warehouse", NoOverlap: true})
+	worker.Schedule(rebase.Schedule{ID: "demo-nightly-report", Cron: "0 3 * * *", Task: string(Report), Payload: "yesterday"})
 	return worker
 }
 
