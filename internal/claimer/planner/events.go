@@ -79,6 +79,9 @@ func (p *Planner) LimitsChanged(name string, now time.Time) {
 	}
 	p.d.RecallLocked(t.Task, now)
 	t.Counted = true // until the limits are read
+	if p.ranked {    // a plain claim leaves out a task that has got limits, and a lower priority would get the slot
+		t.traits.Overridden = true
+	}
 	t.throttle.LimitsChanged()
 	p.alarm.Wake()
 }

@@ -108,3 +108,19 @@ func TestAWorkerWhoseOnlyTaskIsSuspendedTriesItAgain(t *testing.T) {
 	f.pass(sec)
 	f.claim()
 }
+
+// Guarantee 18.
+func TestATaskThatGetsLimitsKeepsItsPriorityInTheNextClaim(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "high", Priority: 1}, &dispatch.Task{Name: "low"})
+	f.pollsNothing()
+	f.pass(sec)
+	f.LimitsChanged("high", f.now)
+	search := next[*planner.Search](f)
+	f.answer(&search.Reads)
+	search.Found.Lanes["high"] = []string{"a"}
+	f.Searched(search, f.now)
+	first := f.claim().Batches[0]
+	require.Equal(t, "high", first.Parts[0].Task.Name)
+	require.True(t, first.Counted)
+}
