@@ -74,9 +74,12 @@ func (a *app) edit(ctx context.Context, d *database.DB, args, steps []string) er
 	if payload == nil && len(steps) == 0 {
 		return input.Invalid("payload", "", "is missing: pass a payload, or --forget-step")
 	}
-	ctx, cancel := d.Limit(ctx)
+	limited, cancel := d.Limit(ctx)
 	defer cancel()
-	err = d.Queue.Edit(ctx, ids[0], rebase.Edit{Payload: payload, ForgetSteps: steps})
+	err = d.Queue.Edit(limited, ids[0], rebase.Edit{Payload: payload, ForgetSteps: steps})
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
 	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok && bad.Field == "payload" {
 		bad.Reason += input.NewPayload.Explain(args[1:], payload)
 	} else if ok {
