@@ -89,6 +89,9 @@ type Edit struct {
 	// ForgetSteps are the names of steps whose stored outcomes are deleted, so that they run again. A Try gets
 	// all its tries again. The name of a Sleep or of a signal deletes all waits with that name. The signals that
 	// these waits have received are lost. If the job is in such a wait, it becomes due and begins the wait again.
+	//
+	// Forgetting a step does not undo its effect. To forget the failure of a Try on which the job has acted, also
+	// name all steps and waits that the job has stored since.
 	ForgetSteps []string
 }
 
@@ -139,7 +142,7 @@ with old as materialized (
   where j.id = $1::bigint
   for no key update
 ), steps as materialized (
-  select f.missing, f.waited
+  select f.missing, f.acted_on, f.later, f.waited
   from old
   cross join lateral rebase.forget_steps(old.id, $3::text[]) f
 ), w as (
@@ -148,10 +151,10 @@ with old as materialized (
     run_at = case when steps.waited and old.status = 'pending' then least(j.run_at, now()) else j.run_at end,
     history = ` + repairedHistory(schema.Edited, `$4::text`) + `
   from old, steps
-  where j.id = old.id and old.status in ('pending', 'failed') and steps.missing is null
+  where j.id = old.id and old.status in ('pending', 'failed') and steps.missing is null and steps.acted_on is null
   returning j.status
 )
-select old.status, w.status is not null, old.task, coalesce(steps.missing, ''),
+select old.status, w.status is not null, old.task, coalesce(steps.missing, ''), coalesce(steps.acted_on, ''), steps.later,
   rebase.wake(old.task, case when w.status = 'pending' then $5::int else 2 end)
 from old
 cross join steps
@@ -164,9 +167,10 @@ left join w on true`
 // Edit follows the enqueues with Replace that were committed before the call. A later one replaces the payload again,
 // and its MaxWait counts from the edit.
 //
-// Edit returns a *PayloadError, and changes nothing, if the payload cannot be stored or the job has no step with one of
-// the names. It returns a *StateError if the job is running, has succeeded or is cancelled, ErrNotFound if it does not
-// exist, and a *SchemaError if the schema is not migrated.
+// Edit returns a *PayloadError, and changes nothing, if the payload cannot be stored, if the job has no step with one of
+// the names, or if it would forget the failure of a Try and keep a step that has followed it. It returns a *StateError if
+// the job is running, has succeeded or is cancelled, ErrNotFound if it does not exist, and a *SchemaError if the schema is
+// not migrated.
 func (q *Queue) Edit(ctx context.Context, id int64, edit Edit) error {
 	call := fmt.Sprintf("edit: job %d", id)
 	text, field, reason := edit.encode(q.maxPayload)
@@ -174,17 +178,25 @@ func (q *Queue) Edit(ctx context.Context, id int64, edit Edit) error {
 		return &PayloadError{Field: field, Reason: reason, call: call}
 	}
 	var result stateResult
-	var task, missing string
+	var task, missing, actedOn string
+	var later []string
 	err := q.prepareRepair(ctx, id)
 	if err == nil {
 		args := []any{id, text, edit.ForgetSteps, edit.describe(), int32(q.notify)}
-		err = q.pool.Round(ctx, pg.Statement{SQL: editSQL, Args: args, Rows: pg.Scan(&result.status, &result.done, &task, &missing, nil)})
+		rows := pg.Scan(&result.status, &result.done, &task, &missing, &actedOn, &later, nil)
+		err = q.pool.Round(ctx, pg.Statement{SQL: editSQL, Args: args, Rows: rows})
 	}
 	if err != nil {
 		return fmt.Errorf("rebase: %s: %w", call, err)
 	}
-	if missing != "" {
-		return &PayloadError{Task: payload.Storable(task, 100), Field: "name", Reason: fmt.Sprintf("the job has no step %q", missing), call: call}
+	switch {
+	case missing != "":
+		reason = fmt.Sprintf("the job has no step %q", missing)
+	case actedOn != "":
+		reason = fmt.Sprintf("the job has acted on the failure of step %q; undo the effects of the later steps %q, and also forget them", actedOn, later)
+	}
+	if reason != "" {
+		return &PayloadError{Task: payload.Storable(task, 100), Field: "name", Reason: reason, call: call}
 	}
 	if err := result.check(id, "edit"); err != nil {
 		return err

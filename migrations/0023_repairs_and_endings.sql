@@ -1266,7 +1266,7 @@ $$;
 grant execute on function rebase.repair to public;
 
 -- +goose StatementBegin
-create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out waited boolean)
+create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out acted_on text, out later text[], out waited boolean)
   language plpgsql strict security definer
   set search_path = pg_catalog, pg_temp
   set enable_seqscan = off set jit = off set row_security = off
@@ -1285,6 +1285,16 @@ begin
   where n.name collate "C" not in (select e.name from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal')
   limit 1 into missing;
   if missing is not null then
+    return;
+  end if;
+  select e.name, array_agg(distinct l.name order by l.name)
+  from rebase.steps e
+  join rebase.steps l on l.job = e.job and l.at >= e.at and (l.kind in ('step', 'wait') or l.kind = 'try' and e.kept)
+  where e.job = forget_steps.job and e.kind = 'try' and e.deadline is null and e.name = any(names) and l.name <> all(names) and l.name <> ''
+  group by e.name, e.at
+  order by e.at
+  limit 1 into acted_on, later;
+  if acted_on is not null then
     return;
   end if;
   delete from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal' and e.name = any(names);

@@ -201,6 +201,32 @@ func TestEditForgetsAKeptFailure(t *testing.T) {
 	r.run(r.saga(nil, works), succeeded, "withdraw", "deposit")
 }
 
+func TestEditKeepsAFailureWhoseLaterStepsWouldStay(t *testing.T) {
+	for name, sql := range map[string]string{
+		"a step":              `select`,
+		"a step, not marked":  `update rebase.steps set kept = null`,
+		"a wait":              `update rebase.steps set kind = 'wait' where name = 'refund'`,
+		"a step that retries": `update rebase.steps set kind = 'try', value = null, tries = 1, deadline = now() where name = 'refund'`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			before := r.run(r.saga(rebase.Permanent(nil), works), failed, "withdraw", "deposit", "refund")
+			r.Exec(sql)
+			err := r.Q.Edit(t.Context(), r.id, rebase.Edit{Payload: 7, ForgetSteps: []string{"deposit"}})
+			bad, ok := errors.AsType[*rebase.PayloadError](err)
+			require.True(t, ok, "%v", err)
+			require.Equal(t, "name", bad.Field)
+			require.ErrorContains(t, err, `the failure of step "deposit"; undo the effects of the later steps ["refund"]`)
+			require.Equal(t, 3, r.rows("rebase.steps"))
+			require.Equal(t, before.Payload, r.Job(r.id).Payload)
+
+			require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{ForgetSteps: []string{"deposit", "refund"}}))
+			r.retry()
+			r.run(r.saga(nil, works), succeeded, "deposit")
+		})
+	}
+}
+
 func TestOnlyAFailureOfTheFunctionUsesATry(t *testing.T) {
 	for name, c := range map[string]struct {
 		f       func(cancel func()) (any, error)
