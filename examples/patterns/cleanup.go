@@ -8,6 +8,7 @@ import (
 	"errors"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
 )
@@ -19,9 +20,10 @@ const (
 )
 
 type Shop struct {
+	Pool    *pgxpool.Pool
 	Queue   *rebase.Queue
 	Invoice func(ctx context.Context) (id string, err error)
-	Void    func(ctx context.Context, invoice string) error
+	Void    func(ctx context.Context, invoice string) error // must be idempotent
 }
 
 func (s Shop) Register(w *rebase.Worker) {
@@ -49,13 +51,20 @@ func (s Shop) checkout(ctx context.Context, job *rebase.Job, order int) error {
 	return err
 }
 
+// release runs after each cancellation and each failure. A retried checkout can create its invoice after the first release, so the
+// invoice is voided even if the reservation is already gone.
 func (s Shop) release(ctx context.Context, job *rebase.Job, order int) error {
-	released, err := rebase.StepTx(ctx, job, "release", change(`delete from reservations where number = $1`, order))
-	if err != nil || !released {
+	// Read first: if there is an invoice, a retried checkout cannot reserve again after the deletion.
+	invoice, invoiced, readErr := rebase.StoredStep[string](ctx, s.Queue, job.Source, "invoice")
+	if _, err := s.Pool.Exec(ctx, `delete from reservations where number = $1`, order); err != nil {
 		return err
 	}
-	invoice, ok, err := rebase.StoredStep[string](ctx, s.Queue, job.Source, "invoice")
-	if err != nil || !ok {
+	if readErr != nil || !invoiced {
+		return readErr
+	}
+	var shipped bool
+	err := s.Pool.QueryRow(ctx, `select exists (select from shipments where number = $1)`, order).Scan(&shipped)
+	if err != nil || shipped {
 		return err
 	}
 	return s.Void(ctx, invoice)

@@ -298,6 +298,7 @@ func TestACancelledCheckoutIsReleasedAndNoRetryShipsIt(t *testing.T) {
 	s := newScene(t)
 	s.Exec(`create table reservations (number int primary key); create table shipments (number int primary key)`)
 	Shop{
+		Pool:    s.Pool,
 		Queue:   s.Q,
 		Invoice: func(context.Context) (string, error) { return fmt.Sprint("i", s.note("invoice")), nil },
 		Void:    func(_ context.Context, invoice string) error { s.note("void", invoice); return nil },
@@ -318,7 +319,33 @@ func TestACancelledCheckoutIsReleasedAndNoRetryShipsIt(t *testing.T) {
 	require.Equal(t, "the reservation was released", s.Ends(cancelled, rebase.StatusFailed).LastError)
 	s.Ends(s.Explain(cancelled).Subscribers[1], rebase.StatusSucceeded)
 	require.Equal(t, []int{1}, harness.List[int](s.Rig, `select number from shipments`))
-	s.called("invoice", "invoice", "void i2")
+	s.called("invoice", "invoice", "void i2", "void i2")
+}
+
+func TestAnInvoiceThatARetryCreatesAfterTheReleaseIsVoided(t *testing.T) {
+	s := newScene(t)
+	s.Exec(`create table reservations (number int primary key); create table shipments (number int primary key)`)
+	Shop{
+		Pool:  s.Pool,
+		Queue: s.Q,
+		Invoice: func(context.Context) (string, error) {
+			if s.note("invoice") == 1 {
+				return "", rebase.ErrCancelled
+			}
+			return "late", nil
+		},
+		Void: func(_ context.Context, invoice string) error { s.note("void", invoice); return nil },
+	}.Register(s.worker)
+	s.Start(s.worker)
+	id := enqueue(s, Checkout, 1)
+	s.Ends(id, rebase.StatusCancelled)
+	s.Ends(s.Explain(id).Subscribers[0], rebase.StatusSucceeded)
+
+	require.NoError(t, s.Q.Retry(t.Context(), id))
+	require.NoError(t, Paid.Send(t.Context(), s.Q, id, nil))
+	s.Ends(id, rebase.StatusFailed)
+	s.Ends(s.Explain(id).Subscribers[1], rebase.StatusSucceeded)
+	s.called("invoice", "invoice", "void late")
 }
 
 func TestEachPatternIsListedAndUsesOnlyThePublicAPI(t *testing.T) {
