@@ -347,7 +347,7 @@ func TestASilentWorkerIsShownWithTheTimeWhenItsJobsRunAgain(t *testing.T) {
 	s.Exec(`update rebase.workers set seen_at = now() - interval '2 min'`)
 	a := s.get("workers")
 	require.Equal(t, "No worker is alive, and 1 has gone silent", a.heading())
-	require.Regexp(t, `Its 1 job can run again at \d\d:\d\d:\d\d at the latest`, a.text())
+	require.Regexp(t, `Its 1 job can run again at \d\d:\d\d:\d\d at the earliest`, a.text())
 }
 
 // The page must come although the database accepts connections and does not answer.
