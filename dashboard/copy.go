@@ -13,6 +13,8 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // The screen "copy" enqueues a new job like an existing one, with a payload that the operator can edit. The copy gets nothing
@@ -51,7 +53,26 @@ func (v *view) copyOf(ctx context.Context) (*copyPage, error) {
 		p.Sequence = j.Sequence
 	}
 	p.Redacted = !bytes.Equal(j.Payload, stored.Payload) || len(p.Meta) != len(stored.Meta) || p.Lane != stored.Lane || p.Sequence != stored.Sequence
-	return p, nil
+	if p.Sequence != "" {
+		p.AnyOutcome, err = v.anyOutcome(ctx, j.ID)
+	}
+	return p, err
+}
+
+// anyOutcomeSQL relies on the primary key.
+const anyOutcomeSQL = `select exists (select from rebase.conditions c where c.id = $1::bigint and c.any_outcome)`
+
+// anyOutcome reports whether the job was enqueued with AnyOutcome.
+func (v *view) anyOutcome(ctx context.Context, id int64) (has bool, err error) {
+	access, err := schema.AccessOf(ctx, v.Pool)
+	if err != nil {
+		return false, err
+	}
+	if !access.Has(schema.AnyOutcome) || !access.Can("select", schema.Conditions) {
+		return false, nil
+	}
+	err = v.Pool.Read(ctx, pg.Statement{SQL: anyOutcomeSQL, Args: []any{id}, Rows: pg.Scan(&has)})
+	return has, err
 }
 
 func (v *view) copy(ctx context.Context) (page, error) {

@@ -138,6 +138,6 @@ func TestThePageAfterARedriveNamesTheJobsThatStayed(t *testing.T) {
 	s.Enqueue("a", harness.Keyed("k"))
 	s.dead("a", "boom", 1)
 	a := s.confirm("confirm?do=redrive&from=dead&id=1+3")
-	require.Contains(t, a.text(), "1 job was redriven. unchanged Job 1: job 2 has its idempotency key. See job 2")
+	require.Contains(t, a.text(), "1 job was redriven. skipped Job 1: job 2 has its idempotency key. See job 2")
 	require.NotContains(t, a.text(), "failed again")
 }

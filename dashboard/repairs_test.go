@@ -158,6 +158,18 @@ func TestACopyIsEditedAndEnqueued(t *testing.T) {
 	require.Equal(t, []any{"mail", "acme", "", 7, "acme"}, []any{j.Task, j.Lane, j.IdempotencyKey, j.MaxAttempts, j.Meta["tenant"]})
 }
 
+func TestACopyInASequenceKeepsAnyOutcome(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	for _, anyOutcome := range []bool{false, true} {
+		id := s.Enqueue("mail", &rebase.EnqueueOptions{Sequence: "s", AnyOutcome: anyOutcome})
+		require.NoError(t, s.Q.MarkSucceeded(t.Context(), id, ""))
+		form := s.get(s.get(jobPath(id)).links("copy?")[0])
+		require.Contains(t, s.post(form.links("do=copy")[0], url.Values{"payload": {"1"}}).text(), "The copy was enqueued.")
+		require.Equal(t, anyOutcome, harness.Ask[bool](s.Rig, `select any_outcome from rebase.conditions where id > $1`, id))
+	}
+}
+
 func TestAScheduleShowsItsIntervalAndItsLastRuns(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
