@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheLastProgressIsStoredWithTheEndOfTheJob(t *testing.T) {
@@ -70,10 +71,8 @@ func TestARoundOfResultsHasALimitedSize(t *testing.T) {
 // Before Migrate, the result is refused, and the handler's transaction is not aborted.
 func TestCompleteTxWithAResultWorksOnTheSchemaBeforeResults(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
-	r.Exec(`drop table rebase.details, rebase.nudges`)
-	r.Exec(`alter table rebase.jobs drop column detailed cascade`)
-	r.Exec(`delete from rebase.migrations where version >= 9`)
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	r.MigrateTo(8)
 	r.Enqueue("t", &rebase.EnqueueOptions{MaxAttempts: 1})
 	r.Once("t", nil, func(ctx context.Context, job *rebase.Job) error {
 		require.ErrorAs(t, job.SetResult(1), new(*rebase.SchemaError))
