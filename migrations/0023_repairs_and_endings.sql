@@ -1,15 +1,14 @@
 -- +goose Up
--- Waiting jobs can be repaired, and can follow any outcome. Steps can fail for good, and cancellations are published. The files in
--- schema/ explain these definitions.
-
--- An enqueue with UniqueFor locks rebase.keys before rebase.jobs, so this table comes first. The weaker locks wait for a vacuum, and block no job.
-do $$ begin lock table rebase.jobs, rebase.conditions, rebase.keys in share update exclusive mode; end $$;
-alter table rebase.keys add column job bigint;
+-- Waiting jobs are repaired if a nudge is missing, and can follow any outcome. Steps can fail for good, cancellations are published, signals
+-- can follow a key, and a node of a cluster knows its name. The files in schema/ explain these definitions.
 
 -- These weaker locks first wait for a vacuum, and block no job.
-do $$ begin lock table rebase.jobs, rebase.conditions in share update exclusive mode; end $$;
+do $$ begin lock table rebase.jobs, rebase.conditions, rebase.keys, rebase.steps in share update exclusive mode; end $$;
 
--- This locks rebase.jobs until the commit, also against readers. Writers lock that table before the others, so it comes first. A weaker lock
+-- An enqueue with UniqueFor locks rebase.keys before rebase.jobs, so this table comes first.
+alter table rebase.keys add column job bigint;
+
+-- This locks rebase.jobs until the commit, also against readers. Writers lock that table before the remaining ones. A weaker lock
 -- that is raised later could deadlock with a transaction that reads a job and then enqueues one.
 alter trigger rebase_changed on rebase.jobs rename to z_rebase_changed;
 alter trigger rebase_unparked on rebase.jobs rename to z_rebase_unparked;
@@ -31,12 +30,15 @@ create table rebase.node (
 grant select on rebase.node to public;
 select rebase.copy_grants('rebase.workers', 'rebase.node');
 
-alter table rebase.steps add column key_task text collate "C", add column key_hash bytea, add column item jsonb;
+alter table rebase.steps
+  add column key_task text collate "C",
+  add column key_hash bytea,
+  add column item jsonb,
+  add column size integer,
+  add column tries integer,
+  add column error text,
+  add column kept boolean;
 create index steps_keyed on rebase.steps (key_hash) where key_hash is not null;
-
-alter table rebase.steps add column size integer, add column tries integer, add column error text, add column kept boolean;
-
--- The files in schema/ explain these definitions.
 
 -- +goose StatementBegin
 create or replace function rebase.enqueue_waiting(
@@ -1305,24 +1307,16 @@ $$;
 -- +goose StatementEnd
 grant execute on function rebase.forget_steps to public;
 
--- A trigger locks its table until the commit, so triggers come last. This weaker lock first waits for a vacuum, and blocks no job.
-do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
 create or replace trigger rebase_cancelled after update of finished_at on rebase.jobs
   for each row when (new.status = 'cancelled' and old.finished_at is null) execute function rebase.publish_cancellation();
 
--- A trigger locks its table until the commit, so triggers come last. This weaker lock first waits for a vacuum, and blocks no job.
-do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
 create or replace trigger rebase_withdrawn after delete on rebase.jobs
   for each row when (old.status = 'cancelled' and old.finished_at >= now()) execute function rebase.withdraw_cancellation();
 
--- A trigger locks its table until the commit, so triggers come last. This weaker lock first waits for a vacuum, and blocks no job.
-do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
 create or replace trigger z_rebase_changed after update of finished_at, dead on rebase.jobs
   for each row when (new.detailed and ((new.finished_at is null) <> (old.finished_at is null) or new.dead <> old.dead and new.finished_at is not null))
   execute function rebase.changed();
 
--- A trigger locks its table until the commit, so triggers come last. This weaker lock first waits for a vacuum, and blocks no job.
-do $$ begin lock table rebase.jobs in share update exclusive mode; end $$;
 create or replace trigger rebase_unkeyed after delete on rebase.jobs
   for each row when (old.key_hash is not null and old.status <> 'succeeded') execute function rebase.unkey_signals();
 

@@ -1,1 +1,0 @@
-alter table rebase.steps add column size integer, add column tries integer, add column error text, add column kept boolean;
