@@ -167,9 +167,10 @@ var situations = map[string]func(*scene) outcome{
 		s.Enqueue("poll", nil)
 		s.once("poll", returns(rebase.Snooze(2*time.Hour)), nil)
 		s.Exec(`update rebase.jobs set runs = 80`)
+		s.Enqueue("poll", &rebase.EnqueueOptions{Delay: 2 * time.Hour})
 		s.later("40 min")
 		s.idle("poll")
-		return outcome{health.KindLooping, health.Watch, "job 1 has made no progress for 40 min, and has run 80 times."}
+		return outcome{health.KindLooping, health.Watch, "job 1 has made no progress for 40 min, and has run 80 times. In this task, 2 jobs wait."}
 	},
 	"a backlog grows under a rate": func(s *scene) outcome {
 		s.arrive("mail", 2418, "40 min", nil)
