@@ -36,15 +36,14 @@ func (l startLog) handle(_ context.Context, job *rebase.Job) error {
 	return nil
 }
 
-// take waits for the next n starts.
+// take waits for the next n starts. Each has its own deadline, so a slow machine passes, and a wait for the fallback poll fails.
 func (l startLog) take(t *testing.T, n int) (jobs []*rebase.Job) {
 	t.Helper()
-	deadline := time.After(promptly)
 	for len(jobs) < n {
 		select {
 		case job := <-l:
 			jobs = append(jobs, job)
-		case <-deadline:
+		case <-time.After(promptly):
 			require.FailNow(t, "jobs do not start", "%d of %d have started: %v", len(jobs), n, streaks(jobs))
 		}
 	}

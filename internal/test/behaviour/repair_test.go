@@ -194,7 +194,7 @@ func TestAForgottenTryGetsItsTriesAgain(t *testing.T) {
 		return rebase.Permanent(failure)
 	}
 	r.Once("a", nil, handle)
-	require.NoError(t, operatorOf(r).Edit(t.Context(), id, rebase.Edit{ForgetSteps: []string{"charge"}}))
+	require.NoError(t, operatorOf(r).Edit(t.Context(), id, rebase.Edit{ForgetSteps: []string{"charge", "notify"}}))
 	require.NoError(t, r.Q.Retry(t.Context(), id))
 	r.Once("a", nil, handle)
 	require.Equal(t, rebase.StatusSucceeded, r.Job(id).Status)
