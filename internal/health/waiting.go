@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/format"
@@ -178,13 +179,13 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 
 // slotsOf returns the cause of the tasks that have the same workers.
 func (st *state) slotsOf(task string) string {
-	cause := "slots"
+	cause := []string{"slots"}
 	for _, w := range st.Workers {
 		if slices.Contains(w.Tasks, task) {
-			cause += " " + w.ID
+			cause = append(cause, w.ID)
 		}
 	}
-	return cause
+	return strings.Join(cause, " ")
 }
 
 // hangingRival returns a task whose jobs hang in a worker of t, or "".
