@@ -8,7 +8,7 @@ import (
 	"github.com/rebasejobs/rebase/webhook"
 )
 
-// The level of each symptom of a task. These functions see no cause, so a cause that nobody has thought of cannot hide a symptom.
+// The level of each symptom of a task. These functions see no cause, so an unknown cause cannot hide a symptom.
 // Watch means that some jobs suffer. Act means that they will continue to suffer unless an operator acts.
 
 const (

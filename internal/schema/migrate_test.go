@@ -285,6 +285,23 @@ func TestMigrateWaitsForALockTwoSecondsAtATime(t *testing.T) {
 	require.Equal(t, next, harness.Ask[int](d, `select max(version) from rebase.migrations`))
 }
 
+// PostgreSQL has transaction_timeout since version 17.
+func TestTimeoutsOfTheDatabaseDoNotEndAMigration(t *testing.T) {
+	t.Parallel()
+	d := harness.NewRig(t)
+	d.Exec(`do $$
+declare
+  timeout text;
+begin
+  for timeout in select name from pg_settings where name in ('statement_timeout', 'transaction_timeout') loop
+    execute format('alter database %I set %I = %L', current_database(), timeout, '1h');
+  end loop;
+end $$`)
+	require.NoError(t, schema.ApplyMigration(t.Context(), d.Another(nil).Pool, schema.NewestVersion()+1,
+		`create table public.seen as select name, setting, reset_val from pg_settings where name in ('statement_timeout', 'transaction_timeout')`))
+	require.Equal(t, []string{"3600000 to 0"}, harness.List[string](d, `select distinct reset_val || ' to ' || setting from public.seen`))
+}
+
 // Goose's way of applying the files gives the same schema as Migrate, and each knows the
 // other's work.
 func TestFilesAppliedAsGooseDoesGiveTheSameSchema(t *testing.T) {
