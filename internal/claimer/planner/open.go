@@ -107,6 +107,7 @@ func (p *Planner) close(t *task, found *Findings, position int64, now time.Time)
 	t.turns.Lanes.Clear()
 	t.search.Polled()
 	t.silence.closed(now)
+	p.rescues.closed(t)
 	p.closeUntil(t, p.planNextJob(t, found, now), position, now)
 }
 

@@ -26,6 +26,9 @@ func (r *rescues) recheck(t *task) {
 	r.rechecked[t] = true
 }
 
+// closed ends a recheck that has found no job to claim.
+func (r *rescues) closed(t *task) { delete(r.rechecked, t) }
+
 func (r *rescues) claimed(t *task, jobs int) {
 	if r.rechecked[t] && jobs > 0 {
 		r.count++
