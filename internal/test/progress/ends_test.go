@@ -66,8 +66,8 @@ func mailboxes() feature {
 		observe: func(_ *view, b *pgx.Batch) {
 			b.Queue(leftOverSQL).QueryRow(func(row pgx.Row) error { return row.Scan(&leftOver) })
 		},
-		awaits: func(*world, *view) string {
-			if leftOver > 0 {
+		awaits: func(w *world, v *view) string {
+			if leftOver > 0 && w.findsNudges(v) {
 				return "signals move to the next job of their key"
 			}
 			return ""

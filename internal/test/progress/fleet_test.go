@@ -48,6 +48,11 @@ func fleet() feature {
 	}
 }
 
+// findsNudges reports whether a worker has a free slot. Otherwise a nudge waits for the next claim.
+func (w *world) findsNudges(v *view) bool {
+	return slices.ContainsFunc(w.workers, func(k *worker) bool { return w.hasSlot(v, k.name, "") })
+}
+
 // hasSlot reports whether the worker can start a job of the task.
 func (w *world) hasSlot(v *view, worker, task string) bool {
 	limit := defaultConcurrency

@@ -28,8 +28,8 @@ func operators() feature {
 				w.step(fmt.Sprint("Retry ", j), func() error { return unlessKeyTaken(w.operator.Retry(w.ctx, j.ID)) })
 			})
 		}},
-		{2, func(w *world) { w.withJob((*job).repairable, func(j *job) { mark(w, j) }) }},
-		{2, func(w *world) { w.withJob((*job).repairable, func(j *job) { edit(w, j) }) }},
+		{2, func(w *world) { w.withJob(w.repairable, func(j *job) { mark(w, j) }) }},
+		{2, func(w *world) { w.withJob(w.repairable, func(j *job) { edit(w, j) }) }},
 		{1, func(w *world) {
 			w.step("Redrive", func() error { return unlessKeyTaken(errorOf(w.operator.Redrive(w.ctx, rebase.Filter{}, 0))) })
 		}},
@@ -42,7 +42,13 @@ func operators() feature {
 	}}
 }
 
-func (j *job) repairable() bool { return j.pending() || j.Status == rebase.StatusFailed }
+// repairable leaves out a parked job while all workers are full: a late pass could cancel it at any time.
+func (w *world) repairable(j *job) bool {
+	parked := j.RunAt.Year() == 9999
+	settled := !parked || w.findsNudges(w.view)
+	waits := j.pending() && settled
+	return waits || j.Status == rebase.StatusFailed
+}
 
 // mark requires that the job succeeds without a run. The other rules require that the jobs which wait for it start.
 func mark(w *world, j *job) {

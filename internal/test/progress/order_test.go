@@ -118,7 +118,7 @@ func (m *orderModel) matters(j *job) bool {
 
 func operateOn(w *world, j *job) {
 	switch {
-	case j.repairable() && w.chance(30):
+	case w.repairable(j) && w.chance(30):
 		pick(w, mark, mark, edit)(w, j)
 	case !j.claimed() && w.chance(50):
 		w.discard(fmt.Sprint("Delete ", j), func() error { return w.operator.Delete(w.ctx, j.ID) })

@@ -181,7 +181,7 @@ func (m *stepModel) send(w *world, match func(*job) bool) {
 func (m *stepModel) forget(w *world) {
 	stored := func(j *job) (ok bool) {
 		m.with(j.ID, func(l *journal) { ok = l.calls["first"] > 0 })
-		return ok && j.repairable()
+		return ok && w.repairable(j)
 	}
 	w.withJob(stored, func(j *job) {
 		m.with(j.ID, func(l *journal) { l.calls["first"] = 0 })
