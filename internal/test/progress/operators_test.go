@@ -20,7 +20,7 @@ func operators() feature {
 		}},
 		{1, func(w *world) {
 			w.withJob(func(j *job) bool { return !j.claimed() }, func(j *job) {
-				w.discard(fmt.Sprint("Delete ", j), func() error { return w.operator.Delete(w.ctx, j.ID) })
+				w.discard(fmt.Sprint("Delete ", j), func() error { return unlessClaimed(w.operator.Delete(w.ctx, j.ID)) })
 			})
 		}},
 		{2, func(w *world) {
@@ -53,7 +53,14 @@ func (w *world) repairable(j *job) bool {
 // mark requires that the job succeeds without a run. The other rules require that the jobs which wait for it start.
 func mark(w *world, j *job) {
 	before := w.view
-	w.discard(fmt.Sprint("MarkSucceeded ", j), func() error { return w.operator.MarkSucceeded(w.ctx, j.ID, "") })
+	var err error
+	w.discard(fmt.Sprint("MarkSucceeded ", j), func() error {
+		err = w.operator.MarkSucceeded(w.ctx, j.ID, "")
+		return unlessClaimed(err)
+	})
+	if err != nil {
+		return
+	}
 	started := slices.ContainsFunc(w.view.startedSince(before), func(r run) bool { return r.ID == j.ID })
 	if started || w.view.job(j.ID).Status != rebase.StatusSucceeded {
 		w.fail(w.view, "%v was not marked as succeeded", j)
@@ -63,7 +70,14 @@ func mark(w *world, j *job) {
 // edit requires that the job gets the payload, and that a dead letter stays one. The other rules require that it still waits.
 func edit(w *world, j *job) {
 	version := w.version()
-	w.step(fmt.Sprint("Edit ", j), func() error { return w.operator.Edit(w.ctx, j.ID, rebase.Edit{Payload: version}) })
+	var err error
+	w.step(fmt.Sprint("Edit ", j), func() error {
+		err = w.operator.Edit(w.ctx, j.ID, rebase.Edit{Payload: version})
+		return unlessClaimed(err)
+	})
+	if err != nil {
+		return
+	}
 	is := w.view.job(j.ID)
 	retried := !j.unfinished() && is.unfinished()
 	if is.Version != version || retried {
@@ -75,6 +89,14 @@ func edit(w *world, j *job) {
 func (w *world) discard(text string, call func() error) {
 	w.discarding = true
 	w.step(text, call)
+}
+
+// unlessClaimed accepts the refusal for a job that a full worker has claimed ahead since the last view.
+func unlessClaimed(err error) error {
+	if state, ok := errors.AsType[*rebase.StateError](err); ok && state.Status == rebase.StatusRunning {
+		return nil
+	}
+	return err
 }
 
 func unlessKeyTaken(err error) error {
