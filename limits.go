@@ -16,10 +16,12 @@ import (
 
 // A Rate is a number of jobs that can start in a period. The zero Rate is no limit.
 type Rate struct {
+	// Jobs is the number of jobs that can start in each period. It is required.
 	Jobs int
-	Per  time.Duration // if zero, one second
-	// How many jobs can start together after a pause; if zero, as many as in a tenth of a second, at
-	// least 1.
+	// Per is the period. If zero, one second.
+	Per time.Duration
+	// Burst is the number of jobs that can start together after an idle period. If zero, as many as in a
+	// tenth of a second, at least 1.
 	Burst int
 }
 
