@@ -24,12 +24,16 @@ import (
 // only once in a run, unless f has failed. A job begins no further step or wait when it has 1,000 of them, or 64 MiB of
 // values. If one of these rules is broken, Step returns a *PayloadError that is also Permanent.
 //
+// JSON also replaces invalid UTF-8, and keeps the offset of a time but not the name of its zone. Each later run reads the values
+// of up to 8 KiB in one round trip, and each larger one in another. That time counts towards the Timeout of its first new step.
+// Steps may be nested: later runs skip the steps inside a stored one, and do not read their large values.
+//
 // Steps may run at the same time. If f panics on another goroutine than the handler's, Step returns a *PanicError, and the
 // attempt fails with it, whatever the handler returns. If f fails while the job waits, the attempt also fails.
 //
-// If ctx has ended, Step does not call f. It returns ErrLeaseLost if the attempt no longer holds the job, and a *SchemaError
-// without the table for steps or its privileges. If no worker has given the job to a handler, as in a unit test, Step calls f,
-// and encodes and decodes its value.
+// A step that finishes during a shutdown is stored. If ctx has ended, Step does not call f. It returns ErrLeaseLost if the
+// attempt no longer holds the job, and a *SchemaError without the table for steps or its privileges. If no worker has given
+// the job to a handler, as in a unit test, Step calls f, and encodes and decodes its value.
 func Step[T any](ctx context.Context, job *Job, name string, f func(context.Context) (T, error)) (v T, err error) {
 	return plainCall(job, name, f).step(ctx)
 }

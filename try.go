@@ -62,9 +62,11 @@ func (e *StepError) Unwrap() error { return Permanent(errors.New(cmp.Or(e, new(S
 // more often than MaxAttempts, and must be idempotent.
 //
 // [Queue.Retry] gives a failed step new tries, unless the job has begun or stored another step or wait after the failure. So put
-// each reaction to a failure into a step.
+// each reaction to a failure into a step. [Queue.RunNow] starts the next try early, unless the job is also in a Sleep or an Await.
 //
 // Tries may run at the same time, but not inside a step. Do not let the err of one try cancel the context of the others.
+// The job waits until the earliest try is due, and begins no new step in that run.
+//
 // If an option is invalid, err is a *PayloadError that is also Permanent. The other errors are those of Step. Without a worker,
 // Try makes its tries without delays.
 func Try[T any](ctx context.Context, job *Job, name string, f func(context.Context) (T, error), opts *TryOptions) (v T, failed *StepError, err error) {
