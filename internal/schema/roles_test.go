@@ -1,8 +1,8 @@
 package schema_test
 
-// The privileges of roles: the grants of docs/deploying.md, exactly as written there, are given
+// The privileges of roles: the grants of docs/database.md, exactly as written there, are given
 // to roles that have nothing else, and each is tried at what it is for and at what it is not.
-// The queries of docs/operating.md are run as well.
+// The queries of docs/operating.md and docs/runbooks.md are run as well.
 
 import (
 	"context"
@@ -27,11 +27,11 @@ import (
 
 var documentedSQL = regexp.MustCompile("(?s)<!-- sql: ([a-z ]+) -->\n```sql\n(.*?)```\n")
 
-// documented are the two documents' blocks of SQL by name.
+// documented are the documents' blocks of SQL by name.
 func documented(t testing.TB) map[string]string {
 	t.Helper()
 	blocks, count := map[string]string{}, 0
-	for _, name := range []string{"docs/deploying.md", "docs/operating.md"} {
+	for _, name := range []string{"docs/database.md", "docs/operating.md", "docs/runbooks.md"} {
 		raw, err := os.ReadFile(harness.Root(name))
 		require.NoError(t, err)
 		for _, m := range documentedSQL.FindAllStringSubmatch(string(raw), -1) {

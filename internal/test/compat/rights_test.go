@@ -84,7 +84,7 @@ func TestARoleOfEachReleaseHasTheRightsOfANewOneAfterTheUpgrade(t *testing.T) {
 		documented := map[string]string{}
 		for _, kinds := range roles {
 			if repeatsGrants(kinds) {
-				grantFrom(r, harness.Root("docs/deploying.md"), name(kinds), kinds)
+				grantFrom(r, harness.Root("docs/database.md"), name(kinds), kinds)
 			}
 			documented[kinds[0]] = harness.Role(t, fresh.Pool, kinds...)
 			compare(kinds, documented[kinds[0]])
