@@ -3,7 +3,8 @@
 //
 // A block of Go is a program, declarations, or statements with the variables of given at
 // hand. Code that a reader need not see, such as the table of an example, is in a comment "<!--
-// given-go" or "<!-- given-sql". Code of other libraries is marked with their names.
+// given-go" or "<!-- given-sql". Code of other libraries is marked with their names. The
+// files of the tutorial are marked with their own names, and internal/test/tutorial builds them.
 package rebase_test
 
 import (
@@ -153,6 +154,9 @@ func TestDocumentedGoCompiles(t *testing.T) {
 		var files []*ast.File
 		blocks, _ := split(doc, text)
 		for _, b := range blocks {
+			if doc == "docs/tutorial.md" && strings.HasSuffix(b.info, ".go") {
+				continue
+			}
 			if b.info != "go" && b.info != "given-go" {
 				if strings.HasPrefix(b.info, "go") {
 					require.Contains(t, foreign, b.info, "%s:%d", b.doc, b.line)
