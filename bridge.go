@@ -2,6 +2,7 @@ package rebase
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 
 	"github.com/jackc/pgx/v5"
@@ -53,6 +54,9 @@ func (r *run) parts() *bridge.Run {
 		},
 		Use: func(ctx context.Context, tx pgx.Tx) error {
 			r.tx = tx
+			if err := tx.QueryRow(ctx, sessionSQL).Scan(&r.txSession); err != nil {
+				return err
+			}
 			return r.schema.Read(ctx, tx)
 		},
 		UnderTest: func(ctx context.Context, read pg.Reader) context.Context {
@@ -75,6 +79,23 @@ func (q *Queue) underTest(ctx context.Context) *run {
 		return r
 	}
 	return nil
+}
+
+const sessionSQL = `select pg_catalog.pg_backend_pid()`
+
+// lostIn returns the error for a call that has not found the claim in the handler's transaction. Package rebasetest does not commit
+// its claims, so no other session finds them. The bare ErrLeaseLost would hide that cause.
+func (r *run) lostIn(ctx context.Context, tx pgx.Tx, call string) error {
+	if r.tx == nil {
+		return ErrLeaseLost
+	}
+	var session int32
+	if err := tx.QueryRow(ctx, sessionSQL).Scan(&session); err != nil || session == r.txSession {
+		return ErrLeaseLost
+	}
+	return fmt.Errorf("%w: %s got a transaction of another connection, which cannot see the job that rebasetest runs; "+
+		"give the handler the test's transaction in place of the pool, or commit the job and call Worker.RunOnce; see docs/testing.md",
+		ErrLeaseLost, call)
 }
 
 // subscribeTx implements bridge.Run.Subscribe. Tests that write the same row wait for each other, so they write as few as possible.

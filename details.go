@@ -112,6 +112,9 @@ func (j *Job) save(ctx context.Context, tx pgx.Tx, v any) error {
 			err = j.run.w.q.pool.Try(ctx, pg.Statement{SQL: details.SaveSQL, Args: args, Rows: pg.Scan(&id)})
 		}
 	}
+	if tx != nil && errors.Is(err, pgx.ErrNoRows) {
+		return j.run.lostIn(ctx, tx, "SaveTx")
+	}
 	storedNothing := err == nil && id == 0
 	if storedNothing || errors.Is(err, pgx.ErrNoRows) {
 		return ErrLeaseLost

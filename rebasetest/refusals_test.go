@@ -30,7 +30,7 @@ func TestJobThatIsNotDueIsLeftToWorkJob(t *testing.T) {
 	require.Equal(t, rebase.EventSucceeded, result.Outcome)
 
 	b.says(b.failure(func(tb rebasetest.TB) { rebasetest.WorkJob(tb, b.tx, w, result.Job) }), []int64{id, id},
-		`rebasetest: job # of task "send-mail" can't be run: it is succeeded, not pending:`,
+		`rebasetest: job # of task "send-mail" can't be run: it is succeeded, not pending (docs/testing.md shows how to test a second run):`,
 		`job #: succeeded, attempts 1 of 3, payload {"To": "ada"}`)
 }
 

@@ -1,0 +1,315 @@
+package rebasetest_test
+
+// The recipes of docs/testing.md, word for word, and the errors that lead a reader to them.
+
+import (
+	"context"
+	"errors"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/rebasetest"
+)
+
+func guide(t *testing.T) string {
+	text, err := os.ReadFile("../docs/testing.md")
+	require.NoError(t, err)
+	return string(text)
+}
+
+func words(text string) string { return strings.Join(strings.Fields(text), " ") }
+
+func TestEachRecipeOfTheDocumentIsInThisFile(t *testing.T) {
+	t.Parallel()
+	source, err := os.ReadFile("guide_test.go")
+	require.NoError(t, err)
+	recipes := regexp.MustCompile("(?s)```(?:go|sql)\n(.*?)```").FindAllStringSubmatch(guide(t), -1)
+	require.NotEmpty(t, recipes)
+	for _, recipe := range recipes {
+		require.Contains(t, words(string(source)), words(recipe[1]))
+	}
+}
+
+const (
+	Greet, Fulfil rebase.Task[string]   = "greet", "fulfil"
+	Approved      rebase.Signal[string] = "approved"
+)
+
+func Register(ctx context.Context, db DB, queue *rebase.Queue, email string) error {
+	return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		_, err := Greet.EnqueueTx(ctx, queue, tx, email, nil)
+		return err
+	})
+}
+
+func GreetHandler(db DB, mailer *Mailer) func(context.Context, *rebase.Job, string) error {
+	return func(ctx context.Context, job *rebase.Job, email string) error {
+		if err := mailer.Send(ctx, email); err != nil {
+			return err
+		}
+		return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return job.CompleteTx(ctx, tx) })
+	}
+}
+
+func TestRecipeForATransaction(t *testing.T) {
+	t.Parallel()
+	ctx, pool, mailer := t.Context(), pgtest.New(t), &Mailer{}
+	queue := rebase.New(pool, &rebase.Options{Logger: pgtest.Logger(t)})
+
+	tx, err := pool.Begin(ctx)
+	require.NoError(t, err)
+	defer tx.Rollback(ctx)
+
+	require.NoError(t, Register(ctx, tx, queue, "ada@example.org"))
+	rebasetest.RequireEnqueued(t, tx, Greet)
+
+	worker := rebase.NewWorker(queue, nil) // never started
+	Greet.Handle(worker, GreetHandler(tx, mailer), nil)
+
+	mailer.Err = errors.New("450 greylisted")
+	result := rebasetest.WorkOne(t, tx, worker, Greet)
+	require.Equal(t, rebase.EventFailed, result.Outcome)
+
+	mailer.Err = nil
+	result = rebasetest.WorkJob(t, tx, worker, result.Job) // skips the backoff
+	require.Equal(t, rebase.EventSucceeded, result.Outcome)
+}
+
+func TestTheDocumentShowsTheFailureForAJobThatIsNotDue(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	worker := rebase.NewWorker(b.queue, nil)
+	Greet.Handle(worker, GreetHandler(b.tx, &Mailer{}), nil)
+	_, err := Greet.EnqueueTx(t.Context(), b.queue, b.tx, "ada@example.org", &rebase.EnqueueOptions{Delay: time.Hour + 25*time.Second})
+	require.NoError(t, err)
+	_, jobs, _ := strings.Cut(b.failure(func(t rebasetest.TB) { rebasetest.WorkOne(t, b.tx, worker, Greet) }), "\n\t")
+	require.Contains(t, guide(t), "```text\n"+jobs+"\n```")
+}
+
+// fulfilling returns a worker whose job waits for a signal, a time and a child.
+func fulfilling(b *bench) *rebase.Worker {
+	worker := rebase.NewWorker(b.queue, nil)
+	Greet.Handle(worker, GreetHandler(b.tx, &Mailer{}), nil)
+	Fulfil.Handle(worker, func(ctx context.Context, job *rebase.Job, email string) error {
+		if _, _, err := Approved.Await(ctx, job, 0); err != nil {
+			return err
+		}
+		if err := job.Sleep(ctx, "cool-off", 72*time.Hour); err != nil {
+			return err
+		}
+		_, err := rebase.StepTx(ctx, job, "greet", func(ctx context.Context, tx pgx.Tx) (rebase.Enqueued, error) {
+			return Greet.EnqueueTx(ctx, b.queue, tx, email, &rebase.EnqueueOptions{Parent: job.ID})
+		})
+		if err != nil {
+			return err
+		}
+		return job.AwaitChildren(ctx)
+	}, &rebase.TaskOptions{PerStep: true})
+	_, err := Fulfil.EnqueueTx(b.Context(), b.queue, b.tx, "ada@example.org", nil)
+	require.NoError(b, err)
+	return worker
+}
+
+func TestRecipeForWaits(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	ctx, tx, queue, worker := t.Context(), b.tx, b.queue, fulfilling(b)
+
+	result := rebasetest.WorkOne(t, tx, worker, Fulfil)
+	require.Equal(t, "approved", result.Awaits)
+	require.NoError(t, Approved.SendTx(ctx, queue, tx, result.Job.ID, "ann"))
+
+	result = rebasetest.WorkOne(t, tx, worker, Fulfil)
+	require.Equal(t, "cool-off", result.Awaits)
+	rebasetest.SkipWait(t, tx, result.Job) // ends a Sleep; an Await times out
+
+	result = rebasetest.WorkOne(t, tx, worker, Fulfil)
+	require.ErrorContains(t, result.Err, "wait for children") // AwaitChildren has no name
+	rebasetest.WorkOne(t, tx, worker, Greet)                  // the child
+	require.NoError(t, rebasetest.WorkOne(t, tx, worker, Fulfil).Err)
+}
+
+func TestAFailureNamesTheWaitOfEachJob(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	worker := fulfilling(b)
+	work := func(t rebasetest.TB) { rebasetest.WorkOne(t, b.tx, worker, Fulfil) }
+	for _, name := range []string{`"approved"`, `"cool-off"`} {
+		job := rebasetest.WorkOne(t, b.tx, worker, Fulfil).Job
+		require.Contains(t, b.failure(work), "pending, waits for "+name+" (send that signal, or call SkipWait)")
+		rebasetest.SkipWait(t, b.tx, job)
+	}
+	work(t)
+	require.Contains(t, b.failure(work), "pending, waits for its children (run those first)")
+}
+
+func twice(next rebase.Handler) rebase.Handler {
+	return func(ctx context.Context, job *rebase.Job) error {
+		err := next(ctx, job)
+		_ = next(ctx, job) // its CompleteTx fails, as in a worker that has lost the job
+		return err
+	}
+}
+
+// The recipe reveals each effect that is not in the transaction of CompleteTx.
+func TestRecipeForASecondRun(t *testing.T) {
+	t.Parallel()
+	for _, commits := range []bool{false, true} {
+		b := newEffects(t)
+		var db DB = b.tx
+		worker := b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error {
+			write := func(tx pgx.Tx, what string) error {
+				_, err := tx.Exec(ctx, "insert into effects values ($1)", what)
+				return err
+			}
+			return errors.Join(
+				pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return write(tx, "unsafe") }),
+				pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return errors.Join(write(tx, "safe"), job.CompleteTx(ctx, tx)) }))
+		}, &rebase.WorkerOptions{Middleware: []rebase.Middleware{twice}})
+		const effectsSQL = "select string_agg(what, ' ' order by what) from effects"
+		if !commits {
+			require.Equal(t, rebase.EventSucceeded, rebasetest.WorkOne(t, b.tx, worker, sendMail).Outcome)
+			require.Equal(t, "safe unsafe unsafe", query[string](b, b.tx, effectsSQL))
+			continue
+		}
+		require.NoError(t, b.tx.Commit(t.Context()))
+		db = b.pool
+		_, err := worker.RunOnce(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, "safe unsafe unsafe", query[string](b, b.pool, effectsSQL))
+	}
+}
+
+func atNewYear(next rebase.Handler) rebase.Handler {
+	return func(ctx context.Context, job *rebase.Job) error {
+		job.Slot = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC) // in the schedule's zone
+		return next(ctx, job)
+	}
+}
+
+func TestRecipeForASlot(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	var slots []string
+	worker := b.worker(func(_ context.Context, job *rebase.Job, m mail) error {
+		slots = append(slots, m.To+" "+job.Slot.Format(time.DateOnly))
+		return nil
+	}, &rebase.WorkerOptions{Middleware: []rebase.Middleware{atNewYear}})
+	b.mail("enqueued", nil)
+	rebasetest.WorkOne(t, b.tx, worker, sendMail)
+	require.NoError(t, b.tx.Rollback(t.Context()))
+
+	worker.Schedule(rebase.Schedule{ID: "leap-day", Cron: "0 0 29 2 *", Task: string(sendMail), Payload: mail{"fired"}})
+	_, err := worker.RunOnce(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, b.queue.FireSchedule(t.Context(), "leap-day"))
+	_, err = worker.RunOnce(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []string{"enqueued 2027-01-01", "fired 2027-01-01"}, slots)
+}
+
+func TestRecipeForCommits(t *testing.T) {
+	t.Parallel()
+	ctx, pool, mailer := t.Context(), pgtest.New(t), &Mailer{}
+	queue := rebase.New(pool, &rebase.Options{Logger: pgtest.Logger(t)})
+	worker := rebase.NewWorker(queue, nil)
+
+	require.NoError(t, Register(ctx, pool, queue, "ada@example.org"))
+	Greet.Handle(worker, GreetHandler(pool, mailer), nil)
+	n, err := worker.RunOnce(ctx)
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+}
+
+// delayedSequence enqueues three delayed jobs of one sequence, and returns a worker that notes their payloads.
+func delayedSequence(b *bench, ran *[]string) *rebase.Worker {
+	for _, to := range []string{"a", "b", "c"} {
+		_, err := Greet.EnqueueTx(b.Context(), b.queue, b.tx, to, &rebase.EnqueueOptions{Sequence: "drip", Delay: 24 * time.Hour})
+		require.NoError(b, err)
+	}
+	worker := rebase.NewWorker(b.queue, nil)
+	Greet.Handle(worker, func(_ context.Context, _ *rebase.Job, to string) error {
+		*ran = append(*ran, to)
+		return nil
+	}, nil)
+	return worker
+}
+
+func TestRecipeForDelayedJobsOfASequence(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	var ran []string
+	ctx, queue, worker := t.Context(), b.queue, delayedSequence(b, &ran)
+	require.NoError(t, b.tx.Commit(ctx))
+
+	for range 5 { // more rounds than delays
+		_, err := worker.RunOnce(ctx)
+		require.NoError(t, err)
+		_, err = queue.RunNow(ctx, rebase.Filter{Task: "greet"})
+		require.NoError(t, err)
+	}
+	require.Equal(t, []string{"a", "b", "c"}, ran)
+}
+
+func TestWorkJobSkipsTheDelaysOfASequence(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	var ran []string
+	worker := delayedSequence(b, &ran)
+	for _, job := range rebasetest.Enqueued(t, b.tx, Greet) {
+		rebasetest.WorkJob(t, b.tx, worker, job)
+	}
+	require.Equal(t, []string{"a", "b", "c"}, ran)
+}
+
+func TestAHandlerThatUsesThePoolGetsTheCauseAndTheRemedy(t *testing.T) {
+	t.Parallel()
+	for name, call := range map[string]func(context.Context, *bench, *rebase.Job) error{
+		"CompleteTx": func(ctx context.Context, b *bench, job *rebase.Job) error {
+			return pgx.BeginFunc(ctx, b.pool, func(tx pgx.Tx) error { return job.CompleteTx(ctx, tx) })
+		},
+		"SaveTx": func(ctx context.Context, b *bench, job *rebase.Job) error {
+			return pgx.BeginFunc(ctx, b.pool, func(tx pgx.Tx) error { return job.SaveTx(ctx, tx, 1) })
+		},
+		"CompleteSQL": func(ctx context.Context, b *bench, job *rebase.Job) error {
+			db := stdlib.OpenDBFromPool(b.pool)
+			defer db.Close()
+			tx, err := db.BeginTx(ctx, nil)
+			require.NoError(b, err)
+			defer tx.Rollback()
+			return job.CompleteSQL(ctx, tx)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t)
+			b.mail("ada", nil)
+			worker := b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error { return call(ctx, b, job) }, nil)
+			err := rebasetest.WorkOne(t, b.tx, worker, sendMail).Err
+			require.ErrorIs(t, err, rebase.ErrLeaseLost)
+			require.ErrorContains(t, err, "got a transaction of another connection")
+			require.ErrorContains(t, err, "give the handler the test's transaction")
+		})
+	}
+}
+
+func TestAJobThatIsLostInTheTestsTransactionGetsNoAdviceOnThePool(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.mail("ada", nil)
+	rebasetest.WorkOne(t, b.tx, b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error {
+		require.NoError(t, b.queue.CancelTx(ctx, b.tx, job.ID, "no longer wanted"))
+		require.Equal(t, rebase.ErrLeaseLost, job.SaveTx(ctx, b.tx, 1))
+		require.Equal(t, rebase.ErrLeaseLost, job.CompleteTx(ctx, b.tx))
+		return nil
+	}, nil), sendMail)
+}
