@@ -1,8 +1,8 @@
 // Sealed keeps personal data unreadable in the database. The payload of a job is encrypted when it is
 // enqueued, and decrypted when its handler runs. sealed.go is the code to copy.
 //
-// The program enqueues a letter, prints what the database contains, and changes the key. It then enqueues
-// a second letter. The handler can read both.
+// The program introduces sealing while a letter waits, and later changes the key. It prints what the database
+// contains for each letter. The handler can read all three.
 //
 //	go run ./examples/sealed
 package main
@@ -63,25 +63,30 @@ func run(ctx context.Context, url string, out io.Writer, logger *slog.Logger) er
 	if err := queue.Migrate(ctx); err != nil {
 		return err
 	}
-	keys = Keys{Current: "2026", ByName: map[string][]byte{"2026": newKey()}} // a real service reads them from its secret store
-	old, err := PrintLetter.Enqueue(ctx, queue, Sealed[Letter]{Letter{"Ada", "12 St James's Square"}}, nil)
-	if err != nil {
-		return err
+	secrets := map[string][]byte{"2026": newKey(), "2027": newKey()} // a real service reads them from its secret store
+	for _, deploy := range []struct {
+		keys   Keys
+		letter Letter
+	}{
+		{Keys{ByName: secrets, ReadPlain: true, WritePlain: true}, Letter{"Alan", "Wilmslow"}},
+		{Keys{ByName: secrets, ReadPlain: true, Current: "2026"}, Letter{"Ada", "12 St James's Square"}},
+		{Keys{ByName: secrets, ReadPlain: true, Current: "2027"}, Letter{"Grace", "Arlington"}},
+	} {
+		keys = deploy.keys
+		made, err := PrintLetter.Enqueue(ctx, queue, Sealed[Letter]{deploy.letter}, nil)
+		if err != nil {
+			return err
+		}
+		job, err := queue.Job(ctx, made.ID)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(out, "stored: %.40s\n", job.Payload)
 	}
-	job, err := queue.Job(ctx, old.ID)
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(out, "The database contains %.60s…\n", job.Payload)
 
-	keys.ByName["2027"], keys.Current = newKey(), "2027" // the old key remains, because a job still needs it
-	fmt.Fprintln(out, "The key changes.")
-	if _, err := PrintLetter.Enqueue(ctx, queue, Sealed[Letter]{Letter{"Grace", "Arlington"}}, nil); err != nil {
-		return err
-	}
 	worker := rebase.NewWorker(queue, &rebase.WorkerOptions{Concurrency: 1})
 	PrintLetter.Handle(worker, func(_ context.Context, _ *rebase.Job, l Sealed[Letter]) error {
-		fmt.Fprintf(out, "The handler reads: a letter to %s, %s\n", l.Value.Name, l.Value.Street)
+		fmt.Fprintf(out, "read: a letter to %s, %s\n", l.Value.Name, l.Value.Street)
 		return nil
 	}, nil)
 	_, err = worker.RunOnce(ctx)

@@ -1,27 +1,37 @@
 package main
 
+// A sealed value is stored as the JSON string "sealed:KEY:BASE64". It is a string and not an object, because encoding/json ignores
+// unknown fields: a handler that expects the plain struct would get empty values, and could succeed. With a string, its attempt fails.
+
 import (
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/rand"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // A Sealed value is encrypted in its JSON form with AES-GCM, so the database contains only ciphertext.
 type Sealed[T any] struct{ Value T }
 
-// Keys are the keys by their names. New values are sealed with the key Current. Keep an old key until no job needs it.
+// Keys determine how values are sealed and opened.
 type Keys struct {
-	Current string
-	ByName  map[string][]byte // 32 bytes each
+	Current string            // the name of the key that seals new values
+	ByName  map[string][]byte // 32 bytes each; keep an old key until no job needs it
+
+	// These switches introduce sealing into a running service, or remove it. docs/encryption.md has the order of the deploys.
+	ReadPlain  bool // accept values that are not sealed
+	WritePlain bool // do not seal new values, because some workers cannot open them
 }
 
 // keys is set once, at the start of the program.
 var keys Keys
 
-// An envelope is the JSON form of a Sealed value.
+const prefix = "sealed:"
+
+// An envelope contains a ciphertext, and the name of its key.
 type envelope struct {
 	Key  string `json:"key"`
 	Data []byte `json:"data"` // the nonce and the ciphertext
@@ -36,40 +46,72 @@ func (k Keys) cipher(name string) (cipher.AEAD, error) {
 	if err != nil {
 		return nil, err
 	}
-	return cipher.NewGCM(block)
+	return cipher.NewGCMWithRandomNonce(block)
 }
 
 // MarshalJSON seals the value with the current key.
 func (s Sealed[T]) MarshalJSON() ([]byte, error) {
 	plain, err := json.Marshal(s.Value)
-	if err != nil {
-		return nil, err
+	if err != nil || keys.WritePlain {
+		return plain, err
 	}
 	gcm, err := keys.cipher(keys.Current)
 	if err != nil {
 		return nil, err
 	}
-	nonce := make([]byte, gcm.NonceSize())
-	_, _ = rand.Read(nonce) // it never returns an error
-	return json.Marshal(envelope{keys.Current, gcm.Seal(nonce, nonce, plain, []byte(keys.Current))})
+	data := gcm.Seal(nil, nil, plain, []byte(keys.Current))
+	return json.Marshal(prefix + keys.Current + ":" + base64.StdEncoding.EncodeToString(data))
 }
 
-// UnmarshalJSON opens the value with the key that has sealed it.
+// UnmarshalJSON opens the value with the key that has sealed it. A value that looks sealed and cannot be opened is an error, even
+// with ReadPlain.
 func (s *Sealed[T]) UnmarshalJSON(raw []byte) error {
-	var e envelope
-	if err := json.Unmarshal(raw, &e); err != nil {
-		return err
+	e, err := envelopeOf(raw)
+	switch {
+	case err != nil:
+		return fmt.Errorf("the sealed value is damaged: %w", err)
+	case e == nil && keys.ReadPlain:
+		return json.Unmarshal(raw, &s.Value)
+	case e == nil:
+		return errors.New("the value is not sealed, and ReadPlain is not set")
 	}
 	gcm, err := keys.cipher(e.Key)
 	if err != nil {
 		return err
 	}
-	if len(e.Data) < gcm.NonceSize() {
-		return errors.New("the sealed value is too short")
-	}
-	plain, err := gcm.Open(nil, e.Data[:gcm.NonceSize()], e.Data[gcm.NonceSize():], []byte(e.Key))
+	plain, err := gcm.Open(nil, nil, e.Data, []byte(e.Key))
 	if err != nil {
 		return fmt.Errorf("open the sealed value: %w", err)
 	}
 	return json.Unmarshal(plain, &s.Value)
+}
+
+// envelopeOf returns nil if the value is not sealed.
+func envelopeOf(raw []byte) (*envelope, error) {
+	var text string
+	if json.Unmarshal(raw, &text) != nil {
+		return objectEnvelopeOf(raw)
+	}
+	rest, sealed := strings.CutPrefix(text, prefix)
+	if !sealed {
+		return nil, nil
+	}
+	colon := strings.LastIndexByte(rest, ':') // the name of a key may also contain one
+	if colon < 0 {
+		return nil, errors.New("it names no key")
+	}
+	data, err := base64.StdEncoding.DecodeString(rest[colon+1:])
+	return &envelope{Key: rest[:colon], Data: data}, err
+}
+
+// objectEnvelopeOf reads {"key": …, "data": …}, which an earlier version of this file stored. If you have no such values, delete
+// this function: it also matches a plain value that has exactly these two fields.
+func objectEnvelopeOf(raw []byte) (*envelope, error) {
+	var fields map[string]json.RawMessage
+	isObject := json.Unmarshal(raw, &fields) == nil
+	if !isObject || len(fields) != 2 || fields["key"] == nil || fields["data"] == nil {
+		return nil, nil
+	}
+	e := new(envelope)
+	return e, json.Unmarshal(raw, e)
 }
