@@ -9,14 +9,16 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A job waits for a signal without holding a slot.
 func ExampleSignal() {
-	var queue *rebase.Queue   // from rebase.New
-	var worker *rebase.Worker // from rebase.NewWorker
-	var id int64              // from Enqueue
 	ctx := context.Background()
+	pool, closeDatabase := pgtest.ForExample() // in a service, your own pool
+	defer closeDatabase()
+	queue := rebase.New(pool, nil)
+	worker := rebase.NewWorker(queue, nil)
 
 	const PayInvoice rebase.Task[Invoice] = "pay-invoice"
 	const Approved rebase.Signal[string] = "approved"
@@ -29,13 +31,33 @@ func ExampleSignal() {
 		if !ok {
 			return rebase.Permanent(fmt.Errorf("invoice %d was not approved in time", invoice.Number))
 		}
-		return job.SetResult(manager)
+		fmt.Println("invoice", invoice.Number, "is paid, as", manager, "has approved")
+		return nil
 	}, &rebase.TaskOptions{PerStep: true})
 
-	// In the handler of the manager's request:
-	if err := Approved.Send(ctx, queue, id, "ann"); err != nil {
+	payment, err := PayInvoice.Enqueue(ctx, queue, Invoice{Number: 7}, nil)
+	if err != nil {
 		log.Fatal(err)
 	}
+	if _, err := worker.RunOnce(ctx); err != nil {
+		log.Fatal(err)
+	}
+	waiting, err := queue.Explain(ctx, payment.ID)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("the job waits for", waiting.Awaits.Name)
+
+	// In the handler of the manager's request:
+	if err := Approved.Send(ctx, queue, payment.ID, "ann"); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := worker.RunOnce(ctx); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// the job waits for approved
+	// invoice 7 is paid, as ann has approved
 }
 
 // The sender knows only a key. The job ends when it finds no more signals, and a signal that arrives at that moment starts the next job.
