@@ -1,6 +1,6 @@
 package durable_test
 
-// The recipes of docs/steps.md.
+// The recipe of docs/sagas.md, and the two long loops to which docs/steps.md refers.
 
 import (
 	"context"
@@ -18,21 +18,17 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
-func TestTheRecipesAreThoseOfTheDocument(t *testing.T) {
+func TestTheSagaIsThatOfTheDocument(t *testing.T) {
 	t.Parallel()
 	words := func(file string) string {
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		return strings.Join(strings.Fields(string(text)), " ")
 	}
-	page, source := words(harness.Root("docs/steps.md")), words("recipes_test.go")
-	for _, heading := range []string{"## Undo a step", "## An agent loop", "## An endless loop"} {
-		_, section, _ := strings.Cut(page, heading)
-		_, code, found := strings.Cut(section, "```go")
-		require.True(t, found, heading)
-		code, _, _ = strings.Cut(code, "```")
-		require.Contains(t, source, code)
-	}
+	_, code, found := strings.Cut(words(harness.Root("docs/sagas.md")), "```go")
+	require.True(t, found)
+	code, _, _ = strings.Cut(code, "```")
+	require.Contains(t, words("recipes_test.go"), code)
 }
 
 // A Bank notes the effects of a transfer.
