@@ -34,7 +34,7 @@ const docs = "../../../../docs"
 // A shop is a queue with jobs in every state.
 type shop struct {
 	*desk
-	Dead, Stuck, Running, Pending int64
+	Stuck int64 // a job that waits for its retry
 }
 
 func openShop(t *testing.T) *shop {
@@ -61,17 +61,16 @@ func openShop(t *testing.T) *shop {
 
 	for i := range 3 {
 		payload := map[string]any{"order": 4711 + i, "to": "ada@example.org"}
-		done, err := s.q.Enqueue(t.Context(), "send-invoice", payload, &rebase.EnqueueOptions{Lane: "acme", IdempotencyKey: fmt.Sprint("order-", 4711+i), Meta: map[string]string{"order": fmt.Sprint(4711 + i)}})
+		_, err := s.q.Enqueue(t.Context(), "send-invoice", payload, &rebase.EnqueueOptions{Lane: "acme", IdempotencyKey: fmt.Sprint("order-", 4711+i), Meta: map[string]string{"order": fmt.Sprint(4711 + i)}})
 		require.NoError(t, err)
-		s.Dead = done.ID
 	}
 	stuck, err := s.q.Enqueue(t.Context(), "sync-crm", map[string]any{"customer": 1815, "name": "Ada Lovelace"}, &rebase.EnqueueOptions{Lane: "acme", IdempotencyKey: "customer-1815"})
 	require.NoError(t, err)
 	s.Stuck = stuck.ID
 	for range 4 { // as many as there are slots, because the number of jobs that are claimed ahead changes
-		s.Running = s.enqueue("resize-image", nil)
+		s.enqueue("resize-image", nil)
 	}
-	s.Pending = s.enqueue("nightly-report", nil)
+	s.enqueue("nightly-report", nil)
 	s.exec(`update rebase.jobs set run_at = now() - interval '23 minutes', created_at = now() - interval '23 minutes' where task = 'nightly-report'`)
 	require.NoError(t, s.q.PauseTask(t.Context(), "newsletter"))
 	for range 3 {
@@ -92,25 +91,6 @@ func openShop(t *testing.T) *shop {
 	s.ended(1200, "send-welcome", rebase.StatusSucceeded, 48*time.Hour) // younger than the jobs that workers delete
 	s.ended(40, "send-invoice", rebase.StatusCancelled, 48*time.Hour)
 	return s
-}
-
-// Order enqueues a job that waits for an approval, and returns its id. The manual calls it where it needs the job.
-func (s *shop) Order() int64 {
-	id := s.enqueue("fulfil-order", nil)
-	s.drain("fulfil-order", func(ctx context.Context, j *rebase.Job) error {
-		if _, err := rebase.Step(ctx, j, "charge", func(context.Context) (string, error) { return "ch_4711", nil }); err != nil {
-			return err
-		}
-		_, _, err := rebase.Signal[any]("approved").Await(ctx, j, 72*time.Hour)
-		return err
-	})
-	return id
-}
-
-// Topic subscribes the task sync-crm to a topic, and returns the topic.
-func (s *shop) Topic() string {
-	s.exec(`insert into rebase.subscriptions (topic, task) values ('order.paid', 'sync-crm')`)
-	return "order.paid"
 }
 
 // traffic enqueues about forty welcome mails per second until stop is called.
@@ -159,13 +139,14 @@ func (s *shop) pictures() map[string]string {
 	return files
 }
 
-// manual executes the template. {{run "list"}} is a command with its output, and {{flags "list"}} is the list of its flags.
+// manual executes the template. {{run "list"}} is a command with its output, and {{about "list"}} is its description.
 func (s *shop) manual() string {
 	text, err := os.ReadFile("testdata/cli.md.tmpl")
 	require.NoError(s.t, err)
 	functions := template.FuncMap{
-		"run":   func(line string, values ...any) string { return s.session(fmt.Sprintf(line, values...)) },
-		"about": about,
+		"run":         func(line string, values ...any) string { return s.session(fmt.Sprintf(line, values...)) },
+		"about":       about,
+		"aboutInFull": aboutInFull,
 	}
 	tmpl, err := template.New("cli.md").Funcs(functions).Parse(string(text))
 	require.NoError(s.t, err)
@@ -188,37 +169,73 @@ func (s *shop) session(line string) string {
 	return "```console\n" + shown + "```"
 }
 
-// about returns the description of a command. It leaves out the flags that list has, except those of list itself.
+// about returns the first paragraph of a command's help, and its usage.
 func about(path string) (string, error) {
-	cmd, rest, err := cli.Root().Find(strings.Fields(path))
-	if err != nil || len(rest) > 0 {
-		return "", fmt.Errorf("there is no command %q", path)
-	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s\n\n```\n%s\n", cmd.Long, strings.TrimSuffix(cmd.UseLine(), " [flags]"))
-	list, _, err := cli.Root().Find([]string{"list"})
+	cmd, err := findCommand(path)
 	if err != nil {
 		return "", err
 	}
-	filters := false
+	first, _, _ := strings.Cut(cmd.Long, "\n\n")
+	return first + "\n\n" + usageOf(cmd), nil
+}
+
+// aboutInFull is for commands whose later paragraphs contain a warning or a recipe.
+func aboutInFull(path string) (string, error) {
+	cmd, err := findCommand(path)
+	if err != nil {
+		return "", err
+	}
+	return cmd.Long + "\n\n" + usageOf(cmd), nil
+}
+
+func findCommand(path string) (*cobra.Command, error) {
+	cmd, rest, err := cli.Root().Find(strings.Fields(path))
+	if err != nil || len(rest) > 0 {
+		return nil, fmt.Errorf("there is no command %q", path)
+	}
+	return cmd, nil
+}
+
+// usageOf returns the syntax of a command and its own flags. The flags that the manual describes once are only named.
+func usageOf(cmd *cobra.Command) string {
+	var own strings.Builder
+	var shared []string
+	hasFilters := false
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if same := list.Flags().Lookup(f.Name); path != "list" && same != nil && same.Usage == f.Usage && same.DefValue == f.DefValue {
-			filters = true
-			return
-		}
-		if f.Name != "help" {
-			kind, usage := pflag.UnquoteUsage(f)
-			if !slices.Contains([]string{"", "0", "false", "[]"}, f.DefValue) {
-				usage += " (default " + f.DefValue + ")"
-			}
-			fmt.Fprintf(&b, "  %-26s %s\n", strings.TrimSpace("--"+f.Name+" "+kind), usage)
+		switch {
+		case f.Name == "help":
+		case f.Name == "dry-run", f.Name == "yes":
+			shared = append(shared, "[--"+f.Name+"]")
+		case isFilterOfList(cmd, f):
+			hasFilters = true
+		default:
+			own.WriteString(flagLine(f))
 		}
 	})
-	if filters {
-		b.WriteString("  and the flags of 'rebase list' that select jobs, such as --task and --lane\n")
+	words := []string{strings.TrimSuffix(cmd.UseLine(), " [flags]")}
+	if hasFilters {
+		words = append(words, "[FILTERS]")
 	}
-	b.WriteString("```")
-	return b.String(), nil
+	words = append(words, shared...)
+	return "```\n" + strings.Join(words, " ") + "\n" + own.String() + "```"
+}
+
+// isFilterOfList reports whether cmd is not list, and has the flag in common with it.
+func isFilterOfList(cmd *cobra.Command, f *pflag.Flag) bool {
+	list, _, err := cmd.Root().Find([]string{"list"})
+	if err != nil || list == cmd {
+		return false
+	}
+	same := list.Flags().Lookup(f.Name)
+	return same != nil && same.Usage == f.Usage && same.DefValue == f.DefValue
+}
+
+func flagLine(f *pflag.Flag) string {
+	kind, usage := pflag.UnquoteUsage(f)
+	if !slices.Contains([]string{"", "0", "false", "[]"}, f.DefValue) {
+		usage += " (default " + f.DefValue + ")"
+	}
+	return fmt.Sprintf("  %-26s %s\n", strings.TrimSpace("--"+f.Name+" "+kind), usage)
 }
 
 func TestDocumentsShowWhatTheCommandsPrint(t *testing.T) {
