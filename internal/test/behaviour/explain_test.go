@@ -44,9 +44,9 @@ var explainCases = []explainCase{
 			require.LessOrEqual(t, x.In, 42*time.Second)
 		}},
 	{when: "An attempt failed", row: `run_at = now() + interval '42 s', attempts = 1, last_error = E'421 try again later\nmore'`, reason: rebase.ReasonRetry},
-	{when: "Infrastructure trouble", row: `run_at = now() + interval '42 s', setbacks = 3, last_error = 'connection refused'`, reason: rebase.ReasonSetback},
+	{when: "An outage stopped it", row: `run_at = now() + interval '42 s', setbacks = 3, last_error = 'connection refused'`, reason: rebase.ReasonSetback},
 	// A crash keeps count of the setbacks before it, and costs an attempt.
-	{when: "A worker died, after infrastructure trouble", row: `run_at = now() + interval '42 s', setbacks = 3, crashes = 1, attempts = 1, last_error = 'the worker w stopped renewing'`, reason: rebase.ReasonRetry},
+	{when: "Its worker died after an outage", row: `run_at = now() + interval '42 s', setbacks = 3, crashes = 1, attempts = 1, last_error = 'the worker w stopped renewing'`, reason: rebase.ReasonRetry},
 	// Why it failed before is not why it waits.
 	{when: "Its handler snoozed it", row: `run_at = now() + interval '42 s', attempts = 1, last_error = 'boom', history = '[{"outcome": "failed"}, {"outcome": "snoozed"}]'`, reason: rebase.ReasonScheduled},
 	{when: "A slot is free", worker: fiveSlots, reason: rebase.ReasonWaiting,
@@ -128,10 +128,10 @@ var explainCases = []explainCase{
 			require.False(t, x.WorkerSeen.IsZero())
 		}},
 	{when: "Its worker is silent and unknown", row: held + `, started_at = now(), attempts = 1`, extra: func(d *harness.Rig) { lives(d) }, reason: rebase.ReasonWorkerDied},
-	{when: "Its worker is silent, and no other worker lives", row: held + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, reason: rebase.ReasonWorkerDied},
+	{when: "Its worker is silent, and no other is alive", row: held + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, reason: rebase.ReasonWorkerDied},
 	{when: "Its lease has ended", row: ended + `, started_at = now(), attempts = 1`, worker: fiveSlots, reason: rebase.ReasonWorkerDied,
 		also: func(t *testing.T, x *rebase.Explanation) { require.Zero(t, x.In) }},
-	{when: "Its lease has ended, and no worker lives", row: ended + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, reason: rebase.ReasonWorkerDied},
+	{when: "Its lease has ended, and no worker is alive", row: ended + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, reason: rebase.ReasonWorkerDied},
 	{when: "It has succeeded", row: `status = 'succeeded', finished_at = now(), attempts = 2, locked_by = 'w'`, reason: rebase.ReasonSucceeded},
 	{when: "It has failed", row: `status = 'failed', dead = true, finished_at = now(), attempts = 3, locked_by = 'w', last_error = '550 no such mailbox'`, reason: rebase.ReasonFailed},
 	{when: "It was cancelled", row: `last_error = '421 try again later'`, extra: func(d *harness.Rig) { d.Cancel("cancelled by ann: the order was withdrawn") }, reason: rebase.ReasonCancelled},
@@ -191,7 +191,7 @@ func TestEveryReasonHasItsSentence(t *testing.T) {
 		for i, c := range explainCases {
 			t.Run(c.when, func(t *testing.T) {
 				t.Parallel()
-				sentences[i] = plain(c.explain(t))
+				sentences[i] = abridged(t, plain(c.explain(t)))
 			})
 		}
 	})
@@ -249,10 +249,21 @@ var (
 
 // plain is the sentence without what varies.
 func plain(s string) string {
-	s = timeOfDay.ReplaceAllString(s, "2026-03-01 12:00:00Z")
+	s = timeOfDay.ReplaceAllString(s, "TIME")
 	s = remaining.ReplaceAllString(s, "71h0m0s")
 	s = period.ReplaceAllString(s, "in 42s")
 	return process.ReplaceAllString(s, "process 2718")
+}
+
+// abridged leaves out the beginning that sentences have in common. The document describes it above the table.
+func abridged(t *testing.T, sentence string) string {
+	t.Helper()
+	rest, found := strings.CutPrefix(sentence, "job 4711 (send-invoice) ")
+	require.True(t, found, sentence)
+	if why, due := strings.CutPrefix(rest, "has been due since TIME; "); due {
+		return "…" + why
+	}
+	return rest
 }
 
 // compareDocument compares the text between the document's marks, or writes it.
