@@ -99,8 +99,6 @@ func (v *view) confirm(ctx context.Context) (page, error) {
 	switch {
 	case verb == nil && ask == nil:
 		return message(404, "There is no such action", ""), nil
-	case v.Operator == "":
-		return readOnly, nil
 	case ask != nil:
 		q, err := ask(v, ctx)
 		return page{file: "question.html", Title: q.Heading, Data: q}, err

@@ -76,9 +76,6 @@ func (v *view) anyOutcome(ctx context.Context, id int64) (has bool, err error) {
 }
 
 func (v *view) copy(ctx context.Context) (page, error) {
-	if v.Operator == "" {
-		return readOnly, nil
-	}
 	p, err := v.copyOf(ctx)
 	if err != nil {
 		return page{}, err

@@ -114,9 +114,6 @@ func stepChoices(steps []rebase.StepInfo) (list []stepChoice) {
 }
 
 func (v *view) edit(ctx context.Context) (page, error) {
-	if v.Operator == "" {
-		return readOnly, nil
-	}
 	p, err := v.editOf(ctx)
 	if err != nil {
 		return page{}, err

@@ -161,7 +161,15 @@ func (v *view) head(ctx context.Context) error {
 
 var noPage = message(http.StatusNotFound, "There is no such page", "")
 
+// isForm reports whether the screen is the form of an action. Only an operator may see it.
+func isForm(screen string) bool {
+	return screen == "copy" || screen == "edit" || screen == "confirm"
+}
+
 func (v *view) show(ctx context.Context) (page, error) {
+	if isForm(v.Screen) && v.Operator == "" {
+		return readOnly, nil
+	}
 	switch v.Screen {
 	case "":
 		return v.overview(ctx)
