@@ -36,6 +36,8 @@ jobs:
       REBASE_PG_BIN: /usr/lib/postgresql/${{ matrix.postgres }}/bin
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # ./check builds the nested modules with an earlier commit
       - uses: actions/setup-go@v5
         with:
           go-version: ${{ matrix.go }}
