@@ -1,0 +1,119 @@
+// These tests run the recipes of the guides, and compare the output that the guides show with that of a real queue.
+package rebase_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+func TestTheDocumentedEventsAndLogLinesAreThoseOfAFailingJob(t *testing.T) {
+	t.Parallel()
+	lines := make(chan string, 3)
+	r := harness.Observed(t, func(ev rebase.Event) {
+		if ev.Kind == rebase.EventFailed || ev.Kind == rebase.EventDead {
+			lines <- fmt.Sprintf("%s: %s, job %d, attempt %d: %v\n", ev.Kind, ev.Task, ev.ID, ev.Attempt, ev.Err)
+		}
+	})
+	r.Enqueue("send-invoice", nil)
+	r.Handle("send-invoice", nil, func(context.Context, *rebase.Job) error { return errors.New("connection refused") })
+	texts := documents(t)
+	for range 3 {
+		require.Contains(t, texts["docs/error-reporting.md"], harness.Await(t, lines))
+	}
+	for message, n := range map[string]int{"rebase: an attempt failed; the job will run again": 2, "rebase: job failed for good": 1} {
+		r.Logged(n, message)
+		require.Equal(t, n, strings.Count(texts["docs/retries.md"], message))
+	}
+}
+
+func TestTheDocumentedDuplicateIsThatOfASecondEnqueue(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	var out strings.Builder
+	for range 2 {
+		enqueued, err := r.Q.Enqueue(t.Context(), "export", 17, &rebase.EnqueueOptions{IdempotencyKey: "user-17"})
+		fmt.Fprintf(&out, "%+v %v\n", enqueued, err)
+	}
+	require.Contains(t, documents(t)["docs/unique-jobs.md"], out.String())
+}
+
+func TestTheDocumentedErrorIsThatOfAPoolInsteadOfATransaction(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	db := stdlib.OpenDBFromPool(r.Pool)
+	defer db.Close()
+	_, err := r.Q.EnqueueTx(t.Context(), rebase.SQL(db), "send-welcome", "ada@example.org", nil)
+	const reason = "*sql.DB is not in a transaction"
+	require.ErrorContains(t, err, reason)
+	require.Contains(t, documents(t)["docs/database-sql.md"], reason)
+}
+
+func TestTheDocumentedJobAtTheStartRunsOnceForAllProcessesOfADeploy(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	runs := 0
+	for range 3 {
+		r.Offer("refresh-prices", &rebase.EnqueueOptions{IdempotencyKey: "start", UniqueFor: 10 * time.Minute})
+		runs += r.Once("refresh-prices", nil, harness.Succeed)
+	}
+	require.Equal(t, 1, runs)
+}
+
+func TestTheDocumentedWorkerForAGroupLimitsItsTasksTogetherAndNoOthers(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	started, release := make(chan struct{}, 4), make(chan struct{})
+	defer close(release)
+	media := r.Worker(&rebase.WorkerOptions{Concurrency: 2})
+	for _, task := range []string{"resize", "transcode"} {
+		r.EnqueueMany(task, 2, nil)
+		media.Register(task, func(context.Context, *rebase.Job) error {
+			started <- struct{}{}
+			<-release
+			return nil
+		}, nil)
+	}
+	r.Start(media)
+	harness.Await(t, started)
+	harness.Await(t, started)
+
+	r.Handle("send-mail", nil, harness.Succeed)
+	r.Ends(r.Enqueue("send-mail", nil), rebase.StatusSucceeded)
+	require.Empty(t, started)
+}
+
+func TestTheDocumentedExpiryCancelsOnlyOldJobs(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	old, fresh := r.Enqueue("send-code", nil), r.Enqueue("send-code", nil)
+	r.Exec(`update rebase.jobs set created_at = now() - interval '1 hour' where id = $1`, old)
+	r.Once("send-code", nil, func(_ context.Context, job *rebase.Job) error {
+		if time.Since(job.CreatedAt) > 10*time.Minute {
+			return fmt.Errorf("the login code has expired: %w", rebase.ErrCancelled)
+		}
+		return nil
+	})
+	require.Equal(t, rebase.StatusCancelled, r.Status(old))
+	require.Equal(t, rebase.StatusSucceeded, r.Status(fresh))
+}
+
+func TestTheDocumentedDeletionTakesOnlyTheOldJobsOfOneTask(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	old, fresh, other := r.Enqueue("ping", nil), r.Enqueue("ping", nil), r.Enqueue("bill", nil)
+	r.Drain(map[string]rebase.Handler{"ping": harness.Succeed, "bill": harness.Succeed})
+	r.Exec(`update rebase.jobs set finished_at = now() - interval '2 hours' where id in ($1, $2)`, old, other)
+	_, err := r.Q.DeleteAll(t.Context(), rebase.Filter{Task: "ping", Status: rebase.StatusSucceeded, FinishedBefore: time.Now().Add(-time.Hour)})
+	require.NoError(t, err)
+	require.Equal(t, []int64{fresh, other}, harness.List[int64](r, `select id from rebase.jobs order by id`))
+}

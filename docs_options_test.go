@@ -1,0 +1,111 @@
+// docs/options.md is generated from the comments of the option structs, so that it cannot differ from the code.
+// A row has the first sentence of a field's comment, and its sentences on the default and on negative values.
+package rebase_test
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+const optionsHead = `# Options
+
+<!-- Generated from the comments in the code. CONTRIBUTING.md has the command. -->
+
+A nil pointer and zero fields select the defaults. ` + "`go doc`" + ` has the details of each field, and the options of the other packages:
+
+` + "```sh\ngo doc github.com/rebasejobs/rebase EnqueueOptions.Replace\ngo doc github.com/rebasejobs/rebase/webhook Options\n```\n"
+
+// optionStructs are the sections of the page.
+var optionStructs = []struct{ file, name, use string }{
+	{"queue.go", "Options", "For `rebase.New`."},
+	{"worker.go", "WorkerOptions", "For `rebase.NewWorker`."},
+	{"worker.go", "TaskOptions", "For `Task.Handle` and `Worker.Register`."},
+	{"queue.go", "EnqueueOptions", "For all enqueues, and for [topics](topics.md#options)."},
+	{"schedule.go", "Schedule", "For [schedules](schedules.md)."},
+	{"limits.go", "Rate", "For [rates](limits.md#rates)."},
+	{"retention.go", "Retention", "For `WorkerOptions`. All workers of a database need the same values."},
+	{"try.go", "TryOptions", "For [`Try` and `TryTx`](sagas.md)."},
+}
+
+func TestTheDocumentOfOptionsIsThatOfTheCode(t *testing.T) {
+	var page strings.Builder // no t.Parallel: with -update, other tests read the page that this one writes
+	page.WriteString(optionsHead)
+	for _, s := range optionStructs {
+		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| field | meaning | default |\n|---|---|---|\n", s.name, s.use)
+		for _, field := range fieldsOf(t, s.file, s.name) {
+			if field.Names[0].IsExported() {
+				page.WriteString(optionRow(t, s.name, field))
+			}
+		}
+	}
+	if *harness.Update {
+		require.NoError(t, os.WriteFile("docs/options.md", []byte(page.String()), 0o644))
+	}
+	require.Equal(t, page.String(), documents(t)["docs/options.md"], "run this test with -update")
+}
+
+func fieldsOf(t *testing.T, file, name string) []*ast.Field {
+	t.Helper()
+	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ParseComments|parser.SkipObjectResolution)
+	require.NoError(t, err)
+	for node := range ast.Preorder(parsed) {
+		if spec, ok := node.(*ast.TypeSpec); ok && spec.Name.Name == name {
+			return spec.Type.(*ast.StructType).Fields.List
+		}
+	}
+	require.Failf(t, "no such struct", "%s in %s", name, file)
+	return nil
+}
+
+func optionRow(t *testing.T, owner string, field *ast.Field) string {
+	t.Helper()
+	name, typ := field.Names[0].Name, types.ExprString(field.Type)
+	require.Len(t, field.Names, 1, "%s.%s needs a line of its own", owner, name)
+	comment := strings.Join(strings.Fields(field.Doc.Text()), " ")
+	comment, named := strings.CutPrefix(comment, name+" ")
+	require.True(t, named, "%s.%s needs a comment that begins with its name", owner, name)
+	comment = strings.NewReplacer("[", "", "]", "").Replace(comment) // links of go doc
+	sentences := strings.Split(strings.TrimSuffix(comment, "."), ". ")
+
+	meaning := strings.TrimPrefix(strings.TrimPrefix(sentences[0], "is "), "are ")
+	meaning = strings.ToUpper(meaning[:1]) + meaning[1:] + "."
+	for _, s := range sentences {
+		if strings.HasPrefix(s, "If negative, ") {
+			meaning += " " + s + "."
+		}
+	}
+	value := optionDefault(typ, sentences)
+	require.NotEmpty(t, value, `%s.%s needs a sentence such as "If zero, 5."`, owner, name)
+	return fmt.Sprintf("| `%s %s` | %s | %s |\n", name, typ, meaning, value)
+}
+
+// optionDefault returns "" if neither the comment nor the type determines the default.
+func optionDefault(typ string, sentences []string) string {
+	for _, s := range sentences {
+		if s == "It is required" {
+			return "required"
+		}
+		for _, prefix := range []string{"If zero, ", "If nil, ", "If empty, ", `If "", `, "The default is "} {
+			if value, ok := strings.CutPrefix(s, prefix); ok {
+				return value
+			}
+		}
+	}
+	switch {
+	case typ == "bool":
+		return "false"
+	case strings.HasPrefix(typ, "[]"), strings.HasPrefix(typ, "map["):
+		return "none"
+	}
+	return ""
+}
