@@ -5,7 +5,6 @@ package retention_test
 
 import (
 	"context"
-	"os"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,8 +17,8 @@ import (
 )
 
 // drained runs n jobs to their end alongside old expired rows and returns how many it did in a
-// second, and how many old rows were left then.
-func drained(t *testing.T, n, old int) (rate float64, left int) {
+// second, and how many old rows were left then. With awaitSweep, the worker runs until it has deleted them all.
+func drained(t *testing.T, n, old int, awaitSweep bool) (rate float64, left int) {
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '4 days' - i * interval '1 ms' from generate_series(1, $1::int) i`, old)
 	r.Exec(`insert into rebase.jobs (task) select 'x' from generate_series(1, $1::int)`, n)
@@ -44,7 +43,7 @@ func drained(t *testing.T, n, old int) (rate float64, left int) {
 	}
 	rate = float64(n) / time.Since(start).Seconds()
 	left = r.Count("task = 'old'")
-	if os.Getenv("REBASE_LONG") == "" {
+	if awaitSweep {
 		r.Until(func() bool { return r.Count("task = 'old'") == 0 }, "all that has expired is gone")
 	}
 	require.NoError(t, s.Stop())
@@ -54,14 +53,17 @@ func drained(t *testing.T, n, old int) (rate float64, left int) {
 
 func TestJobsRunWhileOldRowsAreDeleted(t *testing.T) {
 	pgtest.InCheck(t)
-	if os.Getenv("REBASE_LONG") == "" {
-		t.Parallel()
-		rate, _ := drained(t, 3_000, 5_000)
-		require.Positive(t, rate)
-		return
+	t.Parallel()
+	rate, _ := drained(t, 3_000, 5_000, true)
+	require.Positive(t, rate)
+}
+
+func TestJobsRunWhileAMillionOldRowsAreDeleted(t *testing.T) {
+	if !harness.Long() {
+		t.Skip("takes minutes: set REBASE_LONG=1")
 	}
-	without, _ := drained(t, 2_000_000, 0)
-	with, left := drained(t, 2_000_000, 1_000_000)
+	without, _ := drained(t, 2_000_000, 0, false)
+	with, left := drained(t, 2_000_000, 1_000_000, false)
 	t.Logf("%.0f jobs/s with nothing to delete, %.0f jobs/s beside the deleting of %d rows: %.2f", without, with, 1_000_000-left, with/without)
 	require.Less(t, left, 1_000_000, "some were deleted meanwhile")
 }
