@@ -5,6 +5,7 @@ package exampledb_test
 import (
 	"context"
 	"os"
+	"runtime"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -45,5 +46,7 @@ func TestErrorSaysWhatToDo(t *testing.T) {
 	t.Setenv("REBASE_PG_BIN", "/nowhere")
 	_, _, err := exampledb.Open(t.Context())
 	require.ErrorContains(t, err, "DATABASE_URL")
-	require.ErrorContains(t, err, "/nowhere")
+	if runtime.GOOS != "windows" { // Windows never uses local binaries
+		require.ErrorContains(t, err, "/nowhere")
+	}
 }

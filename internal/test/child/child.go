@@ -1,5 +1,3 @@
-//go:build unix
-
 // Package child starts the running program again, as worker processes that can be killed, frozen and ended.
 package child
 

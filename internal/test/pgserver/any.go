@@ -55,7 +55,6 @@ func advice() string {
 		{"dnf", "sudo dnf install -y postgresql-server"},
 		{"apk", "sudo apk add postgresql"},
 		{"brew", "brew install postgresql@18"},
-		{"winget", "winget install PostgreSQL.PostgreSQL.18"},
 	} {
 		if _, err := exec.LookPath(c.program); err != nil {
 			continue

@@ -14,14 +14,21 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
 )
 
-// devdb is started by its import path: go.work makes it known in this
-// repository, which is the only place where it is wanted.
-const devdb = "github.com/rebasejobs/rebase/internal/test/devdb"
+// devdb returns the argument of go run for a program with this build information, which may be nil. In the repository, go.work
+// makes devdb known. A program that was downloaded, as by go run …/examples/postgres@latest, must also download devdb.
+func devdb(info *debug.BuildInfo) string {
+	const path = "github.com/rebasejobs/rebase/internal/test/devdb"
+	if info != nil && info.Main.Sum != "" {
+		return path + "@latest"
+	}
+	return path
+}
 
 // dockerScript: arguments as in guardScript, but $3 is the program. The shell
 // that waits for the owner's end holds the other end of devdb's input. The empty
@@ -57,7 +64,8 @@ func StartDocker(ctx context.Context, cfg Config) (url string, stop func() error
 	defer os.Remove(problems.Name())
 	defer problems.Close()
 
-	g, err := prepareGuard(cfg.Owner, dockerScript, devdb, cfg.AlsoRemove)
+	info, _ := debug.ReadBuildInfo()
+	g, err := prepareGuard(cfg.Owner, dockerScript, devdb(info), cfg.AlsoRemove)
 	if err != nil {
 		return "", nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"testing"
 	"time"
 
@@ -51,6 +52,15 @@ func TestContainerRunsUntilStopped(t *testing.T) {
 	require.NoFileExists(t, filepath.Join(dir, "ended"))
 	require.NoError(t, stop())
 	requireFile(t, dir, "ended")
+}
+
+// Only a downloaded module has a hash. A build in the repository can have a version, from git.
+func TestOnlyADownloadedProgramDownloadsDevdb(t *testing.T) {
+	t.Parallel()
+	const path = "github.com/rebasejobs/rebase/internal/test/devdb"
+	require.Equal(t, path, pgserver.Devdb(nil))
+	require.Equal(t, path, pgserver.Devdb(&debug.BuildInfo{Main: debug.Module{Version: "v0.1.0"}}))
+	require.Equal(t, path+"@latest", pgserver.Devdb(&debug.BuildInfo{Main: debug.Module{Version: "v0.1.0", Sum: "h1:x"}}))
 }
 
 func TestContainerEndsWithAnotherOwner(t *testing.T) {

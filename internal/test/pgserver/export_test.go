@@ -13,6 +13,9 @@ import (
 // FindIn is Find with a PATH and patterns of the test's own.
 var FindIn = findIn
 
+// Devdb returns the argument of go run that starts a container.
+var Devdb = devdb
+
 // HidePlaces makes Find search only PATH until the test ends: the real places can't be emptied
 // on a machine that has PostgreSQL. Not for parallel tests.
 func HidePlaces(t *testing.T) {

@@ -13,17 +13,17 @@ import (
 	"os"
 )
 
-var errUnsupported = fmt.Errorf("pgserver: this system can't run a private server: name one by its URL: %w", errors.ErrUnsupported)
+var errUnsupported = fmt.Errorf("pgserver: a private server needs Linux, macOS or another Unix: %w", errors.ErrUnsupported)
 
 // Server is not available on this system.
 type Server struct{}
 
 func Start(context.Context, Config) (*Server, error) {
-	return nil, fmt.Errorf("%w\nTo get a server, %s", errUnsupported, advice())
+	return nil, fmt.Errorf("%w\nStart PostgreSQL yourself (https://www.postgresql.org/download/), or use WSL", errUnsupported)
 }
 
 func StartDocker(context.Context, Config) (string, func() error, error) {
-	return "", nil, errUnsupported
+	return "", nil, fmt.Errorf("pgserver: docker: %w", errors.ErrUnsupported)
 }
 
 func download(context.Context) (string, error) { return "", errUnsupported }
