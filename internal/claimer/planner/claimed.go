@@ -91,6 +91,9 @@ func (p *Planner) applyBatch(b *turns.Batch, now time.Time) {
 		part.Move(reason, t.throttle.Lanes.Has)
 		p.order.Served(&t.turns)
 		t.throttle.Stopped(reason, b.Reply.Tokens, now)
+		if t.throttled() && t.traits.Laned {
+			t.search.Throttled()
+		}
 		p.checkResumedLanes(t, part, now)
 		p.rescues.claimed(t, jobs)
 		if jobs > 0 && p.sleep.Sound() && !t.resumed {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/claimer/rejected"
+	"github.com/rebasejobs/rebase/internal/claimer/stop"
 	"github.com/rebasejobs/rebase/internal/dispatch"
 )
 
@@ -61,6 +62,28 @@ func TestTheNextJobOfASeriesIsClaimedWithoutAGap(t *testing.T) {
 
 	f.d.Wake("a") // the worker has released a parent
 	f.claim()
+}
+
+// The job of the lane "y" was blocked by a job that has since ended in another worker, which sends no notification.
+func TestAWorkerThatKeepsRefillingTheOnlySlotOfATaskFindsOtherLanes(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1})
+	f.laned = true
+	claim := f.doze().findsLanes("x")
+	claim.Batches[0].Reply.Stop = stop.NoSlot
+	f.delivers(claim, "a", "x")
+	f.pass(200 * ms)
+	f.d.Finish(f.started[0], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+	round := f.d.TakeRound(f.now, 10, 1000)
+	round.Succeeded = 1
+	f.d.Confirm(round)
+
+	search := next[*planner.Search](f)
+	require.Len(t, search.Surveys, 1)
+	f.answer(&search.Reads)
+	search.Found.Lanes["a"] = []string{"x", "y"}
+	f.Searched(search, f.now)
+	require.Equal(t, []string{"y", "x"}, f.claim().Batches[0].Parts[0].Lanes)
 }
 
 // Polls ignore a lane while it is throttled, so the claim after that must not be the last one.

@@ -38,7 +38,7 @@ type Task struct {
 	surveyTook [2]time.Duration // of the last two; the shorter one counts, because the machine may have been busy
 	after      string           // the lane after which the next survey begins
 	incomplete bool             // lanes with due jobs are probably unknown
-	unpolled   bool             // the last poll has left the task out
+	unpolled   bool             // the last poll has left the task out, or the next one would
 }
 
 // A Claim describes the claim for which a search is planned.
@@ -131,6 +131,10 @@ func (t *Task) NeedSurvey() { t.incomplete = true }
 
 // PollBegins records whether a poll includes the task.
 func (t *Task) PollBegins(included bool) { t.unpolled = !included }
+
+// Throttled records that a limit of the whole task has stopped a claim. Polls leave such a task out, so only a survey finds a lane that
+// opens again in another worker. That worker cannot serve the lane while this one keeps taking the task's slots.
+func (t *Task) Throttled() { t.unpolled = true }
 
 // Polled records that a poll has found all due lanes of the task.
 func (t *Task) Polled() {
