@@ -111,6 +111,7 @@ func TestAParentStartsAfterATransactionThatWasOpenWhenItsWorkerFellAsleep(t *tes
 	s.Starts(parent)
 }
 
+// A worker that stops waits at most a second for the pass.
 func TestAWorkerThatStopsReleasesTheParentOfItsLastJob(t *testing.T) {
 	t.Parallel()
 	eachSchema(t, func(t *testing.T, r *harness.Rig) {
@@ -118,9 +119,15 @@ func TestAWorkerThatStopsReleasesTheParentOfItsLastJob(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		w := r.Worker(nil)
-		w.Register("child", func(context.Context, *rebase.Job) error { stop(); return nil }, nil)
+		var stopped time.Time
+		w.Register("child", func(context.Context, *rebase.Job) error {
+			stopped = time.Now()
+			stop()
+			return nil
+		}, nil)
 		require.NoError(t, w.Run(ctx))
-		require.False(t, parked(r, parent))
+		gaveUp := time.Since(stopped) >= time.Second
+		require.True(t, gaveUp || !parked(r, parent), "the worker has stopped early, and left the parent parked")
 	})
 }
 

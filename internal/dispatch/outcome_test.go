@@ -17,6 +17,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // How an attempt can end, and what its row then contains: failure, panic, Permanent,
@@ -130,14 +131,29 @@ func TestAPayloadThatDoesNotDecodeFailsLikeAnythingElse(t *testing.T) {
 	require.Contains(t, j.LastError, `decode payload of task "typed"`)
 }
 
+// failOneAttempt claims a job of the task "x" and records a failure. RunOnce would also run the retry if the machine is slow.
+func failOneAttempt(t *testing.T, r *harness.Rig, backoff rebase.Backoff) {
+	t.Helper()
+	w := r.Worker(&rebase.WorkerOptions{Backoff: backoff})
+	w.Register("x", harness.Succeed, nil)
+	s := stepper.NewStepper(t.Context(), w)
+	defer s.Close()
+	holds, err := s.Claim("x", 1, false, false)
+	require.NoError(t, err)
+	require.Len(t, holds, 1)
+	s.Begin(holds[0])
+	s.Finish(holds[0], harness.ErrBoom)
+	require.NoError(t, s.Record())
+}
+
 // The default backoff is 1 s, 5 s, 25 s … by the database's clock, times [1, 1.2).
 func TestAFailureWaitsByTheBackoff(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := r.Enqueue("flaky", &rebase.EnqueueOptions{MaxAttempts: 9})
+	id := r.Enqueue("x", &rebase.EnqueueOptions{MaxAttempts: 9})
 	for i, want := range []float64{1, 5, 25, 125, 625, 3125, 3600} {
 		r.Exec("update rebase.jobs set run_at = now() - interval '1 hour'")
-		r.Once("flaky", &rebase.WorkerOptions{Backoff: rebase.Exponential(0, 5, 0)}, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+		failOneAttempt(t, r, rebase.Exponential(0, 5, 0))
 		j := r.Job(id)
 		require.Equal(t, rebase.StatusPending, j.Status)
 		require.Equal(t, i+1, j.Attempts)
@@ -185,7 +201,7 @@ func TestABackoffThatPanicsFallsBackToTheDefault(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
-	r.Once("x", &rebase.WorkerOptions{Backoff: func(int) time.Duration { panic("policy") }}, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+	failOneAttempt(t, r, func(int) time.Duration { panic("policy") })
 	j := r.Job(id)
 	require.Equal(t, rebase.StatusPending, j.Status)
 	require.GreaterOrEqual(t, j.RunAt.Sub(j.UpdatedAt), time.Second)
