@@ -27,6 +27,8 @@ func (s Style) When(now time.Time, j *rebase.Job, w listing.Wait) string {
 	switch {
 	case j.FinishedAt != nil:
 		return s.Age(max(now.Sub(*j.FinishedAt), 0)) + " ago" // the job may have ended after now was read
+	case j.Status == rebase.StatusRunning && j.StartedAt == nil && now.Sub(j.UpdatedAt) >= time.Minute: // its worker has probably died
+		return "claimed " + s.Age(now.Sub(j.UpdatedAt)) + " ago"
 	case j.Status == rebase.StatusRunning && j.StartedAt == nil:
 		return "claimed ahead"
 	case j.Status == rebase.StatusRunning:
