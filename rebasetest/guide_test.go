@@ -70,7 +70,7 @@ func TestRecipeForATransaction(t *testing.T) {
 	defer tx.Rollback(ctx)
 
 	require.NoError(t, Register(ctx, tx, queue, "ada@example.org"))
-	rebasetest.RequireEnqueued(t, tx, Greet)
+	rebasetest.RequireEnqueued(t, tx, Greet, func(email string) bool { return email == "ada@example.org" })
 
 	worker := rebase.NewWorker(queue, nil) // never started
 	Greet.Handle(worker, GreetHandler(tx, mailer), nil)
