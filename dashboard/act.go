@@ -253,6 +253,8 @@ func (v *view) Did() *did {
 		return &did{Mark: "succeeded", Text: "The job was edited."}
 	case "mark":
 		return &did{Mark: "succeeded", Text: "The job was marked as succeeded."}
+	case "mark-late":
+		return &did{Mark: "watch", Text: "The job " + format.RanBeforeTheMark + "."}
 	case "copy":
 		return &did{Mark: "succeeded", Text: "The copy was enqueued. This is its page."}
 	}

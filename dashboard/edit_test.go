@@ -54,7 +54,9 @@ func TestAnOperatorEditsADeadLetterAndMarksIt(t *testing.T) {
 	a = s.post(question.links("do=mark")[0], url.Values{"reason": {"paid by hand"}})
 	require.Regexp(t, `Job 1 was marked as succeeded .*: marked by ann: paid by hand`, a.heading())
 	require.NotContains(t, a.text(), "attempt 1 succeeded")
+	require.Contains(t, a.text(), "The job was marked as succeeded.")
 	require.Equal(t, 1, s.Once("pay", nil, harness.Succeed))
+	require.Contains(t, s.post("job?do=mark&id=2", nil).text(), "The job had already run and succeeded")
 	require.Equal(t, http.StatusConflict, s.get("edit?id=1").code)
 }
 

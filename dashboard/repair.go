@@ -220,8 +220,13 @@ func (v *view) mark(ctx context.Context) (effect, error) {
 		return effect{}, err
 	}
 	e := effect{about: []any{"job_id", id}, page: redirect("job", url.Values{"id": {fmt.Sprint(id)}, "did": {"mark"}})}
-	if err = v.Queue.MarkSucceeded(ctx, id, v.reason("marked")); err == nil {
-		e.jobs = 1
+	if err := v.Queue.MarkSucceeded(ctx, id, v.reason("marked")); err != nil {
+		return e, err
 	}
-	return e, err
+	if j, err := v.Queue.Job(ctx, id); err == nil && format.SucceededByRunning(j) {
+		e.page = redirect("job", url.Values{"id": {fmt.Sprint(id)}, "did": {"mark-late"}})
+		return e, nil
+	}
+	e.jobs = 1
+	return e, nil
 }

@@ -101,3 +101,12 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 	}
 	return list
 }
+
+// RanBeforeTheMark is the warning for an operator who marks a job of which SucceededByRunning reports true.
+const RanBeforeTheMark = "had already run and succeeded, so it is not marked. If you have also done its work by hand, the work was done twice"
+
+// SucceededByRunning reports whether the job has succeeded because its handler did, and not because it was marked.
+func SucceededByRunning(j *rebase.Job) bool {
+	marked := len(j.History) > 0 && j.History[len(j.History)-1].Outcome == "marked"
+	return j.Status == rebase.StatusSucceeded && !marked
+}

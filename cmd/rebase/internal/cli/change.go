@@ -209,6 +209,9 @@ func (a *app) changeOne(ctx context.Context, d *database.DB, c change, id int64)
 	if err = do(ctx, d, id); err == nil && children.Unfinished() && len(waits.Begun()) == 0 {
 		a.noteParents(c, id)
 	}
+	if err == nil && c.name == markName {
+		a.warnIfItRan(ctx, d, id)
+	}
 	return err
 }
 

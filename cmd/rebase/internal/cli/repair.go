@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
+	"github.com/rebasejobs/rebase/internal/format"
 )
 
 // The commands mark-succeeded and edit repair a job in its place. They take ids and no filter: each repair is a decision about one job.
@@ -39,6 +41,13 @@ func (a *app) markCommand() *cobra.Command {
 	})
 	cmd.Flags().StringVar(&reason, "reason", "", "reason, for the job's history")
 	return cmd
+}
+
+// warnIfItRan warns if a worker was quicker than the mark. That is no error, so that a script can repeat the command.
+func (a *app) warnIfItRan(ctx context.Context, d *database.DB, id int64) {
+	if job, err := d.Queue.Job(ctx, id); err == nil && format.SucceededByRunning(job) {
+		fmt.Fprintf(a.Err, "warning: job %d %s\n", id, format.RanBeforeTheMark)
+	}
 }
 
 const editLong = `Changes the payload of a pending job or a dead letter, or makes it forget stored steps. Pass the

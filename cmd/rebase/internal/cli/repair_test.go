@@ -31,6 +31,20 @@ func TestMarkSucceededLetsASequenceContinue(t *testing.T) {
 	require.Contains(t, d.fails(3, "mark-succeeded", "9"), "there is no job 9")
 }
 
+func TestMarkSucceededWarnsIfTheJobHasAlreadyRun(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.enqueue("order", nil)
+	d.enqueue("order", nil)
+	d.end(1, rebase.StatusSucceeded, time.Minute, "")
+	late := d.run("mark-succeeded", "1")
+	require.Zero(t, late.code)
+	require.Contains(t, late.err, "warning: job 1 had already run and succeeded")
+	for range 2 {
+		require.Equal(t, result{out: "marked job 2 as succeeded\n"}, d.run("mark-succeeded", "2"))
+	}
+}
+
 func TestEditChangesOnlyWhatItIsGiven(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
