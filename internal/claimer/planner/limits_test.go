@@ -24,6 +24,30 @@ func (f *fixture) findsLanes(lanes ...string) *planner.Claim {
 	return f.claim()
 }
 
+// blocked lets polls find a due job of the task "a" in the lane, and claims take none, until the worker waits for its recheck.
+func (f *fixture) blocked(lane string) {
+	for named := false; ; {
+		switch step := f.Next(f.now).(type) {
+		case *planner.Poll:
+			f.answer(&step.Reads)
+			step.Found.Lanes["a"] = []string{lane}
+			f.Polled(step, f.now)
+			named = true
+		case *planner.Claim:
+			f.answer(&step.Reads)
+			step.Found.DueIn("a", 0)
+			f.Claimed(step, f.now)
+			if named {
+				return
+			}
+		case planner.Wait:
+			f.now = step.Until
+		default:
+			require.FailNow(f.t, "unexpected step", "%T", step)
+		}
+	}
+}
+
 // throttledLanes returns a sleeping worker with n lanes that wait for tokens.
 func throttledLanes(t *testing.T, n int, wait time.Duration) *fixture {
 	f := newFixture(t, &dispatch.Task{Name: "a", LaneRate: 1})
@@ -84,6 +108,31 @@ func TestAWorkerThatKeepsRefillingTheOnlySlotOfATaskFindsOtherLanes(t *testing.T
 	search.Found.Lanes["a"] = []string{"x", "y"}
 	f.Searched(search, f.now)
 	require.Equal(t, []string{"y", "x"}, f.claim().Batches[0].Parts[0].Lanes)
+}
+
+func TestAClaimIsNoRescueIfAJobOfTheLaneHasAlsoEnded(t *testing.T) {
+	t.Parallel()
+	for ended, rescues := range map[bool]int{true: 0, false: 1} {
+		f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1})
+		f.laned = true
+		f.delivers(f.doze().findsLanes("x"), "a", "x")
+		f.blocked("x")
+		before := f.Rescues()
+
+		f.pass(sec)
+		if ended {
+			f.d.Finish(f.started[0], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+			round := f.d.TakeRound(f.now, 10, 1000)
+			round.Succeeded = 1
+			f.d.Confirm(round)
+		}
+		search := next[*planner.Search](f)
+		f.answer(&search.Reads)
+		search.Found.Lanes["a"] = []string{"x"}
+		f.Searched(search, f.now)
+		f.delivers(f.claim(), "a", "x")
+		require.Equal(t, rescues, f.Rescues()-before)
+	}
 }
 
 // Polls ignore a lane while it is throttled, so the claim after that must not be the last one.

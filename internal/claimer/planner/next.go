@@ -100,7 +100,9 @@ func (p *Planner) resume(now time.Time) {
 		if len(p.named) > 0 && !slices.Contains(p.named, t) {
 			p.named = append(p.named, t)
 		}
-		if r.Recheck && p.d.FreeLocked() > 0 && t.RoomLocked() > 0 {
+		if !r.Recheck {
+			p.rescues.resumed(t)
+		} else if p.d.FreeLocked() > 0 && t.RoomLocked() > 0 {
 			p.rescues.recheck(t)
 		}
 	}

@@ -26,6 +26,9 @@ func (r *rescues) recheck(t *task) {
 	r.rechecked[t] = true
 }
 
+// resumed ends a recheck whose claim an event has also made due.
+func (r *rescues) resumed(t *task) { delete(r.rechecked, t) }
+
 // closed ends a recheck that has found no job to claim.
 func (r *rescues) closed(t *task) { delete(r.rechecked, t) }
 
