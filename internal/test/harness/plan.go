@@ -294,7 +294,7 @@ var PlanWants = map[string]PlanWant{
 	},
 	"claimCountedSQL slots": {
 		Args:    FixedArgs(PlanClaim + `'laned', 40, 2, 2, 0, 1, 0, 1, ` + planLanes),
-		Indexes: []string{"jobs_unfinished", "jobs_pkey"}, Cond: "task lane run_at ROW", Buffers: 1200, Running: true, Sorts: true,
+		Indexes: []string{"jobs_unfinished", "jobs_pkey"}, Cond: "task lane run_at ROW", Buffers: 1200, Running: true, Small: true, Sorts: true,
 	},
 	"claimCountedSQL lanes": {
 		Args:    FixedArgs(PlanClaim + `'laned', 40, 2, 0, 0, 1, 100, 10, ` + planLanes),
