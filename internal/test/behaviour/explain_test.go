@@ -23,12 +23,13 @@ import (
 
 // An explainCase is a state of the tables and the reason that Explain returns for it.
 type explainCase struct {
-	when   string // for the document
-	row    string // columns of the job, as an update's set list
-	worker string // values for the worker w, none if ""
-	extra  func(d *harness.Rig)
-	reason rebase.Reason
-	also   func(t *testing.T, x *rebase.Explanation)
+	when    string // for the document
+	variant string // the sentence, if the document leaves the case out because it has a similar one
+	row     string // columns of the job, as an update's set list
+	worker  string // values for the worker w, none if ""
+	extra   func(d *harness.Rig)
+	reason  rebase.Reason
+	also    func(t *testing.T, x *rebase.Explanation)
 }
 
 // A worker with five slots, and one with one, seen just now.
@@ -46,24 +47,32 @@ var explainCases = []explainCase{
 	{when: "An attempt failed", row: `run_at = now() + interval '42 s', attempts = 1, last_error = E'421 try again later\nmore'`, reason: rebase.ReasonRetry},
 	{when: "An outage stopped it", row: `run_at = now() + interval '42 s', setbacks = 3, last_error = 'connection refused'`, reason: rebase.ReasonSetback},
 	// A crash keeps count of the setbacks before it, and costs an attempt.
-	{when: "Its worker died after an outage", row: `run_at = now() + interval '42 s', setbacks = 3, crashes = 1, attempts = 1, last_error = 'the worker w stopped renewing'`, reason: rebase.ReasonRetry},
+	{when: "Its worker died after an outage",
+		variant: `is due in 42s, for attempt 2 of 3, after: the worker w stopped renewing`,
+		row:     `run_at = now() + interval '42 s', setbacks = 3, crashes = 1, attempts = 1, last_error = 'the worker w stopped renewing'`, reason: rebase.ReasonRetry},
 	// Why it failed before is not why it waits.
 	{when: "Its handler snoozed it", row: `run_at = now() + interval '42 s', attempts = 1, last_error = 'boom', history = '[{"outcome": "failed"}, {"outcome": "snoozed"}]'`, reason: rebase.ReasonScheduled},
 	{when: "A slot is free", worker: fiveSlots, reason: rebase.ReasonWaiting,
 		also: func(t *testing.T, x *rebase.Explanation) {
 			require.Equal(t, []int{1, 5, 0}, []int{x.Workers, x.Slots, x.Busy})
 		}},
-	{when: "All slots are busy with jobs of its task", worker: oneSlot, extra: func(d *harness.Rig) { busy(d, "send-invoice", "") }, reason: rebase.ReasonSlotsBusy,
+	{when: "All slots for its task are busy", worker: oneSlot, extra: func(d *harness.Rig) { busy(d, "send-invoice", "") }, reason: rebase.ReasonSlotsBusy,
 		also: func(t *testing.T, x *rebase.Explanation) {
 			require.Equal(t, []int{1, 1}, []int{x.Slots, x.Busy})
 		}},
-	{when: "All slots are busy with jobs of another task", worker: `2, now(), '{}'`, extra: func(d *harness.Rig) { busy(d, "other", ""); busy(d, "other", "") }, reason: rebase.ReasonSlotsBusy},
-	{when: "The task's own limit is reached", worker: `5, now(), '{"send-invoice": {"slots": 1}}'`, extra: func(d *harness.Rig) { busy(d, "send-invoice", "") }, reason: rebase.ReasonSlotsBusy},
+	{when: "All slots are busy with jobs of another task",
+		variant: `…the slots for its task are busy, 2 of 2`,
+		worker:  `2, now(), '{}'`, extra: func(d *harness.Rig) { busy(d, "other", ""); busy(d, "other", "") }, reason: rebase.ReasonSlotsBusy},
+	{when: "The task's own limit is reached",
+		variant: `…the slots for its task are busy, 1 of 1`,
+		worker:  `5, now(), '{"send-invoice": {"slots": 1}}'`, extra: func(d *harness.Rig) { busy(d, "send-invoice", "") }, reason: rebase.ReasonSlotsBusy},
 	{when: "Another task has a higher priority", worker: `1, now(), '{"other": {"priority": 10}}'`, reason: rebase.ReasonOutranked,
 		extra: func(d *harness.Rig) { busy(d, "other", ""); d.Enqueue("other", nil) }},
 	{when: "Another lane has a higher priority", worker: `1, now(), '{"send-invoice": {"lane_priorities": {"urgent": 1}}}'`, reason: rebase.ReasonOutranked,
 		extra: func(d *harness.Rig) { d.Enqueue("send-invoice", &rebase.EnqueueOptions{Lane: "urgent"}) }},
-	{when: "Jobs without a lane have a higher priority", row: `lane = 'bulk'`, worker: `1, now(), '{"send-invoice": {"lane_priorities": {"bulk": -1}}}'`,
+	{when: "Jobs without a lane have a higher priority",
+		variant: `…it has priority -1, and waits for the jobs of task "send-invoice" without a lane, which have priority 0`,
+		row:     `lane = 'bulk'`, worker: `1, now(), '{"send-invoice": {"lane_priorities": {"bulk": -1}}}'`,
 		reason: rebase.ReasonOutranked, extra: func(d *harness.Rig) { d.Enqueue("send-invoice", nil) }},
 	{when: "Its lane is at its limit", row: `lane = 'acme'`, worker: `5, now(), '{"send-invoice": {"lane": 1}}'`, extra: func(d *harness.Rig) { busy(d, "send-invoice", "acme") }, reason: rebase.ReasonLaneBusy,
 		also: func(t *testing.T, x *rebase.Explanation) {
@@ -98,12 +107,16 @@ var explainCases = []explainCase{
 	{when: "A job of `After` is a dead letter", extra: waitsFor(`null, null, '{40, 41}'`, failed), reason: rebase.ReasonAfter,
 		also: func(t *testing.T, x *rebase.Explanation) { require.Equal(t, []int64{41, 40}, x.WaitsFor) }},
 	{when: "It waits for a signal", row: waitsLong, reason: rebase.ReasonSignal, extra: inWait("approved", `now() + interval '71 h'`, false)},
-	{when: "It waits for a signal, without a timeout", row: waitsLong, reason: rebase.ReasonSignal, extra: inWait("approved", `now() + interval '11 years'`, false)},
+	{when: "It waits for a signal, without a timeout",
+		variant: `waits for "approved"; its last step was "ask"`,
+		row:     waitsLong, reason: rebase.ReasonSignal, extra: inWait("approved", `now() + interval '11 years'`, false)},
 	{when: "It is in a `Sleep`", row: waitsLong, reason: rebase.ReasonScheduled, extra: inWait("cool-off", `now() + interval '71 h'`, true)},
-	{when: "It is in `AwaitChildren`", row: waitsLong, reason: rebase.ReasonChildren, extra: func(d *harness.Rig) {
-		inWait("", `null`, false)(d)
-		d.Enqueue("part", &rebase.EnqueueOptions{Parent: harness.Invoice})
-	}},
+	{when: "It is in `AwaitChildren`",
+		variant: `waits until its children have ended; 1 child left; its last step was "ask"`,
+		row:     waitsLong, reason: rebase.ReasonChildren, extra: func(d *harness.Rig) {
+			inWait("", `null`, false)(d)
+			d.Enqueue("part", &rebase.EnqueueOptions{Parent: harness.Invoice})
+		}},
 	{when: "Its signal has arrived", row: waitsLong, reason: rebase.ReasonSignal, extra: func(d *harness.Rig) {
 		inWait("approved", `now() + interval '71 h'`, false)(d)
 		d.Exec(`select rebase.signal($1, 'approved')`, harness.Invoice)
@@ -113,22 +126,32 @@ var explainCases = []explainCase{
 			d.Offer("send-invoice", &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true})
 		}},
 	{when: "No worker serves the task", reason: rebase.ReasonUnserved},
-	{when: "Its only worker is dead", worker: `5, now() - interval '91 s', '{}'`, reason: rebase.ReasonUnserved},
+	{when: "Its only worker is dead",
+		variant: `…no live worker serves task "send-invoice"`,
+		worker:  `5, now() - interval '91 s', '{}'`, reason: rebase.ReasonUnserved},
 	{when: "The database rejects its claim", worker: `5, now(), '{"": [{"id": 4711, "task": "send-invoice", "error": "violates check constraint \"tenants\""}]}'`, reason: rebase.ReasonRejected},
-	{when: "The database rejects all claims of its task", worker: `5, now(), '{"": [{"id": 0, "task": "send-invoice", "error": "relation \"audit\" does not exist"}]}'`, reason: rebase.ReasonRejected},
+	{when: "The database rejects all claims of its task",
+		variant: `…the database rejects its claim, which is tried again: relation "audit" does not exist`,
+		worker:  `5, now(), '{"": [{"id": 0, "task": "send-invoice", "error": "relation \"audit\" does not exist"}]}'`, reason: rebase.ReasonRejected},
 	{when: "Another session locks its row", worker: fiveSlots, extra: func(d *harness.Rig) { locked(d) }, reason: rebase.ReasonLocked,
 		also: func(t *testing.T, x *rebase.Explanation) { require.Len(t, x.Blockers, 1) }},
 	{when: "Its worker died", row: `crashes = 1, attempts = 1`, worker: fiveSlots, reason: rebase.ReasonReaped},
 	{when: "It is claimed ahead", row: held + `, started_at = null, attempts = 1`, worker: oneSlot, reason: rebase.ReasonClaimedAhead},
 	{when: "It runs", row: held + `, started_at = now(), attempts = 1`, worker: fiveSlots, reason: rebase.ReasonRunning},
-	{when: "It runs, and another session locks its row", row: held + `, started_at = now(), attempts = 1`, worker: fiveSlots, extra: func(d *harness.Rig) { locked(d) }, reason: rebase.ReasonRunning},
+	{when: "It runs, and another session locks its row",
+		variant: `has been running since TIME, in attempt 1 of 3, on w (its row is locked by PostgreSQL process 2718)`,
+		row:     held + `, started_at = now(), attempts = 1`, worker: fiveSlots, extra: func(d *harness.Rig) { locked(d) }, reason: rebase.ReasonRunning},
 	{when: "Its worker is silent", row: held + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, extra: func(d *harness.Rig) { lives(d) }, reason: rebase.ReasonWorkerDied,
 		also: func(t *testing.T, x *rebase.Explanation) {
 			require.Positive(t, x.In)
 			require.False(t, x.WorkerSeen.IsZero())
 		}},
-	{when: "Its worker is silent and unknown", row: held + `, started_at = now(), attempts = 1`, extra: func(d *harness.Rig) { lives(d) }, reason: rebase.ReasonWorkerDied},
-	{when: "Its worker is silent, and no other is alive", row: held + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, reason: rebase.ReasonWorkerDied},
+	{when: "Its worker is silent and unknown",
+		variant: `is held by w, which has no heartbeat; if that worker has died, another one takes the job back after its lease ends in 42s`,
+		row:     held + `, started_at = now(), attempts = 1`, extra: func(d *harness.Rig) { lives(d) }, reason: rebase.ReasonWorkerDied},
+	{when: "Its worker is silent, and no other is alive",
+		variant: `is held by w, last seen at TIME; if that worker has died, another one takes the job back after its lease ends in 42s; no worker is alive, and a new worker takes the job back only when it has run for a third of the visibility timeout, plus up to 11.5 s`,
+		row:     held + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, reason: rebase.ReasonWorkerDied},
 	{when: "Its lease has ended", row: ended + `, started_at = now(), attempts = 1`, worker: fiveSlots, reason: rebase.ReasonWorkerDied,
 		also: func(t *testing.T, x *rebase.Explanation) { require.Zero(t, x.In) }},
 	{when: "Its lease has ended, and no worker is alive", row: ended + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, reason: rebase.ReasonWorkerDied},
@@ -136,7 +159,9 @@ var explainCases = []explainCase{
 	{when: "It has failed", row: `status = 'failed', dead = true, finished_at = now(), attempts = 3, locked_by = 'w', last_error = '550 no such mailbox'`, reason: rebase.ReasonFailed},
 	{when: "It was cancelled", row: `last_error = '421 try again later'`, extra: func(d *harness.Rig) { d.Cancel("cancelled by ann: the order was withdrawn") }, reason: rebase.ReasonCancelled},
 	// The error of the attempt before is not why it was cancelled.
-	{when: "It was cancelled without a reason", row: `last_error = '421 try again later'`, extra: func(d *harness.Rig) { d.Cancel("") }, reason: rebase.ReasonCancelled},
+	{when: "It was cancelled without a reason",
+		variant: `was cancelled at TIME`,
+		row:     `last_error = '421 try again later'`, extra: func(d *harness.Rig) { d.Cancel("") }, reason: rebase.ReasonCancelled},
 }
 
 // held is a claim of the worker w; of ended the lease is over.
@@ -199,10 +224,14 @@ func TestEveryReasonHasItsSentence(t *testing.T) {
 	seen := map[rebase.Reason]bool{}
 	fmt.Fprintf(&b, "| situation | `Reason` | sentence |\n|---|---|---|\n")
 	for i, c := range explainCases {
+		if c.variant != "" {
+			require.Equal(t, c.variant, sentences[i], c.when)
+			continue
+		}
 		seen[c.reason] = true
 		fmt.Fprintf(&b, "| %s | `%s` | %s |\n", c.when, c.reason, sentences[i])
 	}
-	require.Len(t, seen, 24, "a case for each Reason")
+	require.Len(t, seen, 24, "a row for each Reason")
 	compareDocument(t, b.String())
 }
 
