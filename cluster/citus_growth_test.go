@@ -158,13 +158,9 @@ func testSeparateAnchors(t *testing.T, url string) {
 	}
 	require.Equal(t, 2, blockedMoves())
 	const separate = `select update_distributed_table_colocation('rebase_cluster.anchors', colocate_with => 'none');`
-	requireDocumented(t, separate)
-	c.home.Exec(separate)
-	require.Zero(t, blockedMoves())
-}
-
-func requireDocumented(t *testing.T, code string) {
 	page, err := os.ReadFile("../docs/scaling.md")
 	require.NoError(t, err)
-	require.Contains(t, string(page), code)
+	require.Contains(t, string(page), separate)
+	c.home.Exec(separate)
+	require.Zero(t, blockedMoves())
 }
