@@ -1,6 +1,6 @@
 package behaviour_test
 
-// The two recipes of docs/moving-from-river.md that need no table of River: queues, and RunOnStart.
+// The recipes that replace River's queues (docs/limits.md) and its RunOnStart (docs/schedules.md).
 
 import (
 	"context"
