@@ -2,7 +2,8 @@ package behaviour_test
 
 // Why is this job not running? Every reason is created by SQL, as the tables would contain it,
 // and its sentence is compared with docs/explain.md, which these tests write when they are run
-// with -update. Times and process numbers, which vary from run to run, are made the same first.
+// with -update. A variant has its sentence in this file instead. Times and process numbers, which
+// vary from run to run, are made the same first.
 
 import (
 	"context"
