@@ -40,8 +40,8 @@ func (f form) take(tasksAndLanes, ctids string) string {
 
 // The columns tasks and lanes of rebase.claims, by which counted claims skip a row. They may name more than the claim has taken.
 const (
-	// ofCounted is for counted claims.
-	ofCounted = `array[$5::text], array_agg(distinct c.lane)`
+	// ofCounted is for counted claims. It lists the lane of each job, because DISTINCT would sort the jobs.
+	ofCounted = `array[$5::text], array_agg(c.lane)`
 	// ofOne is for ClaimOne.
 	ofOne = `array[$5::text], null`
 	// ofPlain is for Claim, which sorts its jobs only to keep a long list of tasks out of the row. Its lanes rarely have limits.
