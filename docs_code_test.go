@@ -92,14 +92,14 @@ const given = `ctx context.Context, pool *pgxpool.Pool, tx pgx.Tx, db *sql.DB, q
 
 // imported are the packages that a block may use without saying so.
 var imported = []string{
-	"context", "database/sql", "encoding/json", "errors", "fmt", "io/fs", "log", "log/slog", "math", "net/http", "net/netip", "os", "os/signal", "syscall", "testing", "time",
+	"context", "database/sql", "encoding/json", "errors", "fmt", "io/fs", "log", "log/slog", "math", "net/http", "net/http/httptest", "net/netip", "os", "os/signal", "syscall", "testing", "time",
 	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib", "github.com/stretchr/testify/require",
 	"github.com/rebasejobs/rebase", "github.com/rebasejobs/rebase/cluster", "github.com/rebasejobs/rebase/dashboard", "github.com/rebasejobs/rebase/internal/test/pgtest", "github.com/rebasejobs/rebase/migrations", "github.com/rebasejobs/rebase/rebasetest",
 	"github.com/rebasejobs/rebase/webhook",
 }
 
 // foreign marks blocks of other libraries' Go, which are not checked here.
-var foreign = []string{"go river", "go gue"}
+var foreign = []string{"go river", "go gue", "go goose"}
 
 // source makes a file of a block, with positions that are the document's.
 func (b block) source() string {

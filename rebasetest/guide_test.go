@@ -5,6 +5,8 @@ package rebasetest_test
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"strings"
@@ -82,6 +84,29 @@ func TestRecipeForATransaction(t *testing.T) {
 	mailer.Err = nil
 	result = rebasetest.WorkJob(t, tx, worker, result.Job) // skips the backoff
 	require.Equal(t, rebase.EventSucceeded, result.Outcome)
+}
+
+func RegisterHandler(db DB, queue *rebase.Queue) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := Register(r.Context(), db, queue, r.FormValue("email")); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	})
+}
+
+func TestRecipeForAnHTTPHandler(t *testing.T) {
+	t.Parallel()
+	ctx, pool := t.Context(), pgtest.New(t)
+	queue := rebase.New(pool, &rebase.Options{Logger: pgtest.Logger(t)})
+	tx, err := pool.Begin(ctx)
+	require.NoError(t, err)
+	defer tx.Rollback(ctx)
+
+	request := httptest.NewRequest("POST", "/register?email=ada@example.org", nil)
+	response := httptest.NewRecorder()
+	RegisterHandler(tx, queue).ServeHTTP(response, request)
+	require.Equal(t, http.StatusOK, response.Code)
+	rebasetest.RequireEnqueued(t, tx, Greet, func(email string) bool { return email == "ada@example.org" })
 }
 
 func TestTheDocumentShowsTheFailureForAJobThatIsNotDue(t *testing.T) {
