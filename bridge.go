@@ -38,6 +38,7 @@ func init() {
 		j := new(Job)
 		return j, viewJob(rows, 0, j)
 	}
+	bridge.LimitsChanged = func(task string) pg.Statement { return pg.Statement{SQL: limitsChangedSQL, Args: []any{task}} }
 	bridge.ReadDetails = func(jobs any, run func(pg.Statement) error) error { return detailsOf(jobs.([]*Job), run) }
 }
 

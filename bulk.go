@@ -129,7 +129,8 @@ func (q *Queue) DeleteAll(ctx context.Context, f Filter) (int, error) {
 
 // RunNow makes the pending jobs that the filter selects due immediately, even if they wait for their Children, and
 // wakes the workers. It does not start a job that is parked for Sequence or After. It returns the number of jobs that
-// it has made due. A later enqueue with Debounce postpones a job again if it has not started.
+// it has made due. A later enqueue with Debounce postpones a job again if it has not started. After Restart, a job
+// still waits for its old attempt.
 // In other respects, RunNow works like CancelAll.
 func (q *Queue) RunNow(ctx context.Context, f Filter) (int, error) {
 	l, from, now, err := q.selected(ctx, "run now", f, StatusPending)

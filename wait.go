@@ -56,7 +56,7 @@ func (q *Queue) Wait(ctx context.Context, id int64) (*Job, error) {
 			return nil, fmt.Errorf("rebase: wait for job %d: %w", id, err)
 		}
 		if r, ok := ctx.Value(runKey{}).(*run); ok && first {
-			defer r.enterWait()()
+			defer r.enterWait(ctx)()
 		}
 		q.waiters.block(ctx, q.pool, ended, recheck)
 		if ctx.Err() != nil {
@@ -130,27 +130,37 @@ type runKey struct{}
 
 // handlerWaits are the calls of Wait in the handlers of a run. The dispatcher's lock guards them.
 type handlerWaits struct {
-	n      int
-	warned time.Time
+	n       int
+	inGroup map[string]int
+	warned  time.Time
 }
 
-// enterWait counts a handler's call of Wait, and warns if no slot is left for the awaited jobs.
-func (r *run) enterWait() (leave func()) {
+// enterWait counts a handler's call of Wait, and warns if the worker or the task's group has no slot left for the awaited jobs.
+func (r *run) enterWait(ctx context.Context) (leave func()) {
 	d := r.dispatcher
+	name, _ := ctx.Value(dispatch.TaskKey{}).(string)
+	var group string
+	slots := d.Concurrency
+	if t := d.Task(name); t != nil && t.Group != "" {
+		group, slots = t.Group, t.Limit
+	}
 	d.Lock()
 	r.waits.n++
-	warn := min(r.waits.n, d.RunningLocked()) >= d.Concurrency && time.Since(r.waits.warned) > 10*time.Minute
+	r.waits.inGroup[group]++
+	full := min(r.waits.n, d.RunningLocked()) >= d.Concurrency || min(r.waits.inGroup[group], d.RunningLocked()) >= slots
+	warn := full && time.Since(r.waits.warned) > 10*time.Minute
 	if warn {
 		r.waits.warned = time.Now()
 	}
 	d.Unlock()
 	if warn {
-		r.log.Warn("rebase: all slots are in Wait, so only other workers can run the awaited jobs; use Children or AwaitChildren", "worker", r.id)
+		r.log.Warn("rebase: all slots are in Wait, so only other workers can run the awaited jobs; use Children or AwaitChildren", "task", name, "worker", r.id)
 	}
 	return func() {
 		d.Lock()
 		defer d.Unlock()
 		r.waits.n--
+		r.waits.inGroup[group]--
 	}
 }
 

@@ -108,7 +108,7 @@ func (m riverMove) mustMove(id int64, key string) {
 	require.NoError(m, err)
 	delete(m.listed, fmt.Sprint(id))
 	m.moved[fmt.Sprint(id)] = movedJob{
-		Task: job.Kind, Payload: string(job.EncodedArgs), Key: key, Lane: strings.TrimPrefix(job.Queue, "default"),
+		Task: job.Kind, Payload: string(job.EncodedArgs), Key: key,
 		MaxAttempts: job.MaxAttempts - job.Attempt, RunAt: job.ScheduledAt.UnixMicro(),
 	}
 }

@@ -157,6 +157,27 @@ func TestAScheduleOfTheClusterFiresOnOneNodeAndThatOfAWorkerOnEach(t *testing.T)
 	require.Zero(t, harness.Ask[int](a, `select count(*) - count(distinct slot) from rebase.jobs where lane = 'once'`))
 }
 
+func TestRunOnStartFiresWhereItsScheduleDoesAndAGroupHasItsSlotsOnEachNode(t *testing.T) {
+	t.Parallel()
+	a, b := harness.NewRig(t), harness.NewRig(t)
+	release := make(chan struct{})
+	defer close(release)
+	c := plain("", a, b)
+	c.Schedule(rebase.Schedule{ID: "once", Cron: "0 0 29 2 *", Task: "t", RunOnStart: true})
+	start(t, c, func(_ *cluster.Node, w *rebase.Worker) {
+		for _, task := range []rebase.Task[int]{"x", "y"} {
+			task.Schedule(w, rebase.Schedule{ID: string(task), Cron: "0 0 29 2 *", RunOnStart: true}, 7)
+			task.Handle(w, func(context.Context, *rebase.Job, int) error { <-release; return nil }, &rebase.TaskOptions{ConcurrencyGroup: "g", Concurrency: 1})
+		}
+	})
+	for _, r := range []*harness.Rig{a, b} {
+		r.Until(func() bool { return r.Count(`payload = '7' and status = 'running'`) == 1 }, "the group is full")
+		waiting := harness.Ask[int64](r, `select id from rebase.jobs where payload = '7' and status = 'pending'`)
+		require.Contains(t, r.Explain(waiting).String(), `the slots of its group "g" are busy, 1 of 1`)
+	}
+	require.Equal(t, []int{1, 0}, []int{a.Count(`task = 't'`), b.Count(`task = 't'`)})
+}
+
 func TestTheJobsOfADrainedNodeAreReportedAlsoAfterItsRemoval(t *testing.T) {
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRig(t)

@@ -39,7 +39,7 @@ type post struct {
 }
 
 // Schedule declares a schedule that fires once in the whole cluster, on the home node. A schedule that the function of Run
-// declares with Worker.Schedule fires on each node. Schedule panics if the schedule is not valid, if its id is declared
+// declares with Task.Schedule or Worker.Schedule fires on each node. Schedule panics if the schedule is not valid, if its id is declared
 // already, or if Run has begun.
 func (c *Cluster) Schedule(s rebase.Schedule) {
 	c.mu.Lock()
@@ -56,7 +56,7 @@ func (c *Cluster) Schedule(s rebase.Schedule) {
 
 // Run runs a worker for each node until ctx ends, and then shuts all workers down at the same time. It calls worker once for
 // each node, also for nodes that are added later. worker must return a new worker on the node's Queue, and its handlers must
-// use the node's Pool. WorkerOptions.Concurrency applies to each node.
+// use the node's Pool. The Concurrency of a worker, a task or a group applies to each node.
 //
 // If a node is down or [Copied], or its schema does not fit, Run logs the problem and tries again, and the other workers continue. Run
 // returns nil after a clean shutdown, and otherwise a *NodeError for each worker that has left jobs.

@@ -2,6 +2,8 @@ package rebasetest_test
 
 // The recipes of docs/testing.md, word for word, and the errors that lead a reader to them.
 
+//lint:file-ignore SA1019 Deprecated functions must keep working.
+
 import (
 	"context"
 	"errors"
@@ -255,6 +257,31 @@ func TestRecipeForCommits(t *testing.T) {
 	require.Equal(t, 1, n)
 }
 
+func TestRecipeForEmptyingTheQueue(t *testing.T) {
+	t.Parallel()
+	ctx, pool := t.Context(), pgtest.New(t)
+	queue := rebase.New(pool, &rebase.Options{Logger: pgtest.Logger(t)})
+	for range 2 {
+		worker := rebase.NewWorker(queue, nil)
+		Greet.Handle(worker, GreetHandler(pool, &Mailer{}), nil)
+		_, err := queue.EnqueueMany(ctx, []rebase.Item{
+			Greet.Item("ada@example.org", &rebase.EnqueueOptions{IdempotencyKey: "ada", UniqueFor: time.Hour, Sequence: "s"}),
+			Greet.Item("bob@example.org", &rebase.EnqueueOptions{Delay: time.Hour, Sequence: "s"}),
+		})
+		require.NoError(t, err)
+		n, err := worker.RunOnce(ctx)
+		require.NoError(t, err)
+		require.Equal(t, 1, n, "neither the key nor the sequence remains taken")
+		for range 2 { // the second enqueue is left for a worker to apply
+			_, err = Greet.Enqueue(ctx, queue, "eve@example.org", &rebase.EnqueueOptions{IdempotencyKey: "eve", Replace: true})
+			require.NoError(t, err)
+		}
+
+		_, err = pool.Exec(ctx, `truncate rebase.jobs, rebase.keys, rebase.replacements;`)
+		require.NoError(t, err)
+	}
+}
+
 // delayedSequence enqueues three delayed jobs of one sequence, and returns a worker that notes their payloads.
 func delayedSequence(b *bench, ran *[]string) *rebase.Worker {
 	for _, to := range []string{"a", "b", "c"} {
@@ -269,19 +296,28 @@ func delayedSequence(b *bench, ran *[]string) *rebase.Worker {
 	return worker
 }
 
-func TestRecipeForDelayedJobsOfASequence(t *testing.T) {
+func TestRecipeForTime(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	ctx, tx, queue, worker := t.Context(), b.tx, b.queue, rebase.NewWorker(b.queue, nil)
+	Greet.Handle(worker, GreetHandler(tx, &Mailer{}), nil)
+
+	_, err := Greet.EnqueueTx(ctx, queue, tx, "ada@example.org", &rebase.EnqueueOptions{Delay: 24 * time.Hour})
+	require.NoError(t, err)
+
+	rebasetest.Advance(t, tx, 24*time.Hour)
+	require.NoError(t, rebasetest.WorkOne(t, tx, worker, Greet).Err)
+}
+
+func TestOneAdvanceEndsAllDelaysOfASequence(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	var ran []string
-	ctx, queue, worker := t.Context(), b.queue, delayedSequence(b, &ran)
-	require.NoError(t, b.tx.Commit(ctx))
-
-	for range 5 { // more rounds than delays
-		_, err := worker.RunOnce(ctx)
-		require.NoError(t, err)
-		_, err = queue.RunNow(ctx, rebase.Filter{Task: "greet"})
-		require.NoError(t, err)
-	}
+	worker := delayedSequence(b, &ran)
+	require.NoError(t, b.tx.Commit(t.Context()))
+	rebasetest.Advance(t, b.pool, 24*time.Hour)
+	_, err := worker.RunOnce(t.Context())
+	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b", "c"}, ran)
 }
 

@@ -139,22 +139,23 @@ func TestDeadEndpointsDoNotDelayTheOthers(t *testing.T) {
 	require.LessOrEqual(t, f.peak.conns, endpoints*flowLimit)
 }
 
-// An attempt ends soon, whatever response the endpoint sends. The status decides, and the attempt does not wait for the
-// rest.
+// An attempt ends soon, whatever response the endpoint sends. The status decides, and the attempt does not read the
+// rest. The test counts the bytes that the endpoints could send, because parallel tests share the heap.
 func TestBadAnswersEndInTime(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
+	var sent atomic.Int64
 	endless := func(head string, chunk string) string {
 		return serveRaw(t, func(c net.Conn) {
-			_, err := io.WriteString(c, head)
-			for ; err == nil; _, err = io.WriteString(c, chunk) {
+			_ = c.(*net.TCPConn).SetWriteBuffer(64 << 10) // the kernel would accept megabytes that are never read
+			n, err := io.WriteString(c, head)
+			for ; err == nil; n, err = io.WriteString(c, chunk) {
+				sent.Add(int64(n))
 				runtime.Gosched()
 			}
 		})
 	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
 	for name, c := range map[string]struct{ addr, want string }{
 		"200 MiB":        {endless("HTTP/1.1 200 OK\r\nContent-Length: 209715200\r\n\r\n", string(make([]byte, 4096))), ""},
 		"endless chunks": {endless("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", "1000\r\n"+string(make([]byte, 4096))+"\r\n"), ""},
@@ -168,8 +169,7 @@ func TestBadAnswersEndInTime(t *testing.T) {
 		require.Equal(t, c.want, job.LastError, name)
 		require.Less(t, time.Since(began), patience, name)
 	}
-	runtime.ReadMemStats(&after)
-	require.Less(t, int64(after.HeapAlloc)-int64(before.HeapAlloc), int64(64<<20))
+	require.Less(t, sent.Load(), int64(8<<20))
 }
 
 // The attempt does not wait for a slow body, because the receiver has accepted the delivery.

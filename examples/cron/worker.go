@@ -55,19 +55,19 @@ func work(ctx context.Context) error {
 		Name:   name,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
-	task := "cron-task-" + names.run
-	worker.Register(task, recorder(pool, name), nil)
+	task := rebase.Task[string]("cron-task-" + names.run)
+	task.Handle(worker, recorder(pool, name), nil)
 
-	worker.Schedule(rebase.Schedule{ID: names.report, Cron: "* * * * *", Task: task, Payload: names.report})
-	worker.Schedule(rebase.Schedule{ID: names.nightly, Cron: "30 2 * * *", Zone: "Europe/Berlin", Task: task, Payload: names.nightly})
+	task.Schedule(worker, rebase.Schedule{ID: names.report, Cron: "* * * * *"}, names.report)
+	task.Schedule(worker, rebase.Schedule{ID: names.nightly, Cron: "30 2 * * *", Zone: "Europe/Berlin"}, names.nightly)
 	return worker.Run(ctx)
 }
 
 // recorder returns the handler. It inserts a row in the transaction that ends its job.
-func recorder(pool *pgxpool.Pool, worker string) rebase.Handler {
-	return func(ctx context.Context, job *rebase.Job) error {
+func recorder(pool *pgxpool.Pool, worker string) func(context.Context, *rebase.Job, string) error {
+	return func(ctx context.Context, job *rebase.Job, schedule string) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, `insert into rebase_cron.ran (job_id, schedule, worker) values ($1, $2::jsonb #>> '{}', $3)`, job.ID, string(job.Payload), worker)
+			_, err := tx.Exec(ctx, `insert into rebase_cron.ran (job_id, schedule, worker) values ($1, $2, $3)`, job.ID, schedule, worker)
 			if err != nil {
 				return err
 			}

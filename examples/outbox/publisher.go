@@ -59,7 +59,9 @@ func work(ctx context.Context) error {
 		Logger:            slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
 	for _, task := range []rebase.Task[Order]{OrderPlaced, OrderPaid} {
-		worker.Register(string(task), handler, &rebase.TaskOptions{
+		task.Handle(worker, func(ctx context.Context, job *rebase.Job, _ Order) error {
+			return handler(ctx, job)
+		}, &rebase.TaskOptions{
 			Timeout: 10 * time.Second, // of an attempt, even while the broker does not answer
 			Backoff: backoff,
 		})

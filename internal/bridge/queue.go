@@ -18,6 +18,9 @@ var (
 	// Queue returns the pool and the log of a *rebase.Queue.
 	Queue func(queue any) (pg.Pool, *slog.Logger)
 
+	// LimitsChanged returns the statement that makes the workers of a task read its limits and its next jobs again.
+	LimitsChanged func(task string) pg.Statement
+
 	// Store returns the webhook.Store of a *webhook.Dispatcher.
 	Store func(dispatcher any) any
 

@@ -200,13 +200,13 @@ func heading(list []Finding) (heading, title string) {
 	}
 	switch rest := len(list) - bad; {
 	case bad == 1 && rest == 0:
-		return "Act now: " + list[0].Short, "1 wrong"
+		return "Act now: " + list[0].Short, "1 problem"
 	case bad == 1 && list[1].Level == Unknown:
-		return "Act now: " + list[0].Short + "; " + list[1].Short, "1 wrong"
+		return "Act now: " + list[0].Short + "; " + list[1].Short, "1 problem"
 	case bad == 1:
-		return fmt.Sprintf("Act now: %s; %s can wait", list[0].Short, format.Plural(rest, "more thing")), "1 wrong"
+		return fmt.Sprintf("Act now: %s; %s can wait", list[0].Short, format.Plural(rest, "more thing")), "1 problem"
 	case bad > 1:
-		return fmt.Sprintf("Act now: %s, and %s", list[0].Short, format.Plural(bad-1, "more problem")), fmt.Sprint(bad, " wrong")
+		return fmt.Sprintf("Act now: %s, and %s", list[0].Short, format.Plural(bad-1, "more problem")), fmt.Sprint(bad, " problems")
 	case rest > 0 && list[0].Level == Unknown:
 		heading = "Not everything could be checked, because " + list[0].cause
 		if rest > 1 {

@@ -294,6 +294,22 @@ var sicknesses = map[string]func(*scene) sickness{
 			repair: func() { s.serve(5, "pdf", harness.Succeed, nil) },
 		}
 	},
+	"another task fills the slots of the group": func(s *scene) sickness {
+		media := &rebase.TaskOptions{ConcurrencyGroup: "media", Concurrency: 1}
+		s.Enqueue("transcode", nil)
+		s.EnqueueMany("mail", 3, nil)
+		w := s.worker(9, "mail", harness.UntilDone, nil)
+		w.Register("transcode", harness.UntilDone, media)
+		w.Register("resize", harness.Succeed, media)
+		s.run(w)
+		s.has(4, started)
+		id := s.due("resize", "", 2)[0]
+		return sickness{
+			want: health.Finding{Kind: health.KindBehind, Level: health.Act, Task: "resize", Job: id, Status: pending,
+				Sentence: "No slot of the group “media” is free. Jobs of transcode have 1 of 1.", Next: "all tasks in this group"},
+			repair: func() { s.serve(5, "resize", harness.Succeed, media) },
+		}
+	},
 	"a higher priority takes all slots": func(s *scene) sickness {
 		s.EnqueueMany("mail", 50, nil)
 		w := s.worker(1, "mail", harness.UntilDone, &rebase.TaskOptions{Priority: 1})

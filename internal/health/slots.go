@@ -11,24 +11,36 @@ import (
 
 // If no slot is free, the advice depends on the jobs that hold the slots. More workers help only if those jobs end.
 
-// A holder is the task that has the most jobs in the workers of a waiting task. It is zero if they hold none.
+// A holder is the task that has the most jobs in the slots that a task waits for. It is zero if they hold none.
 type holder struct {
 	Task            string
+	Group           string    // the ConcurrencyGroup of both tasks, if it is full
 	Jobs, All       int       // its jobs, and those of all tasks
 	Started, Active time.Time // the medians of the starts, and of the last signs of progress
 }
 
-// holderSQL reads at most 500 held jobs of the workers of the task $1, by the ids in rebase.claims.
+// holderSQL reads at most 500 held jobs of the workers of the task $1, by the ids in rebase.claims. If the task or its group is at
+// its own limit in a worker, the other jobs of that worker do not count.
 func holderSQL(a schema.Access) string {
 	return `
-select h.task, count(*)::int, (sum(count(*)) over ())::int,
+select h.task, coalesce(min(h.group_name) filter (where h.at_limit), ''), count(*)::int, (sum(count(*)) over ())::int,
   coalesce(percentile_disc(0.5) within group (order by h.started_at), now()), coalesce(percentile_disc(0.5) within group (order by h.active), now())
 from (
-  select x.task, x.started_at, case when x.started_at is not null then greatest(x.started_at, ` + a.Progressed("x.id") + `) end as active
-  from ` + schema.Held + `
-  where k.worker in (select w.id from rebase.workers w where ` + schema.Serving("$1::text") + `)
-  limit 500
+  select j.*, count(*) filter (where j.shares) over (partition by j.worker) >= j.slots as at_limit
+  from (
+    select k.worker, w.slots, w.group_name, x.task = any(w.sharing) as shares,
+      x.task, x.started_at, case when x.started_at is not null then greatest(x.started_at, ` + a.Progressed("x.id") + `) end as active
+    from ` + schema.Held + `
+    join (
+      select w.id, ` + schema.Slots("$1::text") + ` as slots, ` + schema.Group("$1::text") + ` as group_name, ` + schema.SharingSlots("$1::text") + ` as sharing
+      from rebase.workers w
+      where ` + schema.Serving("$1::text") + `
+      offset 0
+    ) w on w.id = k.worker
+    limit 500
+  ) j
 ) h
+where h.shares or not h.at_limit
 group by h.task
 order by count(h.started_at) desc, count(*) desc, h.task
 limit 1`
@@ -50,8 +62,13 @@ func (st *state) clogs(h holder) bool {
 
 // noSlot names the holder of the slots, and sets the next step.
 func (st *state) noSlot(f *Finding, h holder, slots int) {
-	f.Rest += "No slot is free."
-	f.Next = "Start more workers, or raise their Concurrency."
+	if h.Group == "" {
+		f.Rest += "No slot is free."
+		f.Next = "Start more workers, or raise their Concurrency."
+	} else {
+		f.Rest += "No slot of the group “" + h.Group + "” is free."
+		f.Next = "Start more workers, or raise the Concurrency of all tasks in this group."
+	}
 	if h.Task == "" {
 		return
 	}

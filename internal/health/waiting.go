@@ -97,8 +97,9 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 		f.cause = st.unservedCause(j.Task)
 	case x.Reason == rebase.ReasonSlotsBusy && x.Busy >= x.Slots:
 		f.Rest += ". "
-		st.noSlot(f, st.holder(j.Task), x.Slots)
-		f.cause = st.slotsOf(j.Task)
+		h := st.holder(j.Task)
+		st.noSlot(f, h, x.Slots)
+		f.cause = st.slotsOf(j.Task, h.Group)
 	case f.Sequence != "":
 		f.Rest += ". A sequence runs one job at a time."
 		f.Next = "If its jobs do not wait for slots, more workers do not help. Make the handler faster, or use more sequences."
@@ -117,7 +118,6 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	busy := t.Running + t.ClaimedAhead
 	lane := st.lane(t.Task, x.Job.Lane)
 	lacksSlot := x.Reason == rebase.ReasonLaneBusy || x.Reason == rebase.ReasonSlotsBusy || x.Reason == rebase.ReasonOutranked
-	hanging := st.hangingRival(t)
 	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited for long.
 	outranked := x.HigherTask != "" && st.At.Sub(x.HigherSince) < stalled
 	var h holder
@@ -125,6 +125,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	if full {
 		h = st.holder(t.Task)
 	}
+	hanging := st.hangingRival(t, h)
 	higherHolds := h.Task == x.HigherTask && !st.clogs(h)
 	betweenTokens := x.Reason == rebase.ReasonWaiting && t.Rate.Jobs+t.LaneRate.Jobs > 0 && !t.Stalled
 	switch {
@@ -166,15 +167,15 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		}
 	case h.Task != "" && !higherHolds:
 		st.noSlot(f, h, x.Slots)
-		f.cause = st.slotsOf(t.Task)
+		f.cause = st.slotsOf(t.Task, h.Group)
 	case outranked, x.HigherTask != "" && x.Busy > 0:
 		f.Short = t.Task + " waits for higher priorities"
 		f.Rest += st.higher(x) + " has a higher priority, and its jobs take the slots."
 		f.Next = "If these jobs must not wait, start more workers, or limit the jobs that have the higher priority."
-		f.cause = st.slotsOf(t.Task)
+		f.cause = st.slotsOf(t.Task, h.Group)
 	case x.Busy >= x.Slots:
 		st.noSlot(f, h, x.Slots)
-		f.cause = st.slotsOf(t.Task)
+		f.cause = st.slotsOf(t.Task, h.Group)
 	case x.Reason == rebase.ReasonSlotsBusy:
 		f.Kind = KindTaskFull
 		f.Short = t.Task + " is at its limit"
@@ -186,16 +187,16 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Text = "Workers start no jobs of " + t.Task + ": "
 		f.Rest += "No slot is busy, and no limit applies."
 		f.Next = "Read the log of its workers, and check their connections to the database. Restart a worker that starts nothing."
-		f.cause = st.slotsOf(t.Task)
+		f.cause = st.slotsOf(t.Task, h.Group)
 	default:
 		f.Rest += fmt.Sprintf("%d of %d slots run its jobs. %s", busy, t.Slots, unknownCause)
 		f.Next = fmt.Sprintf("Examine job %d, and read the log of the workers.", x.Job.ID)
 	}
 }
 
-// slotsOf returns the cause of the tasks that have the same workers.
-func (st *state) slotsOf(task string) string {
-	cause := []string{"slots"}
+// slotsOf returns the cause of the tasks that have the same workers, and the same full group or none.
+func (st *state) slotsOf(task, group string) string {
+	cause := []string{"slots", group}
 	for _, w := range st.Workers {
 		if slices.Contains(w.Tasks, task) {
 			cause = append(cause, w.ID)
@@ -204,10 +205,15 @@ func (st *state) slotsOf(task string) string {
 	return strings.Join(cause, " ")
 }
 
-// hangingRival returns a task whose jobs hang in a worker of t, or "".
-func (st *state) hangingRival(t rebase.TaskStats) string {
-	if t.Hanging > 0 {
+// hangingRival returns a task whose jobs hang in the slots that t waits for, or "".
+func (st *state) hangingRival(t rebase.TaskStats, h holder) string {
+	switch {
+	case t.Hanging > 0:
 		return t.Task
+	case st.task(h.Task).Hanging > 0:
+		return h.Task
+	case h.Group != "":
+		return ""
 	}
 	for _, w := range st.Workers {
 		i := slices.IndexFunc(w.Tasks, func(task string) bool { return st.task(task).Hanging > 0 })

@@ -8,7 +8,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// Citus does not count writes to local tables when it decides on a two-phase commit. Without the trigger of docs/deploying.md, a
+// Citus does not count writes to local tables when it decides on a two-phase commit. Without the trigger of docs/scaling.md, a
 // transaction can commit its rows on a node and lose its job on the coordinator. Package cluster needs no trigger, because it
 // writes to its anchors.
 
@@ -24,7 +24,7 @@ func CitusWarning(ctx context.Context, pool pg.Pool) (string, error) {
 		return "", err
 	}
 	return "Citus is installed, and rebase.jobs has no trigger two_phase: a transaction that writes to a distributed table " +
-		`can commit without its job. See "Citus" in docs/deploying.md`, nil
+		`can commit without its job. See "One queue on Citus" in docs/scaling.md`, nil
 }
 
 // leftoversSQL returns a statement for each object that Citus may have copied from migrations 1 to 10. Released binaries ran those on

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // rowsSQL returns the rows of the job $1, without the values that differ between two equal jobs. A recent time becomes "now".
@@ -111,6 +112,7 @@ func TestRetryAndRedriveLeaveTheSameRows(t *testing.T) {
 	} {
 		for _, status := range []rebase.Status{rebase.StatusFailed, rebase.StatusCancelled} {
 			t.Run(fmt.Sprint(name, ", ", status), func(t *testing.T) {
+				pgtest.InCheckExcept(t, "plain, failed", "taken key, cancelled", "in a sequence, failed")
 				retried := func(way string, retry func(id int64) (done bool)) string {
 					opts := &rebase.EnqueueOptions{}
 					if c.keyed {

@@ -44,6 +44,17 @@ func Slots(task string) string {
 	return `least(w.concurrency, (w.limits -> ` + task + ` ->> 'slots')::int)`
 }
 
+// Group is the ConcurrencyGroup of a task in the worker w, or null.
+func Group(task string) string { return `(w.limits -> ` + task + ` ->> 'group')` }
+
+// SharingSlots is an array of the tasks whose jobs occupy the Slots of a task in the worker w: the task itself, and its group.
+func SharingSlots(task string) string {
+	return `array(
+      select ` + task + `
+      union all
+      select e.key from jsonb_each(w.limits) e where ` + Group(task) + ` is not null and e.value ->> 'group' = (select ` + Group(task) + `))`
+}
+
 // LaneSlots is the LaneConcurrency of a task in the worker w, or null.
 func LaneSlots(task string) string { return `nullif((w.limits -> ` + task + ` ->> 'lane')::int, 0)` }
 

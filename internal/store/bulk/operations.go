@@ -135,7 +135,8 @@ with w as (
 select count(*), (select count(asked.answer) from asked) from w`
 
 // dueSQL counts the jobs that runNowSQL has made due. A trigger has parked those again that wait for Sequence or After.
-const dueSQL = `select count(*) from rebase.jobs j where j.id = any(` + listing.Locked + `) and j.run_at = now()`
+// A restarted job counts, because it now waits only for its old attempt; see schema/moves.sql.
+const dueSQL = `select count(*) from rebase.jobs j where j.id = any(` + listing.Locked + `) and j.run_at in (now(), j.locked_until)`
 
 // RunNow returns the operation that makes pending jobs due, unless their status has changed since began.
 func RunNow(c Config, began time.Time) *Operation {

@@ -37,6 +37,7 @@ func tangle(r *harness.Rig, random *rand.Rand) {
 }
 
 func TestTheForeseenEffectsAreThoseThatFollow(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for seed := range uint64(harness.Rounds(3, 60)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -29,7 +29,8 @@ func TestThreeAttemptsFromSQLOrAScheduleOverrideTheWorker(t *testing.T) {
 		for state, err := range r.Q.Schedules(t.Context()) {
 			require.NoError(t, err)
 			require.Nil(t, state.Meta)
-			require.Equal(t, 3, state.MaxAttempts)
+			require.Equal(t, given, state.MaxAttempts)
+			require.NoError(t, r.Q.SetSchedule(t.Context(), state.Schedule), "storing it again keeps its meaning")
 		}
 		require.NoError(t, r.Q.FireSchedule(t.Context(), "s"))
 		r.Due("s", 1)

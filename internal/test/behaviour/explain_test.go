@@ -53,6 +53,7 @@ var explainCases = []explainCase{
 		row:     `run_at = now() + interval '42 s', setbacks = 3, crashes = 1, attempts = 1, last_error = 'the worker w stopped renewing'`, reason: rebase.ReasonRetry},
 	// Why it failed before is not why it waits.
 	{when: "Its handler snoozed it", row: `run_at = now() + interval '42 s', attempts = 1, last_error = 'boom', history = '[{"outcome": "failed"}, {"outcome": "snoozed"}]'`, reason: rebase.ReasonScheduled},
+	{when: "It was restarted", row: `run_at = now() + interval '42 s', locked_until = now() + interval '42 s'`, reason: rebase.ReasonScheduled},
 	{when: "A slot is free", worker: fiveSlots, reason: rebase.ReasonWaiting,
 		also: func(t *testing.T, x *rebase.Explanation) {
 			require.Equal(t, []int{1, 5, 0}, []int{x.Workers, x.Slots, x.Busy})
@@ -67,6 +68,16 @@ var explainCases = []explainCase{
 	{when: "The task's own limit is reached",
 		variant: `…the slots for its task are busy, 1 of 1`,
 		worker:  `5, now(), '{"send-invoice": {"slots": 1}}'`, extra: func(d *harness.Rig) { busy(d, "send-invoice", "") }, reason: rebase.ReasonSlotsBusy},
+	{when: "All slots of its group are busy", worker: `5, now(), '{"send-invoice": {"slots": 1, "group": "mail"}, "other": {"slots": 1, "group": "mail"}}'`,
+		extra: func(d *harness.Rig) { busy(d, "other", "") }, reason: rebase.ReasonSlotsBusy},
+	{when: "A task of its group has a higher priority",
+		variant: `…it has priority 0, and waits for the jobs of task "other", which have priority 1`,
+		worker:  `5, now(), '{"send-invoice": {"slots": 1, "group": "mail"}, "other": {"slots": 1, "group": "mail", "priority": 1}}'`,
+		extra:   func(d *harness.Rig) { busy(d, "other", ""); d.Enqueue("other", nil) }, reason: rebase.ReasonOutranked},
+	{when: "A task outside its full group has a higher priority",
+		variant: `…the slots of its group "mail" are busy, 1 of 1`,
+		worker:  `5, now(), '{"send-invoice": {"slots": 1, "group": "mail"}, "other": {"priority": 1}}'`,
+		extra:   func(d *harness.Rig) { busy(d, "send-invoice", ""); d.Enqueue("other", nil) }, reason: rebase.ReasonSlotsBusy},
 	{when: "Another task has a higher priority", worker: `1, now(), '{"other": {"priority": 10}}'`, reason: rebase.ReasonOutranked,
 		extra: func(d *harness.Rig) { busy(d, "other", ""); d.Enqueue("other", nil) }},
 	{when: "Another lane has a higher priority", worker: `1, now(), '{"send-invoice": {"lane_priorities": {"urgent": 1}}}'`, reason: rebase.ReasonOutranked,
@@ -272,7 +283,7 @@ func (c explainCase) explain(t *testing.T) string {
 
 var (
 	timeOfDay = regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\dZ`)
-	period    = regexp.MustCompile(`in [0-9.]+m?s|in \dm[0-9.]+s`)
+	period    = regexp.MustCompile(`(in|at most) (\dm)?[0-9.]+m?s`)
 	remaining = regexp.MustCompile(`7[01]h\d+m\d+s`)
 	process   = regexp.MustCompile(`process \d+`)
 )
@@ -281,7 +292,7 @@ var (
 func plain(s string) string {
 	s = timeOfDay.ReplaceAllString(s, "TIME")
 	s = remaining.ReplaceAllString(s, "71h0m0s")
-	s = period.ReplaceAllString(s, "in 42s")
+	s = period.ReplaceAllString(s, "$1 42s")
 	return process.ReplaceAllString(s, "process 2718")
 }
 

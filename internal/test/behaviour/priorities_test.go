@@ -94,6 +94,7 @@ func TestHigherPrioritiesStartFirstAcrossTasksAndLanes(t *testing.T) {
 	} {
 		for _, call := range []string{"Run", "RunOnce"} {
 			t.Run(name+"/"+call, func(t *testing.T) {
+				pgtest.InCheckExcept(t, "tasks/Run", "lanes/Run", "a lane adds to its task/RunOnce")
 				t.Parallel()
 				r := harness.NewRig(t)
 				const each = 20

@@ -57,7 +57,8 @@ func TestNothingStartsARestartedJobBeforeItsWorkerHasEndedTheAttempt(t *testing.
 	t.Parallel()
 	for name, hasten := range map[string]func(r *harness.Rig, id int64) error{
 		"RunNow": func(r *harness.Rig, _ int64) error {
-			_, err := r.Q.RunNow(r.T.Context(), rebase.Filter{Task: "a"})
+			n, err := r.Q.RunNow(r.T.Context(), rebase.Filter{Task: "a"})
+			require.Equal(r.T, 1, n, "the job loses its delay")
 			return err
 		},
 		"Edit": func(r *harness.Rig, id int64) error {
@@ -79,6 +80,7 @@ func TestNothingStartsARestartedJobBeforeItsWorkerHasEndedTheAttempt(t *testing.
 			require.NoError(t, operatorOf(r).Restart(t.Context(), id, time.Hour))
 			require.NoError(t, hasten(r, id))
 			require.WithinRange(t, r.Job(id).RunAt, leaseEnd, leaseEnd.Add(30*time.Second))
+			require.Contains(t, r.Explain(id).String(), "was restarted, and waits until its old attempt has ended")
 			require.Zero(t, r.Once("a", nil, harness.Succeed))
 
 			release := r.Hold(id)

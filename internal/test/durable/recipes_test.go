@@ -54,7 +54,13 @@ func (b *Bank) deposit(context.Context) (any, error) {
 	return nil, b.failure
 }
 
-func (b *Bank) transfer(ctx context.Context, job *rebase.Job) error {
+func (b *Bank) untyped(ctx context.Context, job *rebase.Job) error {
+	return b.transfer(ctx, job, struct{}{})
+}
+
+const Transfer rebase.Task[struct{}] = "transfer"
+
+func (b *Bank) transfer(ctx context.Context, job *rebase.Job, _ struct{}) error {
 	tries := &rebase.TryOptions{MaxAttempts: 3, Timeout: time.Minute}
 	_, failed, err := rebase.Try(ctx, job, "withdraw", b.withdraw, tries)
 	if err != nil {
@@ -74,7 +80,7 @@ func (b *Bank) transfer(ctx context.Context, job *rebase.Job) error {
 }
 
 func (b *Bank) serve(worker *rebase.Worker) {
-	worker.Register("transfer", b.transfer, &rebase.TaskOptions{PerStep: true})
+	Transfer.Handle(worker, b.transfer, &rebase.TaskOptions{PerStep: true})
 }
 
 // served runs the job of a recipe to its end, without the delays of its retries.
@@ -94,16 +100,16 @@ func TestARefundedTransferIsNotDepositedByARetry(t *testing.T) {
 	require.Equal(t, `step "deposit" failed in try 3: boom`, job.LastError)
 	b.failure = nil
 	b.retry()
-	b.Once("transfer", nil, b.transfer)
+	b.Once("transfer", nil, b.untyped)
 	require.Equal(t, []any{failed, "withdraw", "refund"}, append([]any{b.Status(b.id)}, b.seen...))
 }
 
 func TestATransferWhoseDepositFailsOnceIsNotRefunded(t *testing.T) {
 	b := &Bank{rig: newRig(t), failure: harness.ErrBoom}
-	b.run(b.transfer, pending, "withdraw")
+	b.run(b.untyped, pending, "withdraw")
 	b.failure = nil
 	b.runNow()
-	b.run(b.transfer, succeeded, "deposit")
+	b.run(b.untyped, succeeded, "deposit")
 }
 
 type Reply struct{ Text, Tool string }

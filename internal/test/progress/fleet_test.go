@@ -3,7 +3,6 @@ package progress
 // Workers and their slots. Workers start and stop during a story, as in a deploy.
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,6 +29,13 @@ func fleet() feature {
 		setup: func(w *world) {
 			w.size, w.shared = pick(w, 1, 1, 2, 3), w.chance(30)
 			w.declared[w.task()].Concurrency = pick(w, 0, 0, 2)
+			if w.chance(25) {
+				slots := pick(w, 1, 3)
+				for _, task := range tasks[:2] {
+					w.declared[task].ConcurrencyGroup = "g"
+					w.declared[task].Concurrency = slots
+				}
+			}
 		},
 		operations: []operation{{1, func(w *world) {
 			if len(w.workers) > 0 {
@@ -55,12 +61,20 @@ func (w *world) findsNudges(v *view) bool {
 
 // hasSlot reports whether the worker can start a job of the task.
 func (w *world) hasSlot(v *view, worker, task string) bool {
-	limit := defaultConcurrency
-	if o := w.declared[task]; o != nil {
-		limit = cmp.Or(o.Concurrency, limit)
+	return v.count(func(j *job) bool { return j.started && j.Worker == worker }) < defaultConcurrency && !w.atOwnLimit(v, worker, task)
+}
+
+// atOwnLimit reports whether the Concurrency of the task or its group is used up in the worker.
+func (w *world) atOwnLimit(v *view, worker, task string) bool {
+	o := w.declared[task]
+	if o == nil || o.Concurrency == 0 {
+		return false
 	}
-	return v.count(func(j *job) bool { return j.started && j.Worker == worker }) < defaultConcurrency &&
-		v.count(func(j *job) bool { return j.started && j.Worker == worker && j.Task == task }) < limit
+	shares := func(j *job) bool {
+		sameGroup := o.ConcurrencyGroup != "" && w.declared[j.Task].ConcurrencyGroup == o.ConcurrencyGroup
+		return j.Task == task || sameGroup
+	}
+	return v.count(func(j *job) bool { return j.started && j.Worker == worker && shares(j) }) >= o.Concurrency
 }
 
 func handlersMatchRows(w *world, v *view) string {

@@ -81,8 +81,7 @@ func (m *priorityModel) competes(w *world, v *view, h *job, name string) bool {
 	if h.RunAt.Year() == 9999 { // a worker without a free slot finds the nudge only with its next claim
 		return false
 	}
-	running := v.count(func(j *job) bool { return j.started && j.Worker == name && j.Task == h.Task })
-	if o.Concurrency > 0 && running >= o.Concurrency {
+	if w.atOwnLimit(v, name, h.Task) {
 		return false
 	}
 	if h.claimed() {

@@ -32,7 +32,7 @@ func TestEveryJobThatMayStartDoesStart(t *testing.T) {
 	for _, seed := range seeds(t) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			if os.Getenv("REBASE_PROGRESS_SEEDS") == "" {
-				pgtest.InCheckExcept(t, "seed=1", "seed=6")
+				pgtest.InCheckExcept(t, "seed=1")
 			}
 			t.Parallel()
 			var suspects []position

@@ -1,5 +1,7 @@
 package sqltest_test
 
+//lint:file-ignore SA1019 Deprecated functions must keep working.
+
 import (
 	"context"
 	"database/sql"

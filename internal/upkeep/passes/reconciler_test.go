@@ -101,6 +101,7 @@ func TestTheWalkRepairsAndLogsAJobWhoseNudgeIsMissing(t *testing.T) {
 	t.Parallel()
 	for name, damage := range damages {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "ready head", "deleted child")
 			t.Parallel()
 			owner := harness.NewRig(t)
 			id := damage(owner)

@@ -45,6 +45,19 @@ func TestReclaimFreesTheJobsOfOneWorker(t *testing.T) {
 	}
 }
 
+// Guarantee 5: between the proof of a death and the reaper, the job's row still has its long lease.
+func TestARestartDoesNotWaitForAWorkerThatIsKnownToBeDead(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	restarted, delayed := heldBy(r, "gone"), heldBy(r, "gone")
+	r.Exec(`select rebase.reclaim('gone', now(), 0)`) // as the worker that finds the lock file does
+	require.NoError(t, r.Q.Restart(t.Context(), restarted, 0))
+	require.NoError(t, r.Q.Restart(t.Context(), delayed, 10*time.Minute))
+	require.Equal(t, 1, r.Count("id = $1 and run_at = updated_at", restarted))
+	require.Equal(t, 1, r.Count("id = $1 and run_at = updated_at + interval '10 min'", delayed))
+	require.Equal(t, 1, r.Once("x", nil, harness.Succeed))
+}
+
 // Guarantee 5: a job loses its place only if it had started at its second death.
 func TestJobsThatComeBackKeepTheirPlace(t *testing.T) {
 	t.Parallel()

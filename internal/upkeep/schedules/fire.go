@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -154,6 +155,7 @@ type Firer struct {
 	most            pg.Bound  // the maximum number of schedules in a round, after the database rejected one
 	rejectionLogged time.Time // when the rejection of a schedule was last logged
 	firstLook       time.Time // the first query for due schedules, by the database's clock
+	unstarted       []string  // the schedules with RunOnStart that this worker has yet to fire
 	declaring
 
 	mu      sync.Mutex
@@ -162,7 +164,8 @@ type Firer struct {
 
 // NewFirer returns a firer that is due immediately.
 func NewFirer(c Config, signal loop.Signal) *Firer {
-	return &Firer{Config: c, Timer: loop.NewTimer(signal, time.Time{})}
+	onStart := slices.DeleteFunc(slices.Clone(c.IDs), func(id string) bool { return !c.Declared[id].RunOnStart })
+	return &Firer{Config: c, Timer: loop.NewTimer(signal, time.Time{}), unstarted: onStart}
 }
 
 // A look is the result of a query for due schedules.
@@ -227,6 +230,9 @@ func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err
 	if err = f.unlessRejected(err, now); err != nil {
 		return fireRetry, err
 	}
+	if err = f.unlessRejected(f.start(ctx), now); err != nil {
+		return fireRetry, err
+	}
 	wait = firePeriod
 	if f.Listening() {
 		wait = Period
@@ -239,7 +245,7 @@ func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err
 		wait = min(wait, fireRetry)
 	case len(l.due) == f.lookRows() || l.more:
 		wait = 0
-	case !tended:
+	case !tended || len(f.unstarted) > 0:
 		wait = min(wait, fireRetry)
 	}
 	return wait, nil

@@ -36,6 +36,7 @@ type Spec struct {
 	Window         time.Duration
 	CatchUp        int // the number of missed slots that fire
 	NoOverlap      bool
+	RunOnStart     bool // not stored
 }
 
 // An Error reports a schedule that cannot work. The fields are those of ScheduleError.
@@ -75,6 +76,9 @@ func (s *Spec) parse() (expr expression, field, reason string) {
 			return nil, "every", fmt.Sprintf("%v is not a number of whole seconds between one second and ten years", s.Every)
 		}
 		return cron.Every(s.Every), "", ""
+	}
+	if s.Cron == "" {
+		return nil, "cron", `"": a schedule needs Cron or Every`
 	}
 	if strings.HasPrefix(s.Cron, everyText) {
 		return nil, "cron", fmt.Sprintf("%q: intervals are in the field Every", payload.Storable(s.Cron, 100))
@@ -155,9 +159,10 @@ func (p *Planned) Next(t time.Time) (slot, at time.Time) {
 	return slot, slot.Add(p.offset)
 }
 
-// Columns are the columns that Collect reads.
+// Columns are the columns that Collect reads. Attempts that are not set are read as 0, because storing a 3 again would choose that number.
 const Columns = `s.id, s.task, s.cron, s.zone, s.next_slot, s.next_run_at, s.last_slot, s.lane, s.payload, s.meta,
- s.max_attempts, s.spread, s.catch_up, s.no_overlap, s.paused, s.missed, coalesce(s.error, ''), s.declared, s.version, (extract(epoch from s.run_offset) * 1000000)::bigint`
+ case when s.max_attempts = 3 and s.meta ->> '` + schema.ChosenAttemptsKey + `' is distinct from s.task then 0 else s.max_attempts end,
+ s.spread, s.catch_up, s.no_overlap, s.paused, s.missed, coalesce(s.error, ''), s.declared, s.version, (extract(epoch from s.run_offset) * 1000000)::bigint`
 
 // everyText begins the text of an interval in the column cron. Workers of older versions do not fire such a schedule: they mark it
 // as broken, and those that know it repair it.

@@ -198,7 +198,7 @@ func TestSchedulesWorkInEveryExecMode(t *testing.T) {
 			require.NoError(t, r.Q.PauseSchedule(t.Context(), "b"))
 			require.NoError(t, r.Q.ResumeSchedule(t.Context(), "b"))
 			require.NoError(t, r.Q.FireSchedule(t.Context(), "b"))
-			s.MaxAttempts, s.Payload = 3, state(r, "b").Payload
+			s.Payload = state(r, "b").Payload
 			require.Equal(t, s, state(r, "b").Schedule)
 			r.Exec(`update rebase.schedules set next_slot = next_slot - interval '9 days', next_run_at = next_run_at - interval '9 days'`)
 			duty(r, firer(r, minutely("a")))

@@ -35,6 +35,7 @@ func TestEachJobIsDeliveredOnceWhateverTheSettingsOfTheRole(t *testing.T) {
 	t.Parallel()
 	for name, settings := range hostileSettings {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "serializable", "nested loops")
 			t.Parallel()
 			pool := pgtest.New(t)
 			_, err := pool.Exec(t.Context(), "alter table rebase.jobs set (autovacuum_enabled = off)")

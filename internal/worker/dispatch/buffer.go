@@ -71,6 +71,7 @@ func (d *Dispatcher) enbuffer(a *Attempt) {
 	l := a.task.lane(a.Lane)
 	l.buffer.push(a)
 	a.task.buffered++
+	a.task.slots.buffered++
 	d.buffered++
 	if !l.queued {
 		l.queued = true
@@ -96,8 +97,8 @@ func (d *Dispatcher) pick(now time.Time) *Attempt {
 		for range l.ready.len() {
 			r := l.ready.pop()
 			r.queued = false
-			if r.task.running >= r.task.Limit {
-				continue // it returns when a job of its task ends
+			if r.task.slots.running >= r.task.Limit {
+				continue // it returns when one of these jobs ends
 			}
 			a := d.take(r)
 			r.enqueue()
@@ -140,6 +141,13 @@ func (l *lane) next() *Attempt {
 // unbuffer removes a job from the counts. Its entry in the fifo is skipped later.
 func (d *Dispatcher) unbuffer(a *Attempt) {
 	a.task.buffered--
+	a.task.slots.buffered--
 	d.buffered--
 	d.Alarm.roomFreed()
+}
+
+// discard is unbuffer for a job that will not start. Another job can be claimed in its place.
+func (d *Dispatcher) discard(a *Attempt) {
+	d.unbuffer(a)
+	d.claimSkipped(a.task.slots)
 }

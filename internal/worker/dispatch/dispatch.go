@@ -102,7 +102,13 @@ func New(c Config, tasks []*Task) *Dispatcher {
 		Alarm:  newAlarm(), Record: loop.NewSignal(), Changed: loop.NewSignal(), expiry: loop.NewSignal(),
 		earliest: loop.Never,
 	}
+	groups := map[string]*slots{}
 	for _, t := range tasks {
+		if t.Group == "" || groups[t.Group] == nil {
+			groups[t.Group] = new(slots)
+		}
+		t.slots = groups[t.Group]
+		t.slots.tasks = append(t.slots.tasks, t)
 		t.lanes = map[string]*lane{}
 		t.claimAt = loop.Never
 		d.addTiers(t)
@@ -258,7 +264,7 @@ func (d *Dispatcher) release(match func(*Attempt) bool) {
 	for _, c := range d.held {
 		for i := range c.Attempts {
 			if a := &c.Attempts[i]; a.state == buffered && match(a) {
-				d.unbuffer(a)
+				d.discard(a)
 				d.save(a, Outcome{Kind: Released})
 			}
 		}

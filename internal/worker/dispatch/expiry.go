@@ -70,7 +70,7 @@ func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 		for _, t := range d.Tasks {
 			t.Mean = 0
 		}
-		d.unbuffer(a)
+		d.discard(a)
 		d.save(a, Outcome{Kind: Released})
 	case a.state == buffered:
 		return loop.Min(a.Claim.deadline, a.arrived.Add(maxWait))

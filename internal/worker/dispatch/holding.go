@@ -78,7 +78,7 @@ func (d *Dispatcher) lose(a *Attempt, event string) {
 		a.lost = event == LeaseLost
 		d.abandon(a, d.Causes.of(event))
 	case a.state == buffered:
-		d.unbuffer(a)
+		d.discard(a)
 	}
 	d.settle(a)
 	d.reportLost(a, event)

@@ -85,7 +85,8 @@ func (d *Dispatcher) offers(r *Round) (tasks []string) {
 	for _, list := range [][]*Attempt{r.Quick, r.Others} {
 		for _, a := range list {
 			t := a.task
-			mayNotRefill := t.crowded || d.stopping || d.FreeLocked() <= 0
+			groupFull := t.Group != "" && t.RoomLocked() <= 0
+			mayNotRefill := t.crowded || groupFull || d.stopping || d.FreeLocked() <= 0
 			if mayNotRefill && t.counts(a) && !slices.Contains(tasks, t.Name) {
 				tasks = append(tasks, t.Name)
 				t.crowded = false

@@ -18,7 +18,7 @@ func (d *Dispatcher) startSlots(now time.Time) {
 func (d *Dispatcher) begin(a *Attempt, now time.Time) {
 	a.state = running
 	a.began = now
-	a.task.running++
+	a.task.slots.running++
 	d.running++
 	d.begun++
 	if t := a.task; t.PerStep && t.Timeout > 0 {
@@ -53,15 +53,24 @@ func (d *Dispatcher) end(a *Attempt) {
 	if noOtherSlot && t.counts(a) {
 		t.crowded = true
 	}
-	t.running--
+	t.slots.running--
 	d.running--
 	d.Alarm.roomFreed()
-	for _, tier := range t.tiers {
-		tier.enqueue()
+	for _, t := range t.slots.tasks {
+		for _, tier := range t.tiers {
+			tier.enqueue()
+		}
 	}
-	if t.Skipped {
-		t.Skipped = false
-		d.Alarm.ClaimTaskBy(t, time.Time{})
+	d.claimSkipped(t.slots)
+}
+
+// claimSkipped makes a claim due for the tasks that the last one has left out because these slots were taken.
+func (d *Dispatcher) claimSkipped(s *slots) {
+	for _, t := range s.tasks {
+		if t.Skipped {
+			t.Skipped = false
+			d.Alarm.ClaimTaskBy(t, time.Time{})
+		}
 	}
 }
 

@@ -8,8 +8,9 @@ import (
 // A Task is a task that the worker serves. The dispatcher's lock guards the fields that change.
 type Task struct {
 	Name      string
-	Limit     int // of the task's jobs that run at the same time
-	LaneLimit int // the same for a lane, over all workers; zero: no limit
+	Group     string // the tasks of a group share one Limit; "" if the task has its own
+	Limit     int    // of the jobs that run at the same time
+	LaneLimit int    // the same for a lane, over all workers; zero: no limit
 	Timeout   time.Duration
 	PerStep   bool // progress renews the attempts and the timeout
 	// Rate is the number of jobs that may begin in a second, over all workers, and Burst how many of them at the same time. Zero: no limit.
@@ -33,7 +34,7 @@ type Task struct {
 	timed    context.Context // the same, if they have a time limit
 
 	claimAt  time.Time // see Alarm.ClaimTaskBy
-	running  int
+	slots    *slots
 	buffered int
 	tiers    []*tier // one for each priority of its lanes
 	lanes    map[string]*lane
@@ -41,8 +42,17 @@ type Task struct {
 	limited
 }
 
+// slots counts the jobs that one Limit applies to: those of a group, or of a task without one.
+type slots struct {
+	tasks             []*Task
+	running, buffered int
+}
+
+// SharesSlotsWith reports whether one Limit applies to both tasks.
+func (t *Task) SharesSlotsWith(other *Task) bool { return t.slots == other.slots }
+
 // RoomLocked returns the number of the task's jobs that can be claimed and start immediately. It is negative if more are buffered.
-func (t *Task) RoomLocked() int { return t.Limit - t.running - t.buffered }
+func (t *Task) RoomLocked() int { return t.Limit - t.slots.running - t.slots.buffered }
 
 // BufferedLocked returns the number of the task's jobs that wait for a slot.
 func (t *Task) BufferedLocked() int { return t.buffered }

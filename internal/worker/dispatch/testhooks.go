@@ -40,7 +40,7 @@ func SetLoad(d *Dispatcher, unsaved, running int) {
 	d.Lock()
 	defer d.Unlock()
 	d.outbox.unsaved = unsaved
-	d.Tasks[0].running = running
+	d.Tasks[0].slots.running = running
 }
 
 // Claims returns the claims that the worker holds.

@@ -103,6 +103,7 @@ const reportedSchedules = 100
 func (r *Recorder) limitsLocked() string {
 	type limit struct {
 		Slots     int     `json:"slots"`
+		Group     string  `json:"group,omitzero"`
 		Lane      int     `json:"lane"`
 		Rate      float64 `json:"rate,omitzero"`
 		Burst     int     `json:"burst,omitzero"`
@@ -127,7 +128,7 @@ func (r *Recorder) limitsLocked() string {
 		ownTimeout := max(t.Timeout, 0) != max(r.Timeout, 0)
 		prioritized := t.Priority != 0 || len(t.LanePriorities) > 0
 		if limited || ownTimeout || prioritized || t.PerStep {
-			l := limit{Slots: t.Limit, Lane: t.LaneLimit, Rate: t.Rate, Burst: t.Burst, Timeout: max(t.Timeout, 0).Seconds()}
+			l := limit{Slots: t.Limit, Group: t.Group, Lane: t.LaneLimit, Rate: t.Rate, Burst: t.Burst, Timeout: max(t.Timeout, 0).Seconds()}
 			if t.LaneRate > 0 {
 				l.LaneRate = t.LaneRate
 				l.LaneBurst = t.LaneBurst

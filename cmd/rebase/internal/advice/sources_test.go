@@ -15,6 +15,9 @@ import (
 
 // Finds all advice in the documents and in the source code, so that none can be added without a case.
 
+// pages are the documents that give advice. The changelog has the steps of upgrades.
+const pages = "docs/*.md CHANGELOG.md"
+
 // A piece is one piece of advice.
 type piece struct {
 	source string // the name of the file; "verdict" for the texts of the verdict and of Explain
@@ -32,7 +35,7 @@ var (
 	// onlyReads matches the commands that need no case of their own. migrate has nothing to do in the fixture.
 	onlyReads = regexp.MustCompile(`^rebase ((health|stats|list|show|waiting|check|migrate)\b|schedules$)`)
 	// noRecipe matches the mere name of a command, commands for clusters, grants, and examples of enqueues.
-	noRecipe = regexp.MustCompile(`^rebase (show|dashboard|limit|redrive|resume|retry|purge|restart|cancel|delete|edit|mark-succeeded|nodes|enqueue TASK)$|` +
+	noRecipe = regexp.MustCompile(`^rebase (show|dashboard|limit|redrive|resume|retry|purge|restart|cancel|delete|edit|mark-succeeded|nodes|adopt|signal|enqueue TASK)$|` +
 		`^rebase (check|stats) --(citus|node)|^(?i:grant) |rebase\.(enqueue|debounce|publish\(|signal\()`)
 )
 
@@ -48,16 +51,17 @@ var inSource = []struct{ files, source, kind, pattern string }{
 	{"prom/alerts.yml", "alerts.yml", "sh", `"(rebase [^"]+)"`},
 }
 
-// elsewhere lists the advice that needs more than one database of the current version, with the file that tests it.
+// elsewhere lists the advice that does not fit this fixture, with the file that tests it.
 var elsewhere = map[claim]string{
 	{"cli.md", ""}:                                "cmd/rebase/internal/cli/docs_test.go",
 	{"tutorial.md", ""}:                           "internal/test/tutorial/tutorial_test.go",
 	{"testing.md", ""}:                            "rebasetest/guide_test.go",
 	{"moving-from-river.md", ""}:                  "bench/moving_test.go",
 	{"moving-from-gue.md", ""}:                    "bench/moving_test.go",
+	{"signals.md", "seen_events"}:                 "internal/test/repository/docs_signals_test.go",
 	{"scaling.md", "rebase adopt"}:                "cmd/rebase/internal/cli/cluster_test.go",
 	{"scaling.md", "colocation"}:                  "cluster/citus_growth_test.go",
-	{"upgrading.md", "create index concurrently"}: "internal/schema/index_test.go",
+	{"CHANGELOG.md", "create index concurrently"}: "internal/schema/index_test.go",
 }
 
 // A claim selects the pieces of a source whose code contains a text.
@@ -115,7 +119,7 @@ func recipesOf(page, text string) (list []piece) {
 }
 
 func allAdvice(t *testing.T) (list []piece) {
-	for page, text := range files(t, "docs/*.md") {
+	for page, text := range files(t, pages) {
 		list = append(list, recipesOf(page, text)...)
 	}
 	comment := regexp.MustCompile(`(?m)(^|\s)// .*`)
@@ -137,7 +141,7 @@ func allAdvice(t *testing.T) (list []piece) {
 func find(t *testing.T, c claim) piece {
 	var list []piece
 	if strings.HasSuffix(c.source, ".md") {
-		list = recipesOf(c.source, files(t, "docs/"+c.source)[c.source])
+		list = recipesOf(c.source, files(t, pages)[c.source])
 	} else {
 		list = allAdvice(t)
 	}

@@ -123,13 +123,15 @@ func (p *Planner) ClaimOf(r *Room) *Claim {
 	var requests []turns.Request
 	for i, t := range r.tasks {
 		want := r.wants[i]
-		if t == r.isolated {
+		if r.isolated != nil && t.SharesSlotsWith(r.isolated.Task) {
 			want--
 		}
 		if want > 0 && !t.throttled() {
 			counted := p.counts(t)
 			unlimited := !counted && t.LaneLimit == 0 && t.LaneRate == 0
-			requests = append(requests, turns.Request{Task: &t.turns, Want: want, Counted: counted, Unlimited: unlimited, LastStop: t.throttle.LastStop()})
+			requests = append(requests, turns.Request{
+				Task: &t.turns, Want: want, Group: r.limitingGroup(t, want), Counted: counted, Unlimited: unlimited, LastStop: t.throttle.LastStop(),
+			})
 		}
 	}
 	c.division = p.order.Divide(requests, room)

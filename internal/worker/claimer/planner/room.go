@@ -10,6 +10,7 @@ import (
 
 // The room of a claim is the number of free slots, plus the jobs that it takes ahead: as many as the slots can finish while the
 // next claim is under way. A job that is claimed ahead counts as running, so nothing is claimed ahead for a task with limits.
+// The same applies in a group, where the buffer of one task would leave no room for the others.
 
 const (
 	// MaxRoom is the maximum number of jobs in a claim.
@@ -36,6 +37,15 @@ type Room struct {
 func (r *Room) add(t *task, want int) {
 	r.tasks = append(r.tasks, t)
 	r.wants = append(r.wants, want)
+}
+
+// limitingGroup returns the task's group if its tasks together could exceed its room, and otherwise "".
+func (r *Room) limitingGroup(t *task, want int) string {
+	isRival := func(other *task) bool { return other != t && other.SharesSlotsWith(t.Task) }
+	if t.Group == "" || want >= r.jobs || !slices.ContainsFunc(r.tasks, isRival) {
+		return ""
+	}
+	return t.Group
 }
 
 // room returns the room for a claim now, or nil if there is none.
@@ -128,7 +138,7 @@ func (p *Planner) nextIsolated(r *Room) *task {
 // ahead returns how many jobs of the task should wait in the buffer. It returns 0 if jobs are long or their time is unknown.
 func (p *Planner) ahead(t *task) int {
 	short := t.Mean > 0 && t.Mean <= longJob
-	if !short || t.LaneLimit > 0 || t.traits.RateLimited || p.counts(t) {
+	if !short || t.Group != "" || t.LaneLimit > 0 || t.traits.RateLimited || p.counts(t) {
 		return 0
 	}
 	n := p.finishes(t, 2*p.pace.took+refillGap)

@@ -37,6 +37,10 @@ func (w *world) newRace(limits dispatch.Task, oneTask bool) race {
 		limits.Priority = 1
 		r.high = w.addTask(limits, handler)
 		r.low = w.addTask(dispatch.Task{LaneLimit: pick(w, 0, 0, 1000)}, handler)
+		if limits.Group != "" {
+			r.low.declared.Group = limits.Group
+			r.low.declared.Limit = limits.Limit
+		}
 	}
 	for range 1 + w.random.IntN(3) {
 		w.addWorker(pick(w, 2, 5), w.spread(ms/5, ms), w.tasks)
@@ -77,11 +81,11 @@ func (r race) lowAmongHigh(claimed []claimedJob, first, last int) (low int) {
 // At the beginning, some workers have not found the high jobs. At the end, some workers find no high job.
 func TestNoLowJobIsClaimedDuringABacklogOfHighOnes(t *testing.T) {
 	t.Parallel()
-	for seed := range *seeds / 50 {
+	for seed := range *seeds / 25 {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, seed)
 			w.verbose = seed == *oneSeed && seed != 0
-			r := w.newRace(dispatch.Task{}, w.oneIn(2))
+			r := w.newRace([]dispatch.Task{{}, {Group: "g", Limit: 3}}[seed%2], w.oneIn(2))
 			w.run()
 			require.Zero(t, r.lowAmongHigh(w.claimed, backlog/2, backlog*2/3), "seed %d", seed)
 		})

@@ -87,6 +87,13 @@ func (w *world) invent() {
 			}
 		}
 	}
+	if w.seed%4 == 0 && !slices.Contains(rareSeeds, w.seed) {
+		limits := map[string]int{"g": pick(w, 1, 2, 4), "h": pick(w, 1, 3)}
+		for _, t := range w.tasks {
+			t.declared.Group = pick(w, "g", "g", "g", "h", "h", "")
+			t.declared.Limit = limits[t.declared.Group]
+		}
+	}
 	for i := range 1 + w.random.IntN(4) {
 		tasks := w.tasks
 		if i > 0 && w.oneIn(4) {

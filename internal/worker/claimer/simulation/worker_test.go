@@ -282,6 +282,9 @@ func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 		if slices.ContainsFunc(withTokens, (*dispatch.Attempt).Waiting) {
 			w.fail("%s has taken a token for a job that has no slot", k.name)
 		}
+		if slices.ContainsFunc(k.d.Tasks, func(t *dispatch.Task) bool { return t.Group != "" && t.RoomLocked() < 0 }) {
+			w.fail("%s has claimed more jobs than a group has slots", k.name)
+		}
 		if k.d.BufferedLocked() > 0 {
 			k.after(time.Second, func() { k.d.Expire(w.now) })
 		}

@@ -4,7 +4,7 @@
 // task nor a lane with many jobs delays the others.
 //
 // One batch, which is one statement, serves all tasks without limits. A task with limits has a counted batch of its own, if its
-// lane queue is not empty.
+// lane queue is not empty. The tasks of a group have a batch together, whose size keeps them within their shared room.
 package turns
 
 import (
@@ -66,6 +66,7 @@ func (o *Order) ServedIsolated() { o.isolated++ }
 type Request struct {
 	Task      *Task
 	Want      int         // the maximum number of jobs
+	Group     string      // Want applies to all requests of this group together; "" for none
 	Counted   bool        // the task needs counted batches
 	Unlimited bool        // no lane of the task has a limit, so a batch may name any lane
 	LastStop  stop.Reason // of the task's last claim
@@ -90,8 +91,8 @@ type Division struct {
 func (o *Order) Divide(requests []Request, room Room) (d Division) {
 	parts := partsOf(requests)
 	if o.exhausted != nil {
-		if i := slices.IndexFunc(parts, func(p Part) bool { return p.tier.priority < *o.exhausted }); i > 0 {
-			parts = parts[i:]
+		if lower := below(parts, *o.exhausted); len(lower) > 0 {
+			parts = lower
 		}
 	}
 	served := highest(parts)
@@ -101,15 +102,20 @@ func (o *Order) Divide(requests []Request, room Room) (d Division) {
 			d.tiers = append(d.tiers, p.tier)
 		}
 	}
-	groups := group(parts[:served])
+	batches := batchesOf(parts[:served])
 	left := room.Jobs
 	severalLevels := served > levelEnd(parts, 0)
 	if severalLevels && all(parts[:served], Part.guessedOnly) && room.Free > 0 {
 		left = min(left, room.Free) // a high priority may have more jobs than its part asks for
 	}
 	d.Jobs = left
-	for i, b := range groups {
-		b.Wanted = min(b.Wanted, shareOf(groups, i, left, room.Named))
+	given := map[string]int{} // to each group
+	for i, b := range batches {
+		b.Wanted = min(b.Wanted, shareOf(batches, i, left, room.Named))
+		if p := b.Parts[0]; p.Group != "" {
+			b.Wanted = max(min(b.Wanted, p.Want-given[p.Group]), 0)
+			given[p.Group] += b.Wanted
+		}
 		if b.Wanted <= 0 {
 			continue
 		}
@@ -146,39 +152,43 @@ func IsolatedBatch(t *Task) *Batch {
 	return &Batch{Counted: true, Isolated: true, Wanted: 1, Parts: []Part{part}}
 }
 
-// group returns the batches in the order of their turns. The batch of the tasks without limits has the turn of its first task.
-func group(parts []Part) (groups []*Batch) {
-	plain := &Batch{}
+// batchesOf returns the batches in the order of their turns. A batch of several tasks has the turn of the first.
+func batchesOf(parts []Part) (batches []*Batch) {
 	counted := 0
 	for _, p := range parts {
-		b := plain
 		if p.Counted {
 			if counted == maxCounted {
 				continue
 			}
-			b = &Batch{Counted: true}
 			counted++
 		}
-		if len(b.Parts) == 0 {
-			groups = append(groups, b)
+		i := slices.IndexFunc(batches, func(b *Batch) bool { return p.joins(b.Parts[0]) })
+		if i < 0 {
+			i = len(batches)
+			batches = append(batches, &Batch{Counted: p.Counted})
 		}
-		b.Parts = append(b.Parts, p)
-		b.Wanted += p.Want
+		batches[i].Parts = append(batches[i].Parts, p)
+		batches[i].Wanted += p.Want
 	}
-	return groups
+	return batches
 }
 
-// shareOf returns the share of batch i in the room that is left. If the tasks without limits had no more jobs at their last claim, their
-// batch asks only for one. With an equal share, it would halve each counted batch.
-func shareOf(groups []*Batch, i, left int, named bool) int {
-	asksForOne := func(b *Batch) bool { return len(groups) > 1 && !named && b.idle() }
-	if asksForOne(groups[i]) {
+// joins reports whether the parts can be in one batch.
+func (p Part) joins(other Part) bool { return !p.Counted && !other.Counted && p.Group == other.Group }
+
+// shareOf returns the share of batch i in the room that is left. If tasks without limits had no more jobs at their last claim, their
+// batch asks only for one. With an equal share, it would halve each other batch.
+func shareOf(batches []*Batch, i, left int, named bool) int {
+	asksForOne := func(b *Batch) bool { return len(batches) > 1 && !named && b.idle() }
+	if asksForOne(batches[i]) {
 		return min(left, 1)
 	}
-	shares := len(groups) - i
-	if left > 1 && slices.ContainsFunc(groups[i:], asksForOne) {
-		left--
-		shares--
+	shares := len(batches) - i
+	for _, b := range batches[i:] {
+		if left > 1 && asksForOne(b) {
+			left--
+			shares--
+		}
 	}
 	return (left + shares - 1) / shares
 }

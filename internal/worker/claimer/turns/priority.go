@@ -3,6 +3,8 @@ package turns
 import (
 	"cmp"
 	"slices"
+
+	"github.com/rebasejobs/rebase/internal/worker/claimer/stop"
 )
 
 // A priority belongs to a task and a lane, so it needs no column and no statement. The lanes of a task that have the same priority
@@ -124,13 +126,33 @@ func partsOf(requests []Request) (parts []Part) {
 	return parts
 }
 
+// below returns the parts with a lower priority than the given one. It omits those whose task or group has a higher part that fills
+// their shared slots.
+func below(parts []Part, priority int) (lower []Part) {
+	var filling []Part
+	for _, p := range parts {
+		sharesSlots := func(o Part) bool {
+			sameGroup := p.Group != "" && o.Group == p.Group
+			return sameGroup || o.Task == p.Task
+		}
+		higher := p.tier.priority >= priority
+		switch {
+		case higher && p.Queued > 0 && p.LastStop == stop.NoRoom:
+			filling = append(filling, p)
+		case !higher && !slices.ContainsFunc(filling, sharesSlots):
+			lower = append(lower, p)
+		}
+	}
+	return lower
+}
+
 // highest returns the number of parts that one claim can serve in the order of their priorities.
 func highest(parts []Part) int {
 	served := levelEnd(parts, 0)
 	for served < len(parts) && all(parts[:served], Part.guessedOnly) {
 		end := levelEnd(parts, served)
 		fits := func(p Part) bool {
-			return !p.Counted && !slices.ContainsFunc(parts[:served], func(o Part) bool { return o.Task == p.Task })
+			return all(parts[:served], func(o Part) bool { return p.joins(o) && o.Task != p.Task })
 		}
 		if !all(parts[served:end], fits) {
 			break

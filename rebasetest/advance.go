@@ -1,0 +1,171 @@
+package rebasetest
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// A test cannot set the database's clock, so Advance moves the stored times back. A job that becomes due is due now, and not in the
+// past: no worker could have run it earlier, so it is not late, and it does not appear below the floor of a worker's claims.
+// TestEachStoredTimeMovesOrStays lists the columns. In the statements, $1 is the time that passes, and $2 are the locked jobs.
+
+// Advance lets the time d pass for all jobs that db sees. db is the test's transaction, or the pool of a database that the test has to
+// itself. In a cluster, call Advance for each node. If d is negative or longer than ten years, Advance fails the test.
+//
+// The time passes for delays, backoffs, snoozes, Sleep, the timeout of Await, the next try of a Try, Debounce, UniqueFor, rates and
+// RateLimited. Job.CreatedAt moves back by d. Jobs become due in the order of their times, and jobs that wait for other jobs keep
+// waiting. Schedules, retention, time.Now, and the leases and timeouts of running jobs follow the real clock.
+//
+// Advance runs no job. Call [WorkOne] or Worker.RunOnce, or let a running worker start the jobs. That worker is notified; if it has PollOnly,
+// call Queue.Wake. A wait that begins later has its full length, so call Advance only when the job is pending again.
+//
+// The role must be allowed to change all tables of the schema. A transaction keeps the committed jobs and keys locked until it ends.
+func Advance(t TB, db interface {
+	Begin(context.Context) (pgx.Tx, error)
+}, d time.Duration) {
+	t.Helper()
+	switch {
+	case db == nil:
+		t.Fatalf("rebasetest: Advance: nil db")
+	case d < 0:
+		t.Fatalf("rebasetest: Advance: d is %v, and must not be negative", d)
+	case d > pg.MaxDelay:
+		t.Fatalf("rebasetest: Advance: d is %v, and must be at most ten years", d)
+	}
+	ctx := t.Context()
+	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		if _, inTest := db.(pgx.Tx); !inTest {
+			if err := excludeUpkeep(ctx, tx); err != nil {
+				return err
+			}
+		}
+		return advance(ctx, tx, pg.Interval(d))
+	})
+	if err != nil {
+		t.Fatalf("rebasetest: Advance by %v: %v", d, pg.AdviseCaller(err))
+	}
+}
+
+// excludeUpkeep keeps workers from copying a time from one table to another while only one of them has moved. In a test's transaction,
+// these locks would make parallel tests wait for each other.
+func excludeUpkeep(ctx context.Context, tx pgx.Tx) error {
+	return execAll(ctx, tx,
+		pg.Statement{SQL: `set transaction isolation level read committed`},
+		pg.Statement{SQL: `select pg_advisory_xact_lock(` + schema.ReplaceLock + `, 0), pg_advisory_xact_lock(` + schema.PassLock + `, 0)`})
+}
+
+// sooner is the assignment that brings a time closer, but not into the past.
+func sooner(column string) string {
+	return column + ` = greatest(` + column + ` - $1::interval, least(` + column + `, statement_timestamp()))`
+}
+
+// keysSQL inserts the keys again, because after an update the trigger record_job would forget the jobs that have ended.
+const keysSQL = `
+with old as (
+  delete from rebase.keys k where k.until > statement_timestamp() returning k.*
+)
+insert into rebase.keys (task, key_hash, until, job)
+select old.task, old.key_hash, old.until - $1::interval, old.job from old`
+
+// createdSQL includes running and ended jobs, because lists rely on the order of created_at. It does not wait for a handler's transaction.
+const createdSQL = `
+update rebase.jobs
+set created_at = created_at - $1::interval
+where id in (select p.id from rebase.jobs p for no key update skip locked)`
+
+// historySQL moves the times from which a debounced job's longest wait, and the start of a restarted job, are computed.
+const historySQL = `
+update rebase.jobs j
+set updated_at = j.updated_at - $1::interval, started_at = j.started_at - $1::interval, history = coalesce((
+  select jsonb_agg(h.entry || (
+    select coalesce(jsonb_object_agg(k.name, (h.entry ->> k.name)::timestamptz - $1::interval), '{}')
+    from unnest(array['started_at', 'ended_at', 'due']) k (name)
+    where (h.entry ->> k.name)::timestamptz > 'epoch') order by h.n)
+  from jsonb_path_query(j.history, '$[*]') with ordinality h (entry, n)), j.history)
+where j.id = any($2::bigint[]) and j.status = 'pending'`
+
+// stepsSQL also moves the signals, because only a signal from before the deadline ends a wait.
+const stepsSQL = `
+update rebase.steps e
+set at = e.at - $1::interval, deadline = e.deadline - $1::interval
+where e.job = any($2::bigint[])`
+
+// itemsSQL moves the start of the job that SendOrStart makes if its signal is left over.
+const itemsSQL = `
+update rebase.steps e
+set item = e.item || jsonb_build_object('run_at', (e.item ->> 'run_at')::timestamptz - $1::interval)
+where (e.item ->> 'run_at')::timestamptz > statement_timestamp()`
+
+// startsSQL puts the jobs that become due a microsecond apart, which keeps their order. A restarted job still waits for its old attempt,
+// and a job that a schedule has made in advance waits for its slot. A job awaits a signal only while conditions.due equals its run_at.
+const startsSQL = `
+with later as (
+  select j.id, j.run_at as was, greatest(j.run_at - $1::interval, j.locked_until,
+    statement_timestamp() + dense_rank() over (order by j.run_at) * interval '1 microsecond') as run_at
+  from rebase.jobs j
+  where j.id = any($2::bigint[]) and j.run_at > statement_timestamp() and j.run_at < ` + schema.Parked + ` and (j.slot is null or j.runs > 0)
+), waits as (
+  update rebase.conditions c set due = l.run_at from later l where c.id = l.id and c.awaits is not null and c.due = l.was
+)
+update rebase.jobs j set run_at = l.run_at from later l where j.id = l.id`
+
+// advance moves the times back by the interval d, and notifies the workers.
+func advance(ctx context.Context, tx pgx.Tx, d string) error {
+	all := func(sql string) pg.Statement { return pg.Statement{SQL: sql, Args: []any{d}} }
+	if err := exec(ctx, tx, all(keysSQL)); err != nil { // an enqueue also locks its key before its job
+		return err
+	}
+	err := eachTask(ctx, tx, `select distinct task from rebase.replacements`, func(task string) error { return applyReplacements(ctx, tx, task) })
+	if err != nil {
+		return err
+	}
+	ids, err := column[int64](ctx, tx, `select id from rebase.jobs where status in ('pending', 'failed') order by id for no key update`)
+	if err != nil {
+		return err
+	}
+	locked := func(sql string) pg.Statement { return pg.Statement{SQL: sql, Args: []any{d, ids}} }
+	err = execAll(ctx, tx,
+		all(`update rebase.limits set `+sooner(`held_until`)+` where held_until > statement_timestamp()`),
+		all(`update rebase.buckets set `+sooner(`full_at`)+` where full_at > statement_timestamp()`),
+		all(`update rebase.lane_buckets set `+sooner(`full_at`)+` where full_at > statement_timestamp()`),
+		all(`update rebase.replacements set created_at = created_at - $1::interval, `+sooner(`run_at`)),
+		all(createdSQL),
+		all(itemsSQL),
+		locked(historySQL),
+		locked(stepsSQL),
+		locked(`update rebase.conditions set `+sooner(`due`)+` where id = any($2::bigint[]) and awaits is null and due is not null`),
+		pg.Statement{SQL: `set local rebase.releasing = 'true'`}, // the trigger of schema/moves.sql would move a try a second time
+		locked(startsSQL),
+		pg.Statement{SQL: `set local rebase.releasing = ''`})
+	if err != nil {
+		return err
+	}
+	return eachTask(ctx, tx, `select task from rebase.jobs where finished_at is null union select task from rebase.buckets
+		union select task from rebase.lane_buckets union select task from rebase.limits`,
+		func(task string) error { return exec(ctx, tx, bridge.LimitsChanged(task)) })
+}
+
+// eachTask calls f for the tasks that the query returns.
+func eachTask(ctx context.Context, tx pgx.Tx, sql string, f func(task string) error) error {
+	tasks, err := column[string](ctx, tx, sql)
+	if err != nil {
+		return err
+	}
+	for _, task := range tasks {
+		if err := f(task); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func column[T any](ctx context.Context, tx pgx.Tx, sql string) ([]T, error) {
+	rows, _ := tx.Query(ctx, sql) // CollectRows returns the error
+	return pgx.CollectRows(rows, pgx.RowTo[T])
+}
