@@ -28,7 +28,7 @@ func TestChartsShowWhatWorkersHaveDone(t *testing.T) {
 	for _, path := range []string{"task?task=mail", "task?task=mail&last=day"} {
 		text := s.get(path).text()
 		require.Contains(t, text, "Throughput 7 jobs succeeded")
-		require.Contains(t, text, "Failures 1 for good, 0 with a retry")
+		require.Contains(t, text, "Failures 1 failed for good, 0 retried")
 		require.Regexp(t, "Waiting time .* on average.*Run time .* on average", text)
 	}
 	require.Equal(t, "mail has no backlog: 7 jobs succeeded and 1 attempt failed within 4 min", s.get("task?task=mail").heading())

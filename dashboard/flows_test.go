@@ -78,7 +78,7 @@ func TestTheJobThatBlocksASequenceIsNamedWithItsRepair(t *testing.T) {
 		}
 		return nil
 	})
-	task := s.shows("task?task=post", "Sequences that a dead letter has stopped")
+	task := s.shows("task?task=post", "Sequences blocked by a dead letter")
 	require.Contains(t, task.text(), "2 behind it")
 	require.Contains(t, s.get(jobPath(ids[0])).text(), "has stopped its sequence, with 2 jobs behind it")
 	require.Equal(t, "2 pending jobs in sequence account-7, by task, lane and due time", s.get(task.links("sequence=")[0]).heading())
@@ -140,7 +140,7 @@ func TestTheRateOfALaneIsSetAndShown(t *testing.T) {
 	w.Register("a", harness.Succeed, &rebase.TaskOptions{Rate: rebase.Rate{Jobs: 50}, LaneRate: rebase.Rate{Jobs: 2}})
 	s.Start(w)
 	s.Enqueue("a", &rebase.EnqueueOptions{Delay: time.Hour})
-	s.shows("task?task=a", "Rate of a lane2 jobs per second")
+	s.shows("task?task=a", "Rate per lane2 jobs per second")
 	text := s.post("task?do=limits&task=a&lane=acme", url.Values{"jobs": {"9"}, "per": {"hour"}}).text()
 	require.Contains(t, text, "lane acme 9 jobs per hour")
 	require.Contains(t, text, "Rate50 jobs per second", "the rate of the code stays visible")

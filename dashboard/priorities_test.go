@@ -34,6 +34,14 @@ func TestThePagesNameTheHigherPriority(t *testing.T) {
 	require.NotContains(t, s.get("task?task=backfill").text(), "Priority")
 }
 
+func TestThePageOfATaskNamesTheGroupThatCompetesForItsSlots(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.outranked()
+	s.Exec(`update rebase.workers set limits = '{"mail": {"slots": 2, "group": "<b>"}}'`)
+	require.Contains(t, s.get("task?task=mail").body, "2, shared by the group &lt;b&gt;")
+}
+
 func TestRedactHidesTheLaneWithTheHigherPriority(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

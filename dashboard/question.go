@@ -29,7 +29,7 @@ func (v *view) askDisable(context.Context) (question, error) {
 	return question{
 		Heading: fmt.Sprintf("Disable the endpoint %s?", id), Button: "Disable", Reason: true,
 		Effects: []string{
-			"Its deliveries are cancelled when they are due, and published events make no deliveries to it. After you enable it, you can send the cancelled ones again.",
+			"Its deliveries are cancelled when they are due, and published events create no deliveries to it. After you enable it, you can send the cancelled ones again.",
 			"To keep all deliveries for later, pause the endpoint's lane instead, on the page of the task.",
 		},
 		Action: selection.Link("webhooks", url.Values{"do": {"disable"}, "endpoint": {id}}), Back: "webhooks",
@@ -41,7 +41,7 @@ func (v *view) askUnsubscribe(context.Context) (question, error) {
 	return question{
 		Heading: fmt.Sprintf("Unsubscribe %s from %s?", task, topic), Button: "Unsubscribe",
 		Effects: []string{
-			"Later events of the topic make no jobs of this task. Its existing jobs stay until you cancel them.",
+			"Later events of the topic create no jobs of this task. Its existing jobs stay until you cancel them.",
 			"A worker whose code declares the subscription subscribes again when it starts.",
 		},
 		Action: selection.Link("task", url.Values{"do": {"unsubscribe"}, "task": {task}, "topic": {topic}}),

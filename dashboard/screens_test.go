@@ -41,7 +41,7 @@ func TestAnEmptyDatabaseShowsTheNextSteps(t *testing.T) {
 	t.Parallel()
 	a := newSite(t, nil).get("")
 	require.Equal(t, http.StatusOK, a.code)
-	require.Contains(t, a.heading(), "no worker has run, and no job was made")
+	require.Contains(t, a.heading(), "no worker has run, and no job has been enqueued")
 
 	a = siteOn(t, harness.NewRigOn(t, pgtest.Empty(t)), nil).get("")
 	require.Equal(t, http.StatusServiceUnavailable, a.code)
@@ -363,6 +363,7 @@ func TestAnOperatorReclaimsTheJobsOfAWorkerThatStaysSilent(t *testing.T) {
 	require.Contains(t, operator.get("workers").text(), "Reclaim the jobs…")
 	require.NotContains(t, siteOn(t, s.Rig, nil).get("workers").text(), "Reclaim the jobs…")
 	require.Regexp(t, `at 2020-01-01 12:00:00 UTC.*twice at the same time`, operator.get("confirm?do=reclaim&worker=w").text())
+	require.Contains(t, operator.get("confirm?do=reclaim&worker=w").body, `aria-current="page">Workers`)
 	require.Equal(t, http.StatusBadRequest, operator.get("confirm?do=reclaim&worker=x").code)
 
 	s.Exec(`update rebase.workers set seen_at = now()`)
@@ -388,7 +389,7 @@ func TestTheTroublePageShowsTheLastState(t *testing.T) {
 	require.Less(t, time.Since(began), harness.Soon)
 	require.Equal(t, http.StatusServiceUnavailable, a.code)
 	require.Equal(t, "The database does not answer", a.heading())
-	require.Regexp(t, `As it was at \d\d:\d\d:\d\d UTC Ready3 jobs`, a.text())
+	require.Regexp(t, `Last known state, at \d\d:\d\d:\d\d UTC Ready3 jobs`, a.text())
 	proxy.BlackHole(false)
 	proxy.Cut() // the pool waits for its connections
 }

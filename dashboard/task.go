@@ -49,8 +49,9 @@ func (b blocked) Behind() string { return format.Capped(b.Waiting, rebase.Blocke
 // A server is a live worker of the task.
 type server struct {
 	ID       string
-	Slots    int // the worker's slots for the task
-	Lane     int // limit of each lane; 0 for none
+	Slots    int    // the worker's slots for the task
+	Group    string // shares these slots; "" for none
+	Lane     int    // limit of each lane; 0 for none
 	Priority int
 }
 
@@ -65,7 +66,8 @@ type laneRow struct {
 
 var (
 	serversSQL = `
-select w.id, ` + schema.Slots("$1::text") + `, coalesce(` + schema.LaneSlots("$1::text") + `, 0), ` + schema.TaskPriority("$1::text") + `
+select w.id, ` + schema.Slots("$1::text") + `, coalesce(` + schema.Group("$1::text") + `, ''),
+  coalesce(` + schema.LaneSlots("$1::text") + `, 0), ` + schema.TaskPriority("$1::text") + `
 from rebase.workers w
 where ` + schema.Serving("$1::text") + `
 order by w.id

@@ -219,6 +219,9 @@ func (v *view) Section() string {
 	case "schedule":
 		return "schedules"
 	case "confirm":
+		if v.Query.Get("do") == "reclaim" {
+			return "workers"
+		}
 		return cmp.Or(v.Query.Get("from"), "jobs")
 	}
 	return v.Screen

@@ -177,7 +177,7 @@ func TestDeliveriesThatDisablingHasCancelledAreSentAgain(t *testing.T) {
 	a := s.post("webhooks?do=enable&endpoint=good", nil)
 	require.Contains(t, s.confirm(a.links("do=redrive")[0]).text(), "2 jobs were redriven")
 	s.Ends(ids[1], rebase.StatusSucceeded)
-	require.Contains(t, s.get(jobPath(ids[1])).text(), `Body of the request { "order": 4201 }`)
+	require.Contains(t, s.get(jobPath(ids[1])).text(), `Request body { "order": 4201 }`)
 
 	reader := siteOn(t, s.Rig, nil) // like "rebase dashboard", it has no dispatcher
 	require.NotContains(t, reader.get(jobPath(ids[1])).text(), `"order"`)

@@ -72,9 +72,9 @@ func Of(ring activity.Ring, now time.Time, sums []activity.Sum) *Set {
 	s.Charts = []Chart{
 		s.draw(sums, "Throughput", format.Plural(total.Succeeded, "job")+" succeeded", count,
 			layer{"plain", "succeeded", func(s activity.Sum) float64 { return float64(s.Succeeded) }}),
-		s.draw(sums, "Failures", fmt.Sprintf("%s for good, %s with a retry", format.Number(total.Dead), format.Number(total.Retried)), count,
+		s.draw(sums, "Failures", fmt.Sprintf("%s failed for good, %s retried", format.Number(total.Dead), format.Number(total.Retried)), count,
 			layer{"dead", "failed for good", func(s activity.Sum) float64 { return float64(s.Dead) }},
-			layer{"again", "failed with a retry", func(s activity.Sum) float64 { return float64(s.Retried) }}),
+			layer{"again", "failed and retried", func(s activity.Sum) float64 { return float64(s.Retried) }}),
 		s.draw(sums, "Waiting time", times(total.Waited, total.LongestWait), Seconds,
 			layer{"plain", "on average", func(s activity.Sum) float64 { return mean(s.Waited, s.Runs) }}),
 		s.draw(sums, "Run time", times(total.Ran, total.LongestRun), Seconds,

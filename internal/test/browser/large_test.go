@@ -70,7 +70,7 @@ func (u *user) timePage(path string) string {
 		require.NoError(u.t, err)
 		require.Contains(u.t, []int{http.StatusOK, http.StatusNotFound}, res.StatusCode, path)
 	})
-	if _, rest, stopped := strings.Cut(string(body), `The search has reached jobs of <time datetime="`); stopped {
+	if _, rest, stopped := strings.Cut(string(body), `The search has reached jobs from <time datetime="`); stopped {
 		return fmt.Sprintf("%v, back to %.16s", took, rest)
 	}
 	return took.String()

@@ -73,7 +73,7 @@ func outage(t *testing.T) *user {
 delete from rebase.jobs where task = 'newsletter' or status = 'pending' and task = 'webhook-delivery';
 update rebase.jobs set run_at = now() where status = 'pending' and task = 'sync-crm';
 delete from rebase.paused;
-delete from rebase.schedules where error is not null;
+delete from rebase.schedules where error is not null or paused;
 update rebase.workers set seen_at = now()`)
 	return u
 }
@@ -131,6 +131,9 @@ func (u *user) screens() map[string]string {
 	if id := harness.Ask[int64](u.Rig, `select coalesce(min(id), 0) from rebase.jobs where status = 'running'`); id != 0 {
 		list["restart"] = fmt.Sprintf("confirm?do=restart&id=%d", id)
 		list["mark"] = fmt.Sprintf("confirm?do=mark&id=%d", id)
+	}
+	if id := harness.Ask[string](u.Rig, `select coalesce(min(id), '') from rebase.workers where seen_at < now() - interval '100 s'`); id != "" {
+		list["reclaim"] = "confirm?do=reclaim&worker=" + id
 	}
 	list["effects"] = "confirm?do=cancel&of=task%3Dclose-month"
 	list["running"] = "jobs?status=running"

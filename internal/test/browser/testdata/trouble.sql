@@ -1,7 +1,7 @@
--- What goes wrong in the shop of shop.sql: a mistyped task, a paused task, a full lane, dead letters with two errors, a silent worker, an endpoint
+-- What goes wrong in the shop of shop.sql: a task without a worker, a paused task, a full lane, dead letters with two errors, a silent worker, an endpoint
 -- that is down, and a schedule that cannot fire.
 insert into rebase.jobs (task, run_at, created_at, idempotency_key)
-select 'reprot', now() - i * interval '3.4 min', now() - i * interval '3.4 min', 'daily-' || i from generate_series(1, 12) i;
+select 'send-invoice', now() - i * interval '3.4 min', now() - i * interval '3.4 min', 'invoice-' || i from generate_series(1, 12) i;
 
 insert into rebase.paused (task, paused_at) values ('newsletter', now() - interval '42 h');
 insert into rebase.jobs (task, run_at, created_at)
