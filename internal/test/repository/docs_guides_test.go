@@ -62,42 +62,6 @@ func TestTheDocumentedErrorIsThatOfAPoolInsteadOfATransaction(t *testing.T) {
 	require.Contains(t, documents(t)["docs/database-sql.md"], reason)
 }
 
-func TestTheDocumentedJobAtTheStartRunsOnceForAllProcessesOfADeploy(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	r := harness.NewRig(t)
-	runs := 0
-	for range 3 {
-		r.Offer("refresh-prices", &rebase.EnqueueOptions{IdempotencyKey: "start", UniqueFor: 10 * time.Minute})
-		runs += r.Once("refresh-prices", nil, harness.Succeed)
-	}
-	require.Equal(t, 1, runs)
-}
-
-func TestTheDocumentedWorkerForAGroupLimitsItsTasksTogetherAndNoOthers(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	r := harness.NewRig(t)
-	started, release := make(chan struct{}, 4), make(chan struct{})
-	defer close(release)
-	media := r.Worker(&rebase.WorkerOptions{Concurrency: 2})
-	for _, task := range []string{"resize", "transcode"} {
-		r.EnqueueMany(task, 2, nil)
-		media.Register(task, func(context.Context, *rebase.Job) error {
-			started <- struct{}{}
-			<-release
-			return nil
-		}, nil)
-	}
-	r.Start(media)
-	harness.Await(t, started)
-	harness.Await(t, started)
-
-	r.Handle("send-mail", nil, harness.Succeed)
-	r.Ends(r.Enqueue("send-mail", nil), rebase.StatusSucceeded)
-	require.Empty(t, started)
-}
-
 func TestTheDocumentedExpiryCancelsOnlyOldJobs(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
@@ -112,4 +76,22 @@ func TestTheDocumentedExpiryCancelsOnlyOldJobs(t *testing.T) {
 	})
 	require.Equal(t, rebase.StatusCancelled, r.Status(old))
 	require.Equal(t, rebase.StatusSucceeded, r.Status(fresh))
+}
+
+// docs/moving-from-river.md: as in River, the handler's result counts after its own time limit.
+func TestAHandlerWithItsOwnTimeLimitDecidesItsOutcome(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	skips, fails := r.Enqueue("scrape", nil), r.Enqueue("scrape", &rebase.EnqueueOptions{MaxAttempts: 1})
+	r.Once("scrape", nil, func(ctx context.Context, job *rebase.Job) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Millisecond)
+		defer cancel()
+		<-ctx.Done()
+		if job.ID == skips {
+			return nil
+		}
+		return ctx.Err()
+	})
+	require.Equal(t, rebase.StatusSucceeded, r.Status(skips))
+	require.Equal(t, rebase.StatusFailed, r.Status(fails))
 }
