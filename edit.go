@@ -17,9 +17,10 @@ import (
 // MarkSucceeded and Edit correct a job in its place, so the jobs that wait for it keep their order. Both change only a pending job or
 // a dead letter, under the lock of its row, and add an entry to its history. The triggers on rebase.jobs do the rest.
 
-// prepareEdit applies the replacements of the job's key, so that an earlier enqueue cannot undo the edit.
-func (q *Queue) prepareEdit(ctx context.Context, id int64, moves bool) error {
-	access, err := q.replacements().Job(ctx, id)
+// repair runs a statement that fills result. It first applies the replacements of the job's key, so that an earlier enqueue cannot
+// undo the repair.
+func (q *Queue) repair(ctx context.Context, id int64, moves bool, s pg.Statement, result *stateResult) error {
+	access, running, err := q.replacements().Job(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -29,7 +30,11 @@ func (q *Queue) prepareEdit(ctx context.Context, id int64, moves bool) error {
 	if moves && !access.Migrated(schema.ForRunAt) {
 		return lacks(schema.ForRunAt)
 	}
-	return nil
+	if running { // the attempt may have ended by now, but the replacements still wait
+		result.status = StatusRunning
+		return nil
+	}
+	return q.pool.Round(ctx, s)
 }
 
 // editedHistory returns the history of the job j with an entry that is not a run. text is an SQL expression.
@@ -72,11 +77,8 @@ from old left join w on true`
 // running or cancelled, ErrNotFound if it does not exist, and a *SchemaError if the schema is not migrated.
 func (q *Queue) MarkSucceeded(ctx context.Context, id int64, reason string) error {
 	result := new(stateResult)
-	err := q.prepareEdit(ctx, id, false)
-	if err == nil {
-		err = q.pool.Round(ctx, pg.Statement{SQL: markSQL, Args: []any{id, payload.Storable(reason, 500)}, Rows: result.read})
-	}
-	if err != nil {
+	mark := pg.Statement{SQL: markSQL, Args: []any{id, payload.Storable(reason, 500)}, Rows: result.read}
+	if err := q.repair(ctx, id, false, mark, result); err != nil {
 		return fmt.Errorf("rebase: mark succeeded: job %d: %w", id, err)
 	}
 	if err := result.check(id, "mark succeeded"); err != nil {
@@ -222,13 +224,10 @@ func (q *Queue) Edit(ctx context.Context, id int64, edit Edit) error {
 	var result stateResult
 	var task, missing, actedOn string
 	var later []string
-	err := q.prepareEdit(ctx, id, edit.moves())
-	if err == nil {
-		args := []any{id, text, edit.ForgetSteps, edit.describe(), int32(q.notify), pg.Time(edit.RunAt.UTC().Truncate(time.Microsecond)), edit.Lane}
-		rows := pg.Scan(&result.status, &result.done, &task, &missing, &actedOn, &later, nil)
-		err = q.pool.Round(ctx, pg.Statement{SQL: editSQL(edit.moves()), Args: args, Rows: rows})
-	}
-	if err != nil {
+	args := []any{id, text, edit.ForgetSteps, edit.describe(), int32(q.notify), pg.Time(edit.RunAt.UTC().Truncate(time.Microsecond)), edit.Lane}
+	rows := pg.Scan(&result.status, &result.done, &task, &missing, &actedOn, &later, nil)
+	change := pg.Statement{SQL: editSQL(edit.moves()), Args: args, Rows: rows}
+	if err := q.repair(ctx, id, edit.moves(), change, &result); err != nil {
 		return fmt.Errorf("rebase: %s: %w", call, err)
 	}
 	switch {

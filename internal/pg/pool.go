@@ -28,7 +28,7 @@ const beginReadSQL = `begin isolation level read committed`
 
 // Round runs statements in one transaction.
 func (p Pool) Round(ctx context.Context, statements ...Statement) error {
-	return patiently(func() error { return p.Try(ctx, statements...) })
+	return Patiently(func() error { return p.Try(ctx, statements...) })
 }
 
 // Read is Round for statements that only read.
@@ -36,7 +36,7 @@ func (p Pool) Read(ctx context.Context, statements ...Statement) error {
 	if read, ok := ctx.Value(readerKey{p.Pool}).(Reader); ok {
 		return read(ctx, append([]Statement{{SQL: OperatorSettings, Args: []any{statementTimeout}}}, statements...)...)
 	}
-	return patiently(func() error { return p.round(ctx, beginReadSQL, statements) })
+	return Patiently(func() error { return p.round(ctx, beginReadSQL, statements) })
 }
 
 // A Reader runs statements that only read, and undoes the settings that they change.
@@ -54,7 +54,8 @@ func (p Pool) Try(ctx context.Context, statements ...Statement) error {
 	return p.round(ctx, beginSQL, statements)
 }
 
-func patiently(round func() error) (err error) {
+// Patiently repeats a round that has not got its locks, as often as Round does.
+func Patiently(round func() error) (err error) {
 	for range lockTries {
 		if err = round(); !IsLockTimeout(err) {
 			break

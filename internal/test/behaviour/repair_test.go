@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -241,19 +242,14 @@ func TestARepairFollowsEarlierReplacementsAndKeepsUniqueFor(t *testing.T) {
 	r := harness.NewRig(t)
 	operator := operatorOf(r)
 	ctx := t.Context()
-	replace := func(v int) int64 {
-		done, err := r.Q.Enqueue(ctx, "a", v, &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true})
-		require.NoError(t, err)
-		return done.ID
-	}
-	id := replace(1)
-	replace(2)
+	id := replaceWith(r, 1)
+	replaceWith(r, 2)
 	require.NoError(t, operator.Edit(ctx, id, rebase.Edit{Payload: 3}))
 	require.Equal(t, 1, r.Once("a", nil, harness.Succeed))
 	require.JSONEq(t, "3", string(r.Job(id).Payload))
 
-	id = replace(4)
-	replace(5)
+	id = replaceWith(r, 4)
+	replaceWith(r, 5)
 	require.NoError(t, operator.MarkSucceeded(ctx, id, ""))
 	require.JSONEq(t, "5", string(r.Job(id).Payload))
 	require.Zero(t, r.Once("a", nil, harness.Succeed))
@@ -263,6 +259,59 @@ func TestARepairFollowsEarlierReplacementsAndKeepsUniqueFor(t *testing.T) {
 	again, err := r.Q.Enqueue(ctx, "a", nil, unique)
 	require.NoError(t, err)
 	require.True(t, again.Duplicate)
+}
+
+// replaceWith enqueues the payload with Replace, and returns the job that has the key.
+func replaceWith(r *harness.Rig, payload int) int64 {
+	done, err := r.Q.Enqueue(r.T.Context(), "a", payload, &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true})
+	require.NoError(r.T, err)
+	return done.ID
+}
+
+// A worker locks a job just after its restart, which is when an operator edits or marks it.
+func TestAnOperationOnALockedJobFollowsEarlierReplacements(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	for name, c := range map[string]struct {
+		do      func(*rebase.Queue, int64) error
+		runs    int
+		payload string
+	}{
+		"edit":   {func(q *rebase.Queue, id int64) error { return q.Edit(ctx, id, rebase.Edit{Payload: 3}) }, 1, "3"},
+		"mark":   {func(q *rebase.Queue, id int64) error { return q.MarkSucceeded(ctx, id, "") }, 0, "2"},
+		"cancel": {func(q *rebase.Queue, id int64) error { return q.Cancel(ctx, id, "") }, 0, "2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			operator := operatorOf(r)
+			id := replaceWith(r, 1)
+			replaceWith(r, 2)
+			release := r.Hold(id)
+			done := make(chan error, 1)
+			go func() { done <- pg.Patiently(func() error { return c.do(operator, id) }) }() // a busy machine may release the lock late
+			r.LockTimesOut()
+			release()
+			require.NoError(t, harness.Await(t, done))
+			require.Equal(t, c.runs, r.Once("a", nil, harness.Succeed))
+			require.JSONEq(t, c.payload, string(r.Job(id).Payload))
+		})
+	}
+}
+
+// If the repair waited for the end of the attempt, it would overtake the replacement.
+func TestARepairRefusesAReplacedJobWhoseAttemptIsJustEnding(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := replaceWith(r, 1)
+	r.Claimed(id)
+	replaceWith(r, 2)
+	r.Hold(id)
+	for _, err := range []error{r.Q.Edit(t.Context(), id, rebase.Edit{Payload: 3}), r.Q.MarkSucceeded(t.Context(), id, "")} {
+		var state *rebase.StateError
+		require.ErrorAs(t, err, &state)
+		require.Equal(t, rebase.StatusRunning, state.Status)
+	}
 }
 
 func TestOnlyARoleThatMayChangeJobsCanRepairThem(t *testing.T) {

@@ -29,6 +29,8 @@ const (
 	applyUnlockedSQL = `select * from rebase.apply_keys($1::text[], $2::bytea[], $3::int, $4::boolean, false)`
 	// hurrySQL precedes the steps after a rejection. An open transaction may have hundreds of the keys, and each of them is tried alone.
 	hurrySQL = `select set_config('lock_timeout', '2', true)`
+	// awaitSQL precedes a step that must not skip the job $1, so it waits without the advisory lock. It relies on the primary key.
+	awaitSQL = `select from rebase.jobs j where j.id = $1::bigint and j.status = 'pending' for no key update`
 )
 
 // A DB applies rows.
@@ -39,7 +41,12 @@ type DB struct {
 	Notify int32                                        // the NotifyMode
 	// Left reports whether the caller is this worker, and has ended its attempt of the job. It is nil outside a worker.
 	Left func(worker string, job int64) bool
+
+	awaited int64 // the job for whose lock a step waits; if zero, steps skip all locked jobs
 }
+
+// awaits reports whether the step for these keys waits for the lock of a job.
+func (db DB) awaits(keys []key) bool { return db.awaited != 0 && !keys[0].free }
 
 // A key is a task and the hash of an idempotency key. The hash is in hex, which does not depend on bytea_output.
 type key struct {
@@ -56,6 +63,9 @@ func (db DB) apply(ctx context.Context, keys []key, hurry bool) (jobs []int64, b
 	var all []pg.Statement
 	if hurry && !db.InTest {
 		all = append(all, pg.Statement{SQL: hurrySQL})
+	}
+	if db.awaits(keys) {
+		all = append(all, pg.Statement{SQL: awaitSQL, Args: []any{db.awaited}})
 	}
 	if err := db.Round(ctx, append(all, db.statements(keys, &out)...)...); err != nil {
 		return nil, nil, err

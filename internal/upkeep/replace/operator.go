@@ -21,17 +21,17 @@ type Operator struct {
 }
 
 // keyOfSQL relies on the primary key.
-const keyOfSQL = `select j.task, coalesce(encode(j.key_hash, 'hex'), '') from rebase.jobs j where j.id = $1::bigint`
+const keyOfSQL = `select j.task, coalesce(encode(j.key_hash, 'hex'), ''), j.status = 'running' from rebase.jobs j where j.id = $1::bigint`
 
-// Job applies the rows of a job's key. It returns the access that it has read for this.
-func (o Operator) Job(ctx context.Context, id int64) (schema.Access, error) {
-	var a schema.Access
+// Job applies the rows of a job's key. If they belong to the job and it is locked, Job waits as long as an operation does.
+// It returns the access that it has read, and reports whether rows may remain because the job was running.
+func (o Operator) Job(ctx context.Context, id int64) (a schema.Access, running bool, err error) {
 	var task, hash string
-	err := o.Pool.Read(ctx, a.Read(), pg.Statement{SQL: keyOfSQL, Args: []any{id}, Rows: pg.Scan(&task, &hash)})
+	err = o.Pool.Read(ctx, a.Read(), pg.Statement{SQL: keyOfSQL, Args: []any{id}, Rows: pg.Scan(&task, &hash, &running)})
 	if err != nil || hash == "" {
-		return a, err
+		return a, false, err
 	}
-	return a, o.apply(ctx, a, task, hash)
+	return a, running, pg.Patiently(func() error { return o.apply(ctx, a, task, hash, id) })
 }
 
 const cancelSQL = `select rebase.cancel_replacements(` + listing.Locked + `, $1::text, $2::jsonb, $3::boolean)`
@@ -51,11 +51,11 @@ func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.
 		followers := f.KeyHash != nil || !onlyThisJob
 		cancel = []pg.Statement{{SQL: cancelSQL, Args: []any{f.Lane, f.Meta, followers}}}
 	}
-	return cancel, o.apply(ctx, a, f.Task, hex.EncodeToString(f.KeyHash))
+	return cancel, o.apply(ctx, a, f.Task, hex.EncodeToString(f.KeyHash), 0)
 }
 
-func (o Operator) apply(ctx context.Context, a schema.Access, task, hash string) error {
-	db := DB{Round: o.Pool.Try, Access: a, Notify: o.Notify}
+func (o Operator) apply(ctx context.Context, a schema.Access, task, hash string, awaited int64) error {
+	db := DB{Round: o.Pool.Try, Access: a, Notify: o.Notify, awaited: awaited}
 	switch {
 	case !a.Has(schema.Replacements) || !a.CanChangeJobs():
 		return nil

@@ -154,6 +154,8 @@ func (w *walk) slice(ctx context.Context, db DB) (jobs []int64, err error) {
 				continue
 			}
 			w.parts = append(w.parts, behind)
+		case pg.IsLockTimeout(err) && db.awaits(w.parts[0]):
+			return jobs, err
 		case pg.IsRejected(err):
 			w.rejected = true
 			if k, alone := w.parts.Rejected(); alone && !pg.IsLockTimeout(err) {
