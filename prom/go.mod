@@ -8,7 +8,7 @@ require (
 	github.com/prometheus/client_model v0.4.0
 	github.com/prometheus/common v0.44.0
 	github.com/prometheus/prometheus v0.45.0
-	github.com/rebasejobs/rebase v0.0.0-20261228050112-c1d4130c9288
+	github.com/rebasejobs/rebase v0.0.0-20261228050446-11f44969f7b3
 	github.com/stretchr/testify v1.12.1
 	go.yaml.in/yaml/v3 v3.0.5
 )
