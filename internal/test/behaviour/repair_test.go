@@ -299,6 +299,36 @@ func TestAnOperationOnALockedJobFollowsEarlierReplacements(t *testing.T) {
 	}
 }
 
+func TestAPauseHoldsARestartedJobWhoseReplacementEndsTheDelay(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	operator := operatorOf(r)
+	ctx := t.Context()
+	payloads := make(chan string, 3)
+	id := replaceWith(r, 1)
+	r.Handle("a", nil, func(ctx context.Context, job *rebase.Job) error {
+		payloads <- string(job.Payload)
+		if job.Runs == 1 {
+			return harness.UntilDone(ctx, job)
+		}
+		return nil
+	})
+	require.Equal(t, "1", harness.Await(t, payloads))
+	replaceWith(r, 2)
+
+	require.NoError(t, operator.PauseTask(ctx, "a"))
+	require.NoError(t, r.Q.Restart(ctx, id, time.Hour))
+	r.Until(func() bool {
+		r.Once("a", nil, harness.Succeed)
+		return r.Count(`payload = '2' and run_at <= now()`) == 1
+	}, "the replacement has made the job due")
+	require.Zero(t, r.Once("a", nil, harness.Succeed))
+	require.NoError(t, operator.Edit(ctx, id, rebase.Edit{Payload: 3}))
+	require.NoError(t, operator.ResumeTask(ctx, "a"))
+	require.Equal(t, "3", harness.Await(t, payloads))
+	require.Equal(t, 2, r.Ends(id, rebase.StatusSucceeded).Runs)
+}
+
 // If the repair waited for the end of the attempt, it would overtake the replacement.
 func TestARepairRefusesAReplacedJobWhoseAttemptIsJustEnding(t *testing.T) {
 	t.Parallel()
