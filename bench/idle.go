@@ -5,7 +5,8 @@ package main
 // least one poll of each system.
 //
 // The server counts the transactions. A backend reports its own at most ten seconds late, so the error at the end is
-// compensated by the error at the beginning.
+// compensated by the error at the beginning. The start of 50 workers takes seconds and thousands of transactions, so idleSettle
+// must cover both the start and that delay.
 
 import (
 	"context"
@@ -19,7 +20,7 @@ import (
 const (
 	idleWorkers = 50
 	idleSlots   = 5
-	idleSettle  = 12 * time.Second
+	idleSettle  = 25 * time.Second
 	idleFor     = 30 * time.Second
 )
 
