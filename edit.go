@@ -71,8 +71,8 @@ from old left join w on true`
 //
 // The job stands for all enqueues with Replace that were committed before the call. Later ones make a new job.
 //
-// To mark a running job, first call Restart with a delay. If the task gets enqueues with Replace or Debounce, call PauseTask
-// before that.
+// To mark a running job, first call Restart with a delay. An enqueue with Replace or Debounce between the two calls can start
+// the job again; PauseTask prevents that.
 //
 // Marking a job that has succeeded is not an error, and changes nothing. MarkSucceeded returns a *StateError if the job is
 // running or cancelled, ErrNotFound if it does not exist, and a *SchemaError if the schema is not migrated.

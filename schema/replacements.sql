@@ -117,6 +117,14 @@ end
 $$;
 revoke all on function rebase.require_operator from public;
 
+-- Returns the time of the Restart with which a history ends, or null.
+create or replace function rebase.restarted_at(history jsonb) returns timestamptz
+  language sql stable
+begin atomic
+  select case when history -> -1 ->> 'outcome' = 'restarted' then (history -> -1 ->> 'ended_at')::timestamptz end;
+end;
+revoke all on function rebase.restarted_at from public;
+
 -- Takes one step for the given keys: it makes their jobs or, without make, changes their waiting jobs. It does nothing unless it gets
 -- the lock. behind lists the positions of the keys that need another step, and jobs the ids of the jobs. Both are JSON.
 --
@@ -138,15 +146,20 @@ begin
   into locked;
 
   -- The oldest rows of each key become one: the newest of them, with the earliest times and the last lane that was named.
-  -- All keys together delete at most 5,000 rows.
+  -- If some rows have followed a Restart of the job, only their times count. All keys together delete at most 5,000 rows.
   with oldest as materialized (
     select u.ord, x.*
     from rows from (unnest($1::text[]), unnest($2::bytea[])) with ordinality as u (task, hash, ord)
     cross join lateral (
-      select array_agg(y.ctid order by y.id desc) as places, min(y.created_at) as since, min(y.run_at) as due,
+      select array_agg(y.ctid order by y.id desc) as places,
+        coalesce(min(y.created_at) filter (where y.follows), min(y.created_at)) as since,
+        coalesce(min(y.run_at) filter (where y.follows), min(y.run_at)) as due,
         (array_agg(y.lane order by y.id desc) filter (where y.lane <> ''))[1] as lane
       from (
-        select r.ctid, r.id, r.created_at, r.run_at, r.lane
+        select r.ctid, r.id, r.created_at, r.run_at, r.lane, r.created_at >= (
+          select rebase.restarted_at(p.history) from rebase.jobs p
+          where p.task = u.task and p.key_hash = u.hash and p.finished_at is null and p.key_hash is not null
+          limit 1) as follows
         from rebase.replacements r
         where r.task = u.task and r.key_hash = u.hash
         order by r.id
@@ -213,18 +226,22 @@ begin
   -- A row that is older than the job, which was made directly in the meantime, can only bring the job forward. A parked job keeps
   -- its time. Two kinds of jobs keep their attempts, because they would otherwise fail indefinitely: a job whose worker died, which
   -- also keeps its backoff of at most an hour, and a job that was enqueued during its last attempt for a time after its retry.
+  -- A row that is older than a Restart can only postpone the job. The time of a restarted job is its wanted start; see moves.sql.
   with waiting as materialized (
     select l.*, j.ctid as job, l.id > j.id as newer,
       case
         when j.id = any((select nullif(current_setting('rebase.parked', true), '')::bigint[])::bigint[]) or l.postpones and l.id < j.id then j.run_at
-        when l.postpones then least(l.run_at, coalesce(j.ended_at, j.created_at) + greatest(least(extract(epoch from l.max_wait), 1e12), 0) * interval '1 second')
+        when l.postpones then greatest(case when l.created_at < j.restarted_at then j.run_at end,
+          least(l.run_at, coalesce(j.ended_at, j.created_at) + greatest(least(extract(epoch from l.max_wait), 1e12), 0) * interval '1 second'))
+        when l.created_at < j.restarted_at then j.run_at
         else least(j.run_at, l.run_at)
       end as due,
       not l.postpones and l.created_at < j.ended_at and l.run_at > j.run_at as retried
     from rows from (unnest($1::text[]), unnest($2::bytea[])) with ordinality as u (task, hash, ord)
     cross join lateral (select r.ctid as place, r.* from rebase.replacements r where r.task = u.task and r.key_hash = u.hash order by r.id limit 1) l
     cross join lateral (
-      select p.ctid, p.id, p.run_at, p.created_at, (p.history -> -1 ->> 'ended_at')::timestamptz as ended_at
+      select p.ctid, p.id, p.created_at, (p.history -> -1 ->> 'ended_at')::timestamptz as ended_at, rebase.restarted_at(p.history) as restarted_at,
+        coalesce(case when p.run_at = p.locked_until then (jsonb_path_query_array(p.history, '$[*].due') ->> -1)::timestamptz end, p.run_at) as run_at
       from rebase.jobs p
       where p.task = l.task and p.key_hash = l.key_hash and p.finished_at is null and p.key_hash is not null and p.fence <= 0
       limit 1

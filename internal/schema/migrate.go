@@ -172,7 +172,8 @@ from (values
   (15, pg_catalog.to_regproc('rebase.check_span') is not null),
   (17, pg_catalog.to_regclass('rebase.steps') is not null),
   (19, pg_catalog.to_regproc('rebase.enqueue_parked') is not null),
-  (21, pg_catalog.to_regproc('rebase.apply_keys') is not null)`+features.String()+`
+  (21, pg_catalog.to_regproc('rebase.apply_keys') is not null),
+  (25, pg_catalog.to_regproc('rebase.restarted_at') is not null)`+features.String()+`
 ) v (version, there)
 where v.there and pg_catalog.to_regclass('rebase.jobs') is not null`).Scan(&version)
 	return version, err

@@ -6,6 +6,7 @@ package schema_test
 import (
 	"flag"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"regexp"
@@ -20,6 +21,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/migrations"
 )
 
 var migrationName = flag.String("migration", "", "write the next migration, with this name, from the files in schema/")
@@ -34,7 +36,7 @@ func TestTheSourceIsTheMigratedSchema(t *testing.T) {
 		require.NotEmpty(t, different, "the migrations already contain everything")
 		version := schema.NewestVersion() + 1
 		path := harness.Root(fmt.Sprintf("migrations/%04d_%s.sql", version, *migrationName))
-		require.NoError(t, os.WriteFile(path, []byte(nextMigration(source, different, version)), 0o644))
+		require.NoError(t, os.WriteFile(path, []byte(nextMigration(source, different, got, version)), 0o644))
 		return
 	}
 	var report strings.Builder
@@ -83,7 +85,7 @@ func TestTheComparisonFindsEachKindOfDifference(t *testing.T) {
 		`revoke select on rebase.nudges from public`:                                 "relation nudges",
 		`alter function rebase.replace reset jit`:                                    "function replace",
 		`alter function rebase.pass security invoker`:                                "function pass",
-		`grant execute on function rebase.enqueue to public`:                         "function enqueue",
+		`grant execute on function rebase.enqueue to public`:                         "privileges enqueue",
 		`create function rebase.wake() returns int return 1`:                         "function wake",
 		`alter table rebase.jobs disable trigger z_rebase_changed`:                   "trigger z_rebase_changed",
 		`drop trigger free_key on rebase.jobs`:                                       "trigger free_key",
@@ -119,17 +121,39 @@ func TestAWrittenMigrationContainsTheChangedFunctionsAndTriggers(t *testing.T) {
 	}
 	want := catalogOf(t, build(t, source))
 	pool := pgtest.New(t)
-	different := differences(want, catalogOf(t, pool))
-	require.Equal(t, []string{"function cancel", "function cancel_dependents", "function mark", "function signal", "function wake",
-		"relation keys_until", "trigger rebase_deleted"}, different)
+	_, err := pool.Exec(t.Context(), `drop function rebase.require_operator`)
+	require.NoError(t, err)
+	got := catalogOf(t, pool)
+	different := differences(want, got)
+	require.Equal(t, []string{"function cancel", "function cancel_dependents", "function require_operator", "function signal", "function wake",
+		"privileges mark", "privileges require_operator", "relation keys_until", "trigger rebase_deleted"}, different)
 
-	migration := nextMigration(source, different, schema.NewestVersion()+1)
-	require.Contains(t, migration, "by hand: relation keys_until")
+	migration := nextMigration(source, different, got, schema.NewestVersion()+1)
+	require.Contains(t, migration, "by hand: privileges mark\n-- Write by hand: relation keys_until")
+	require.Equal(t, []string{"revoke all on function rebase.require_operator from public;"}, privilegeSource.FindAllString(migration, -1))
 	for _, statement := range statements(t, migration) {
 		_, err := pool.Exec(t.Context(), statement)
 		require.NoError(t, err)
 	}
-	require.Equal(t, []string{"relation keys_until"}, differences(want, catalogOf(t, pool)))
+	require.Equal(t, []string{"privileges mark", "relation keys_until"}, differences(want, catalogOf(t, pool)))
+}
+
+// "Create or replace" keeps the privileges of a function, so a grant or a revoke could only undo an administrator's choice.
+func TestAMigrationSetsPrivilegesOnlyOnTheFunctionsThatItCreates(t *testing.T) {
+	t.Parallel()
+	const firstChecked = 25 // the earlier ones are released, and cannot change
+	names, err := fs.Glob(migrations.FS, "*.sql")
+	require.NoError(t, err)
+	var earlier strings.Builder
+	for i, name := range names {
+		sql, err := fs.ReadFile(migrations.FS, name)
+		require.NoError(t, err)
+		for _, match := range privilegeSource.FindAllStringSubmatch(string(sql), -1) {
+			exists := strings.Contains(earlier.String(), "function rebase."+match[1]+"(")
+			require.False(t, exists && i+1 >= firstChecked, "%s: %s", name, match[0])
+		}
+		earlier.Write(sql)
+	}
 }
 
 // readmeRow matches a row of the README's table, and captures the file and its tables.
@@ -182,7 +206,10 @@ with relation as (
   select 'constraint ' || conname, concat_ws(' ', conrelid::regclass, contypid::regtype, pg_get_constraintdef(oid))
   from pg_constraint where connamespace = 'rebase'::regnamespace
   union all
-  select 'function ' || proname, concat_ws(' ', pg_get_functiondef(oid), array(select unnest(proacl)::text order by 1))
+  select 'function ' || proname, pg_get_functiondef(oid)
+  from pg_proc where pronamespace = 'rebase'::regnamespace
+  union all
+  select 'privileges ' || proname, array(select unnest(proacl)::text order by 1)::text
   from pg_proc where pronamespace = 'rebase'::regnamespace
   union all
   select 'trigger ' || g.tgname, concat_ws(' ', pg_get_triggerdef(g.oid), g.tgenabled)
@@ -229,6 +256,8 @@ func differences(a, b map[string]string) []string {
 var (
 	// functionSource captures the definition of a function, its name, and its grants.
 	functionSource = regexp.MustCompile(`(?ms)^(create or replace function rebase\.(\w+)\(.*?^(?:\$\$|end);\n)((?:(?:grant|revoke) [^\n]*\n)*)`)
+	// privilegeSource matches a grant or a revoke, and captures the name of its function.
+	privilegeSource = regexp.MustCompile(`(?m)^(?:grant|revoke) .* on function rebase\.(\w+).*$`)
 	// triggerSource captures the name of a trigger, and its table.
 	triggerSource = regexp.MustCompile(`(?m)^create or replace trigger (\w+) [^;]*? on (rebase\.\w+)[^;]*;\n`)
 )
@@ -239,14 +268,19 @@ do $$ begin lock table %s in share update exclusive mode; end $$;
 `
 
 // nextMigration returns a migration with those of the different objects that are functions and triggers of the source. A comment lists the others.
-func nextMigration(source string, different []string, version int) string {
+// A function of the catalog existing keeps its privileges.
+func nextMigration(source string, different []string, existing map[string]string, version int) string {
 	var body strings.Builder
 	written := map[string]bool{}
 	for _, match := range functionSource.FindAllStringSubmatch(source, -1) {
 		name := "function " + match[2]
 		if slices.Contains(different, name) {
-			fmt.Fprintf(&body, "\n-- +goose StatementBegin\n%s-- +goose StatementEnd\n%s", match[1], match[3])
+			fmt.Fprintf(&body, "\n-- +goose StatementBegin\n%s-- +goose StatementEnd\n", match[1])
 			written[name] = true
+		}
+		if existing[name] == "" {
+			body.WriteString(match[3])
+			written["privileges "+match[2]] = true
 		}
 	}
 	for _, match := range triggerSource.FindAllStringSubmatch(source, -1) {

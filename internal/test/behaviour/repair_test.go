@@ -299,6 +299,57 @@ func TestAnOperationOnALockedJobFollowsEarlierReplacements(t *testing.T) {
 	}
 }
 
+func TestOnlyAnEnqueueAfterARestartEndsItsDelay(t *testing.T) {
+	t.Parallel()
+	type enqueues []rebase.EnqueueOptions
+	replace := rebase.EnqueueOptions{Replace: true}
+	debounce := rebase.EnqueueOptions{Debounce: time.Minute}
+	delayed := rebase.EnqueueOptions{Replace: true, Delay: time.Minute}
+	for name, c := range map[string]struct {
+		before, after enqueues
+		delay, want   time.Duration
+	}{
+		"Replace before":           {before: enqueues{replace}, delay: time.Hour, want: time.Hour},
+		"Debounce before":          {before: enqueues{replace, debounce}, delay: time.Hour, want: time.Hour},
+		"a longer Debounce before": {before: enqueues{debounce}, want: time.Minute},
+		"Replace before and after": {before: enqueues{replace}, after: enqueues{replace}, delay: time.Hour},
+		"a delay after":            {before: enqueues{replace}, after: enqueues{delayed}, delay: time.Hour, want: time.Minute},
+		"a longer delay after":     {after: enqueues{delayed}},
+		"Debounce after":           {before: enqueues{debounce}, after: enqueues{debounce}, delay: time.Hour, want: time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for _, attemptEnded := range []bool{false, true} {
+				r := harness.NewRig(t)
+				id := replaceWith(r, 0)
+				s := harness.NewStepper(t, r.Pool, nil, "a")
+				_, err := s.Claim("a", 1, false, false)
+				require.NoError(t, err)
+				newest := 0
+				enqueue := func(all enqueues) {
+					for _, opts := range all {
+						newest++
+						opts.IdempotencyKey = "k"
+						_, err := r.Q.Enqueue(t.Context(), "a", newest, &opts)
+						require.NoError(t, err)
+					}
+				}
+				enqueue(c.before)
+				require.NoError(t, operatorOf(r).Restart(t.Context(), id, c.delay))
+				enqueue(c.after)
+				if attemptEnded {
+					require.NoError(t, s.Renew())
+				}
+				r.Exec(`select rebase.apply_replacements(array[task], array[key_hash], 0, false) from rebase.jobs`)
+				require.NoError(t, s.Renew())
+				job := r.Job(id)
+				require.JSONEq(t, fmt.Sprint(newest), string(job.Payload))
+				require.WithinDuration(t, job.UpdatedAt.Add(c.want), job.RunAt, 25*time.Second, "the attempt had ended: %v", attemptEnded)
+			}
+		})
+	}
+}
+
 func TestAPauseHoldsARestartedJobWhoseReplacementEndsTheDelay(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
@@ -314,10 +365,10 @@ func TestAPauseHoldsARestartedJobWhoseReplacementEndsTheDelay(t *testing.T) {
 		return nil
 	})
 	require.Equal(t, "1", harness.Await(t, payloads))
-	replaceWith(r, 2)
 
 	require.NoError(t, operator.PauseTask(ctx, "a"))
 	require.NoError(t, r.Q.Restart(ctx, id, time.Hour))
+	replaceWith(r, 2)
 	r.Until(func() bool {
 		r.Once("a", nil, harness.Succeed)
 		return r.Count(`payload = '2' and run_at <= now()`) == 1
