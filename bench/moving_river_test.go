@@ -87,7 +87,7 @@ func newRiverMove(t *testing.T) riverMove {
 	require.NoError(t, err)
 	require.NoError(t, client.Start(t.Context()))
 	t.Cleanup(func() { <-client.Stopped() })
-	return riverMove{newMove(t, pool, "moving-from-river.md", `select id::text, md5(j::text) from river_job j`), client}
+	return riverMove{newMove(t, pool, "river", `select id::text, md5(j::text) from river_job j`), client}
 }
 
 func (m riverMove) insert(args riverArgs, opts river.InsertOpts) int64 {

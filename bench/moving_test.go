@@ -6,7 +6,6 @@ package main
 import (
 	"maps"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -16,8 +15,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 )
-
-var movingSQL = regexp.MustCompile("(?s)<!-- sql: move -->\n```sql\n(.*?)```\n")
 
 // A move is a page, and the result that its statement must have.
 type move struct {
@@ -61,9 +58,9 @@ func (m *move) check() {
 
 // runPage returns the outcomes that the statement lists, by id. The page must explain each of them.
 func (m *move) runPage() map[string]string {
-	text, err := os.ReadFile(filepath.Join("../docs", m.page))
+	text, err := os.ReadFile("../docs/guides/from-river-or-gue.md")
 	require.NoError(m, err)
-	block := movingSQL.FindSubmatch(text)
+	block := regexp.MustCompile("(?s)<!-- sql: " + m.page + " -->\n```sql\n(.*?)```\n").FindSubmatch(text)
 	require.NotNil(m, block, "%s has no statement that moves jobs", m.page)
 	conn, err := m.pool.Acquire(m.Context())
 	require.NoError(m, err)

@@ -291,7 +291,7 @@ func testGrants(t *testing.T, url string) {
 	c.home.Exec(`grant all on orders to ` + role)
 	c.home.Exec(documented(t, "scaling.md", "cluster", role))
 	for _, r := range append(c.rigs, c.home) {
-		r.Exec(`set local citus.enable_ddl_propagation = off; ` + documented(t, "database.md", "worker", role))
+		r.Exec(`set local citus.enable_ddl_propagation = off; ` + documented(t, "operations/database.md", "worker", role))
 	}
 	config := c.home.Pool.Config()
 	config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return second(conn.Exec(ctx, `set role `+role)) }

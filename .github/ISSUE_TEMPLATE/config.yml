@@ -1,5 +1,5 @@
 blank_issues_enabled: true
 contact_links:
   - name: Questions and answers
-    url: https://github.com/rebasejobs/rebase/blob/main/docs/faq.md
+    url: https://github.com/rebasejobs/rebase/blob/main/docs/README.md
     about: PgBouncer, connections, keys, priorities, jobs that do not run

@@ -21,7 +21,7 @@ func TestTheExamplePrintsWhatTheDocumentShows(t *testing.T) {
 	defer cancel()
 	var out bytes.Buffer
 	require.NoError(t, run(ctx, pgtest.URL(t, pgtest.New(t)), &out, pgtest.Logger(t)))
-	page, err := os.ReadFile("../../docs/priorities.md")
+	page, err := os.ReadFile("../../docs/guides/limits-and-priorities.md")
 	require.NoError(t, err)
 	require.Contains(t, string(page), "$ go run ./examples/priorities\n"+out.String()+"```")
 }

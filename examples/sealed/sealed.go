@@ -21,7 +21,7 @@ type Keys struct {
 	Current string            // the name of the key that seals new values
 	ByName  map[string][]byte // 32 bytes each; keep an old key until no job needs it
 
-	// These switches introduce sealing into a running service, or remove it. docs/encryption.md has the order of the deploys.
+	// These switches introduce sealing into a running service, or remove it. examples/sealed/README.md has the order of the deploys.
 	ReadPlain  bool // accept values that are not sealed
 	WritePlain bool // do not seal new values, because some workers cannot open them
 }

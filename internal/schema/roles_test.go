@@ -1,8 +1,8 @@
 package schema_test
 
-// The privileges of roles: the grants of docs/database.md, exactly as written there, are given
+// The privileges of roles: the grants of docs/operations/database.md, exactly as written there, are given
 // to roles that have nothing else, and each is tried at what it is for and at what it is not.
-// The queries of docs/operating.md and docs/runbooks.md are run as well.
+// The queries of docs/operations/managing-jobs.md and docs/operations/runbooks.md are run as well.
 
 //lint:file-ignore SA1019 Deprecated functions must keep working.
 
@@ -33,7 +33,7 @@ var documentedSQL = regexp.MustCompile("(?s)<!-- sql: ([a-z ]+) -->\n```sql\n(.*
 func documented(t testing.TB) map[string]string {
 	t.Helper()
 	blocks, count := map[string]string{}, 0
-	for _, name := range []string{"docs/database.md", "docs/operating.md", "docs/runbooks.md"} {
+	for _, name := range []string{"docs/operations/database.md", "docs/operations/managing-jobs.md", "docs/operations/runbooks.md"} {
 		raw, err := os.ReadFile(harness.Root(name))
 		require.NoError(t, err)
 		for _, m := range documentedSQL.FindAllStringSubmatch(string(raw), -1) {
@@ -203,7 +203,7 @@ func TestAProducerCanEnqueueFromGoAndReadsNoPayload(t *testing.T) {
 	}
 }
 
-// An onlyQuery is a wrapper of a transaction that has no other method, as docs/database-sql.md allows.
+// An onlyQuery is a wrapper of a transaction that has no other method, as docs/guides/enqueueing.md allows.
 type onlyQuery struct{ tx *sql.Tx }
 
 func (o onlyQuery) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {

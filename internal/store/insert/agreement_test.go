@@ -71,7 +71,7 @@ func TestGoAndSQLCheckOptionsAlike(t *testing.T) {
 		{keyed(options{Debounce: endless}), key(members{"debounce": "1000000 years"}), "debounce", "debounce"},
 		{keyed(options{UniqueFor: endless}), key(members{"unique_for": "1000000 years"}), "unique_for", "unique_for"},
 
-		// Released SQL functions accept these, and the jobs work. docs/sql.md lists them.
+		// Released SQL functions accept these, and the jobs work. docs/reference/sql.md lists them.
 		{item(options{Delay: -hour}), members{"delay": "-1 h"}, "delay", ""},
 		{item(options{Delay: years20}), members{"delay": "20 years"}, "delay", ""},
 		{item(options{Delay: hour, RunAt: time.Unix(0, 0)}), members{"delay": "1 h", "run_at": "epoch"}, "run_at", ""},

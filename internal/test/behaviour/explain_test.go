@@ -1,7 +1,7 @@
 package behaviour_test
 
 // Why is this job not running? Every reason is created by SQL, as the tables would contain it,
-// and its sentence is compared with docs/explain.md, which these tests write when they are run
+// and its sentence is compared with docs/operations/runbooks.md, which these tests write when they are run
 // with -update. A variant has its sentence in this file instead. Times and process numbers, which
 // vary from run to run, are made the same first.
 
@@ -310,7 +310,7 @@ func abridged(t *testing.T, sentence string) string {
 // compareDocument compares the text between the document's marks, or writes it.
 func compareDocument(t *testing.T, want string) {
 	t.Helper()
-	file := harness.Root("docs/explain.md")
+	file := harness.Root("docs/operations/runbooks.md")
 	const begin, end = "<!-- generated -->\n", "<!-- end -->\n"
 	raw, err := os.ReadFile(file)
 	require.NoError(t, err)

@@ -83,7 +83,7 @@ func TestARoleOfEachReleaseHasTheRightsOfANewOneAfterTheUpgrade(t *testing.T) {
 		documented := map[string]string{}
 		for _, kinds := range roles {
 			if repeatsGrants(release, kinds) {
-				grantFrom(r, harness.Root("docs/database.md"), name(kinds), kinds)
+				grantFrom(r, harness.Root("docs/operations/database.md"), name(kinds), kinds)
 			}
 			documented[kinds[0]] = harness.Role(t, fresh.Pool, kinds...)
 			compare(kinds, documented[kinds[0]])

@@ -1,6 +1,6 @@
 package durable_test
 
-// The recipe of docs/sagas.md, and the two long loops to which docs/steps.md refers.
+// The recipe of docs/guides/workflows.md, and the two long loops to which docs/guides/workflows.md refers.
 
 import (
 	"context"
@@ -25,7 +25,8 @@ func TestTheSagaIsThatOfTheDocument(t *testing.T) {
 		require.NoError(t, err)
 		return strings.Join(strings.Fields(string(text)), " ")
 	}
-	_, code, found := strings.Cut(words(harness.Root("docs/sagas.md")), "```go")
+	_, section, _ := strings.Cut(words(harness.Root("docs/guides/workflows.md")), "## Undo a step")
+	_, code, found := strings.Cut(section, "```go")
 	require.True(t, found)
 	code, _, _ = strings.Cut(code, "```")
 	require.Contains(t, words("recipes_test.go"), code)

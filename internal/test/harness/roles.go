@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Role creates a role with the grants that docs/database.md lists for the given roles, and returns its name.
+// Role creates a role with the grants that docs/operations/database.md lists for the given roles, and returns its name.
 func Role(t testing.TB, owner *pgxpool.Pool, documented ...string) string {
 	exec := func(sql string) {
 		_, err := owner.Exec(context.WithoutCancel(t.Context()), sql)
@@ -21,7 +21,7 @@ func Role(t testing.TB, owner *pgxpool.Pool, documented ...string) string {
 	role := pgx.Identifier{name}.Sanitize()
 	exec("create role " + role)
 	t.Cleanup(func() { exec("drop owned by " + role + "; drop role " + role) })
-	page, err := os.ReadFile(Root("docs/database.md"))
+	page, err := os.ReadFile(Root("docs/operations/database.md"))
 	require.NoError(t, err)
 	for _, kind := range documented {
 		_, rest, found := strings.Cut(string(page), "<!-- sql: role "+kind+" -->\n```sql\n")

@@ -1,6 +1,6 @@
 package progress
 
-// Workers, producers and operators have only the grants that docs/database.md lists for them.
+// Workers, producers and operators have only the grants that docs/operations/database.md lists for them.
 
 import (
 	"github.com/rebasejobs/rebase/internal/test/harness"

@@ -42,7 +42,9 @@ func documents(t *testing.T) map[string]string {
 		require.NoError(t, err)
 		texts[filepath.ToSlash(name)] = string(text)
 	}
-	for _, name := range []string{"README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"} {
+	examples, err := filepath.Glob("examples/*/README.md")
+	require.NoError(t, err)
+	for _, name := range append(examples, "README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md") {
 		read(name)
 	}
 	require.NoError(t, filepath.WalkDir("docs", func(name string, _ fs.DirEntry, err error) error {

@@ -30,11 +30,11 @@ func TestTheDocumentedEventsAndLogLinesAreThoseOfAFailingJob(t *testing.T) {
 	r.Handle("send-invoice", nil, func(context.Context, *rebase.Job) error { return errors.New("connection refused") })
 	texts := documents(t)
 	for range 3 {
-		require.Contains(t, texts["docs/error-reporting.md"], harness.Await(t, lines))
+		require.Contains(t, texts["docs/guides/handlers.md"], harness.Await(t, lines))
 	}
 	for message, n := range map[string]int{"rebase: an attempt failed; the job will run again": 2, "rebase: job failed for good": 1} {
 		r.Logged(n, message)
-		require.Equal(t, n, strings.Count(texts["docs/retries.md"], message))
+		require.Equal(t, n, strings.Count(texts["docs/guides/handlers.md"], message))
 	}
 }
 
@@ -47,7 +47,7 @@ func TestTheDocumentedDuplicateIsThatOfASecondEnqueue(t *testing.T) {
 		enqueued, err := r.Q.Enqueue(t.Context(), "export", 17, &rebase.EnqueueOptions{IdempotencyKey: "user-17"})
 		fmt.Fprintf(&out, "%+v %v\n", enqueued, err)
 	}
-	require.Contains(t, documents(t)["docs/unique-jobs.md"], out.String())
+	require.Contains(t, documents(t)["docs/guides/enqueueing.md"], out.String())
 }
 
 func TestTheDocumentedErrorIsThatOfAPoolInsteadOfATransaction(t *testing.T) {
@@ -59,7 +59,7 @@ func TestTheDocumentedErrorIsThatOfAPoolInsteadOfATransaction(t *testing.T) {
 	_, err := r.Q.EnqueueTx(t.Context(), rebase.SQL(db), "send-welcome", "ada@example.org", nil)
 	const reason = "*sql.DB is not in a transaction"
 	require.ErrorContains(t, err, reason)
-	require.Contains(t, documents(t)["docs/database-sql.md"], reason)
+	require.Contains(t, documents(t)["docs/guides/enqueueing.md"], reason)
 }
 
 func TestTheDocumentedExpiryCancelsOnlyOldJobs(t *testing.T) {
@@ -78,7 +78,7 @@ func TestTheDocumentedExpiryCancelsOnlyOldJobs(t *testing.T) {
 	require.Equal(t, rebase.StatusSucceeded, r.Status(fresh))
 }
 
-// docs/moving-from-river.md: as in River, the handler's result counts after its own time limit.
+// docs/guides/from-river-or-gue.md: as in River, the handler's result counts after its own time limit.
 func TestAHandlerWithItsOwnTimeLimitDecidesItsOutcome(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

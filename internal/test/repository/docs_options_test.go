@@ -1,6 +1,6 @@
 package repository_test
 
-// docs/options.md is generated from the comments of the option structs, so that it cannot differ from the code.
+// docs/reference/options.md is generated from the comments of the option structs, so that it cannot differ from the code.
 // A row has the first sentence of a field's comment, and its sentences on the default and on negative values.
 
 import (
@@ -31,11 +31,11 @@ var optionStructs = []struct{ file, name, use string }{
 	{"queue.go", "Options", "For `rebase.New`."},
 	{"worker.go", "WorkerOptions", "For `rebase.NewWorker`."},
 	{"worker.go", "TaskOptions", "For `Task.Handle` and `Worker.Register`."},
-	{"queue.go", "EnqueueOptions", "For all enqueues, and for [topics](topics.md#options)."},
-	{"schedule.go", "Schedule", "For [schedules](schedules.md)."},
-	{"limits.go", "Rate", "For [rates](limits.md#rates)."},
+	{"queue.go", "EnqueueOptions", "For all enqueues, and for [topics](../guides/topics.md#options)."},
+	{"schedule.go", "Schedule", "For [schedules](../guides/schedules.md)."},
+	{"limits.go", "Rate", "For [rates](../guides/limits-and-priorities.md#rates)."},
 	{"retention.go", "Retention", "For `WorkerOptions`. All workers of a database need the same values."},
-	{"try.go", "TryOptions", "For [`Try` and `TryTx`](sagas.md)."},
+	{"try.go", "TryOptions", "For [`Try` and `TryTx`](../guides/workflows.md#undo-a-step)."},
 }
 
 func TestTheDocumentOfOptionsIsThatOfTheCode(t *testing.T) {
@@ -51,9 +51,9 @@ func TestTheDocumentOfOptionsIsThatOfTheCode(t *testing.T) {
 		}
 	}
 	if *harness.Update {
-		require.NoError(t, os.WriteFile("docs/options.md", []byte(page.String()), 0o644))
+		require.NoError(t, os.WriteFile("docs/reference/options.md", []byte(page.String()), 0o644))
 	}
-	require.Equal(t, page.String(), documents(t)["docs/options.md"], "run this test with -update")
+	require.Equal(t, page.String(), documents(t)["docs/reference/options.md"], "run this test with -update")
 }
 
 func fieldsOf(t *testing.T, file, name string) []*ast.Field {

@@ -1,6 +1,6 @@
 package repository_test
 
-// This test runs the recipe of docs/signals.md for events that a provider repeats.
+// This test runs the recipe of docs/guides/workflows.md for events that a provider repeats.
 
 import (
 	"context"
@@ -32,7 +32,7 @@ func commented(ctx context.Context, queue *rebase.Queue, tx pgx.Tx, eventID, use
 func TestTheDocumentedTableOfEventsStartsOneJobForARepeatedEvent(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	blocks, _ := split("docs/signals.md", documents(t)["docs/signals.md"])
+	blocks, _ := split("docs/guides/workflows.md", documents(t)["docs/guides/workflows.md"])
 	table, recipe := blocks[len(blocks)-2], blocks[len(blocks)-1]
 	source, err := os.ReadFile("internal/test/repository/docs_signals_test.go")
 	require.NoError(t, err)

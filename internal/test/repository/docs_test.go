@@ -139,14 +139,12 @@ func TestDocumentsLinkToFilesAndHeadingsThatAreThere(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
 	texts := documents(t)
-	for _, pattern := range []string{"*/README.md", "examples/*/README.md"} {
-		names, err := filepath.Glob(pattern)
+	names, err := filepath.Glob("*/README.md")
+	require.NoError(t, err)
+	for _, name := range names {
+		text, err := os.ReadFile(name)
 		require.NoError(t, err)
-		for _, name := range names {
-			text, err := os.ReadFile(name)
-			require.NoError(t, err)
-			texts[filepath.ToSlash(name)] = string(text)
-		}
+		texts[filepath.ToSlash(name)] = string(text)
 	}
 	for doc, text := range texts {
 		_, prose := split(doc, text)
@@ -170,6 +168,62 @@ func TestDocumentsLinkToFilesAndHeadingsThatAreThere(t *testing.T) {
 	}
 }
 
+// Released binaries, migrations and package comments name these pages and headings, so they cannot move.
+func TestPagesThatReleasesNameAreThere(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	texts := documents(t)
+	for page, headings := range map[string][]string{
+		"docs/README.md":     nil,
+		"docs/guarantees.md": nil,
+		"docs/deploying.md":  {"citus"},
+		"docs/scaling.md":    {"one-queue-on-citus"},
+		"docs/testing.md":    {"a-second-run", "common-mistakes"},
+		"docs/upgrading.md":  nil,
+	} {
+		require.Contains(t, texts, page)
+		_, prose := split(page, texts[page])
+		for _, heading := range headings {
+			require.Contains(t, anchors(prose), heading, page)
+		}
+	}
+	for n := 1; n <= 18; n++ {
+		require.Contains(t, texts["docs/guarantees.md"], fmt.Sprintf("\n## %d. ", n), "comments cite the guarantees by their numbers")
+	}
+}
+
+// Each page that a comment, a message or a template names must exist.
+func TestSourcesNamePagesThatAreThere(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	page := regexp.MustCompile(`\bdocs/[\w/-]+\.md`)
+	for name, text := range sources(t) {
+		for _, named := range page.FindAllString(text, -1) {
+			require.FileExists(t, named, "named in %s", name)
+		}
+	}
+}
+
+// sources returns the texts of the repository's code and configuration, including the tests, by name.
+func sources(t *testing.T) map[string]string {
+	t.Helper()
+	texts := map[string]string{}
+	require.NoError(t, filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && slices.Contains([]string{".git", "node_modules", "testdata"}, d.Name()):
+			return fs.SkipDir
+		case !slices.Contains([]string{".go", ".sql", ".yml", ".html"}, filepath.Ext(name)):
+			return nil
+		}
+		text, err := os.ReadFile(name)
+		texts[filepath.ToSlash(name)] = string(text)
+		return err
+	}))
+	return texts
+}
+
 // The index links to each page of the manual, and README.md links to the index and to the other documents.
 func TestReadmesLinkToEveryDocument(t *testing.T) {
 	inRoot(t)
@@ -178,7 +232,7 @@ func TestReadmesLinkToEveryDocument(t *testing.T) {
 	for doc := range texts {
 		page, inManual := strings.CutPrefix(doc, "docs/")
 		switch {
-		case doc == "README.md":
+		case doc == "README.md", strings.HasPrefix(doc, "examples/"):
 		case inManual && page != "README.md":
 			require.Contains(t, texts["docs/README.md"], "]("+page+")")
 		default:
@@ -187,12 +241,12 @@ func TestReadmesLinkToEveryDocument(t *testing.T) {
 	}
 }
 
-// figures are the measured values of docs/performance.md: by scenario, then by system.
+// figures are the measured values of docs/about/performance.md: by scenario, then by system.
 func figures(t *testing.T) map[string]map[string]string {
 	t.Helper()
 	values := map[string]map[string]string{}
 	var head []string
-	for line := range strings.Lines(documents(t)["docs/performance.md"]) {
+	for line := range strings.Lines(documents(t)["docs/about/performance.md"]) {
 		cells := tableCells(line)
 		switch {
 		case len(cells) == 0:
@@ -223,7 +277,7 @@ func tableCells(line string) []string {
 	return cells
 }
 
-// Each figure that README.md or a page copies is the one in docs/performance.md. A comment above the
+// Each figure that README.md or a page copies is the one in docs/about/performance.md. A comment above the
 // table names the scenarios of its rows, whose first column describes them in words.
 func TestCopiedDocumentFiguresStandInPerformance(t *testing.T) {
 	inRoot(t)
@@ -248,7 +302,7 @@ func requireFigures(t *testing.T, measured map[string]map[string]string, doc str
 		require.Len(t, cells, len(systems), "%s: %s", doc, scenario)
 		for j, system := range systems[1:] {
 			value, found := measured[scenario][system]
-			require.True(t, found, "docs/performance.md has no figure %s of %s", scenario, system)
+			require.True(t, found, "docs/about/performance.md has no figure %s of %s", scenario, system)
 			require.Equal(t, cmp.Or(value, "–"), cells[j+1], "%s: %s of %s", doc, scenario, system)
 		}
 	}
@@ -259,7 +313,7 @@ func requireFigures(t *testing.T, measured map[string]map[string]string, doc str
 func TestAlertsAndLogMessagesAreDocumented(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	page := documents(t)["docs/alerts.md"]
+	page := documents(t)["docs/operations/monitoring.md"] + documents(t)["docs/reference/log-messages.md"]
 	alerts, err := os.ReadFile("prom/alerts.yml")
 	require.NoError(t, err)
 	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(string(alerts), -1) {
@@ -312,7 +366,7 @@ func logged(file *ast.File) (parts []string) {
 func TestGuaranteesNameWhatTheyRestOn(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	sources, tests := theSources(t)
+	library, tests := theSources(t)
 	texts := documents(t)
 	sections := strings.Split(texts["docs/guarantees.md"], "\n## ")
 	parts := regexp.MustCompile(`(?s)\*Rests on:\*(.+?)\*Proved by:\*(.+?)\*Not promised:\*.`)
@@ -324,7 +378,7 @@ func TestGuaranteesNameWhatTheyRestOn(t *testing.T) {
 		require.NotEmpty(t, all, "guarantee %d", n)
 		for _, m := range all {
 			for _, name := range code.FindAllStringSubmatch(m[1], -1) {
-				require.True(t, strings.Contains(sources, name[1]), "guarantee %d: the code has no %s", n, name[1])
+				require.True(t, strings.Contains(library, name[1]), "guarantee %d: the code has no %s", n, name[1])
 			}
 			require.Regexp(t, "`Test", m[2], "guarantee %d", n)
 		}

@@ -1,6 +1,6 @@
 package passes_test
 
-// The column "After" of the table in docs/order.md.
+// The column "After" of the table in docs/guides/dependencies.md.
 
 import (
 	"context"

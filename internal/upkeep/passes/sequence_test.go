@@ -1,6 +1,6 @@
 package passes_test
 
-// The column "Sequence" of the table in docs/order.md.
+// The column "Sequence" of the table in docs/guides/dependencies.md.
 
 import (
 	"context"

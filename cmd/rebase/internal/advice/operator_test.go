@@ -152,7 +152,7 @@ func recipe(source, part string, args ...string) step {
 
 // entry reads a whole section of a reference, whose example comes before its rules.
 func entry(page, heading string) step {
-	return step{run: func(s *shop) { s.said += s.match(files(s.t, "docs/"+page)[page], "\n## "+heading+"\n(.*?)\n## ") }}
+	return step{run: func(s *shop) { s.said += s.match(files(s.t, pages)[page], "\n## "+heading+"\n(.*?)\n## ") }}
 }
 
 type finding struct {

@@ -15,8 +15,8 @@ import (
 
 // Finds all advice in the documents and in the source code, so that none can be added without a case.
 
-// pages are the documents that give advice. The changelog has the steps of upgrades.
-const pages = "docs/*.md CHANGELOG.md"
+// pages are the documents that give advice. A page is identified by the name of its file, without the directory.
+const pages = "docs/*.md docs/*/*.md CHANGELOG.md"
 
 // A piece is one piece of advice.
 type piece struct {
@@ -56,9 +56,8 @@ var elsewhere = map[claim]string{
 	{"cli.md", ""}:                                "cmd/rebase/internal/cli/docs_test.go",
 	{"tutorial.md", ""}:                           "internal/test/tutorial/tutorial_test.go",
 	{"testing.md", ""}:                            "rebasetest/guide_test.go",
-	{"moving-from-river.md", ""}:                  "bench/moving_test.go",
-	{"moving-from-gue.md", ""}:                    "bench/moving_test.go",
-	{"signals.md", "seen_events"}:                 "internal/test/repository/docs_signals_test.go",
+	{"from-river-or-gue.md", ""}:                  "bench/moving_test.go",
+	{"workflows.md", "seen_events"}:               "internal/test/repository/docs_signals_test.go",
 	{"scaling.md", "rebase adopt"}:                "cmd/rebase/internal/cli/cluster_test.go",
 	{"scaling.md", "colocation"}:                  "cluster/citus_growth_test.go",
 	{"CHANGELOG.md", "create index concurrently"}: "internal/schema/index_test.go",
@@ -85,6 +84,7 @@ func files(t *testing.T, patterns string) map[string]string {
 			raw, err := os.ReadFile(name)
 			require.NoError(t, err)
 			if !strings.HasSuffix(name, "_test.go") {
+				require.NotContains(t, texts, filepath.Base(name), "two sources have one name")
 				texts[filepath.Base(name)] = string(raw)
 			}
 		}

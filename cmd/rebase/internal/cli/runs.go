@@ -14,7 +14,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 )
 
-// The command schedules runs lists the jobs of a schedule. It recognises them by their key, ID@SLOT, which docs/schedules.md promises.
+// The command schedules runs lists the jobs of a schedule. It recognises them by their key, ID@SLOT, which docs/guides/schedules.md promises.
 
 const runsLong = `Lists the latest jobs of a schedule with their outcomes, the newest first. It leaves out jobs that
 retention has deleted, and those of 'schedules fire', which have no slot.

@@ -80,7 +80,7 @@ func (l *Load) Open(ctx context.Context, direct, app *pgxpool.Pool, pooler *pgbo
 
 func (l *Load) prepare(ctx context.Context, plant string) error {
 	_, file, _, _ := runtime.Caller(0)
-	page, err := os.ReadFile(filepath.Join(filepath.Dir(file), "../../../../docs/database.md"))
+	page, err := os.ReadFile(filepath.Join(filepath.Dir(file), "../../../../docs/operations/database.md"))
 	if err != nil {
 		return err
 	}
