@@ -61,6 +61,7 @@ func TestBuiltProgram(t *testing.T) {
 	t.Run("leaves no statement behind on the server", p.leavesNoStatementBehind)
 	t.Run("is interrupted at a question", p.isInterruptedAtAQuestion)
 	t.Run("enqueues the payload that a shell redirects", p.enqueuesWhatAShellRedirects)
+	t.Run("asks a script on a terminal nothing about one job", p.asksAScriptNothing)
 }
 
 func (p *program) endsWithItsExitCode(t *testing.T) {
@@ -95,6 +96,28 @@ func (p *program) asksOnATerminal(t *testing.T) {
 	require.NoError(t, err)
 	readUntil(t, terminal, "cancelled job 3")
 	require.NoError(t, cmd.Wait())
+}
+
+// A script that captures the output still has the terminal as its standard input and standard error. Released scripts do not pass
+// --yes for one job, whatever its end does to other jobs.
+func (p *program) asksAScriptNothing(t *testing.T) {
+	q := rebase.New(p.pool, nil)
+	for _, verb := range []string{"cancel", "delete", "mark-succeeded"} {
+		item := rebase.Item{Task: "scripted", Options: &rebase.EnqueueOptions{Sequence: verb}}
+		jobs, err := q.EnqueueMany(t.Context(), []rebase.Item{item, item})
+		require.NoError(t, err)
+		terminal, tty, err := pty.Open()
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, errors.Join(tty.Close(), terminal.Close())) })
+		_, err = terminal.WriteString("no\n") // a question fails the command, and does not hang it
+		require.NoError(t, err)
+		cmd := p.command(t, verb, fmt.Sprint(jobs[0].ID), "--json")
+		cmd.Stdin, cmd.Stderr = tty, tty
+		out, err := cmd.Output()
+		require.NoError(t, err, verb)
+		require.Contains(t, string(out), `"done":true`)
+		readUntil(t, terminal, "note: this starts 1 job")
+	}
 }
 
 func (p *program) redrawsUntilAnInterrupt(t *testing.T) {

@@ -62,8 +62,8 @@ the subscribers of Task.Cancelled. A retry undoes none of this.` + effectsLong
 
 const effectsLong = `
 
-The command first names the other jobs that it will start or cancel. If there are any, it asks for
-confirmation on a terminal.`
+The command first names the other jobs that it will start or cancel. To see them without a
+change, pass --dry-run.`
 
 func (a *app) cancelCommand() *cobra.Command {
 	var reason string
@@ -131,8 +131,8 @@ func (a *app) change(ctx context.Context, d *database.DB, c change, args []strin
 	if err != nil {
 		return err
 	}
-	affectsOthers := a.preview(ctx, d, c, ids)
-	if question := a.question(ctx, d, c, ids, affectsOthers); question != "" {
+	a.preview(ctx, d, c, ids)
+	if question := a.question(ctx, d, c, ids); question != "" {
 		if err := a.confirm(ctx, question); err != nil {
 			return err
 		}
@@ -161,16 +161,15 @@ func (a *app) change(ctx context.Context, d *database.DB, c change, args []strin
 	return nil
 }
 
-// question returns the question to confirm before the change, or "" if there is none. On a terminal, a single change must be confirmed
-// if it affects other jobs, or runs a job again that has succeeded. Scripts could not answer.
-func (a *app) question(ctx context.Context, d *database.DB, c change, ids []int64, affectsOthers bool) string {
+// question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job that
+// has succeeded must be confirmed, because the id may be mistyped. No other change of one job has a question: a script that a shell has
+// started also has a terminal.
+func (a *app) question(ctx context.Context, d *database.DB, c change, ids []int64) string {
 	switch {
 	case a.dryRun, a.yes:
 		return ""
 	case len(ids) > 1:
 		return fmt.Sprintf("This will %s %s%s.", c.verb, terminal.Plural(len(ids), "job"), c.complement())
-	case affectsOthers && a.InTTY && a.ErrTTY:
-		return fmt.Sprintf("This will %s job %d%s.", c.verb, ids[0], c.complement())
 	case c.name != "retry" || !a.InTTY:
 		return ""
 	}

@@ -52,11 +52,10 @@ func (a *app) noteWaits(c change, waits terminal.Waits) {
 	}
 }
 
-// noteEffects prints the jobs that the change starts or cancels, and reports whether there may be any. If they cannot be read, the
-// change is still possible.
-func (a *app) noteEffects(ctx context.Context, d *database.DB, c change, ids []int64) bool {
+// noteEffects prints the jobs that the change starts or cancels. If they cannot be read, the change is still possible.
+func (a *app) noteEffects(ctx context.Context, d *database.DB, c change, ids []int64) {
 	if !c.releases() || len(ids) == 0 {
-		return false
+		return
 	}
 	effects, err := d.Foresee(ctx, listing.Action(c.verb), ids)
 	clauses := format.Effects(effects)
@@ -66,20 +65,19 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c change, ids []i
 	for _, clause := range clauses {
 		fmt.Fprintln(a.Err, "note: this "+terminal.Clean(clause))
 	}
-	return len(clauses) > 0
 }
 
-// preview prints the notes for a change by ids, and reports whether it starts or cancels other jobs.
-func (a *app) preview(ctx context.Context, d *database.DB, c change, ids []int64) bool {
+// preview prints the notes for a change by ids.
+func (a *app) preview(ctx context.Context, d *database.DB, c change, ids []int64) {
 	if !c.releases() && c.name != "run-now" {
-		return false
+		return
 	}
 	var changed []int64
 	for _, j := range c.among(ctx, d, ids) {
 		a.noteJob(ctx, d, c, j)
 		changed = append(changed, j.ID)
 	}
-	return a.noteEffects(ctx, d, c, changed)
+	a.noteEffects(ctx, d, c, changed)
 }
 
 // among returns the jobs that the change accepts. It ignores errors, because the change reports them.

@@ -109,7 +109,7 @@ func TestTheRefusalToMarkACancelledJobNamesCommandsThatWork(t *testing.T) {
 	require.False(t, d.isPaused("-book"))
 }
 
-func TestCancelNamesItsEffectsAndAsksOnlyOnATerminal(t *testing.T) {
+func TestCancelNamesItsEffectsAndAsksNothingForOneJob(t *testing.T) {
 	t.Parallel()
 	d := hanging(t)
 	const notes = `note: this also cancels 1 job that can only run after a success: 3
@@ -118,10 +118,6 @@ note: this enqueues 2 jobs of task "undo", which subscribes to cancellations
 `
 	require.Contains(t, d.fails(5, "cancel", "--status", "running"), notes)
 	d.terminal = true
-	d.stdin = "no\n"
-	require.Contains(t, d.fails(5, "cancel", "1"), notes+"This will cancel job 1. Type yes")
-	require.Equal(t, rebase.StatusRunning, d.job(1).Status)
-	d.terminal = false
 	require.Equal(t, result{out: "cancelled job 1\n", err: notes}, d.run("cancel", "1"))
 }
 
