@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"os/user"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -17,12 +19,15 @@ import (
 )
 
 // dashboard runs the command until the test ends, and returns the address that it prints.
-func (d *desk) dashboard(args ...string) (url string) {
+func (d *desk) dashboard(args ...string) (url string) { return d.dashboardTo(d.t.Output(), args...) }
+
+// dashboardTo is dashboard with a writer for the command's messages.
+func (d *desk) dashboardTo(errs io.Writer, args ...string) (url string) {
 	ctx, interrupt := context.WithCancel(d.t.Context())
 	out, in := io.Pipe()
 	code := make(chan int, 1)
 	go func() {
-		code <- cli.Run(ctx, append([]string{"dashboard", "--listen", "127.0.0.1:0"}, args...), d.streams(in, d.t.Output()))
+		code <- cli.Run(ctx, append([]string{"dashboard", "--listen", "127.0.0.1:0"}, args...), d.streams(in, errs))
 		_ = in.Close()
 	}()
 	d.t.Cleanup(func() {
@@ -63,6 +68,22 @@ func TestDashboardLetsTheLocalUserAct(t *testing.T) {
 	u, err := user.Current()
 	require.NoError(t, err)
 	require.Equal(t, "cancelled by "+u.Username, d.job(id).LastError)
+}
+
+func TestDashboardLogsEachAction(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.enqueue("t", nil)
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, log.Close()) })
+	code, _ := ask(t, http.MethodPost, d.dashboardTo(log)+"job?do=cancel&id=1", "")
+	require.Equal(t, http.StatusOK, code)
+	u, err := user.Current()
+	require.NoError(t, err)
+	text, err := os.ReadFile(log.Name())
+	require.NoError(t, err)
+	require.Contains(t, string(text), `an operator acted" operator=`+u.Username+" action=cancel jobs=1")
 }
 
 // Another website could let its name point to 127.0.0.1. Its pages would then be of the same origin.

@@ -19,7 +19,7 @@ type Cluster struct {
 
 // Citus returns the cluster that has this coordinator. It does no I/O.
 func Citus(coordinator *DB, table string, log io.Writer) *Cluster {
-	return &Cluster{cluster.Citus(coordinator.Pool, table, &rebase.Options{Logger: warnings(log)}), true, []*DB{coordinator}, coordinator.timeout}
+	return &Cluster{cluster.Citus(coordinator.Pool, table, &rebase.Options{Logger: logger(log)}), true, []*DB{coordinator}, coordinator.timeout}
 }
 
 // Plain returns the cluster of plain databases with these names. It does no I/O.

@@ -29,7 +29,7 @@ type DB struct {
 	timeout time.Duration
 }
 
-// Open returns the pool and the queue, which logs warnings to log. It does no I/O. timeout is the limit of each statement.
+// Open returns the pool and the queue, which logs to log. It does no I/O. timeout is the limit of each statement.
 func Open(config *pgxpool.Config, timeout time.Duration, log io.Writer) (*DB, error) {
 	config.MaxConns = 2
 	// Behind a pooler, a prepared statement would outlive the command, and the next command could not prepare it again.
@@ -47,12 +47,11 @@ func Open(config *pgxpool.Config, timeout time.Duration, log io.Writer) (*DB, er
 	if err != nil {
 		return nil, err
 	}
-	return &DB{pool, rebase.New(pool, &rebase.Options{Logger: warnings(log)}), timeout}, nil
+	return &DB{pool, rebase.New(pool, &rebase.Options{Logger: logger(log)}), timeout}, nil
 }
 
-func warnings(w io.Writer) *slog.Logger {
-	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn}))
-}
+// logger includes the level Info, at which the dashboard logs the actions of operators.
+func logger(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
 
 // Limit returns the context of one statement.
 func (d *DB) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
