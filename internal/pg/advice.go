@@ -56,6 +56,9 @@ func failedFunction(where string) string {
 const PoolerAdvice = "the pooler does not keep prepared statements: set max_prepared_statements in the pooler, " +
 	"or add default_query_exec_mode=cache_describe to the database's address"
 
+// primaryAdvice names the parameter with which pgx refuses a standby. Without it, a pool keeps its connections to a former primary.
+const primaryAdvice = "use the address of the primary, with target_session_attrs=read-write"
+
 // IsPooler reports whether err comes from a pooler that does not keep prepared statements: the statement is unknown
 // on this connection of the server, or another client has prepared it. The same error of a trigger's function is not meant.
 func IsPooler(err error) bool {
@@ -72,10 +75,10 @@ func nextStep(code string, inFunction bool) string {
 	case "26000", "42P05":
 		return PoolerAdvice
 	case "25006":
-		return "the address leads to a standby or to a read-only session: use the address of the primary"
+		return "the address leads to a standby or to a read-only session: " + primaryAdvice
 	case "0A000": // also the reply of a standby to "begin read write"
 		if !inFunction {
-			return "if the server is a standby, use the address of the primary"
+			return "if the server is a standby, " + primaryAdvice
 		}
 	case "28P01", "28000":
 		return "check the user, the password and the server's pg_hba.conf"
@@ -97,7 +100,7 @@ func nextStep(code string, inFunction bool) string {
 }
 
 // AdviseCaller returns the error of a call that the user made, with the next step if the schema is missing, a lock was not
-// available, or a pooler does not keep prepared statements.
+// available, the server is read-only, or a pooler does not keep prepared statements.
 func AdviseCaller(err error) error {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
@@ -111,7 +114,9 @@ func AdviseCaller(err error) error {
 	if pgErr.Code == "55P03" { // lock_not_available
 		return fmt.Errorf("another transaction has a lock on it, try again: %w", err)
 	}
-	if IsPooler(err) {
+	readOnly := pgErr.Code == "25006"
+	maybeStandby := pgErr.Code == "0A000" && pgErr.Where == ""
+	if readOnly || maybeStandby || IsPooler(err) {
 		return Advise(err)
 	}
 	return err

@@ -154,6 +154,8 @@ func TestAReadOnlyStandbyIsLeft(t *testing.T) {
 	require.Empty(t, r.Log.Matching("the database is back"))
 	_, err := r.Q.Enqueue(t.Context(), "a", nil, nil)
 	require.ErrorContains(t, err, "25006")
+	require.ErrorContains(t, err, "target_session_attrs=read-write")
+	require.ErrorContains(t, r.Q.PauseTask(t.Context(), "a"), "target_session_attrs=read-write")
 	require.True(t, harness.Ask[bool](r, `select pg_promote()`))
 	var id int64
 	r.Until(func() bool {

@@ -10,6 +10,8 @@ import (
 	"database/sql"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
@@ -42,6 +44,21 @@ func TestWithoutTheSchemaEachCallNamesMigrate(t *testing.T) {
 		"PauseTask": d.Q.PauseTask(ctx, "t"), "FireSchedule": d.Q.FireSchedule(ctx, "s"), "Cancel": d.Q.Cancel(ctx, 1, ""), "CancelTx": cancelTx,
 	} {
 		require.ErrorContains(t, err, "the schema is missing, call Queue.Migrate: ", call)
+	}
+}
+
+// After a failover, the connections of a process that only enqueues can stay on the old server.
+func TestInAReadOnlySessionEachEnqueueNamesTheParameterThatFindsThePrimary(t *testing.T) {
+	t.Parallel()
+	d := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["default_transaction_read_only"] = "on" }))
+	ctx := t.Context()
+	db := stdlib.OpenDBFromPool(d.Pool)
+	t.Cleanup(func() { require.NoError(t, db.Close()) })
+	_, enqueue := d.Q.Enqueue(ctx, "t", nil, nil)
+	_, enqueueTx := d.Q.EnqueueTx(ctx, d.Begin(pgx.TxOptions{}), "t", nil, nil)
+	for call, err := range map[string]error{"Enqueue": enqueue, "EnqueueTx": enqueueTx, "EnqueueSQL": enqueueSQL(ctx, d.Q, db)} {
+		require.ErrorContains(t, err, "(SQLSTATE 25006)", call)
+		require.ErrorContains(t, err, "target_session_attrs=read-write", call)
 	}
 }
 
