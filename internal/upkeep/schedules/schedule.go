@@ -269,8 +269,12 @@ func (s *Row) ResumesAfter(now time.Time) time.Time {
 	return t
 }
 
-// writeSQL inserts or updates a schedule. The next firing time ($15) is recomputed only if cron or zone has
-// changed. If a schedule works again after an error, its slots since then fire or count as missed. A new offset moves the
+// keepsSlotSQL reports whether a change keeps the next slot: cron and zone stay, or the slot has come by the time of the change ($16).
+// The firer then applies CatchUp to the new expression's slots since that slot, and counts it as missed if there are none.
+const keepsSlotSQL = `((s.cron = excluded.cron and s.zone = excluded.zone) or (not s.paused and s.next_run_at - s.run_offset <= $16::timestamptz))`
+
+// writeSQL inserts or updates a schedule. Its next slot becomes $15, unless the change keeps the slot.
+// If a schedule works again after an error, its slots since then fire or count as missed. A new offset moves the
 // next firing, but not its slot. If nothing has changed, the statement neither writes nor locks the row, so a declaration
 // never delays a firing.
 const writeSQL = `
@@ -290,13 +294,13 @@ on conflict (id) do update
 set task = excluded.task, cron = excluded.cron, zone = excluded.zone, lane = excluded.lane, payload = excluded.payload,
   meta = excluded.meta, max_attempts = excluded.max_attempts, run_offset = excluded.run_offset, spread = excluded.spread,
   catch_up = excluded.catch_up, no_overlap = excluded.no_overlap, declared = excluded.declared, declared_by = excluded.declared_by,
-  next_slot = case when s.cron = excluded.cron and s.zone = excluded.zone then coalesce(s.next_slot, excluded.next_slot) else excluded.next_slot end,
+  next_slot = case when ` + keepsSlotSQL + ` then coalesce(s.next_slot, excluded.next_slot) else excluded.next_slot end,
   next_run_at = case
-    when s.cron = excluded.cron and s.zone = excluded.zone then coalesce(s.next_run_at - s.run_offset + excluded.run_offset, excluded.next_run_at)
+    when ` + keepsSlotSQL + ` then coalesce(s.next_run_at - s.run_offset + excluded.run_offset, excluded.next_run_at)
     else excluded.next_run_at
   end,
   ahead = case
-    when s.cron = excluded.cron and s.zone = excluded.zone and s.next_run_at is not null then greatest(s.ahead - s.run_offset + excluded.run_offset, '0')
+    when ` + keepsSlotSQL + ` and s.next_run_at is not null then greatest(s.ahead - s.run_offset + excluded.run_offset, '0')
     else excluded.ahead
   end,
   error = null, version = s.version + 1, updated_at = statement_timestamp()
@@ -309,5 +313,5 @@ where (s.task, s.cron, s.zone, s.lane, s.payload, s.meta, s.max_attempts, s.run_
 func (p *Planned) Write(now time.Time, by string) pg.Statement {
 	slot, _ := p.Next(now)
 	return pg.Statement{SQL: writeSQL, Args: []any{p.ID, p.job.Task, p.expression(), p.Zone, p.job.Lane, p.job.Payload, p.job.Meta, p.job.MaxAttempts,
-		pg.Interval(p.offset), pg.Interval(p.Window), p.CatchUp, p.NoOverlap, by != "", by, pg.Time(slot)}}
+		pg.Interval(p.offset), pg.Interval(p.Window), p.CatchUp, p.NoOverlap, by != "", by, pg.Time(slot), now}}
 }

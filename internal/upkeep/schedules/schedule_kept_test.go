@@ -117,3 +117,50 @@ func TestALastSlotIsNotFiredAgainAfterSevenDays(t *testing.T) {
 	r.Fired()
 	require.Zero(t, r.Count("true"))
 }
+
+func TestASlotThatIsOwedAtAChangeFiresOrCountsAsMissed(t *testing.T) {
+	t.Parallel()
+	distant := fmt.Sprintf("0 0 1 %d *", (time.Now().Month()+5)%12+1)
+	for name, c := range map[string]struct {
+		cron, zone    string
+		owed, paused  bool
+		fired, missed int
+	}{
+		"another spelling":             {cron: "0 0 * * 0-6", owed: true, fired: 1},
+		"another name of the zone":     {cron: "@daily", zone: "Etc/UTC", owed: true, fired: 1},
+		"no slot in that period":       {cron: distant, owed: true, missed: 1},
+		"nothing is owed":              {cron: "0 0 * * 0-6"},
+		"the slot came during a pause": {cron: distant, owed: true, paused: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			set(r, rebase.Schedule{ID: "a", Cron: "@daily", Task: "t"})
+			if c.owed {
+				shift(r, 24*time.Hour)
+			}
+			if c.paused {
+				require.NoError(t, r.Q.PauseSchedule(t.Context(), "a"))
+			}
+			set(r, rebase.Schedule{ID: "a", Cron: c.cron, Zone: c.zone, Task: "t"})
+			require.NoError(t, r.Q.ResumeSchedule(t.Context(), "a"))
+			now := harness.Ask[time.Time](r, `select now()`)
+			duty(r, firer(r))
+			after := state(r, "a")
+			require.Equal(t, c.fired, r.Count(`true`))
+			require.EqualValues(t, c.missed, after.Missed)
+			require.True(t, after.NextRunAt.After(now))
+		})
+	}
+}
+
+func TestAChangeKeepsASlotThatWaitsInItsWindow(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	s := late(rebase.Schedule{Cron: "0 10 * * *", Task: "t", Window: 6 * time.Hour})
+	slot := instant(t, "2026-05-06T10:00:00Z")
+	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, s, slot.Add(-time.Hour)))
+	s.Cron = "0 10 * * 0-6"
+	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, s, slot.Add(time.Hour)))
+	require.Equal(t, slot.Add(stepper.ScheduleOffset(s)), state(r, s.ID).NextRunAt)
+}

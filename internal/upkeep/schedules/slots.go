@@ -28,8 +28,11 @@ func (p *Planned) slots(from, since, now time.Time, moved bool, most int) (fire 
 	}
 	switch {
 	case n == 0 && !moved:
+		if !from.After(until) {
+			missed = 1 // from is a slot of an earlier expression
+		}
 		next, _ = p.Next(until)
-		return nil, 0, next
+		return nil, missed, next
 	case n == 0:
 		n = 1
 		keep = 1
