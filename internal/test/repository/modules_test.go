@@ -1,0 +1,43 @@
+package repository_test
+
+import (
+	"encoding/json"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// requirements returns the versions that a go.mod requires, by module.
+func requirements(t *testing.T, file string) map[string]string {
+	out, err := exec.CommandContext(t.Context(), "go", "mod", "edit", "-json", file).Output()
+	require.NoError(t, err)
+	var mod struct {
+		Require []struct{ Path, Version string }
+	}
+	require.NoError(t, json.Unmarshal(out, &mod))
+	versions := map[string]string{}
+	for _, r := range mod.Require {
+		versions[r.Path] = r.Version
+	}
+	return versions
+}
+
+// `go get` raises an application's modules to the versions in go.mod, even if only tests use them.
+func TestTheRootModuleRaisesNothingAboveWhatPgxRequires(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	const pgx = "github.com/jackc/pgx/v5"
+	file, err := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.GoMod}}", pgx).Output()
+	require.NoError(t, err)
+	ofPgx := requirements(t, strings.TrimSpace(string(file)))
+	// The tests of testify's YAML package need these. pgx requires them through github.com/kr/pretty.
+	ofPgx["github.com/kr/text"] = "v0.2.0"
+	ofPgx["github.com/rogpeppe/go-internal"] = "v1.6.1"
+	own := requirements(t, "go.mod")
+	for _, name := range []string{pgx, "go.uber.org/goleak", "pgregory.net/rapid"} {
+		delete(own, name)
+	}
+	require.Subset(t, ofPgx, own)
+}
