@@ -2,10 +2,10 @@
 //
 // The database cannot prove that: a killed process and a live one behind a proxy that has restarted leave the same traces. So each
 // worker locks a file that contains its id. The kernel releases the lock when the process ends, and a process that is frozen or cut off
-// keeps it. The proof reaches the processes of the same user that share the directory. A file that is missing, incomplete or another
-// user's proves nothing.
+// keeps it. The proof reaches the processes of the same user that share the directory. A file that is missing, incomplete, a copy
+// or another user's proves nothing.
 //
-// The name of a file has four parts: database, address, process and worker. Its modification time is the last sign of life.
+// The name of a file has four parts: database, address, process with inode, and worker. Its modification time is the last sign of life.
 package lockfile
 
 import (
@@ -34,8 +34,9 @@ func digest(s string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(s
 
 // A Lock is the file of a live worker.
 type Lock struct {
-	file                   *os.File // package os opens it with O_CLOEXEC, so child processes do not inherit the lock
-	dir, database, address string
+	file                           *os.File // package os opens it with O_CLOEXEC, so child processes do not inherit the lock
+	path                           string
+	dir, database, address, worker string
 }
 
 // A Death is a worker whose process has ended.
@@ -51,29 +52,56 @@ func Take(dir, database, address, worker string) (*Lock, error) {
 	if dir == "" {
 		return nil, errors.ErrUnsupported
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, err
-	}
-	if !privateDir(dir) {
-		return nil, fmt.Errorf("%s is not a private directory of this user", dir)
-	}
 	// Virtual machines can share a directory without sharing its locks.
 	kernel, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it
-	l := &Lock{dir: dir, database: digest(string(kernel) + database), address: digest(address)}
-	name := strings.Join([]string{l.database, l.address, process, digest(worker)}, "-")
-	var err error
-	l.file, err = os.OpenFile(filepath.Join(dir, name), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	if err = lock(l.file); err == nil {
-		_, err = l.file.WriteString(worker) // last, because an empty file proves nothing
-	}
-	if err != nil {
-		l.Release()
+	l := &Lock{dir: dir, database: digest(string(kernel) + database), address: digest(address), worker: worker}
+	if err := l.create(); err != nil {
 		return nil, err
 	}
 	return l, nil
+}
+
+// create replaces the file, if there is one, with a new locked file.
+func (l *Lock) create() error {
+	if err := os.Mkdir(l.dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if !privateDir(l.dir) {
+		return fmt.Errorf("%s is not a private directory of this user", l.dir)
+	}
+	l.Release()
+	l.path = l.pathOf(process)
+	var err error
+	l.file, err = os.OpenFile(l.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err == nil {
+		err = l.fill()
+	}
+	if err != nil {
+		l.Release()
+	}
+	return err
+}
+
+// fill locks the empty file, adds its inode to its name, and writes the worker's id.
+func (l *Lock) fill() error {
+	if err := lock(l.file); err != nil {
+		return err
+	}
+	info, err := l.file.Stat()
+	if err != nil {
+		return err
+	}
+	path := l.pathOf(process + "+" + inode(info))
+	if err := os.Rename(l.path, path); err != nil {
+		return err
+	}
+	l.path = path
+	_, err = l.file.WriteString(l.worker) // last, because an empty file proves nothing
+	return err
+}
+
+func (l *Lock) pathOf(process string) string {
+	return filepath.Join(l.dir, strings.Join([]string{l.database, l.address, process, digest(l.worker)}, "-"))
 }
 
 func privateDir(dir string) bool {
@@ -83,19 +111,26 @@ func privateDir(dir string) bool {
 
 // Release deletes the file. It ignores errors, because other workers delete a file that remains.
 func (l *Lock) Release() {
+	if l.file == nil {
+		return
+	}
 	_ = l.file.Truncate(0) // another worker may have opened the file already
-	_ = os.Remove(l.file.Name())
+	_ = os.Remove(l.path)
 	_ = l.file.Close()
+	l.file = nil
 }
 
-// Deaths returns the dead workers of the same database. It also records a sign of life, and deletes old files of other databases.
+// Deaths returns the dead workers of the same database. It also records a sign of life, creates the worker's file again if it is gone,
+// and deletes old files of other databases.
 func (l *Lock) Deaths() (list []Death) {
+	now := time.Now()
+	if errors.Is(os.Chtimes(l.path, now, now), fs.ErrNotExist) {
+		_ = l.create() // the next call tries again
+	}
 	if !privateDir(l.dir) {
 		return nil
 	}
-	now := time.Now()
-	_ = os.Chtimes(l.file.Name(), now, now) // the lock is the proof, and not the time
-	entries, _ := os.ReadDir(l.dir)         // a file that is not listed proves nothing
+	entries, _ := os.ReadDir(l.dir) // a file that is not listed proves nothing
 	for _, entry := range entries {
 		if death, ok := l.examine(entry, now); ok {
 			list = append(list, death)
@@ -106,7 +141,7 @@ func (l *Lock) Deaths() (list []Death) {
 
 func (l *Lock) examine(entry fs.DirEntry, now time.Time) (death Death, ok bool) {
 	name := strings.Split(entry.Name(), "-")
-	if len(name) != 4 || name[2] == process {
+	if len(name) != 4 || strings.HasPrefix(name[2], process) {
 		return death, false
 	}
 	info, err := entry.Info()
@@ -129,7 +164,9 @@ func (l *Lock) examine(entry fs.DirEntry, now time.Time) (death Death, ok bool) 
 	if name[1] == l.address || old {
 		death.path = path
 	}
-	if !relevant || digest(worker) != name[3] {
+	_, original, hasInode := strings.Cut(name[2], "+") // the files of earlier releases have none
+	copied := hasInode && original != inode(info)
+	if !relevant || copied || digest(worker) != name[3] {
 		death.Forget()
 		return death, false
 	}

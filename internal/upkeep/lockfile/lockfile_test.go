@@ -29,8 +29,8 @@ func victim(t *testing.T) (dir, path string, file *os.File) {
 	dir = filepath.Join(t.TempDir(), "locks")
 	l, err := Take(dir, "db", "here", "victim")
 	require.NoError(t, err)
-	path = strings.Replace(l.file.Name(), process, "other", 1)
-	require.NoError(t, os.Rename(l.file.Name(), path))
+	path = strings.Replace(l.path, process, "other", 1)
+	require.NoError(t, os.Rename(l.path, path))
 	return dir, path, l.file
 }
 
@@ -82,7 +82,10 @@ func TestADoubtfulFileProvesNothing(t *testing.T) {
 		"open to others":       func(path string) error { return os.Chmod(path, 0o666) },
 		"in an open directory": func(path string) error { return os.Chmod(filepath.Dir(path), 0o777) },
 		"a pipe":               func(path string) error { return errors.Join(os.Remove(path), syscall.Mkfifo(path, 0o600)) },
-		"a link":               func(path string) error { return errors.Join(os.Rename(path, path+"-x"), os.Symlink(path+"-x", path)) },
+		"a copy": func(path string) error {
+			return errors.Join(os.Rename(path, path+"-x"), os.WriteFile(path, []byte("victim"), 0o600))
+		},
+		"a link": func(path string) error { return errors.Join(os.Rename(path, path+"-x"), os.Symlink(path+"-x", path)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, path, file := victim(t)
@@ -93,4 +96,26 @@ func TestADoubtfulFileProvesNothing(t *testing.T) {
 			require.Empty(t, reader.Deaths())
 		})
 	}
+}
+
+func TestAWorkerCreatesItsFileAgainIfItIsGone(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "locks")
+	l, err := Take(dir, "db", "here", "victim")
+	require.NoError(t, err)
+	require.NoError(t, os.RemoveAll(dir))
+	require.Empty(t, l.Deaths())
+	require.NoError(t, os.Rename(l.path, strings.Replace(l.path, process, "other", 1)))
+	reader := take(t, dir, "db", "here")
+	require.Empty(t, reader.Deaths(), "the new file is locked")
+	require.NoError(t, l.file.Close())
+	require.Len(t, reader.Deaths(), 1)
+}
+
+func TestTheFileOfAnEarlierReleaseProvesADeath(t *testing.T) {
+	dir, path, file := victim(t)
+	info, err := file.Stat()
+	require.NoError(t, err)
+	require.NoError(t, os.Rename(path, strings.Replace(path, "+"+inode(info), "", 1)))
+	require.NoError(t, file.Close())
+	require.Len(t, take(t, dir, "db", "here").Deaths(), 1)
 }

@@ -15,6 +15,8 @@ func Dir() string { return "" }
 
 func private(fs.FileInfo) bool { return false }
 
+func inode(fs.FileInfo) string { return "" }
+
 func lock(*os.File) error { return errors.ErrUnsupported }
 
 func readUnlocked(string) (content string, free bool) { return "", false }
