@@ -90,6 +90,9 @@ func IsLockTimeout(err error) bool {
 	return ok && pgErr.Code == "55P03"
 }
 
+// IsForbidden reports whether the role lacks a privilege.
+func IsForbidden(err error) bool { return SQLState(err) == "42501" }
+
 // isAnswer reports whether err is an error of a statement. Such an error does not end the session.
 func isAnswer(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)

@@ -114,8 +114,23 @@ where c.attrelid operator(pg_catalog.=) pg_catalog.to_regclass('rebase.condition
 union all
 select 'jobs_due', ''
 from pg_catalog.pg_index i
-where i.indexrelid operator(pg_catalog.=) pg_catalog.to_regclass('rebase.jobs_due') and i.indisvalid`
+where i.indexrelid operator(pg_catalog.=) pg_catalog.to_regclass('rebase.jobs_due') and i.indisvalid
+union all
+select v.name, ''
+from (` + valuesSQL(serverViews) + `) v (name)
+where pg_catalog.has_table_privilege(pg_catalog.concat('pg_catalog.', v.name), 'select')`
 })
+
+// serverViews are the views that an administrator may hide. Only diagnoses read them, and are left out then.
+var serverViews = []string{"pg_locks", "pg_stat_activity", "pg_stat_progress_vacuum", "pg_replication_slots", "pg_prepared_xacts"}
+
+// Sees reports whether the role can read these views of serverViews.
+func (a Access) Sees(views ...string) bool {
+	return !slices.ContainsFunc(views, func(view string) bool { return !a.exists(view) })
+}
+
+// DatabaseID is the oid of the current database. It comes from the path of a table, because pg_database may be hidden.
+const DatabaseID = `split_part(pg_relation_filepath('pg_catalog.pg_class'), '/', -2)::oid`
 
 func tableNames() (names []Table) {
 	for _, t := range tables {

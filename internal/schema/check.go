@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,26 +20,43 @@ func Check(ctx context.Context, db pg.Querier) error {
 	if err := probeServer(ctx, db); err != nil {
 		return err
 	}
-	version, minReader, err := schemaVersion(ctx, db)
-	if isForbidden(err) {
+	v, err := ReadVersions(ctx, db)
+	if pg.IsForbidden(err) {
 		return newError(0, "no permission on rebase.migrations: grant usage on schema rebase and the tables to this role")
-	}
-	if err == nil && version == 0 {
-		version, err = existingVersion(ctx, db)
 	}
 	if err != nil {
 		return err
 	}
+	version := cmp.Or(v.Applied, v.Existing)
 	newest := NewestVersion()
 	switch {
 	case version == 0:
 		return newError(0, "the schema is missing: call Queue.Migrate, or apply the files of package migrations")
 	case version < MinVersion:
 		return newError(version, fmt.Sprintf("version %d is too old for this binary, which needs %d: call Queue.Migrate", version, MinVersion))
-	case minReader > newest:
-		return newError(version, fmt.Sprintf("version %d can only be worked on by a binary that knows version %d; this one knows %d: update the service", version, minReader, newest))
+	case v.MinReader > newest:
+		return newError(version, fmt.Sprintf("version %d can only be worked on by a binary that knows version %d; this one knows %d: update the service", version, v.MinReader, newest))
 	}
 	return checkServer(ctx, db, version)
+}
+
+// probeServer returns a *Error if the server is too old, or only similar to PostgreSQL.
+func probeServer(ctx context.Context, db pg.Querier) error {
+	var number int
+	var text string
+	err := db.QueryRow(ctx, `select pg_catalog.current_setting('server_version_num')::pg_catalog.int4, pg_catalog.version()`).Scan(&number, &text)
+	if err != nil {
+		return err
+	}
+	if number < 150000 || !strings.HasPrefix(text, "PostgreSQL ") {
+		return newError(0, "the server is not PostgreSQL 15 or later, but "+text)
+	}
+	// YugabyteDB reports that it is PostgreSQL. Claims find their rows by ctid, which it does not have.
+	err = db.QueryRow(ctx, `select pg_catalog.count(c.ctid) from (select ctid from pg_catalog.pg_class limit 1) c`).Scan(&number)
+	if pg.SQLState(err) == "0A000" { // feature_not_supported
+		return newError(0, "the server has no column ctid, which workers need to claim jobs; use PostgreSQL instead of "+text)
+	}
+	return err
 }
 
 // An Error means that the database can be reached, but the queue cannot work on it. The fields are those of SchemaError.

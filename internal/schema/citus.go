@@ -2,6 +2,7 @@ package schema
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
@@ -27,32 +28,28 @@ func CitusWarning(ctx context.Context, pool pg.Pool) (string, error) {
 		`can commit without its job. See "One queue on Citus" in docs/scaling.md`, nil
 }
 
-// leftoversSQL returns a statement for each object that Citus may have copied from migrations 1 to 10. Released binaries ran those on
-// the coordinator with propagation on.
+// leftoversSQL returns the statements that drop the objects that Citus may have copied from migrations 1 to 10. Released binaries ran
+// those on the coordinator with propagation on.
 const leftoversSQL = `
-select s.sql
+select coalesce(pg_catalog.string_agg(s.sql, '' order by s.step), '')
 from (
-  select 1, pg_catalog.format('drop function %s', p.oid::regprocedure)
+  select 1, pg_catalog.format('drop function %s;', p.oid::regprocedure)
   from pg_catalog.pg_proc p
   where p.pronamespace = pg_catalog.to_regnamespace('rebase') and p.proname in ('wake', 'checked', 'enqueue', 'enqueue_many', 'cancel',
     'fold_counters', 'publish', 'replace', 'debounce', 'enqueue_for', 'drop_replacements')
   union all
-  select 2, 'drop domain rebase.run_time'
-  from pg_catalog.pg_type t
-  where t.typnamespace = pg_catalog.to_regnamespace('rebase') and t.typname = 'run_time') s (step, sql)
-order by s.step`
+  select 2, 'drop domain rebase.run_time;'
+  where pg_catalog.to_regtype('rebase.run_time') is not null) s (step, sql)`
 
 // dropLeftovers prepares a database without rebase.jobs for the first migration. It fails if another object depends on a leftover.
 func dropLeftovers(ctx context.Context, tx pgx.Tx) error {
-	rows, _ := tx.Query(ctx, leftoversSQL) // CollectRows returns the error
-	statements, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		return err
+	var sql string
+	err := tx.QueryRow(ctx, leftoversSQL).Scan(&sql)
+	if err == nil && sql != "" {
+		_, err = tx.Exec(ctx, sql)
 	}
-	for _, sql := range statements {
-		if _, err := tx.Exec(ctx, sql); err != nil {
-			return err
-		}
+	if err != nil {
+		return fmt.Errorf("drop the functions that Citus has copied to this node: %w", err)
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Each feature that older schemas lack is declared here. Errors, warnings, the Watch and existingVersion are derived from this list.
+// Each feature that older schemas lack is declared here. Errors, warnings and the Watch are derived from this list.
 var (
 	ForTopics = declare(Feature{since: 6, tables: []Table{Subscriptions}, needs: "topics need",
 		Options: "Task.Failed"})

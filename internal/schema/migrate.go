@@ -2,16 +2,14 @@ package schema
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -21,9 +19,6 @@ import (
 // Each migration is a transaction under an advisory lock, so several processes can migrate at the same time.
 // migrate_wait.go describes how it waits for the locks of tables.
 
-// MinVersion is the oldest schema that this binary can work with.
-const MinVersion = 3
-
 // A migration is a file of package migrations.
 type migration struct {
 	version int
@@ -31,159 +26,80 @@ type migration struct {
 	sql     string
 }
 
-// loadMigrations reads the embedded files in the order of their numbers.
-func loadMigrations() ([]migration, error) {
-	names, err := fs.Glob(migrations.FS, "*.sql")
-	if err != nil {
-		return nil, err
+// allMigrations returns the embedded files, which are numbered from 1 without a gap.
+func allMigrations() (all []migration) {
+	names, _ := fs.Glob(migrations.FS, "*.sql") // reading an embedded file cannot fail
+	for i, name := range names {
+		sql, _ := fs.ReadFile(migrations.FS, name)
+		all = append(all, migration{version: i + 1, name: name, sql: string(sql)})
 	}
-	slices.Sort(names)
-	var all []migration
-	for _, name := range names {
-		number, _, _ := strings.Cut(name, "_")
-		version, err := strconv.Atoi(number)
-		if err != nil {
-			return nil, fmt.Errorf("migration %s: %w", name, err)
-		}
-		sql, err := fs.ReadFile(migrations.FS, name)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, migration{version, name, string(sql)})
-	}
-	return all, nil
+	return all
 }
 
 // Migrate applies the migrations that the database does not have yet. It waits for locks until ctx ends.
 func Migrate(ctx context.Context, pool *pgxpool.Pool, log *slog.Logger) error {
-	all, err := loadMigrations()
-	if err != nil {
-		return fmt.Errorf("rebase: migrate: %w", err)
-	}
 	if err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return probeServer(ctx, tx) }); err != nil {
 		return fmt.Errorf("rebase: migrate: %w", err)
 	}
-	for _, m := range all {
-		if err := applyPatiently(ctx, pool, log, m); err != nil {
+	for _, m := range allMigrations() {
+		if err := m.apply(ctx, pool, log); err != nil {
 			return fmt.Errorf("rebase: migrate: %w", err)
 		}
 	}
 	return nil
 }
 
-func applyPatiently(ctx context.Context, pool *pgxpool.Pool, log *slog.Logger, m migration) error {
-	return Change(ctx, pool, log, func(tx pgx.Tx, w *Waiter) error { return apply(ctx, tx, w, m) })
-}
-
-func apply(ctx context.Context, tx pgx.Tx, w *Waiter, m migration) error {
-	version, _, err := schemaVersion(ctx, tx)
-	if isForbidden(err) {
-		return fmt.Errorf("the role can't read rebase.migrations; let the schema's owner migrate: %w", err)
-	}
-	if err != nil || version >= m.version {
-		return err
-	}
-	existing, err := existingVersion(ctx, tx)
-	if err != nil {
-		return err
-	}
-	if existing == 0 {
-		if err := dropLeftovers(ctx, tx); err != nil {
-			return fmt.Errorf("drop the functions that Citus has copied to this node: %w", err)
+// apply applies the migration, unless the database has it.
+func (m migration) apply(ctx context.Context, pool *pgxpool.Pool, log *slog.Logger) error {
+	return Change(ctx, pool, log, func(tx pgx.Tx, w *Waiter) error {
+		v, err := ReadVersions(ctx, tx)
+		if pg.IsForbidden(err) {
+			return fmt.Errorf("the role can't read rebase.migrations; let the schema's owner migrate: %w", err)
 		}
-	}
-	locks := migrationLocks[m.version]
+		if err != nil || v.Applied >= m.version {
+			return err
+		}
+		err = m.run(ctx, tx, w, v.Existing)
+		if pg.IsForbidden(err) {
+			err = fmt.Errorf("the role may not change the schema; migrate as its owner, or as a role that may create a schema: %w", err)
+		}
+		if err != nil {
+			return fmt.Errorf("version %d: %w", m.version, err)
+		}
+		return nil
+	})
+}
+
+// forgetSQL deletes the rows that were copied without their objects.
+const forgetSQL = `delete from rebase.migrations where version >= $1`
+
+// grantsSQL returns the statements that give those of the functions $1 that exist their present privilege for PUBLIC again. Released
+// migrations also set it for functions that they only replace, which would undo an administrator's choice.
+const grantsSQL = `
+select coalesce(string_agg(format(
+  case when has_function_privilege('public', f.id, 'execute') then 'grant execute on function %s to public;' else 'revoke all on function %s from public;' end,
+  f.id), ''), '')
+from unnest($1::text[]) n (name), to_regproc('rebase.' || n.name) f (id)
+where f.id is not null`
+
+// run sends the statements to a schema that has the objects of the version existing.
+func (m migration) run(ctx context.Context, tx pgx.Tx, w *Waiter, existing int) error {
 	if existing >= m.version { // only the file's last statement, which records it, is missing
-		m.sql = m.sql[strings.LastIndex(m.sql, "insert into rebase.migrations"):]
-		locks = nil
-	}
-	err = w.Lock(ctx, tx, locks...)
-	if err == nil { // Many statements in one string: only the simple protocol takes that.
-		_, err = tx.Conn().PgConn().Exec(ctx, m.sql).ReadAll()
-	}
-	switch {
-	case isForbidden(err):
-		return fmt.Errorf("version %d: the role may not change the schema; migrate as its owner, or as a role that may create a schema: %w", m.version, err)
-	case err != nil:
-		return fmt.Errorf("version %d: %w", m.version, err)
-	}
-	return nil
-}
-
-// isForbidden recognises insufficient_privilege.
-func isForbidden(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pgErr.Code == "42501"
-}
-
-// probeServer returns a *Error if the server is too old, or only similar to PostgreSQL.
-func probeServer(ctx context.Context, db pg.Querier) error {
-	var number int
-	var text string
-	err := db.QueryRow(ctx, `select pg_catalog.current_setting('server_version_num')::pg_catalog.int4, pg_catalog.version()`).Scan(&number, &text)
-	if err != nil {
+		_, err := tx.Exec(ctx, m.sql[strings.LastIndex(m.sql, "insert into rebase.migrations"):])
 		return err
 	}
-	if number < 150000 || !strings.HasPrefix(text, "PostgreSQL ") {
-		return newError(0, "the server is not PostgreSQL 15 or later, but "+text)
+	var grants string
+	var err error
+	if existing == 0 {
+		err = dropLeftovers(ctx, tx)
+	} else if _, err = tx.Exec(ctx, forgetSQL, m.version); err == nil {
+		err = tx.QueryRow(ctx, grantsSQL, slices.Collect(maps.Keys(m.grants()))).Scan(&grants)
 	}
-	// YugabyteDB reports that it is PostgreSQL. Claims find their rows by ctid, which it does not have.
-	err = db.QueryRow(ctx, `select pg_catalog.count(c.ctid) from (select ctid from pg_catalog.pg_class limit 1) c`).Scan(&number)
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "0A000" { // feature_not_supported
-		return newError(0, "the server has no column ctid, which workers need to claim jobs; use PostgreSQL instead of "+text)
+	if err == nil {
+		err = w.Lock(ctx, tx, migrationLocks[m.version]...)
+	}
+	if err == nil { // Only the simple protocol takes many statements in one string.
+		_, err = tx.Conn().PgConn().Exec(ctx, m.sql+"\n;"+grants).ReadAll()
 	}
 	return err
-}
-
-// schemaVersion returns 0 if there is no schema.
-func schemaVersion(ctx context.Context, db pg.Querier) (version, minReader int, err error) {
-	var there bool
-	if err := db.QueryRow(ctx, `select pg_catalog.to_regclass('rebase.migrations') is not null`).Scan(&there); err != nil || !there {
-		return 0, 0, err
-	}
-	err = db.QueryRow(ctx, `select coalesce(pg_catalog.max(version), 0), coalesce(pg_catalog.max(min_reader), 0) from rebase.migrations`).Scan(&version, &minReader)
-	return version, minReader, err
-}
-
-// existingVersion derives the version from an object that each migration creates. A schema can exist without its rows in
-// rebase.migrations: after pg_dump --schema-only, or after a test suite has truncated all tables. Migration 4 creates
-// nothing, and applying it again changes nothing. A node of Citus can have the functions without the tables.
-func existingVersion(ctx context.Context, db pg.Querier) (version int, err error) {
-	var features strings.Builder // the list below has only the migrations without a feature
-	for _, f := range declared {
-		lookup := "to_regclass"
-		if f.calls != "" || f.function != "" {
-			lookup = "to_regproc"
-		}
-		if f.object == "" { // an index can be built before its migration
-			fmt.Fprintf(&features, ", (%d, pg_catalog.%s('rebase.%s') is not null)", f.since, lookup, f.newest())
-		}
-	}
-	err = db.QueryRow(ctx, `
-select coalesce(pg_catalog.max(v.version), 0)
-from (values
-  (1, pg_catalog.to_regclass('rebase.jobs') is not null),
-  (2, pg_catalog.to_regproc('rebase.enqueue_many') is not null),
-  (3, pg_catalog.to_regclass('rebase.schedules') is not null),
-  (5, pg_catalog.to_regproc('rebase.fold_counters') is not null),
-  (10, pg_catalog.to_regproc('rebase.drop_replacements') is not null),
-  (13, pg_catalog.to_regproc('rebase.apply_replacements') is not null),
-  (14, pg_catalog.to_regclass('rebase.limits_counted') is not null),
-  (15, pg_catalog.to_regproc('rebase.check_span') is not null),
-  (17, pg_catalog.to_regclass('rebase.steps') is not null),
-  (19, pg_catalog.to_regproc('rebase.enqueue_parked') is not null),
-  (21, pg_catalog.to_regproc('rebase.apply_keys') is not null),
-  (25, pg_catalog.to_regproc('rebase.restarted_at') is not null)`+features.String()+`
-) v (version, there)
-where v.there and pg_catalog.to_regclass('rebase.jobs') is not null`).Scan(&version)
-	return version, err
-}
-
-// NewestVersion returns the newest version that this binary knows.
-func NewestVersion() int {
-	all, err := loadMigrations()
-	if err != nil || len(all) == 0 {
-		return 0
-	}
-	return all[len(all)-1].version
 }

@@ -1,7 +1,7 @@
 package schema
 
-// The sessions that a migration waits for. Every role can read pg_locks, so decisions use only that view. pg_stat_activity adds the
-// details that the role may see. The text of a query is left out, because it can contain a payload.
+// The sessions that a migration waits for. Decisions use only pg_locks, because pg_stat_activity hides the details of other roles. The
+// text of a query is left out, because it can contain a payload.
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// A blocker is a transaction that holds a lock, or waits for one.
+// A blocker is a transaction that holds a lock.
 type blocker struct {
 	Transaction       string // the virtual id
 	PID               int    // 0 for a prepared transaction
@@ -20,6 +20,7 @@ type blocker struct {
 	Seconds           int    // the age of the transaction; 0 if it is hidden
 	Does              string // the reason to wait for it
 	Vacuums           bool   // it has the lock of a vacuum, for which a migration can wait without blocking a job
+	Waits             bool   // it has waited so long for another lock that it could check for a deadlock during a try, and abort
 }
 
 func (b blocker) String() string {
@@ -42,15 +43,10 @@ type BlockedError struct {
 func (e *BlockedError) Error() string { return fmt.Sprintf("waiting for %s: %v", e.Session, e.Err) }
 func (e *BlockedError) Unwrap() error { return e.Err }
 
-// heldHereSQL selects the locks l that are held in this database.
-const heldHereSQL = `l.granted and l.database = (select oid from pg_database where datname = current_database())`
-
-// isMigrateLockSQL reports whether l is migrateLock.
-var isMigrateLockSQL = fmt.Sprintf(`(l.locktype = 'advisory' and l.classid = %d and l.objid = %d and l.objsubid = 1)`, migrateLock>>32, migrateLock&0xffffffff)
-
 // migrators returns the transaction that holds migrateLock.
 func migrators(ctx context.Context, tx pgx.Tx) ([]blocker, error) {
-	return blockers(ctx, tx, `'is also migrating'`, heldHereSQL+` and `+isMigrateLockSQL)
+	return blockers(ctx, tx, `'is also migrating'`,
+		fmt.Sprintf(`l.locktype = 'advisory' and l.classid = %d and l.objid = %d and l.objsubid = 1`, migrateLock>>32, migrateLock&0xffffffff))
 }
 
 // compatibleModes are the modes in pg_locks that do not conflict with a lock.
@@ -67,24 +63,23 @@ func holders(ctx context.Context, tx pgx.Tx, locks []Lock) ([]blocker, error) {
 		conflicts = append(conflicts,
 			fmt.Sprintf(`(l.relation = to_regclass('rebase.%s') and l.mode not in (%s) and %s)`, l.Table, compatibleModes[l.Mode], l.condition()))
 	}
-	return blockers(ctx, tx, `'uses ' || l.relation::regclass::text`, heldHereSQL+` and l.locktype = 'relation' and (`+strings.Join(conflicts, " or ")+`)`)
+	return blockers(ctx, tx, `'uses ' || l.relation::regclass::text`, `l.locktype = 'relation' and (`+strings.Join(conflicts, " or ")+`)`)
 }
 
-// nearDeadlockCheck returns the transactions that could check for a deadlock during a try. A session checks once, when it has waited for
-// deadlock_timeout, and aborts its own transaction if it is then part of a cycle.
-func nearDeadlockCheck(ctx context.Context, tx pgx.Tx) ([]blocker, error) {
-	return blockers(ctx, tx, `'waits for a lock itself'`, `a.datname = current_database() and not `+isMigrateLockSQL+`
-  and clock_timestamp() - l.waitstart between current_setting('deadlock_timeout')::interval * 0.5 and current_setting('deadlock_timeout')::interval * 1.1`)
-}
-
-// blockers returns the transactions of other sessions with a lock l that meets the condition, the oldest first.
+// blockers returns the transactions of other sessions that hold a lock l that meets the condition, the oldest first. It returns none if
+// the role cannot see them. The migration then makes its tries without a poll.
 func blockers(ctx context.Context, tx pgx.Tx, does, condition string) ([]blocker, error) {
+	access, err := AccessIn(ctx, tx)
+	if err != nil || !access.Sees("pg_locks", "pg_stat_activity") {
+		return nil, err
+	}
 	rows, _ := tx.Query(ctx, `
 select l.virtualtransaction, coalesce(l.pid, 0), coalesce(a.usename::text, ''), coalesce(nullif(a.application_name, ''), nullif(a.backend_type, 'client backend'), ''),
-  coalesce(extract(epoch from clock_timestamp() - a.xact_start)::int, 0), `+does+`, l.mode = 'ShareUpdateExclusiveLock'
+  coalesce(extract(epoch from clock_timestamp() - a.xact_start)::int, 0), `+does+`, l.mode = 'ShareUpdateExclusiveLock',
+  l.pid in (select w.pid from pg_locks w where w.waitstart < clock_timestamp() - current_setting('deadlock_timeout')::interval * 0.5) is true
 from pg_locks l
 left join pg_stat_activity a on a.pid = l.pid
-where l.pid is distinct from pg_backend_pid() and `+condition+`
+where l.granted and l.database = `+DatabaseID+` and l.pid is distinct from pg_backend_pid() and `+condition+`
 order by a.xact_start, l.pid`) // CollectRows returns the error
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[blocker])
 }

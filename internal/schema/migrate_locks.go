@@ -87,13 +87,9 @@ begin
 }
 
 // Script returns the migrations above a version, for a tool that runs them in a transaction. Each makes one try to get its locks.
-func Script(after int) (string, error) {
-	all, err := loadMigrations()
-	if err != nil {
-		return "", err
-	}
+func Script(after int) string {
 	var b strings.Builder
-	for _, m := range all {
+	for _, m := range allMigrations() {
 		if m.version <= after {
 			continue
 		}
@@ -103,5 +99,5 @@ func Script(after int) (string, error) {
 		}
 		b.WriteString(shortTimeoutSQL + strings.TrimSpace(m.sql) + "\n\n")
 	}
-	return b.String(), nil
+	return b.String()
 }

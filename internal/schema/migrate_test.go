@@ -309,6 +309,48 @@ func TestASchemaWithoutItsVersionsIsRecognised(t *testing.T) {
 	}
 }
 
+// Logical replication and a restore of the data bring the rows of migrations that the schema lacks.
+func TestAVersionWithoutItsObjectsIsApplied(t *testing.T) {
+	t.Parallel()
+	want := harness.NewRig(t).SchemaOf()
+	for _, version := range []int{10, schema.NewestVersion() - 2, schema.NewestVersion() - 1} {
+		t.Run(fmt.Sprint(version), func(t *testing.T) {
+			t.Parallel()
+			pgtest.InCheckExcept(t, "23")
+			d := harness.NewRigOn(t, pgtest.Empty(t))
+			d.MigrateTo(version)
+			d.Exec(`insert into rebase.migrations select generate_series($1::int, $2::int), 1`, version+1, schema.NewestVersion())
+			v, err := schema.ReadVersions(t.Context(), d.Pool)
+			require.NoError(t, err)
+			require.Equal(t, version, v.Applied)
+			require.NoError(t, d.Q.Migrate(t.Context()))
+			require.Equal(t, want, d.SchemaOf())
+			require.Equal(t, schema.NewestVersion(), harness.Ask[int](d, `select count(*) from rebase.migrations`))
+		})
+	}
+}
+
+func TestTheNewestMigrationHasAMarker(t *testing.T) {
+	t.Parallel()
+	names, err := fs.Glob(migrations.FS, "*.sql")
+	require.NoError(t, err)
+	require.Len(t, names, schema.NewestVersion(), "extend markers in version.go")
+}
+
+func TestMigrateKeepsThePrivilegesOfFunctions(t *testing.T) {
+	t.Parallel()
+	d := harness.NewRigOn(t, pgtest.Empty(t))
+	d.MigrateTo(22)
+	d.Exec(`grant execute on all functions in schema rebase to public; revoke all on function rebase.pass from public`)
+	const publicSQL = `select proname::text from pg_proc where pronamespace = 'rebase'::regnamespace and has_function_privilege('public', oid, 'execute')`
+	before := harness.List[string](d, publicSQL)
+	require.NoError(t, d.Q.Migrate(t.Context()))
+	after := harness.List[string](d, publicSQL)
+	require.Subset(t, after, harness.List[string](d, `select n from unnest($1::text[]) n where to_regproc('rebase.' || n) is not null`, before))
+	require.NotContains(t, after, "pass")
+	require.NotContains(t, after, "moved", "a new function has the privileges of its migration")
+}
+
 // YugabyteDB accepts the schema and enqueues, but no claim.
 func TestAServerWithoutCtidIsRefused(t *testing.T) {
 	t.Parallel()

@@ -7,18 +7,20 @@ package schema
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // migrateLock is the key of the advisory lock that each change of the schema holds: the ASCII bytes of "rebase".
-const migrateLock = 0x726562617365
+const migrateLock int64 = 0x726562617365
 
 const (
 	shortTry   = 20 * time.Millisecond
@@ -83,8 +85,7 @@ func Change(ctx context.Context, pool *pgxpool.Pool, log *slog.Logger, change fu
 }
 
 func isLockFailure(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && slices.Contains([]string{"55P03", "40P01"}, pgErr.Code) // lock_not_available, deadlock_detected
+	return pg.IsLockTimeout(err) || pg.SQLState(err) == "40P01" // deadlock_detected
 }
 
 // await records the first of the blockers, if there is one.
@@ -116,17 +117,18 @@ func (w *Waiter) begin(ctx context.Context, tx pgx.Tx) error {
 		return err
 	}
 	var locked bool
-	if err := tx.QueryRow(ctx, `select pg_try_advisory_xact_lock($1)`, int64(migrateLock)).Scan(&locked); err != nil || locked {
+	if err := tx.QueryRow(ctx, `select pg_try_advisory_xact_lock($1)`, migrateLock).Scan(&locked); err != nil {
 		return err
 	}
-	if w.awaited == "" { // otherwise the other process probably waits for the same session
+	if !locked && w.awaited == "" { // otherwise the other process probably waits for the same session
 		others, err := migrators(ctx, tx)
 		if err != nil {
 			return err
 		}
 		w.await(others)
 	}
-	_, err := tx.Exec(ctx, `select pg_advisory_xact_lock($1)`, int64(migrateLock))
+	// With the lock of a table, the session updates its cache of the catalog, which the previous holder may have changed.
+	_, err := tx.Exec(ctx, fmt.Sprintf(`select pg_advisory_xact_lock(%d); lock table pg_class in access share mode`, migrateLock))
 	return err
 }
 
@@ -155,7 +157,8 @@ func (w *Waiter) poll(ctx context.Context, tx pgx.Tx, locks []Lock) error {
 	var old []blocker
 	for _, b := range current {
 		isNew := w.polled && !slices.ContainsFunc(w.previous, func(p blocker) bool { return p.Transaction == b.Transaction })
-		if !isNew && !b.Vacuums {
+		lasts := !isNew || b.Waits
+		if lasts && !b.Vacuums {
 			old = append(old, b)
 		}
 	}
@@ -174,21 +177,13 @@ func (w *Waiter) try(ctx context.Context, tx pgx.Tx, locks []Lock) error {
 	if _, err := tx.Exec(ctx, stopVacuumSQL(locks)); err != nil {
 		return err
 	}
-	endangered, err := nearDeadlockCheck(ctx, tx)
-	if err != nil {
-		return err
-	}
-	if len(endangered) > 0 {
-		w.await(endangered)
-		return errInUse
-	}
 	if w.tries%2 == 1 { // the application may use the tables in any order
 		locks = slices.Clone(locks)
 		rand.Shuffle(len(locks), func(i, j int) { locks[i], locks[j] = locks[j], locks[i] })
 	}
 	limit := tryLimits[w.tries%len(tryLimits)]
 	w.tries++
-	err = pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error {
+	err := pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error {
 		_, err := savepoint.Exec(ctx, lockSQL(locks, limit))
 		return err
 	})

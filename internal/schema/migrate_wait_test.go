@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -97,15 +98,38 @@ func TestMigrateGivesWayInADeadlock(t *testing.T) {
 	require.NoError(t, harness.Await(t, done))
 }
 
+// The clients take turns at a lock of their own, so that one of them is always about to check for a deadlock.
+func TestMigrateIgnoresTheLockWaitsOfTheApplication(t *testing.T) {
+	t.Parallel()
+	pgtest.InCheck(t)
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	app := r.Another(func(c *pgxpool.Config) { c.MaxConns = 6 })
+	ctx, stop := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stop()
+	for range 6 {
+		clients.Go(func() {
+			for ctx.Err() == nil {
+				_, _ = app.Pool.Exec(t.Context(), `select pg_advisory_xact_lock(1), pg_sleep(0.25)`) // only the waits matter
+			}
+		})
+	}
+	r.Until(func() bool {
+		return harness.Ask[bool](r, `select count(*) > 1 from pg_locks where waitstart < now() - interval '0.5 s' and database = `+schema.DatabaseID)
+	}, "the clients wait")
+	require.NoError(t, harness.Await(t, startMigrate(t.Context(), r)))
+	require.Empty(t, r.Log.Matching("a migration waits"))
+}
+
 func TestTheScriptFailsInsteadOfWaitingForAReport(t *testing.T) {
 	t.Parallel()
 	r := atVersion22(t)
-	script, err := schema.Script(22)
-	require.NoError(t, err)
+	script := schema.Script(22)
 	report, _ := openWith(r, `select from rebase.jobs`)
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
-	_, err = r.Pool.Exec(ctx, script)
+	_, err := r.Pool.Exec(ctx, script)
 	harness.RequireState(t, err, "55P03")
 	require.NoError(t, report.Commit(ctx))
 	r.Exec(script)

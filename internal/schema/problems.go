@@ -2,8 +2,8 @@ package schema
 
 import (
 	"context"
+	"maps"
 	"regexp"
-	"strings"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -80,10 +80,7 @@ select p.text, p.repair from problem p order by p.rank, p.repair collate "C"`
 // Problems returns the privileges of a worker that the pool's role lacks, the functions that every role can call although they need a
 // grant, and the settings that break the order of jobs.
 func Problems(ctx context.Context, pool pg.Pool) (problems []Problem, err error) {
-	public, private, err := functionGrants()
-	if err != nil {
-		return nil, err
-	}
+	public, private := functionGrants()
 	var names, privileges []string
 	for _, list := range [][]tableEntry{requiredTables, tables} {
 		for _, t := range list {
@@ -104,16 +101,22 @@ var (
 	functionName = regexp.MustCompile(`rebase\.(\w+)`)
 )
 
-// functionGrants returns the functions that the migrations grant to every role, and those that they revoke.
-func functionGrants() (public, private []string, err error) {
-	all, err := loadMigrations()
+// grants returns the functions that the migration grants to every role (true), or revokes (false).
+func (m migration) grants() map[string]bool {
 	granted := map[string]bool{}
-	for _, m := range all {
-		for _, statement := range publicGrant.FindAllStringSubmatch(m.sql, -1) {
-			for _, name := range functionName.FindAllStringSubmatch(statement[2], -1) {
-				granted[name[1]] = strings.HasPrefix(statement[0], "grant")
-			}
+	for _, statement := range publicGrant.FindAllStringSubmatch(m.sql, -1) {
+		for _, name := range functionName.FindAllStringSubmatch(statement[2], -1) {
+			granted[name[1]] = statement[1] == "grant"
 		}
+	}
+	return granted
+}
+
+// functionGrants returns the functions that the migrations grant to every role, and those that they revoke.
+func functionGrants() (public, private []string) {
+	granted := map[string]bool{}
+	for _, m := range allMigrations() {
+		maps.Copy(granted, m.grants())
 	}
 	for name, toPublic := range granted {
 		if toPublic {
@@ -122,5 +125,5 @@ func functionGrants() (public, private []string, err error) {
 			private = append(private, name)
 		}
 	}
-	return public, private, err
+	return public, private
 }

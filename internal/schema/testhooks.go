@@ -13,7 +13,7 @@ import (
 
 // ApplyMigration applies a migration that is not in the files, as Migrate does with the others.
 func ApplyMigration(ctx context.Context, pool *pgxpool.Pool, version int, sql string) error {
-	return applyPatiently(ctx, pool, slog.Default(), migration{version: version, sql: sql})
+	return migration{version: version, sql: sql}.apply(ctx, pool, slog.Default())
 }
 
 // LockSQL returns the statements that take the declared locks of a migration.

@@ -7,14 +7,13 @@ package table
 import (
 	"context"
 	_ "embed"
-	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
@@ -36,7 +35,7 @@ const createSchema = "create schema if not exists rebase;"
 // until ctx ends.
 func (e *Endpoints) Migrate(ctx context.Context) error {
 	err := schema.Change(ctx, e.Pool, slog.Default(), func(tx pgx.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "42501" { // insufficient_privilege
+	if pg.IsForbidden(err) {
 		return fmt.Errorf("the role is not allowed to create or change the tables; call Migrate as the owner of the schema rebase or, if there is no such schema, as a role that may create it: %w", err)
 	}
 	return err

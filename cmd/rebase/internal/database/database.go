@@ -18,6 +18,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/pg/dial"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -136,11 +137,9 @@ func (d *DB) Now(ctx context.Context) (now time.Time, err error) {
 // Version returns the version of the schema, or 0 if there is none.
 func (d *DB) Version(ctx context.Context) (version int, err error) {
 	err = d.in(ctx, func(ctx context.Context, tx pgx.Tx) error {
-		var there bool
-		if err := tx.QueryRow(ctx, `select to_regclass('rebase.migrations') is not null`).Scan(&there); err != nil || !there {
-			return err
-		}
-		return tx.QueryRow(ctx, `select coalesce(max(version), 0) from rebase.migrations`).Scan(&version)
+		v, err := schema.ReadVersions(ctx, tx)
+		version = v.Applied
+		return err
 	})
 	return version, err
 }

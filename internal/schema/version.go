@@ -1,0 +1,55 @@
+package schema
+
+import (
+	"context"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+)
+
+// The version of a database's schema. Its rows in rebase.migrations and its objects can disagree: pg_dump --schema-only and truncated
+// tables lack rows, and logical replication and a restore of the data bring rows without their objects.
+
+// MinVersion is the oldest schema that this binary can work with.
+const MinVersion = 3
+
+// markers has a table, an index or a function that each migration creates. Migrations 4 and 12 create none.
+var markers = []string{
+	1: "jobs", 2: "enqueue_many", 3: "schedules", 5: "fold_counters", 6: "subscriptions", 7: "keys", 8: "buckets", 9: "details",
+	10: "drop_replacements", 11: "nudges", 13: "apply_replacements", 14: "limits_counted", 15: "check_span", 16: "lane_buckets", 17: "steps",
+	18: "conditions", 19: "enqueue_parked", 20: "activity", 21: "apply_keys", 22: "first_nudge", 23: "journal", 24: "reclaim",
+	25: "restarted_at",
+}
+
+// NewestVersion returns the newest version that this binary knows.
+func NewestVersion() int { return len(markers) - 1 }
+
+// Versions are 0 if there is no schema.
+type Versions struct {
+	Applied   int // the newest recorded migration that does not lack its objects
+	Existing  int // the newest migration whose marker exists
+	MinReader int // the oldest binary that can work with the schema
+}
+
+// existingSQL also reports whether rebase.migrations exists. A node of Citus can have the functions without the tables.
+const existingSQL = `
+select coalesce(pg_catalog.max(m.position) operator(pg_catalog.-) 1, 0), pg_catalog.to_regclass('rebase.migrations') is not null
+from pg_catalog.unnest($1::pg_catalog.text[]) with ordinality m (marker, position), pg_catalog.concat('rebase.', m.marker) n (name)
+where pg_catalog.to_regclass('rebase.jobs') is not null and case
+  when m.marker operator(pg_catalog.<>) '' then pg_catalog.to_regclass(n.name) is not null or pg_catalog.to_regproc(n.name) is not null end`
+
+const recordedSQL = `select coalesce(pg_catalog.max(version), 0), coalesce(pg_catalog.max(min_reader), 0) from rebase.migrations`
+
+// ReadVersions reads the versions.
+func ReadVersions(ctx context.Context, db pg.Querier) (v Versions, err error) {
+	var recorded bool
+	if err := db.QueryRow(ctx, existingSQL, markers).Scan(&v.Existing, &recorded); err != nil || !recorded {
+		return v, err
+	}
+	err = db.QueryRow(ctx, recordedSQL).Scan(&v.Applied, &v.MinReader)
+	for version, marker := range markers {
+		if version > v.Existing && marker != "" {
+			v.Applied = min(v.Applied, version-1)
+		}
+	}
+	return v, err
+}
