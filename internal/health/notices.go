@@ -91,11 +91,15 @@ func (st *state) died() (list []Finding) {
 // nudgeSQL returns the oldest of the first 100 nudges, by the primary key, and the session that holds the lock of passes. A nudge has no
 // time, so its age is that of the last change or signal of its job. Unless $1 is true, the job itself must wait.
 func nudgeSQL(a schema.Access) string {
-	return `
-select n.id, n.job, x.task, c.at, coalesce((
+	holder := `null::int`
+	if a.Sees("pg_locks") {
+		holder = `
   select min(l.pid) from pg_locks l
   where l.locktype = 'advisory' and l.granted and l.classid = ` + schema.PassLock + ` and l.objid = 0 and l.objsubid = 2
-  and l.database = (select d.oid from pg_database d where d.datname = current_database())), 0)
+  and l.database = ` + schema.DatabaseID
+	}
+	return `
+select n.id, n.job, x.task, c.at, coalesce((` + holder + `), 0)
 from (select p.id, p.job from rebase.nudges p order by p.id limit 100) n
 cross join lateral (select p.task, p.status, p.run_at, p.updated_at from rebase.jobs p where p.id = n.job limit 1) x
 cross join lateral (

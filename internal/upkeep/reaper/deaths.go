@@ -6,10 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/upkeep/lockfile"
 )
 
@@ -18,10 +17,9 @@ import (
 type Deaths struct {
 	*loop.Timer
 	Config
-	reaper   *Reaper
-	allowed  func() bool // reports whether the worker can call rebase.reclaim
-	database string
-	own      *lockfile.Lock // nil if the worker has no file
+	reaper  *Reaper
+	allowed func() bool    // reports whether the worker can call rebase.reclaim
+	own     *lockfile.Lock // nil if the worker has no file
 
 	mu   sync.Mutex
 	done map[lockfile.Death]bool // the deaths of the last check; true if Do has nothing left to do
@@ -37,19 +35,16 @@ func NewDeaths(c Config, r *Reaper, allowed func() bool) *Deaths {
 
 // identitySQL returns a text that is the same through any pooler and after a failover, and differs in a restored dump.
 const identitySQL = `
-select concat_ws(' ', d.oid, 'rebase.claims'::regclass::oid, (select extract(epoch from min(m.applied_at)) from rebase.migrations m))
-from pg_database d
-where d.datname = current_database()`
-
-// Identify reads the identity of the database, which Open needs.
-func (d *Deaths) Identify(ctx context.Context, tx pgx.Tx) error {
-	return tx.QueryRow(ctx, identitySQL).Scan(&d.database)
-}
+select concat_ws(' ', ` + schema.DatabaseID + `, 'rebase.claims'::regclass::oid, extract(epoch from min(m.applied_at)))
+from rebase.migrations m`
 
 // Open creates the lock file, and takes back the jobs of predecessors. Call it before the first claim, whose job may kill the process.
 func (d *Deaths) Open(ctx context.Context, address string) {
-	var err error
-	d.own, err = lockfile.Take(lockfile.Dir(), d.database, address, d.Worker)
+	var database string
+	err := d.Session.Round(ctx, d.Lease.Round(), pg.Statement{SQL: identitySQL, Rows: pg.Scan(&database)})
+	if err == nil {
+		d.own, err = lockfile.Take(lockfile.Dir(), database, address, d.Worker)
+	}
 	if err != nil {
 		d.Log.Debug("rebase: the worker has no lock file", "error", err, "worker", d.Worker)
 		return

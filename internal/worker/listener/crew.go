@@ -67,8 +67,7 @@ func (l *Listener) crewIsStale() bool {
 const membersSQL = `
 select coalesce(string_agg(l.pid::text, ' ' order by l.pid), ''), pg_backend_pid()::text, (extract(epoch from clock_timestamp()) * 1000000)::bigint
 from pg_locks l
-where l.locktype = 'advisory' and l.classid = ` + schema.CrewLock + ` and l.objid = $1::oid
-and l.database = (select d.oid from pg_database d where d.datname = current_database())`
+where l.locktype = 'advisory' and l.classid = ` + schema.CrewLock + ` and l.objid = $1::oid and l.database = ` + schema.DatabaseID
 
 // readCrew reads the members, and sends them to the others if they have changed.
 //
@@ -81,7 +80,15 @@ func (l *Listener) readCrew(limit time.Duration) error {
 	var list string
 	var us int64
 	l.alive = time.Now()
-	if err := l.conn.QueryRow(ctx, membersSQL, pgx.QueryExecModeExec, c.key).Scan(&list, &c.self, &us); err != nil {
+	err := l.conn.QueryRow(ctx, membersSQL, pgx.QueryExecModeExec, c.key).Scan(&list, &c.self, &us)
+	if pg.IsForbidden(err) { // its lock ends with the sleep locks; until then, the worker also reads in the shifts of others
+		l.alone = true
+		c.joined = false
+		c.stale = false
+		l.adopt(nil)
+		return nil
+	}
+	if err != nil {
 		return err
 	}
 	c.server = time.UnixMicro(us)
@@ -96,7 +103,7 @@ func (l *Listener) readCrew(limit time.Duration) error {
 	if !changed || list == "" || list == c.self {
 		return nil
 	}
-	_, err := l.ask(ctx, fmt.Sprintf(`notify %s, 'm:%s:%s'`, pg.Channel, c.key, list))
+	_, err = l.ask(ctx, fmt.Sprintf(`notify %s, 'm:%s:%s'`, pg.Channel, c.key, list))
 	if err == nil {
 		c.sent = list
 	}

@@ -96,6 +96,7 @@ type Listener struct {
 	backend string // the server's process that listens
 	proven  bool   // notifications arrive
 	crew    crew
+	alone   bool      // the role cannot read pg_locks, so the worker joins no crew
 	alive   time.Time // the time of the last statement that has checked conn
 
 	mu            sync.Mutex         // guards the fields below; no function of Config is called with it

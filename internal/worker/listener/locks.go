@@ -112,8 +112,12 @@ func (l *Listener) obey() error {
 func (l *Listener) takeLocks() error {
 	ctx, cancel := context.WithTimeout(l.Base, l.limit())
 	defer cancel()
-	_, err := l.conn.Exec(ctx, sleepLockSQL+` union all `+l.crew.lockSQL(), pgx.QueryExecModeExec, l.Tasks)
-	if err != nil || l.crew.joined {
+	sql := sleepLockSQL
+	if !l.alone {
+		sql += ` union all ` + l.crew.lockSQL()
+	}
+	_, err := l.conn.Exec(ctx, sql, pgx.QueryExecModeExec, l.Tasks)
+	if err != nil || l.crew.joined || l.alone {
 		return err
 	}
 	l.crew.joined = true
