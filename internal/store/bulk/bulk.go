@@ -37,8 +37,9 @@ type Config struct {
 	Limit       int   // the maximum number of jobs to change; if 0 or less, there is no limit
 	AfterCommit func()
 
-	// Replace applies the replacements of the selected jobs, and returns the statements that cancel the remaining ones.
-	Replace func(context.Context, *listing.Filter) (cancel []pg.Statement, err error)
+	// Replace applies the replacements of the selected jobs, and returns the statements that cancel the remaining ones. stale are the
+	// jobs that it could not change because they were locked.
+	Replace func(context.Context, *listing.Filter) (cancel []pg.Statement, stale []int64, err error)
 }
 
 // An Operation changes the jobs that a listing returns.
@@ -61,6 +62,7 @@ type Operation struct {
 	rejection error              // the error of the first job in rejected
 	rejected  []int64            // jobs whose change the database has rejected
 	skipped   []int64            // jobs that another transaction had locked
+	stale     []int64            // jobs that count as locked until their replacements are applied
 	spared    listing.Report     // jobs that must not change before a job of the remainder
 	keyless   listing.Report     // finished jobs whose keys are taken
 }
@@ -80,9 +82,16 @@ func (b *Operation) Run(ctx context.Context, f *listing.Filter, from *listing.Pl
 
 // prepare applies the replacements of the selected jobs, and chooses the order.
 func (b *Operation) prepare(ctx context.Context, f *listing.Filter) error {
-	cancelReplacements, err := b.Replace(ctx, f)
+	cancelReplacements, stale, err := b.Replace(ctx, f)
 	if err != nil {
 		return err
+	}
+	b.stale = stale
+	// A replacement can bring its job into the filter, so the listing waits for short locks.
+	for began := time.Now(); len(b.stale) > 0 && time.Since(began) < lockWait/2 && sleep(ctx, lockWait/50); {
+		if err := b.refresh(ctx, f); err != nil {
+			return err
+		}
 	}
 	switch {
 	case b.ends:
@@ -195,18 +204,16 @@ func (b *Operation) changeAll(ctx context.Context, f *listing.Filter, ids []int6
 	return nil
 }
 
-// revisit returns to the skipped jobs. Most of them were in a worker's claim or result, which takes milliseconds. Locked jobs are
-// not an error, so it stops before a deadline of ctx would make them one.
+// revisit returns to the skipped jobs. Most of them were in a worker's claim or result, which takes milliseconds.
 func (b *Operation) revisit(ctx context.Context, f *listing.Filter) error {
 	const firstPause = 5 * time.Millisecond
 	pause := firstPause
 	progress := time.Now()
-	for len(b.skipped) > 0 && b.room() > 0 {
-		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < pause+lockWait/4 {
-			return nil
-		}
-		loop.Sleep(pause, ctx.Done())
+	for len(b.skipped) > 0 && b.room() > 0 && sleep(ctx, pause) {
 		lastTry := time.Since(progress) > lockWait
+		if err := b.refresh(ctx, f); err != nil {
+			return err
+		}
 		ids := b.takeSkipped()
 		if err := b.changeAll(ctx, f, ids); err != nil {
 			return err
@@ -220,6 +227,23 @@ func (b *Operation) revisit(ctx context.Context, f *listing.Filter) error {
 		pause = min(2*pause, lockWait/8)
 	}
 	return nil
+}
+
+// sleep pauses before another try. Locked jobs are not an error, so it reports false if a deadline of ctx would make them one.
+func sleep(ctx context.Context, pause time.Duration) bool {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < pause+lockWait/4 {
+		return false
+	}
+	loop.Sleep(pause, ctx.Done())
+	return true
+}
+
+// refresh applies the replacements of the stale jobs.
+func (b *Operation) refresh(ctx context.Context, f *listing.Filter) (err error) {
+	if len(b.stale) > 0 {
+		_, b.stale, err = b.Replace(ctx, f)
+	}
+	return err
 }
 
 // takeSkipped removes the skipped and the spared jobs from the remainder, and returns them in order.
@@ -301,7 +325,7 @@ func (b *Operation) reject(id int64, err error) {
 func (b *Operation) commit(ctx context.Context, f *listing.Filter, ids, waiters []int64) (skipped []int64, err error) {
 	var n, asked int
 	began := time.Now()
-	all := append([]pg.Statement{f.Lock(ids, waiters, b.changes, b.deletes, &skipped)}, b.first...)
+	all := append([]pg.Statement{f.Lock(ids, waiters, b.stale, b.changes, b.deletes, &skipped)}, b.first...)
 	if b.deletes {
 		all = append(all, pg.Statement{SQL: cancelKeyedSQL})
 	}

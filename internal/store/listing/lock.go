@@ -10,8 +10,8 @@ const Locked = `current_setting('rebase.locked')::bigint[]`
 // Lock returns the statement that locks those of the jobs that the filter's fields and the condition on j still select: a job may have
 // changed since it was listed. It stores the jobs that another transaction has locked in skipped. A deletion needs a stronger lock than
 // an update. If it skips one of the waiters, Locked is empty, because the change of another job could break their order. The statement keeps
-// the order of the jobs, and relies on the primary key.
-func (f *Filter) Lock(ids, waiters []int64, condition string, deletes bool, skipped *[]int64) pg.Statement {
+// the order of the jobs, and relies on the primary key. It treats the stale jobs as locked.
+func (f *Filter) Lock(ids, waiters, stale []int64, condition string, deletes bool, skipped *[]int64) pg.Statement {
 	strength := `no key update`
 	if deletes {
 		strength = `update`
@@ -22,12 +22,12 @@ func (f *Filter) Lock(ids, waiters []int64, condition string, deletes bool, skip
 	selected := `select true from rebase.jobs j where j.id = i.id and (` + condition + ` and` + f.sql() + `) is true`
 	return pg.Statement{SQL: `
 with tried as materialized (
-  select i.id, i.ord, (` + selected + ` for ` + strength + ` skip locked) as locked
+  select i.id, i.ord, case when (i.id = any($24::bigint[])) is not true then (` + selected + ` for ` + strength + ` skip locked) end as locked
   from unnest($11::bigint[]) with ordinality i (id, ord)
 ), skipped as materialized (
   select array(select i.id from tried i where i.locked is null and (` + selected + `) order by i.ord) as ids
 )
 select set_config('rebase.locked', array(select i.id from tried i where i.locked and (s.ids && $23::bigint[]) is not true order by i.ord)::text, true), s.ids
 from skipped s`,
-		Args: append(f.args(ids, Place{}, 0), waiters), Rows: pg.Scan(nil, skipped)}
+		Args: append(f.args(ids, Place{}, 0), waiters, stale), Rows: pg.Scan(nil, skipped)}
 }

@@ -31,6 +31,47 @@ func TestCancelAllReturnsToAJobThatWasLocked(t *testing.T) {
 	require.Empty(t, traced.Log.Matching("locked"))
 }
 
+// The lock ends between the operation's attempt to apply the replacement and one of its transactions.
+func TestCancelAllFollowsTheReplacementOfAJobThatWasLocked(t *testing.T) {
+	t.Parallel()
+	for _, lockedBatches := range []int{0, 1} {
+		r := harness.NewRig(t)
+		id := replaceWith(r, 1)
+		replaceWith(r, 2)
+		release, batches := r.Hold(id), 0
+		traced := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+			if strings.Contains(round[2].SQL, "set_config('rebase.locked'") {
+				if batches++; batches > lockedBatches {
+					release()
+				}
+			}
+		})
+		r.Until(func() bool { // on a busy machine, an operation can give up before the lock has ended
+			n, err := traced.Q.CancelAll(t.Context(), rebase.Filter{Task: "a"}, "")
+			require.NoError(t, err)
+			return n == 1
+		}, "the job is cancelled")
+		require.JSONEq(t, "2", string(r.Job(id).Payload), "locked for %d batches", lockedBatches)
+	}
+}
+
+func TestAnOperationSelectsABrieflyLockedJobByTheFieldsOfItsReplacement(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := replaceWith(r, 1)
+	r.Offer("a", &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true, Lane: "new"})
+	release, tried := r.Hold(id), false
+	traced := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+		if tried {
+			release()
+		}
+		tried = strings.Contains(round[2].SQL, "rebase.apply_replacements(")
+	})
+	n, err := traced.Q.CancelAll(t.Context(), rebase.Filter{Task: "a", Lane: "new"}, "")
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+}
+
 func TestAnOperationLogsTheJobsThatStayLocked(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

@@ -42,7 +42,8 @@ type DB struct {
 	// Left reports whether the caller is this worker, and has ended its attempt of the job. It is nil outside a worker.
 	Left func(worker string, job int64) bool
 
-	awaited int64 // the job for whose lock a step waits; if zero, steps skip all locked jobs
+	awaited int64           // the job for whose lock a step waits; if zero, steps skip all locked jobs
+	missed  func(job int64) // if not nil, is called for each pending job that a step has skipped
 }
 
 // awaits reports whether the step for these keys waits for the lock of a job.
@@ -51,7 +52,8 @@ func (db DB) awaits(keys []key) bool { return db.awaited != 0 && !keys[0].free }
 // A key is a task and the hash of an idempotency key. The hash is in hex, which does not depend on bytea_output.
 type key struct {
 	task, hash string
-	free       bool // no unfinished job has it
+	free       bool  // no unfinished job has it
+	waiting    int64 // the pending job that has it, or 0
 }
 
 var errBusy = errors.New("another session holds the lock for replacements")

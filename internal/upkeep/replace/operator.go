@@ -31,17 +31,18 @@ func (o Operator) Job(ctx context.Context, id int64) (a schema.Access, running b
 	if err != nil || hash == "" {
 		return a, false, err
 	}
-	return a, running, pg.Patiently(func() error { return o.apply(ctx, a, task, hash, id) })
+	return a, running, pg.Patiently(func() error { return o.apply(ctx, DB{Access: a, awaited: id}, task, hash) })
 }
 
 const cancelSQL = `select rebase.cancel_replacements(` + listing.Locked + `, $1::text, $2::jsonb, $3::boolean)`
 
 // Selected applies the rows of all keys that the filter may select. An operation that ends jobs must send the returned statements
 // after it has locked them. They delete the remaining rows of these jobs if the filter also selects the rows.
-func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.Statement, err error) {
+// stale are the pending jobs whose rows remain, because the jobs were locked.
+func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.Statement, stale []int64, err error) {
 	var a schema.Access
 	if err := o.Pool.Read(ctx, a.Read()); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if a.HasFunction(schema.ApplyReplacements) {
 		// The job that follows a running one has the same key, but not its status, id, error, payload, family or sequence.
@@ -51,12 +52,15 @@ func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.
 		followers := f.KeyHash != nil || !onlyThisJob
 		cancel = []pg.Statement{{SQL: cancelSQL, Args: []any{f.Lane, f.Meta, followers}}}
 	}
-	return cancel, o.apply(ctx, a, f.Task, hex.EncodeToString(f.KeyHash), 0)
+	db := DB{Access: a, missed: func(job int64) { stale = append(stale, job) }}
+	err = o.apply(ctx, db, f.Task, hex.EncodeToString(f.KeyHash))
+	return cancel, stale, err
 }
 
-func (o Operator) apply(ctx context.Context, a schema.Access, task, hash string, awaited int64) error {
-	db := DB{Round: o.Pool.Try, Access: a, Notify: o.Notify, awaited: awaited}
-	switch {
+func (o Operator) apply(ctx context.Context, db DB, task, hash string) error {
+	db.Round = o.Pool.Try
+	db.Notify = o.Notify
+	switch a := db.Access; {
 	case !a.Has(schema.Replacements) || !a.CanChangeJobs():
 		return nil
 	case !a.Can("select", schema.Replacements) || !a.Can("select", schema.Claims):

@@ -28,7 +28,7 @@ type walk struct {
 func (w *walk) done() bool { return len(w.parts) == 0 && w.after == key{} }
 
 // keysSQL lists the $3 keys after the key $1 and $2, by a loose scan of the primary key. It reports whether a key is free (jobs_key),
-// and whether there is something to do: its job is not running, or it has several rows.
+// and whether there is something to do: its job is not running, or it has several rows. It also returns the key's pending job.
 const keysSQL = `
 with recursive k (task, key_hash, id, n) as (
   select $1::text collate "C", decode($2::text, 'hex'), 0::bigint, 0
@@ -45,10 +45,11 @@ with recursive k (task, key_hash, id, n) as (
   where k.n < $3::int
 )
 select k.task, encode(k.key_hash, 'hex'), j.fence is null, j.fence is null or j.fence <= 0 or (
-  select r.id from rebase.replacements r where r.task = k.task and r.key_hash = k.key_hash and r.id > k.id limit 1) is not null
+  select r.id from rebase.replacements r where r.task = k.task and r.key_hash = k.key_hash and r.id > k.id limit 1) is not null,
+  case when j.fence <= 0 then j.id else 0 end
 from k
 left join lateral (
-  select p.fence
+  select p.id, p.fence
   from rebase.jobs p
   where p.task = k.task and p.key_hash = k.key_hash and p.finished_at is null and p.key_hash is not null
   limit 1
@@ -86,7 +87,7 @@ func (w *walk) read(ctx context.Context, db DB) error {
 		case !w.onlyTaken:
 			free = append(free, k)
 		}
-	}, &k.task, &k.hash, &k.free, &hasWork)})
+	}, &k.task, &k.hash, &k.free, &hasWork, &k.waiting)})
 	if err == nil && len(free) > 0 {
 		free, err = db.withoutStopping(ctx, free)
 	}
@@ -149,6 +150,7 @@ func (w *walk) slice(ctx context.Context, db DB) (jobs []int64, err error) {
 		switch {
 		case err == nil:
 			jobs = append(jobs, some...)
+			db.reportMissed(w.parts[0], some, behind)
 			w.parts.Done()
 			if len(behind) == 0 {
 				continue
@@ -171,6 +173,18 @@ func (w *walk) slice(ctx context.Context, db DB) (jobs []int64, err error) {
 		}
 	}
 	return jobs, nil
+}
+
+// reportMissed reports the pending jobs of the keys that a step has neither changed nor left to the next step.
+func (db DB) reportMissed(keys []key, changed []int64, behind []key) {
+	if db.missed == nil {
+		return
+	}
+	for _, k := range keys {
+		if k.waiting != 0 && !slices.Contains(changed, k.waiting) && !slices.Contains(behind, k) {
+			db.missed(k.waiting)
+		}
+	}
 }
 
 // lockWait is the time for which All waits for the lock.
