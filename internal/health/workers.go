@@ -49,14 +49,20 @@ const knownSQL = `(
   having max(c.locked_until - c.lease) < now() - interval '5 s'
 )`
 
-// workersSQL returns the workers w that satisfy a condition. It reads running jobs by the ids in rebase.claims.
+// workersSQL returns the workers w that satisfy a condition. It reads running jobs by the ids in rebase.claims. A silent worker also
+// holds the restarted jobs that wait for its leases, because Reclaim also frees them.
 func workersSQL(where string) string {
 	return `
 select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.alive, h.n, h.ids, h.since, h.until
 from ` + knownSQL + ` w
 cross join lateral (
   select count(*)::int as n, coalesce((array_agg(x.id order by x.started_at nulls last, x.id))[1:50], '{}') as ids, min(x.started_at) as since, max(k.locked_until) as until
-  from ` + schema.Held + `
+  from rebase.claims k
+  cross join lateral unnest(k.ids) i (id)
+  cross join lateral (
+    select p.id, p.started_at from rebase.jobs p
+    where p.id = i.id and (p.fence = k.token or not w.alive and ` + schema.AwaitsAttempt("k.token") + `)
+    offset 0) x
   where k.worker = w.id
 ) h
 where ` + where + `

@@ -85,6 +85,30 @@ const Held = `rebase.claims k
   cross join lateral unnest(k.ids) i (id)
   cross join lateral (select p.* from rebase.jobs p where p.id = i.id and p.fence = k.token offset 0) x`
 
+// AwaitsAttempt selects the job p if Restart has taken it from the claim with the token, and it still waits for that attempt.
+func AwaitsAttempt(token string) string {
+	return `p.status = 'pending' and p.locked_until > now() and p.history @> jsonb_build_array(jsonb_build_object('fence', ` + token + `, 'run', p.runs))`
+}
+
+// LetGo returns the common table expressions that end this wait; see schema/moves.sql. attempts is a relation i with the columns id and
+// token. The relation "locked" has the same columns, and contains the jobs that still wait. As after a timeout, the old handler gets a
+// second to return. The statement relies on jobs_pkey.
+func LetGo(attempts, notify string) string {
+	return `waiting as materialized (
+  select i.id, i.token, (select p.ctid from rebase.jobs p where p.id = i.id and p.runs = x.runs and p.status = 'pending' for no key update skip locked) as place
+  from ` + attempts + `
+  cross join lateral (select p.runs, ` + AwaitsAttempt("i.token") + ` as waits from rebase.jobs p where p.id = i.id limit 1) x
+  where x.waits
+), moved as (
+  update rebase.jobs j
+  set locked_until = null, run_at = greatest(now() + interval '1 s', (jsonb_path_query_array(j.history, '$[*].due') ->> -1)::timestamptz)
+  where j.ctid = any(array(select w.place from waiting w))
+  returning j.id, rebase.wake(j.task, ` + notify + `)
+), locked as (
+  select w.id, w.token from waiting w where w.id not in (select m.id from moved m)
+)`
+}
+
 // History is the history of the job j, with room for one more of its 20 entries. It drops a value that is
 // not an array, because an error would keep the job from ending. It works under any search_path.
 const History = `(case

@@ -53,7 +53,7 @@ var explainCases = []explainCase{
 		row:     `run_at = now() + interval '42 s', setbacks = 3, crashes = 1, attempts = 1, last_error = 'the worker w stopped renewing'`, reason: rebase.ReasonRetry},
 	// Why it failed before is not why it waits.
 	{when: "Its handler snoozed it", row: `run_at = now() + interval '42 s', attempts = 1, last_error = 'boom', history = '[{"outcome": "failed"}, {"outcome": "snoozed"}]'`, reason: rebase.ReasonScheduled},
-	{when: "It was restarted", row: `run_at = now() + interval '42 s', locked_until = now() + interval '42 s'`, reason: rebase.ReasonScheduled},
+	{when: "It was restarted", row: `run_at = now() + interval '42 s', locked_until = now() + interval '42 s', locked_by = 'w'`, worker: fiveSlots, reason: rebase.ReasonScheduled},
 	{when: "A slot is free", worker: fiveSlots, reason: rebase.ReasonWaiting,
 		also: func(t *testing.T, x *rebase.Explanation) {
 			require.Equal(t, []int{1, 5, 0}, []int{x.Workers, x.Slots, x.Busy})

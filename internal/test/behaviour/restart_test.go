@@ -76,6 +76,7 @@ func TestNothingStartsARestartedJobBeforeItsWorkerHasEndedTheAttempt(t *testing.
 			s := harness.NewStepper(t, r.Pool, nil, "a")
 			holds, err := s.Claim("a", 1, false, false)
 			require.NoError(t, err)
+			require.NoError(t, s.Renew())
 			leaseEnd := *r.Job(id).LockedUntil
 			require.NoError(t, operatorOf(r).Restart(t.Context(), id, time.Hour))
 			require.NoError(t, hasten(r, id))
@@ -90,9 +91,24 @@ func TestNothingStartsARestartedJobBeforeItsWorkerHasEndedTheAttempt(t *testing.
 			release()
 			require.NoError(t, s.Renew())
 			require.Zero(t, s.LostLeases())
-			require.Equal(t, 1, r.Once("a", nil, harness.Succeed))
+			r.Until(func() bool { return r.Once("a", nil, harness.Succeed) == 1 }, "the job runs again")
 		})
 	}
+}
+
+// A handler that obeys its context still needs a moment to clean up.
+func TestTheOldHandlerOfARestartedJobGetsASecond(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("a", nil)
+	s := harness.NewStepper(t, r.Pool, nil, "a")
+	_, err := s.Claim("a", 1, false, false)
+	require.NoError(t, err)
+	require.NoError(t, r.Q.Restart(t.Context(), id, 0))
+	before := harness.Ask[time.Time](r, `select now()`)
+	require.NoError(t, s.Renew())
+	after := harness.Ask[time.Time](r, `select now()`)
+	require.WithinRange(t, r.Job(id).RunAt, before.Add(time.Second), after.Add(time.Second))
 }
 
 func TestARestartedJobKeepsItsDelayAndCanBeMarked(t *testing.T) {

@@ -43,6 +43,23 @@ func TestReclaimShowsTheLastSignOfLifeAndAsks(t *testing.T) {
 	require.Equal(t, []string{"old"}, d.reclaimed())
 }
 
+func TestAfterTheRestartOfASilentWorkersJobEachCommandNamesReclaim(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.holder("old", "pod", "20 min")
+	d.holder("new", "pod", "0 s")
+	d.exec(`update rebase.jobs j set locked_by = k.worker from rebase.claims k where k.token = j.fence`)
+	require.Regexp(t, `note: job 1 waits for the lease of worker old, .*reclaim`, d.run("restart", "1").err)
+	require.Equal(t, result{out: "restarted job 2\n"}, d.run("restart", "2"))
+	require.Regexp(t, `(?s)waits until the lease of old ends.*if that worker is dead, reclaim it`, strings.Join(strings.Fields(d.ok("show", "1")), " "))
+	require.NotContains(t, d.ok("show", "2"), "reclaim")
+	require.Contains(t, d.run("health").out, "rebase reclaim old")
+	require.Equal(t, "would reclaim 1 job of worker old\n", d.ok("reclaim", "old", "--dry-run"))
+	d.ok("reclaim", "old", "--yes")
+	require.Equal(t, 1, d.count(`run_at <= now()`))
+	require.NotContains(t, d.run("health").out, "reclaim")
+}
+
 // A lateYes calls its function, and then confirms.
 type lateYes func()
 

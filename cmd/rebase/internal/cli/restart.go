@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
+	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
@@ -21,8 +23,9 @@ import (
 const restartLong = `Ends the attempts of running jobs, and makes the jobs pending again. Use it if handlers hang. A job
 loses no attempt, and keeps its key, its steps, its turn in a sequence and the jobs that wait for it.
 
-The next run waits until the old handler's context has ended, or its lease has expired. If the jobs
-would hang again, pause their task first, or pass --delay.`
+The next run starts a second after the old handler's context has ended, or when its lease has expired.
+Pass --delay if the old handler needs longer to return. If the jobs would hang again, pause their
+task first.`
 
 func (a *app) restartCommand() *cobra.Command {
 	var delay input.Age
@@ -30,7 +33,11 @@ func (a *app) restartCommand() *cobra.Command {
 		change: change{
 			name: "restart", verb: "restart", done: "restarted",
 			do: func(ctx context.Context, d *database.DB, id int64) error {
-				return d.Queue.Restart(ctx, id, time.Duration(delay))
+				err := d.Queue.Restart(ctx, id, time.Duration(delay))
+				if err == nil {
+					a.noteSilentWorker(ctx, d, id)
+				}
+				return err
 			},
 			allowed: func(s rebase.Status) bool { return s == rebase.StatusRunning },
 		},
@@ -42,6 +49,18 @@ func (a *app) restartCommand() *cobra.Command {
 		Example: "  rebase restart 17\n  rebase restart --task render-pdf --delay 10m"})
 	cmd.Flags().Var(&delay, "delay", "time from now to the earliest start of the next run")
 	return cmd
+}
+
+// noteSilentWorker names the remedy if the restarted job waits for a worker that may be dead. The note is advice, so errors are ignored.
+func (a *app) noteSilentWorker(ctx context.Context, d *database.DB, id int64) {
+	job, err := d.Queue.Job(ctx, id)
+	if err != nil {
+		return
+	}
+	workers, _, _ := d.Workers(ctx, []string{job.LockedBy}, nil)
+	if len(workers) == 1 && !workers[0].Alive && workers[0].Held > 0 {
+		fmt.Fprintf(a.Err, "note: job %d waits for the lease of worker %s, which sends no heartbeat. If that worker is dead, reclaim it\n", id, terminal.Clean(job.LockedBy))
+	}
 }
 
 // restartAll restarts the selected jobs that are still running, and returns their number. It adds locked jobs to the report of ctx.
