@@ -7,7 +7,8 @@
 --
 -- Restart makes a running job pending while its handler still runs. The job keeps a locked_until, by which the handler's context has
 -- certainly ended, and its run_at is at least that time. The wanted start is the last member "due" in its history. When the worker has
--- ended the attempt, it clears locked_until and moves the job to that start; see internal/worker/recorder/restarted.go.
+-- ended the attempt, it clears locked_until and moves the job to that start, at least a second ahead; see
+-- internal/worker/recorder/restarted.go.
 
 create or replace function rebase.moved() returns trigger
   language plpgsql security definer

@@ -124,17 +124,18 @@ with k as materialized (
 )
 select w.id, w.task, w.lane, w.attempts, w.status, coalesce(w.locked_by, ''), (select count(asked.answer) from asked) from w`
 
-// emptyClaimsSQL deletes the claims whose token no job has.
-const emptyClaimsSQL = `
-delete from rebase.claims k
-where k.ctid = any(array(
-  select c.ctid
+// emptyClaimsSQL deletes the claims whose token no job has. rebase.reclaim misses the restarted jobs that are locked, or whose Restart runs
+// at the same time. This statement ends their wait, and keeps the claim as long as one of them is locked.
+var emptyClaimsSQL = `
+with empty as materialized (
+  select c.ctid as place, c.token, c.lease, c.ids
   from rebase.claims c
   where c.token = any($1::bigint[])
   and ` + schema.Over + `
   for update skip locked
-))
-returning k.token`
+), ` + schema.LetGo(`(select unnest(e.ids) as id, e.token from empty e where e.lease = '0') i`, `$2::int`) + `
+delete from rebase.claims k
+where k.ctid = any(array(select e.place from empty e where e.token not in (select l.token from locked l)))`
 
 // expiredCountSQL counts leases that have ended. The count outlives this worker.
 const expiredCountSQL = `
@@ -362,7 +363,7 @@ func (r *Reaper) takeBack(ctx context.Context) error {
 	if len(f.tokens) == 0 {
 		return nil
 	}
-	err := r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: emptyClaimsSQL, Args: []any{f.tokens}})
+	err := r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: emptyClaimsSQL, Args: []any{f.tokens, r.Notify}})
 	if pg.IsRejected(err) {
 		r.Log.Error("rebase: deleting rows of rebase.claims failed; retrying", "error", err, "worker", r.Worker)
 		return nil

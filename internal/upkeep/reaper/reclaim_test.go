@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -56,6 +57,52 @@ func TestARestartDoesNotWaitForAWorkerThatIsKnownToBeDead(t *testing.T) {
 	require.Equal(t, 1, r.Count("id = $1 and run_at = updated_at", restarted))
 	require.Equal(t, 1, r.Count("id = $1 and run_at = updated_at + interval '10 min'", delayed))
 	require.Equal(t, 1, r.Once("x", nil, harness.Succeed))
+}
+
+// Guarantee 5: the renewals of a live worker do not undo a Reclaim.
+func TestReclaimOfALiveWorkerIsFinal(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("x", nil)
+	s := harness.NewStepper(t, r.Pool, nil, "x")
+	holds, err := s.Claim("x", 1, false, false)
+	require.NoError(t, err)
+	s.Begin(holds[0])
+	n, err := r.Q.Reclaim(t.Context(), r.Job(id).LockedBy)
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+	require.NoError(t, s.Renew())
+	require.NoError(t, s.Reap())
+	require.Equal(t, rebase.StatusPending, r.Job(id).Status)
+	require.NoError(t, s.Renew())
+	require.EqualValues(t, 1, s.LostLeases())
+}
+
+// Guarantee 5: rebase.reclaim can neither see a Restart at the same time, nor change a locked job.
+func TestTheReaperEndsTheWaitOfRestartedJobsThatReclaimHasMissed(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	meanwhile, delayed, locked, other := heldBy(r, "gone"), heldBy(r, "gone"), heldBy(r, "gone"), heldBy(r, "silent")
+	require.NoError(t, r.Q.Restart(t.Context(), locked, 0))
+	require.NoError(t, r.Q.Restart(t.Context(), other, 0))
+	release := r.Hold(locked)
+	tx := r.Begin(pgx.TxOptions{})
+	_, err := tx.Exec(t.Context(), `select rebase.reclaim('gone', now() - interval '1 s', 0)`)
+	require.NoError(t, err)
+	require.NoError(t, r.Q.Restart(t.Context(), meanwhile, 0))
+	require.NoError(t, r.Q.Restart(t.Context(), delayed, 10*time.Minute))
+	require.NoError(t, tx.Commit(t.Context()))
+
+	soon := func() []int64 {
+		return harness.List[int64](r, `select id from rebase.jobs where run_at <= now() + interval '1 s' order by id`)
+	}
+	r.Reap()
+	require.Equal(t, []int64{meanwhile}, soon())
+	require.Equal(t, 1, r.Count("id = $1 and run_at = updated_at + interval '10 min'", delayed))
+	release()
+	r.Reap()
+	require.Equal(t, []int64{meanwhile, locked}, soon())
+	require.Equal(t, []string{"silent"}, harness.List[string](r, `select worker from rebase.claims`))
 }
 
 // Guarantee 5: a job loses its place only if it had started at its second death.

@@ -17,14 +17,14 @@ import (
 //
 // Heartbeats can meet locks (heartbeat.go). They follow in a transaction of their own, so that no renewal waits for them.
 
-// renewClaimsSQL extends leases. It relies on the primary key of rebase.claims.
+// renewClaimsSQL extends leases, except those that rebase.reclaim has ended. It relies on the primary key of rebase.claims.
 const renewClaimsSQL = `
 update rebase.claims k
 set locked_until = now() + $2::interval
 where k.ctid = any(array(
   select c.ctid
   from rebase.claims c
-  where c.token = any($1::bigint[])
+  where c.token = any($1::bigint[]) and c.lease <> '0'
   for no key update skip locked
 ))
 returning k.token`
@@ -120,8 +120,8 @@ func (r *Recorder) extendJobs(n *renewal) pg.Statement {
 	return pg.Statement{SQL: renewJobsSQL, Args: []any{ids, fences, tooks, pg.Interval(time.Duration(r.Lease))}}
 }
 
-// extended ends the attempts that have lost their jobs. If another session had locked the row of a claim, the next renewal
-// follows soon.
+// extended ends the attempts that have lost their jobs. If a claim was not extended, because its row was locked or it was
+// reclaimed, the next renewal follows soon.
 func (r *Recorder) extended(n *renewal, sent time.Time) {
 	lost := r.d.Renewed(n.kept, n.strays, sent)
 	r.noteRestarts(n.strays)

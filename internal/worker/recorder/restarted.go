@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -13,21 +14,10 @@ import (
 // If it cannot, the job is only delayed.
 
 // letGoSQL moves the jobs $1 to their wanted start, unless they have run again since the claims $2. It returns the ids of those that
-// are locked. It relies on the primary key.
-const letGoSQL = `
-with u as materialized (
-  select i.id, (
-    select p.ctid from rebase.jobs p where p.id = i.id and p.runs = x.runs and p.status = 'pending' for no key update skip locked) as place
-  from rows from (unnest($1::bigint[]), unnest($2::bigint[])) i (id, fence)
-  cross join lateral (select p.status, p.runs, p.locked_until, p.history from rebase.jobs p where p.id = i.id limit 1) x
-  where x.status = 'pending' and x.locked_until > now() and x.history @> jsonb_build_array(jsonb_build_object('fence', i.fence, 'run', x.runs))
-), w as (
-  update rebase.jobs j
-  set locked_until = null, run_at = greatest(now(), (jsonb_path_query_array(j.history, '$[*].due') ->> -1)::timestamptz)
-  where j.ctid = any(array(select u.place from u))
-  returning j.id, rebase.wake(j.task, $3::int)
-)
-select u.id from u where u.id not in (select w.id from w)`
+// are locked.
+var letGoSQL = `
+with ` + schema.LetGo(`rows from (unnest($1::bigint[]), unnest($2::bigint[])) i (id, token)`, `$3::int`) + `
+select l.id from locked l`
 
 // noteRestarts remembers the restarted jobs among the strays. The dispatcher must have ended their attempts.
 func (r *Recorder) noteRestarts(strays []dispatch.Stray) {
