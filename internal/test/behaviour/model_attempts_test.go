@@ -71,8 +71,11 @@ func (m *model) enqueueRollback(rt *rapid.T) {
 // claim takes jobs of one task: as many as were requested and exist, none that is not due, none
 // that was once reaped unless the claim requested one of those.
 func (m *model) claim(rt *rapid.T, ahead, reaped bool) {
+	m.claimOf(rt, rapid.SampledFrom(modelTasks).Draw(rt, "task"), ahead, reaped)
+}
+
+func (m *model) claimOf(rt *rapid.T, task string, ahead, reaped bool) {
 	w := rapid.IntRange(0, 1).Draw(rt, "worker")
-	task := rapid.SampledFrom(modelTasks).Draw(rt, "task")
 	n := rapid.IntRange(1, 4).Draw(rt, "n")
 	ready, crashed := m.ready(task, 0), m.ready(task, 1)
 	holds, err := m.workers[w].Claim(task, n, ahead, reaped)
@@ -107,7 +110,7 @@ func (m *model) claim(rt *rapid.T, ahead, reaped bool) {
 // ready are the ids of the task's jobs that may be claimed.
 func (m *model) ready(task string, minCrashes int) (ids []int64) {
 	for _, j := range m.jobs {
-		if j.task == task && j.status == rebase.StatusPending && j.due && min(j.crashes, 1) == minCrashes && !m.limited(j) {
+		if j.task == task && j.status == rebase.StatusPending && j.due && j.awaits == 0 && min(j.crashes, 1) == minCrashes && !m.limited(j) {
 			ids = append(ids, j.id)
 		}
 	}
@@ -191,6 +194,10 @@ func (m *model) begin(rt *rapid.T) {
 func (m *model) renew(rt *rapid.T) {
 	w := rapid.IntRange(0, 1).Draw(rt, "worker")
 	require.NoError(rt, m.workers[w].Renew())
+	m.renewed(rt, w)
+}
+
+func (m *model) renewed(rt *rapid.T, w int) {
 	require.NoError(rt, m.workers[w].Record()) // the ledger's rows
 	m.holds[w] = slices.DeleteFunc(m.holds[w], func(h stepper.Hold) bool {
 		j := m.jobs[h.Job().ID]
@@ -213,7 +220,7 @@ func (m *model) finish(rt *rapid.T, returned error) {
 	worker, lost := m.workers[w], m.workers[w].LostLeases()
 	if m.valid(h) {
 		m.end(m.jobs[h.Job().ID], returned)
-	} else if j := m.jobs[h.Job().ID]; j == nil || j.fence != -h.Job().Fence && j.status != rebase.StatusCancelled {
+	} else if m.countsAsLost(h) {
 		lost++
 	}
 	worker.Finish(h, returned)
@@ -225,6 +232,15 @@ func (m *model) finish(rt *rapid.T, returned error) {
 	require.True(rt, h.Settled())
 	require.Equal(rt, lost, worker.LostLeases(), "leases lost")
 	m.drop(w, h)
+}
+
+// countsAsLost reports whether an attempt that no longer holds its job has lost its lease, and was not ended on purpose.
+func (m *model) countsAsLost(h stepper.Hold) bool {
+	j := m.jobs[h.Job().ID]
+	if j == nil {
+		return true
+	}
+	return j.fence != -h.Job().Fence && j.status != rebase.StatusCancelled && !m.restarts[modelAttempt{j.id, h.Job().Fence}]
 }
 
 func (m *model) drop(w int, h stepper.Hold) {

@@ -3,6 +3,8 @@ package behaviour_test
 // Bulk operations in the model: each changes exactly the jobs of its filter, and returns their number.
 
 import (
+	"cmp"
+
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
@@ -29,28 +31,35 @@ func (m *model) bulk(rt *rapid.T) {
 	those := func(match func(*modelJob) bool) []int64 {
 		return append([]int64{}, m.anyIDs(func(j *modelJob) bool { return selects(j) && match(j) })...)
 	}
+	q, done := m.disturb(rt, cmp.Or(f.Task, "plain"))
+	defer done()
 	var ids []int64
 	var n int
 	var err error
 	switch ctx := m.t.Context(); rapid.SampledFrom([]string{"cancel", "delete", "redrive", "run now"}).Draw(rt, "operation") {
 	case "cancel":
 		ids = those(func(j *modelJob) bool { return !j.finished() })
-		n, err = m.q.CancelAll(ctx, f, "why")
+		n, err = q.CancelAll(ctx, f, "why")
 		m.cancelled(ids, f.Task != "")
 	case "delete":
 		ids = those(func(j *modelJob) bool { return j.status != rebase.StatusRunning })
-		n, err = m.q.DeleteAll(ctx, f)
+		n, err = q.DeleteAll(ctx, f)
 		m.deleted(ids...)
 	case "redrive": // the model does not know which of two dead letters with one key is older
 		ids = those(func(j *modelJob) bool { return j.status == rebase.StatusFailed && j.key == "" })
-		n, err = m.q.Redrive(ctx, rebase.Filter{IDs: ids}, 0)
+		n, err = q.Redrive(ctx, rebase.Filter{IDs: ids}, 0)
 		m.retried(ids...)
 	default:
-		ids = those(func(j *modelJob) bool { return j.status == rebase.StatusPending && !j.due })
-		n, err = m.q.RunNow(ctx, f)
+		ids = those(func(j *modelJob) bool {
+			waits := !j.due || j.awaits != 0
+			awaitsTurn := m.parked[j.id] && m.sequence[j.id]
+			return j.status == rebase.StatusPending && waits && !awaitsTurn
+		})
+		n, err = q.RunNow(ctx, f)
 		for _, id := range ids {
 			m.jobs[id].due = true
 			delete(m.parked, id)
+			delete(m.later, id)
 		}
 	}
 	require.NoError(rt, err)
@@ -80,11 +89,14 @@ func (m *model) deleted(ids ...int64) {
 func (m *model) retried(ids ...int64) {
 	for _, id := range ids {
 		j := m.jobs[id]
-		j.status, j.fence, j.attempts, j.crashes, j.setbacks, j.started, j.due = rebase.StatusPending, 0, 0, 0, 0, false, true
+		m.later[id] = m.later[id] && j.status == rebase.StatusFailed
+		j.status, j.fence, j.attempts, j.crashes, j.setbacks, j.started, j.due = rebase.StatusPending, 0, 0, 0, 0, false, !m.later[id]
 	}
 	for _, id := range ids {
-		if m.hasUnfinishedChild(id) {
+		if m.hasUnfinishedChild(id) || m.sequence[id] {
 			m.jobs[id].due, m.parked[id] = false, true
+		} else {
+			delete(m.later, id)
 		}
 	}
 }

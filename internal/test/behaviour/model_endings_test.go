@@ -108,9 +108,23 @@ func (m *model) release(rt *rapid.T, w int) {
 // . The dead one doesn't know: its attempts are zombies from here on.
 func (m *model) reap(rt *rapid.T) {
 	dead, by := rapid.IntRange(0, 1).Draw(rt, "dead"), rapid.IntRange(0, 1).Draw(rt, "by")
-	var tokens, backed []int64
+	var tokens []int64
 	for _, h := range m.holds[dead] {
 		tokens = append(tokens, h.Job().Fence)
+	}
+	m.exec("update rebase.jobs set locked_until = now() - interval '1 s' where fence = any($1)", tokens)
+	m.exec("update rebase.claims set locked_until = now() - interval '1 s' where token = any($1)", tokens)
+	m.exec("update rebase.jobs set locked_until = now() - interval '1 s', run_at = "+wantedStart+" where id = any($1)", m.awaiting(dead))
+	m.takeBack(rt, dead, by)
+}
+
+// takeBack runs the reaper after the leases of a worker have ended.
+func (m *model) takeBack(rt *rapid.T, dead, by int) {
+	for _, id := range m.awaiting(dead) {
+		m.jobs[id].awaits = 0
+	}
+	var backed []int64
+	for _, h := range m.holds[dead] {
 		j := m.jobs[h.Job().ID]
 		if !m.valid(h) {
 			continue
@@ -135,8 +149,6 @@ func (m *model) reap(rt *rapid.T) {
 			j.attempts--
 		}
 	}
-	m.exec("update rebase.jobs set locked_until = now() - interval '1 s' where fence = any($1)", tokens)
-	m.exec("update rebase.claims set locked_until = now() - interval '1 s' where token = any($1)", tokens)
 	require.NoError(rt, m.workers[by].Reap())
 	// The backoff would end while the test is at work.
 	m.exec("update rebase.jobs set run_at = run_at + interval '1 hour' where id = any($1)", backed)

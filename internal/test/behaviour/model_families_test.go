@@ -41,14 +41,17 @@ func (m *model) hasUnfinishedChild(id int64) bool {
 	return len(m.anyIDs(func(c *modelJob) bool { return m.parents[c.id] == id && !c.finished() })) > 0
 }
 
-// releaseParents runs a pass, which follows every step.
-func (m *model) releaseParents() {
+// releaseParked runs a pass.
+func (m *model) releaseParked() {
 	require.NoError(m.rt, m.workers[0].Keep())
+	m.passTurn()
 	for id := range m.parked {
+		hasTurn := !m.sequence[id] || id == m.turn
 		if j := m.jobs[id]; j == nil || j.finished() {
 			delete(m.parked, id)
-		} else if !m.hasUnfinishedChild(id) {
-			j.due = true
+		} else if hasTurn && !m.hasUnfinishedChild(id) {
+			j.due = !m.later[id]
+			delete(m.later, id)
 			delete(m.parked, id)
 		}
 	}

@@ -65,14 +65,20 @@ type modelReplacement struct {
 	rebase.Item
 	newest int64 // job at that time; it cannot replace a later one
 	waited bool  // for an attempt
+
+	beforeRestart bool // of its job
 }
 
 // replace enqueues with Replace or Debounce. Plain jobs and parents use the same key.
 func (m *model) replace(rt *rapid.T) {
-	item := m.numbered(drawItem(rt, false))
-	o, key := item.Options, modelKey{item.Task, "a"}
-	o.IdempotencyKey, o.MaxAttempts = key.key, 4
-	if o.Replace = rapid.Bool().Draw(rt, "replace"); !o.Replace {
+	m.replaceOf(rt, rapid.SampledFrom(modelTasks).Draw(rt, "task"), rapid.Bool().Draw(rt, "replace"))
+}
+
+func (m *model) replaceOf(rt *rapid.T, task string, replace bool) {
+	key := modelKey{task, "a"}
+	o := &rebase.EnqueueOptions{IdempotencyKey: key.key, MaxAttempts: 4, Lane: rapid.SampledFrom(modelLanes[task]).Draw(rt, "lane"), Replace: replace}
+	item := m.numbered(rebase.Item{Task: task, Options: o})
+	if !replace {
 		o.Debounce = time.Hour
 	}
 	if m.enqueueItem(rt, item, m.holder(key.task, key.key)) != nil {
@@ -104,7 +110,17 @@ func (m *model) applyReplacements() {
 	}
 }
 
+// applyTo applies the replacement of a pending job in the model only, because an operation must do that in the database.
+func (m *model) applyTo(j *modelJob) {
+	key := modelKey{j.task, j.key}
+	if r := m.next[key]; r != nil {
+		m.change(j, r)
+		delete(m.next, key)
+	}
+}
+
 // change applies a replacement to a pending job. A parent continues to wait, and an isolated job keeps its attempts and its backoff.
+// A replacement from before a restart can only postpone the job.
 func (m *model) change(j *modelJob, r *modelReplacement) {
 	o, newer := r.Options, j.id <= r.newest
 	if newer {
@@ -118,7 +134,8 @@ func (m *model) change(j *modelJob, r *modelReplacement) {
 		}
 	}
 	if !m.parked[j.id] && (newer || o.Replace) {
-		j.due = o.Replace && (j.due || j.crashes == 0)
+		hastens := j.crashes == 0 && !r.beforeRestart
+		j.due = o.Replace && (j.due || hastens)
 	}
 }
 

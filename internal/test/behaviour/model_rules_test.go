@@ -12,20 +12,28 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
+// wantedStart is the time that a restarted job gets when its old attempt has ended.
+const wantedStart = `(jsonb_path_query_array(history, '$[*].due') ->> -1)::timestamptz`
+
 // modelRowsSQL returns the columns of each row that the model also contains.
 const modelRowsSQL = `
 select id, task, lane, coalesce(idempotency_key, '') as key, status, fence, attempts, max_attempts, runs, crashes, setbacks,
   coalesce(jsonb_array_length(history), 0) as history,
-  coalesce(history @> '[{"outcome": "crashed"}]', false) as crashed, started_at is not null as started, run_at <= now() as due,
-  coalesce(nullif(payload, 'null')::int, 0)
+  coalesce(history @> '[{"outcome": "crashed"}]', false) as crashed, started_at is not null as started,
+  case when x.awaits then ` + wantedStart + ` else run_at end <= now() as due,
+  coalesce(nullif(payload, 'null')::int, 0),
+  case when x.awaits then (jsonb_path_query_array(history, '$[*].fence') ->> -1)::bigint else 0 end
 from rebase.jobs
+cross join lateral (select status = 'pending' and locked_until > now() as awaits) x
 order by id`
 
 // modelRules must give no row in any state whatever.
 var modelRules = map[string]string{
-	"running means a positive fence":           `select id from rebase.jobs where (status = 'running') <> (fence > 0)`,
-	"finished_at is set at the end":            `select id from rebase.jobs where (finished_at is null) <> (status in ('pending', 'running'))`,
-	"only running jobs have a lease":           `select id from rebase.jobs where (locked_until is null) = (status = 'running')`,
+	"running means a positive fence": `select id from rebase.jobs where (status = 'running') <> (fence > 0)`,
+	"finished_at is set at the end":  `select id from rebase.jobs where (finished_at is null) <> (status in ('pending', 'running'))`,
+	"only running and restarted jobs have a lease": `select id from rebase.jobs where (locked_until is null) = (status = 'running')
+		and (status = 'pending' and history @> jsonb_build_array(jsonb_build_object('outcome', 'restarted', 'run', runs))) is not true`,
+	"a restarted job waits for its attempt":    `select id from rebase.jobs where status = 'pending' and locked_until > now() and run_at < locked_until`,
 	"one unfinished job for each task and key": `select min(id) from rebase.jobs where finished_at is null and idempotency_key is not null group by task, idempotency_key having count(*) > 1`,
 	"attempts do not exceed runs or maximum":   `select id from rebase.jobs where attempts > runs or attempts > max_attempts`,
 	"a pending job has an attempt left":        `select id from rebase.jobs where status = 'pending' and attempts >= max_attempts`,
@@ -36,7 +44,7 @@ var modelRules = map[string]string{
 	"the ledger covers every running job": `select id from rebase.jobs j
 		where status = 'running' and not exists (select from rebase.claims k where k.token = j.fence and j.id = any(k.ids))`,
 	"a dead letter says why":               `select id from rebase.jobs where status = 'failed' and coalesce(last_error, '') = ''`,
-	"a finished job stays with who had it": `select id from rebase.jobs where status in ('succeeded', 'failed') and locked_by is null`,
+	"a finished job stays with who had it": `select id from rebase.jobs where status in ('succeeded', 'failed') and locked_by is null and runs > 0`,
 }
 
 // check compares the table with the model and checks the rules.
@@ -47,7 +55,7 @@ func (m *model) check() {
 	for rows.Next() {
 		j := new(modelJob)
 		require.NoError(m.rt, rows.Scan(&j.id, &j.task, &j.lane, &j.key, &j.status, &j.fence, &j.attempts, &j.max, &j.runs,
-			&j.crashes, &j.setbacks, &j.history, &j.crashed, &j.started, &j.due, &j.payload))
+			&j.crashes, &j.setbacks, &j.history, &j.crashed, &j.started, &j.due, &j.payload, &j.awaits))
 		got[j.id] = j
 	}
 	require.NoError(m.rt, rows.Err())

@@ -8,6 +8,7 @@ package behaviour_test
 
 import (
 	"errors"
+	"flag"
 	"os"
 	"testing"
 	"time"
@@ -24,15 +25,24 @@ import (
 )
 
 // Any sequence of operations by two workers, users and
-// operators. REBASE_LONG=1 runs it for twenty minutes.
+// operators. REBASE_LONG=1 runs it for twenty minutes, and -rapid.checks=200 for that many seeds.
 func TestAnySequenceOfOperationsLeavesTheRowsThatTheModelPredicts(t *testing.T) {
 	t.Parallel()
 	limit := 10 * time.Second
 	if os.Getenv("REBASE_LONG") != "" {
 		limit = 20 * time.Minute
 	}
+	flag.Visit(func(f *flag.Flag) {
+		if f.Name == "rapid.checks" {
+			limit = time.Hour
+		}
+	})
 	pool := pgtest.New(t)
-	roles := []modelRoles{{pool, pool, pool}, {harness.PoolAs(t, pool, "worker"), harness.PoolAs(t, pool, "producer"), harness.PoolAs(t, pool, "operator")}}
+	operator := harness.PoolAs(t, pool, "operator")
+	roles := []modelRoles{
+		{pool, pool, pool, newModelTracer(t, pool)},
+		{harness.PoolAs(t, pool, "worker"), harness.PoolAs(t, pool, "producer"), operator, newModelTracer(t, operator)},
+	}
 	end := time.Now().Add(limit)
 	done, failed := 0, false
 	for done == 0 || os.Getenv("REBASE_LONG") != "" && time.Now().Before(end) {
@@ -52,42 +62,59 @@ func TestAnySequenceOfOperationsLeavesTheRowsThatTheModelPredicts(t *testing.T) 
 func (m *model) run() {
 	defer m.close()
 	m.rt.Repeat(map[string]func(*rapid.T){
-		"":               func(*rapid.T) { m.applyReplacements(); m.releaseParents(); m.check() },
-		"enqueue family": m.enqueueFamily,
-		"bulk":           m.bulk,
-		"set limits":     m.setLimits,
-		"replace 2":      m.replace,
-		"begin 2":        m.begin,
-		"enqueue unique": m.enqueueUnique,
-		"publish":        m.publish,
-		"replace":        m.replace,
-		"enqueue":        func(rt *rapid.T) { m.enqueue(rt, 1, false) },
-		"enqueue keyed":  func(rt *rapid.T) { m.enqueue(rt, 1, true) },
-		"enqueue batch":  func(rt *rapid.T) { m.enqueue(rt, rapid.IntRange(2, 6).Draw(rt, "n"), true) },
-		"roll back":      m.enqueueRollback,
-		"claim":          func(rt *rapid.T) { m.claim(rt, false, false) },
-		"claim ahead":    func(rt *rapid.T) { m.claim(rt, true, false) },
-		"claim reaped":   func(rt *rapid.T) { m.claim(rt, false, true) },
-		"lose a claim":   m.loseClaim,
-		"begin":          m.begin,
-		"renew":          m.renew,
-		"succeed":        func(rt *rapid.T) { m.finish(rt, nil) },
-		"fail":           func(rt *rapid.T) { m.finish(rt, errors.New("boom")) },
-		"fail for good":  func(rt *rapid.T) { m.finish(rt, rebase.Permanent(errors.New("no use"))) },
-		"snooze":         func(rt *rapid.T) { m.finish(rt, rebase.Snooze(time.Hour)) },
-		"give up":        func(rt *rapid.T) { m.finish(rt, rebase.ErrCancelled) },
-		"setback":        func(rt *rapid.T) { m.finish(rt, &pgconn.PgError{Code: "57P01"}) },
-		"complete":       m.complete,
-		"give back":      m.giveBack,
-		"expire, reap":   m.reap,
-		"cancel":         m.cancel,
-		"retry":          m.retry,
-		"delete":         m.delete,
-		"purge":          m.purge,
-		"time goes by":   m.timePasses,
-		"time goes by 2": m.timePasses,
+		"":                 func(*rapid.T) { m.settle(); m.check() },
+		"enqueue in order": m.enqueueInSequence,
+		"start keyed":      m.startKeyed,
+		"start keyed 2":    m.startKeyed,
+		"restart":          m.restart,
+		"restart 2":        m.restart,
+		"reclaim":          m.reclaim,
+		"edit":             m.edit,
+		"edit 2":           m.edit,
+		"force mark":       m.forceMark,
+		"bulk 2":           m.bulk,
+		"enqueue family":   m.enqueueFamily,
+		"bulk":             m.bulk,
+		"set limits":       m.setLimits,
+		"replace 2":        m.replace,
+		"begin 2":          m.begin,
+		"enqueue unique":   m.enqueueUnique,
+		"publish":          m.publish,
+		"replace":          m.replace,
+		"enqueue":          func(rt *rapid.T) { m.enqueue(rt, 1, false) },
+		"enqueue keyed":    func(rt *rapid.T) { m.enqueue(rt, 1, true) },
+		"enqueue batch":    func(rt *rapid.T) { m.enqueue(rt, rapid.IntRange(2, 6).Draw(rt, "n"), true) },
+		"roll back":        m.enqueueRollback,
+		"claim":            func(rt *rapid.T) { m.claim(rt, false, false) },
+		"claim ahead":      func(rt *rapid.T) { m.claim(rt, true, false) },
+		"claim reaped":     func(rt *rapid.T) { m.claim(rt, false, true) },
+		"lose a claim":     m.loseClaim,
+		"begin":            m.begin,
+		"renew":            m.renew,
+		"succeed":          func(rt *rapid.T) { m.finish(rt, nil) },
+		"fail":             func(rt *rapid.T) { m.finish(rt, errors.New("boom")) },
+		"fail for good":    func(rt *rapid.T) { m.finish(rt, rebase.Permanent(errors.New("no use"))) },
+		"snooze":           func(rt *rapid.T) { m.finish(rt, rebase.Snooze(time.Hour)) },
+		"give up":          func(rt *rapid.T) { m.finish(rt, rebase.ErrCancelled) },
+		"setback":          func(rt *rapid.T) { m.finish(rt, &pgconn.PgError{Code: "57P01"}) },
+		"complete":         m.complete,
+		"give back":        m.giveBack,
+		"expire, reap":     m.reap,
+		"cancel":           m.cancel,
+		"retry":            m.retry,
+		"delete":           m.delete,
+		"purge":            m.purge,
+		"time goes by":     m.timePasses,
+		"time goes by 2":   m.timePasses,
 	})
 	m.check()
+}
+
+// settle does the duties of workers that follow every step.
+func (m *model) settle() {
+	m.letGo()
+	m.applyReplacements()
+	m.releaseParked()
 }
 
 // The tasks of the model; the second has lanes.
@@ -109,6 +136,7 @@ type modelJob struct {
 	history           int
 	crashed           bool // a worker has died with it
 	started, due      bool
+	awaits            int64 // the token of the attempt that Restart has ended, as long as the job waits for it; due then is its wanted start
 }
 
 func (j *modelJob) finished() bool {
@@ -135,22 +163,34 @@ type model struct {
 	payloads int                      // the last one
 	next     map[modelKey]*modelReplacement
 	producer *rebase.Queue
-	parents  map[int64]int64      // by child
-	parked   map[int64]bool       // parents that wait
+	parents  map[int64]int64 // by child
+	parked   map[int64]bool  // jobs that wait for their children or their turn
+	later    map[int64]bool  // parked jobs and dead letters whose edited time is in the future
+	sequence map[int64]bool  // its jobs
+	turn     int64           // the job of the sequence that has it
+	restarts map[modelAttempt]bool
+	tracer   *modelTracer
+	traced   *rebase.Queue        // on the tracer's pool
 	unique   map[string]*modelJob // by task: the job with UniqueFor
 }
 
 // modelRoles are pools of the owner, or pools with only the documented grants.
-type modelRoles struct{ worker, producer, operator *pgxpool.Pool }
+type modelRoles struct {
+	worker, producer, operator *pgxpool.Pool
+	tracer                     *modelTracer
+}
 
 func newModel(rt *rapid.T, t *testing.T, pool *pgxpool.Pool, roles modelRoles) *model {
-	_, err := pool.Exec(t.Context(), "truncate rebase.jobs, rebase.claims, rebase.workers, rebase.details, rebase.nudges, rebase.keys, rebase.replacements, rebase.limits restart identity")
+	_, err := pool.Exec(t.Context(), "truncate rebase.jobs, rebase.claims, rebase.workers, rebase.details, rebase.nudges, rebase.keys, rebase.replacements, rebase.limits, rebase.conditions restart identity")
 	require.NoError(rt, err)
 	opts := &rebase.Options{Logger: harness.Quiet()}
 	q := rebase.New(roles.operator, opts)
 	m := &model{rt: rt, t: t, pool: pool, roles: roles, q: q, jobs: map[int64]*modelJob{}, holds: make([][]stepper.Hold, 2), lost: make([][]int64, 2)}
 	m.producer = rebase.New(roles.producer, opts)
 	m.parents, m.parked, m.unique = map[int64]int64{}, map[int64]bool{}, map[string]*modelJob{}
+	m.later, m.sequence, m.restarts = map[int64]bool{}, map[int64]bool{}, map[modelAttempt]bool{}
+	m.tracer, m.traced = roles.tracer, rebase.New(roles.tracer.pool, opts)
+	m.tracer.before = nil
 	m.limits, m.next = map[string]rebase.Limits{}, map[modelKey]*modelReplacement{}
 	for i := range m.holds {
 		w := rebase.NewWorker(rebase.New(roles.worker, opts), &rebase.WorkerOptions{
