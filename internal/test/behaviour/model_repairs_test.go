@@ -20,15 +20,19 @@ import (
 // A modelAttempt is a job and the token of its claim.
 type modelAttempt struct{ id, token int64 }
 
-// startKeyed starts a job with a key, and may leave a replacement that waits for it. Other operations rarely reach that state.
-func (m *model) startKeyed(rt *rapid.T) {
+// drawRunning usually starts a job with a key, and leaves a replacement that waits for it, because other operations rarely reach that
+// state. It returns nil if there is no job.
+func (m *model) drawRunning(rt *rapid.T) *modelJob {
+	if rapid.IntRange(0, 2).Draw(rt, "as it is") == 2 {
+		return m.drawLikely(rt, (*modelJob).running)
+	}
 	task := rapid.SampledFrom(modelTasks).Draw(rt, "task")
 	m.replaceOf(rt, task, true)
 	m.settle()
 	m.claimOf(rt, task, false, false)
-	if rapid.Bool().Draw(rt, "replaced") {
-		m.replaceOf(rt, task, rapid.Bool().Draw(rt, "replace"))
-	}
+	m.replaceOf(rt, task, rapid.Bool().Draw(rt, "replace"))
+	m.settle()
+	return m.drawLikely(rt, func(j *modelJob) bool { return j.running() && j.key == "a" })
 }
 
 // drawLikely usually chooses a job that matches. It returns nil if there is no job.
@@ -43,7 +47,7 @@ func (j *modelJob) running() bool { return j.status == rebase.StatusRunning }
 
 // restart may be followed by an enqueue, which a worker then applies together with the earlier ones.
 func (m *model) restart(rt *rapid.T) {
-	j := m.drawLikely(rt, (*modelJob).running)
+	j := m.drawRunning(rt)
 	if j == nil {
 		return
 	}
@@ -94,8 +98,12 @@ func (m *model) awaiting(w int) []int64 {
 // reclaim takes all jobs from a worker, which may be alive and renew before the reaper comes. One job may be locked until the
 // reaper's second turn.
 func (m *model) reclaim(rt *rapid.T) {
+	if rapid.Bool().Draw(rt, "after a restart") {
+		m.restart(rt)
+		m.settle()
+	}
 	w, by := rapid.IntRange(0, 1).Draw(rt, "worker"), rapid.IntRange(0, 1).Draw(rt, "by")
-	restarted, want := m.awaiting(w), 0
+	restarted := m.awaiting(w)
 	held := slices.Clone(restarted)
 	for _, h := range m.holds[w] {
 		if m.valid(h) {
@@ -106,7 +114,8 @@ func (m *model) reclaim(rt *rapid.T) {
 	if len(held) > 0 && rapid.Bool().Draw(rt, "locked") {
 		locked = rapid.SampledFrom(held).Draw(rt, "job")
 	}
-	if want = len(held); slices.Contains(restarted, locked) {
+	want := len(held)
+	if slices.Contains(restarted, locked) {
 		want--
 	}
 	release := m.lock(locked)
@@ -161,7 +170,7 @@ func (m *model) edit(rt *rapid.T) {
 
 // forceMark lets the workers act between the restart and the mark, which is when a waiting replacement could start.
 func (m *model) forceMark(rt *rapid.T) {
-	j := m.drawLikely(rt, (*modelJob).running)
+	j := m.drawRunning(rt)
 	if j == nil {
 		return
 	}

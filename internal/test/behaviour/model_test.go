@@ -64,8 +64,6 @@ func (m *model) run() {
 	m.rt.Repeat(map[string]func(*rapid.T){
 		"":                 func(*rapid.T) { m.settle(); m.check() },
 		"enqueue in order": m.enqueueInSequence,
-		"start keyed":      m.startKeyed,
-		"start keyed 2":    m.startKeyed,
 		"restart":          m.restart,
 		"restart 2":        m.restart,
 		"reclaim":          m.reclaim,
