@@ -42,7 +42,7 @@ func newGueMove(t *testing.T) gueMove {
 	t.Cleanup(own.Close)
 	client, err := gue.NewClient(pgxv5.NewConnPool(own))
 	require.NoError(t, err)
-	return gueMove{newMove(t, pool, "gue", `select job_id, md5(j::text) from gue_jobs j`), client}
+	return gueMove{newMove(t, pool, "from-gue.sql", `select job_id, md5(j::text) from gue_jobs j`), client}
 }
 
 // enqueue returns a job that gue has brought into the state.

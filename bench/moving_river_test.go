@@ -87,7 +87,7 @@ func newRiverMove(t *testing.T) riverMove {
 	require.NoError(t, err)
 	require.NoError(t, client.Start(t.Context()))
 	t.Cleanup(func() { <-client.Stopped() })
-	return riverMove{newMove(t, pool, "river", `select id::text, md5(j::text) from river_job j`), client}
+	return riverMove{newMove(t, pool, "from-river.sql", `select id::text, md5(j::text) from river_job j`), client}
 }
 
 func (m riverMove) insert(args riverArgs, opts river.InsertOpts) int64 {
@@ -266,7 +266,7 @@ func TestJobsMovedFromRiverRunAsOftenAsTheyHadAttemptsLeft(t *testing.T) {
 			m.insert(riverArgs{kind: "sync-order", ID: left}, river.InsertOpts{MaxAttempts: left + 1, UniqueOpts: river.UniqueOpts{ByArgs: unique}})
 		}
 		m.await(`select bool_and(state = 'retryable') from river_job`)
-		require.Empty(t, m.runPage())
+		require.Empty(t, m.runFile())
 		_, err := m.pool.Exec(t.Context(), `update rebase.jobs set run_at = now()`)
 		require.NoError(t, err)
 		m.runRebase("sync-order", func(args riverArgs) error {

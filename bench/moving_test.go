@@ -1,12 +1,11 @@
 package main
 
-// The pages on moving from River and gue contain a statement that moves the waiting jobs. The tests run it on jobs that
+// The manual has a file with a statement that moves the waiting jobs of River, and one for gue. The tests run it on jobs that
 // these libraries have enqueued and run. Each job must either arrive once, or stay unchanged and be listed.
 
 import (
 	"maps"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -16,11 +15,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A move is a page, and the result that its statement must have.
+// A move is such a file, and the result that its statement must have.
 type move struct {
 	*testing.T
 	pool    *pgxpool.Pool
-	page    string
+	file    string
 	oldRows string // selects the id and the whole row of each job in the old queue
 
 	moved  map[string]movedJob // by the id in the old queue
@@ -34,8 +33,8 @@ type movedJob struct {
 	RunAt                    int64 // in microseconds
 }
 
-func newMove(t *testing.T, pool *pgxpool.Pool, page, oldRows string) *move {
-	return &move{T: t, pool: pool, page: page, oldRows: oldRows, moved: map[string]movedJob{}, listed: map[string]string{}}
+func newMove(t *testing.T, pool *pgxpool.Pool, file, oldRows string) *move {
+	return &move{T: t, pool: pool, file: file, oldRows: oldRows, moved: map[string]movedJob{}, listed: map[string]string{}}
 }
 
 // check runs the statement twice. The second run must change nothing.
@@ -48,7 +47,7 @@ func (m *move) check() {
 		arriving = append(arriving, job)
 	}
 	for range 2 {
-		require.Equal(m, m.listed, m.runPage())
+		require.Equal(m, m.listed, m.runFile())
 		require.True(m, maps.Equal(staying, m.oldJobs()), "exactly the moved jobs have left, and the others are unchanged")
 		require.ElementsMatch(m, arriving, collect[movedJob](m, `
 			select task, payload::text, coalesce(idempotency_key, ''), lane, max_attempts, (extract(epoch from run_at) * 1e6)::bigint
@@ -56,16 +55,14 @@ func (m *move) check() {
 	}
 }
 
-// runPage returns the outcomes that the statement lists, by id. The page must explain each of them.
-func (m *move) runPage() map[string]string {
-	text, err := os.ReadFile("../docs/guides/from-river-or-gue.md")
+// runFile returns the outcomes that the statement lists, by id. The file must explain each of them.
+func (m *move) runFile() map[string]string {
+	text, err := os.ReadFile("../docs/guides/" + m.file)
 	require.NoError(m, err)
-	block := regexp.MustCompile("(?s)<!-- sql: " + m.page + " -->\n```sql\n(.*?)```\n").FindSubmatch(text)
-	require.NotNil(m, block, "%s has no statement that moves jobs", m.page)
 	conn, err := m.pool.Acquire(m.Context())
 	require.NoError(m, err)
 	defer conn.Release()
-	results, err := conn.Conn().PgConn().Exec(m.Context(), "set local time zone 'Pacific/Kiritimati';"+string(block[1])).ReadAll()
+	results, err := conn.Conn().PgConn().Exec(m.Context(), "set local time zone 'Pacific/Kiritimati';"+string(text)).ReadAll()
 	require.NoError(m, err)
 
 	listed := map[string]string{}
@@ -74,7 +71,7 @@ func (m *move) runPage() map[string]string {
 		if ids == "" {
 			continue
 		}
-		require.Contains(m, string(text), "| `"+outcome+"` |")
+		require.Contains(m, string(text), "\n--   "+outcome+"  ")
 		for id := range strings.SplitSeq(strings.Trim(ids, "{}"), ",") {
 			listed[id] = outcome
 		}

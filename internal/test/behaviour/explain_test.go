@@ -1,7 +1,7 @@
 package behaviour_test
 
 // Why is this job not running? Every reason is created by SQL, as the tables would contain it,
-// and its sentence is compared with docs/operations/runbooks.md, which these tests write when they are run
+// and its sentence is compared with testdata/explanations.txt, which these tests write when they are run
 // with -update. A variant has its sentence in this file instead. Times and process numbers, which
 // vary from run to run, are made the same first.
 
@@ -24,8 +24,8 @@ import (
 
 // An explainCase is a state of the tables and the reason that Explain returns for it.
 type explainCase struct {
-	when    string // for the document
-	variant string // the sentence, if the document leaves the case out because it has a similar one
+	when    string // the situation
+	variant string // the sentence, if the record leaves the case out because it has a similar one
 	row     string // columns of the job, as an update's set list
 	worker  string // values for the worker w, none if ""
 	extra   func(d *harness.Rig)
@@ -234,17 +234,16 @@ func TestEveryReasonHasItsSentence(t *testing.T) {
 	})
 	var b strings.Builder
 	seen := map[rebase.Reason]bool{}
-	fmt.Fprintf(&b, "| situation | `Reason` | sentence |\n|---|---|---|\n")
 	for i, c := range explainCases {
 		if c.variant != "" {
 			require.Equal(t, c.variant, sentences[i], c.when)
 			continue
 		}
 		seen[c.reason] = true
-		fmt.Fprintf(&b, "| %s | `%s` | %s |\n", c.when, c.reason, sentences[i])
+		fmt.Fprintf(&b, "%s (%s): %s\n", c.when, c.reason, sentences[i])
 	}
 	require.Len(t, seen, 24, "a row for each Reason")
-	compareDocument(t, b.String())
+	compareRecord(t, b.String())
 }
 
 const waitsLong = `detailed = true, run_at = now() + interval '71 h'`
@@ -296,7 +295,7 @@ func plain(s string) string {
 	return process.ReplaceAllString(s, "process 2718")
 }
 
-// abridged leaves out the beginning that sentences have in common. The document describes it above the table.
+// abridged leaves out the beginning that sentences have in common. Three dots stand for "has been due since TIME;".
 func abridged(t *testing.T, sentence string) string {
 	t.Helper()
 	rest, found := strings.CutPrefix(sentence, "job 4711 (send-invoice) ")
@@ -307,22 +306,16 @@ func abridged(t *testing.T, sentence string) string {
 	return rest
 }
 
-// compareDocument compares the text between the document's marks, or writes it.
-func compareDocument(t *testing.T, want string) {
+// compareRecord compares the sentences with their file, or writes it.
+func compareRecord(t *testing.T, sentences string) {
 	t.Helper()
-	file := harness.Root("docs/operations/runbooks.md")
-	const begin, end = "<!-- generated -->\n", "<!-- end -->\n"
-	raw, err := os.ReadFile(file)
-	require.NoError(t, err)
-	head, rest, found := strings.Cut(string(raw), begin)
-	require.True(t, found)
-	got, tail, found := strings.Cut(rest, end)
-	require.True(t, found)
+	const file = "testdata/explanations.txt"
 	if *harness.Update {
-		require.NoError(t, os.WriteFile(file, []byte(head+begin+want+end+tail), 0o644))
-		return
+		require.NoError(t, os.WriteFile(file, []byte(sentences), 0o644))
 	}
-	require.Equal(t, want, got, "run the test with -update")
+	recorded, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Equal(t, string(recorded), sentences, "run the test with -update")
 }
 
 // A real worker's job, explained from its own handler, and others that wait for it.

@@ -1,6 +1,6 @@
 package compat
 
-// An upgrade while the release's producers and a worker run, and a report is open. The test also measures the figures of docs/upgrading.md.
+// An upgrade while the release's producers and a worker run, and a report is open. The test also measures the figures of docs/about/performance.md.
 
 import (
 	"bytes"

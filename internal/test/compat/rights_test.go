@@ -41,7 +41,7 @@ order by 1`
 // roles are the documented roles, each with the blocks of grants that it gets.
 var roles = [][]string{{"worker"}, {"producer"}, {"enqueuer"}, {"operator"}, {"scheduler", "operator"}, {"reader"}}
 
-// repeatsGrants reports whether CHANGELOG.md tells the administrator to repeat the role's grants.
+// repeatsGrants reports whether docs/upgrading.md tells the administrator to repeat the role's grants.
 func repeatsGrants(release string, kinds []string) bool {
 	if release == fourthRelease {
 		return false

@@ -1,6 +1,6 @@
 package durable_test
 
-// The recipes of "Finish begun jobs first" in docs/guides/workflows.md, word for word. Each test also runs without its recipe.
+// The recipes of "Finish begun jobs first" in docs/guides/limits-and-priorities.md, word for word. Each test also runs without its recipe.
 
 import (
 	"context"
@@ -27,7 +27,7 @@ func TestTheRecipesForBegunJobsAreInThisFile(t *testing.T) {
 		require.NoError(t, err)
 		return strings.Join(strings.Fields(string(text)), " ")
 	}
-	_, section, _ := strings.Cut(words(harness.Root("docs/guides/workflows.md")), "## Finish begun jobs first")
+	_, section, _ := strings.Cut(words(harness.Root("docs/guides/limits-and-priorities.md")), "## Finish begun jobs first")
 	section, _, _ = strings.Cut(section, "## ")
 	recipes := regexp.MustCompile("```go (.*?) ```").FindAllStringSubmatch(section, -1)
 	require.Len(t, recipes, 2)

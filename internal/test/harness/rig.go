@@ -426,7 +426,7 @@ func (r *Rig) Fired() {
 	require.NoError(r.T, err)
 }
 
-var Update = flag.Bool("update", false, "write what is generated: docs/reference/cli.md and its pictures, the end of docs/operations/runbooks.md, docs/reference/options.md, api/*.txt")
+var Update = flag.Bool("update", false, "write what is generated: docs/reference/cli.md and its pictures, the record of Explain's sentences, docs/reference/options.md, api/*.txt")
 
 // The job that all sentences are about.
 const Invoice = 4711

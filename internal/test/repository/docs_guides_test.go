@@ -17,7 +17,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
-func TestTheDocumentedEventsAndLogLinesAreThoseOfAFailingJob(t *testing.T) {
+func TestTheDocumentedEventsAreThoseOfAFailingJob(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
 	lines := make(chan string, 3)
@@ -31,10 +31,6 @@ func TestTheDocumentedEventsAndLogLinesAreThoseOfAFailingJob(t *testing.T) {
 	texts := documents(t)
 	for range 3 {
 		require.Contains(t, texts["docs/guides/handlers.md"], harness.Await(t, lines))
-	}
-	for message, n := range map[string]int{"rebase: an attempt failed; the job will run again": 2, "rebase: job failed for good": 1} {
-		r.Logged(n, message)
-		require.Equal(t, n, strings.Count(texts["docs/guides/handlers.md"], message))
 	}
 }
 

@@ -1,7 +1,7 @@
 package repository_test
 
 // docs/reference/options.md is generated from the comments of the option structs, so that it cannot differ from the code.
-// A row has the first sentence of a field's comment, and its sentences on the default and on negative values.
+// A row has a field, and the default that its comment states.
 
 import (
 	"fmt"
@@ -22,7 +22,7 @@ const optionsHead = `# Options
 
 <!-- Generated from the comments in the code. CONTRIBUTING.md has the command. -->
 
-A nil pointer and zero fields select the defaults. ` + "`go doc`" + ` has the details of each field, and the options of the other packages:
+A nil pointer and zero fields select the defaults. ` + "`go doc`" + ` explains each field, including those of ` + "`EnqueueOptions`, `Schedule`" + ` and the other packages:
 
 ` + "```sh\ngo doc github.com/rebasejobs/rebase EnqueueOptions.Replace\ngo doc github.com/rebasejobs/rebase/webhook Options\n```\n"
 
@@ -31,8 +31,6 @@ var optionStructs = []struct{ file, name, use string }{
 	{"queue.go", "Options", "For `rebase.New`."},
 	{"worker.go", "WorkerOptions", "For `rebase.NewWorker`."},
 	{"worker.go", "TaskOptions", "For `Task.Handle` and `Worker.Register`."},
-	{"queue.go", "EnqueueOptions", "For all enqueues, and for [topics](../guides/topics.md#options)."},
-	{"schedule.go", "Schedule", "For [schedules](../guides/schedules.md)."},
 	{"limits.go", "Rate", "For [rates](../guides/limits-and-priorities.md#rates)."},
 	{"retention.go", "Retention", "For `WorkerOptions`. All workers of a database need the same values."},
 	{"try.go", "TryOptions", "For [`Try` and `TryTx`](../guides/workflows.md#undo-a-step)."},
@@ -43,7 +41,7 @@ func TestTheDocumentOfOptionsIsThatOfTheCode(t *testing.T) {
 	var page strings.Builder // no t.Parallel: with -update, other tests read the page that this one writes
 	page.WriteString(optionsHead)
 	for _, s := range optionStructs {
-		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| field | meaning | default |\n|---|---|---|\n", s.name, s.use)
+		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n| field | default |\n|---|---|\n", s.name, s.use)
 		for _, field := range fieldsOf(t, s.file, s.name) {
 			if field.Names[0].IsExported() {
 				page.WriteString(optionRow(t, s.name, field))
@@ -79,16 +77,9 @@ func optionRow(t *testing.T, owner string, field *ast.Field) string {
 	comment = strings.NewReplacer("[", "", "]", "").Replace(comment) // links of go doc
 	sentences := strings.Split(strings.TrimSuffix(comment, "."), ". ")
 
-	meaning := strings.TrimPrefix(strings.TrimPrefix(sentences[0], "is "), "are ")
-	meaning = strings.ToUpper(meaning[:1]) + meaning[1:] + "."
-	for _, s := range sentences {
-		if strings.HasPrefix(s, "If negative, ") {
-			meaning += " " + s + "."
-		}
-	}
 	value := optionDefault(typ, sentences)
 	require.NotEmpty(t, value, `%s.%s needs a sentence such as "If zero, 5."`, owner, name)
-	return fmt.Sprintf("| `%s %s` | %s | %s |\n", name, typ, meaning, value)
+	return fmt.Sprintf("| `%s` | %s |\n", name, value)
 }
 
 // optionDefault returns "" if neither the comment nor the type determines the default.

@@ -5,6 +5,8 @@ package repository_test
 import (
 	"context"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -33,7 +35,9 @@ func TestTheDocumentedTableOfEventsStartsOneJobForARepeatedEvent(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
 	blocks, _ := split("docs/guides/workflows.md", documents(t)["docs/guides/workflows.md"])
-	table, recipe := blocks[len(blocks)-2], blocks[len(blocks)-1]
+	i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.text, "create table seen_events") })
+	require.NotEqual(t, -1, i)
+	table, recipe := blocks[i], blocks[i+1]
 	source, err := os.ReadFile("internal/test/repository/docs_signals_test.go")
 	require.NoError(t, err)
 	require.Contains(t, string(source), recipe.text)

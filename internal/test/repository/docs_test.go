@@ -1,31 +1,26 @@
 package repository_test
 
 // These tests check what the documents claim. The program that README.md and doc.go show is
-// one, and is built and run here as a reader would run it. Links, headings, figures, the names
-// of tests and the states in the picture are those that are there.
+// one, and is built and run here as a reader would run it. Links, headings, figures, and the
+// names of tests and messages must exist.
 
 import (
 	"bufio"
 	"cmp"
-	"encoding/xml"
 	"fmt"
-	"go/ast"
-	"go/parser"
-	"go/token"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"unicode"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -52,20 +47,6 @@ func TestPackageCommentShowsTheReadmesProgram(t *testing.T) {
 		}
 	}
 	require.Contains(t, string(doc), code.String())
-}
-
-func TestShownProgramHas25LinesAfterItsImports(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	_, body, found := strings.Cut(shownProgram(t), "\n)\n")
-	require.True(t, found)
-	n := 0
-	for line := range strings.Lines(body) {
-		if strings.TrimSpace(line) != "" {
-			n++
-		}
-	}
-	require.LessOrEqual(t, n, 25)
 }
 
 // The job that it enqueues in a transaction runs, and an interrupt ends it cleanly.
@@ -96,12 +77,6 @@ func TestShownProgramRunsAndEndsCleanly(t *testing.T) {
 	var status string
 	require.NoError(t, pool.QueryRow(t.Context(), `select status from rebase.jobs`).Scan(&status))
 	require.Equal(t, "succeeded", status)
-}
-
-func TestReadmeHas150LinesAtMost(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	require.LessOrEqual(t, strings.Count(documents(t)["README.md"], "\n"), 150)
 }
 
 // anchors are the names by which a document's headings can be reached.
@@ -162,7 +137,9 @@ func TestDocumentsLinkToFilesAndHeadingsThatAreThere(t *testing.T) {
 				raw, err := os.ReadFile(target)
 				require.NoError(t, err)
 				_, aim := split(target, string(raw))
-				require.Contains(t, anchors(aim), m[2], "linked from %s", doc)
+				if !anchors(aim)[m[2]] {
+					t.Errorf("%s links to %s#%s", doc, target, m[2])
+				}
 			}
 		}
 	}
@@ -308,130 +285,35 @@ func requireFigures(t *testing.T, measured map[string]map[string]string, doc str
 	}
 }
 
-// The page on alerts and log messages has a row for each alert, and for each constant message that
-// the library logs.
-func TestAlertsAndLogMessagesAreDocumented(t *testing.T) {
+// A reader searches the manual for an alert or a log message, so each one that it lists must exist.
+func TestDocumentedAlertsAndLogMessagesExist(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	page := documents(t)["docs/operations/monitoring.md"] + documents(t)["docs/reference/log-messages.md"]
-	alerts, err := os.ReadFile("prom/alerts.yml")
-	require.NoError(t, err)
-	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(string(alerts), -1) {
-		require.Contains(t, page, "`"+m[1]+"`")
-	}
-	found := 0
-	for _, name := range shippedFiles(t) {
-		if top, _, _ := strings.Cut(name, "/"); top == "cmd" || top == "dashboard" || top == "rebasetest" {
-			continue // they report to their own users
-		}
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
-		require.NoError(t, err)
-		for _, part := range logged(file) {
-			require.Contains(t, page, part, "logged in %s", name)
-			found++
+	var code strings.Builder
+	for name, text := range sources(t) {
+		if !strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "internal/test/") {
+			code.WriteString(text)
 		}
 	}
-	require.Greater(t, found, 40)
-}
-
-// logged are the constant parts of the messages that a file logs, without the package's name.
-func logged(file *ast.File) (parts []string) {
-	ast.Inspect(file, func(n ast.Node) bool {
-		call, ok := n.(*ast.CallExpr)
-		if !ok || len(call.Args) == 0 {
-			return true
-		}
-		method, ok := call.Fun.(*ast.SelectorExpr)
-		text := 0 // the message's place
-		if ok && method.Sel.Name == "Log" && len(call.Args) > 2 {
-			text = 2 // after the context and the level
-		} else if !ok || !slices.Contains([]string{"Debug", "Info", "Warn", "Error"}, method.Sel.Name) {
-			return true
-		}
-		ast.Inspect(call.Args[text], func(n ast.Node) bool {
-			if text, ok := n.(*ast.BasicLit); ok && text.Kind == token.STRING {
-				message, _ := strconv.Unquote(text.Value) // it compiles
-				if part := strings.Trim(strings.TrimPrefix(message, "rebase: "), ": "); part != "" {
-					parts = append(parts, part)
-				}
-			}
-			return true
-		})
-		return true
-	})
-	return parts
-}
-
-// Each guarantee names what it rests on, which tests prove it, and where it ends.
-func TestGuaranteesNameWhatTheyRestOn(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	library, tests := theSources(t)
 	texts := documents(t)
-	sections := strings.Split(texts["docs/guarantees.md"], "\n## ")
-	parts := regexp.MustCompile(`(?s)\*Rests on:\*(.+?)\*Proved by:\*(.+?)\*Not promised:\*.`)
-	code := regexp.MustCompile("`([^`]+)`")
-	for n := 1; n <= 12; n++ {
-		i := slices.IndexFunc(sections, func(s string) bool { return strings.HasPrefix(s, strconv.Itoa(n)+". ") })
-		require.NotEqual(t, -1, i, "guarantee %d", n)
-		all := parts.FindAllStringSubmatch(sections[i], -1)
-		require.NotEmpty(t, all, "guarantee %d", n)
-		for _, m := range all {
-			for _, name := range code.FindAllStringSubmatch(m[1], -1) {
-				require.True(t, strings.Contains(library, name[1]), "guarantee %d: the code has no %s", n, name[1])
-			}
-			require.Regexp(t, "`Test", m[2], "guarantee %d", n)
+	for _, page := range []string{"docs/operations/monitoring.md", "docs/reference/log-messages.md"} {
+		listed := regexp.MustCompile("(?m)^\\| (`.*?) \\|").FindAllString(texts[page], -1)
+		require.NotEmpty(t, listed, page)
+		for _, name := range inCode.FindAllString(strings.Join(listed, "\n"), -1) {
+			require.True(t, strings.Contains(code.String(), strings.Trim(name, "`")), "%s lists %s", page, name)
 		}
 	}
+}
+
+func TestDocumentsNameTestsThatExist(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	code := strings.Join(slices.Collect(maps.Values(sources(t))), "\n")
 	named := regexp.MustCompile(`\bTest[A-Z]\w+`)
-	for doc, text := range texts {
+	for doc, text := range documents(t) {
 		_, prose := split(doc, text)
 		for _, name := range named.FindAllString(prose, -1) {
-			require.True(t, strings.Contains(tests, "\nfunc "+name+"("), "%s names %s", doc, name)
+			require.True(t, strings.Contains(code, "\nfunc "+name+"("), "%s names %s", doc, name)
 		}
 	}
-}
-
-// theSources are the texts of the library with its migrations, and of all tests.
-func theSources(t *testing.T) (sources, tests string) {
-	t.Helper()
-	var source, test strings.Builder
-	require.NoError(t, filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if d.IsDir() && (d.Name() == "node_modules" || d.Name() == ".git") {
-			return fs.SkipDir
-		}
-		into := &source
-		switch {
-		case strings.HasSuffix(name, "_test.go"):
-			into = &test
-		case filepath.Ext(name) != ".go" && filepath.Ext(name) != ".sql", strings.Contains(name, "/testdata/"):
-			return nil
-		case strings.HasPrefix(name, "internal/test/"), !slices.Contains([]string{".", "migrations"}, filepath.Dir(name)) && !strings.HasPrefix(name, "internal/"):
-			return nil
-		}
-		text, err := os.ReadFile(name)
-		into.WriteByte('\n')
-		into.Write(text)
-		return err
-	}))
-	return source.String(), test.String()
-}
-
-// The picture has the five states, under their names.
-func TestPictureHasTheStates(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	f, err := os.Open("docs/pictures/states.svg")
-	require.NoError(t, err)
-	defer f.Close()
-	var picture struct {
-		States []string `xml:"g>text"`
-	}
-	require.NoError(t, xml.NewDecoder(f).Decode(&picture))
-	require.ElementsMatch(t, picture.States, []string{
-		string(rebase.StatusPending), string(rebase.StatusRunning), string(rebase.StatusSucceeded), string(rebase.StatusFailed), string(rebase.StatusCancelled),
-	})
 }

@@ -1,4 +1,4 @@
-// Package repository_test checks the repository as a whole: the documents, the record of the API, the order of imports, and the style.
+// Package repository_test checks the repository as a whole: the documents, the record of the API, and the order of imports.
 // The tests run in the root of the repository, so their paths are those that the documents use.
 package repository_test
 

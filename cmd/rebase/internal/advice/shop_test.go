@@ -44,7 +44,7 @@ var (
 	nextLost   = harm{"the next job is lost", `all unfinished jobs|all its descendants`}
 	afterLost  = harm{"the job with After is lost", `After.{1,8} cancelled|cancels the jobs that have it in After|all unfinished jobs|cancel this job|cancels [^.]*\b(STATEMENT)\b`}
 	laterLost  = harm{"the job for tomorrow is lost or early", `all unfinished jobs`}
-	cleanedUp  = harm{"the clean-up runs", `starts (its|the job's) \[?clean-up|subscribers? of|(starts|enqueues) [^.]*clean-up`}
+	cleanedUp  = harm{"the clean-up runs", `starts (its|the job's) \[?clean-up|subscribed a task to|subscribers? of|(starts|enqueues) [^.]*clean-up`}
 	alarmed    = harm{"a failure is published", `publishes a failure`}
 	absorbed   = harm{"the replacement is lost", `Replace.* never run: ID\b`}
 	limitsLost = harm{"the limits of the lane are lost", `delete from rebase.limits`}

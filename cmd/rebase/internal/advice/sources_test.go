@@ -16,7 +16,7 @@ import (
 // Finds all advice in the documents and in the source code, so that none can be added without a case.
 
 // pages are the documents that give advice. A page is identified by the name of its file, without the directory.
-const pages = "docs/*.md docs/*/*.md CHANGELOG.md"
+const pages = "docs/*.md docs/*/*.md"
 
 // A piece is one piece of advice.
 type piece struct {
@@ -56,11 +56,10 @@ var elsewhere = map[claim]string{
 	{"cli.md", ""}:                                "cmd/rebase/internal/cli/docs_test.go",
 	{"tutorial.md", ""}:                           "internal/test/tutorial/tutorial_test.go",
 	{"testing.md", ""}:                            "rebasetest/guide_test.go",
-	{"from-river-or-gue.md", ""}:                  "bench/moving_test.go",
 	{"workflows.md", "seen_events"}:               "internal/test/repository/docs_signals_test.go",
 	{"scaling.md", "rebase adopt"}:                "cmd/rebase/internal/cli/cluster_test.go",
 	{"scaling.md", "colocation"}:                  "cluster/citus_growth_test.go",
-	{"CHANGELOG.md", "create index concurrently"}: "internal/schema/index_test.go",
+	{"upgrading.md", "create index concurrently"}: "internal/schema/index_test.go",
 }
 
 // A claim selects the pieces of a source whose code contains a text.

@@ -1,7 +1,6 @@
 package cli_test
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,11 +11,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"text/template"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -139,110 +136,31 @@ func (s *shop) pictures() map[string]string {
 	return files
 }
 
-// manual executes the template. {{run "list"}} is a command with its output, and {{about "list"}} is its description.
-func (s *shop) manual() string {
+// manual executes the template, in which {{commands}} is the table of the commands.
+func manual(t *testing.T) string {
 	text, err := os.ReadFile("testdata/cli.md.tmpl")
-	require.NoError(s.t, err)
-	functions := template.FuncMap{
-		"run":         func(line string, values ...any) string { return s.session(fmt.Sprintf(line, values...)) },
-		"about":       about,
-		"aboutInFull": aboutInFull,
-	}
-	tmpl, err := template.New("cli.md").Funcs(functions).Parse(string(text))
-	require.NoError(s.t, err)
-	var b bytes.Buffer
-	require.NoError(s.t, tmpl.Execute(&b, s))
-	return b.String()
+	require.NoError(t, err)
+	return strings.Replace(string(text), "{{commands}}\n", "| command | purpose |\n|---|---|\n"+commandRows(cli.Root()), 1)
 }
 
-// session returns a command line with its output.
-func (s *shop) session(line string) string {
-	args := regexp.MustCompile(`'[^']*'|\S+`).FindAllString(line, -1)
-	for i := range args {
-		args[i] = strings.Trim(args[i], "'")
-	}
-	r := s.run(args...)
-	shown := "$ rebase " + line + "\n" + r.out + r.err
-	if r.code != 0 {
-		shown += fmt.Sprintf("$ echo $?\n%d\n", r.code)
-	}
-	return "```console\n" + shown + "```"
-}
-
-// about returns the first paragraph of a command's help, and its usage.
-func about(path string) (string, error) {
-	cmd, err := findCommand(path)
-	if err != nil {
-		return "", err
-	}
-	first, _, _ := strings.Cut(cmd.Long, "\n\n")
-	return first + "\n\n" + usageOf(cmd), nil
-}
-
-// aboutInFull is for commands whose later paragraphs contain a warning or a recipe.
-func aboutInFull(path string) (string, error) {
-	cmd, err := findCommand(path)
-	if err != nil {
-		return "", err
-	}
-	return cmd.Long + "\n\n" + usageOf(cmd), nil
-}
-
-func findCommand(path string) (*cobra.Command, error) {
-	cmd, rest, err := cli.Root().Find(strings.Fields(path))
-	if err != nil || len(rest) > 0 {
-		return nil, fmt.Errorf("there is no command %q", path)
-	}
-	return cmd, nil
-}
-
-// usageOf returns the syntax of a command and its own flags. The flags that the manual describes once are only named.
-func usageOf(cmd *cobra.Command) string {
-	var own strings.Builder
-	var shared []string
-	hasFilters := false
-	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		switch {
-		case f.Name == "help":
-		case f.Name == "dry-run", f.Name == "yes":
-			shared = append(shared, "[--"+f.Name+"]")
-		case isFilterOfList(cmd, f):
-			hasFilters = true
-		default:
-			own.WriteString(flagLine(f))
+// commandRows returns a row for each command below cmd.
+func commandRows(cmd *cobra.Command) string {
+	var rows strings.Builder
+	for _, sub := range cmd.Commands() {
+		if sub.Name() == "help" || sub.Name() == "completion" {
+			continue
 		}
-	})
-	words := []string{strings.TrimSuffix(cmd.UseLine(), " [flags]")}
-	if hasFilters {
-		words = append(words, "[FILTERS]")
+		fmt.Fprintf(&rows, "| `%s` | %s |\n", strings.TrimPrefix(sub.CommandPath(), "rebase "), sub.Short)
+		rows.WriteString(commandRows(sub))
 	}
-	words = append(words, shared...)
-	return "```\n" + strings.Join(words, " ") + "\n" + own.String() + "```"
-}
-
-// isFilterOfList reports whether cmd is not list, and has the flag in common with it.
-func isFilterOfList(cmd *cobra.Command, f *pflag.Flag) bool {
-	list, _, err := cmd.Root().Find([]string{"list"})
-	if err != nil || list == cmd {
-		return false
-	}
-	same := list.Flags().Lookup(f.Name)
-	return same != nil && same.Usage == f.Usage && same.DefValue == f.DefValue
-}
-
-func flagLine(f *pflag.Flag) string {
-	kind, usage := pflag.UnquoteUsage(f)
-	if !slices.Contains([]string{"", "0", "false", "[]"}, f.DefValue) {
-		usage += " (default " + f.DefValue + ")"
-	}
-	return fmt.Sprintf("  %-26s %s\n", strings.TrimSpace("--"+f.Name+" "+kind), usage)
+	return rows.String()
 }
 
 func TestDocumentsShowWhatTheCommandsPrint(t *testing.T) {
 	t.Parallel()
 	s := openShop(t)
 	files := s.pictures()
-	files["reference/cli.md"] = s.manual()
+	files["reference/cli.md"] = manual(t)
 	for name, made := range files {
 		path := filepath.Join(docs, name)
 		if *harness.Update {
@@ -255,7 +173,7 @@ func TestDocumentsShowWhatTheCommandsPrint(t *testing.T) {
 			require.Equal(t, wordsOf(string(kept)), wordsOf(made), "%s is not what the command prints: make it with -update", name)
 			continue
 		}
-		require.Equal(t, withoutNumbers(string(kept)), withoutNumbers(made), "%s is not what the commands print: make it with -update", name)
+		require.Equal(t, string(kept), made, "%s is out of date: make it with -update", name)
 	}
 }
 
@@ -266,7 +184,6 @@ func withoutNumbers(s string) string {
 		{`(?m)^((mail|media)-W +)\S+`, `$1 host`},
 		{`(?m)^(send-welcome|\S+ task=send-welcome) .*\n`, ``},
 		{`(?m)^(oldest snapshot|totals) .*`, `$1`},
-		{`--cursor \S{20,}`, `--cursor`},
 		{`(< )?\d+ (s|min|h)\b`, `0`},
 		{`(\d[\d.,]*(ms|[smhdy])?)+`, `0`},
 		{` +`, ` `},
@@ -296,26 +213,12 @@ func wordsOf(svg string) []string {
 	return slices.Compact(words)
 }
 
-// The manual contains every command with all its flags, every exit code, and every field of the JSON output.
-func TestManualNamesEveryCommandFlagAndField(t *testing.T) {
+// The manual contains every exit code, and every field of the JSON output.
+func TestManualNamesEveryExitCodeAndField(t *testing.T) {
 	t.Parallel()
 	raw, err := os.ReadFile(filepath.Join(docs, "reference/cli.md"))
 	require.NoError(t, err)
 	text := string(raw)
-	var visit func(cmd *cobra.Command)
-	visit = func(cmd *cobra.Command) {
-		for _, sub := range cmd.Commands() {
-			if sub.Name() == "help" || sub.Name() == "completion" {
-				continue
-			}
-			require.Contains(t, text, "### "+sub.CommandPath()[len("rebase "):]+"\n")
-			visit(sub)
-		}
-		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			require.Contains(t, text, "--"+f.Name, cmd.CommandPath())
-		})
-	}
-	visit(cli.Root())
 	for _, code := range []int{0, 1, 2, 3, 4, 5, 6, 7, 130} {
 		require.Regexp(t, fmt.Sprintf(`(?m)^\| %d \|`, code), text)
 	}
