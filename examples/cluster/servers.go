@@ -2,14 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
-	"github.com/rebasejobs/rebase/internal/test/pgserver"
 )
 
 // This file makes the cluster: from plain databases, or from a Citus.
@@ -18,18 +16,6 @@ const schema = `
 create schema if not exists rebase_shop;
 drop table if exists rebase_shop.orders;
 create table rebase_shop.orders (customer bigint, id bigint, shipped boolean not null default false, primary key (customer, id))`
-
-func onPrivateServers(ctx context.Context, opts *rebase.Options, f func(*cluster.Cluster) error) (err error) {
-	urls := make([]string, 2)
-	for i := range urls {
-		var stop func() error
-		if urls[i], stop, err = pgserver.Any(ctx, pgserver.Config{}); err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, stop()) }()
-	}
-	return onDatabases(ctx, urls, opts, f)
-}
 
 func onDatabases(ctx context.Context, urls []string, opts *rebase.Options, f func(*cluster.Cluster) error) error {
 	var nodes []*cluster.Node

@@ -1,8 +1,11 @@
 package repository_test
 
 import (
+	"go/parser"
+	"go/token"
 	"os/exec"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -83,6 +86,25 @@ func TestNoPackageImportsOneThatIsNotBelowIt(t *testing.T) {
 			if other, below := layerOf(t, imported); other != dir {
 				require.Greater(t, below, layer, "%s imports %s", pkg, imported)
 			}
+		}
+	}
+}
+
+// Readers copy the examples into their own modules, where internal packages cannot be imported.
+func TestOnlyMainOfAnExampleImportsAnInternalPackage(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	names, err := filepath.Glob("examples/*/*.go")
+	require.NoError(t, err)
+	require.NotEmpty(t, names)
+	for _, name := range names {
+		if filepath.Base(name) == "main.go" || strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ImportsOnly)
+		require.NoError(t, err)
+		for _, imported := range file.Imports {
+			require.NotContains(t, imported.Path.Value, "/internal/", name)
 		}
 	}
 }
