@@ -187,7 +187,7 @@ var cases = map[string]advice{
 	"pause":               after(recipe("managing-jobs.md", "rebase pause"), waits, recipe("managing-jobs.md", "rebase resume", "TASK")),
 	"limit in Go":         after(recipe("limits-and-priorities.md", "SetLimits"), aim(`slots = 4 from rebase.limits where task = 'export'`)).only("sequence"),
 	"cancel":              after(hangs, recipe("managing-jobs.md", "rebase cancel ID")).announces(cancelled...),
-	"cancel in Go":        after(hangs, recipe("managing-jobs.md", "queue.Cancel")).announces(cancelled...),
+	"cancel in Go":        after(hangs, recipe("managing-jobs.md", "queue.Cancel(")).announces(cancelled...),
 	"cancel in SQL":       after(hangs, entry("sql.md", "rebase.cancel"), recipe("sql.md", "ordered twice")).announces(cancelled...),
 	"cancel a family":     after(hangs, recipe("managing-jobs.md", "--family")).announces(cancelled...),
 	"cancel many and regret it": after(retries, recipe("managing-jobs.md", "CancelAll"), works,
