@@ -7,6 +7,10 @@
 // checks under the row's lock. And a process takes back jobs only if its own renewals have succeeded without a break for as long
 // as any live worker needs to return: after an outage of the database, the leases of all workers have ended, and no worker is
 // dead. That wait does not apply to a worker whose death an operator or its lock file has reported.
+//
+// The wait is one renewal period, plus up to 11.5 s in which a live worker can reconnect. In a crash loop, the running times of the
+// killed processes add up. A time counts only after the lease has ended and the server has started, and only if the renewals of
+// its process were never interrupted.
 package reaper
 
 import (
