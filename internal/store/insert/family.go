@@ -15,6 +15,7 @@ import (
 //
 // The jobs with keys are inserted first, all generations together, because their outcome decides the rest: a duplicate has no
 // descendants, and a parent whose children are all duplicates does not wait. The number of statements does not depend on the depth.
+// Inserting parents first could deadlock, because the order of keys would not hold across generations.
 
 // EndOfTime is the run time of a job that is parked.
 var EndOfTime = schema.LastTime
