@@ -35,6 +35,7 @@ const (
 	secondRelease = "4046b22"
 	thirdRelease  = "2c15613"
 	fourthRelease = "a0b0c80"
+	fifthRelease  = "e7812694"
 	today         = "today"
 )
 
@@ -45,12 +46,13 @@ var commands = map[string][]string{
 	firstRelease:  {"worker", "fill", "produce", "cancel"},
 	secondRelease: {"worker", "fill", "produce", "cancel", "features", "operate"},
 	thirdRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows"},
-	fourthRelease: {"worker", "fill", "produce", "cancel", "features", "operate", "flows"},
-	today:         {"worker", "flows"},
+	fourthRelease: {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
+	fifthRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
+	today:         {"worker", "flows", "tour"},
 }
 
 // releases are in the order of their age.
-var releases = []string{firstRelease, secondRelease, thirdRelease, fourthRelease}
+var releases = []string{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease}
 
 // built contains the programs by library and name. Each library is compiled once, because the build cache cannot serve a new directory.
 var built = struct {
@@ -127,7 +129,7 @@ func programs(t *testing.T, release string) (last, current string) {
 }
 
 // released returns a directory with the sources of a release, and the programs of this package.
-func released(t *testing.T, release string) (module string) {
+func released(t testing.TB, release string) (module string) {
 	t.Helper()
 	module = t.TempDir()
 	out, err := exec.CommandContext(t.Context(), "tar", "-xzf", "testdata/"+release+".tar.gz", "-C", module).CombinedOutput()

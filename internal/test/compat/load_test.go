@@ -31,12 +31,17 @@ const reportSQL = `do $$ begin
   if to_regclass('rebase.keys') is not null then perform count(*) from rebase.keys; end if;
 end $$`
 
-// databaseOf returns an empty database with the schema of a release.
-func databaseOf(t *testing.T, release string) *harness.Rig {
+// versionOf returns the version of a release's schema.
+func versionOf(t testing.TB, release string) int {
 	migrations, err := fs.Glob(os.DirFS(released(t, release)), "migrations/*.sql")
 	require.NoError(t, err)
+	return len(migrations)
+}
+
+// databaseOf returns an empty database with the schema of a release.
+func databaseOf(t *testing.T, release string) *harness.Rig {
 	r := harness.NewRigOn(t, pgtest.Empty(t))
-	r.MigrateTo(len(migrations))
+	r.MigrateTo(versionOf(t, release))
 	return r
 }
 

@@ -43,7 +43,7 @@ var roles = [][]string{{"worker"}, {"producer"}, {"enqueuer"}, {"operator"}, {"s
 
 // repeatsGrants reports whether docs/upgrading.md tells the administrator to repeat the role's grants.
 func repeatsGrants(release string, kinds []string) bool {
-	if release == fourthRelease {
+	if release == fourthRelease || release == fifthRelease {
 		return false
 	}
 	return slices.Contains(kinds, "operator") || kinds[0] == "reader"
