@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -215,8 +216,6 @@ func TestAFrozenClaimerOfLimitedLanesStopsNobodyElse(t *testing.T) {
 	pool := pgtest.New(t)
 	s := harness.NewStepper(t, pool, &rebase.TaskOptions{LaneConcurrency: 3}, "laned")
 	harness.EnqueueMany(t, pool, "laned", 4, &rebase.EnqueueOptions{Lane: "x"})
-	_, err := s.Claim("laned", 1, false, false) // learns that there are lanes
-	require.NoError(t, err)
 	frozen, err := pool.Begin(t.Context())
 	require.NoError(t, err)
 	_, err = frozen.Exec(t.Context(), "select pg_advisory_xact_lock(7237, hashtext('laned'))")
@@ -237,8 +236,6 @@ func TestAReapedJobWaitsForItsLane(t *testing.T) {
 	pool := pgtest.New(t)
 	s := harness.NewStepper(t, pool, &rebase.TaskOptions{LaneConcurrency: 2}, "laned")
 	harness.EnqueueMany(t, pool, "laned", 2, &rebase.EnqueueOptions{Lane: "x"})
-	_, err := s.Claim("laned", 1, false, false) // learns that there are lanes
-	require.NoError(t, err)
 	holds, err := s.Claim("laned", 5, false, false)
 	require.NoError(t, err)
 	require.Len(t, holds, 2)
@@ -265,8 +262,6 @@ func TestAStragglerOfALimitedLaneIsClaimedUnderTheLimit(t *testing.T) {
 	pool := pgtest.New(t)
 	s := harness.NewStepper(t, pool, &rebase.TaskOptions{LaneConcurrency: 2}, "laned")
 	harness.EnqueueMany(t, pool, "laned", 5, &rebase.EnqueueOptions{Lane: "x"})
-	_, err := s.Claim("laned", 1, false, false)
-	require.NoError(t, err)
 	holds, err := s.Claim("laned", 5, false, false)
 	require.NoError(t, err)
 	require.Len(t, holds, 2)
@@ -279,4 +274,27 @@ func TestAStragglerOfALimitedLaneIsClaimedUnderTheLimit(t *testing.T) {
 	_, err = s.Claim("laned", 5, false, false)
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"x": 2}, runningLanes(t, pool))
+}
+
+// The worker has seen no job in a lane but the isolated one. The end of that job gives its lane another turn.
+func TestTheClaimAfterAnIsolatedJobObeysLaneConcurrency(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	first := r.Enqueue("t", inLane("x"))
+	r.Exec(`update rebase.jobs set crashes = 2`)
+	began, proceed := make(chan int64, 6), make(chan struct{})
+	defer close(proceed)
+	w := r.Worker(&rebase.WorkerOptions{Concurrency: 10, PollOnly: true, PollInterval: 30 * time.Second})
+	w.Register("t", func(_ context.Context, job *rebase.Job) error {
+		began <- job.ID
+		<-proceed
+		return nil
+	}, &rebase.TaskOptions{LaneConcurrency: 1})
+	r.Start(w)
+	require.Equal(t, first, harness.Await(t, began))
+	r.Until(func() bool { _, _, next := bridge.CurrentRun(w).Claimer.Sleeping(); return next > 5*time.Second }, "the worker waits")
+	r.Exec(`select rebase.enqueue('t', 'null', lane => 'x') from generate_series(1, 5)`)
+	proceed <- struct{}{}
+	harness.Await(t, began)
+	require.Equal(t, 1, r.Count(`status = 'running'`))
 }

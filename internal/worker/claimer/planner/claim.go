@@ -128,9 +128,8 @@ func (p *Planner) ClaimOf(r *Room) *Claim {
 		}
 		if want > 0 && !t.throttled() {
 			counted := p.counts(t)
-			unlimited := !counted && t.LaneLimit == 0 && t.LaneRate == 0
 			requests = append(requests, turns.Request{
-				Task: &t.turns, Want: want, Group: r.limitingGroup(t, want), Counted: counted, Unlimited: unlimited, LastStop: t.throttle.LastStop(),
+				Task: &t.turns, Want: want, Group: r.limitingGroup(t, want), Counted: counted, Unlimited: !counted, LastStop: t.throttle.LastStop(),
 			})
 		}
 	}

@@ -107,10 +107,10 @@ func (p *Planner) ClaimDue(now time.Time) bool {
 
 func (p *Planner) listening() bool { return p.Worker.Connection() != 0 }
 
-// counts reports whether the task needs counted claims.
+// counts reports whether the task needs counted claims. A plain claim ignores the limits that the code declares, so the answer must not
+// depend on the jobs that the worker has seen.
 func (p *Planner) counts(t *task) bool {
-	limitsLanes := t.LaneLimit > 0 || p.ratesLanes(t)
-	if limitsLanes && t.traits.Laned {
+	if t.LaneLimit > 0 || p.ratesLanes(t) {
 		return true
 	}
 	limitsTask := t.Rate > 0 || t.traits.Overridden

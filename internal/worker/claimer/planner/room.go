@@ -138,7 +138,7 @@ func (p *Planner) nextIsolated(r *Room) *task {
 // ahead returns how many jobs of the task should wait in the buffer. It returns 0 if jobs are long or their time is unknown.
 func (p *Planner) ahead(t *task) int {
 	short := t.Mean > 0 && t.Mean <= longJob
-	if !short || t.Group != "" || t.LaneLimit > 0 || t.traits.RateLimited || p.counts(t) {
+	if !short || t.Group != "" || t.traits.RateLimited || p.counts(t) {
 		return 0
 	}
 	n := p.finishes(t, 2*p.pace.took+refillGap)

@@ -84,7 +84,7 @@ func (p *Planner) planSkim(now time.Time) *Skim {
 	slices.Sort(s.Tasks) // the server would sort them for each index
 	for _, name := range s.Tasks {
 		switch t := p.byName[name]; {
-		case p.counts(t) || t.LaneLimit > 0 || t.LaneRate > 0:
+		case p.counts(t):
 			s.Narrow = append(s.Narrow, Ask{Task: name})
 		case t.RoomLocked() < s.Wanted:
 			s.Narrow = append(s.Narrow, Ask{Task: name, Jobs: t.RoomLocked()})

@@ -170,6 +170,9 @@ func (w *world) claimPlain(b *turns.Batch) (jobs []*job) {
 		}
 		last := min(len(jobs)+p.Want, b.Wanted)
 		for _, lane := range p.Lanes {
+			if t.laneAllows(lane, w.now) < min(p.Share, last-len(jobs)) && lane != pausedLane && t.hasDue(lane, false, w.now) {
+				w.fail("a plain claim ignores the limits of lane %q of %s", lane, t.name())
+			}
 			jobs = append(jobs, t.take(lane, min(p.Share, last-len(jobs)), false, w.now)...)
 		}
 	}
