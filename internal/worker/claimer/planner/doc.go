@@ -43,7 +43,7 @@
 //	drowsy                                         dozing, when Lock succeeds; otherwise awake
 //	dozing     now, then 50 ms, doubling to 30 s   sleeping, when such a poll shows that all transactions from before the locks have ended
 //	sleeping   every 30 s: the fallback poll       beating, when wake-ups of any tasks are frequent; the same applies while dozing
-//	beating    every 30 s                          drowsy, after ten empty beats
+//	beating    every 30 s                          drowsy, when most beats are empty
 //	waking                                         awake, after Unlock
 //
 // A worker that has had no free slot for 500 ms is waking, and leaves its crew. It is awake immediately when its LISTEN connection breaks.

@@ -17,6 +17,7 @@ type pace struct {
 	sent  time.Time     // when the last claim was planned
 	found time.Time     // when a claim last found a job
 	took  time.Duration // smoothed time of a claim
+	last  time.Duration // of the last one
 	few   bool          // the last claim found fewer jobs than it had room for, and left none
 }
 
@@ -38,7 +39,11 @@ func (c *pace) refillAt(tasks int) time.Time {
 
 func (c *pace) claimBegins(now time.Time) { c.sent = now }
 
-func (c *pace) measured(took time.Duration) { c.took += (took - c.took) / 5 }
+// measured records the time of a claim. The shorter of the last two counts, because a round can also connect and prepare its statements.
+func (c *pace) measured(took time.Duration) {
+	c.took += (min(took, c.last) - c.took) / 5
+	c.last = took
+}
 
 func (c *pace) claimed(jobs int, few bool, now time.Time) {
 	c.few = few

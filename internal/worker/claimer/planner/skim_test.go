@@ -107,8 +107,45 @@ func TestAWorkerBeatsInItsShiftsUntilJobsAreRare(t *testing.T) {
 	require.Equal(t, want, f.skimIntervals(12))
 	f.pass(f.waits())
 	f.skims(taken("a"))
-	f.skimIntervals(10)
+	f.skimIntervals(2)
 	next[planner.Lock](f)
+}
+
+// The first claim connects and prepares its statements. A worker of a large crew sends no other claim for a long time.
+func TestOneSlowClaimDoesNotMakeAWorkerBeat(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	claim := f.claim()
+	f.pass(300 * ms)
+	f.Claimed(claim, f.now)
+	f.d.Wake("")
+	f.doze()
+	for range 24 {
+		f.pass(50 * ms)
+		f.Notified("not served", f.now)
+	}
+	locked, _, _ := f.Sleeping(f.now)
+	require.True(t, locked)
+}
+
+// Ten empty beats in a row never come at twenty jobs a second.
+func TestAWorkerStopsBeatingIfMostBeatsAreEmpty(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze().beat()
+	for i := range 100 {
+		switch step := f.Next(f.now).(type) {
+		case planner.Lock:
+			return
+		case *planner.Skim:
+			f.answer(&step.Reads)
+			if i%3 == 0 {
+				step.Seen = []planner.Seen{taken("a")}
+			}
+			f.Skimmed(step, f.now)
+		}
+		f.pass(planner.Beat)
+	}
+	t.Fatal("the worker still beats")
 }
 
 func TestJobsThatFillABeatHideNoOtherTask(t *testing.T) {

@@ -24,8 +24,8 @@ const (
 	// arrive with less than frequentGap between them, on average.
 	frequentWakeups = 24
 	frequentGap     = 25 * time.Millisecond
-	// It takes its locks again after emptyBeats, but not before its term is over. It cannot see the traffic of other tasks, so the term
-	// grows if wake-ups are still frequent.
+	// It takes its locks again when emptyBeats more beats were empty than had jobs, which happens below about 30 jobs a second, but not
+	// before its term is over. It cannot see the traffic of other tasks, so the term grows if wake-ups are still frequent.
 	emptyBeats = 10
 	firstTerm  = time.Second
 
@@ -59,7 +59,7 @@ type State struct {
 	wakeups []time.Time   // the times of the last notifications, the oldest first
 	locked  bool          // the server may still have the worker's locks
 	term    time.Duration // the shortest time for which the worker beats
-	empty   int           // skims of all tasks since the last job
+	empty   int           // by how many the empty beats outnumber the others
 
 	firstInterval time.Duration // the worker's PollInterval
 	interval      time.Duration // until the next poll of a worker that is awake, or the next skim of a quick series
@@ -205,7 +205,7 @@ func (s *State) nextInterval() time.Duration {
 
 // FoundJobs records that the worker has work. It then reads all its tasks within its PollInterval.
 func (s *State) FoundJobs(now time.Time) {
-	s.empty = 0
+	s.empty = max(min(s.empty, emptyBeats)-2, 0) // Skimmed has counted the beat as empty
 	s.skimBy(now.Add(s.firstInterval))
 	if !s.quickSeries {
 		s.interval = s.firstInterval
