@@ -16,8 +16,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// Handlers that were quick get stuck: what was claimed ahead for them goes back after a
-// second, its attempt unused, for others to run.
+// Handlers that were quick get stuck: what was claimed ahead for them goes back
+// soon, its attempt unused, for others to run.
 func TestWhatWaitsTooLongInStockIsGivenBack(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)

@@ -16,6 +16,7 @@ type Claim struct {
 
 	d        *Dispatcher
 	deadline time.Time // on the local clock, before the lease can have ended
+	giveBack time.Time // when the jobs that have not started are given back
 	left     int       // attempts that are not settled
 }
 

@@ -195,7 +195,8 @@ func (d *Dispatcher) adopt(c *Claim, sent, now time.Time) {
 		d.held[c.Token] = c
 	}
 	d.Counts.Claimed += int64(c.left)
-	d.arm(now.Add(maxWait))
+	c.giveBack = now.Add(maxWait(now.Sub(sent)))
+	d.arm(c.giveBack)
 	for i := range c.Attempts {
 		a := &c.Attempts[i]
 		a.Claim = c

@@ -9,8 +9,9 @@ import (
 // Attempts end at their timeout, and when their lease may have expired while the database could not be reached. One goroutine
 // with one timer checks all attempts, so a job costs only a comparison.
 
-// maxWait is the time for which a job may wait in the buffer before it is given back.
-const maxWait = time.Second
+// maxWait returns the time for which a job may wait in the buffer before it is given back, if its claim took the given time. A
+// claim takes ahead what the slots should finish during two claims, so a much longer wait proves that the jobs have become longer.
+func maxWait(claim time.Duration) time.Duration { return min(300*time.Millisecond+4*claim, time.Second) }
 
 // arm makes AwaitExpiry return at t or earlier.
 func (d *Dispatcher) arm(t time.Time) {
@@ -63,7 +64,7 @@ func (d *Dispatcher) TimedOut(a *Attempt, o Outcome) {
 // expire checks an attempt that has not timed out. It returns the time of the next check, or loop.Never.
 func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 	leaseOver := !now.Before(a.Claim.deadline)
-	waitOver := leaseOver || now.Sub(a.arrived) >= maxWait
+	waitOver := leaseOver || !now.Before(a.Claim.giveBack)
 	switch {
 	case a.state == buffered && waitOver:
 		// The tasks share the slots, so none of their means predicts a free one. Without a mean, a task claims no job ahead.
@@ -73,7 +74,7 @@ func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 		d.discard(a)
 		d.save(a, Outcome{Kind: Released})
 	case a.state == buffered:
-		return loop.Min(a.Claim.deadline, a.arrived.Add(maxWait))
+		return loop.Min(a.Claim.deadline, a.Claim.giveBack)
 	case a.state != running || a.abandoned:
 	case !leaseOver:
 		return loop.Min(d.checkIsolation(a, now), loop.Min(a.deadline, a.Claim.deadline))

@@ -90,10 +90,10 @@ func TestATimeoutFreesTheSlotAlthoughTheHandlerContinues(t *testing.T) {
 	})
 }
 
-func TestABufferedJobIsGivenBackAfterASecond(t *testing.T) {
+func TestABufferedJobIsGivenBackIfItDoesNotStartSoon(t *testing.T) {
 	inBubble(t, 0, func(t *testing.T, d *timed) {
 		d.claim(dispatch.Row{}, dispatch.Row{})
-		d.becomes(t, time.Second, func() bool { return d.writes(dispatch.Released) })
+		d.becomes(t, 300*time.Millisecond, func() bool { return d.writes(dispatch.Released) })
 	})
 }
 
@@ -101,7 +101,7 @@ func TestABufferedJobIsGivenBackAfterASecond(t *testing.T) {
 func TestAWorkerThatHasGivenBackAJobClaimsAheadForNoTask(t *testing.T) {
 	inBubble(t, 0, func(t *testing.T, d *timed) {
 		d.claim(dispatch.Row{}, dispatch.Row{})
-		d.becomes(t, time.Second, func() bool {
+		d.becomes(t, 300*time.Millisecond, func() bool {
 			d.Lock()
 			defer d.Unlock()
 			return d.Tasks[1].Mean == 0

@@ -28,6 +28,9 @@ type entry struct {
 // open puts tasks on the agenda. The next claim must include them, so the names of the last poll do not count any more.
 func (a *agenda) open(tasks ...*task) {
 	for _, t := range tasks {
+		if !t.open {
+			t.Mean = 0 // a new backlog can have longer jobs than the last one, and they must not wait in the buffer
+		}
 		t.open = true
 	}
 	a.widen()

@@ -34,20 +34,34 @@ func TestAWorkerClaimsAheadWhatItsSlotsFinishDuringAClaim(t *testing.T) {
 	} {
 		f := newFixture(t, &c.task)
 		f.rtt = c.rtt
+		mean := c.task.Mean
 		for range 100 { // the time of claims is smoothed
 			claim := f.claim()
 			f.pass(c.claim + 10)
 			f.Claimed(claim, f.now)
 			f.d.Wake("")
 		}
+		c.task.Mean = mean
 		require.Equal(t, c.task.Limit+c.ahead, f.claim().Asks()[0].Jobs, name)
 	}
+}
+
+// Other workers may be idle, and the jobs may be far longer than the last ones.
+func TestNothingIsClaimedAheadWithTheMeanOfAnEarlierBacklog(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	f.d.Task("a").Mean = ms
+	f.d.Wake("a")
+	require.Equal(t, 5, f.claim().Room())
 }
 
 // Guarantee 4: an isolated job may kill the process.
 func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, &dispatch.Task{Name: "a", Mean: ms})
+	f := newFixture(t, &dispatch.Task{Name: "a"})
+	f.claimsNothing()
+	f.d.Task("a").Mean = ms
+	f.d.Wake("")
 	claim := f.claim()
 	require.Greater(t, claim.Room(), 5)
 	claim.Found.Traits["a"] = planner.Traits{Isolated: true}
