@@ -74,6 +74,7 @@ func (s *sifter) inPortions(c *planner.Claim) error {
 			if room == nil {
 				break
 			}
+			before := s.claimedJobs()
 			sifted, err := s.claimOrSift(ask.Task, room)
 			if err != nil {
 				return err
@@ -81,7 +82,7 @@ func (s *sifter) inPortions(c *planner.Claim) error {
 			if sifted {
 				left = 0
 			}
-			if s.foundFew() {
+			if s.claimedJobs() == before {
 				break
 			}
 			left -= room.Jobs()
@@ -226,12 +227,6 @@ func (s *sifter) claimOf(room *planner.Room) *planner.Claim {
 	s.k.d.Lock()
 	defer s.k.d.Unlock()
 	return s.k.planner.ClaimOf(room)
-}
-
-func (s *sifter) foundFew() bool {
-	s.k.d.Lock()
-	defer s.k.d.Unlock()
-	return s.k.planner.FoundFew()
 }
 
 func (s *sifter) claimedJobs() int64 {

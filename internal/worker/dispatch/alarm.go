@@ -18,7 +18,6 @@ type Alarm struct {
 	wakeAt  time.Time // of the next claim for all tasks
 
 	madeDue bool // the worker itself has made jobs due, and has notified their tasks if it was asleep
-	urgent  bool // the worker itself has made a job due, so the claim does not wait for more jobs
 
 	waits      bool // the claimer is between two steps
 	awaitsRoom bool // the claimer waits for a free slot, or for results to be recorded
@@ -88,9 +87,6 @@ func (a *Alarm) TakeMadeDue() bool {
 	return madeDue
 }
 
-// Urgent reports whether the next claim must not wait for more jobs.
-func (a *Alarm) Urgent() bool { return a.urgent }
-
 // ClaimNow makes a claim due.
 func (a *Alarm) ClaimNow() { a.ClaimBy(time.Time{}) }
 
@@ -107,7 +103,6 @@ func (a *Alarm) ClaimBegins(now time.Time) {
 	if !now.Before(a.claimAt) {
 		a.claimAt = loop.Never
 	}
-	a.urgent = false
 	a.low = 0
 }
 

@@ -232,7 +232,6 @@ func (d *Dispatcher) Wake(task string) bool {
 	default:
 		d.Alarm.ClaimTaskBy(t, time.Time{})
 	}
-	d.Alarm.urgent = true
 	return true
 }
 
@@ -246,7 +245,6 @@ func (d *Dispatcher) WakeNotified() {
 	d.Lock()
 	defer d.Unlock()
 	d.Alarm.madeDue = true
-	d.Alarm.urgent = true
 	d.Alarm.Signal.Set()
 }
 

@@ -34,14 +34,13 @@ func (p *Planner) planClaim(now time.Time) Step {
 	p.rescues.claimBegins(r.named && !p.agenda.limitEnded)
 	p.agenda.claimBegins()
 	p.polls.claimBegins()
-	p.pace.claimBegins(now)
+	p.pace.sent = now
 	return p.searchOrClaim(r, now)
 }
 
 // searchOrClaim returns the claim with its searches, or the search that must come before it.
 func (p *Planner) searchOrClaim(r *Room, now time.Time) Step {
-	backlog := !p.pace.few && !p.sleep.Asleep()
-	c := search.Claim{ForLimit: r.forLimit, Competes: backlog || p.ranked}
+	c := search.Claim{ForLimit: r.forLimit, Competes: !p.sleep.Asleep() || p.ranked}
 	for _, t := range r.tasks {
 		if !r.named && p.searchesFor(t, r) {
 			c.Tasks = append(c.Tasks, &t.search)

@@ -25,8 +25,7 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 	}
 	p.order.Claimed(c.division, jobs >= r.jobs)
 
-	backlog := r.outranked || c.division.Outranks // the priorities that the claim has left out are next
-	more = more || backlog
+	more = more || r.outranked || c.division.Outranks // the priorities that the claim has left out are next
 	for _, t := range r.tasks {
 		queued := 0
 		if p.searches(t) {
@@ -34,14 +33,13 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 		}
 		moreIsolated := r.isolated != nil && t.isolatedDue()
 		more = more || queued > 0 || moreIsolated
-		backlog = backlog || queued > len(c.Found.Lanes[t.Name])
 	}
 	untried := jobs == 0 && more
 	p.agenda.claimed(r, jobs, more)
 	p.search.Found(untried)
 	p.pace.measured(now.Sub(c.Found.Sent))
-	p.pace.claimed(jobs, jobs < r.jobs && !backlog && !untried, now)
 	if jobs > 0 {
+		p.pace.found = now
 		p.sleep.FoundJobs(now)
 		p.rescues.foundJobs()
 	}
@@ -130,11 +128,9 @@ func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 
 // afterJobs plans what follows a claim that has found jobs, and has emptied the lanes that the worker knows.
 func (p *Planner) afterJobs(r *Room, jobs int, now time.Time) {
-	pollSuffices := p.sleep.Locked() && jobs == 1
 	mayHaveMore := jobs >= r.jobs || slices.ContainsFunc(r.tasks, func(t *task) bool { return t.turns.Lanes.Len() > 0 && !t.throttled() })
-	filled := mayHaveMore && !pollSuffices
 	switch {
-	case filled || p.Once:
+	case mayHaveMore || p.Once:
 		p.alarm.ClaimNow()
 	case p.sleep.Beating() && !slices.ContainsFunc(r.tasks, p.clogged): // the next beat finds what is left
 		for _, t := range r.tasks {

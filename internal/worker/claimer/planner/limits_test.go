@@ -66,7 +66,7 @@ func throttledLanes(t *testing.T, n int, wait time.Duration) *fixture {
 	return f
 }
 
-// Small claims are followed by a gap, which would limit a series of jobs to forty a second.
+// A wait for the next beat would limit a series of jobs to forty a second.
 func TestTheNextJobOfASeriesIsClaimedWithoutAGap(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1})

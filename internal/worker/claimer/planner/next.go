@@ -95,23 +95,17 @@ func (p *Planner) nextTimer(now time.Time) time.Time {
 
 // claimOrPoll returns the claim or the poll that is due, or the wait for it.
 func (p *Planner) claimOrPoll(now time.Time) Step {
-	claimDue := p.alarm.ClaimDue(now)
-	gatherUntil := p.pace.gatherUntil()
-	gathered := p.agenda.limitEnded || p.alarm.Urgent() || !now.Before(gatherUntil)
-	if claimDue && gathered {
+	if p.alarm.ClaimDue(now) {
 		return p.planClaim(now)
 	}
-	mayPoll := !claimDue || p.sleep.Asleep() // a claim would interrupt the poll of a worker that is awake
-	if mayPoll && p.alarm.PollDue(now) && p.pollsAreSlow() {
+	if p.alarm.PollDue(now) && p.pollsAreSlow() {
 		p.delayPoll(now)
 	}
 	switch {
-	case mayPoll && p.alarm.PollDue(now):
+	case p.alarm.PollDue(now):
 		return p.planPoll(now)
 	case p.agenda.limitEnded:
 		return p.planClaim(now)
-	case claimDue:
-		return p.waitForTimerOr(gatherUntil, now)
 	}
 	return p.waitForTimerOr(p.alarm.Next(), now)
 }

@@ -155,7 +155,6 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 		p.idle(now)
 		return
 	}
-	p.pace.jobsAreDue()
 	p.alarm.ClaimNow()
 }
 

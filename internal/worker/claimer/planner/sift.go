@@ -53,6 +53,3 @@ func (p *Planner) RoomOf(match func(task string) bool, limit int, now time.Time)
 
 // Jobs returns the maximum number of jobs.
 func (r *Room) Jobs() int { return r.jobs }
-
-// FoundFew reports whether the last claim has found fewer jobs than it had room for, and has left none.
-func (p *Planner) FoundFew() bool { return p.pace.few }

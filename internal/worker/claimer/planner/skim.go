@@ -182,7 +182,6 @@ func (p *Planner) openLeft(s *Skim, now time.Time) {
 			t.search.NeedSurvey()
 		}
 		p.search.Found(complete)
-		p.pace.jobsAreDue()
 		p.open(t)
 	}
 	if s.all && !complete { // the next skim leaves out the tasks that have filled this one
