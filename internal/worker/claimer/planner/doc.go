@@ -32,7 +32,7 @@
 //	Wait     until a timer expires, or an event arrives
 //
 // A worker also skims all tasks outside its shift: when its own pass has released jobs, and to find jobs without a notification. The
-// latter happens once in each PollInterval while the worker has work, and 20, 40, 80 ms … after it has found such a job.
+// latter happens once in each PollInterval while the worker has work, and 20, 40, 80 ms … after its own process has enqueued such a job.
 //
 // # Phases
 //

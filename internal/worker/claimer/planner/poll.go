@@ -132,7 +132,6 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 
 	p.polls.conclusive = poll.holdsNoJob
 	p.search.Polled()
-	fallback := poll.full && p.sleep.Sound()
 	if poll.full {
 		p.sleep.FullPolled(found.Oldest, found.Drawn, now)
 	}
@@ -146,9 +145,6 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 			continue
 		}
 		p.agenda.name(t)
-		if fallback && !t.unread && t.recheck == 0 { // some producers never notify, so more such jobs will follow
-			p.sleep.PollQuickly(now)
-		}
 	}
 	if !p.agenda.hasNames() {
 		p.polls.blocked = false

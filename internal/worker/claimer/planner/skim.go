@@ -105,9 +105,6 @@ func (p *Planner) include(s *Skim, t *task, busy bool, now time.Time) {
 	case claimed:
 	case !p.clogged(t):
 		s.Tasks = append(s.Tasks, t.Name)
-		if unread {
-			s.woken = append(s.woken, t.Name)
-		}
 		if p.sleep.NeedsTimer(unread) {
 			t.ReadBeginsLocked()
 			s.Peeks = append(s.Peeks, t.Name)
@@ -148,9 +145,6 @@ func (p *Planner) Skimmed(s *Skim, now time.Time) {
 		if !j.Claimed {
 			s.Found.Lanes[j.Task] = append(s.Found.Lanes[j.Task], j.Lane)
 			t.traits.Isolated = t.traits.Isolated || j.Isolated
-		}
-		if announced := t.unread || slices.Contains(s.woken, j.Task); !announced && j.Claimed {
-			p.sleep.FoundSilentJob(now)
 		}
 	}
 	if slices.ContainsFunc(s.Seen, func(j Seen) bool { return j.Claimed }) {

@@ -47,8 +47,7 @@ type Skim struct {
 	Reads
 	Seen []Seen // the result
 
-	all   bool     // it is for all closed tasks
-	woken []string // the tasks that wake-ups have named
+	all bool // it is for all closed tasks
 }
 
 // A Seen is a job that a skim has read.

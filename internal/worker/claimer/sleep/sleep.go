@@ -65,7 +65,6 @@ type State struct {
 	interval      time.Duration // until the next poll of a worker that is awake, or the next skim of a quick series
 	quickSeries   bool          // a sleeping worker expects jobs without a notification
 	skimAt        time.Time     // of the next skim of all tasks, apart from beats; the zero time if it was requested, or loop.Never
-	timedSkim     bool          // a timer has caused the last such skim
 }
 
 // New returns the state of a claimer that is awake.
@@ -219,13 +218,6 @@ func (s *State) PollQuickly(now time.Time) {
 	s.skimBy(now.Add(QuickPoll))
 }
 
-// FoundSilentJob records that a skim has found a job without a wake-up. Some producers never notify, so more will follow.
-func (s *State) FoundSilentJob(now time.Time) {
-	if s.Sound() && s.timedSkim {
-		s.PollQuickly(now)
-	}
-}
-
 func (s *State) skimBy(t time.Time) {
 	if s.Locked() {
 		s.skimAt = loop.Min(s.skimAt, t)
@@ -251,7 +243,6 @@ func (s *State) NeedsTimer(woken bool) bool {
 
 // Skimmed ends a skim of all tasks, and plans the next one. working reports that the worker holds jobs.
 func (s *State) Skimmed(working bool, now time.Time) {
-	s.timedSkim = !s.skimAt.IsZero()
 	s.skimAt = loop.Never
 	s.empty++
 	if working {
