@@ -312,18 +312,9 @@ var PlanWants = map[string]PlanWant{
 		Args:    FixedArgs(PlanClaim + `'{plain,laned,other}', 100, '5000 years', 99, '{}', '{}'`),
 		Indexes: []string{"jobs_unfinished", "jobs_reaped", "jobs_due"}, Cond: "task lane run_at", Buffers: 1200, Head: true,
 	},
-	"peekSQL":  {Args: FixedArgs(`'{plain,laned,other}'`), Indexes: []string{"jobs_unfinished", "jobs_reaped", "jobs_due"}, Cond: "task lane", Buffers: 150, Head: true},
-	"probeSQL": {Args: FixedArgs(`'{plain,laned,other}', '{f,f,f}', '{}', '{}'`), Indexes: []string{"jobs_unfinished", "jobs_reaped"}, Cond: "task lane", Buffers: 150},
-	// A longer age would include the dead entries of the inserts that were explained just before.
-	"recentSQL": {
-		Args: FixedArgs(`'{plain,laned,other}', '{t,t,t}', '{1,1,1}'`), Indexes: []string{"jobs_due", "jobs_unfinished"}, Cond: "task run_at", Buffers: 50,
-	},
-	"surveySQL": {
-		Args: FixedArgs(`'{plain,laned,other}', '{f,f,f}', '{"","",""}', 2000`), Indexes: []string{"jobs_unfinished", "jobs_due"}, Cond: "task lane run_at", Buffers: 1200, Sorts: true,
-		CondWithoutDue: "task lane",
-	},
+	"peekSQL": {Args: FixedArgs(`'{plain,laned,other}'`), Indexes: []string{"jobs_unfinished", "jobs_reaped", "jobs_due"}, Cond: "task lane", Buffers: 150, Head: true},
 	"pollSQL": {
-		Args: FixedArgs(`'{plain,laned,other}', '{t,t,t}', '{"","",""}', 2000`), Indexes: []string{"jobs_unfinished", "jobs_due", "jobs_reaped"}, Cond: "task lane run_at",
+		Args: FixedArgs(`'{plain,laned,other}', '{t,t,t}', '{"","",""}', '{0,0,0}', 2000`), Indexes: []string{"jobs_unfinished", "jobs_due", "jobs_reaped"}, Cond: "task lane run_at",
 		Buffers: 1200, Head: true, Sorts: true, Small: true, CondWithoutDue: "task lane",
 	},
 	"headSQL": {

@@ -12,7 +12,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// A claim is one transaction: its batches, and then its reads. Nothing counts before the reply to the commit has arrived. Then the
+// A claim is one transaction. Nothing counts before the reply to the commit has arrived. Then the
 // dispatcher gets the jobs, and the planner and the floors get the result.
 
 // claim sends a claim.
@@ -21,23 +21,10 @@ func (k *Claimer) claim(c *planner.Claim) error {
 	if err != nil {
 		return fmt.Errorf("claim: %w", err)
 	}
-	v := k.variant()
-	c.Found.Sent = time.Now()
-	batches, claims := k.batchesOf(v, c)
-	var replaced bool
-	var reads []pg.Statement
-	if len(c.Probes) > 0 {
-		reads = k.Upkeep.Find(&replaced) // a wake-up can also be for a replacement or a nudge
-		reads = append(reads, probe(v, &c.Reads))
-	}
-	if len(c.Recent) > 0 {
-		reads = append(reads, recent(v, &c.Reads))
-	}
-	if err := k.commit(batches, slices.Concat(first, claims, reads)); err != nil {
+	c.Sent = time.Now()
+	batches, claims := k.batchesOf(k.variant(), c)
+	if err := k.commit(batches, slices.Concat(first, claims)); err != nil {
 		return err
-	}
-	if replaced {
-		k.Upkeep.Found(false)
 	}
 	k.claimed(c, batches)
 	return nil
@@ -89,7 +76,7 @@ func (k *Claimer) claimed(c *planner.Claim, batches []*batch) {
 	}
 	k.planner.Claimed(c, now)
 	if jobs > 0 {
-		k.bound.Grow(jobs, now.Sub(c.Found.Sent), k.Lease.Round(), planner.MaxRoom)
+		k.bound.Grow(jobs, now.Sub(c.Sent), k.Lease.Round(), planner.MaxRoom)
 	}
 	for _, b := range batches {
 		b.advance(k.Floors)

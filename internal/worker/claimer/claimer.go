@@ -1,7 +1,7 @@
 // Package claimer claims jobs over the first of a worker's three connections.
 //
 // It makes no decisions. Package planner chooses each step, and its comment names all states and transitions. This package sends the
-// step's statements, reads the replies, and reports them to the planner: skim.go, claim.go, and reads.go for searches and polls.
+// step's statements, reads the replies, and reports them to the planner: skim.go, claim.go, and reads.go for polls.
 // sift.go finds the jobs whose claims the database rejects.
 //
 // The claimed jobs go to the dispatcher, whose lock also guards the planner.
@@ -146,8 +146,6 @@ func (k *Claimer) send(step planner.Step) error {
 			return k.claimAroundRejected(step, err)
 		}
 		return err
-	case *planner.Search:
-		return k.search(step)
 	case *planner.Poll:
 		return k.poll(step)
 	case *planner.Skim:
@@ -163,9 +161,9 @@ func (k *Claimer) round(statements ...pg.Statement) error {
 	return k.session.Round(k.Base, k.Lease.Round(), statements...)
 }
 
-// succeeded records that the connection works. A search does not count, because the claim after it may fail each time.
+// succeeded records that the connection works. A poll before a claim does not count, because that claim may fail each time.
 func (k *Claimer) succeeded(step planner.Step, began time.Time) {
-	if _, ok := step.(*planner.Search); ok {
+	if poll, ok := step.(*planner.Poll); ok && poll.Early {
 		return
 	}
 	k.Reach.Claims.Report(began, nil)

@@ -23,8 +23,8 @@ func (k *Claimer) skim(s *planner.Skim) error {
 	if s.Upkeep {
 		statements = append(statements, k.Upkeep.Find(&replaced)...)
 	}
-	if len(s.Surveys) > 0 {
-		statements = append(statements, probe(v, &s.Reads), survey(v, claimsql.Survey, &s.Reads))
+	if len(s.Polls) > 0 {
+		statements = append(statements, poll(v, &s.Reads))
 	}
 	if len(s.Peeks) > 0 {
 		statements = append(statements, peek(v, &s.Reads))

@@ -11,34 +11,33 @@ import (
 
 // The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a worker.
 
-// ClaimSome claims at most n jobs of the task, and perhaps an isolated one, as one round.
+// ClaimSome polls, and claims at most n jobs of the task, and perhaps an isolated one. It does not sift a rejected claim.
 func (k *Claimer) ClaimSome(task string, n int, ahead, isolated bool) error {
-	return k.sendAll(k.planner.ForceClaim(planner.Force{Task: task, Jobs: n, Ahead: ahead, Isolated: isolated}, time.Now()))
+	poll := k.planner.ForceEarlyPoll(task)
+	poll.FirstPage = false // a test decides when the worker learns of replacements
+	poll.Found.Sent = time.Now()
+	if err := k.poll(poll); err != nil {
+		return err
+	}
+	return k.claim(k.planner.ForceClaim(planner.Force{Task: task, Jobs: n, Ahead: ahead, Isolated: isolated}))
 }
 
 // PollAndClaim polls, and claims at most n jobs of the task if the poll has found one.
 func (k *Claimer) PollAndClaim(task string, n int) error {
-	if err := k.sendAll(k.planner.ForcePoll(task, time.Now())); err != nil {
-		return err
-	}
-	return k.sendAll(k.planner.ForceNamedClaim(planner.Force{Task: task, Jobs: n}))
-}
-
-// sendAll carries out a step and its sequels. It does not sift a rejected claim.
-func (k *Claimer) sendAll(step planner.Step) (err error) {
-	for ; step != nil && err == nil; step = k.planner.TakeSequel() {
-		if c, ok := step.(*planner.Claim); ok {
-			err = k.claim(c)
-		} else {
-			err = k.send(step)
+	for poll := k.planner.ForcePoll(task, time.Now()); poll != nil; poll = k.planner.TakePage() {
+		if err := k.poll(poll); err != nil {
+			return err
 		}
 	}
-	return err
+	if c := k.planner.ForceNamedClaim(planner.Force{Task: task, Jobs: n}); c != nil {
+		return k.claim(c)
+	}
+	return nil
 }
 
 // ClaimUnheard commits a claim of at most n jobs of a task without lanes, as if its reply were lost.
 func (k *Claimer) ClaimUnheard(task string, n int) error {
-	c := k.planner.ForceClaim(planner.Force{Task: task, Jobs: n}, time.Now()).(*planner.Claim)
+	c := k.planner.ForceClaim(planner.Force{Task: task, Jobs: n})
 	batches, statements := k.batchesOf(k.variant(), c)
 	if err := k.round(statements...); err != nil {
 		return err
@@ -75,8 +74,7 @@ func StatementsFor(f *schema.Features) map[string]string {
 	}
 	for name, q := range map[string]*claimsql.Query{
 		"claimSQL": claimsql.Claim, "claimCountedSQL": claimsql.ClaimCounted, "claimIsolatedSQL": claimsql.ClaimIsolated,
-		"probeSQL": claimsql.Probe, "recentSQL": claimsql.Recent, "surveySQL": claimsql.Survey, "pollSQL": claimsql.Poll, "headSQL": claimsql.Head,
-		"peekSQL": claimsql.Peek, "skimSQL": claimsql.Skim,
+		"pollSQL": claimsql.Poll, "headSQL": claimsql.Head, "peekSQL": claimsql.Peek, "skimSQL": claimsql.Skim,
 	} {
 		all[name] = v.Statement(q).SQL
 	}

@@ -2,7 +2,7 @@ package claimsql
 
 import "github.com/rebasejobs/rebase/internal/schema"
 
-// The conditions under which a job p may start. Claims and searches use the same fragments, so a search finds the jobs that a
+// The conditions under which a job p may start. Claims and polls use the same fragments, so a poll finds the jobs that a
 // claim takes. A new condition on a job belongs into pending, and one on a task or a lane into opens.
 
 // The predicates of the partial indexes. The planner uses such an index only if the statement repeats its predicate.

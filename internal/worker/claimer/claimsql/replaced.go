@@ -19,7 +19,7 @@ var (
       and not ` + replacedSQL(`(r.id < p.id or r.postpones and r.run_at > now() and (r.max_wait is null or now() - p.created_at < r.max_wait))`)
 
 	// currentSQL excludes a job with any such enqueue from a claim, unless replace.Replacer.BeforeClaim has just brought the job up to
-	// date. Searches still find the job, so that the worker tries again.
+	// date. Polls still find the job, so that the worker tries again.
 	currentSQL = `
       and not ` + replacedSQL(`(p.id = any((select nullif(current_setting('rebase.current', true), '')::bigint[])::bigint[])) is not true`)
 )

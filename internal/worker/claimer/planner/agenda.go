@@ -63,7 +63,7 @@ func (a *agenda) claimBegins() { a.limitEnded = false }
 // claimed records a claim that has found the given number of jobs. more reports that other jobs probably wait.
 func (a *agenda) claimed(r *Room, jobs int, more bool) {
 	a.named = selected(a.named, func(t *task) bool {
-		moreIsolated := r.isolated != nil && t.traits.Isolated
+		moreIsolated := r.isolated != nil && t.isolated
 		untried := t.turns.Lanes.Len() > 0 || moreIsolated
 		return jobs == 0 && untried && !t.throttled()
 	})
@@ -82,10 +82,9 @@ func (p *Planner) open(t *task) {
 
 // openUnseen is open for a task whose jobs no read has seen.
 func (p *Planner) openUnseen(t *task) {
-	if !t.open {
-		p.search.ProbeNext()
-	}
-	if p.ranked && !p.counts(t) { // the task probably has a job, so lower priorities must not claim ahead in the same statement
+	t.stale = t.stale || !t.open
+	// The task probably has a job, so lower priorities must not claim ahead in the same statement.
+	if p.ranked && !p.counts(t) && t.turns.Lanes.Len() == 0 {
 		t.turns.Lanes.Add("")
 	}
 	p.open(t)
@@ -96,7 +95,6 @@ func (p *Planner) close(t *task) {
 	t.recheck = 0
 	t.recheckAt = loop.Never
 	t.turns.Lanes.Clear()
-	t.search.Polled()
 	p.rescues.closed(t)
 	p.agenda.close(t)
 }

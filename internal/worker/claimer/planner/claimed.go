@@ -15,9 +15,6 @@ import (
 // Claimed takes the result of a claim that was committed. The dispatcher must have received its jobs.
 func (p *Planner) Claimed(c *Claim, now time.Time) {
 	r := c.room
-	// The findings come first, so that a lane leaves the queue if the claim could not take its jobs.
-	more := p.learnTraits(&c.Reads)
-	p.learnRecent(&c.Reads)
 	jobs := 0
 	for _, b := range c.Batches {
 		jobs += b.Reply.Jobs
@@ -25,19 +22,13 @@ func (p *Planner) Claimed(c *Claim, now time.Time) {
 	}
 	p.order.Claimed(c.division, jobs >= r.jobs)
 
-	more = more || r.outranked || c.division.Outranks // the priorities that the claim has left out are next
+	more := r.outranked || c.division.Outranks // the priorities that the claim has left out are next
 	for _, t := range r.tasks {
-		queued := 0
-		if p.searches(t) {
-			queued = t.turns.Lanes.Len()
-		}
 		moreIsolated := r.isolated != nil && t.isolatedDue()
-		more = more || queued > 0 || moreIsolated
+		more = more || t.hasJobs() || moreIsolated
 	}
-	untried := jobs == 0 && more
 	p.agenda.claimed(r, jobs, more)
-	p.search.Found(untried)
-	p.pace.measured(now.Sub(c.Found.Sent))
+	p.pace.measured(now.Sub(c.Sent))
 	if jobs > 0 {
 		p.pace.found = now
 		p.sleep.FoundJobs(now)
@@ -56,7 +47,7 @@ func (p *Planner) applyBatch(b *turns.Batch, now time.Time) {
 		p.order.ServedIsolated() // not before, because the search for a rejected job repeats the claim
 		p.rescues.claimed(first, 0)
 		first.throttle.Stopped(b.Reply.Stop, b.Reply.Tokens, now)
-		first.traits.Isolated = b.Reply.Jobs > 0 || first.throttled()
+		first.isolated = b.Reply.Jobs > 0 || first.throttled()
 		return
 	}
 	left := b.Wanted
@@ -72,9 +63,6 @@ func (p *Planner) applyBatch(b *turns.Batch, now time.Time) {
 		part.Move(reason, t.throttle.Lanes.Has)
 		p.order.Served(&t.turns)
 		t.throttle.Stopped(reason, b.Reply.Tokens, now)
-		if t.throttled() && t.traits.Laned {
-			t.search.Throttled()
-		}
 		p.checkResumedLanes(t, part, now)
 		p.rescues.claimed(t, jobs)
 	}
@@ -115,7 +103,6 @@ func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 	case more || p.agenda.hasNames():
 		p.alarm.ClaimNow()
 	case !needsRead:
-		p.search.Polled()
 		p.idle(now)
 	case jobs > 0:
 		p.afterJobs(r, jobs, now)
@@ -128,9 +115,8 @@ func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 
 // afterJobs plans what follows a claim that has found jobs, and has emptied the lanes that the worker knows.
 func (p *Planner) afterJobs(r *Room, jobs int, now time.Time) {
-	mayHaveMore := jobs >= r.jobs || slices.ContainsFunc(r.tasks, func(t *task) bool { return t.turns.Lanes.Len() > 0 && !t.throttled() })
 	switch {
-	case mayHaveMore || p.Once:
+	case jobs >= r.jobs || p.Once:
 		p.alarm.ClaimNow()
 	case p.sleep.Beating() && !slices.ContainsFunc(r.tasks, p.clogged): // the next beat finds what is left
 		for _, t := range r.tasks {
@@ -138,7 +124,6 @@ func (p *Planner) afterJobs(r *Room, jobs int, now time.Time) {
 				p.close(t)
 			}
 		}
-		p.search.Polled()
 		if p.hasBacklog(now) {
 			p.alarm.PollNow()
 		}

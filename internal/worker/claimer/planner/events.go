@@ -86,7 +86,7 @@ func (p *Planner) pollQuickly(now time.Time) {
 }
 
 // LimitsChanged records that an operator has paused the task or changed its limits. The worker gives back the jobs that it has claimed
-// ahead, and reads the limits with its next claim.
+// ahead, and reads the limits before its next claim.
 func (p *Planner) LimitsChanged(name string, now time.Time) {
 	t := p.byName[name]
 	if t == nil {
@@ -94,9 +94,6 @@ func (p *Planner) LimitsChanged(name string, now time.Time) {
 	}
 	p.d.RecallLocked(t.Task, now)
 	t.Counted = true // until the limits are read
-	if p.ranked {    // a plain claim leaves out a task that has got limits, and a lower priority would get the slot
-		t.traits.Overridden = true
-	}
 	t.throttle.LimitsChanged()
 	p.alarm.Wake()
 }

@@ -31,7 +31,6 @@ type fixture struct {
 	floors     bool
 	rtt        time.Duration
 	oldest     int64 // the oldest open transaction; a poll draws the id 11
-	laned      bool  // all tasks have lanes
 	started    []*dispatch.Attempt
 }
 
@@ -78,19 +77,29 @@ func (f *fixture) waits() time.Duration {
 	return next[planner.Wait](f).Until.Sub(f.now)
 }
 
-// claim returns the next step, which must be a claim. A search before it finds nothing.
+// claim returns the next step, which must be a claim. A poll before it finds nothing.
 func (f *fixture) claim() *planner.Claim {
 	f.t.Helper()
 	step := f.Next(f.now)
-	if s, ok := step.(*planner.Search); ok {
-		f.answer(&s.Reads)
-		f.Searched(s, f.now)
+	if poll, ok := step.(*planner.Poll); ok && poll.Early {
+		f.answer(&poll.Reads)
+		f.Polled(poll, f.now)
 		step = f.Next(f.now)
 	}
 	require.IsType(f.t, &planner.Claim{}, step)
 	c := step.(*planner.Claim)
-	f.answer(&c.Reads)
+	c.Sent = f.now
 	return c
+}
+
+// earlyPoll answers the next step, which must be the poll before a claim, with lanes of the task.
+func (f *fixture) earlyPoll(task string, lanes ...string) *planner.Poll {
+	f.t.Helper()
+	poll := f.poll()
+	require.True(f.t, poll.Early)
+	poll.Found.Lanes[task] = lanes
+	f.Polled(poll, f.now)
+	return poll
 }
 
 // poll returns the next step, which must be a poll.
@@ -105,12 +114,7 @@ func (f *fixture) poll() *planner.Poll {
 	return p
 }
 
-func (f *fixture) answer(r *planner.Reads) {
-	r.Found.Sent = f.now
-	for _, p := range r.Probes {
-		r.Found.Traits[p.Task] = planner.Traits{Laned: f.laned}
-	}
-}
+func (f *fixture) answer(r *planner.Reads) { r.Found.Sent = f.now }
 
 func (f *fixture) claimsNothing() {
 	f.t.Helper()
@@ -152,9 +156,6 @@ func taken(task string) planner.Seen { return planner.Seen{Task: task, Claimed: 
 func (f *fixture) idle() *fixture {
 	f.t.Helper()
 	f.claimsNothing()
-	if f.ClaimDue(f.now) { // the probe has found lanes
-		f.claimsNothing()
-	}
 	f.pollsNothing()
 	return f
 }

@@ -32,9 +32,9 @@ func (f *fixture) blocked(lane string) {
 			f.answer(&step.Reads)
 			step.Found.Lanes["a"] = []string{lane}
 			f.Polled(step, f.now)
-			named = true
+			named = !step.Early
 		case *planner.Claim:
-			f.answer(&step.Reads)
+			step.Sent = f.now
 			f.Claimed(step, f.now)
 			if named {
 				return
@@ -50,7 +50,6 @@ func (f *fixture) blocked(lane string) {
 // throttledLanes returns a sleeping worker with n lanes that wait for tokens.
 func throttledLanes(t *testing.T, n int, wait time.Duration) *fixture {
 	f := newFixture(t, &dispatch.Task{Name: "a", LaneRate: 1})
-	f.laned = true
 	claim := f.doze().findsLanes("0")
 	claim.Batches[0].Reply.Throttled = map[string]time.Duration{}
 	for i := range n {
@@ -70,7 +69,6 @@ func throttledLanes(t *testing.T, n int, wait time.Duration) *fixture {
 func TestTheNextJobOfASeriesIsClaimedWithoutAGap(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1})
-	f.laned = true
 	claim := f.idle().findsLanes("x")
 	f.delivers(claim, "a", "x")
 	require.Equal(t, planner.Beat, f.waits())
@@ -90,7 +88,6 @@ func TestTheNextJobOfASeriesIsClaimedWithoutAGap(t *testing.T) {
 func TestAWorkerThatKeepsRefillingTheOnlySlotOfATaskFindsOtherLanes(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1})
-	f.laned = true
 	claim := f.doze().findsLanes("x")
 	claim.Batches[0].Reply.Stop = stop.NoSlot
 	f.delivers(claim, "a", "x")
@@ -100,11 +97,7 @@ func TestAWorkerThatKeepsRefillingTheOnlySlotOfATaskFindsOtherLanes(t *testing.T
 	round.Succeeded = 1
 	f.d.Confirm(round)
 
-	search := next[*planner.Search](f)
-	require.Len(t, search.Surveys, 1)
-	f.answer(&search.Reads)
-	search.Found.Lanes["a"] = []string{"x", "y"}
-	f.Searched(search, f.now)
+	require.True(t, f.earlyPoll("a", "x", "y").Polls[0].FromHeads())
 	require.Equal(t, []string{"y", "x"}, f.claim().Batches[0].Parts[0].Lanes)
 }
 
@@ -112,7 +105,6 @@ func TestAClaimIsNoRescueIfAJobOfTheLaneHasAlsoEnded(t *testing.T) {
 	t.Parallel()
 	for ended, rescues := range map[bool]int{true: 0, false: 1} {
 		f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1})
-		f.laned = true
 		f.delivers(f.doze().findsLanes("x"), "a", "x")
 		f.blocked("x")
 		before := f.Rescues()
@@ -124,10 +116,7 @@ func TestAClaimIsNoRescueIfAJobOfTheLaneHasAlsoEnded(t *testing.T) {
 			round.Succeeded = 1
 			f.d.Confirm(round)
 		}
-		search := next[*planner.Search](f)
-		f.answer(&search.Reads)
-		search.Found.Lanes["a"] = []string{"x"}
-		f.Searched(search, f.now)
+		f.earlyPoll("a", "x")
 		f.delivers(f.claim(), "a", "x")
 		require.Equal(t, rescues, f.Rescues()-before)
 	}
@@ -169,13 +158,12 @@ func TestAWorkerWhoseOnlyTaskIsSuspendedTriesItAgain(t *testing.T) {
 func TestATaskThatGetsLimitsKeepsItsPriorityInTheNextClaim(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "high", Priority: 1}, &dispatch.Task{Name: "low"})
-	f.pollsNothing()
-	f.pass(sec)
+	f.earlyPoll("low", "")
+	f.delivers(f.claim(), "low", "")
 	f.LimitsChanged("high", f.now)
-	search := next[*planner.Search](f)
-	f.answer(&search.Reads)
-	search.Found.Lanes["high"] = []string{"a"}
-	f.Searched(search, f.now)
+	poll := f.poll()
+	poll.Found.Limits["high"] = planner.Limits{Overridden: true}
+	f.Polled(poll, f.now)
 	first := f.claim().Batches[0]
 	require.Equal(t, "high", first.Parts[0].Task.Name)
 	require.True(t, first.Counted)

@@ -30,10 +30,8 @@ func (p *Planner) Next(now time.Time) Step {
 		return Stop{}
 	case p.sleep.TakeUnlock():
 		return Unlock{Stay: p.sleep.Beating()}
-	case p.sequel != nil:
-		step := p.sequel
-		p.sequel = nil
-		return step
+	case p.polls.nextPage != nil:
+		return p.TakePage()
 	case p.sleep.MustLock():
 		return Lock{connection: p.Worker.Connection()}
 	case !canClaim:
@@ -124,13 +122,8 @@ func (p *Planner) resume(now time.Time) {
 				t.turns.Lanes.AddServed(lane)
 			}
 		}
-		if r.Isolated {
-			t.traits.Isolated = true
-		}
-		if r.Changed {
-			p.search.ProbeNext()
-			t.search.NeedSurvey()
-		}
+		t.isolated = t.isolated || r.Isolated
+		t.stale = t.stale || r.Changed
 		if !r.Claim {
 			continue
 		}
@@ -182,6 +175,7 @@ func (p *Planner) waitForTimerOr(until, now time.Time) Wait {
 
 func (p *Planner) wait(until time.Time) Wait {
 	p.order.Pause()
+	p.polls.justEnded = false
 	p.alarm.BeginWait()
 	return Wait{Until: until}
 }
@@ -202,8 +196,8 @@ func (p *Planner) Locked(step Lock, held bool, now time.Time) {
 // Failed takes a step whose round has failed. After an error, nothing is known about the jobs in the table, so a claim is due.
 func (p *Planner) Failed(step Step, now time.Time) {
 	switch s := step.(type) { // otherwise a read that always fails would precede each claim
-	case *Search:
-		p.endSurveys(s, now)
+	case *Poll:
+		p.polls.justEnded = true
 	case *Skim:
 		p.planNextSkim(s, now)
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/rejected"
-	"github.com/rebasejobs/rebase/internal/worker/claimer/search"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/sleep"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/throttle"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/turns"
@@ -53,13 +52,11 @@ type Planner struct {
 	crew    Crew
 	agenda  agenda
 	sleep   sleep.State
-	search  search.State
 	order   turns.Order
 	pace    pace
 	polls   polls
 	rescues rescues
 
-	sequel  Step      // follows the last step in any case; nil if there is none
 	beatAt  time.Time // of the crew's next beat
 	headsAt time.Time // from when a skim of all tasks can afford to start at the heads of the lanes
 }
@@ -69,9 +66,8 @@ type task struct {
 	*dispatch.Task
 	entry
 	news
-	traits   Traits
+	knowledge
 	turns    turns.Task
-	search   search.Task
 	throttle throttle.Task
 
 	held      bool          // the last poll has found due jobs in lanes that are paused
@@ -80,18 +76,15 @@ type task struct {
 	recheckAt time.Time     // when a sleeping worker tries these jobs again, or loop.Never
 }
 
-// New returns a planner for the dispatcher's tasks. Its first step is a claim or, if there are priorities, the poll that finds their lanes.
+// New returns a planner for the dispatcher's tasks. Its first steps are a poll and a claim.
 func New(c Config, d *dispatch.Dispatcher) *Planner {
 	p := &Planner{Config: c, d: d, alarm: &d.Alarm, byName: map[string]*task{}, sleep: sleep.New(c.PollInterval)}
 	for _, t := range d.Tasks {
-		one := &task{Task: t, turns: turns.NewTask(t.Name, t.Priority, t.LanePriorities), search: search.Task{Name: t.Name}, recheckAt: loop.Never}
+		one := &task{Task: t, turns: turns.NewTask(t.Name, t.Priority, t.LanePriorities), recheckAt: loop.Never}
 		p.tasks = append(p.tasks, one)
 		p.byName[t.Name] = one
 	}
 	p.ranked = slices.ContainsFunc(d.Tasks, func(t *dispatch.Task) bool { return t.Priority != d.Tasks[0].Priority || len(t.LanePriorities) > 0 })
-	if p.ranked {
-		p.alarm.CancelClaim()
-	}
 	return p
 }
 
@@ -113,26 +106,21 @@ func (p *Planner) counts(t *task) bool {
 	if t.LaneLimit > 0 || p.ratesLanes(t) {
 		return true
 	}
-	limitsTask := t.Rate > 0 || t.traits.Overridden
+	limitsTask := t.Rate > 0 || t.limits.Overridden
 	return limitsTask && p.Worker.HasLimits()
 }
 
 // ratesLanes reports whether lanes of the task may have rates.
 func (p *Planner) ratesLanes(t *task) bool {
-	declaredOrSet := t.LaneRate > 0 || t.traits.Overridden
+	declaredOrSet := t.LaneRate > 0 || t.limits.Overridden
 	return declaredOrSet && p.Worker.HasLaneRates()
 }
 
 // RatesLanes reports whether claims of the task may leave rows in rebase.lane_buckets.
 func (p *Planner) RatesLanes(name string) bool { return p.ratesLanes(p.byName[name]) }
 
-// searches reports whether claims of the task depend on searches.
-func (p *Planner) searches(t *task) bool {
-	if t.throttled() {
-		return false
-	}
-	return t.traits.Laned || p.counts(t)
-}
+// hasJobs reports whether jobs of the task were seen that a claim may take.
+func (t *task) hasJobs() bool { return t.turns.Lanes.Len() > 0 && !t.throttled() }
 
 func (t *task) throttled() bool { return t.throttle.Throttled() }
 
@@ -142,7 +130,7 @@ func (t *task) isBlocked(lane string) bool {
 	return polled && t.recheck > 0 && lane != "" // the jobs without a lane have no limit of their own
 }
 
-func (t *task) isolatedDue() bool { return t.traits.Isolated && !t.throttled() }
+func (t *task) isolatedDue() bool { return t.isolated && !t.throttled() }
 
 // throttledLanes returns the number of lanes that wait for tokens.
 func (p *Planner) throttledLanes() (n int) {

@@ -30,11 +30,14 @@ type polls struct {
 	nextJob    time.Time // when the next job is due, or loop.Never
 	conclusive bool      // it began when the worker held no job, and no claim has begun since
 	blocked    bool      // it has found due jobs that the claim after it could not take
+	justEnded  bool      // an early poll has ended, and the worker has neither claimed nor waited since
+	nextPage   *Poll     // follows in any case; nil if there is none
 }
 
 func (s *polls) claimBegins() {
 	s.conclusive = false
 	s.blocked = false
+	s.justEnded = false
 }
 
 // pollsAreSlow reports whether a poll reads entries that claims skip: those below floors, or the lanes that are throttled.
@@ -81,22 +84,18 @@ func (p *Planner) planPoll(now time.Time) Step {
 func (p *Planner) pollOf(tasks []*task, now time.Time) *Poll {
 	full, timed := p.sleep.InFullPoll()
 	poll := &Poll{
-		full:       full,
-		Reads:      Reads{Probes: probesOf(tasks), Found: newFindings()},
+		Reads:      Reads{Found: newFindings()},
 		FirstPage:  true,
+		Full:       full,
 		Draw:       full && p.sleep.NeedsHorizon(),
-		tasks:      tasks,
 		holdsNoJob: !p.d.BusyLocked() && p.d.BufferedLocked() == 0,
 	}
-	for _, t := range p.scope() {
-		t.search.PollBegins(false)
-	}
 	for _, t := range tasks {
-		t.search.PollBegins(true)
 		t.ReadBeginsLocked()
 		t.unread = false
-		poll.Surveys = append(poll.Surveys, Survey{Task: t.Name, Unlaned: true})
+		poll.Polls = append(poll.Polls, TaskPoll{Task: t.Name, Unlaned: true})
 	}
+	poll.asked = poll.Polls
 	p.order.Pause()
 	p.polls.began = now
 	p.rescues.pollBegins(timed && !p.agenda.limitEnded && !p.alarm.ClaimDue(now))
@@ -107,40 +106,40 @@ func (p *Planner) pollOf(tasks []*task, now time.Time) *Poll {
 // Polled takes the result of a page of a poll.
 func (p *Planner) Polled(poll *Poll, now time.Time) {
 	found := &poll.Found
-	if poll.FirstPage {
-		p.learnTraits(&poll.Reads)
-	}
 	woken := p.ClaimDue(now)
 	incomplete := len(found.After) > 0
-	if incomplete && !woken {
-		p.sequel = poll.nextPage()
+	if incomplete && !woken && !poll.Early {
+		p.polls.nextPage = poll.nextPage()
+		return
+	}
+	p.learn(poll.asked, found, now)
+	if poll.Early {
+		p.polls.justEnded = true
 		return
 	}
 	p.polls.took = now.Sub(found.Sent)
 	p.polls.nextJob = loop.Never
-	for _, t := range poll.tasks {
-		learnLanes(t, found)
-		p.polls.nextJob = loop.Min(p.polls.nextJob, p.planNextJob(t, found, now))
+	for _, asked := range poll.asked {
+		p.polls.nextJob = loop.Min(p.polls.nextJob, p.planNextJob(p.byName[asked.Task], found, now))
 	}
 	mayHaveMissed := incomplete || !p.sleep.Asleep()
 	if woken && mayHaveMissed {
-		if poll.full {
+		if poll.Full {
 			p.alarm.PollNow()
 		}
 		return
 	}
 
 	p.polls.conclusive = poll.holdsNoJob
-	p.search.Polled()
-	if poll.full {
+	if poll.Full {
 		p.sleep.FullPolled(found.Oldest, found.Drawn, now)
 	}
 	p.agenda.widen()
-	for _, t := range poll.tasks {
-		t.search.Polled()
+	for _, asked := range poll.asked {
+		t := p.byName[asked.Task]
 		t.held = found.Held[t.Name]
 		t.polled = slices.Sorted(slices.Values(found.Lanes[t.Name]))
-		if len(t.polled) == 0 && !t.traits.Isolated {
+		if len(t.polled) == 0 && !t.isolated {
 			p.close(t)
 			continue
 		}
@@ -166,16 +165,23 @@ func (p *Planner) planNextJob(t *task, found *Findings, now time.Time) time.Time
 	return at
 }
 
-// nextPage returns the poll that continues the incomplete surveys. It adds to the same findings.
+// nextPage returns the poll that continues the incomplete tasks. It adds to the same findings.
 func (poll *Poll) nextPage() *Poll {
-	next := &Poll{Reads: Reads{Found: poll.Found}, tasks: poll.tasks, full: poll.full, holdsNoJob: poll.holdsNoJob}
+	next := &Poll{Reads: Reads{Found: poll.Found}, Full: poll.Full, asked: poll.asked, holdsNoJob: poll.holdsNoJob}
 	next.Found.After = map[string]string{}
-	for _, s := range poll.Surveys {
-		if after := poll.Found.After[s.Task]; after != "" {
-			next.Surveys = append(next.Surveys, Survey{Task: s.Task, After: after})
+	for _, t := range poll.Polls {
+		if after := poll.Found.After[t.Task]; after != "" {
+			next.Polls = append(next.Polls, TaskPoll{Task: t.Task, After: after})
 		}
 	}
 	return next
+}
+
+// TakePage returns the page that must follow the last one, or nil.
+func (p *Planner) TakePage() *Poll {
+	page := p.polls.nextPage
+	p.polls.nextPage = nil
+	return page
 }
 
 // idle plans what follows if there is no job to claim. The timers of the tasks are set, and a sleeping worker has that of its full poll.

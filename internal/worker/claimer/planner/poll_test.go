@@ -54,24 +54,51 @@ func TestAPollContinuesAfterTheLastLaneOfEachPage(t *testing.T) {
 	poll.Found.After["b"] = "m"
 	f.Polled(poll, f.now)
 	poll = next[*planner.Poll](f)
-	require.Equal(t, []planner.Survey{{Task: "b", After: "m"}}, poll.Surveys)
+	require.Equal(t, []planner.TaskPoll{{Task: "b", After: "m"}}, poll.Polls)
 	poll.Found.Lanes["b"] = []string{"z"}
 	f.Polled(poll, f.now)
 	require.Equal(t, []string{"b"}, tasksOf(f.claim()))
 }
 
-// Only a survey finds a job in a new lane that was committed late.
-func TestATaskThatHadNoRoomDuringAPollIsSurveyed(t *testing.T) {
+// Only a poll from the heads finds a job in a new lane that was committed late.
+func TestATaskThatHadNoRoomDuringAPollIsPolledBeforeItsClaim(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t)
-	f.laned = true
-	f.idle()
+	f := newFixture(t).idle()
 	dispatch.SetLoad(f.d, 0, 5)
 	f.pass(f.waits())
 	f.pollsNothing()
 	dispatch.SetLoad(f.d, 0, 0)
 	f.d.Wake("")
-	require.Equal(t, []planner.Survey{{Task: "a"}}, next[*planner.Search](f).Surveys)
+	require.Equal(t, []planner.TaskPoll{{Task: "a"}}, f.earlyPoll("a").Polls)
+}
+
+// busyPoll lets the time pass, and reports whether the poll before the next claim starts at the heads. It then takes the given time.
+func (f *fixture) busyPoll(after, takes time.Duration) (fromHeads bool) {
+	f.t.Helper()
+	f.pass(after)
+	f.d.Wake("")
+	poll := f.poll()
+	require.True(f.t, poll.Early)
+	fromHeads = poll.Polls[0].FromHeads()
+	if fromHeads {
+		f.pass(takes)
+	}
+	poll.Found.Lanes["a"] = []string{"x"}
+	f.Polled(poll, f.now)
+	claim := next[*planner.Claim](f)
+	claim.Sent = f.now
+	f.Claimed(claim, f.now)
+	return fromHeads
+}
+
+func TestSlowPollsFromTheHeadsAreRareAndQuickOnesContinue(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "a"})
+	require.True(t, f.busyPoll(0, 500*ms))
+	require.False(t, f.busyPoll(21*ms, 500*ms))
+	require.True(t, f.busyPoll(100*ms, 500*ms), "one slow poll proves nothing")
+	require.False(t, f.busyPoll(sec, 500*ms), "claims have most of the time")
+	require.True(t, f.busyPoll(1100*ms, 500*ms))
 }
 
 func TestRunOnceEndsOnlyAfterAPollThatBeganWithoutJobs(t *testing.T) {

@@ -89,8 +89,7 @@ func (p *Planner) room(now time.Time) *Room {
 	if r.jobs <= 0 || len(r.tasks) == 0 {
 		return nil
 	}
-	hasJobs := func(t *task) bool { return t.turns.Lanes.Len() > 0 && !t.throttled() }
-	if r.outranked && !slices.ContainsFunc(r.tasks, hasJobs) { // the higher priority has no room either
+	if r.outranked && !slices.ContainsFunc(r.tasks, (*task).hasJobs) { // the higher priority has no room either
 		return nil
 	}
 	r.isolated = p.nextIsolated(r)
@@ -101,8 +100,7 @@ func (p *Planner) room(now time.Time) *Room {
 func (p *Planner) urgentPriority(tasks []*task, now time.Time) int {
 	urgent := math.MinInt
 	for _, t := range tasks {
-		canRun := !t.throttled() && !p.Rejected.Suspended(t.Name, now)
-		if canRun && t.Limit >= p.d.Concurrency && t.turns.Lanes.Len() > 0 {
+		if t.hasJobs() && t.Limit >= p.d.Concurrency && !p.Rejected.Suspended(t.Name, now) {
 			urgent = max(urgent, t.turns.Lanes.Priority())
 		}
 	}
@@ -118,8 +116,8 @@ func (p *Planner) claimsAhead() bool {
 // needsFreeSlot reports whether the next claim of the task would take tokens. No token is returned, so its jobs must start immediately.
 // Jobs that are claimed ahead would take each slot before them.
 func (p *Planner) needsFreeSlot(t *task) bool {
-	mayHaveRate := t.Rate > 0 || t.LaneRate > 0 || t.traits.Overridden
-	return mayHaveRate && p.counts(t) && !t.throttled() && t.turns.Lanes.Len() > 0 && t.RoomLocked() > 0
+	mayHaveRate := t.Rate > 0 || t.LaneRate > 0 || t.limits.Overridden
+	return mayHaveRate && p.counts(t) && t.hasJobs() && t.RoomLocked() > 0
 }
 
 // nextIsolated returns the task of which the claim also takes an isolated job, or nil. Such a job needs a free slot, and a worker holds
@@ -138,7 +136,7 @@ func (p *Planner) nextIsolated(r *Room) *task {
 // ahead returns how many jobs of the task should wait in the buffer. It returns 0 if jobs are long or their time is unknown.
 func (p *Planner) ahead(t *task) int {
 	short := t.Mean > 0 && t.Mean <= longJob
-	if !short || t.Group != "" || t.traits.RateLimited || p.counts(t) {
+	if !short || t.Group != "" || t.limits.RateLimited || p.counts(t) {
 		return 0
 	}
 	n := p.finishes(t, 2*p.pace.took+refillGap)

@@ -64,9 +64,10 @@ func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 	f.d.Wake("")
 	claim := f.claim()
 	require.Greater(t, claim.Room(), 5)
-	claim.Found.Traits["a"] = planner.Traits{Isolated: true}
 	f.Claimed(claim, f.now)
-	f.d.Wake("")
+	poll := f.poll()
+	poll.Found.Isolated["a"] = []string{""}
+	f.Polled(poll, f.now)
 	claim = f.claim()
 	require.Equal(t, 5, claim.Room())
 	require.True(t, claim.Batches[0].Isolated)
@@ -97,7 +98,7 @@ func TestResultsThatCannotBeWrittenStopClaims(t *testing.T) {
 func TestAHigherPriorityIsClaimedWhileLowerJobsAreBuffered(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a", Mean: ms}, &dispatch.Task{Name: "b", Priority: 1})
-	f.pollsNothing()
+	f.claimsNothing()
 	low := slices.Repeat([]dispatch.Attempt{{Task: "a"}}, 10)
 	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: low})
 	f.d.Wake("b")

@@ -74,7 +74,7 @@ func (p *Planner) planSkim(now time.Time) *Skim {
 	}
 	backlog := p.hasBacklog(now)
 	findsUpkeep := all && s.Upkeep && !backlog
-	if len(s.Tasks)+len(s.Surveys) == 0 && !findsUpkeep {
+	if len(s.Tasks)+len(s.Polls) == 0 && !findsUpkeep {
 		p.planNextSkim(s, now)
 		return nil
 	}
@@ -110,8 +110,7 @@ func (p *Planner) include(s *Skim, t *task, busy bool, now time.Time) {
 			s.Peeks = append(s.Peeks, t.Name)
 		}
 	case s.FromHeads:
-		s.Surveys = append(s.Surveys, Survey{Task: t.Name, Unlaned: true})
-		s.Probes = append(s.Probes, probesOf([]*task{t})...) // finds isolated jobs
+		s.Polls = append(s.Polls, TaskPoll{Task: t.Name, Unlaned: true})
 	}
 }
 
@@ -132,10 +131,12 @@ func (p *Planner) Skimmed(s *Skim, now time.Time) {
 		p.headsAt = s.Found.Sent.Add(loop.Pause(took - p.Worker.RTT()))
 	}
 	p.planNextSkim(s, now)
-	p.learnTraits(&s.Reads)
-	for _, survey := range s.Surveys {
-		t := p.byName[survey.Task]
-		s.Found.Lanes[t.Name] = slices.DeleteFunc(s.Found.Lanes[t.Name], t.isBlocked)
+	for _, poll := range s.Polls {
+		s.Found.Lanes[poll.Task] = slices.DeleteFunc(s.Found.Lanes[poll.Task], p.byName[poll.Task].isBlocked)
+	}
+	p.learn(s.Polls, &s.Found, now)
+	for _, poll := range s.Polls {
+		t := p.byName[poll.Task]
 		if t.isolatedDue() && t.recheck == 0 {
 			p.open(t)
 		}
@@ -144,7 +145,7 @@ func (p *Planner) Skimmed(s *Skim, now time.Time) {
 		t := p.byName[j.Task]
 		if !j.Claimed {
 			s.Found.Lanes[j.Task] = append(s.Found.Lanes[j.Task], j.Lane)
-			t.traits.Isolated = t.traits.Isolated || j.Isolated
+			t.isolated = t.isolated || j.Isolated
 		}
 	}
 	if slices.ContainsFunc(s.Seen, func(j Seen) bool { return j.Claimed }) {
@@ -172,10 +173,7 @@ func (p *Planner) openLeft(s *Skim, now time.Time) {
 		if len(s.Found.Lanes[name]) == 0 && s.Found.After[name] == "" {
 			continue
 		}
-		if !complete {
-			t.search.NeedSurvey()
-		}
-		p.search.Found(complete)
+		t.stale = !complete
 		p.open(t)
 	}
 	if s.all && !complete { // the next skim leaves out the tasks that have filled this one

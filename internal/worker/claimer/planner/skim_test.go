@@ -160,7 +160,7 @@ func TestJobsThatFillABeatHideNoOtherTask(t *testing.T) {
 	f.pass(f.waits())
 	s := f.skims()
 	require.Equal(t, []string{"b"}, s.Tasks)
-	require.Equal(t, []planner.Survey{{Task: "a", Unlaned: true}}, s.Surveys, "finds the other lanes of the task")
+	require.Equal(t, []planner.TaskPoll{{Task: "a", Unlaned: true}}, s.Polls, "finds the other lanes of the task")
 }
 
 func TestAWorkerWithWorkFindsJobsWithoutANotificationWithinItsPollInterval(t *testing.T) {

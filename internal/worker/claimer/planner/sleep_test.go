@@ -127,7 +127,7 @@ func TestClaimsOfOtherTasksDoNotPostponeTheFallbackPoll(t *testing.T) {
 		f.skims()
 	}
 	f.pass(f.waits())
-	require.Len(t, f.poll().Surveys, 2)
+	require.Len(t, f.poll().Polls, 2)
 }
 
 func TestARejectedJobIsTriedAgainDuringTheBacklogOfAnotherTask(t *testing.T) {

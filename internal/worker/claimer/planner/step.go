@@ -9,18 +9,17 @@ import (
 // Steps are the planner's output. Each one is at most one round trip, unless the database rejects it. The claimer sets the fields for the results, and passes the
 // step back.
 
-// A Step is a Stop, Wait, Lock, Unlock, Yield, *Skim, *Search, *Claim or *Poll.
+// A Step is a Stop, Wait, Lock, Unlock, Yield, *Skim, *Claim or *Poll.
 type Step interface{ step() }
 
-func (Stop) step()    {}
-func (Wait) step()    {}
-func (Lock) step()    {}
-func (Unlock) step()  {}
-func (Yield) step()   {}
-func (*Skim) step()   {}
-func (*Search) step() {}
-func (*Claim) step()  {}
-func (*Poll) step()   {}
+func (Stop) step()   {}
+func (Wait) step()   {}
+func (Lock) step()   {}
+func (Unlock) step() {}
+func (Yield) step()  {}
+func (*Skim) step()  {}
+func (*Claim) step() {}
+func (*Poll) step()  {}
 
 // Stop ends the claimer.
 type Stop struct{}
@@ -56,19 +55,12 @@ type Seen struct {
 	Isolated, Claimed bool
 }
 
-// A Search finds the lanes for the claim that follows.
-type Search struct {
-	Reads
-
-	room *Room // of that claim
-}
-
-// A Claim takes jobs. Its reads follow its batches in the same transaction.
+// A Claim takes jobs.
 type Claim struct {
 	Batches []*turns.Batch
 	// FromHeads makes the batches start at the heads of their lanes, because the jobs that a poll has found may be below the floors.
 	FromHeads bool
-	Reads
+	Sent      time.Time // the result
 
 	room     *Room
 	division turns.Division
@@ -77,64 +69,53 @@ type Claim struct {
 // Room returns the maximum number of jobs.
 func (c *Claim) Room() int { return c.room.jobs }
 
-// A Poll surveys tasks from the heads of their lanes, and also reads when their next jobs are due. A task with thousands of due lanes
-// needs several pages, each of which is a step.
+// A Poll reads which lanes have due jobs, and when the next jobs are due. A task with thousands of due lanes needs several pages, each of
+// which is a step.
 type Poll struct {
 	Reads
-	FirstPage bool // also read Found.Oldest, before everything else
+	Early     bool // it comes before a claim that is due, so it has one page and closes no task
+	FirstPage bool
+	Full      bool // a sleeping worker polls all tasks: also read Found.Oldest, before everything else
 	Draw      bool // also draw the transaction id Found.Drawn
 
-	tasks      []*task
-	full       bool // a sleeping worker polls all tasks
-	holdsNoJob bool // the worker held no job when the poll began
+	asked      []TaskPoll // by the first page
+	holdsNoJob bool       // the worker held no job when the poll began
 }
 
 // Reads are the statements of a step that change nothing.
 type Reads struct {
-	Probes  []Probe
-	Recent  []Recent
-	Surveys []Survey
-	Peeks   []string // tasks of which to read when the first pending job is due
-	Found   Findings
+	Polls []TaskPoll
+	Peeks []string // tasks of which to read when the first pending job is due
+	Found Findings
 }
 
-// A Probe reads the Traits of a task.
-type Probe struct {
-	Task   string
-	Laned  bool     // the task is known to have lanes
-	Except []string // lanes whose isolated jobs do not count
-}
-
-// Recent searches for the lanes in which jobs of a task have become due.
-type Recent struct {
+// A TaskPoll is the part of a poll that reads one task.
+type TaskPoll struct {
 	Task    string
-	Unlaned bool // include the jobs without a lane
-	Since   time.Time
+	Unlaned bool      // include the jobs without a lane
+	After   string    // the lane after which it begins
+	Since   time.Time // if set, it reads only the jobs that have become due since
 }
 
-// A Survey searches for all open lanes in which a task has due jobs.
-type Survey struct {
-	Task    string
-	Unlaned bool   // include the jobs without a lane
-	After   string // the lane after which it begins
-}
+// FromHeads reports whether it reads all jobs.
+func (t TaskPoll) FromHeads() bool { return t.Since.IsZero() }
 
 // Findings are the results of Reads. The keys of the maps are tasks.
 type Findings struct {
-	Sent   time.Time                // when the first round was sent
-	Traits map[string]Traits        // of the probed tasks
-	Lanes  map[string][]string      // the lanes that have due jobs
-	After  map[string]string        // the lanes after which incomplete surveys continue
-	Missed map[string]bool          // Recent has not read all the jobs that it was asked for
-	Next   map[string]time.Duration // until the next job is due, if a poll or a peek has found one; zero if a peek has found a due job
-	Held   map[string]bool          // a survey has found a due job in a lane that is paused
-	Oldest int64                    // the id of the oldest open transaction
-	Drawn  int64                    // the transaction id that a poll has drawn, or 0
+	Sent     time.Time                // when the first round was sent
+	Lanes    map[string][]string      // the lanes that have due jobs
+	Isolated map[string][]string      // the same for isolated jobs
+	After    map[string]string        // the lanes after which the next page begins
+	Next     map[string]time.Duration // until the next job is due, if a poll or a peek has found one; zero if a peek has found a due job
+	Held     map[string]bool          // a due job is in a lane that is paused
+	Limits   map[string]Limits
+	Oldest   int64 // the id of the oldest open transaction
+	Drawn    int64 // the transaction id that a poll has drawn, or 0
 }
 
 func newFindings() Findings {
-	return Findings{Traits: map[string]Traits{}, Lanes: map[string][]string{}, After: map[string]string{},
-		Missed: map[string]bool{}, Held: map[string]bool{}, Next: map[string]time.Duration{}}
+	return Findings{Lanes: map[string][]string{}, Isolated: map[string][]string{}, After: map[string]string{},
+		Next: map[string]time.Duration{}, Held: map[string]bool{}, Limits: map[string]Limits{}}
 }
 
 // DueIn records that a job of the task will be due after the given time.
@@ -144,10 +125,8 @@ func (f *Findings) DueIn(task string, d time.Duration) {
 	}
 }
 
-// Traits determine which kind of claims a task needs.
-type Traits struct {
-	Laned       bool // the task has had jobs with lanes
-	Isolated    bool // an isolated job is due
-	Overridden  bool // rebase.limits contains slots or a rate for the task or one of its lanes
+// Limits are what rebase.limits contains for a task or one of its lanes.
+type Limits struct {
+	Overridden  bool // slots or a rate
 	RateLimited bool // a handler has returned RateLimited within the last hour
 }

@@ -3,7 +3,6 @@ package planner
 import (
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/worker/claimer/search"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/throttle"
 )
 
@@ -29,20 +28,19 @@ func (p *Planner) forcedRoom(f Force) *Room {
 	return r
 }
 
-// ForceClaim returns a claim with a probe, or the survey that it needs first.
-func (p *Planner) ForceClaim(f Force, now time.Time) Step {
-	t := p.byName[f.Task]
+// ForceEarlyPoll returns the poll that comes before a claim of the task.
+func (p *Planner) ForceEarlyPoll(name string) *Poll {
+	t := p.byName[name]
 	t.throttle = throttle.Task{}
-	p.search.ProbeNext()
-	if !p.searches(t) {
-		return p.probingClaim(p.forcedRoom(f), Reads{Found: newFindings()}, now)
-	}
-	one := []*search.Task{&t.search}
-	return &Search{Reads: p.readsOf(search.Plan{Recent: one, Survey: one}), room: p.forcedRoom(f)}
+	t.stale = true
+	return p.earlyPoll([]*task{t}, t.headsAt.Add(time.Hour))
 }
 
+// ForceClaim returns a claim.
+func (p *Planner) ForceClaim(f Force) *Claim { return p.ClaimOf(p.forcedRoom(f)) }
+
 // ForcePoll returns a poll of the task.
-func (p *Planner) ForcePoll(name string, now time.Time) Step {
+func (p *Planner) ForcePoll(name string, now time.Time) *Poll {
 	t := p.byName[name]
 	t.throttle = throttle.Task{}
 	p.alarm.CancelClaim()
@@ -50,20 +48,13 @@ func (p *Planner) ForcePoll(name string, now time.Time) Step {
 }
 
 // ForceNamedClaim returns the claim that follows that poll, or nil if it has found no job.
-func (p *Planner) ForceNamedClaim(f Force) Step {
+func (p *Planner) ForceNamedClaim(f Force) *Claim {
 	if !p.agenda.hasNames() {
 		return nil
 	}
 	r := p.forcedRoom(f)
 	r.named = true
 	return p.ClaimOf(r)
-}
-
-// TakeSequel returns the step that must follow the last one, or nil.
-func (p *Planner) TakeSequel() Step {
-	step := p.sequel
-	p.sequel = nil
-	return step
 }
 
 // Sleeping reports whether the worker relies on its locks, and whether it also knows that no transaction from before them is open and

@@ -271,19 +271,8 @@ func (w *world) claimCounted(b *turns.Batch, lasts time.Duration) (jobs []*job) 
 	return jobs
 }
 
-// read is claimsql.Probe, claimsql.Peek, claimsql.Recent and claimsql.Survey.
+// read is claimsql.Peek and claimsql.Poll.
 func (w *world) read(r *planner.Reads) {
-	for _, p := range r.Probes {
-		t := w.byName[p.Task]
-		laned := p.Laned || slices.ContainsFunc(t.pending, func(j *job) bool { return j.lane != "" && !j.isolated })
-		for lane, n := range t.running {
-			if lane != "" && n > 0 {
-				laned = true
-			}
-		}
-		isolated := slices.ContainsFunc(t.due(w.now), func(j *job) bool { return j.isolated && !slices.Contains(p.Except, j.lane) })
-		r.Found.Traits[p.Task] = planner.Traits{Laned: laned, Isolated: isolated, Overridden: t.slots > 0}
-	}
 	for _, name := range r.Peeks {
 		t := w.byName[name]
 		if slices.ContainsFunc(t.pending, func(j *job) bool { return j.isolated }) {
@@ -292,46 +281,45 @@ func (w *world) read(r *planner.Reads) {
 			r.Found.DueIn(name, max(t.pending[0].runAt.Sub(w.now), 0))
 		}
 	}
-	for _, s := range r.Recent {
+	for _, s := range r.Polls {
+		t := w.byName[s.Task]
+		r.Found.Limits[s.Task] = planner.Limits{Overridden: t.slots > 0}
 		from := w.now.Add(-min(r.Found.Sent.Sub(s.Since), time.Hour) - floor.Lag)
-		r.Found.Lanes[s.Task] = w.byName[s.Task].dueLanes(w.now, func(j *job) bool {
-			return !j.isolated && j.runAt.After(from) && (j.lane != "" || s.Unlaned)
-		})
-	}
-	for _, s := range r.Surveys {
-		lanes := w.byName[s.Task].dueLanes(w.now, func(j *job) bool {
-			if j.lane == "" {
-				return !j.isolated && s.Unlaned
+		lanes := t.dueLanes(w.now, func(j *job) bool {
+			if j.isolated || j.lane == pausedLane || !s.FromHeads() && !j.runAt.After(from) {
+				return false
 			}
-			return !j.isolated && j.lane > s.After && j.lane != pausedLane
+			return j.lane == "" && s.Unlaned || j.lane > s.After || j.lane != "" && !s.FromHeads()
 		})
-		r.Found.Held[s.Task] = w.byName[s.Task].hasDue(pausedLane, false, w.now)
-		if len(lanes) > surveyLanes {
-			lanes = lanes[:surveyLanes]
-			r.Found.After[s.Task] = lanes[surveyLanes-1]
+		if s.FromHeads() {
+			r.Found.Isolated[s.Task] = t.dueLanes(w.now, func(j *job) bool { return j.isolated })
+			r.Found.Held[s.Task] = t.hasDue(pausedLane, false, w.now)
+			if later := t.pending[len(t.due(w.now)):]; len(later) > 0 {
+				r.Found.DueIn(s.Task, later[0].runAt.Sub(w.now))
+			}
+			if len(lanes) > pageLanes {
+				lanes = lanes[:pageLanes]
+				r.Found.After[s.Task] = lanes[pageLanes-1]
+			}
 		}
-		r.Found.Lanes[s.Task] = append(r.Found.Lanes[s.Task], lanes...)
+		if len(lanes) > 0 {
+			r.Found.Lanes[s.Task] = append(r.Found.Lanes[s.Task], lanes...)
+		}
 	}
 }
 
-// surveyLanes is far smaller than in the claimer, so that some polls have several pages.
-const surveyLanes = 6
+// pageLanes is far smaller than in the claimer, so that some polls have several pages.
+const pageLanes = 6
 
 // poll is claimsql.Open and claimsql.Poll.
 func (w *world) poll(p *planner.Poll) {
-	if p.FirstPage {
+	if p.FirstPage && p.Full {
 		p.Found.Oldest = slices.Min(append(slices.Clone(w.open), w.nextXID))
 	}
 	if p.Draw {
 		p.Found.Drawn = w.drawXID()
 	}
 	w.read(&p.Reads)
-	for _, s := range p.Surveys {
-		t := w.byName[s.Task]
-		if later := t.pending[len(t.due(w.now)):]; len(later) > 0 {
-			p.Found.DueIn(s.Task, later[0].runAt.Sub(w.now))
-		}
-	}
 }
 
 func (w *world) drawXID() int64 {

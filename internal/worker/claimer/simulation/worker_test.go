@@ -139,13 +139,6 @@ func (k *worker) begin(step planner.Step) bool {
 		}, k.claimer)
 	case *planner.Skim:
 		k.skim(step)
-	case *planner.Search:
-		step.Found.Sent = w.now
-		w.cost.read(&step.Reads)
-		k.round("search", func() { w.read(&step.Reads) }, func() {
-			k.planner.Searched(step, w.now)
-			k.claimer()
-		})
 	case *planner.Poll:
 		if step.FirstPage {
 			step.Found.Sent = w.now
@@ -247,8 +240,8 @@ func (k *worker) skim(s *planner.Skim) {
 
 func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 	w := k.w
-	c.Found.Sent = w.now
-	if len(c.Batches)+len(c.Probes)+len(c.Recent) == 0 {
+	c.Sent = w.now
+	if len(c.Batches) == 0 {
 		k.planner.Claimed(c, w.now)
 		return false
 	}
@@ -276,9 +269,8 @@ func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 				}
 			}
 		}
-		w.read(&c.Reads)
 	}, func() {
-		k.d.Receive(c.Found.Sent, claims...)
+		k.d.Receive(c.Sent, claims...)
 		if slices.ContainsFunc(withTokens, (*dispatch.Attempt).Waiting) {
 			w.fail("%s has taken a token for a job that has no slot", k.name)
 		}

@@ -252,11 +252,11 @@ func (w *world) traceStep(k *worker, step planner.Step) {
 	case planner.Wait:
 		details = append(details, step.Until.Sub(w.now).String())
 	case *planner.Skim:
-		details = append(details, fmt.Sprint(step.Tasks, step.Wanted, step.Surveys))
+		details = append(details, fmt.Sprint(step.Tasks, step.Wanted, step.Polls))
 	case planner.Yield:
 		details = step.Tasks
 	case *planner.Poll:
-		details = append(details, fmt.Sprint(step.Surveys))
+		details = append(details, fmt.Sprint(step.Early, step.Polls))
 	case *planner.Claim:
 		for _, b := range step.Batches {
 			for _, p := range b.Parts {
@@ -275,11 +275,10 @@ type cost struct {
 }
 
 func (c *cost) read(r *planner.Reads) {
-	c.lookups += len(r.Probes) + len(r.Peeks) + len(r.Recent) + len(r.Surveys)
+	c.lookups += len(r.Peeks) + len(r.Polls)
 }
 
 func (c *cost) claim(claim *planner.Claim) {
-	c.read(&claim.Reads)
 	for _, b := range claim.Batches {
 		c.lookups += len(b.Parts)
 	}

@@ -42,13 +42,8 @@ func (l *Lanes) Has(lane string) bool { return l.names[lane] }
 // Len returns the number of throttled lanes.
 func (l *Lanes) Len() int { return len(l.waits) }
 
-// Isolated returns the throttled lanes in which isolated jobs wait.
-func (l *Lanes) Isolated() []string {
-	if len(l.isolated) == 0 {
-		return nil
-	}
-	return slices.Sorted(maps.Keys(l.isolated))
-}
+// AllowsIsolated reports whether no isolated job is known to wait for a token of the lane.
+func (l *Lanes) AllowsIsolated(lane string) bool { return !l.isolated[lane] }
 
 // Add throttles lanes, each for the time until its next token. A lane that is already throttled keeps its time. isolated reports
 // that the waiting jobs are isolated ones, and listening that notifications arrive.

@@ -1,0 +1,133 @@
+package claimsql
+
+// These statements only read. Their results determine which lanes a worker claims from, and how long it sleeps.
+
+// Open returns the id of the oldest open transaction and, if $1, an id that is drawn now. The first cannot be compared with
+// pg_snapshot_xmax, which is not above the ids of all transactions that are open.
+const Open = `
+select pg_snapshot_xmin(pg_current_snapshot())::text::bigint, case when $1::boolean then pg_current_xact_id()::text::bigint else 0 end`
+
+// newest is the number of due jobs of a task that a poll reads from jobs_due.
+const newest = "256"
+
+// since selects the due jobs that a poll reads: all, or those of the last t.age microseconds.
+const since = ` and p.run_at <= now() and p.run_at > case when t.age = 0 then '-infinity' else now() - t.age * interval '1 microsecond' end`
+
+// Poll returns a row for each task of $1. It has these columns after the task's position:
+//
+//   - the open lanes that have due jobs, including the jobs without a lane if $2
+//   - the open lanes that have due isolated jobs
+//   - in how many microseconds the next job is due, or its lane opens
+//   - the lane after which to continue, because the statement reads at most $5 lanes, after the lane $3
+//   - whether a due job is in a lane that is not open
+//   - whether claims must count, and whether a handler has returned RateLimited lately
+//
+// If $4 is not 0, it reads only the newest jobs that became due within so many microseconds, and neither isolated nor future jobs. It is
+// then cheap during a backlog and while an old snapshot is held.
+//
+// A plain subquery is one probe for each task. PostgreSQL may hash exists(), and would then read the index of all tasks.
+var Poll = &Query{text: func(f form) string {
+	limits := `false, false`
+	if f.Limits { // the first relies on limits_counted
+		limits = `(select true from rebase.limits o where o.task = t.task and (o.slots is not null or o.jobs is not null) limit 1) is true,
+  (select true from rebase.limits o where o.task = t.task and o.held_until > now() - interval '1 hour' limit 1) is true`
+	}
+	next := func(index string) string {
+		return `
+    union all (
+      select null, p.run_at, null
+      from rebase.jobs p
+      where t.age = 0 and ` + index + ` and p.task = t.task and p.run_at > now() and ` + f.pending() + `
+      order by p.run_at
+      limit 1
+    )`
+	}
+	return `
+select t.ord::int, s.lanes, s.isolated, (extract(epoch from s.next - clock_timestamp()) * 1000000)::bigint, s.last, s.held is true,
+  ` + limits + `
+from rows from (unnest($1::text[]), unnest($2::boolean[]), unnest($3::text[]), unnest($4::bigint[])) with ordinality t (task, unlaned, after, age, ord)
+cross join lateral (
+  with recursive ` + f.walk() + `, heads (lane, run_at, isolated) as (
+    (
+      select p.lane, p.run_at, null::text
+      from rebase.jobs p
+      where t.unlaned and ` + inUnfinished + ` and p.task = t.task and p.lane = ''` + since + ` and ` + f.pending() + `
+      order by p.run_at
+      limit 1
+    )
+    union all
+    select w.lane, w.run_at, null from walk w where w.n > 0` + when(f.DueIndex, `
+    union all
+    select distinct e.lane, now(), null from newest e where e.waits and not exists (select from walk)`+next(inDue)) + next(inUnfinished+` and p.lane = ''`) + `
+    union all
+    select null, greatest(p.run_at, ` + f.opens(`t.task`, `p.lane`) + `), p.lane
+    from rebase.jobs p
+    where t.age = 0 and ` + inReaped + ` and p.task = t.task and ` + f.pending() + `
+  )
+  select array_agg(h.lane) filter (where h.at <= now() and h.lane is not null) as lanes,
+    array_agg(distinct h.isolated) filter (where h.at <= now() and h.isolated is not null) as isolated,
+    min(h.at) filter (where h.at > now()) as next,
+    (select w.lane from walk w where w.n = $5::int) as last,
+    bool_or(h.run_at <= now() and h.at > now()) as held
+  from (
+    select h.*, greatest(h.run_at, ` + f.opens(`t.task`, `h.lane`) + `, ` + f.opens(`t.task`, wholeTask) + `) as at
+    from heads h
+    where ` + unpaused(`t.task`) + `
+    offset 0
+  ) h
+) s`
+}}
+
+// walk finds the first pending job of each lane, with one probe of jobs_unfinished for each.
+//
+// With jobs_due, it is needed only if many jobs are due, because otherwise the newest ones are all. After 32 lanes, it then stops
+// only at due jobs. The index scan passes a hundred future jobs in the time of one probe, which suits many small lanes. The first
+// probes suit a few lanes with very many future jobs.
+func (f form) walk() string {
+	return when(f.DueIndex, `newest as materialized (
+    select p.lane, `+f.pending()+` as waits
+    from rebase.jobs p
+    where `+inDue+` and p.task = t.task`+since+`
+    order by p.run_at desc
+    limit `+newest+`
+  ), `) + `walk (lane, run_at, n) as (
+    select t.after collate "C", null::timestamptz, 0
+    where t.age = 0 and ` + unpaused(`t.task`) + when(f.DueIndex, ` and (select count(*) from newest) = `+newest) + `
+    union all
+    select x.lane, x.run_at, w.n + 1
+    from walk w
+    cross join lateral (
+      select p.lane, p.run_at::timestamptz
+      from rebase.jobs p
+      where ` + inUnfinished + ` and p.task = t.task and p.lane > w.lane and ` + f.pending() + when(f.DueIndex, `
+      and p.run_at <= case when w.n < 32 then 'infinity' else now() end`) + `
+      order by p.lane, p.run_at
+      limit 1
+    ) x
+    where w.n < $5::int
+  )`
+}
+
+// Head finds the first job of each lane ($1, $2) below a key ($3, $4), and measures its own time. PostgreSQL evaluates the target list
+// in order, and "offset 0" preserves that order. It relies on jobs_unfinished.
+var Head = &Query{text: func(f form) string {
+	return `
+select l.ord::int, h.run_at, h.id, (extract(epoch from clock_timestamp() - h.began) * 1000000)::bigint
+from rows from (unnest($1::text[]), unnest($2::text[]), unnest($3::timestamptz[]), unnest($4::bigint[]))
+  with ordinality as l (task, lane, floor_at, floor_id, ord)
+cross join lateral (
+  select b.began, x.run_at, x.id
+  from (select clock_timestamp() as began) b
+  left join lateral (
+    select p.run_at, p.id
+    from rebase.jobs p
+    where ` + inUnfinished + ` and p.task = l.task and p.lane = l.lane
+    and p.run_at <= now()
+    and (p.run_at, p.id) < (l.floor_at, l.floor_id)
+    and ` + f.pending() + `
+    and b.began is not null
+    order by p.run_at, p.id
+    limit 1) x on true
+  offset 0
+) h`
+}}
