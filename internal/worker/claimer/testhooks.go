@@ -29,7 +29,7 @@ func (k *Claimer) PollAndClaim(task string, n int) error {
 			return err
 		}
 	}
-	if c := k.planner.ForceNamedClaim(planner.Force{Task: task, Jobs: n}); c != nil {
+	if c := k.planner.ForceClaimAfterPoll(planner.Force{Task: task, Jobs: n}); c != nil {
 		return k.claim(c)
 	}
 	return nil

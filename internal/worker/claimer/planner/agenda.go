@@ -13,10 +13,10 @@ import (
 // Tasks are opened and closed only between two steps. An event that arrives during a step leaves a mark, so it takes effect after the
 // result of that step, and is not lost.
 
-// An agenda contains the tasks that the next claim is for. Only its methods change it, and the entries of the tasks.
+// An agenda contains the tasks that the next claim is for.
 type agenda struct {
-	named      []*task // had due jobs at the last poll, and no claim has found a job since; the next claim is only for them
-	limitEnded bool    // a claim is due because a task has resumed
+	afterPoll  bool // the last poll has found due jobs, and no claim has taken one since
+	limitEnded bool // a claim is due because a task has resumed
 }
 
 // An entry is the place of a task on the agenda.
@@ -25,7 +25,7 @@ type entry struct {
 	resumed bool // a limit allows a claim again, even if the task is closed
 }
 
-// open puts tasks on the agenda. The next claim must include them, so the names of the last poll do not count any more.
+// open puts tasks on the agenda. The last poll may have missed their jobs.
 func (a *agenda) open(tasks ...*task) {
 	for _, t := range tasks {
 		if !t.open {
@@ -33,40 +33,20 @@ func (a *agenda) open(tasks ...*task) {
 		}
 		t.open = true
 	}
-	a.widen()
+	a.afterPoll = false
 }
-
-func (a *agenda) close(t *task) { t.open = false }
-
-// name records that a poll has found due jobs of the task.
-func (a *agenda) name(t *task) {
-	t.open = true
-	a.named = append(a.named, t)
-}
-
-// widen makes the next claim one for all open tasks.
-func (a *agenda) widen() { a.named = nil }
-
-func (a *agenda) hasNames() bool { return len(a.named) > 0 }
 
 // resume records that a limit allows a claim of the task again.
 func (a *agenda) resume(t *task) {
 	a.limitEnded = true
 	t.resumed = true
-	if a.hasNames() && !slices.Contains(a.named, t) {
-		a.named = append(a.named, t)
-	}
 }
 
 func (a *agenda) claimBegins() { a.limitEnded = false }
 
 // claimed records a claim that has found the given number of jobs. more reports that other jobs probably wait.
 func (a *agenda) claimed(r *Room, jobs int, more bool) {
-	a.named = selected(a.named, func(t *task) bool {
-		moreIsolated := r.isolated != nil && t.isolated
-		untried := t.turns.Lanes.Len() > 0 || moreIsolated
-		return jobs == 0 && untried && !t.throttled()
-	})
+	a.afterPoll = a.afterPoll && jobs == 0 && more
 	for _, t := range r.tasks {
 		t.resumed = t.resumed && more
 	}
@@ -96,7 +76,7 @@ func (p *Planner) close(t *task) {
 	t.recheckAt = loop.Never
 	t.turns.Lanes.Clear()
 	p.rescues.closed(t)
-	p.agenda.close(t)
+	t.open = false
 }
 
 // inScope reports whether the next claim or poll is for the task.

@@ -11,11 +11,8 @@ import (
 // planClaim plans a claim or the poll before it, unless the worker has no room or its buffer is still well filled.
 func (p *Planner) planClaim(now time.Time) Step {
 	r := p.room(now)
-	if r == nil && p.agenda.hasNames() { // other tasks may have room
-		p.agenda.widen()
-		r = p.room(now)
-	}
 	if r == nil {
+		p.agenda.afterPoll = false
 		return p.noRoom(now)
 	}
 	buffered := p.d.BufferedLocked()
@@ -25,7 +22,7 @@ func (p *Planner) planClaim(now time.Time) Step {
 		p.alarm.AwaitBuffer(low)
 		return p.wait(at)
 	}
-	if !r.named && !p.polls.justEnded {
+	if !r.afterPoll && !p.polls.justEnded {
 		if poll := p.earlyPoll(r.tasks, now); poll != nil {
 			return poll
 		}
@@ -33,7 +30,7 @@ func (p *Planner) planClaim(now time.Time) Step {
 
 	r.forLimit = !p.alarm.ClaimDue(now)
 	p.alarm.ClaimBegins(now)
-	p.rescues.claimBegins(r.named && !p.agenda.limitEnded)
+	p.rescues.claimBegins(r.afterPoll && !p.agenda.limitEnded)
 	p.agenda.claimBegins()
 	p.polls.claimBegins()
 	p.pace.sent = now
@@ -42,8 +39,8 @@ func (p *Planner) planClaim(now time.Time) Step {
 
 // ClaimOf returns a claim that fills the room.
 func (p *Planner) ClaimOf(r *Room) *Claim {
-	c := &Claim{FromHeads: r.named, room: r}
-	room := turns.Room{Jobs: r.jobs, Free: r.free, Named: r.named}
+	c := &Claim{FromHeads: r.afterPoll, room: r}
+	room := turns.Room{Jobs: r.jobs, Free: r.free}
 	if r.isolated != nil {
 		c.Batches = append(c.Batches, turns.IsolatedBatch(&r.isolated.turns))
 		room.Jobs--

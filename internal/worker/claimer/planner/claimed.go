@@ -100,13 +100,13 @@ func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 	needsRead := !p.sleep.Asleep() || slices.ContainsFunc(r.tasks, func(t *task) bool { return t.open && !t.throttled() })
 	switch {
 	case p.agenda.limitEnded && !needsRead: // the last poll still holds, and the next claim is already due
-	case more || p.agenda.hasNames():
+	case more:
 		p.alarm.ClaimNow()
 	case !needsRead:
 		p.idle(now)
 	case jobs > 0:
 		p.afterJobs(r, jobs, now)
-	case r.named:
+	case r.afterPoll:
 		p.idleWhileBlocked(r, now)
 	default:
 		p.alarm.PollNow()

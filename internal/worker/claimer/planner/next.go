@@ -213,7 +213,7 @@ func (p *Planner) Drained(soon time.Duration, now time.Time) bool {
 		return false
 	case !slices.ContainsFunc(p.tasks, notSuspended):
 		return true
-	case p.d.BusyLocked() || p.ClaimDue(now) || p.agenda.hasNames():
+	case p.d.BusyLocked() || p.ClaimDue(now) || p.agenda.afterPoll:
 		return false
 	case p.polls.blocked || p.agenda.limitEnded || slices.ContainsFunc(p.tasks, (*task).throttled) || p.throttledLanes() > 0:
 		return false // jobs are due, and another claim is planned

@@ -9,7 +9,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/throttle"
 )
 
-// A poll follows a claim that has left tasks open. It closes those without due jobs, and names the others for the next claim. The poll
+// A poll follows a claim that has left tasks open. It closes those without due jobs, and a claim follows for the others. The poll
 // of a worker that is awake counts only if no claim became due while it was under way: it may have passed the task of that job.
 
 const (
@@ -61,7 +61,7 @@ func (p *Planner) delayPoll(now time.Time) {
 
 // planPoll plans a poll of the tasks that have room and are not throttled.
 func (p *Planner) planPoll(now time.Time) Step {
-	p.agenda.widen()
+	p.agenda.afterPoll = false
 	tasks := p.scope()
 	if r := p.room(now); r != nil && !r.outranked {
 		tasks = r.tasks
@@ -134,7 +134,6 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 	if poll.Full {
 		p.sleep.FullPolled(found.Oldest, found.Drawn, now)
 	}
-	p.agenda.widen()
 	for _, asked := range poll.asked {
 		t := p.byName[asked.Task]
 		t.held = found.Held[t.Name]
@@ -143,9 +142,10 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 			p.close(t)
 			continue
 		}
-		p.agenda.name(t)
+		t.open = true
+		p.agenda.afterPoll = true
 	}
-	if !p.agenda.hasNames() {
+	if !p.agenda.afterPoll {
 		p.polls.blocked = false
 		p.idle(now)
 		return
@@ -196,14 +196,14 @@ func (p *Planner) idle(now time.Time) {
 func (p *Planner) idleWhileBlocked(r *Room, now time.Time) {
 	p.polls.blocked = true
 	for _, t := range r.tasks {
-		if t.throttled() {
+		if !t.open || t.throttled() {
 			continue
 		}
 		t.recheck = min(max(2*t.recheck, throttle.FirstRecheck), throttle.LastRecheck)
 		at := now.Add(t.recheck)
 		if p.sleep.Asleep() {
 			t.recheckAt = at
-			p.agenda.close(t)
+			t.open = false
 		} else {
 			p.alarm.PollBy(at)
 		}

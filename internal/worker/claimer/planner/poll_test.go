@@ -57,7 +57,7 @@ func TestAPollContinuesAfterTheLastLaneOfEachPage(t *testing.T) {
 	require.Equal(t, []planner.TaskPoll{{Task: "b", After: "m"}}, poll.Polls)
 	poll.Found.Lanes["b"] = []string{"z"}
 	f.Polled(poll, f.now)
-	require.Equal(t, []string{"b"}, tasksOf(f.claim()))
+	require.Contains(t, f.claim().Batches[0].Parts[1].Lanes, "z")
 }
 
 // Only a poll from the heads finds a job in a new lane that was committed late.

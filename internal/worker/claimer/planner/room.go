@@ -29,7 +29,7 @@ type Room struct {
 	tasks     []*task // in the order of their turns
 	wants     []int   // the maximum number of jobs of each task
 	isolated  *task   // also claim an isolated job of this task
-	named     bool    // a poll has named the tasks
+	afterPoll bool    // the last poll has found due jobs
 	outranked bool    // a task was left out because of its priority
 	forLimit  bool    // only a limit has caused the claim, so the last poll still holds
 }
@@ -50,11 +50,8 @@ func (r *Room) limitingGroup(t *task, want int) string {
 
 // room returns the room for a claim now, or nil if there is none.
 func (p *Planner) room(now time.Time) *Room {
-	r := &Room{free: p.d.FreeLocked(), named: p.agenda.hasNames()}
-	candidates := slices.Clone(p.agenda.named)
-	if !r.named {
-		candidates = p.scope()
-	}
+	r := &Room{free: p.d.FreeLocked(), afterPoll: p.agenda.afterPoll}
+	candidates := p.scope()
 	slices.SortStableFunc(candidates, func(a, b *task) int { return turns.Compare(&a.turns, &b.turns) })
 
 	claimsAhead := p.claimsAhead()

@@ -73,7 +73,7 @@ func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 	require.True(t, claim.Batches[0].Isolated)
 }
 
-func TestANamedTaskWithoutRoomHidesNoOther(t *testing.T) {
+func TestAPolledTaskWithoutRoomHidesNoOther(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.claimsNothing()

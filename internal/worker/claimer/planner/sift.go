@@ -37,7 +37,7 @@ func (p *Planner) RoomOf(match func(task string) bool, limit int, now time.Time)
 	if all == nil || p.d.StoppingLocked() {
 		return nil
 	}
-	r := &Room{free: all.free, named: all.named}
+	r := &Room{free: all.free, afterPoll: all.afterPoll}
 	for i, t := range all.tasks {
 		if match(t.Name) {
 			r.add(t, all.wants[i])

@@ -47,13 +47,13 @@ func (p *Planner) ForcePoll(name string, now time.Time) *Poll {
 	return p.pollOf([]*task{t}, now)
 }
 
-// ForceNamedClaim returns the claim that follows that poll, or nil if it has found no job.
-func (p *Planner) ForceNamedClaim(f Force) *Claim {
-	if !p.agenda.hasNames() {
+// ForceClaimAfterPoll returns the claim that follows that poll, or nil if it has found no job.
+func (p *Planner) ForceClaimAfterPoll(f Force) *Claim {
+	if !p.agenda.afterPoll {
 		return nil
 	}
 	r := p.forcedRoom(f)
-	r.named = true
+	r.afterPoll = true
 	return p.ClaimOf(r)
 }
 

@@ -74,9 +74,8 @@ type Request struct {
 
 // A Room is the size of a claim.
 type Room struct {
-	Jobs  int  // the maximum number of jobs
-	Free  int  // how many jobs can start immediately
-	Named bool // a poll has found due jobs of all requested tasks
+	Jobs int // the maximum number of jobs
+	Free int // how many jobs can start immediately
 }
 
 // A Division contains the batches of a claim.
@@ -111,7 +110,7 @@ func (o *Order) Divide(requests []Request, room Room) (d Division) {
 	d.Jobs = left
 	given := map[string]int{} // to each group
 	for i, b := range batches {
-		b.Wanted = min(b.Wanted, shareOf(batches, i, left, room.Named))
+		b.Wanted = min(b.Wanted, shareOf(batches, i, left))
 		if p := b.Parts[0]; p.Group != "" {
 			b.Wanted = max(min(b.Wanted, p.Want-given[p.Group]), 0)
 			given[p.Group] += b.Wanted
@@ -178,8 +177,8 @@ func (p Part) joins(other Part) bool { return !p.Counted && !other.Counted && p.
 
 // shareOf returns the share of batch i in the room that is left. If tasks without limits had no more jobs at their last claim, their
 // batch asks only for one. With an equal share, it would halve each other batch.
-func shareOf(batches []*Batch, i, left int, named bool) int {
-	asksForOne := func(b *Batch) bool { return len(batches) > 1 && !named && b.idle() }
+func shareOf(batches []*Batch, i, left int) int {
+	asksForOne := func(b *Batch) bool { return len(batches) > 1 && b.idle() }
 	if asksForOne(batches[i]) {
 		return min(left, 1)
 	}
