@@ -28,12 +28,18 @@ type entry struct {
 // open puts tasks on the agenda. The last poll may have missed their jobs.
 func (a *agenda) open(tasks ...*task) {
 	for _, t := range tasks {
-		if !t.open {
-			t.Mean = 0 // a new backlog can have longer jobs than the last one, and they must not wait in the buffer
-		}
-		t.open = true
+		t.beginBacklog()
 	}
 	a.afterPoll = false
+}
+
+// beginBacklog opens the task. The mean time of its handlers belongs to the last backlog: with it, a worker could claim a burst of long
+// jobs ahead while other workers are idle.
+func (t *task) beginBacklog() {
+	if !t.open {
+		t.Mean = 0
+	}
+	t.open = true
 }
 
 // resume records that a limit allows a claim of the task again.

@@ -142,7 +142,7 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 			p.close(t)
 			continue
 		}
-		t.open = true
+		t.beginBacklog()
 		p.agenda.afterPoll = true
 	}
 	if !p.agenda.afterPoll {

@@ -59,9 +59,10 @@ func TestNothingIsClaimedAheadWithTheMeanOfAnEarlierBacklog(t *testing.T) {
 func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a"})
+	f.d.Wake("")
 	f.claimsNothing()
 	f.d.Task("a").Mean = ms
-	f.d.Wake("")
+	f.d.Alarm.ClaimNow()
 	claim := f.claim()
 	require.Greater(t, claim.Room(), 5)
 	f.Claimed(claim, f.now)
@@ -97,8 +98,9 @@ func TestResultsThatCannotBeWrittenStopClaims(t *testing.T) {
 
 func TestAHigherPriorityIsClaimedWhileLowerJobsAreBuffered(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, &dispatch.Task{Name: "a", Mean: ms}, &dispatch.Task{Name: "b", Priority: 1})
+	f := newFixture(t, &dispatch.Task{Name: "a"}, &dispatch.Task{Name: "b", Priority: 1})
 	f.claimsNothing()
+	f.d.Task("a").Mean = ms
 	low := slices.Repeat([]dispatch.Attempt{{Task: "a"}}, 10)
 	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: low})
 	f.d.Wake("b")
