@@ -11,7 +11,9 @@ import (
 
 // maxWait returns the time for which a job may wait in the buffer before it is given back, if its claim took the given time. A
 // claim takes ahead what the slots should finish during two claims, so a much longer wait proves that the jobs have become longer.
-func maxWait(claim time.Duration) time.Duration { return min(300*time.Millisecond+4*claim, time.Second) }
+func maxWait(claim time.Duration) time.Duration {
+	return min(300*time.Millisecond+4*claim, time.Second)
+}
 
 // arm makes AwaitExpiry return at t or earlier.
 func (d *Dispatcher) arm(t time.Time) {

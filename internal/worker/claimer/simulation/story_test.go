@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/throttle"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
@@ -140,6 +141,53 @@ func (w *world) invent() {
 			w.inventEnqueue(at, t, lanes, 1)
 		}
 	}
+	if !slices.Contains(rareSeeds, w.seed) {
+		w.inventSurprises(at, lanes)
+	}
+}
+
+// inventSurprises adds events that contradict what the workers have learned, at times until end.
+func (w *world) inventSurprises(end time.Duration, lanes map[*task][]string) {
+	sometime := func() time.Duration { return time.Duration(w.random.Int64N(int64(end))) }
+	t := pick(w, w.tasks...)
+	if w.oneIn(4) {
+		for _, k := range w.workers {
+			k.firstClaim = w.spread(50*ms, 800*ms)
+		}
+	}
+	if w.oneIn(4) { // a burst of jobs that take far longer than the others
+		for range w.random.IntN(4) {
+			w.addWorker(5, w.spread(ms/5, 10*ms), w.tasks)
+		}
+		w.planJobs(sometime(), 5+w.random.IntN(40), job{task: t, lane: pick(w, lanes[t]...), lasts: w.spread(time.Second, 5*time.Second)})
+	}
+	if w.oneIn(4) { // the first job of a lane is isolated, and others arrive while it runs
+		lane := pick(w, lanes[t]...)
+		runs := w.spread(10*ms, time.Second)
+		w.planJobs(0, 1, job{task: t, lane: lane, isolated: true, lasts: runs})
+		w.planJobs(w.about(runs), 1+w.random.IntN(8), job{task: t, lane: lane, silent: w.oneIn(2)})
+	}
+	if w.oneIn(4) { // a machine is lost or suspended
+		w.after(sometime(), func() {
+			until := w.now.Add(w.spread(10*ms, 40*time.Second))
+			for _, k := range w.workers[1:] {
+				if !w.oneIn(4) {
+					w.trace("%s hangs for %v", k.name, until.Sub(w.now))
+					k.hung = loop.Max(k.hung, until)
+				}
+			}
+		})
+	}
+}
+
+// planJobs plans a short transaction with n jobs like the given one.
+func (w *world) planJobs(at time.Duration, n int, like job) {
+	jobs := make([]*job, n)
+	for i := range jobs {
+		jobs[i] = new(like)
+	}
+	w.plan(n)
+	w.after(at, func() { w.enqueue(jobs, 0, ms/2, nil) })
 }
 
 func (w *world) inventTask(limited bool) *task {

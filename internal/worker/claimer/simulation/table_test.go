@@ -33,6 +33,9 @@ type task struct {
 	bucket   time.Time // when the task's own bucket is full
 	blocked  time.Time // when none of its jobs could last have started
 	counting time.Time // until when a claim holds the task's lock
+
+	meter      meter
+	laneMeters map[string]*meter
 }
 
 type job struct {
@@ -43,6 +46,8 @@ type job struct {
 	isolated bool
 	locked   bool // another session has locked the row
 	failures int  // that are left before it succeeds
+
+	lasts time.Duration // the mean time of its handler; if zero, that of its task
 
 	excuse  time.Duration // for which it may wait longer than others
 	absent  int           // the most members of its crew that were dead or frozen while it waited
@@ -170,9 +175,6 @@ func (w *world) claimPlain(b *turns.Batch) (jobs []*job) {
 		}
 		last := min(len(jobs)+p.Want, b.Wanted)
 		for _, lane := range p.Lanes {
-			if t.laneAllows(lane, w.now) < min(p.Share, last-len(jobs)) && lane != pausedLane && t.hasDue(lane, false, w.now) {
-				w.fail("a plain claim ignores the limits of lane %q of %s", lane, t.name())
-			}
 			jobs = append(jobs, t.take(lane, min(p.Share, last-len(jobs)), false, w.now)...)
 		}
 	}
@@ -199,9 +201,6 @@ func (w *world) skim(s *planner.Skim) (jobs []*job) {
 		s.Seen = append(s.Seen, planner.Seen{Task: j.task.name(), Lane: j.lane, Isolated: j.isolated, Claimed: claimed})
 		if !claimed {
 			continue
-		}
-		if j.task.limited() {
-			w.fail("a skim has taken job %d, which has limits", j.id)
 		}
 		j.waiting = time.Time{}
 		j.task.running[j.lane]++

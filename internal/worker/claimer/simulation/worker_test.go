@@ -28,7 +28,11 @@ type worker struct {
 	hung    time.Time // until when the process does nothing
 	filled  time.Time // when a claim last brought as many jobs as it had room for
 
+	firstClaim time.Duration          // for which its first claim of jobs connects and prepares statements
+	handlers   map[*dispatch.Task]int // that run
+
 	waits     int  // counts the waits of the claimer, so that a timer ends only its own
+	expiries  int  // the same for the dispatcher's timer
 	waiting   bool // the claimer is in a Wait
 	recording bool // a round of results is under way
 
@@ -43,7 +47,7 @@ type worker struct {
 }
 
 func (w *world) addWorker(slots int, rtt time.Duration, tasks []*task) *worker {
-	k := &worker{w: w, name: fmt.Sprint("w", len(w.workers)), rtt: rtt, skew: w.about(rtt) - rtt}
+	k := &worker{w: w, name: fmt.Sprint("w", len(w.workers)), rtt: rtt, skew: w.about(rtt) - rtt, handlers: map[*dispatch.Task]int{}}
 	var declared []*dispatch.Task
 	for _, t := range tasks {
 		own := t.declared
@@ -99,7 +103,12 @@ func isSet(s loop.Signal) bool {
 // round runs onServer after a random part of a round trip, and then onReply in the worker.
 func (k *worker) round(kind string, onServer, onReply func()) {
 	k.w.cost.rounds[kind]++
-	k.w.after(k.w.about(k.rtt/2), func() {
+	var prepares time.Duration
+	if kind == "claim" && k.firstClaim > 0 {
+		prepares, k.firstClaim = k.firstClaim, 0
+		k.hung = loop.Max(k.hung, k.w.now.Add(prepares)) // the worker cannot take its shifts
+	}
+	k.w.after(prepares+k.w.about(k.rtt/2), func() {
 		onServer()
 		k.after(k.w.about(k.rtt/2), onReply)
 	})
@@ -277,9 +286,7 @@ func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 		if slices.ContainsFunc(k.d.Tasks, func(t *dispatch.Task) bool { return t.Group != "" && t.RoomLocked() < 0 }) {
 			w.fail("%s has claimed more jobs than a group has slots", k.name)
 		}
-		if k.d.BufferedLocked() > 0 {
-			k.after(time.Second, func() { k.d.Expire(w.now) })
-		}
+		k.watchBuffer(claims)
 		if claimed == c.Room() {
 			k.filled = w.now
 		}
@@ -289,9 +296,36 @@ func (k *worker) claim(c *planner.Claim) (takesTime bool) {
 	return true
 }
 
+// watchBuffer records the jobs that have no slot, and gives them back when the dispatcher's time for them is up.
+func (k *worker) watchBuffer(claims []*dispatch.Claim) {
+	for _, c := range claims {
+		for i := range c.Attempts {
+			if a := &c.Attempts[i]; a.Waiting() {
+				k.w.buffered = append(k.w.buffered, &bufferedJob{attempt: a, holder: k})
+			}
+		}
+	}
+	k.expire()
+}
+
+func (k *worker) expire() {
+	k.expiries++
+	if k.d.BufferedLocked() == 0 {
+		return
+	}
+	mine := k.expiries
+	_, next := k.d.Expire(k.w.now)
+	k.after(min(max(next, 0), time.Second), func() {
+		if k.expiries == mine {
+			k.expire()
+		}
+	})
+}
+
 func (w *world) claimOf(jobs []*job, ahead bool) *dispatch.Claim {
 	c := &dispatch.Claim{Token: w.drawXID()}
 	for _, j := range jobs {
+		w.checkClaimed(j)
 		a := dispatch.Attempt{ID: j.id, Task: j.task.name(), Lane: j.lane, Ahead: ahead, Job: j}
 		a.Plain = j.failures == 0
 		if j.isolated {
@@ -306,7 +340,9 @@ func (w *world) claimOf(jobs []*job, ahead bool) *dispatch.Claim {
 func (k *worker) start(a *dispatch.Attempt) {
 	j := a.Job.(*job)
 	k.w.started(k, j)
-	k.after(k.w.about(j.task.handler), func() {
+	k.checkHandlers(k.d.Task(a.Task), 1)
+	k.after(k.w.about(cmp.Or(j.lasts, j.task.handler)), func() {
+		k.checkHandlers(k.d.Task(a.Task), -1)
 		outcome := dispatch.Outcome{Kind: dispatch.Succeeded}
 		if j.failures > 0 {
 			j.failures--

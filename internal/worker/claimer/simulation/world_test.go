@@ -20,6 +20,9 @@ import (
 // busy worker, and some round trips. It is shorter than a shift, which a job may only wait for a worker that is dead or frozen.
 const patience = 200 * time.Millisecond
 
+// bufferPatience is the same for a job that was claimed ahead. Together with patience, it is less than a second.
+const bufferPatience = 750 * time.Millisecond
+
 const pollInterval = time.Second
 
 type world struct {
@@ -41,12 +44,20 @@ type world struct {
 	jobs, unfinished int
 	cost             cost
 	claimed          []claimedJob
+	buffered         []*bufferedJob
 	waits            []time.Duration // of each attempt, from its run time to its start
 }
 
 type claimedJob struct {
 	job *job
 	at  time.Time
+}
+
+// A bufferedJob waits in a worker for a slot.
+type bufferedJob struct {
+	attempt *dispatch.Attempt
+	holder  *worker
+	since   time.Time // from when another worker has had a slot for it; zero if none has
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
@@ -59,7 +70,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 
 func (w *world) addTask(declared dispatch.Task, handler time.Duration) *task {
 	declared.Name = fmt.Sprint("t", len(w.tasks))
-	t := &task{declared: declared, handler: handler, running: map[string]int{}, buckets: map[string]time.Time{}}
+	t := &task{declared: declared, handler: handler, running: map[string]int{}, buckets: map[string]time.Time{}, laneMeters: map[string]*meter{}}
 	w.tasks = append(w.tasks, t)
 	w.byName[t.name()] = t
 	return t
@@ -170,6 +181,7 @@ func (w *world) run() {
 	for w.unfinished > 0 && !w.t.Failed() {
 		w.advance()()
 		w.check()
+		w.checkBuffered()
 		if w.now.Sub(w.began) > time.Hour {
 			w.fail("%d jobs are unfinished", w.unfinished)
 		}
@@ -212,6 +224,24 @@ func (w *world) check() {
 				w.fail("job %d of %s, lane %q, has waited for %v although a slot is free", j.id, t.name(), j.lane, w.now.Sub(j.waiting))
 				return
 			}
+		}
+	}
+}
+
+// checkBuffered checks the rule for the jobs that were claimed ahead.
+func (w *world) checkBuffered() {
+	w.buffered = slices.DeleteFunc(w.buffered, func(b *bufferedJob) bool { return !b.attempt.Waiting() })
+	for _, b := range w.buffered {
+		j := b.attempt.Job.(*job)
+		isIdle := func(k *worker) bool { return k != b.holder && k.hasSlotFor(j.task, false) }
+		switch {
+		case !b.holder.healthy() || !slices.ContainsFunc(w.workers, isIdle):
+			b.since = time.Time{}
+		case b.since.IsZero():
+			b.since = w.now
+		case w.now.Sub(b.since) > bufferPatience:
+			w.fail("job %d has waited in %s for %v although another worker has a slot", j.id, b.holder.name, w.now.Sub(b.since))
+			return
 		}
 	}
 }
