@@ -1,6 +1,6 @@
 // Package claimer claims jobs over the first of a worker's three connections.
 //
-// It makes no decisions. Package planner chooses each step, and its comment names all states and transitions. This package sends the
+// It makes no decisions. Package planner chooses each step, and its comment explains the design. This package sends the
 // step's statements, reads the replies, and reports them to the planner: skim.go, claim.go, and reads.go for polls.
 // sift.go finds the jobs whose claims the database rejects.
 //

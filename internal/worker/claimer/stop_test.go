@@ -150,7 +150,7 @@ func TestAJobInANewLaneGetsTheNextFreeSlot(t *testing.T) {
 	require.Equal(t, "urgent", harness.Await(t, began))
 }
 
-// A survey reads a limited number of lanes in one statement, and the oldest schemas have no index of due jobs.
+// A poll reads a limited number of lanes in one statement, and the oldest schemas have no index of due jobs.
 func TestAJobIsFoundAfterThousandsOfPausedLanes(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

@@ -1,15 +1,25 @@
-// Package planner makes all decisions of a worker's claimer. It has no connection and reads no clock.
+// Package planner makes all decisions of a worker's claimer. It has no connection and reads no clock, so package simulation can run
+// whole fleets without a database. Each call gets the time, and is made under the dispatcher's lock.
 //
-// The claimer calls [Planner.Next], carries out the [Step] that it returns, and passes the result back. Other goroutines report events.
-// Each call gets the time, and is made under the dispatcher's lock. Package simulation runs whole fleets this way, without a database.
+// # The design
 //
-// # The rule
+// The words in stars have this meaning in all packages of the claimer.
 //
-// The workers with the same tasks take shifts by the server's clock (crew.go), and a worker skims in its shift (skim.go). While jobs are
-// rare, a wake-up causes the skim. While they are frequent, enqueues do not notify, and each beat causes one.
-//
-// A skim claims the due jobs of any lane if they all fit. Otherwise it opens their tasks (agenda.go). The worker then claims from these
-// tasks by priorities and turns, even outside its shift, until a poll finds no due job and closes them.
+//  1. [Planner.Next] chooses one [Step] at a time. The claimer carries it out, and passes the result back.
+//  2. A task is *open* while it may have a backlog, and otherwise *closed* (agenda.go).
+//  3. A worker without a backlog is *asleep*, even while its handlers run: enqueues notify it with a *wake-up* or, while those are
+//     frequent, it reads in each *beat* of 22 ms instead (package sleep).
+//  4. The sleeping workers with the same tasks form a *crew*, and take *shifts*. Only the one on shift reads, unless it has no room and
+//     *yields* a task to the others (crew.go).
+//  5. That read is a *skim*. It claims the due jobs of closed tasks if they all fit and no limit applies, and otherwise opens their
+//     tasks. A *peek* at its end finds the time of the next job (skim.go).
+//  6. A *claim* fills the worker's *room*: its free slots, and the jobs that they finish until the next claim (room.go). It takes from the
+//     known lanes of the open tasks, by priorities and *turns* (package turns), and starts at their *floors* (package floor).
+//  7. A task with any limit has *counted* claims, and is *throttled* until a token, a slot or a change resumes it (package throttle).
+//  8. One statement, the *poll*, reads the due lanes, the limits, the time of the next job, and the *isolated* jobs, which may have killed a
+//     worker. It comes before a claim if the known lanes are old (learn.go).
+//  9. A poll also follows a claim that has emptied the known lanes, and then closes the tasks without due jobs (poll.go).
+//  10. If the database rejects a claim, the claimer *sifts* it: it halves the claim until the rejected jobs are alone (sift.go).
 //
 // # Steps
 //
@@ -17,51 +27,21 @@
 //
 //	step     when                                                          the result goes to
 //	Stop     the worker shuts down
-//	Unlock   the worker is waking, or begins to beat
-//	Claim    the last step was its Search
-//	Poll     the last step was its previous page
-//	Lock     the worker is drowsy                                          Locked
+//	Unlock   the worker has had no free slot for 500 ms, or begins to beat
+//	Poll     the last step was its previous page                           Polled
+//	Lock     the worker has no backlog, and falls asleep                   Locked
 //	Wait     the worker cannot record results or renew leases
 //	Skim     a wake-up is unread or a beat is due, in the worker's shift   Skimmed
 //	Yield    the worker has read a task for its crew, and has no room
-//	Claim    a claim is due, and an open task has room                     Claimed
-//	Search   in place of that claim, if its lanes must be found first      Searched
-//	Wait     such a claim has no slot, or the buffer is still well filled
+//	Wait     a claim is due, but has no room, or the buffer is well filled
+//	Poll     a claim is due, and the lanes of its tasks are old            Polled
+//	Claim    a claim is due                                                Claimed
 //	Poll     a poll is due                                                 Polled
 //	Claim    a limit allows a closed task again                            Claimed
 //	Wait     until a timer expires, or an event arrives
 //
-// A worker also skims all tasks outside its shift: when its own pass has released jobs, and to find jobs without a notification. The
-// latter happens once in each PollInterval while the worker has work, and 20, 40, 80 ms … after its own process has enqueued such a job.
+// # Measurements
 //
-// # Phases
-//
-// A worker is asleep while it is dozing, sleeping or beating. This is its usual state, even while its handlers run. Package sleep keeps the phase:
-//
-//	phase      polls all tasks                     next phase
-//	awake      PollInterval, doubling to 30 s      drowsy, when LISTEN works and it has no backlog
-//	drowsy                                         dozing, when Lock succeeds; otherwise awake
-//	dozing     now, then 50 ms, doubling to 30 s   sleeping, when such a poll shows that all transactions from before the locks have ended
-//	sleeping   every 30 s: the fallback poll       beating, when wake-ups of any tasks are frequent; the same applies while dozing
-//	beating    every 30 s                          drowsy, when most beats are empty
-//	waking                                         awake, after Unlock
-//
-// A worker that has had no free slot for 500 ms is waking, and leaves its crew. It is awake immediately when its LISTEN connection breaks.
-// A worker with PollOnly, and RunOnce, stay awake.
-//
-// # What follows a claim or a poll
-//
-//	result                                                          next
-//	a claim fills its room, or leaves lanes or priorities           a claim
-//	any other claim that finds jobs                                 a poll; while beating, nothing; without LISTEN, a claim after a beat
-//	a claim finds no job                                            a poll
-//	a poll finds due jobs                                           a claim of the tasks that it names
-//	that claim finds no job, because the jobs are blocked           these tasks are closed, and tried again after 50 ms to 1 s
-//	a poll finds no due job                                         the tasks are closed, with timers for their next jobs
-//	a claim becomes due during the poll of a worker that is awake   that claim; the poll does not count
-//
-// # Parts
-//
-// Each part owns its state, and only the planner connects them: sleep (phases and intervals), search (when to search for lanes),
-// throttle (tasks and lanes that wait for a limit) and turns (priorities, and the order of tasks and lanes).
+// A comment that begins with "Measured" states what happened when its mechanism alone was switched off: on PostgreSQL 15 with two
+// cores, in single runs of both variants at the same time. Round trips are for each job, and come from package simulation.
 package planner

@@ -49,7 +49,7 @@ func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time)
 	case t == nil:
 		return false
 	case p.sleep.Beating():
-	case notifies && p.sleep.Sound():
+	case notifies && p.sleep.Settled():
 		// The notification usually arrives before the reply to the commit. If it does not follow, the connection has broken unnoticed.
 		if committed && !p.sleep.NotifiedSince(now.Add(-Beat)) {
 			p.alarm.ClaimTaskBy(t.Task, now.Add(Beat))

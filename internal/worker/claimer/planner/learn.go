@@ -60,7 +60,7 @@ func (p *Planner) earlyPoll(tasks []*task, now time.Time) *Poll {
 func (p *Planner) needsPoll(t *task, now time.Time) bool {
 	gap := max(slowGap, loop.Pause(p.Worker.RTT()))
 	leftOut := p.counts(t) && t.turns.Lanes.Len() == 0
-	if t.laned || p.ranked || leftOut {
+	if t.laned || p.hasPriorities || leftOut {
 		gap = quickGap
 	}
 	old := t.stale || now.Sub(t.readAt) > gap

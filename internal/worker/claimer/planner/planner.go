@@ -43,11 +43,11 @@ type Worker interface {
 // A Planner decides what one claimer does. All its methods must be called with the dispatcher's lock.
 type Planner struct {
 	Config
-	d      *dispatch.Dispatcher
-	alarm  *dispatch.Alarm
-	tasks  []*task
-	byName map[string]*task
-	ranked bool // the jobs have different priorities
+	d             *dispatch.Dispatcher
+	alarm         *dispatch.Alarm
+	tasks         []*task
+	byName        map[string]*task
+	hasPriorities bool // the jobs have different priorities
 
 	crew    Crew
 	agenda  agenda
@@ -65,12 +65,12 @@ type Planner struct {
 type task struct {
 	*dispatch.Task
 	entry
-	news
+	crewState
 	knowledge
 	turns    turns.Task
 	throttle throttle.Task
 
-	held      bool          // the last poll has found due jobs in lanes that are paused
+	paused    bool          // the last poll has found due jobs in lanes that are paused
 	polled    []string      // the other lanes with due jobs, sorted
 	recheck   time.Duration // the last wait for due jobs that no claim could take; 0 if there are none
 	recheckAt time.Time     // when a sleeping worker tries these jobs again, or loop.Never
@@ -84,7 +84,7 @@ func New(c Config, d *dispatch.Dispatcher) *Planner {
 		p.tasks = append(p.tasks, one)
 		p.byName[t.Name] = one
 	}
-	p.ranked = slices.ContainsFunc(d.Tasks, func(t *dispatch.Task) bool { return t.Priority != d.Tasks[0].Priority || len(t.LanePriorities) > 0 })
+	p.hasPriorities = slices.ContainsFunc(d.Tasks, func(t *dispatch.Task) bool { return t.Priority != d.Tasks[0].Priority || len(t.LanePriorities) > 0 })
 	return p
 }
 

@@ -64,5 +64,5 @@ func (p *Planner) Sleeping(now time.Time) (locked, asleep bool, next time.Durati
 		next = max(p.NextAlarm(now).Sub(now), 0)
 	}
 	idle := !p.alarm.AwaitsRoom() && p.d.RunningLocked() == 0 && next > 0
-	return p.sleep.Locked(), p.sleep.Sound() && idle, next
+	return p.sleep.Locked(), p.sleep.Settled() && idle, next
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // A lane is throttled while a job waits for the lane's next token. The claim that has found this reports when the token will be there.
-// Until then, the lane stays out of the lane queue whatever searches find, so it costs no claim and causes no poll.
+// Until then, the lane stays out of the lane queue whatever polls find, so it costs no claim and causes no poll.
 //
 // Each worker keeps its own times. They can be too early, because another worker has taken the token: then the next claim reports
 // a new time. They are too late only if the rate has changed, which resumes all lanes of the task.
