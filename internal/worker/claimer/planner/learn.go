@@ -72,6 +72,8 @@ func (p *Planner) learn(polls []TaskPoll, found *Findings, now time.Time) {
 	for _, poll := range polls {
 		t := p.byName[poll.Task]
 		learnLanes(t, found)
+		t.stale = false
+		t.readAt = found.Sent
 		limits := found.Limits[t.Name]
 		if limits.Overridden && !t.limits.Overridden {
 			p.d.RecallLocked(t.Task, found.Sent)
@@ -90,8 +92,6 @@ func (p *Planner) learn(polls []TaskPoll, found *Findings, now time.Time) {
 
 // learnLanes queues the lanes that a poll or a skim has found. It removes throttled lanes from the findings.
 func learnLanes(t *task, found *Findings) {
-	t.stale = false
-	t.readAt = found.Sent
 	if len(found.Lanes[t.Name]) == 0 {
 		return
 	}

@@ -174,10 +174,13 @@ func (p *Planner) openLeft(s *Skim, now time.Time) {
 	for name := range s.Found.Lanes {
 		t := p.byName[name]
 		learnLanes(t, &s.Found)
+		t.stale = !complete
+		if complete { // otherwise the next poll must reach back to the jobs that this skim has not read
+			t.readAt = s.Found.Sent
+		}
 		if len(s.Found.Lanes[name]) == 0 && s.Found.After[name] == "" {
 			continue
 		}
-		t.stale = !complete
 		p.open(t)
 	}
 	if s.all && !complete { // the next skim leaves out the tasks that have filled this one

@@ -178,3 +178,25 @@ func TestAnEnqueueThatDoesNotNotifyStartsQuickSkims(t *testing.T) {
 	f.Enqueued("a", false, false, f.now)
 	require.Equal(t, []time.Duration{20 * ms, 20 * ms, 40 * ms, 80 * ms}, f.skimIntervals(4))
 }
+
+// The poll from the heads is not affordable, so the next one reads only the newest jobs.
+func TestThePollAfterAFullSkimReachesBackToTheLastCompleteRead(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	var read time.Time
+	slowPoll := func() {
+		poll := f.poll()
+		read = f.now
+		f.pass(100 * ms)
+		f.Polled(poll, f.now)
+	}
+	f.pass(ms)
+	f.d.Wake("a")
+	slowPoll()
+	f.claimsNothing()
+	slowPoll()
+	f.pass(200 * ms)
+	f.Notified("a", f.now)
+	f.skims(slices.Repeat([]planner.Seen{{Task: "a", Lane: "many"}}, planner.MostSkimmed)...)
+	require.Equal(t, read, f.earlyPoll("a").Polls[0].Since)
+}
