@@ -81,7 +81,7 @@ func (d *timed) writes(kind string) bool {
 }
 
 func TestATimeoutFreesTheSlotAlthoughTheHandlerContinues(t *testing.T) {
-	const timeout = 500 * time.Millisecond
+	const timeout = 200 * time.Millisecond // before the buffered job is given back
 	inBubble(t, timeout, func(t *testing.T, d *timed) {
 		_, ctx := d.claim(dispatch.Row{}, dispatch.Row{})
 		d.becomes(t, timeout+timeout/1000, func() bool { return len(d.started) == 1 })
