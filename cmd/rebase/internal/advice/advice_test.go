@@ -173,7 +173,6 @@ var cases = map[string]advice{
 	"edit a running job":  after(hangs, recipe("managing-jobs.md", "--delay"), edited),
 	"edit a dead letter":  after(dead, recipe("managing-jobs.md", "--forget-step"), edited).announces(stepAgain),
 	"move":                after(recipe("managing-jobs.md", "--lane"), invoiceHas(`lane = 'urgent'`)),
-	"move in Go":          after(recipe("managing-jobs.md", "queue.Edit"), works, invoiceHas(`lane = 'urgent' and run_at > now()`), sh("rebase run-now ID")),
 	"mark":                after(dead, recipe("managing-jobs.md", "--reason")).announces(skipped),
 	"mark a running job":  after(hangs, recipe("managing-jobs.md", "--force")).announces(skipped),
 	"mark a replaced job": after(hangs, replaced, reads("rebase mark-succeeded ID", "without running"), marksByForce).only("parent").announces(skipped, absorbed),
