@@ -58,6 +58,8 @@ var (
 	overdue    = sql(`update rebase.schedules set next_run_at = now() - interval '5 hours'`)
 	fires      = aim(`count(*) = 1 from rebase.schedules where not paused and next_run_at > now()`)
 	ofSchedule = sql(`update rebase.schedules set task = 'TASK', no_overlap = true, missed = 1, last_job = ID`)
+	// foresees reads the effects of a cancellation. A command for one job asks no question, so only a dry run shows them in time.
+	foresees = reads("rebase cancel ID --dry-run", "cancels")
 	// unawaited lets the other jobs go on without the dead letter.
 	unawaited = sql(`update rebase.dependencies set outcome = 'succeeded'; insert into rebase.nudges (job) values (STATEMENT)`)
 )
@@ -141,9 +143,9 @@ var cases = map[string]advice{
 	"refused: restart a success":     after(works, refused("rebase restart ID", "to run the job again")).announces(repeated, stepAgain),
 	"refused: edit a success": after(works, refused(edit, "to run the job again with the change"), sh(edit), sh("rebase resume TASK"),
 		edited).announces(repeated, stepAgain),
-	"refused: restart a cancelled job": after(retries, sh("rebase cancel ID"),
+	"refused: restart a cancelled job": after(retries, foresees, sh("rebase cancel ID"),
 		refused("rebase restart ID", "to run the job again")).announces(reordered, afterLost, cleanedUp),
-	"refused: mark a cancelled job": after(retries, sh("rebase cancel ID"), refused("rebase mark-succeeded ID", "these commands mark the job without running it"),
+	"refused: mark a cancelled job": after(retries, foresees, sh("rebase cancel ID"), refused("rebase mark-succeeded ID", "these commands mark the job without running it"),
 		invoiceHas(`status = 'succeeded'`)).announces(cancelled...),
 
 	// The dashboard.
@@ -169,26 +171,27 @@ var cases = map[string]advice{
 		recipe("runbooks.md", "pg_terminate_backend"), sessionEnded),
 
 	// The other pages.
-	"restart":             after(hangs, recipe("managing-jobs.md", "rebase restart 1")),
-	"edit a running job":  after(hangs, recipe("managing-jobs.md", "--delay"), edited),
-	"edit a dead letter":  after(dead, recipe("managing-jobs.md", "--forget-step"), edited).announces(stepAgain),
-	"move":                after(recipe("managing-jobs.md", "--lane"), invoiceHas(`lane = 'urgent'`)),
-	"mark":                after(dead, recipe("managing-jobs.md", "--reason")).announces(skipped),
-	"mark a running job":  after(hangs, recipe("managing-jobs.md", "--force")).announces(skipped),
-	"mark a replaced job": after(hangs, replaced, reads("rebase mark-succeeded ID", "without running"), marksByForce).only("parent").announces(skipped, absorbed),
-	"mark in SQL":         after(dead, recipe("sql.md", "update rebase.jobs")).announces(skipped),
-	"delete a copy":       after(dead, copied, recipe("managing-jobs.md", "COPY")),
-	"retry":               after(dead, recipe("managing-jobs.md", "rebase retry 4711")),
-	"retry in Go":         after(dead, recipe("managing-jobs.md", "queue.Retry")),
-	"redrive":             after(dead, recipe("managing-jobs.md", "redrive --task")),
-	"redrive done work":   after(dead, copyDone, recipe("managing-jobs.md", "redrive --task")).announces(repeated),
-	"redrive webhooks":    after(dead, recipe("webhooks.md", "rebase redrive")),
-	"pause":               after(recipe("managing-jobs.md", "rebase pause"), waits, recipe("managing-jobs.md", "rebase resume", "TASK")),
-	"limit in Go":         after(recipe("limits-and-priorities.md", "SetLimits"), aim(`slots = 4 from rebase.limits where task = 'export'`)).only("sequence"),
-	"cancel":              after(hangs, recipe("managing-jobs.md", "rebase cancel ID")).announces(cancelled...),
-	"cancel in Go":        after(hangs, recipe("managing-jobs.md", "queue.Cancel(")).announces(cancelled...),
-	"cancel in SQL":       after(hangs, entry("sql.md", "rebase.cancel"), recipe("sql.md", "ordered twice")).announces(cancelled...),
-	"cancel a family":     after(hangs, recipe("managing-jobs.md", "--family")).announces(cancelled...),
+	"restart":            after(hangs, recipe("managing-jobs.md", "rebase restart 1")),
+	"edit a running job": after(hangs, recipe("managing-jobs.md", "--delay"), edited),
+	"edit a dead letter": after(dead, recipe("managing-jobs.md", "--forget-step"), edited).announces(stepAgain),
+	"move":               after(recipe("managing-jobs.md", "--lane"), invoiceHas(`lane = 'urgent'`)),
+	"mark":               after(dead, recipe("managing-jobs.md", "--reason")).announces(skipped),
+	"mark a running job": after(hangs, recipe("managing-jobs.md", "--force")).announces(skipped),
+	"mark a replaced job": after(hangs, replaced, reads("rebase mark-succeeded ID", "without running"),
+		reads("rebase mark-succeeded ID --force --dry-run", "never run"), marksByForce).only("parent").announces(skipped, absorbed),
+	"mark in SQL":       after(dead, recipe("sql.md", "update rebase.jobs")).announces(skipped),
+	"delete a copy":     after(dead, copied, recipe("managing-jobs.md", "COPY")),
+	"retry":             after(dead, recipe("managing-jobs.md", "rebase retry 4711")),
+	"retry in Go":       after(dead, recipe("managing-jobs.md", "queue.Retry")),
+	"redrive":           after(dead, recipe("managing-jobs.md", "redrive --task")),
+	"redrive done work": after(dead, copyDone, recipe("managing-jobs.md", "redrive --task")).announces(repeated),
+	"redrive webhooks":  after(dead, recipe("webhooks.md", "rebase redrive")),
+	"pause":             after(recipe("managing-jobs.md", "rebase pause"), waits, recipe("managing-jobs.md", "rebase resume", "TASK")),
+	"limit in Go":       after(recipe("limits-and-priorities.md", "SetLimits"), aim(`slots = 4 from rebase.limits where task = 'export'`)).only("sequence"),
+	"cancel":            after(hangs, recipe("managing-jobs.md", "rebase cancel ID")).announces(cancelled...),
+	"cancel in Go":      after(hangs, recipe("managing-jobs.md", "queue.Cancel(")).announces(cancelled...),
+	"cancel in SQL":     after(hangs, entry("sql.md", "rebase.cancel"), recipe("sql.md", "ordered twice")).announces(cancelled...),
+	"cancel a family":   after(hangs, recipe("managing-jobs.md", "--family")).announces(cancelled...),
 	"cancel many and regret it": after(retries, recipe("managing-jobs.md", "CancelAll"), works,
 		recipe("managing-jobs.md", "--status cancelled")).announces(reordered, afterLost, cleanedUp),
 	"delete": after(dead, recipe("managing-jobs.md", "rebase delete ID")).announces(skipped, afterLost),
