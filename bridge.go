@@ -58,7 +58,7 @@ func (r *run) parts() *bridge.Run {
 			if err := tx.QueryRow(ctx, sessionSQL).Scan(&r.txSession); err != nil {
 				return err
 			}
-			return r.schema.Read(ctx, tx)
+			return r.schema.Read(ctx, r.w.q.pool.Join(tx))
 		},
 		UnderTest: func(ctx context.Context, read pg.Reader) context.Context {
 			return context.WithValue(r.w.q.pool.ReadWith(ctx, read), underTestKey{}, r)
@@ -74,9 +74,9 @@ func (r *run) parts() *bridge.Run {
 
 type underTestKey struct{}
 
-// underTest returns the run if ctx is that of a handler that package rebasetest runs for this pool. Otherwise it returns nil.
+// underTest returns the run if ctx is that of a handler that package rebasetest runs for this queue. Otherwise it returns nil.
 func (q *Queue) underTest(ctx context.Context) *run {
-	if r, ok := ctx.Value(underTestKey{}).(*run); ok && r.w.q.pool.Pool == q.pool.Pool {
+	if r, ok := ctx.Value(underTestKey{}).(*run); ok && r.w.q.pool.Same(q.pool) {
 		return r
 	}
 	return nil
@@ -100,7 +100,7 @@ func (r *run) lostIn(ctx context.Context, tx pgx.Tx, call string) error {
 }
 
 // subscribeTx implements bridge.Run.Subscribe. Tests that write the same row wait for each other, so they write as few as possible.
-func (r *run) subscribeTx(ctx context.Context, tx pgx.Tx, topic string) error {
+func (r *run) subscribeTx(ctx context.Context, tx pg.Tx, topic string) error {
 	var topics, tasks []string
 	for i, t := range r.w.topics {
 		if topic == "" || t == topic {

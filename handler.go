@@ -266,7 +266,7 @@ func (r *run) suspect(a *dispatch.Attempt, o *dispatch.Outcome, err error) {
 // connected to, or a server ended or rejected the session.
 func (q *Queue) isInfrastructure(err error) bool {
 	if e, ok := errors.AsType[*pgconn.ConnectError](err); ok && e.Config != nil {
-		own := q.pool.Config().ConnConfig
+		own := q.pool.Pool.Config().ConnConfig
 		if e.Config.Host == own.Host && e.Config.Port == own.Port && e.Config.Database == own.Database && e.Config.User == own.User {
 			return true
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase/internal/bridge"
@@ -57,9 +56,9 @@ func (q *Queue) isNodeDown(err error) bool {
 }
 
 // anchor sends the anchor if the queue is that of a node of Citus.
-func (q *Queue) anchor(ctx context.Context, tx pgx.Tx) error {
+func (q *Queue) anchor(ctx context.Context, tx pg.Tx) error {
 	if node := q.node.Load(); node != nil && node.Anchor != nil {
-		if err := node.Anchor(ctx, tx); err != nil {
+		if err := node.Anchor(ctx, tx.Raw); err != nil {
 			return fmt.Errorf("write to rebase_cluster.anchors: %w", err)
 		}
 	}

@@ -93,19 +93,20 @@ func (q *Queue) publish(ctx context.Context, tx pgx.Tx, topic string, payload an
 	if err != nil {
 		return 0, err
 	}
-	if err := q.checkTables(ctx, tx, event, true); err != nil {
+	own := q.pool.Join(tx)
+	if err := q.checkTables(ctx, own, event, true); err != nil {
 		return 0, err
 	}
 	if r := q.underTest(ctx); r != nil {
-		if err := r.subscribeTx(ctx, tx, topic); err != nil {
+		if err := r.subscribeTx(ctx, own, topic); err != nil {
 			return 0, fmt.Errorf("rebase: publish: %w", err)
 		}
 	}
-	if err := q.anchor(ctx, tx); err != nil {
+	if err := q.anchor(ctx, own); err != nil {
 		return 0, fmt.Errorf("rebase: publish: %w", err)
 	}
 	event[0].Task = topic
-	jobs, err := insert.Publish(ctx, tx, event[0], int32(q.notify))
+	jobs, err := insert.Publish(ctx, own, event[0], int32(q.notify))
 	if err != nil {
 		return 0, enqueueError([]Item{{Task: topic}}, err)
 	}

@@ -8,8 +8,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-
-	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // Each database stores its name and a random id in rebase.node, and a copy of the database has both. A database that is listed
@@ -28,7 +26,7 @@ select id::text, name, coalesce(copy_as, ''),
   pg_catalog.concat(extract(epoch from pg_catalog.pg_postmaster_start_time()), '/', pg_catalog.current_database())
 from rebase.node`
 
-func readIdentity(ctx context.Context, db pg.Querier) (i identity, err error) {
+func readIdentity(ctx context.Context, db rowQuerier) (i identity, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	err = db.QueryRow(ctx, identitySQL).Scan(&i.id, &i.name, &i.copyAs, &i.database)
@@ -142,4 +140,9 @@ func (m member) inherit(ctx context.Context, members []member) error {
 		return nil
 	}
 	return m.store(ctx, inheritSQL, m.Name, idBits, namesOf(members))
+}
+
+// A rowQuerier is a pool or a transaction.
+type rowQuerier interface {
+	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
 
@@ -157,5 +158,5 @@ func (c *Cluster) copySubscriptions(ctx context.Context, to *pgxpool.Pool) error
 	if err := c.home.Pool.QueryRow(ctx, subscriptionsSQL).Scan(&topics, &tasks); err != nil || topics == nil {
 		return err
 	}
-	return pgx.BeginFunc(ctx, to, func(tx pgx.Tx) error { return insert.Subscribe(ctx, tx, topics, tasks) })
+	return pgx.BeginFunc(ctx, to, func(tx pgx.Tx) error { return insert.Subscribe(ctx, pg.Tx{Raw: tx}, topics, tasks) })
 }

@@ -75,7 +75,7 @@ var undefined = []string{"42P01", "42703", "3F000", "42883"}
 
 // exhausted reports whether the request got no connection because this service uses all of them.
 func (v *view) exhausted(err error) bool {
-	pool := v.Pool.Stat()
+	pool := v.Pool.Pool.Stat()
 	return selection.TimedOut(v.r.Context(), err) && pool.AcquiredConns() >= pool.MaxConns()
 }
 

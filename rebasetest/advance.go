@@ -16,7 +16,8 @@ import (
 // TestEachStoredTimeMovesOrStays lists the columns. In the statements, $1 is the time that passes, and $2 are the locked jobs.
 
 // Advance lets the time d pass for all jobs that db sees. db is the test's transaction, or the pool of a database that the test has to
-// itself. In a cluster, call Advance for each node. If d is negative or longer than ten years, Advance fails the test.
+// itself. If the queue has another schema than "rebase", pass the result of [In]. In a cluster,
+// call Advance for each node. If d is negative or longer than ten years, Advance fails the test.
 //
 // The time passes for delays, backoffs, snoozes, Sleep, the timeout of Await, the next try of a Try, Debounce, UniqueFor, rates and
 // RateLimited. Job.CreatedAt moves back by d. Jobs become due in the order of their times, and jobs that wait for other jobs keep
@@ -39,8 +40,15 @@ func Advance(t TB, db interface {
 		t.Fatalf("rebasetest: Advance: d is %v, and must be at most ten years", d)
 	}
 	ctx := t.Context()
-	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		if _, inTest := db.(pgx.Tx); !inTest {
+	in, _ := db.(inQueue)
+	_, inTest := db.(pgx.Tx)
+	if in.pool.Pool != nil && in.Tx == nil {
+		db = in.pool.Pool
+		inTest = false
+	}
+	err := pgx.BeginFunc(ctx, db, func(raw pgx.Tx) error {
+		tx := in.pool.Join(raw)
+		if !inTest {
 			if err := excludeUpkeep(ctx, tx); err != nil {
 				return err
 			}
@@ -54,7 +62,7 @@ func Advance(t TB, db interface {
 
 // excludeUpkeep keeps workers from copying a time from one table to another while only one of them has moved. In a test's transaction,
 // these locks would make parallel tests wait for each other.
-func excludeUpkeep(ctx context.Context, tx pgx.Tx) error {
+func excludeUpkeep(ctx context.Context, tx pg.Tx) error {
 	return execAll(ctx, tx,
 		pg.Statement{SQL: `set transaction isolation level read committed`},
 		pg.Statement{SQL: `select pg_advisory_xact_lock(` + schema.ReplaceLock + `, 0), pg_advisory_xact_lock(` + schema.PassLock + `, 0)`})
@@ -116,7 +124,7 @@ with later as (
 update rebase.jobs j set run_at = l.run_at from later l where j.id = l.id`
 
 // advance moves the times back by the interval d, and notifies the workers.
-func advance(ctx context.Context, tx pgx.Tx, d string) error {
+func advance(ctx context.Context, tx pg.Tx, d string) error {
 	all := func(sql string) pg.Statement { return pg.Statement{SQL: sql, Args: []any{d}} }
 	if err := exec(ctx, tx, all(keysSQL)); err != nil { // an enqueue also locks its key before its job
 		return err
@@ -152,7 +160,7 @@ func advance(ctx context.Context, tx pgx.Tx, d string) error {
 }
 
 // eachTask calls f for the tasks that the query returns.
-func eachTask(ctx context.Context, tx pgx.Tx, sql string, f func(task string) error) error {
+func eachTask(ctx context.Context, tx pg.Tx, sql string, f func(task string) error) error {
 	tasks, err := column[string](ctx, tx, sql)
 	if err != nil {
 		return err
@@ -165,7 +173,7 @@ func eachTask(ctx context.Context, tx pgx.Tx, sql string, f func(task string) er
 	return nil
 }
 
-func column[T any](ctx context.Context, tx pgx.Tx, sql string) ([]T, error) {
+func column[T any](ctx context.Context, tx pg.Tx, sql string) ([]T, error) {
 	rows, _ := tx.Query(ctx, sql) // CollectRows returns the error
 	return pgx.CollectRows(rows, pgx.RowTo[T])
 }

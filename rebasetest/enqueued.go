@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // These functions find enqueued jobs in the test's transaction. If a payload cannot be decoded, the test fails. If no job
@@ -25,7 +26,7 @@ type TB interface {
 // enqueued. It includes jobs that have ended.
 func Enqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []*rebase.Job {
 	t.Helper()
-	return jobs(t, tx, string(task))
+	return jobs(t, own(tx), string(task))
 }
 
 // Payloads returns the payloads of the jobs that [Enqueued] returns:
@@ -34,7 +35,7 @@ func Enqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []*rebase.Job {
 func Payloads[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []T {
 	t.Helper()
 	payloads := []T{}
-	for _, job := range jobs(t, tx, string(task)) {
+	for _, job := range jobs(t, own(tx), string(task)) {
 		payloads = append(payloads, decode[T](t, job))
 	}
 	return payloads
@@ -44,14 +45,15 @@ func Payloads[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []T {
 // If there is no such job, it fails the test and lists the enqueued jobs.
 func RequireEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(payload T) bool) *rebase.Job {
 	t.Helper()
-	all := jobs(t, tx, string(task))
+	db := own(tx)
+	all := jobs(t, db, string(task))
 	if found := matching(t, all, match); len(found) > 0 {
 		return found[0]
 	}
 	if len(all) > 0 {
-		t.Fatalf("rebasetest: no job of task %q matches; there %s:%s", task, areJobs(len(all)), list(t, tx, all))
+		t.Fatalf("rebasetest: no job of task %q matches; there %s:%s", task, areJobs(len(all)), list(t, db, all))
 	}
-	t.Fatalf("rebasetest: no job of task %q is enqueued; %s", task, others(t, tx, string(task)))
+	t.Fatalf("rebasetest: no job of task %q is enqueued; %s", task, others(t, db, string(task)))
 	return nil
 }
 
@@ -59,12 +61,13 @@ func RequireEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(
 // return true. Without match functions, it fails if the task has any job.
 func RequireNotEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(payload T) bool) {
 	t.Helper()
-	if found := matching(t, jobs(t, tx, string(task)), match); len(found) > 0 {
-		t.Fatalf("rebasetest: task %q must not have such a job, but there %s:%s", task, areJobs(len(found)), list(t, tx, found))
+	db := own(tx)
+	if found := matching(t, jobs(t, db, string(task)), match); len(found) > 0 {
+		t.Fatalf("rebasetest: task %q must not have such a job, but there %s:%s", task, areJobs(len(found)), list(t, db, found))
 	}
 }
 
-func jobs(t TB, tx pgx.Tx, task string) []*rebase.Job {
+func jobs(t TB, tx pg.Tx, task string) []*rebase.Job {
 	t.Helper()
 	all, err := jobsTx(t.Context(), tx, task)
 	if err != nil {

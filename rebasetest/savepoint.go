@@ -5,8 +5,6 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/upkeep/replace"
@@ -15,15 +13,15 @@ import (
 // Where a worker or a Queue uses a transaction of its own, this package uses a savepoint in the test's transaction.
 
 // undone calls f, and then undoes its changes, locks and settings.
-func undone(ctx context.Context, tx pgx.Tx, f func() error) error {
-	before, err := tx.Begin(ctx)
+func undone(ctx context.Context, tx pg.Tx, f func() error) error {
+	before, err := tx.Raw.Begin(ctx)
 	if err != nil {
 		return err
 	}
 	return errors.Join(f(), before.Rollback(context.WithoutCancel(ctx)))
 }
 
-func execAll(ctx context.Context, tx pgx.Tx, all ...pg.Statement) error {
+func execAll(ctx context.Context, tx pg.Tx, all ...pg.Statement) error {
 	for _, st := range all {
 		if err := exec(ctx, tx, st); err != nil {
 			return err
@@ -33,7 +31,7 @@ func execAll(ctx context.Context, tx pgx.Tx, all ...pg.Statement) error {
 }
 
 // reader returns the function with which a handler's Queue reads. A handler may call it from several goroutines.
-func reader(tx pgx.Tx) pg.Reader {
+func reader(tx pg.Tx) pg.Reader {
 	var mu sync.Mutex
 	return func(ctx context.Context, all ...pg.Statement) error {
 		mu.Lock()
@@ -47,13 +45,13 @@ func reader(tx pgx.Tx) pg.Reader {
 }
 
 // applyReplacements applies the task's enqueues with Replace or Debounce to its jobs.
-func applyReplacements(ctx context.Context, tx pgx.Tx, task string) error {
+func applyReplacements(ctx context.Context, tx pg.Tx, task string) error {
 	access, err := schema.AccessIn(ctx, tx)
 	if err != nil || !access.Features().Replacements {
 		return err
 	}
 	db := replace.DB{InTest: true, Access: access, Round: func(ctx context.Context, all ...pg.Statement) error {
-		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return execAll(ctx, tx, all...) })
+		return tx.Savepoint(ctx, func(tx pg.Tx) error { return execAll(ctx, tx, all...) })
 	}}
 	var rejected error
 	_, err = db.All(ctx, task, "", func(_ string, err error) { rejected = err })

@@ -18,7 +18,7 @@ func Subscribe(t TB, tx pgx.Tx, w *rebase.Worker) {
 	}
 	run := bridge.NewRun(t.Context(), w, true)
 	defer run.Close()
-	if err := run.Subscribe(t.Context(), tx, ""); err != nil {
+	if err := run.Subscribe(t.Context(), ownOf(tx, w), ""); err != nil {
 		t.Fatalf("rebasetest: Subscribe: %v", err)
 	}
 }

@@ -27,7 +27,7 @@ import (
 // until the handler returns, even after a timeout.
 
 // jobsTx returns the task's jobs as the transaction sees them, in the order of their ids, with the fields of their replacements.
-func jobsTx(ctx context.Context, tx pgx.Tx, task string) (jobs []*rebase.Job, err error) {
+func jobsTx(ctx context.Context, tx pg.Tx, task string) (jobs []*rebase.Job, err error) {
 	err = undone(ctx, tx, func() (err error) {
 		if err = applyReplacements(ctx, tx, task); err == nil {
 			jobs, err = readJobs(ctx, tx, `select `+schema.JobView+` from rebase.jobs j where j.task = $1 order by j.id`, task)
@@ -37,7 +37,7 @@ func jobsTx(ctx context.Context, tx pgx.Tx, task string) (jobs []*rebase.Job, er
 	return jobs, err
 }
 
-func readJobs(ctx context.Context, tx pgx.Tx, sql string, args ...any) (jobs []*rebase.Job, err error) {
+func readJobs(ctx context.Context, tx pg.Tx, sql string, args ...any) (jobs []*rebase.Job, err error) {
 	err = exec(ctx, tx, pg.Statement{SQL: sql, Args: args, Rows: func(rows pgx.Rows) error {
 		for rows.Next() {
 			j, err := bridge.ReadJob(rows)
@@ -55,7 +55,7 @@ func readJobs(ctx context.Context, tx pgx.Tx, sql string, args ...any) (jobs []*
 }
 
 // exec runs a worker's statement in the transaction.
-func exec(ctx context.Context, tx pgx.Tx, st pg.Statement) error {
+func exec(ctx context.Context, tx pg.Tx, st pg.Statement) error {
 	rows, err := tx.Query(ctx, st.SQL, st.Args...)
 	if err != nil {
 		return pg.AdviseCaller(err)
@@ -72,13 +72,13 @@ func exec(ctx context.Context, tx pgx.Tx, st pg.Statement) error {
 
 // workTx runs one pending job of the task: the one with the id, due or not, or, if id is 0, the next that is due. The result is
 // nil if there is no job to run.
-func workTx(ctx context.Context, tx pgx.Tx, w *rebase.Worker, task string, id int64) (*Result, error) {
+func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int64) (*Result, error) {
 	run := bridge.NewRun(ctx, w, true)
 	defer run.Close()
 	if run.Dispatcher.Task(task) == nil {
 		return nil, fmt.Errorf("the worker has no handler for task %q, only for %q", task, run.Recorder.Tasks)
 	}
-	if err := run.Use(ctx, tx); err != nil {
+	if err := run.Use(ctx, tx.Raw); err != nil {
 		return nil, fmt.Errorf("claim: %w", err)
 	}
 	if err := upkeepTx(ctx, tx, run, task); err != nil {
@@ -120,7 +120,7 @@ func workTx(ctx context.Context, tx pgx.Tx, w *rebase.Worker, task string, id in
 }
 
 // checkNotParked returns an error if the job is parked for Sequence or After. As with RunNow, a parent can start early.
-func checkNotParked(ctx context.Context, tx pgx.Tx, id int64) error {
+func checkNotParked(ctx context.Context, tx pg.Tx, id int64) error {
 	if id == 0 {
 		return nil
 	}
@@ -138,7 +138,7 @@ set run_at = statement_timestamp()
 where j.id = $1 and j.status = 'pending' and j.run_at > statement_timestamp() and j.history @> '[{"outcome": "tried"}]'`
 
 // claimTx claims a job and occupies a slot with it. It returns nil if there is no job.
-func claimTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, task string, id int64) (a *dispatch.Attempt, err error) {
+func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string, id int64) (a *dispatch.Attempt, err error) {
 	claim, st := run.Claimer.One(task, id)
 	if err := execAll(ctx, tx, pg.Statement{SQL: hastenSQL, Args: []any{id}}, st); err != nil {
 		return nil, fmt.Errorf("claim: %w", err)
@@ -156,8 +156,8 @@ func claimTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, task string, id in
 
 // runTx runs the handler on this goroutine, so that it can end a test, and judges its result. After a failed statement of
 // the handler, a savepoint keeps the transaction usable.
-func runTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, a *dispatch.Attempt) (o dispatch.Outcome, err error) {
-	before, err := tx.Begin(ctx)
+func runTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt) (o dispatch.Outcome, err error) {
+	before, err := tx.Raw.Begin(ctx)
 	if err != nil {
 		return o, fmt.Errorf("savepoint before the handler of job %d: %w", a.ID, err)
 	}
@@ -177,7 +177,7 @@ func runTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, a *dispatch.Attempt)
 }
 
 // recordTx writes the outcome, unless CompleteTx has already ended the job or the handler has lost it.
-func recordTx(ctx context.Context, tx pgx.Tx, a *dispatch.Attempt, notify int32) (*Result, error) {
+func recordTx(ctx context.Context, tx pg.Tx, a *dispatch.Attempt, notify int32) (*Result, error) {
 	round := &dispatch.Round{Others: []*dispatch.Attempt{a}, Ended: map[int]string{}}
 	if err := exec(ctx, tx, recorder.Record(round, notify)); err != nil {
 		return nil, err
@@ -203,7 +203,7 @@ func recordTx(ctx context.Context, tx pgx.Tx, a *dispatch.Attempt, notify int32)
 }
 
 // followTx stores the result that the handler has set, publishes a dead letter, and makes the parent due if no child is left.
-func followTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, a *dispatch.Attempt, result *Result) error {
+func followTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt, result *Result) error {
 	if result.Outcome == rebase.EventDead {
 		if err := run.Subscribe(ctx, tx, insert.FailedTopic+a.Task); err != nil {
 			return err
@@ -216,7 +216,7 @@ func followTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, a *dispatch.Attem
 }
 
 // upkeepTx does the work of a worker between attempts: it makes parents due, and applies the task's replacements.
-func upkeepTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, task string) error {
+func upkeepTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string) error {
 	if err := execAll(ctx, tx, run.Releaser.InTx()...); err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func upkeepTx(ctx context.Context, tx pgx.Tx, run *bridge.Run, task string) erro
 }
 
 // answerTx returns the result of a job whose row no longer has the claim's token.
-func answerTx(ctx context.Context, tx pgx.Tx, a *dispatch.Attempt) (*Result, error) {
+func answerTx(ctx context.Context, tx pg.Tx, a *dispatch.Attempt) (*Result, error) {
 	var strays []dispatch.Stray
 	if err := exec(ctx, tx, recorder.Strayed([]*dispatch.Attempt{a}, &strays)); err != nil {
 		return nil, err

@@ -31,16 +31,17 @@ returning id`
 // job is in no such wait, SkipWait fails the test.
 func SkipWait(t TB, tx pgx.Tx, job *rebase.Job) {
 	t.Helper()
+	db := own(tx)
 	if job == nil {
 		t.Fatalf("rebasetest: SkipWait: nil job")
 		return
 	}
-	rows, _ := tx.Query(t.Context(), skipSQL, job.ID) // CollectRows returns the error
+	rows, _ := db.Query(t.Context(), skipSQL, job.ID) // CollectRows returns the error
 	skipped, err := pgx.CollectRows(rows, pgx.RowTo[int64])
 	if err != nil {
 		t.Fatalf("rebasetest: skip the wait of job %d: %v", job.ID, err)
 	}
 	if len(skipped) == 0 {
-		t.Fatalf("rebasetest: job %d of task %q does not wait in a Sleep or an Await:%s", job.ID, job.Task, list(t, tx, jobs(t, tx, job.Task)))
+		t.Fatalf("rebasetest: job %d of task %q does not wait in a Sleep or an Await:%s", job.ID, job.Task, list(t, db, jobs(t, db, job.Task)))
 	}
 }

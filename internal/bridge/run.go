@@ -57,7 +57,7 @@ type Run struct {
 	UnderTest func(ctx context.Context, read pg.Reader) context.Context
 
 	// Subscribe writes the worker's subscriptions of a topic, or all of them if topic is "".
-	Subscribe func(ctx context.Context, tx pgx.Tx, topic string) error
+	Subscribe func(ctx context.Context, tx pg.Tx, topic string) error
 
 	// Close closes the connections and ends the contexts.
 	Close func()

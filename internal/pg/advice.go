@@ -106,9 +106,8 @@ func AdviseCaller(err error) error {
 	if !ok {
 		return err
 	}
-	table := pgErr.Code == "42P01" && strings.Contains(pgErr.Message, "rebase.")   // undefined_table
-	schema := pgErr.Code == "3F000" && strings.Contains(pgErr.Message, `"rebase"`) // invalid_schema_name
-	if table || schema {
+	missing := pgErr.Code == "42P01" || pgErr.Code == "3F000" // undefined_table, invalid_schema_name
+	if missing && pgErr.Where == "" {                         // otherwise a trigger of the user names it
 		return fmt.Errorf("the schema is missing, call Queue.Migrate: %w", err)
 	}
 	if pgErr.Code == "55P03" { // lock_not_available

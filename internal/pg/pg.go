@@ -5,7 +5,6 @@
 package pg
 
 import (
-	"context"
 	"strconv"
 	"time"
 
@@ -37,12 +36,6 @@ func Each(f func(), dest ...any) func(pgx.Rows) error {
 // "m:crew:members" (a crew changed), "l:task" (a pause or a limit changed), "c:id" (a running job was cancelled or restarted), "s:" (a
 // schedule changed) and "p:nonce" (a ping).
 const Channel = "rebase_jobs"
-
-// A Querier is a pgx.Tx, a *pgx.Conn or a *pgxpool.Pool.
-type Querier interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
 
 // MaxDelay is the longest time span in the table. It keeps run_at inside the years that PostgreSQL and Go both know.
 const MaxDelay = 10 * 365 * 24 * time.Hour

@@ -4,6 +4,8 @@ import (
 	"context"
 	"strconv"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
@@ -13,9 +15,45 @@ import (
 // A round waits 200 ms for the lock of a row. This is shorter than deadlock_timeout, so a round never makes another transaction
 // the victim of a deadlock. Round and Read try this five times.
 type Pool struct {
-	*pgxpool.Pool
-	Notify int32 // the NotifyMode
+	Pool    *pgxpool.Pool // for its configuration; statements go through the methods
+	Schema  Schema
+	Notify  int32  // the NotifyMode
+	Refused pgx.Tx // if the schema's name is invalid, a transaction whose statements fail with that error
 }
+
+// Join returns the Tx for the queue's statements in a caller's transaction.
+func (p Pool) Join(tx pgx.Tx) Tx {
+	if p.Refused != nil {
+		tx = p.Refused
+	}
+	return Tx{tx, p.Schema}
+}
+
+// InTx calls f in a transaction, and commits it unless f returns an error.
+func (p Pool) InTx(ctx context.Context, options pgx.TxOptions, f func(Tx) error) error {
+	return pgx.BeginTxFunc(ctx, p.Pool, options, func(tx pgx.Tx) error { return f(p.Join(tx)) })
+}
+
+// Translates implements Querier.
+func (p Pool) Translates() Schema { return p.Schema }
+
+// Exec is that of pgxpool.Pool.
+func (p Pool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	return p.Pool.Exec(ctx, p.Schema.SQL(sql), args...)
+}
+
+// Query is that of pgxpool.Pool.
+func (p Pool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	return p.Pool.Query(ctx, p.Schema.SQL(sql), args...)
+}
+
+// QueryRow is that of pgxpool.Pool.
+func (p Pool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	return p.Pool.QueryRow(ctx, p.Schema.SQL(sql), args...)
+}
+
+// Same reports whether both are the same queue on the same pool.
+func (p Pool) Same(other Pool) bool { return p.key() == other.key() }
 
 const (
 	lockTries        = 5
@@ -33,7 +71,7 @@ func (p Pool) Round(ctx context.Context, statements ...Statement) error {
 
 // Read is Round for statements that only read.
 func (p Pool) Read(ctx context.Context, statements ...Statement) error {
-	if read, ok := ctx.Value(readerKey{p.Pool}).(Reader); ok {
+	if read, ok := ctx.Value(p.key()).(Reader); ok {
 		return read(ctx, append([]Statement{{SQL: OperatorSettings, Args: []any{statementTimeout}}}, statements...)...)
 	}
 	return Patiently(func() error { return p.round(ctx, beginReadSQL, statements) })
@@ -42,11 +80,16 @@ func (p Pool) Read(ctx context.Context, statements ...Statement) error {
 // A Reader runs statements that only read, and undoes the settings that they change.
 type Reader func(context.Context, ...Statement) error
 
-type readerKey struct{ pool *pgxpool.Pool }
+type readerKey struct {
+	pool   *pgxpool.Pool
+	schema string
+}
+
+func (p Pool) key() readerKey { return readerKey{p.Pool, p.Schema.name} }
 
 // ReadWith returns a context with which Read calls the reader instead of using the pool.
 func (p Pool) ReadWith(ctx context.Context, read Reader) context.Context {
-	return context.WithValue(ctx, readerKey{p.Pool}, read)
+	return context.WithValue(ctx, p.key(), read)
 }
 
 // Try is Round with one attempt to get the locks.
@@ -65,14 +108,14 @@ func Patiently(round func() error) (err error) {
 }
 
 func (p Pool) round(ctx context.Context, begin string, statements []Statement) error {
-	conn, err := p.Acquire(ctx)
+	conn, err := p.Pool.Acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Release() // closes the connection if it is still in a transaction
 	// The trigger on rebase.jobs reads the NotifyMode from this setting.
 	settings := OperatorSettings + `, pg_catalog.set_config('rebase.notify', '` + strconv.Itoa(int(p.Notify)) + `', true)`
-	b := roundBatch(settings, statementTimeout, statements)
+	b := p.Schema.roundBatch(settings, statementTimeout, statements)
 	b.QueuedQueries[0].SQL = begin
 	if c := conn.Conn(); describes(c.Config().DefaultQueryExecMode) {
 		return AdviseCaller(roundInSteps(ctx, c, b))

@@ -13,6 +13,7 @@ import (
 // and drops the connection after the first error that may have broken it. The caller then does not know whether the round was
 // committed.
 type Session struct {
+	schema  Schema
 	connect func(context.Context) (*pgx.Conn, error)
 	moved   func()
 	conn    *pgx.Conn
@@ -28,8 +29,8 @@ type Session struct {
 }
 
 // NewSession returns a session without a connection. It calls moved when a round meets another server than the one before.
-func NewSession(connect func(context.Context) (*pgx.Conn, error), moved func()) *Session {
-	return &Session{connect: connect, moved: moved}
+func NewSession(schema Schema, connect func(context.Context) (*pgx.Conn, error), moved func()) *Session {
+	return &Session{schema: schema, connect: connect, moved: moved}
 }
 
 // Connected reports whether the session has a connection.
@@ -83,7 +84,7 @@ func (s *Session) Round(ctx context.Context, limit time.Duration, statements ...
 func (s *Session) batch(limit time.Duration, statements []Statement) *pgx.Batch {
 	s.begun = false
 	settings, argument := s.settings(limit)
-	b := roundBatch(settings, argument, statements)
+	b := s.schema.roundBatch(settings, argument, statements)
 	b.QueuedQueries[1].Query(func(rows pgx.Rows) error {
 		if !rows.Next() {
 			return rows.Err()
@@ -103,16 +104,9 @@ func (s *Session) batch(limit time.Duration, statements []Statement) *pgx.Batch 
 }
 
 // roundBatch returns a transaction of the statements, in one batch.
-func roundBatch(settings, argument string, statements []Statement) *pgx.Batch {
-	b := &pgx.Batch{}
-	b.Queue(beginSQL)
-	b.Queue(settings, argument)
-	for _, st := range statements {
-		q := b.Queue(st.SQL, st.Args...)
-		if st.Rows != nil {
-			q.Query(st.Rows)
-		}
-	}
+func (s Schema) roundBatch(settings, argument string, statements []Statement) *pgx.Batch {
+	first := []Statement{{SQL: beginSQL}, {SQL: settings, Args: []any{argument}}}
+	b := s.batch(append(first, statements...)...)
 	b.Queue(commitSQL)
 	return b
 }
@@ -231,7 +225,7 @@ func (s *Session) measure(d time.Duration) {
 }
 
 // Transaction runs f in a transaction with the same settings, for work that does not fit into one round.
-func (s *Session) Transaction(ctx context.Context, limit time.Duration, f func(context.Context, pgx.Tx) error) error {
+func (s *Session) Transaction(ctx context.Context, limit time.Duration, f func(context.Context, Tx) error) error {
 	if err := s.open(ctx, limit); err != nil {
 		return err
 	}
@@ -240,7 +234,8 @@ func (s *Session) Transaction(ctx context.Context, limit time.Duration, f func(c
 	s.begun = false
 	s.kept.checking = false
 	options := pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite}
-	err := pgx.BeginTxFunc(ctx, s.conn, options, func(tx pgx.Tx) error {
+	err := pgx.BeginTxFunc(ctx, s.conn, options, func(raw pgx.Tx) error {
+		tx := Tx{raw, s.schema}
 		if _, err := tx.Exec(ctx, WorkerSettings, milliseconds(limit)); err != nil {
 			return err
 		}

@@ -92,7 +92,7 @@ func (s *Session) keep(ctx context.Context, limit time.Duration) error {
 	if local, ok := s.conn.PgConn().Conn().LocalAddr().(*net.TCPAddr); ok {
 		port = local.Port
 	}
-	tag, err := s.conn.Exec(ctx, keepSQL, pgx.QueryExecModeExec, milliseconds(limit), int64(s.conn.PgConn().PID()), port)
+	tag, err := s.conn.Exec(ctx, s.schema.SQL(keepSQL), pgx.QueryExecModeExec, milliseconds(limit), int64(s.conn.PgConn().PID()), port)
 	if tag.RowsAffected() == 1 {
 		s.kept.limit = limit
 		s.kept.application = application

@@ -21,7 +21,7 @@ func usedSession(t *testing.T, url string, tracer pgx.QueryTracer) (s *pg.Sessio
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec
 	config.Tracer = tracer
 	var conn *pgx.Conn
-	s = pg.NewSession(func(ctx context.Context) (_ *pgx.Conn, err error) {
+	s = pg.NewSession(pg.Schema{}, func(ctx context.Context) (_ *pgx.Conn, err error) {
 		conn, err = pgx.ConnectConfig(ctx, config)
 		return conn, err
 	}, func() {})

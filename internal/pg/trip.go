@@ -12,15 +12,15 @@ import (
 
 // Trip runs the statements in one transaction and one round trip. It waits for locks as long as the session allows.
 func (p Pool) Trip(ctx context.Context, statements ...Statement) error {
-	return p.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
-		return commitWith(ctx, conn.Conn(), append([]Statement{{SQL: beginSQL}}, statements...))
+	return p.Pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
+		return p.commitWith(ctx, conn.Conn(), append([]Statement{{SQL: beginSQL}}, statements...))
 	})
 }
 
 // Transact calls f in a transaction, and sends the statement that f returns together with the commit. f must not commit. When Transact
 // has returned, tx must not be used, because pgx does not know that it has ended.
 func (p Pool) Transact(ctx, commitCtx context.Context, f func(tx pgx.Tx) (last Statement, err error)) error {
-	return p.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { // after a panic, the pool closes the connection
+	return p.Pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { // after a panic, the pool closes the connection
 		tx, err := conn.Conn().BeginTx(ctx, pgx.TxOptions{BeginQuery: beginSQL})
 		if err != nil {
 			return err
@@ -33,18 +33,13 @@ func (p Pool) Transact(ctx, commitCtx context.Context, f func(tx pgx.Tx) (last S
 		case conn.Conn().PgConn().TxStatus() == 'I':
 			return pgx.ErrTxClosed
 		}
-		return commitWith(commitCtx, conn.Conn(), []Statement{last})
+		return p.commitWith(commitCtx, conn.Conn(), []Statement{last})
 	})
 }
 
 // commitWith sends the statements and a commit. After an error, no transaction is open.
-func commitWith(ctx context.Context, conn *pgx.Conn, statements []Statement) error {
-	b := new(pgx.Batch)
-	for _, st := range statements {
-		if q := b.Queue(st.SQL, st.Args...); st.Rows != nil {
-			q.Query(st.Rows)
-		}
-	}
+func (p Pool) commitWith(ctx context.Context, conn *pgx.Conn, statements []Statement) error {
+	b := p.Schema.batch(statements...)
 	b.Queue(commitSQL)
 	err := conn.SendBatch(ctx, b).Close()
 	rollBack(ctx, conn)

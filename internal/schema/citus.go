@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -42,7 +40,7 @@ from (
   where pg_catalog.to_regtype('rebase.run_time') is not null) s (step, sql)`
 
 // dropLeftovers prepares a database without rebase.jobs for the first migration. It fails if another object depends on a leftover.
-func dropLeftovers(ctx context.Context, tx pgx.Tx) error {
+func dropLeftovers(ctx context.Context, tx pg.Tx) error {
 	var sql string
 	err := tx.QueryRow(ctx, leftoversSQL).Scan(&sql)
 	if err == nil && sql != "" {

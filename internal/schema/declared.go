@@ -92,7 +92,7 @@ func (a Access) Lacking() []*Feature { return slices.DeleteFunc(slices.Clone(dec
 // FeatureOf returns the oldest feature with a table that the text of an error names, or nil.
 func FeatureOf(err error) *Feature {
 	for _, f := range declared {
-		if slices.ContainsFunc(f.tables, func(t Table) bool { return strings.Contains(err.Error(), "rebase."+string(t)) }) {
+		if slices.ContainsFunc(f.tables, func(t Table) bool { return strings.Contains(err.Error(), "."+string(t)) }) {
 			return f
 		}
 	}

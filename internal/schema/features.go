@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -106,7 +104,7 @@ func (w *Watch) Do(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	w.Set(now.Add(time.Minute))
-	err := w.Session.Transaction(ctx, w.Lease.Round(), func(ctx context.Context, tx pgx.Tx) error { return w.Read(ctx, tx) })
+	err := w.Session.Transaction(ctx, w.Lease.Round(), func(ctx context.Context, tx pg.Tx) error { return w.Read(ctx, tx) })
 	if pg.IsRejected(err) {
 		return nil
 	}

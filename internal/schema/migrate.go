@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/migrations"
@@ -37,8 +36,8 @@ func allMigrations() (all []migration) {
 }
 
 // Migrate applies the migrations that the database does not have yet. It waits for locks until ctx ends.
-func Migrate(ctx context.Context, pool *pgxpool.Pool, log *slog.Logger) error {
-	if err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return probeServer(ctx, tx) }); err != nil {
+func Migrate(ctx context.Context, pool pg.Pool, log *slog.Logger) error {
+	if err := pool.InTx(ctx, pgx.TxOptions{}, func(tx pg.Tx) error { return probeServer(ctx, tx) }); err != nil {
 		return fmt.Errorf("rebase: migrate: %w", err)
 	}
 	for _, m := range allMigrations() {
@@ -50,11 +49,11 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, log *slog.Logger) error {
 }
 
 // apply applies the migration, unless the database has it.
-func (m migration) apply(ctx context.Context, pool *pgxpool.Pool, log *slog.Logger) error {
-	return Change(ctx, pool, log, func(tx pgx.Tx, w *Waiter) error {
+func (m migration) apply(ctx context.Context, pool pg.Pool, log *slog.Logger) error {
+	return Change(ctx, pool, log, func(tx pg.Tx, w *Waiter) error {
 		v, err := ReadVersions(ctx, tx)
 		if pg.IsForbidden(err) {
-			return fmt.Errorf("the role can't read rebase.migrations; let the schema's owner migrate: %w", err)
+			return fmt.Errorf("the role can't read %s.migrations; let the schema's owner migrate: %w", tx.Schema.Name(), err)
 		}
 		if err != nil || v.Applied >= m.version {
 			return err
@@ -83,7 +82,7 @@ from unnest($1::text[]) n (name), to_regproc('rebase.' || n.name) f (id)
 where f.id is not null`
 
 // run sends the statements to a schema that has the objects of the version existing.
-func (m migration) run(ctx context.Context, tx pgx.Tx, w *Waiter, existing int) error {
+func (m migration) run(ctx context.Context, tx pg.Tx, w *Waiter, existing int) error {
 	if existing >= m.version { // only the file's last statement, which records it, is missing
 		_, err := tx.Exec(ctx, m.sql[strings.LastIndex(m.sql, "insert into rebase.migrations"):])
 		return err
@@ -98,8 +97,8 @@ func (m migration) run(ctx context.Context, tx pgx.Tx, w *Waiter, existing int) 
 	if err == nil {
 		err = w.Lock(ctx, tx, migrationLocks[m.version]...)
 	}
-	if err == nil { // Only the simple protocol takes many statements in one string.
-		_, err = tx.Conn().PgConn().Exec(ctx, m.sql+"\n;"+grants).ReadAll()
+	if err == nil {
+		err = tx.Script(ctx, m.sql+"\n;"+grants)
 	}
 	return err
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // A blocker is a transaction that holds a lock.
@@ -44,9 +46,10 @@ func (e *BlockedError) Error() string { return fmt.Sprintf("waiting for %s: %v",
 func (e *BlockedError) Unwrap() error { return e.Err }
 
 // migrators returns the transaction that holds migrateLock.
-func migrators(ctx context.Context, tx pgx.Tx) ([]blocker, error) {
+func migrators(ctx context.Context, tx pg.Tx) ([]blocker, error) {
+	key := tx.Schema.Lock(migrateLock)
 	return blockers(ctx, tx, `'is also migrating'`,
-		fmt.Sprintf(`l.locktype = 'advisory' and l.classid = %d and l.objid = %d and l.objsubid = 1`, migrateLock>>32, migrateLock&0xffffffff))
+		fmt.Sprintf(`l.locktype = 'advisory' and l.classid = %d and l.objid = %d and l.objsubid = 1`, key>>32, key&0xffffffff))
 }
 
 // compatibleModes are the modes in pg_locks that do not conflict with a lock.
@@ -57,7 +60,7 @@ var compatibleModes = map[LockMode]string{
 }
 
 // holders returns the transactions whose locks conflict with the given ones.
-func holders(ctx context.Context, tx pgx.Tx, locks []Lock) ([]blocker, error) {
+func holders(ctx context.Context, tx pg.Tx, locks []Lock) ([]blocker, error) {
 	var conflicts []string
 	for _, l := range locks {
 		conflicts = append(conflicts,
@@ -68,7 +71,7 @@ func holders(ctx context.Context, tx pgx.Tx, locks []Lock) ([]blocker, error) {
 
 // blockers returns the transactions of other sessions that hold a lock l that meets the condition, the oldest first. It returns none if
 // the role cannot see them. The migration then makes its tries without a poll.
-func blockers(ctx context.Context, tx pgx.Tx, does, condition string) ([]blocker, error) {
+func blockers(ctx context.Context, tx pg.Tx, does, condition string) ([]blocker, error) {
 	access, err := AccessIn(ctx, tx)
 	if err != nil || !access.Sees("pg_locks", "pg_stat_activity") {
 		return nil, err

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
@@ -320,7 +321,7 @@ func TestAVersionWithoutItsObjectsIsApplied(t *testing.T) {
 			d := harness.NewRigOn(t, pgtest.Empty(t))
 			d.MigrateTo(version)
 			d.Exec(`insert into rebase.migrations select generate_series($1::int, $2::int), 1`, version+1, schema.NewestVersion())
-			v, err := schema.ReadVersions(t.Context(), d.Pool)
+			v, err := schema.ReadVersions(t.Context(), pg.Pool{Pool: d.Pool})
 			require.NoError(t, err)
 			require.Equal(t, version, v.Applied)
 			require.NoError(t, d.Q.Migrate(t.Context()))
@@ -355,15 +356,15 @@ func TestMigrateKeepsThePrivilegesOfFunctions(t *testing.T) {
 func TestAServerWithoutCtidIsRefused(t *testing.T) {
 	t.Parallel()
 	d := harness.NewRig(t)
-	require.NoError(t, schema.ProbeServer(t.Context(), d.Pool))
-	bad, ok := errors.AsType[*schema.Error](schema.ProbeServer(t.Context(), withoutCtid{d.Pool}))
+	require.NoError(t, schema.ProbeServer(t.Context(), pg.Pool{Pool: d.Pool}))
+	bad, ok := errors.AsType[*schema.Error](schema.ProbeServer(t.Context(), withoutCtid{pg.Pool{Pool: d.Pool}}))
 	require.True(t, ok)
 	require.Contains(t, bad.Reason, "no column ctid")
 	require.Contains(t, bad.Reason, "PostgreSQL 1", "the server's own words")
 }
 
 // withoutCtid returns YugabyteDB's error for each statement that reads ctid.
-type withoutCtid struct{ *pgxpool.Pool }
+type withoutCtid struct{ pg.Pool }
 
 func (p withoutCtid) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	if strings.Contains(sql, "ctid") {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -49,13 +48,16 @@ type Waiter struct {
 
 // Change calls change in a transaction, while no other process changes the schema. If a lock is not available, it starts again until ctx
 // ends. change must call Waiter.Lock before it alters an existing table.
-func Change(ctx context.Context, pool *pgxpool.Pool, log *slog.Logger, change func(pgx.Tx, *Waiter) error) error {
+func Change(ctx context.Context, pool pg.Pool, log *slog.Logger, change func(pg.Tx, *Waiter) error) error {
 	var w Waiter
 	warnAt := time.Now().Add(firstWarning)
 	pause := shortTry
 	for {
-		err := pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite}, func(tx pgx.Tx) error {
+		err := pool.InTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite}, func(tx pg.Tx) error {
 			if err := w.begin(ctx, tx); err != nil {
+				return err
+			}
+			if err := checkOwn(ctx, tx); err != nil {
 				return err
 			}
 			return change(tx, &w)
@@ -112,12 +114,12 @@ select ` + longTimeoutSQL + `, set_config('statement_timeout', '0', true),
   (select set_config('transaction_timeout', '0', true) where current_setting('transaction_timeout', true) is not null)`
 
 // begin prepares the transaction, and takes migrateLock.
-func (w *Waiter) begin(ctx context.Context, tx pgx.Tx) error {
+func (w *Waiter) begin(ctx context.Context, tx pg.Tx) error {
 	if _, err := tx.Exec(ctx, changeSettingsSQL); err != nil {
 		return err
 	}
 	var locked bool
-	if err := tx.QueryRow(ctx, `select pg_try_advisory_xact_lock($1)`, migrateLock).Scan(&locked); err != nil {
+	if err := tx.QueryRow(ctx, `select pg_try_advisory_xact_lock($1)`, tx.Schema.Lock(migrateLock)).Scan(&locked); err != nil {
 		return err
 	}
 	if !locked && w.awaited == "" { // otherwise the other process probably waits for the same session
@@ -128,12 +130,12 @@ func (w *Waiter) begin(ctx context.Context, tx pgx.Tx) error {
 		w.await(others)
 	}
 	// With the lock of a table, the session updates its cache of the catalog, which the previous holder may have changed.
-	_, err := tx.Exec(ctx, fmt.Sprintf(`select pg_advisory_xact_lock(%d); lock table pg_class in access share mode`, migrateLock))
+	_, err := tx.Exec(ctx, fmt.Sprintf(`select pg_advisory_xact_lock(%d); lock table pg_class in access share mode`, tx.Schema.Lock(migrateLock)))
 	return err
 }
 
 // Lock takes the locks, and limits the transaction's later waits. The caller must return its error to Change.
-func (w *Waiter) Lock(ctx context.Context, tx pgx.Tx, locks ...Lock) error {
+func (w *Waiter) Lock(ctx context.Context, tx pg.Tx, locks ...Lock) error {
 	if len(locks) > 0 {
 		if err := w.poll(ctx, tx, locks); err != nil {
 			return err
@@ -149,7 +151,7 @@ func (w *Waiter) Lock(ctx context.Context, tx pgx.Tx, locks ...Lock) error {
 
 // poll returns errInUse if a transaction may have used the tables since the previous poll. The age of a transaction would not do: it is
 // hidden from other roles, and a long transaction may enqueue only at its end.
-func (w *Waiter) poll(ctx context.Context, tx pgx.Tx, locks []Lock) error {
+func (w *Waiter) poll(ctx context.Context, tx pg.Tx, locks []Lock) error {
 	current, err := holders(ctx, tx, locks)
 	if err != nil {
 		return err
@@ -173,7 +175,7 @@ func (w *Waiter) poll(ctx context.Context, tx pgx.Tx, locks []Lock) error {
 }
 
 // try requests the locks once. After a failure it pauses while it holds migrateLock, so that the tries of many processes do not add up.
-func (w *Waiter) try(ctx context.Context, tx pgx.Tx, locks []Lock) error {
+func (w *Waiter) try(ctx context.Context, tx pg.Tx, locks []Lock) error {
 	if _, err := tx.Exec(ctx, stopVacuumSQL(locks)); err != nil {
 		return err
 	}
@@ -183,7 +185,7 @@ func (w *Waiter) try(ctx context.Context, tx pgx.Tx, locks []Lock) error {
 	}
 	limit := tryLimits[w.tries%len(tryLimits)]
 	w.tries++
-	err := pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error {
+	err := tx.Savepoint(ctx, func(savepoint pg.Tx) error {
 		_, err := savepoint.Exec(ctx, lockSQL(locks, limit))
 		return err
 	})

@@ -13,7 +13,8 @@ import (
 
 // ApplyMigration applies a migration that is not in the files, as Migrate does with the others.
 func ApplyMigration(ctx context.Context, pool *pgxpool.Pool, version int, sql string) error {
-	return migration{version: version, sql: sql}.apply(ctx, pool, slog.Default())
+	name, _ := pg.NewSchema(pg.TestSchema) // the queue of the test reports an invalid name
+	return migration{version: version, sql: sql}.apply(ctx, pg.Pool{Pool: pool, Schema: name}, slog.Default())
 }
 
 // LockSQL returns the statements that take the declared locks of a migration.

@@ -210,3 +210,10 @@ func (noBatch) Query() (pgx.Rows, error) {
 }
 func (noBatch) QueryRow() pgx.Row { return row{&rows{err: errUnsupported, closed: true}} }
 func (noBatch) Close() error      { return errUnsupported }
+
+// Failing returns a transaction in which each statement fails with err.
+func Failing(err error) pgx.Tx { return New(failing{err}, nil) }
+
+type failing struct{ err error }
+
+func (f failing) QueryContext(context.Context, string, ...any) (*sql.Rows, error) { return nil, f.err }

@@ -2,7 +2,6 @@ package details
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -158,7 +157,7 @@ func (s *Steps) Store(ctx context.Context, name string, f func(context.Context) 
 func (s *Steps) StoreTx(ctx context.Context, name string, f func(context.Context, pgx.Tx) ([]byte, error)) error {
 	call := func(ctx context.Context, tx pgx.Tx) (pg.Statement, error) {
 		lent := &stepTx{tx}
-		defer func() { lent.Tx = sqltx.New(endedTx{}, nil) }()
+		defer func() { lent.Tx = sqltx.Failing(pgx.ErrTxClosed) }() // the connection then belongs to the pool
 		value, err := f(ctx, lent)
 		return s.store(name, value), err
 	}
@@ -185,13 +184,6 @@ type stepTx struct{ pgx.Tx }
 
 func (*stepTx) Commit(context.Context) error {
 	return errors.New("rebase: StepTx commits the transaction; its function must not")
-}
-
-// An endedTx replaces the transaction when the step has returned, because its connection then belongs to the pool.
-type endedTx struct{}
-
-func (endedTx) QueryContext(context.Context, string, ...any) (*sql.Rows, error) {
-	return nil, pgx.ErrTxClosed
 }
 
 const awaitSQL = `
@@ -232,8 +224,8 @@ func (s *Steps) savepoint(ctx context.Context, f func(context.Context, pgx.Tx) (
 		ctx = context.WithValue(ctx, s, true)
 	}
 	whole := context.WithoutCancel(ctx) // an interrupted statement would end the test's connection
-	return pgx.BeginFunc(whole, s.Tx, func(tx pgx.Tx) error {
-		st, err := f(ctx, tx)
+	return s.Pool.Join(s.Tx).Savepoint(whole, func(tx pg.Tx) error {
+		st, err := f(ctx, tx.Raw)
 		if err != nil {
 			return err
 		}

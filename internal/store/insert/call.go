@@ -8,7 +8,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -51,7 +50,7 @@ func InTx(ctx context.Context, tx pg.Querier, jobs []*Job, notify int32) error {
 
 // Commit is InTx in a transaction of its own. When the insert has returned, the jobs are in the table. If reading the
 // ids of duplicates fails after that, the ids stay 0, and the insert must not be repeated.
-func Commit(ctx context.Context, pool *pgxpool.Pool, jobs []*Job, notify int32) (err error) {
+func Commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err error) {
 	for range 10 { // the default isolation of the role may be REPEATABLE READ
 		if err = commit(ctx, pool, jobs, notify); !hasState(err, "40001", "40P01") {
 			break
@@ -67,7 +66,7 @@ func Commit(ctx context.Context, pool *pgxpool.Pool, jobs []*Job, notify int32) 
 // begin starts a transaction that a pooler sends to the primary. Some poolers send a bare select to a replica.
 const begin = `begin isolation level read committed read write`
 
-func commit(ctx context.Context, pool *pgxpool.Pool, jobs []*Job, notify int32) (err error) {
+func commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err error) {
 	if j := jobs[0]; len(jobs) == 1 && j.needsSteps() && !j.parked {
 		// Replace of a free key needs neither rebase.replacements nor a right on it, but the statement for one trip names it.
 		if err := commitOne(ctx, pool, j, notify); !hasState(err, "42P01", "42501") {
@@ -75,14 +74,14 @@ func commit(ctx context.Context, pool *pgxpool.Pool, jobs []*Job, notify int32) 
 		}
 	}
 	if slices.ContainsFunc(jobs, func(j *Job) bool { return j.needsSteps() || j.isLinked() || j.after != nil }) {
-		err = pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) error {
+		err = pool.InTx(ctx, pgx.TxOptions{BeginQuery: begin}, func(tx pg.Tx) error {
 			return sender{tx, notify}.enqueue(ctx, jobs)
 		})
 	} else {
 		err = sender{pool, notify}.insert(ctx, jobs)
 	}
 	if all := findDuplicates(jobs); all != nil && err == nil {
-		_ = pg.Pool{Pool: pool}.Trip(ctx, all...)
+		_ = pool.Trip(ctx, all...)
 	}
 	return err
 }

@@ -3,8 +3,6 @@ package insert
 import (
 	"context"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -20,7 +18,7 @@ var (
 	uniqueHolderSQL = `select j.id from ` + keyColumns.row() + ` cross join lateral (` + uniqueHolder + `) j`
 )
 
-func commitOne(ctx context.Context, pool *pgxpool.Pool, j *Job, notify int32) error {
+func commitOne(ctx context.Context, pool pg.Pool, j *Job, notify int32) error {
 	sql := replaceOneSQL
 	find := holderSQL
 	c := replacementColumns
@@ -29,7 +27,7 @@ func commitOne(ctx context.Context, pool *pgxpool.Pool, j *Job, notify int32) er
 		find = uniqueHolderSQL
 		c = holdOneColumns
 	}
-	return pg.Pool{Pool: pool}.Trip(ctx,
+	return pool.Trip(ctx,
 		pg.Statement{SQL: indexesSQL},
 		pg.Statement{SQL: sql, Args: c.values(j, notify), Rows: j.readOne},
 		pg.Statement{SQL: find, Args: keyColumns.values(j), Rows: pg.Scan(&j.ID)})

@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -192,7 +190,7 @@ order by u.topic, u.task
 on conflict do nothing`
 
 // Subscribe subscribes each task to the topic with the same index.
-func Subscribe(ctx context.Context, tx pgx.Tx, topics, tasks []string) error {
+func Subscribe(ctx context.Context, tx pg.Tx, topics, tasks []string) error {
 	_, err := tx.Exec(ctx, subscribeSQL, topics, tasks)
 	return err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 )
 
@@ -85,6 +86,7 @@ func open(t testing.TB, create func(*server, context.Context) (string, error), c
 	cfg, err := pgxpool.ParseConfig(databaseURL(s.url, name))
 	require.NoError(t, err)
 	cfg.MaxConns = 10
+	otherschema.Configure(&cfg.ConnConfig.Config)
 	if configure != nil {
 		configure(cfg)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
@@ -95,7 +96,7 @@ func TestTheFloorHidesNoNudgeOfAPreparedTransactionARollbackOrARestore(t *testin
 
 func TestDeletedNudgesCostLittleUnderAnOldSnapshot(t *testing.T) {
 	r := privateRig(t)
-	features, err := schema.FeaturesOf(t.Context(), r.Pool)
+	features, err := schema.FeaturesOf(t.Context(), pg.Pool{Pool: r.Pool})
 	require.NoError(t, err)
 	worker := oneSession(r)
 	worker.Exec(`set enable_seqscan = off; set enable_bitmapscan = off; set jit = off`)

@@ -25,7 +25,7 @@ type Batch interface {
 	// Without removes the jobs with these ids, and returns the number of the others.
 	Without(ids []int64) (left int)
 	// Archive calls the user's function.
-	Archive(ctx context.Context, tx pgx.Tx) error
+	Archive(ctx context.Context, tx pg.Tx) error
 }
 
 // purgeArchived runs p and passes the jobs to the user's function, in the same transaction.
@@ -84,7 +84,7 @@ type handover struct {
 }
 
 // run is the transaction.
-func (h *handover) run(ctx context.Context, tx pgx.Tx) error {
+func (h *handover) run(ctx context.Context, tx pg.Tx) error {
 	left, err := h.delete(ctx, tx)
 	if left == 0 || err != nil {
 		return err
@@ -105,7 +105,7 @@ func (h *handover) run(ctx context.Context, tx pgx.Tx) error {
 }
 
 // delete reads and deletes the jobs, and returns the number of those that were deleted.
-func (h *handover) delete(ctx context.Context, tx pgx.Tx) (deleted int, err error) {
+func (h *handover) delete(ctx context.Context, tx pg.Tx) (deleted int, err error) {
 	rows, err := tx.Query(ctx, `select `+schema.JobColumns+", "+schema.Detailed+h.purge.lockable(), h.purge.args()...)
 	if err != nil {
 		return 0, err
@@ -122,13 +122,7 @@ func (h *handover) delete(ctx context.Context, tx pgx.Tx) (deleted int, err erro
 	if rows.Err() != nil {
 		return 0, rows.Err()
 	}
-	b := &pgx.Batch{}
-	for _, st := range h.purge.statements() {
-		if q := b.Queue(st.SQL, st.Args...); st.Rows != nil {
-			q.Query(st.Rows)
-		}
-	}
-	err = tx.SendBatch(ctx, b).Close()
+	err = tx.Batch(ctx, h.purge.statements()...)
 	stuck := make([]int64, len(h.purge.stuck))
 	for i, j := range h.purge.stuck {
 		stuck[i] = j.id
@@ -144,7 +138,7 @@ func (e *archiveError) Error() string        { return "retention: archive: " + e
 func (e *archiveError) Is(target error) bool { return target == pg.ErrGivenUp }
 
 // callArchive calls the user's function. A panic or runtime.Goexit becomes an error.
-func callArchive(ctx context.Context, tx pgx.Tx, b Batch) error {
+func callArchive(ctx context.Context, tx pg.Tx, b Batch) error {
 	err := error(&archiveError{"it called runtime.Goexit"})
 	loop.Guarded(func() {
 		defer func() {
@@ -158,7 +152,7 @@ func callArchive(ctx context.Context, tx pgx.Tx, b Batch) error {
 			err = nil
 		}
 	})
-	if err == nil && tx.Conn().PgConn().IsBusy() { // a commit is impossible
+	if err == nil && tx.Raw.Conn().PgConn().IsBusy() { // a commit is impossible
 		err = &archiveError{"it left rows of tx.Query open"}
 	}
 	return err

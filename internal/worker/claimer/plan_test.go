@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
@@ -100,7 +101,7 @@ func newPlanner(t *testing.T, f *harness.PlanTable) *harness.Planner {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close(context.Background()) })
 	p := &harness.Planner{Conn: conn}
-	features, err := schema.FeaturesOf(t.Context(), conn)
+	features, err := schema.FeaturesOf(t.Context(), pg.Pool{Pool: f.Pool})
 	require.NoError(t, err)
 	statements := stepper.Statements()
 	maps.Copy(statements, claimer.StatementsFor(&features))

@@ -28,8 +28,8 @@ const (
 // Config contains what a journal needs from its worker.
 type Config struct {
 	Pool   pg.Pool
-	Tx     pgx.Tx                              // the transaction of package rebasetest, which replaces the pool; nil in a worker
-	Anchor func(context.Context, pgx.Tx) error // is called at the start of a step's transaction
+	Tx     pgx.Tx                             // the transaction of package rebasetest, which replaces the pool; nil in a worker
+	Anchor func(context.Context, pg.Tx) error // is called at the start of a step's transaction
 
 	Usable   func() error // returns an error if the schema or the role cannot store steps
 	HasTries func() bool  // reports whether they can also store tries

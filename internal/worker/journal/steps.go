@@ -48,7 +48,7 @@ func (s *Journal) store(ctx context.Context, key details.Key, inTx bool, f Func)
 	}
 	if inTx {
 		err = s.db.StoreTx(ctx, key.Name, func(ctx context.Context, tx pgx.Tx) ([]byte, error) {
-			if err := s.config.Anchor(ctx, tx); err != nil {
+			if err := s.config.Anchor(ctx, s.config.Pool.Join(tx)); err != nil {
 				return nil, err
 			}
 			return call(ctx, tx)

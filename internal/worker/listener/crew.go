@@ -80,7 +80,7 @@ func (l *Listener) readCrew(limit time.Duration) error {
 	var list string
 	var us int64
 	l.alive = time.Now()
-	err := l.conn.QueryRow(ctx, membersSQL, pgx.QueryExecModeExec, c.key).Scan(&list, &c.self, &us)
+	err := l.conn.QueryRow(ctx, l.Schema.SQL(membersSQL), pgx.QueryExecModeExec, c.key).Scan(&list, &c.self, &us)
 	if pg.IsForbidden(err) { // its lock ends with the sleep locks; until then, the worker also reads in the shifts of others
 		l.alone = true
 		c.joined = false

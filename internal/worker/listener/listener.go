@@ -71,6 +71,7 @@ var errSilent = errors.New("pings stopped arriving")
 type Config struct {
 	Worker  string
 	Tasks   []string
+	Schema  pg.Schema
 	Lease   lease.Lease
 	Log     *slog.Logger
 	Connect func(context.Context) (*pgx.Conn, error)
@@ -190,7 +191,7 @@ func (l *Listener) serve() error {
 
 // ask returns the last value of a query.
 func (l *Listener) ask(ctx context.Context, sql string) (value string, err error) {
-	results, err := l.conn.PgConn().Exec(ctx, sql).ReadAll()
+	results, err := l.conn.PgConn().Exec(ctx, l.Schema.SQL(sql)).ReadAll()
 	for _, r := range results {
 		for _, row := range r.Rows {
 			value = string(row[0])
@@ -265,7 +266,7 @@ func (l *Listener) limit() time.Duration { return max(l.Lease.Round(), 2*time.Se
 func (l *Listener) exec(sql string, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(l.Base, limit)
 	defer cancel()
-	_, err := l.conn.PgConn().Exec(ctx, sql).ReadAll()
+	_, err := l.ask(ctx, sql)
 	return err
 }
 

@@ -116,7 +116,7 @@ func (l *Listener) takeLocks() error {
 	if !l.alone {
 		sql += ` union all ` + l.crew.lockSQL()
 	}
-	_, err := l.conn.Exec(ctx, sql, pgx.QueryExecModeExec, l.Tasks)
+	_, err := l.conn.Exec(ctx, l.Schema.SQL(sql), pgx.QueryExecModeExec, l.Tasks)
 	if err != nil || l.crew.joined || l.alone {
 		return err
 	}

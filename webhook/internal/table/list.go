@@ -11,13 +11,9 @@ import (
 	"errors"
 
 	"github.com/jackc/pgx/v5"
-)
 
-// A querier is a pgx.Tx or a *pgxpool.Pool.
-type querier interface {
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
+	"github.com/rebasejobs/rebase/internal/pg"
+)
 
 const (
 	// listSQL uses the primary key for the order. Like endpointSQL, it also works without the column events.
@@ -50,9 +46,9 @@ type State struct {
 // List lists all endpoints by id or, if patterns is not nil, the enabled endpoints whose events contain one of the patterns.
 // If tx is not nil, List reads in tx, which stays usable if the table has no events yet.
 func (e *Endpoints) List(ctx context.Context, tx pgx.Tx, patterns []string) ([]State, error) {
-	var db querier = e.Pool
+	var db pg.Querier = e.Pool
 	if tx != nil {
-		db = tx
+		db = e.Pool.Join(tx)
 	}
 	sql := listSQL
 	var args []any
@@ -102,7 +98,7 @@ select exists (
 
 // requireEvents returns errNoEvents if the table has no column events. A statement that names a missing column would abort
 // the caller's transaction. Once the column exists, requireEvents sends no statement.
-func (e *Endpoints) requireEvents(ctx context.Context, db querier) error {
+func (e *Endpoints) requireEvents(ctx context.Context, db pg.Querier) error {
 	if e.hasEvents.Load() {
 		return nil
 	}

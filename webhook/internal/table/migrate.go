@@ -11,8 +11,6 @@ import (
 	"log/slog"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -34,7 +32,7 @@ const createSchema = "create schema if not exists rebase;"
 // Migrate creates the tables, or updates them to the newest version. It does not change newer tables. It waits for locks
 // until ctx ends.
 func (e *Endpoints) Migrate(ctx context.Context) error {
-	err := schema.Change(ctx, e.Pool, slog.Default(), func(tx pgx.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
+	err := schema.Change(ctx, e.Pool, slog.Default(), func(tx pg.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
 	if pg.IsForbidden(err) {
 		return fmt.Errorf("the role is not allowed to create or change the tables; call Migrate as the owner of the schema rebase or, if there is no such schema, as a role that may create it: %w", err)
 	}
@@ -51,7 +49,7 @@ select to_regnamespace('rebase') is not null,
 	recordSQL  = `insert into rebase.webhook_migrations (version) values (1)`
 )
 
-func migrate(ctx context.Context, tx pgx.Tx, w *schema.Waiter) error {
+func migrate(ctx context.Context, tx pg.Tx, w *schema.Waiter) error {
 	var hasSchema, versions, endpoints bool
 	if err := tx.QueryRow(ctx, stateSQL).Scan(&hasSchema, &versions, &endpoints); err != nil {
 		return err
@@ -85,8 +83,7 @@ func migrate(ctx context.Context, tx pgx.Tx, w *schema.Waiter) error {
 			// PostgreSQL requires the right to create schemas even if this one exists.
 			sql = strings.Replace(sql, createSchema, "", 1)
 		}
-		// The string contains several statements, which only the simple protocol accepts.
-		if _, err := tx.Conn().PgConn().Exec(ctx, sql).ReadAll(); err != nil {
+		if err := tx.Script(ctx, sql); err != nil {
 			return err
 		}
 	}

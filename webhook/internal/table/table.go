@@ -13,12 +13,13 @@ import (
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // Endpoints is the table. It is safe for concurrent use.
 type Endpoints struct {
-	Pool *pgxpool.Pool
+	Pool pg.Pool
 	// hasEvents reports that the table has the column events. Until Migrate has run, it is false.
 	hasEvents atomic.Bool
 }

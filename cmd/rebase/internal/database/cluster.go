@@ -19,26 +19,26 @@ type Cluster struct {
 
 // Citus returns the cluster that has this coordinator. It does no I/O.
 func Citus(coordinator *DB, table string, log io.Writer) *Cluster {
-	return &Cluster{cluster.Citus(coordinator.Pool, table, &rebase.Options{Logger: logger(log)}), true, []*DB{coordinator}, coordinator.timeout}
+	return &Cluster{cluster.Citus(coordinator.Pool.Pool, table, &rebase.Options{Logger: logger(log)}), true, []*DB{coordinator}, coordinator.timeout}
 }
 
 // Plain returns the cluster of plain databases with these names. It does no I/O.
 func Plain(names []string, databases []*DB) *Cluster {
 	var nodes []*cluster.Node
 	for i, d := range databases {
-		nodes = append(nodes, &cluster.Node{Name: names[i], Pool: d.Pool, Queue: d.Queue})
+		nodes = append(nodes, &cluster.Node{Name: names[i], Pool: d.Pool.Pool, Queue: d.Queue})
 	}
 	return &Cluster{cluster.New(nodes, nil), false, databases, databases[0].timeout}
 }
 
 // DB returns the connection to a node.
-func (c *Cluster) DB(n *cluster.Node) *DB { return &DB{n.Pool, n.Queue, c.timeout} }
+func (c *Cluster) DB(n *cluster.Node) *DB { return newDB(n.Queue, c.timeout) }
 
 // Close closes all connections.
 func (c *Cluster) Close() {
 	c.Cluster.Close()
 	for _, d := range c.opened {
-		d.Pool.Close()
+		d.Pool.Pool.Close()
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/pg/dial"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -25,7 +26,7 @@ import (
 // A DB is a connection with a time limit for each statement. If this time or an interrupt ends a statement, pgx also cancels the
 // statement on the server, and closing the pool waits for that. So no statement continues after the command has ended.
 type DB struct {
-	Pool    *pgxpool.Pool
+	Pool    pg.Pool
 	Queue   *rebase.Queue
 	timeout time.Duration
 }
@@ -48,7 +49,12 @@ func Open(config *pgxpool.Config, timeout time.Duration, log io.Writer) (*DB, er
 	if err != nil {
 		return nil, err
 	}
-	return &DB{pool, rebase.New(pool, &rebase.Options{Logger: logger(log)}), timeout}, nil
+	return newDB(rebase.New(pool, &rebase.Options{Logger: logger(log)}), timeout), nil
+}
+
+func newDB(q *rebase.Queue, timeout time.Duration) *DB {
+	pool, _ := bridge.Queue(q)
+	return &DB{Pool: pool, Queue: q, timeout: timeout}
 }
 
 // logger includes the level Info, at which the dashboard logs the actions of operators.
@@ -66,21 +72,21 @@ func (d *DB) LimitMany(ctx context.Context, n int) (context.Context, context.Can
 
 // Children counts the children of a job.
 func (d *DB) Children(ctx context.Context, id int64) (listing.Children, error) {
-	return listing.CountChildren(ctx, pg.Pool{Pool: d.Pool}, id)
+	return listing.CountChildren(ctx, d.Pool, id)
 }
 
 // SortForEnding returns the jobs in an order in which the end of one starts none of the others.
 func (d *DB) SortForEnding(ctx context.Context, ids []int64) ([]int64, error) {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	return listing.SortForEnding(ctx, pg.Pool{Pool: d.Pool}, ids)
+	return listing.SortForEnding(ctx, d.Pool, ids)
 }
 
 // Foresee returns the effects that the end of the jobs has on other jobs.
 func (d *DB) Foresee(ctx context.Context, how listing.Action, ids []int64) (listing.Effects, error) {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	return listing.Foresee(ctx, pg.Pool{Pool: d.Pool}, how, ids)
+	return listing.Foresee(ctx, d.Pool, how, ids)
 }
 
 // patient returns the context of a listing. It ends if touch was not called for --timeout.
@@ -117,10 +123,10 @@ select pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), pg_cat
   pg_catalog.set_config('enable_seqscan', 'off', true), pg_catalog.set_config('statement_timeout', $1, true)`
 
 // in runs f in its own transaction. It is for statements that rebase.Queue does not offer.
-func (d *DB) in(ctx context.Context, f func(ctx context.Context, tx pgx.Tx) error) error {
+func (d *DB) in(ctx context.Context, f func(ctx context.Context, tx pg.Tx) error) error {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	return pgx.BeginTxFunc(ctx, d.Pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	return d.Pool.InTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pg.Tx) error {
 		if _, err := tx.Exec(ctx, settingsSQL, milliseconds(d.timeout)); err != nil {
 			return err
 		}
@@ -130,13 +136,13 @@ func (d *DB) in(ctx context.Context, f func(ctx context.Context, tx pgx.Tx) erro
 
 // Now returns the time of the database server. All ages use it, because the clock of this host may be wrong.
 func (d *DB) Now(ctx context.Context) (now time.Time, err error) {
-	err = d.in(ctx, func(ctx context.Context, tx pgx.Tx) error { return tx.QueryRow(ctx, `select now()`).Scan(&now) })
+	err = d.in(ctx, func(ctx context.Context, tx pg.Tx) error { return tx.QueryRow(ctx, `select now()`).Scan(&now) })
 	return now, err
 }
 
 // Version returns the version of the schema, or 0 if there is none.
 func (d *DB) Version(ctx context.Context) (version int, err error) {
-	err = d.in(ctx, func(ctx context.Context, tx pgx.Tx) error {
+	err = d.in(ctx, func(ctx context.Context, tx pg.Tx) error {
 		v, err := schema.ReadVersions(ctx, tx)
 		version = v.Applied
 		return err

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The number of jobs that are enqueued and end per second, by task. The sums in rebase.activity are too coarse for this, and contain
@@ -86,7 +88,7 @@ group by e.status, e.task`
 
 // Count counts the events since the last call.
 func (f *Flow) Count(ctx context.Context, d *DB) error {
-	return d.in(ctx, func(ctx context.Context, tx pgx.Tx) error {
+	return d.in(ctx, func(ctx context.Context, tx pg.Tx) error {
 		var upto time.Time
 		if err := tx.QueryRow(ctx, flowNowSQL).Scan(&upto); err != nil {
 			return err
@@ -114,7 +116,7 @@ func (f *Flow) Count(ctx context.Context, d *DB) error {
 	})
 }
 
-func (f *Flow) countUntil(ctx context.Context, tx pgx.Tx, upto time.Time, s *sample) error {
+func (f *Flow) countUntil(ctx context.Context, tx pg.Tx, upto time.Time, s *sample) error {
 	rows, _ := tx.Query(ctx, flowSQL, f.mark, f.upto, upto, flowCap) // ForEachRow returns the error
 	var kind, task string
 	var n int

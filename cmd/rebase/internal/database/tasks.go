@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // taskNamesSQL finds the tasks of unfinished jobs, by a loose scan of jobs_unfinished, of live workers and of schedules. It does
@@ -30,7 +32,7 @@ order by 1`
 
 // TaskNames returns the names of the tasks that the queue knows, in their order.
 func (d *DB) TaskNames(ctx context.Context) (names []string, err error) {
-	err = d.in(ctx, func(ctx context.Context, tx pgx.Tx) error {
+	err = d.in(ctx, func(ctx context.Context, tx pg.Tx) error {
 		rows, _ := tx.Query(ctx, taskNamesSQL) // CollectRows returns the error
 		names, err = pgx.CollectRows(rows, pgx.RowTo[string])
 		return err

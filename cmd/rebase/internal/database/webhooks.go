@@ -25,7 +25,7 @@ const webhooksPatience = 5 * time.Second
 func (d *DB) Webhooks(ctx context.Context) (*webhook.Dispatcher, error) {
 	ctx, cancel := context.WithTimeout(ctx, webhooksPatience)
 	defer cancel()
-	store := webhook.NewPGStore(d.Pool, keyless{})
+	store := webhook.NewQueueStore(d.Queue, keyless{})
 	for _, err := range store.Endpoints(ctx, nil, "") {
 		if err != nil {
 			return nil, err

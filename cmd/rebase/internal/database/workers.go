@@ -14,7 +14,7 @@ import (
 func (d *DB) Workers(ctx context.Context, ids, hosts []string) (list []health.Worker, now time.Time, err error) {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	pool := pg.Pool{Pool: d.Pool}
+	pool := d.Pool
 	if list, err = health.FindWorkers(ctx, pool, ids, hosts); err != nil {
 		return nil, now, err
 	}

@@ -29,7 +29,7 @@ type worker struct {
 
 func newWorker(r *harness.Rig) *worker {
 	w := &worker{Rig: r.Another(func(c *pgxpool.Config) { c.MaxConns = 1 })}
-	features, err := schema.FeaturesOf(r.T.Context(), r.Pool)
+	features, err := schema.FeaturesOf(r.T.Context(), pg.Pool{Pool: r.Pool})
 	require.NoError(r.T, err)
 	statements := claimer.StatementsFor(&features)
 	w.Exec(`prepare counted as ` + statements["claimCountedSQL"])

@@ -1,0 +1,53 @@
+package rebasetest
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/pg"
+)
+
+// In returns the transaction for the functions of this package, if the queue has another schema than "rebase". The functions that
+// take a worker do not need it. The result is still tx, and does not change your own statements.
+//
+//	tx = rebasetest.In(queue, tx)
+//	rebasetest.RequireEnqueued(t, tx, SendWelcome)
+//
+// If tx is nil, the result serves only [Advance], which then uses the queue's pool.
+func In(queue *rebase.Queue, tx pgx.Tx) pgx.Tx {
+	pool, _ := bridge.Queue(queue)
+	return inQueue{tx, pool}
+}
+
+// An inQueue is a transaction that knows its queue. In the zero value, the schema is "rebase".
+type inQueue struct {
+	pgx.Tx
+	pool pg.Pool
+}
+
+// Begin returns a savepoint that also knows the queue.
+func (in inQueue) Begin(ctx context.Context) (pgx.Tx, error) {
+	tx, err := in.Tx.Begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return inQueue{tx, in.pool}, nil
+}
+
+// own returns the Tx for the statements of this package.
+func own(tx pgx.Tx) pg.Tx {
+	in, _ := tx.(inQueue)
+	return in.pool.Join(tx)
+}
+
+// ownOf is own for the queue of a worker.
+func ownOf(tx pgx.Tx, w *rebase.Worker) pg.Tx {
+	if w == nil { // the caller reports that
+		return own(tx)
+	}
+	pool, _ := bridge.Queue(bridge.QueueOf(w))
+	return pool.Join(tx)
+}
