@@ -1,6 +1,6 @@
 package durable_test
 
-// The recipe of docs/guides/workflows.md, and the two long loops to which docs/guides/workflows.md refers.
+// The saga of docs/guides/workflows.md, and two long loops.
 
 import (
 	"context"
