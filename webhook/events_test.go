@@ -100,7 +100,7 @@ func TestSubscriptionsWorkInEveryQueryMode(t *testing.T) {
 		pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
 		require.NoError(t, err)
 		t.Cleanup(pool.Close)
-		s := webhook.NewPGStore(pool, newSealer(t, 'k'))
+		s := storeOn(pool, newSealer(t, 'k'))
 		for _, events := range [][]string{nil, {"NULL", `{a,"b"}.*`, `\`, "é"}} {
 			require.NoError(t, s.Put(t.Context(), "shop", r.subscriber("a.test", events...)))
 			e, err := s.Endpoint(t.Context(), "shop")

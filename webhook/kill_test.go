@@ -17,10 +17,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -40,7 +40,7 @@ func sender() int {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		cancel()
 	}()
-	pool, err := pgxpool.New(ctx, database)
+	pool, err := otherschema.NewPool(ctx, database)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "sender:", err)
 		return 1

@@ -18,8 +18,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -192,4 +195,12 @@ func mustParse(t testing.TB, text string) webhook.Secret {
 	s, err := webhook.ParseSecret(text)
 	require.NoError(t, err)
 	return s
+}
+
+// storeOn returns a store in the schema of the tests' queues.
+func storeOn(pool *pgxpool.Pool, sealer webhook.Sealer) *webhook.PGStore {
+	if otherschema.Schema.IsDefault() {
+		return webhook.NewPGStore(pool, sealer)
+	}
+	return webhook.NewQueueStore(rebase.New(pool, nil), sealer)
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/webhook"
 )
 
 // newRole creates a role that owns nothing, and returns it with a pool whose sessions use it.
@@ -43,7 +42,7 @@ func TestTheOwnerOfTheSchemaMigratesWithoutRightsOnTheDatabase(t *testing.T) {
 	role, pool := newRole(t, dba)
 	_, err := dba.Exec(t.Context(), "create schema rebase authorization "+role)
 	require.NoError(t, err)
-	s := webhook.NewPGStore(pool, newSealer(t, 'k'))
+	s := storeOn(pool, newSealer(t, 'k'))
 	require.NoError(t, s.Migrate(t.Context()))
 	require.NoError(t, s.Put(t.Context(), "shop", endpointTo(t, "http://a.test")))
 	require.NoError(t, s.Migrate(t.Context()))
@@ -53,7 +52,7 @@ func TestTheOwnerOfTheSchemaMigratesWithoutRightsOnTheDatabase(t *testing.T) {
 func TestMigrateRecognisesTablesWithoutTheRowsOfTheirVersion(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.Empty(t)
-	s := webhook.NewPGStore(pool, newSealer(t, 'k'))
+	s := storeOn(pool, newSealer(t, 'k'))
 	ctx := t.Context()
 	require.NoError(t, s.Migrate(ctx))
 	versions := func() (text string) {
@@ -78,7 +77,7 @@ func TestMigrateSaysWhatToDoIfATableIsMissing(t *testing.T) {
 	t.Parallel()
 	for missing, other := range map[string]string{"webhook_migrations": "webhook_endpoints", "webhook_endpoints": "webhook_migrations"} {
 		pool := pgtest.Empty(t)
-		s := webhook.NewPGStore(pool, newSealer(t, 'k'))
+		s := storeOn(pool, newSealer(t, 'k'))
 		require.NoError(t, s.Migrate(t.Context()))
 		_, err := pool.Exec(t.Context(), `drop table rebase.`+missing)
 		require.NoError(t, err)

@@ -32,7 +32,7 @@ func newSealer(t testing.TB, key byte, former ...byte) webhook.Sealer {
 
 func (r *rig) pgStore() *webhook.PGStore {
 	r.t.Helper()
-	s := webhook.NewPGStore(r.pool, newSealer(r.t, 'k'))
+	s := storeOn(r.pool, newSealer(r.t, 'k'))
 	require.NoError(r.t, s.Migrate(r.t.Context()))
 	return s
 }
@@ -153,9 +153,9 @@ func TestSealedTextOpensWithItsKeysAndInItsRowOnly(t *testing.T) {
 	s := r.pgStore()
 	require.NoError(t, s.Put(ctx, "shop", r.endpoint("a.test")))
 	require.NoError(t, s.Put(ctx, "other", r.endpoint("b.test")))
-	_, err := webhook.NewPGStore(r.pool, newSealer(t, 'n', 'k')).Endpoint(ctx, "shop")
+	_, err := storeOn(r.pool, newSealer(t, 'n', 'k')).Endpoint(ctx, "shop")
 	require.NoError(t, err, "a former key")
-	_, err = webhook.NewPGStore(r.pool, newSealer(t, 'n')).Endpoint(ctx, "shop")
+	_, err = storeOn(r.pool, newSealer(t, 'n')).Endpoint(ctx, "shop")
 	require.EqualError(t, err, `webhook: endpoint "shop": webhook: seal: sealed with an unknown key`)
 
 	for _, c := range []struct{ sql, reason string }{
@@ -183,7 +183,7 @@ func TestPGStoreMigratesFromManyProcessesAtOnce(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
-	s := webhook.NewPGStore(pool, newSealer(t, 'k'))
+	s := storeOn(pool, newSealer(t, 'k'))
 	q := rebase.New(pool, nil)
 	var wg sync.WaitGroup
 	errs := make(chan error, 8)
@@ -246,7 +246,7 @@ func TestPGStoreMigrateTellsWhoMay(t *testing.T) {
 		weak, err := pgxpool.NewWithConfig(t.Context(), cfg)
 		require.NoError(t, err)
 		t.Cleanup(weak.Close)
-		err = webhook.NewPGStore(weak, newSealer(t, 'k')).Migrate(t.Context())
+		err = storeOn(weak, newSealer(t, 'k')).Migrate(t.Context())
 		require.ErrorContains(t, err, "webhook: migrate: the role is not allowed to create or change the tables; call Migrate as the owner of the schema rebase", name)
 		require.ErrorContains(t, err, "permission denied", name)
 	}
@@ -256,7 +256,7 @@ func TestPGStoreMigrateTellsWhoMay(t *testing.T) {
 func TestPGStoreWithoutItsTableSaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	s := webhook.NewPGStore(r.pool, newSealer(t, 'k'))
+	s := storeOn(r.pool, newSealer(t, 'k'))
 	ctx := t.Context()
 	_, err := s.Endpoint(ctx, "shop")
 	for verb, err := range map[string]error{

@@ -220,7 +220,7 @@ func TestPublishToAThousandEndpointsSendsTwoStatementsOnTheCallersConnection(t *
 	pool := pgtest.NewWith(t, func(cfg *pgxpool.Config) {
 		cfg.MaxConns, cfg.ConnConfig.Tracer = 1, count
 	})
-	s := webhook.NewPGStore(pool, newSealer(t, 'k'))
+	s := storeOn(pool, newSealer(t, 'k'))
 	require.NoError(t, s.Migrate(t.Context()))
 	_, err := pool.Exec(t.Context(), `
 		insert into rebase.webhook_endpoints (id, sealed, target, events)
@@ -303,7 +303,7 @@ func TestEventsBeforeTheirMigrationReturnTheNextStep(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	const reason = "the table rebase.webhook_endpoints is missing or has no column events; call PGStore.Migrate"
-	missing := webhook.NewPGStore(r.pool, newSealer(t, 'k'))
+	missing := storeOn(r.pool, newSealer(t, 'k'))
 	requireNextStep := func(s *webhook.PGStore) {
 		tx, err := r.pool.Begin(t.Context())
 		require.NoError(t, err)
@@ -334,7 +334,7 @@ func TestPublishReadsOnlyColumnsWithoutSecrets(t *testing.T) {
 		grant usage on sequence rebase.jobs_id_seq to `+role+`;
 		grant select (id, target, events, disabled_at) on rebase.webhook_endpoints to `+role, pgx.QueryExecModeSimpleProtocol)
 	require.NoError(t, err)
-	d := webhook.New(rebase.New(pool, nil), webhook.NewPGStore(pool, newSealer(t, 'k')), &webhook.Options{Client: http.DefaultClient})
+	d := webhook.New(rebase.New(pool, nil), storeOn(pool, newSealer(t, 'k')), &webhook.Options{Client: http.DefaultClient})
 	sent, err := d.Publish(t.Context(), nil, webhook.Delivery{Event: "order.paid"})
 	require.NoError(t, err)
 	require.Len(t, sent, 1)
@@ -344,12 +344,12 @@ func TestPublishReadsOnlyColumnsWithoutSecrets(t *testing.T) {
 func TestPublishDoesNotDependOnTheSearchPath(t *testing.T) {
 	t.Parallel()
 	desk := harness.NewRig(t)
-	s := webhook.NewPGStore(desk.Pool, newSealer(t, 'k'))
+	s := storeOn(desk.Pool, newSealer(t, 'k'))
 	require.NoError(t, s.Migrate(t.Context()))
 	e := endpointTo(t, "http://a.test")
 	e.Events = []string{"order.*"}
 	require.NoError(t, s.Put(t.Context(), "shop", e))
-	d := webhook.New(desk.Q, webhook.NewPGStore(desk.Pool, newSealer(t, 'k')), &webhook.Options{Client: http.DefaultClient})
+	d := webhook.New(desk.Q, storeOn(desk.Pool, newSealer(t, 'k')), &webhook.Options{Client: http.DefaultClient})
 	tx, err := desk.Hostile(pgx.QueryExecModeCacheStatement, true).Begin(t.Context())
 	require.NoError(t, err)
 	sent, err := d.Publish(t.Context(), tx, webhook.Delivery{Event: "order.paid"})

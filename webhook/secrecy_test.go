@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -240,7 +241,7 @@ func (r *rig) dump() string {
 	var all strings.Builder
 	for _, table := range tables {
 		var text string
-		err := r.pool.QueryRow(r.t.Context(), "select coalesce(string_agg(t::text, e'\\n'), '') from "+pgx.Identifier{"rebase", table}.Sanitize()+" t").Scan(&text)
+		err := r.pool.QueryRow(r.t.Context(), "select coalesce(string_agg(t::text, e'\\n'), '') from "+pgx.Identifier{otherschema.Schema.Name(), table}.Sanitize()+" t").Scan(&text)
 		require.NoError(r.t, err)
 		all.WriteString(text)
 	}

@@ -25,7 +25,7 @@ func (r *rig) version1() *webhook.PGStore {
 	require.NoError(r.t, err)
 	_, err = r.pool.Exec(r.t.Context(), string(sql), pgx.QueryExecModeSimpleProtocol)
 	require.NoError(r.t, err)
-	return webhook.NewPGStore(r.pool, newSealer(r.t, 'k'))
+	return storeOn(r.pool, newSealer(r.t, 'k'))
 }
 
 // putOfVersion1 is the statement of Put in binaries that know only version 1.
@@ -107,7 +107,7 @@ func TestRolesKeepTheirRightsWhenTheTablesAreMigrated(t *testing.T) {
 			role, pool := newRole(t, r.pool)
 			_, err := r.pool.Exec(t.Context(), `grant usage on schema rebase to `+role+`; `+grant+role, pgx.QueryExecModeSimpleProtocol)
 			require.NoError(t, err)
-			weak := webhook.NewPGStore(pool, newSealer(t, 'k'))
+			weak := storeOn(pool, newSealer(t, 'k'))
 			require.NoError(t, s.Put(t.Context(), "shop", r.endpoint("a.test")))
 			for _, migrated := range []bool{false, true} {
 				if migrated {

@@ -44,7 +44,7 @@ func dropLeftovers(ctx context.Context, tx pg.Tx) error {
 	var sql string
 	err := tx.QueryRow(ctx, leftoversSQL).Scan(&sql)
 	if err == nil && sql != "" {
-		_, err = tx.Exec(ctx, sql)
+		_, err = tx.Raw.Exec(ctx, sql) // the server has written the real name of the schema
 	}
 	if err != nil {
 		return fmt.Errorf("drop the functions that Citus has copied to this node: %w", err)

@@ -98,7 +98,10 @@ func (m migration) run(ctx context.Context, tx pg.Tx, w *Waiter, existing int) e
 		err = w.Lock(ctx, tx, migrationLocks[m.version]...)
 	}
 	if err == nil {
-		err = tx.Script(ctx, m.sql+"\n;"+grants)
+		err = tx.Script(ctx, m.sql)
+	}
+	if err == nil && grants != "" {
+		_, err = tx.Raw.Exec(ctx, grants) // the server has written the real name of the schema
 	}
 	return err
 }

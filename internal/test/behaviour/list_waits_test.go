@@ -18,6 +18,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -77,7 +78,7 @@ func TestEachWaitingJobIsListedForOneThingThatAgreesWithExplain(t *testing.T) {
 		"children": rebase.ReasonChildren, "sleep": rebase.ReasonScheduled, "signal": rebase.ReasonSignal,
 	}
 	tasks := harness.Ask[[]string](r, `select array_agg(distinct task) from rebase.jobs`)
-	summary, err := listing.Summarize(t.Context(), pg.Pool{Pool: r.Pool}, tasks)
+	summary, err := listing.Summarize(t.Context(), pg.Pool{Pool: r.Pool, Schema: otherschema.Schema}, tasks)
 	require.NoError(t, err)
 	for _, kind := range listing.Kinds {
 		require.ElementsMatch(t, ids[kind], r.Listed(rebase.Filter{WaitsFor: kind}), kind)
@@ -104,7 +105,7 @@ func TestASignalIsUnreceivedWhileItsJobAwaitsOnlyAnotherOne(t *testing.T) {
 	require.NoError(t, rebase.Signal[any]("approved").Send(t.Context(), r.Q, both, nil))
 	require.Equal(t, []int64{wrong}, r.Listed(rebase.Filter{Unreceived: "approve"}))
 	require.Empty(t, r.Listed(rebase.Filter{Unreceived: "approved"}))
-	summary, err := listing.Summarize(t.Context(), pg.Pool{Pool: r.Pool}, []string{"asks", "sleeps"})
+	summary, err := listing.Summarize(t.Context(), pg.Pool{Pool: r.Pool, Schema: otherschema.Schema}, []string{"asks", "sleeps"})
 	require.NoError(t, err)
 	require.Equal(t, []listing.Awaited{{Task: "asks", Signal: "approved", Unreceived: "approve", Jobs: 1}, {Task: "asks", Signal: "approved", Jobs: 1}}, summary.Signals)
 }
@@ -164,7 +165,7 @@ func TestReadsOfWaitsUseIndexesAndExamineALimitedNumberOfJobs(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	fillWaits(r, 12_000)
-	pool := pg.Pool{Pool: r.Pool}
+	pool := pg.Pool{Pool: r.Pool, Schema: otherschema.Schema}
 	var plans []struct{ Plan *harness.PlanNode }
 	check := func(_ context.Context, statements ...pg.Statement) error {
 		for _, st := range statements[1:] {

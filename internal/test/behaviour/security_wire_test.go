@@ -29,6 +29,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/wire"
 )
@@ -63,7 +64,7 @@ func flood(t *testing.T, heads ...string) (trips int64, took time.Duration) {
 	r := harness.NewRigOn(t, pool)
 	s := r.Drowsy(nil, "t")
 	r.Until(s.Asleep, "the worker has stopped polling")
-	outside, err := pgxpool.New(t.Context(), pgtest.URL(t, pool)) // not traced
+	outside, err := otherschema.NewPool(t.Context(), pgtest.URL(t, pool)) // not traced
 	require.NoError(t, err)
 	defer outside.Close()
 	before, said := sent.Trips.Load(), len(r.Log.Matching(""))
@@ -293,7 +294,7 @@ func TestAWrongPasswordIsInNoErrorAndNoLog(t *testing.T) {
 	t.Parallel()
 	all := addresses(t)
 	for _, name := range []string{"refused", "key=value", "nobody there"} { // of the others there is no pool
-		cfg, err := pgxpool.ParseConfig(all[name])
+		cfg, err := otherschema.ParseConfig(all[name])
 		require.NoError(t, err, name)
 		pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
 		require.NoError(t, err)

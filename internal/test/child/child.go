@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 )
 
 // env contains the configuration of a child. A process without it is not one.
@@ -174,7 +175,7 @@ func Pause(ctx context.Context, d time.Duration) error {
 
 // NewPool opens a pool of at most n connections, which the server knows by the name.
 func NewPool(ctx context.Context, url, name string, n int) (*pgxpool.Pool, error) {
-	config, err := pgxpool.ParseConfig(url)
+	config, err := otherschema.ParseConfig(url)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/migrations"
 )
@@ -179,7 +180,7 @@ func Itoa(id int64) string { return strconv.FormatInt(id, 10) }
 // Listen opens a connection that listens, and is asleep for the given tasks.
 func (r *Rig) Listen(asleep ...string) *pgx.Conn {
 	r.T.Helper()
-	conn, err := pgx.Connect(r.T.Context(), pgtest.URL(r.T, r.Pool))
+	conn, err := otherschema.Connect(r.T.Context(), pgtest.URL(r.T, r.Pool))
 	require.NoError(r.T, err)
 	r.T.Cleanup(func() { _ = conn.Close(context.Background()) })
 	_, err = conn.Exec(r.T.Context(), `listen rebase_jobs`)

@@ -23,6 +23,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -223,7 +224,7 @@ func (r *Rig) BehindWith(configure func(*pgxpool.Config)) (*Rig, *faultnet.Proxy
 	proxy, err := faultnet.Listen(target)
 	require.NoError(r.T, err)
 	r.T.Cleanup(proxy.Close)
-	cfg, err := pgxpool.ParseConfig(proxy.URL(r.Pool.Config().ConnString()))
+	cfg, err := otherschema.ParseConfig(proxy.URL(r.Pool.Config().ConnString()))
 	require.NoError(r.T, err)
 	if configure != nil {
 		configure(cfg)
@@ -320,7 +321,7 @@ func Succeed(context.Context, *rebase.Job) error { return nil }
 func Private(t *testing.T) (*Rig, *pgserver.Server) {
 	t.Helper()
 	s := pgtest.Server(t, pgserver.Config{Settings: map[string]string{"synchronous_commit": "on", "shared_buffers": "32MB", "log_connections": "on"}})
-	pool, err := pgxpool.New(t.Context(), s.URL("postgres"))
+	pool, err := otherschema.NewPool(t.Context(), s.URL("postgres"))
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	r := NewRigOn(t, pool)

@@ -9,15 +9,25 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // Role creates a role with the grants that docs/operations/database.md lists for the given roles, and returns its name.
 func Role(t testing.TB, owner *pgxpool.Pool, documented ...string) string {
+	return RoleIn(t, owner, pg.Schema{}, documented...)
+}
+
+// RoleIn is Role for a queue in the given schema.
+func RoleIn(t testing.TB, owner *pgxpool.Pool, schema pg.Schema, documented ...string) string {
 	exec := func(sql string) {
 		_, err := owner.Exec(context.WithoutCancel(t.Context()), sql)
 		require.NoError(t, err)
 	}
 	name := documented[0] + "_" + owner.Config().ConnConfig.Database // roles belong to the whole server
+	if !schema.IsDefault() {
+		name = schema.Name() + "_" + name
+	}
 	role := pgx.Identifier{name}.Sanitize()
 	exec("create role " + role)
 	t.Cleanup(func() { exec("drop owned by " + role + "; drop role " + role) })
@@ -27,7 +37,7 @@ func Role(t testing.TB, owner *pgxpool.Pool, documented ...string) string {
 		_, rest, found := strings.Cut(string(page), "<!-- sql: role "+kind+" -->\n```sql\n")
 		require.True(t, found, "the grants of %s", kind)
 		grants, _, _ := strings.Cut(rest, "```")
-		exec(strings.ReplaceAll(grants, " TO "+kind+";", " TO "+role+";"))
+		exec(strings.ReplaceAll(schema.SQL(grants), " TO "+kind+";", " TO "+role+";"))
 	}
 	return name
 }

@@ -83,10 +83,10 @@ func open(t testing.TB, create func(*server, context.Context) (string, error), c
 	}
 	require.NoError(t, err)
 
-	cfg, err := pgxpool.ParseConfig(databaseURL(s.url, name))
+	cfg, err := otherschema.ParseConfig(databaseURL(s.url, name))
 	require.NoError(t, err)
 	cfg.MaxConns = 10
-	otherschema.Configure(&cfg.ConnConfig.Config)
+
 	if configure != nil {
 		configure(cfg)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/store/insert"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/upkeep/passes"
 	"github.com/rebasejobs/rebase/internal/upkeep/progress"
 	"github.com/rebasejobs/rebase/internal/upkeep/reaper"
@@ -36,7 +37,7 @@ func SetScheduleAt(ctx context.Context, pool *pgxpool.Pool, s rebase.Schedule, n
 	if err != nil {
 		return err
 	}
-	return pg.Pool{Pool: pool}.Round(ctx, p.Write(now, ""))
+	return pg.Pool{Pool: pool, Schema: otherschema.Schema}.Round(ctx, p.Write(now, ""))
 }
 
 // ScheduleOffset returns the schedule's offset in its window.

@@ -20,11 +20,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/child"
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 	"github.com/rebasejobs/rebase/internal/test/torture/record"
 )
@@ -103,7 +102,7 @@ func ask(ctx context.Context, s *pgserver.Server, sql string, into ...any) error
 }
 
 func askOnce(ctx context.Context, s *pgserver.Server, sql string, into ...any) error {
-	conn, err := pgx.Connect(ctx, s.URL("postgres"))
+	conn, err := otherschema.Connect(ctx, s.URL("postgres"))
 	if err != nil {
 		return err
 	}

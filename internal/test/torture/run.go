@@ -22,6 +22,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/child"
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgbouncer"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 	"github.com/rebasejobs/rebase/internal/test/torture/faults"
@@ -188,7 +189,7 @@ func (r *run) homeURL() string {
 
 // directPool is the harness's own: no fault strikes it, apart from those of the server.
 func (r *run) directPool(ctx context.Context) (*pgxpool.Pool, error) {
-	config, err := pgxpool.ParseConfig(r.homeURL())
+	config, err := otherschema.ParseConfig(r.homeURL())
 	if err != nil {
 		return nil, err
 	}

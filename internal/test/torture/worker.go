@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/torture/faults"
 	"github.com/rebasejobs/rebase/internal/test/torture/mixed"
 	"github.com/rebasejobs/rebase/internal/test/torture/record"
@@ -104,7 +105,7 @@ func schedule(i int) rebase.Schedule {
 
 // newPool opens a pool of at most n connections, which the server knows by the name.
 func newPool(ctx context.Context, url, name string, n int) (*pgxpool.Pool, error) {
-	config, err := pgxpool.ParseConfig(url)
+	config, err := otherschema.ParseConfig(url)
 	if err != nil {
 		return nil, err
 	}

@@ -19,8 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/torture/record"
 	"github.com/rebasejobs/rebase/internal/test/torture/verdict"
 )
@@ -289,7 +288,7 @@ func (r Run) witness(ctx context.Context) (audit *record.Audit, commits map[int6
 	if err := r.Old.Restart("fast"); err != nil {
 		return nil, nil, err
 	}
-	conn, err := pgx.Connect(ctx, r.Old.URL("postgres"))
+	conn, err := otherschema.Connect(ctx, r.Old.URL("postgres"))
 	if err != nil {
 		return nil, nil, err
 	}

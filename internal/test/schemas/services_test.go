@@ -1,0 +1,107 @@
+package schemas
+
+import (
+	"context"
+	"net/url"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/test/child"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgbouncer"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/upkeep/lockfile"
+)
+
+// TestMain makes the test binary a worker when it is started as one.
+func TestMain(m *testing.M) {
+	if child.Is() {
+		os.Exit(child.Main(serve))
+	}
+	pgtest.Main(m)
+}
+
+// A service is the address and the schema with which a process works.
+type service struct{ URL, Schema string }
+
+// serve runs a worker with default options. The first run of each job lasts until the process ends.
+func serve(ctx context.Context, s service) error {
+	pool, err := pgxpool.New(ctx, s.URL)
+	if err != nil {
+		return err
+	}
+	w := rebase.NewWorker(rebase.New(pool, &rebase.Options{Schema: s.Schema}), nil)
+	w.Register("t", func(ctx context.Context, job *rebase.Job) error {
+		if job.Runs > 1 {
+			return nil
+		}
+		return harness.UntilDone(ctx, job)
+	}, nil)
+	return w.Run(ctx)
+}
+
+// newService returns a service whose role has the documented grants on its schema, and connects through PgBouncer.
+func newService(t *testing.T, owner *harness.Rig) service {
+	schema, _ := pg.NewSchema(owner.Q.Schema())
+	role := harness.RoleIn(t, owner.Pool, schema, "worker")
+	owner.Exec("alter role " + role + " login password 'secret'")
+	address, err := url.Parse(pgtest.URL(t, owner.Pool))
+	require.NoError(t, err)
+	address.User = url.UserPassword(role, "secret")
+	pooler, err := pgbouncer.Start(t.Context(), pgbouncer.Config{Database: address.String(), PoolSize: 2, Clients: 100, Dir: t.TempDir()})
+	pgtest.SkipWithoutPooler(t, err)
+	require.NoError(t, err)
+	t.Cleanup(pooler.Close)
+	return service{URL: pooler.URL + "&default_query_exec_mode=exec", Schema: schema.Name()}
+}
+
+func (s service) start(t *testing.T) *child.Process {
+	p, err := child.Start(s.Schema, filepath.Join(t.TempDir(), "log"), s, func(state *os.ProcessState) {
+		t.Cleanup(func() { lockfile.RemoveOf(state.Pid()) })
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, p.Kill()) })
+	return p
+}
+
+func TestTwoServicesBehindPgBouncerCannotReadOrTakeEachOthersJobs(t *testing.T) {
+	t.Parallel()
+	pgtest.InCheck(t)
+	ctx := t.Context()
+	pool := pgtest.Empty(t)
+	owners := []*harness.Rig{rigIn(t, pool, "billing"), rigIn(t, pool, "shop")}
+	var services []service
+	var processes []*child.Process
+	for i, owner := range owners {
+		s := newService(t, owner)
+		services = append(services, s)
+		processes = append(processes, s.start(t))
+
+		own, err := pgxpool.New(ctx, s.URL)
+		require.NoError(t, err)
+		defer own.Close()
+		owner.Ends(harness.NewRigWith(t, own, &rebase.Options{Schema: s.Schema}).Enqueue("t", nil), rebase.StatusRunning)
+
+		other := owners[1-i].Q.Schema()
+		_, err = own.Exec(ctx, "select payload from "+other+".jobs")
+		harness.RequireState(t, err, "42501")
+		_, err = rebase.New(own, &rebase.Options{Schema: other}).Job(ctx, 1)
+		harness.RequireState(t, err, "42501")
+	}
+
+	// The lease lasts five minutes, so only the lock file can bring the job back.
+	before := owners[1].Job(1)
+	require.NoError(t, processes[0].Kill())
+	services[1].start(t)
+	owners[1].Until(func() bool { return len(owners[1].Stats().Workers) == 2 }, "the second worker of the shop has read the lock files")
+	services[0].start(t)
+	owners[0].Ends(1, rebase.StatusSucceeded)
+	after := owners[1].Job(1)
+	require.Equal(t, []any{rebase.StatusRunning, 1, before.LockedBy}, []any{after.Status, after.Runs, after.LockedBy})
+}
