@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -81,8 +82,8 @@ func TestMigrateSaysWhatToDoIfATableIsMissing(t *testing.T) {
 		require.NoError(t, s.Migrate(t.Context()))
 		_, err := pool.Exec(t.Context(), `drop table rebase.`+missing)
 		require.NoError(t, err)
-		require.EqualError(t, s.Migrate(t.Context()), "webhook: migrate: table rebase."+missing+" is missing although rebase."+other+
-			" exists: restore it from a backup or, to begin without endpoints, drop rebase."+other)
+		require.EqualError(t, s.Migrate(t.Context()), otherschema.Schema.SQL("webhook: migrate: table rebase."+missing+" is missing although rebase."+other+
+			" exists: restore it from a backup or, to begin without endpoints, drop rebase."+other))
 		_, err = pool.Exec(t.Context(), `drop table rebase.`+other)
 		require.NoError(t, err)
 		require.NoError(t, s.Migrate(t.Context()))

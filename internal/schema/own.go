@@ -15,7 +15,7 @@ const foreignSQL = `
 select coalesce(min(pg_describe_object(d.classid, d.objid, 0)), ''), set_config('rebase.notify', '', true)
 from pg_depend d
 where d.refclassid = 'pg_namespace'::regclass and d.refobjid = to_regnamespace('rebase') and d.classid <> 'pg_default_acl'::regclass
-and to_regtype('rebase.run_time') is null and to_regclass('rebase.webhook_migrations') is null`
+and to_regtype('rebase.run_time') is null and coalesce(to_regclass('rebase.webhook_migrations'), to_regclass('rebase.webhook_endpoints')) is null`
 
 // checkOwn returns an *Error if a chosen schema has other objects.
 func checkOwn(ctx context.Context, tx pg.Tx) error {

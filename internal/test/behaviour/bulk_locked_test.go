@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 )
 
 // The lock ends before the second transaction of the operation.
@@ -19,7 +20,7 @@ func TestCancelAllReturnsToAJobThatWasLocked(t *testing.T) {
 	r := harness.NewRig(t)
 	release, batches := r.Hold(r.EnqueueMany("t", 3, nil)[1]), 0
 	traced := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
-		if strings.Contains(round[2].SQL, "set_config('rebase.locked'") {
+		if strings.Contains(round[2].SQL, otherschema.Schema.SQL("set_config('rebase.locked'")) {
 			if batches++; batches == 2 {
 				release()
 			}
@@ -40,7 +41,7 @@ func TestCancelAllFollowsTheReplacementOfAJobThatWasLocked(t *testing.T) {
 		replaceWith(r, 2)
 		release, batches := r.Hold(id), 0
 		traced := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
-			if strings.Contains(round[2].SQL, "set_config('rebase.locked'") {
+			if strings.Contains(round[2].SQL, otherschema.Schema.SQL("set_config('rebase.locked'")) {
 				if batches++; batches > lockedBatches {
 					release()
 				}
@@ -65,7 +66,7 @@ func TestAnOperationSelectsABrieflyLockedJobByTheFieldsOfItsReplacement(t *testi
 		if tried {
 			release()
 		}
-		tried = strings.Contains(round[2].SQL, "rebase.apply_replacements(")
+		tried = strings.Contains(round[2].SQL, ".apply_replacements(")
 	})
 	n, err := traced.Q.CancelAll(t.Context(), rebase.Filter{Task: "a", Lane: "new"}, "")
 	require.NoError(t, err)

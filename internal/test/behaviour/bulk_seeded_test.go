@@ -22,6 +22,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -259,7 +260,7 @@ func (m *crowdModel) operator() *rebase.Queue {
 	tries := 0
 	asOperator := harness.NewRigOn(m.T, harness.PoolAs(m.T, m.Pool, "operator"))
 	return tracingRounds(asOperator, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
-		if !strings.Contains(round[2].SQL, "set_config('rebase.locked'") {
+		if !strings.Contains(round[2].SQL, otherschema.Schema.SQL("set_config('rebase.locked'")) {
 			return
 		}
 		if passes {

@@ -304,7 +304,7 @@ func TestAnOperationOutlastsAShortLock(t *testing.T) {
 	require.NoError(t, err)
 	tries := 0
 	traced := tracingRounds(d, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
-		if strings.Contains(round[2].SQL, "rebase.cancel(") {
+		if strings.Contains(round[2].SQL, ".cancel(") {
 			if tries++; tries == 2 {
 				require.NoError(t, tx.Rollback(t.Context()))
 			}

@@ -70,7 +70,7 @@ func (m *model) disturb(rt *rapid.T, task string) (q *rebase.Queue, done func())
 		if waits || tried {
 			release()
 		}
-		tried = strings.Contains(sql, "rebase.apply_replacements(")
+		tried = strings.Contains(sql, ".apply_replacements(")
 	}
 	return m.traced, func() {
 		m.tracer.before = nil

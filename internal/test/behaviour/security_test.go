@@ -24,6 +24,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
@@ -60,6 +61,9 @@ func TestHostileTextsAreDataInEveryInput(t *testing.T) {
 			last := d.Offer("bystander", &rebase.EnqueueOptions{Lane: "l", Meta: map[string]string{"a": "b"}}).ID
 			before := fingerprint(d, last)
 			for _, s := range hostileTexts {
+				if mode == pgx.QueryExecModeSimpleProtocol {
+					s = otherschema.Schema.SQL(s) // the test's own statements contain it, and are translated
+				}
 				enqueues(d, s)
 				works(d, s)
 				schedulesText(d, s)
