@@ -25,10 +25,10 @@ func (q *Queue) repair(ctx context.Context, id int64, moves bool, s pg.Statement
 		return err
 	}
 	if !access.Migrated(schema.ForEdit) { // older triggers ignore a dead letter that succeeds
-		return lacks(schema.ForEdit)
+		return q.lacks(schema.ForEdit)
 	}
 	if moves && !access.Migrated(schema.ForRunAt) {
-		return lacks(schema.ForRunAt)
+		return q.lacks(schema.ForRunAt)
 	}
 	if running { // the attempt may have ended by now, but the replacements still wait
 		result.status = StatusRunning

@@ -49,7 +49,7 @@ func (r *run) warnOfFeatures() {
 	}
 	switch options := strings.Join(off, ", "); {
 	case f.Missing != "":
-		r.log.Warn("rebase: the role lacks privileges on some tables; functions that need them are off", "missing", f.Missing, "options", options, "worker", r.id)
+		r.log.Warn("rebase: the role lacks privileges on some tables; functions that need them are off", "missing", r.w.q.pool.Schema.SQL(f.Missing), "options", options, "worker", r.id)
 	case options != "":
 		r.log.Warn("rebase: the schema is not migrated; some options have no effect", "options", options, "worker", r.id)
 	}
@@ -60,7 +60,7 @@ func (q *Queue) readable(ctx context.Context) (schema.Access, error) {
 	access, err := schema.AccessOf(ctx, q.pool)
 	if tables := access.Unreadable(); len(tables) > 0 {
 		q.unreadable.Do(func() {
-			q.log.Warn("rebase: the role cannot read some tables; Stats and Explain are incomplete", "tables", strings.Join(tables, ", "))
+			q.log.Warn("rebase: the role cannot read some tables; Stats and Explain are incomplete", "tables", q.pool.Schema.SQL(strings.Join(tables, ", ")))
 		})
 	}
 	return access, err
@@ -75,16 +75,16 @@ func (q *Queue) checkTables(ctx context.Context, tx pg.Querier, jobs []*insert.J
 	if migrated, err := q.tables.Migrated(ctx, tx, f); migrated || err != nil {
 		return insert.Error(err)
 	}
-	return lacks(f)
+	return q.lacks(f)
 }
 
 // lacks returns the error of a call that cannot use the feature.
-func lacks(f *schema.Feature) error { return (*SchemaError)(f.Err()) }
+func (q *Queue) lacks(f *schema.Feature) error { return (*SchemaError)(f.Err(q.pool.Schema)) }
 
 // unmigrated makes err also match *SchemaError if the schema lacks a table that the call needs.
-func unmigrated(err error) error {
+func (q *Queue) unmigrated(err error) error {
 	if f := insert.MissingFeature(err); f != nil {
-		return fmt.Errorf("%w: %w", lacks(f), err)
+		return fmt.Errorf("%w: %w", q.lacks(f), err)
 	}
 	return err
 }

@@ -133,7 +133,7 @@ func (q *Queue) SetLimits(ctx context.Context, l Limits) error {
 		pg.Statement{SQL: emptyLimitsSQL, Args: []any{l.Task, l.Lane}},
 		pg.Statement{SQL: resumeAskSQL, Args: []any{l.Task, int32(q.notify)}})
 	if err != nil {
-		return fmt.Errorf("rebase: set limits of task %q: %w", l.Task, unmigrated(err))
+		return fmt.Errorf("rebase: set limits of task %q: %w", l.Task, q.unmigrated(err))
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func (q *Queue) checkLaneRates(ctx context.Context, l Limits) error {
 	if err != nil || access.Has(schema.LaneBuckets) {
 		return err
 	}
-	return lacks(schema.ForLaneRates)
+	return q.lacks(schema.ForLaneRates)
 }
 
 // limitsChangedSQL also notifies workers that are awake, because they may have claimed jobs ahead.

@@ -138,7 +138,7 @@ func (j *Job) journal() *journal.Journal {
 
 func (r *run) checkSteps() error {
 	if !r.schema.Features().Steps {
-		return lacks(schema.ForSteps)
+		return r.w.q.lacks(schema.ForSteps)
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func StoredStep[T any](ctx context.Context, q *Queue, id int64, name string) (v 
 	err = q.pool.Read(ctx, pg.Statement{SQL: storedStepSQL, Args: []any{id, name}, Rows: pg.Scan(&exists, &raw)})
 	switch {
 	case pg.SQLState(err) == "42P01": // undefined_table
-		return v, false, fmt.Errorf("%w: %w", lacks(schema.ForSteps), err)
+		return v, false, fmt.Errorf("%w: %w", q.lacks(schema.ForSteps), err)
 	case err != nil:
 		return v, false, fmt.Errorf("rebase: %s: %w", call, err)
 	case !exists:

@@ -108,7 +108,7 @@ func (q *Queue) publish(ctx context.Context, tx pgx.Tx, topic string, payload an
 	event[0].Task = topic
 	jobs, err := insert.Publish(ctx, own, event[0], int32(q.notify))
 	if err != nil {
-		return 0, enqueueError([]Item{{Task: topic}}, err)
+		return 0, q.enqueueError([]Item{{Task: topic}}, err)
 	}
 	return len(q.uncommitted(jobs)), nil
 }
@@ -163,7 +163,7 @@ func (q *Queue) Unsubscribe(ctx context.Context, topic, task string) error {
 		err = ErrNotFound
 	}
 	if err != nil {
-		return fmt.Errorf("rebase: unsubscribe task %q from topic %q: %w", payload.Storable(task, 100), payload.Storable(topic, 100), unmigrated(err))
+		return fmt.Errorf("rebase: unsubscribe task %q from topic %q: %w", payload.Storable(task, 100), payload.Storable(topic, 100), q.unmigrated(err))
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ func (c *stepCall[T]) tryOnce(ctx context.Context, o TryOptions) (v T, failed *S
 // checkTry returns an error if the step cannot have tries here.
 func (c *stepCall[T]) checkTry(ctx context.Context, o TryOptions) error {
 	if !c.job.run.schema.Features().Tries {
-		return lacks(schema.ForTries)
+		return c.job.run.w.q.lacks(schema.ForTries)
 	}
 	if outer, inside := c.journal.Inside(ctx); inside {
 		return c.refuse("steps", fmt.Sprintf("a Try must not be inside the step %q", outer))

@@ -53,7 +53,8 @@ type reading struct {
 
 // Citus returns the cluster of the nodes of Citus. It does no I/O. The pool must lead to the coordinator, which is the home
 // node. table is the name of a table that is distributed by hash, for example "orders" or "shop.orders". Node finds keys in
-// its distribution column. Each node's queue gets the options.
+// its distribution column. Each node's queue gets the options. If they name another schema than "rebase", the
+// cluster's calls return a *rebase.SchemaError.
 //
 // The pools of the other nodes have the configuration of this pool, with the host and port from pg_dist_node. If the
 // application reaches the nodes under other addresses, change them in the pool's BeforeConnect.
@@ -71,6 +72,9 @@ func Citus(pool *pgxpool.Pool, table string, opts *rebase.Options) *Cluster {
 	s.opts.Logger = cmp.Or(s.opts.Logger, slog.Default())
 	s.coordinator = new(server)
 	s.join(s.coordinator, 0, pool)
+	if err := checkSchema(s.coordinator.node.Queue); err != nil {
+		return newCluster(refused{s, err}, s.coordinator.node, s.opts.Logger)
+	}
 	return newCluster(s, s.coordinator.node, s.opts.Logger)
 }
 

@@ -29,7 +29,7 @@ type plain struct {
 //
 // The first node is the home node, and must be the same in all processes. It stores the names of the nodes, and fires the
 // schedules of [Cluster.Schedule]. New panics if there is no node, if a name is invalid or repeated, or if a node has no pool
-// or the queue of another pool.
+// or the queue of another pool. If a queue has another schema than "rebase", the cluster's calls return a *rebase.SchemaError.
 func New(nodes []*Node, place func(ctx context.Context, key any) (string, error)) *Cluster {
 	if len(nodes) == 0 {
 		panic("rebase: cluster.New: no nodes")
@@ -38,6 +38,11 @@ func New(nodes []*Node, place func(ctx context.Context, key any) (string, error)
 	for i, n := range nodes {
 		if err := p.add(n); err != nil {
 			panic(fmt.Sprintf("rebase: cluster.New: node %d: %v", i, err))
+		}
+	}
+	for _, n := range nodes {
+		if err := checkSchema(n.Queue); err != nil {
+			return newCluster(refused{p, err}, n, loggerOf(n.Queue))
 		}
 	}
 	isMember := func(config *pgconn.Config) bool { return leadsTo(config, p.list) }

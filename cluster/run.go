@@ -61,6 +61,9 @@ func (c *Cluster) Schedule(s rebase.Schedule) {
 // If a node is down or [Copied], or its schema does not fit, Run logs the problem and tries again, and the other workers continue. Run
 // returns nil after a clean shutdown, and otherwise a *NodeError for each worker that has left jobs.
 func (c *Cluster) Run(ctx context.Context, worker func(*Node) *rebase.Worker) error {
+	if s, ok := c.source.(refused); ok {
+		return s.err
+	}
 	r, err := c.start(worker)
 	if err != nil {
 		return err

@@ -16,10 +16,12 @@ import (
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func newNodes(t *testing.T, names ...string) (nodes []*cluster.Node) {
+	otherschema.SkipCluster(t)
 	for _, name := range names {
 		nodes = append(nodes, &cluster.Node{Name: name, Pool: pgtest.New(t)})
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -75,7 +76,7 @@ func (s *site) do(r *http.Request) answer {
 	s.ServeHTTP(w, r)
 	body, err := io.ReadAll(w.Result().Body)
 	require.NoError(s.t, err)
-	a := answer{code: w.Code, body: string(body)}
+	a := answer{code: w.Code, body: otherschema.AsDefault(s.t, string(body))}
 	if to := w.Header().Get("Location"); to != "" {
 		next, err := url.Parse(to)
 		require.NoError(s.t, err)

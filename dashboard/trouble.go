@@ -40,7 +40,7 @@ func (v *view) trouble(err error, spent time.Duration) page {
 	p.Answers = true
 	switch {
 	case lacks && !v.Now.IsZero():
-		p.Heading = "The schema is older than this service: run “rebase migrate”"
+		p.Heading = v.olderSchema()
 	case lacks:
 		return page{file: "empty.html", Title: "The schema is missing", Data: emptyPage{}, status: http.StatusServiceUnavailable}
 	case rejected && pgErr.Code == "42501": // insufficient_privilege
@@ -68,6 +68,11 @@ func (v *view) trouble(err error, spent time.Duration) page {
 		p.Running = format.Number(running) + more + " jobs"
 	}
 	return page{file: "trouble.html", Title: p.Heading, Data: p, status: http.StatusServiceUnavailable}
+}
+
+// olderSchema returns the heading for a schema that needs a migration.
+func (v *view) olderSchema() string {
+	return "The schema is older than this service: run “" + v.Pool.Schema.Command("migrate") + "”"
 }
 
 // undefined are PostgreSQL's codes for a missing table, column, schema or function.
@@ -104,7 +109,7 @@ func (v *view) rejection(err error) page {
 		p.Next = "It may be a standby. Open the dashboard of a service that uses the primary server."
 	case slices.Contains(undefined, code):
 		p.Heading = "Nothing was changed: the schema is older than this service"
-		p.Next = "Run “rebase migrate”, and repeat the action."
+		p.Next = "Run “" + v.Pool.Schema.Command("migrate") + "”, and repeat the action."
 	case code != "" && !strings.HasPrefix(code, "57") && !strings.HasPrefix(code, "08"): // these end the session or the statement
 		p.Heading = "Nothing was changed: the database has rejected the action"
 		p.Next = "A constraint, a trigger or a setting of the database is the cause. Correct it, and repeat the action."

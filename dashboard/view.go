@@ -286,7 +286,7 @@ func (v *view) failure(err error, spent time.Duration) page {
 		return message(http.StatusConflict, "Nothing was changed: a newer job has the same key", fmt.Sprintf("It is job %d. %s", e.ID, keyAdvice))
 	}
 	if e, ok := errors.AsType[*rebase.SchemaError](err); ok {
-		return message(http.StatusServiceUnavailable, "The schema is older than this service: run “rebase migrate”", e.Reason)
+		return message(http.StatusServiceUnavailable, v.olderSchema(), e.Reason)
 	}
 	if errors.Is(err, rebase.ErrNotFound) || errors.Is(err, webhook.ErrNotFound) {
 		return message(http.StatusNotFound, "It does not exist", "It was deleted, or the address is mistyped. Workers delete old jobs that have ended.")

@@ -37,7 +37,7 @@ func (v *view) waiting(ctx context.Context) (page, error) {
 	}
 	if w == nil {
 		return message(http.StatusOK, "What jobs wait for is unknown",
-			"This page reads the tables rebase.conditions and rebase.steps. Run “rebase migrate”, or grant this service the rights of an operator."), nil
+			v.Pool.Schema.SQL("This page reads the tables rebase.conditions and rebase.steps. Run “")+v.Pool.Schema.Command("migrate")+"”, or grant this service the rights of an operator."), nil
 	}
 	p := &waitingPage{Heading: w.heading(), Waiting: w}
 	return page{file: "waiting.html", Title: p.Heading, Data: p}, nil

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -46,7 +47,7 @@ type program struct {
 
 func (p *program) command(t *testing.T, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), p.binary, args...)
-	cmd.Env = append(os.Environ(), "DATABASE_URL="+pgtest.URL(t, p.pool))
+	cmd.Env = append(os.Environ(), "DATABASE_URL="+pgtest.URL(t, p.pool), "REBASE_SCHEMA="+otherschema.Schema.Name())
 	cmd.WaitDelay = patience
 	return cmd
 }

@@ -19,7 +19,7 @@ func (st *state) rejected() (list []Finding) {
 	for _, s := range slices.CompactFunc(slices.Clone(st.SetAside), func(x, y rebase.SetAsideJob) bool { return x.Task == y.Task }) {
 		f := Finding{Kind: KindRejected, Short: "the database rejects jobs of " + s.Task, Task: s.Task, Job: s.ID, Status: rebase.StatusPending,
 			Text: fmt.Sprintf("The database does not let job %d of %s start", s.ID, s.Task), Rest: ".", cause: "rejected " + s.Task,
-			Next: "A constraint, an index or a trigger that was added to rebase.jobs is the cause. Correct or drop it."}
+			Next: "A constraint, an index or a trigger that was added to " + st.reader.Pool.Schema.Name() + ".jobs is the cause. Correct or drop it."}
 		if s.ID == 0 {
 			f.Text = "The database does not let any job of " + s.Task + " start"
 		}

@@ -20,7 +20,7 @@ func (st *state) unchecked() []Finding {
 		f.Next = "Check again. If this remains, check the load of the database."
 	case tables != "":
 		f.cause = "the role lacks privileges"
-		f.Text = "The role cannot read " + tables + ": "
+		f.Text = "The role cannot read " + st.reader.Pool.Schema.SQL(tables) + ": "
 		f.Next = "Grant it SELECT on these tables."
 	default:
 		return nil

@@ -20,7 +20,7 @@ func (e *advised) Unwrap() error { return e.err }
 
 // Advise returns err with the failed function and the next step in its text, if they are known. All other errors, and
 // errors that already have them, are returned unchanged.
-func Advise(err error) error {
+func (s Schema) Advise(err error) error {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
 		return err
@@ -33,7 +33,7 @@ func Advise(err error) error {
 	if function != "" {
 		more = " in " + function
 	}
-	if step := nextStep(pgErr.Code, function != ""); step != "" {
+	if step := s.nextStep(pgErr.Code, function != ""); step != "" {
 		more += ": " + step
 	}
 	if more == "" {
@@ -70,7 +70,7 @@ func IsPooler(err error) bool {
 }
 
 // nextStep returns the next step for an SQLSTATE.
-func nextStep(code string, inFunction bool) string {
+func (s Schema) nextStep(code string, inFunction bool) string {
 	switch code {
 	case "26000", "42P05":
 		return PoolerAdvice
@@ -85,7 +85,7 @@ func nextStep(code string, inFunction bool) string {
 	case "3D000":
 		return "check the name of the database in the address"
 	case "42501":
-		return "`rebase check` lists the missing grants"
+		return "`" + s.Command("check") + "` lists the missing grants"
 	case "53300":
 		return "use fewer connections, or raise max_connections"
 	case "3F000", "42P01", "42703", "42704", "42883":
@@ -116,7 +116,7 @@ func AdviseCaller(err error) error {
 	readOnly := pgErr.Code == "25006"
 	maybeStandby := pgErr.Code == "0A000" && pgErr.Where == ""
 	if readOnly || maybeStandby || IsPooler(err) {
-		return Advise(err)
+		return Schema{}.Advise(err) // these steps name no schema
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 // attempts to connect.
 type Reach struct {
 	Claims, Results ConnState
+	Schema          Schema // for the advice in errors
 
 	log    *slog.Logger
 	worker string
@@ -57,7 +58,7 @@ func (l *ConnState) Rejection() error {
 	l.reach.mu.Lock()
 	defer l.reach.mu.Unlock()
 	if pgErr, ok := errors.AsType[*pgconn.PgError](l.err); ok && l.away {
-		return Advise(pgErr) // without the hosts that a failed connect names
+		return l.reach.Schema.Advise(pgErr) // without the hosts that a failed connect names
 	}
 	return nil
 }
@@ -119,7 +120,7 @@ func (l *ConnState) Report(began time.Time, err error) {
 
 func (r *Reach) logChange(away bool, err error) {
 	_, answered := errors.AsType[*pgconn.PgError](err)
-	switch err := Advise(err); {
+	switch err := r.Schema.Advise(err); {
 	case !away:
 		r.log.Info("rebase: the database is back", "worker", r.worker)
 	case !answered && IsLost(err):

@@ -78,6 +78,22 @@ func (s Schema) SQL(text string) string {
 	return s.replacer.Replace(text)
 }
 
+// Flag returns the end of a command line that selects the schema. It is "" for the default.
+func (s Schema) Flag() string {
+	if s.IsDefault() {
+		return ""
+	}
+	return " --schema " + s.name
+}
+
+// Command returns the command line that a message suggests. args are its words after the name of the program.
+func (s Schema) Command(args string) string {
+	if strings.Contains(args, " -- ") { // a flag at the end would be an argument
+		return "rebase" + s.Flag() + " " + args
+	}
+	return "rebase " + args + s.Flag()
+}
+
 // Lock translates the key of an advisory lock. A key of 31 bits keeps that size.
 func (s Schema) Lock(key int64) int64 {
 	if s.IsDefault() {

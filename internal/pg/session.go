@@ -277,3 +277,6 @@ func (s *Session) Return(lent *Session) {
 	*s = *lent
 	s.kept = kept{application: s.kept.application} // the user's code may have changed settings
 }
+
+// Translates returns the schema for which statements are translated.
+func (s *Session) Translates() Schema { return s.schema }

@@ -22,7 +22,7 @@ func Check(ctx context.Context, db pg.Querier) error {
 	}
 	v, err := ReadVersions(ctx, db)
 	if pg.IsForbidden(err) {
-		return newError(0, "no permission on rebase.migrations: grant usage on schema rebase and the tables to this role")
+		return newError(0, db.Translates().SQL("no permission on rebase.migrations: grant usage on schema rebase and the tables to this role"))
 	}
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ func CitusWarning(ctx context.Context, pool pg.Pool) (string, error) {
 	if err := pool.Read(ctx, pg.Statement{SQL: unanchoredSQL, Rows: pg.Scan(&unanchored)}); err != nil || !unanchored {
 		return "", err
 	}
-	return "Citus is installed, and rebase.jobs has no trigger two_phase: a transaction that writes to a distributed table " +
+	return "Citus is installed, and " + pool.Schema.Name() + ".jobs has no trigger two_phase: a transaction that writes to a distributed table " +
 		`can commit without its job. See "One queue on Citus" in docs/scaling.md`, nil
 }
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // Each feature that older schemas lack is declared here. Errors, warnings and the Watch are derived from this list.
@@ -64,11 +66,11 @@ func (f *Feature) newest() string {
 }
 
 // Err returns the error of a call that cannot use the feature.
-func (f *Feature) Err() *Error {
+func (f *Feature) Err(s pg.Schema) *Error {
 	reason := fmt.Sprintf("%s version %d of the schema", f.needs, f.since)
 	var tables []string
 	for _, t := range f.tables {
-		tables = append(tables, "rebase."+string(t))
+		tables = append(tables, s.Name()+"."+string(t))
 	}
 	if tables != nil {
 		reason += ", and privileges on " + strings.Join(tables, ", ")

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // A LockMode is a mode of LOCK TABLE.
@@ -87,17 +89,20 @@ begin
 }
 
 // Script returns the migrations above a version, for a tool that runs them in a transaction. Each makes one try to get its locks.
-func Script(after int) string {
+func Script(s pg.Schema, after int) string {
 	var b strings.Builder
 	for _, m := range allMigrations() {
 		if m.version <= after {
 			continue
 		}
 		b.WriteString("-- " + m.name + "\n")
+		if m.version == 1 && !s.IsDefault() {
+			b.WriteString(checkOwnSQL)
+		}
 		if locks := migrationLocks[m.version]; locks != nil {
 			b.WriteString(stopVacuumSQL(locks) + lockSQL(locks, longestTry))
 		}
 		b.WriteString(shortTimeoutSQL + strings.TrimSpace(m.sql) + "\n\n")
 	}
-	return b.String()
+	return s.SQL(b.String())
 }

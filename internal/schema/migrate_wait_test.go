@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
@@ -125,7 +126,7 @@ func TestMigrateIgnoresTheLockWaitsOfTheApplication(t *testing.T) {
 func TestTheScriptFailsInsteadOfWaitingForAReport(t *testing.T) {
 	t.Parallel()
 	r := atVersion22(t)
-	script := schema.Script(22)
+	script := schema.Script(pg.Schema{}, 22)
 	report, _ := openWith(r, `select from rebase.jobs`)
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()

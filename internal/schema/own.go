@@ -17,6 +17,16 @@ from pg_depend d
 where d.refclassid = 'pg_namespace'::regclass and d.refobjid = to_regnamespace('rebase') and d.classid <> 'pg_default_acl'::regclass
 and to_regtype('rebase.run_time') is null and coalesce(to_regclass('rebase.webhook_migrations'), to_regclass('rebase.webhook_endpoints')) is null`
 
+// checkOwnSQL is checkOwn for a script.
+const checkOwnSQL = `do $$
+declare found_object constant text := (select f.object from (` + foreignSQL + `) f (object));
+begin
+  if found_object <> '' then
+    raise 'the schema rebase contains %, and a queue needs a new or an empty one', found_object;
+  end if;
+end $$;
+`
+
 // checkOwn returns an *Error if a chosen schema has other objects.
 func checkOwn(ctx context.Context, tx pg.Tx) error {
 	if tx.Schema.IsDefault() {

@@ -369,7 +369,7 @@ func (r *Reaper) takeBack(ctx context.Context) error {
 	}
 	err := r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: emptyClaimsSQL, Args: []any{f.tokens, r.Notify}})
 	if pg.IsRejected(err) {
-		r.Log.Error("rebase: deleting rows of rebase.claims failed; retrying", "error", err, "worker", r.Worker)
+		r.Log.Error(r.Session.Translates().SQL("rebase: deleting rows of rebase.claims failed; retrying"), "error", err, "worker", r.Worker)
 		return nil
 	}
 	return err

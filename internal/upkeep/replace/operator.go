@@ -65,7 +65,7 @@ func (o Operator) apply(ctx context.Context, db DB, task, hash string) error {
 		return nil
 	case !a.Can("select", schema.Replacements) || !a.Can("select", schema.Claims):
 		o.Warned.Do(func() {
-			o.Log.Warn("rebase: the role cannot read rebase.replacements or rebase.claims; operations ignore enqueues that replace jobs")
+			o.Log.Warn(o.Pool.Schema.SQL("rebase: the role cannot read rebase.replacements or rebase.claims; operations ignore enqueues that replace jobs"))
 		})
 		return nil
 	case !a.HasFunction(schema.ApplyReplacements) && !a.Can("update delete", schema.Replacements):

@@ -108,7 +108,7 @@ func (r *Recorder) Run() {
 			r.Lost(err)
 			r.Reach.WaitToRedial(&again, r.Quit)
 		case err != nil:
-			r.Log.Error("rebase: a statement of the worker failed", "error", pg.Advise(err), "worker", r.Worker)
+			r.Log.Error("rebase: a statement of the worker failed", "error", r.Reach.Schema.Advise(err), "worker", r.Worker)
 			loop.Sleep(again.Next(), r.Quit)
 		case did:
 			again.Reset()

@@ -9,6 +9,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
@@ -85,7 +86,7 @@ func scanState(row pgx.CollectableRow) (state State, err error) {
 }
 
 // errNoEvents is the error of requireEvents before Migrate has run.
-var errNoEvents = errors.New("the table rebase.webhook_endpoints is missing or has no column events; call PGStore.Migrate")
+var errNoEvents = errors.New("is missing or has no column events; call PGStore.Migrate")
 
 const hasEventsSQL = `
 select exists (
@@ -107,7 +108,7 @@ func (e *Endpoints) requireEvents(ctx context.Context, db pg.Querier) error {
 		return err
 	}
 	if !there {
-		return errNoEvents
+		return fmt.Errorf("the table %s.webhook_endpoints %w", db.Translates().Name(), errNoEvents)
 	}
 	e.hasEvents.Store(true)
 	return nil

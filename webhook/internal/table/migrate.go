@@ -34,7 +34,7 @@ const createSchema = "create schema if not exists rebase;"
 func (e *Endpoints) Migrate(ctx context.Context) error {
 	err := schema.Change(ctx, e.Pool, slog.Default(), func(tx pg.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
 	if pg.IsForbidden(err) {
-		return fmt.Errorf("the role is not allowed to create or change the tables; call Migrate as the owner of the schema rebase or, if there is no such schema, as a role that may create it: %w", err)
+		return fmt.Errorf("the role is not allowed to create or change the tables; call Migrate as the owner of the schema %s or, if there is no such schema, as a role that may create it: %w", e.Pool.Schema.Name(), err)
 	}
 	return err
 }
@@ -56,9 +56,9 @@ func migrate(ctx context.Context, tx pg.Tx, w *schema.Waiter) error {
 	}
 	switch {
 	case endpoints && !versions:
-		return missingTable("webhook_migrations", "webhook_endpoints")
+		return missingTable(tx.Schema, "webhook_migrations", "webhook_endpoints")
 	case versions && !endpoints:
-		return missingTable("webhook_endpoints", "webhook_migrations")
+		return missingTable(tx.Schema, "webhook_endpoints", "webhook_migrations")
 	}
 	version := 0
 	if versions {
@@ -90,7 +90,7 @@ func migrate(ctx context.Context, tx pg.Tx, w *schema.Waiter) error {
 	return nil
 }
 
-func missingTable(missing, other string) error {
-	return fmt.Errorf("table rebase.%s is missing although rebase.%s exists: restore it from a backup or, to begin without endpoints, drop rebase.%s",
+func missingTable(s pg.Schema, missing, other string) error {
+	return fmt.Errorf(s.SQL("table rebase.%s is missing although rebase.%s exists: restore it from a backup or, to begin without endpoints, drop rebase.%s"),
 		missing, other, other)
 }

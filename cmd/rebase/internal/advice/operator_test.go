@@ -23,6 +23,7 @@ import (
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -74,12 +75,12 @@ func (s *shop) command(line string) int {
 		args = append(args, m[1]+m[2]+m[3])
 	}
 	in := &consent{out: new(strings.Builder)}
-	env := map[string]string{"DATABASE_URL": pgtest.URL(s.t, s.Pool)}
+	env := map[string]string{"DATABASE_URL": pgtest.URL(s.t, s.Pool), "REBASE_SCHEMA": otherschema.Schema.Name()}
 	code := cli.Run(s.t.Context(), args[1:], terminal.Streams{In: in, InTTY: true, ErrTTY: true, Out: in.out, Err: in.out,
 		Size: func() (int, int) { return 120, 50 }, Env: func(name string) string { return env[name] }})
 	s.t.Log("$", line)
 	s.said += in.asked
-	s.printed = in.out.String()
+	s.printed = otherschema.AsDefault(s.t, in.out.String())
 	return code
 }
 
@@ -123,7 +124,7 @@ func main() {
 	ctx, id := context.Background(), int64(%d)
 	pool, err := pgxpool.New(ctx, os.Args[1])
 	check(err, id, time.Now())
-	queue := rebase.New(pool, nil)
+	queue := rebase.New(pool, &rebase.Options{Schema: os.Getenv("REBASE_TEST_SCHEMA")})
 	{
 %s
 	}
@@ -214,7 +215,7 @@ func (s *shop) open(method, address string) string {
 	}
 	site.ServeHTTP(w, httptest.NewRequestWithContext(s.t.Context(), method, "/"+strings.TrimPrefix(address, "./"), nil))
 	require.Less(s.t, w.Code, 400, "%s: %s", address, w.Body)
-	return html.UnescapeString(w.Body.String())
+	return otherschema.AsDefault(s.t, html.UnescapeString(w.Body.String()))
 }
 
 func (s *shop) submit(page string) {

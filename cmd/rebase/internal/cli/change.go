@@ -227,7 +227,7 @@ func (a *app) report(ctx context.Context, d *database.DB, c change, id int64, er
 		if errors.Is(err, rebase.ErrNotFound) {
 			err = &exit.NoJobError{Verb: c.name, ID: id}
 		}
-		text = exit.Message(err, a.timeout)
+		text = exit.Message(err, a.timeout, a.Schema)
 		fmt.Fprintln(a.Err, "rebase: "+terminal.Clean(text))
 		a.noteNextStep(ctx, d, c, err)
 	}

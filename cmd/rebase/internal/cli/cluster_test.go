@@ -12,11 +12,15 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // as returns the value of --nodes for the desk's database.
-func (d *desk) as(name string) string { return name + "=" + pgtest.URL(d.t, d.pool) }
+func (d *desk) as(name string) string {
+	otherschema.SkipCluster(d.t)
+	return name + "=" + pgtest.URL(d.t, d.pool)
+}
 
 // downAs returns the value of --nodes for a node that refuses connections.
 func (d *desk) downAs(name string) string {
@@ -180,6 +184,7 @@ func TestMistakesInNamingAClusterEndWithTwo(t *testing.T) {
 }
 
 func TestCitusIsRefusedOnADatabaseWithoutIt(t *testing.T) {
+	otherschema.SkipCluster(t)
 	t.Parallel()
 	d := newDesk(t)
 	d.env = map[string]string{"REBASE_CITUS": "orders"}

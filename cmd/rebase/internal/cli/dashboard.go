@@ -64,7 +64,7 @@ func (a *app) webhooks(ctx context.Context, d *database.DB) *webhook.Dispatcher 
 	case database.TooLong(err):
 		fmt.Fprintln(a.Err, "note: there is no page Webhooks, because the database did not respond in time")
 	case err != nil:
-		fmt.Fprintln(a.Err, "note: there is no page Webhooks: "+terminal.Clean(exit.Message(err, a.timeout)))
+		fmt.Fprintln(a.Err, "note: there is no page Webhooks: "+terminal.Clean(exit.Message(err, a.timeout, a.Schema)))
 	}
 	return hooks
 }

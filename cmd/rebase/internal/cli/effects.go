@@ -33,7 +33,7 @@ func (a *app) noteParents(c change, ids ...int64) {
 	case c.name == "run-now":
 		fmt.Fprintf(a.Err, "note: this starts job %d without waiting for its children.%s\n", ids[0], more)
 	case c.releases():
-		fmt.Fprintf(a.Err, "note: the children of job %d do not end with it.%s To cancel them:\n  %s cancel --family %[1]d\n", ids[0], more, a.Program())
+		fmt.Fprintf(a.Err, "note: the children of job %d do not end with it.%s To cancel them:\n  %s\n", ids[0], more, a.Command(fmt.Sprint("cancel --family ", ids[0])))
 	}
 }
 
@@ -47,8 +47,8 @@ func (a *app) noteParked(ids map[int64]bool) {
 // noteWaits prints that run-now does not end the waits of jobs.
 func (a *app) noteWaits(c change, waits terminal.Waits) {
 	if ids := waits.Begun(); c.name == "run-now" && len(ids) > 0 {
-		fmt.Fprintf(a.Err, "note: a job that sleeps or awaits something runs, and then waits again. This applies to %s. To end a sleep or a wait for a signal, use 'rebase signal'\n",
-			format.IDs(ids, bulkExamples))
+		fmt.Fprintf(a.Err, "note: a job that sleeps or awaits something runs, and then waits again. This applies to %s. To end a sleep or a wait for a signal, use '%s'\n",
+			format.IDs(ids, bulkExamples), a.Schema.Command("signal"))
 	}
 }
 

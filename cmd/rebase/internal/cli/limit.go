@@ -10,6 +10,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/spf13/cobra"
 )
 
@@ -38,7 +39,7 @@ func (a *app) limitCommand() *cobra.Command {
 		Use: "limit TASK", Short: "Show or change the limits of a task", Long: limitLong,
 		Example: "  rebase limit call-partner --rate 10/min --reason 'the partner is slow'\n  rebase limit call-partner --lane customer-7 --slots 1 --rate 5/s\n  rebase limit call-partner --remove",
 		Args:    input.Takes(1, 1), ValidArgsFunction: a.taskNames,
-		PreRunE: func(_ *cobra.Command, args []string) error { return f.check(args[0]) },
+		PreRunE: func(_ *cobra.Command, args []string) error { return f.check(args[0], a.Schema) },
 		RunE:    a.with(func(ctx context.Context, d *database.DB, args []string) error { return a.limit(ctx, d, f, args[0]) }),
 	})
 	f.cmd = cmd
@@ -58,7 +59,7 @@ func (f *limitFlags) sets() bool { return f.slots > 0 || f.rate.Jobs > 0 || f.pa
 
 // check reports flags that do not fit together. An empty value is an error, because the variable of a script may be empty by
 // mistake. The command would then limit the whole task instead of a lane.
-func (f *limitFlags) check(task string) error {
+func (f *limitFlags) check(task string, s pg.Schema) error {
 	given := func(name string) bool { return f.cmd.Flags().Changed(name) }
 	switch {
 	case task == "":
@@ -66,13 +67,13 @@ func (f *limitFlags) check(task string) error {
 	case given("lane") && f.lane == "":
 		return input.Invalid("--lane", "", "needs a value. To limit the whole task, leave it out")
 	case given("slots") && f.slots < 1:
-		return input.Invalid("--slots", fmt.Sprint(f.slots), "must be at least 1. To start no jobs, use 'rebase pause TASK' or --pause with --lane")
+		return input.Invalid("--slots", fmt.Sprint(f.slots), "must be at least 1. To start no jobs, use '"+s.Command("pause TASK")+"' or --pause with --lane")
 	case given("burst") && f.burst < 1:
 		return input.Invalid("--burst", fmt.Sprint(f.burst), "must be at least 1")
 	case given("burst") && !given("rate"):
 		return input.Invalid("--burst", fmt.Sprint(f.burst), "needs --rate")
 	case f.pause && f.lane == "":
-		return errors.New("--pause needs --lane. To pause a whole task, use 'rebase pause TASK'")
+		return errors.New("--pause needs --lane. To pause a whole task, use '" + s.Command("pause TASK") + "'")
 	case f.remove && f.sets(), f.remove && given("reason"):
 		return errors.New("--remove can't be used with a limit or a reason")
 	case given("reason") && !f.sets():

@@ -126,7 +126,7 @@ func (r *reclaim) ask(a *app, ctx context.Context) error {
 	switch {
 	case !r.known:
 		field, name := r.subject()
-		return &exit.NoWorkerError{Field: field, Name: name}
+		return &exit.NoWorkerError{Schema: a.Schema, Field: field, Name: name}
 	case workers == 0:
 		return reported(exit.Conflict)
 	}

@@ -29,7 +29,7 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c change, err er
 		fmt.Fprintf(a.Err, "note: %s:\n", aim)
 	}
 	for _, command := range commands {
-		fmt.Fprintf(a.Err, "  %s %s\n", a.Program(), command)
+		fmt.Fprintf(a.Err, "  %s\n", a.Command(command))
 	}
 }
 

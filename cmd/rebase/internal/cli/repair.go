@@ -149,7 +149,7 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 		return context.Cause(ctx)
 	}
 	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok && bad.Field == "payload" {
-		bad.Reason += input.NewPayload.Explain(args[1:], payload)
+		bad.Reason += input.NewPayload.Explain(a.Schema, args[1:], payload)
 	} else if ok {
 		bad.Field = editFlagOf[bad.Field]
 	}

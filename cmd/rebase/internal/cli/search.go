@@ -51,7 +51,7 @@ func (a *app) endedEarly(s *search, left int, err error) error {
 	if s.Last == nil {
 		return err
 	}
-	why := terminal.Clean(exit.Message(err, a.timeout)) + ". "
+	why := terminal.Clean(exit.Message(err, a.timeout, a.Schema)) + ". "
 	if errors.Is(err, context.Canceled) {
 		why = ""
 	}
@@ -60,6 +60,6 @@ func (a *app) endedEarly(s *search, left int, err error) error {
 		at = "which ended at " + terminal.Instant(*s.Last.FinishedAt) + ", " + terminal.Since(s.now, *s.Last.FinishedAt)
 	}
 	_ = a.Out.Flush() // the jobs come first; the error is reported at the end
-	fmt.Fprintf(a.Err, "rebase: %sThe search reached job %d, %s. This command continues it:\n  %s\n", why, s.Last.ID, at, s.flags.Continue(left, s.Statuses, s.Filter.Cursor))
+	fmt.Fprintf(a.Err, "rebase: %sThe search reached job %d, %s. This command continues it:\n  %s\n", why, s.Last.ID, at, a.Schema.Command(s.flags.Continue(left, s.Statuses, s.Filter.Cursor)))
 	return &exit.ReportedError{Code: exit.Code(err)}
 }

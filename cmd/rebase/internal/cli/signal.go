@@ -54,7 +54,7 @@ func (a *app) signal(ctx context.Context, d *database.DB, args []string) error {
 		err = rebase.Signal[json.RawMessage](name).Send(ctx, d.Queue, id, value)
 	}
 	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok && bad.Field == "value" {
-		bad.Reason += input.Value.Explain(args[2:], value)
+		bad.Reason += input.Value.Explain(a.Schema, args[2:], value)
 	}
 	if errors.Is(err, rebase.ErrNotFound) {
 		return &exit.NoJobError{Verb: "signal", ID: id}

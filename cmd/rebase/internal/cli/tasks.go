@@ -77,6 +77,9 @@ type completer = func(*cobra.Command, []string, string) ([]string, cobra.ShellCo
 
 // completing queries the database for names. It ignores errors, because a shell cannot show them during a completion.
 func (a *app) completing(cmd *cobra.Command, ask func(context.Context, *database.DB) ([]string, error)) ([]string, cobra.ShellCompDirective) {
+	if a.readSchema(cmd, nil) != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
 	c, err := a.openCluster()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp

@@ -36,7 +36,7 @@ func (a *app) unsubscribe(ctx context.Context, d *database.DB, topic, task strin
 		return err
 	}
 	if !slices.Contains(t.Topics, topic) {
-		return &exit.NoSubscriptionError{Topic: topic, Task: task}
+		return &exit.NoSubscriptionError{Schema: a.Schema, Topic: topic, Task: task}
 	}
 	what := "task " + terminal.Label(task) + " from topic " + terminal.Label(topic)
 	done := "would unsubscribe"
@@ -52,7 +52,7 @@ func (a *app) unsubscribe(ctx context.Context, d *database.DB, topic, task strin
 		done = "unsubscribed"
 	}
 	if t.Ready+t.Scheduled > 0 {
-		fmt.Fprintf(a.Err, "note: the pending jobs of the task stay. To cancel them:\n  %s cancel --task %s\n", a.Program(), terminal.ShellWord(task))
+		fmt.Fprintf(a.Err, "note: the pending jobs of the task stay. To cancel them:\n  %s\n", a.Command("cancel --task "+terminal.ShellWord(task)))
 	}
 	if a.JSON {
 		return a.PrintJSON(struct {

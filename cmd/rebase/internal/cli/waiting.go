@@ -44,7 +44,7 @@ func (a *app) waiting(ctx context.Context, d *database.DB, task string) error {
 		return err
 	}
 	if w == nil {
-		return &rebase.SchemaError{Supports: schema.NewestVersion(), Reason: listing.NoWaits}
+		return &rebase.SchemaError{Supports: schema.NewestVersion(), Reason: a.Schema.SQL(listing.NoWaits)}
 	}
 	return a.PrintWaiting(w, s.At)
 }

@@ -32,7 +32,7 @@ type DB struct {
 }
 
 // Open returns the pool and the queue, which logs to log. It does no I/O. timeout is the limit of each statement.
-func Open(config *pgxpool.Config, timeout time.Duration, log io.Writer) (*DB, error) {
+func Open(config *pgxpool.Config, s pg.Schema, timeout time.Duration, log io.Writer) (*DB, error) {
 	config.MaxConns = 2
 	// Behind a pooler, a prepared statement would outlive the command, and the next command could not prepare it again.
 	if mode := &config.ConnConfig.DefaultQueryExecMode; *mode == pgx.QueryExecModeCacheStatement {
@@ -49,7 +49,7 @@ func Open(config *pgxpool.Config, timeout time.Duration, log io.Writer) (*DB, er
 	if err != nil {
 		return nil, err
 	}
-	return newDB(rebase.New(pool, &rebase.Options{Logger: logger(log)}), timeout), nil
+	return newDB(rebase.New(pool, &rebase.Options{Schema: s.Name(), Logger: logger(log)}), timeout), nil
 }
 
 func newDB(q *rebase.Queue, timeout time.Duration) *DB {

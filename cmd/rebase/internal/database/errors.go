@@ -76,8 +76,6 @@ func Reason(err error, timeout time.Duration) string {
 	switch {
 	case TooLong(err):
 		return fmt.Sprintf("the database took longer than %s: increase --timeout, or select fewer jobs", timeout)
-	case LacksSchema(err):
-		return "the schema is missing or too old: run 'rebase migrate'"
 	case Forbidden(err) != "":
 		return "the role lacks privileges: " + Forbidden(err)
 	}

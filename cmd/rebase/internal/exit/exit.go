@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // Exit codes.
@@ -50,18 +51,24 @@ func (e *NoScheduleError) Error() string {
 func (e *NoScheduleError) Unwrap() error { return rebase.ErrNotFound }
 
 // A NoSubscriptionError reports that a task does not subscribe to a topic.
-type NoSubscriptionError struct{ Topic, Task string }
+type NoSubscriptionError struct {
+	Topic, Task string
+	Schema      pg.Schema
+}
 
 func (e *NoSubscriptionError) Error() string {
-	return fmt.Sprintf("unsubscribe: task %q does not subscribe to topic %q; 'rebase stats' lists the subscriptions", e.Task, e.Topic)
+	return fmt.Sprintf("unsubscribe: task %q does not subscribe to topic %q; '%s' lists the subscriptions", e.Task, e.Topic, e.Schema.Command("stats"))
 }
 func (e *NoSubscriptionError) Unwrap() error { return rebase.ErrNotFound }
 
 // A NoWorkerError reports that no worker has an id or a host.
-type NoWorkerError struct{ Field, Name string }
+type NoWorkerError struct {
+	Field, Name string
+	Schema      pg.Schema
+}
 
 func (e *NoWorkerError) Error() string {
-	return fmt.Sprintf("reclaim: no worker has the %s %q; 'rebase health' names the silent workers", e.Field, e.Name)
+	return fmt.Sprintf("reclaim: no worker has the %s %q; '%s' names the silent workers", e.Field, e.Name, e.Schema.Command("health"))
 }
 func (e *NoWorkerError) Unwrap() error { return rebase.ErrNotFound }
 
@@ -96,9 +103,15 @@ func Code(err error) int {
 
 // Message returns the text of an error without the prefix of the package. timeout is the value of --timeout. The caller must escape
 // the text, because it may contain text from a row.
-func Message(err error, timeout time.Duration) string {
+func Message(err error, timeout time.Duration, s pg.Schema) string {
 	if reason := database.Reason(err, timeout); reason != "" {
 		return reason
+	}
+	if database.LacksSchema(err) {
+		return "the schema is missing or too old: run '" + s.Command("migrate") + "'"
+	}
+	if e, ok := errors.AsType[*rebase.SchemaError](err); ok && strings.HasPrefix(e.Reason, "Options.Schema ") {
+		return "--schema" + strings.TrimPrefix(e.Reason, "Options.Schema")
 	}
 	if e, ok := errors.AsType[*rebase.PayloadError](err); ok {
 		return input.FlagOf(e.Field) + ": " + e.Reason // there is only one item

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/spf13/cobra"
 )
 
@@ -32,12 +33,12 @@ func TakesIDs(least, most int) cobra.PositionalArgs {
 }
 
 // TakesFlags rejects arguments, for commands that select jobs by flags. The error suggests instead, the command for single jobs.
-func TakesFlags(instead string) cobra.PositionalArgs {
+func TakesFlags(s *pg.Schema, instead string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			return nil
 		}
-		return &UsageError{cmd.Name() + ": argument", args[0], "this command selects jobs by flags; for single jobs, use 'rebase " + instead + "'"}
+		return &UsageError{cmd.Name() + ": argument", args[0], "this command selects jobs by flags; for single jobs, use '" + s.Command(instead) + "'"}
 	}
 }
 

@@ -9,21 +9,44 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The flags that name a database or a cluster. Flags take precedence over the environment. Errors do not quote a value of --nodes,
 // because it contains a password.
 
-// A Target contains the values of --database-url, --citus and --nodes.
+// A Target contains the values of --database-url, --schema, --citus and --nodes.
 type Target struct {
-	URL, Citus string
-	Nodes      []string
+	URL, Schema, Citus string
+	Nodes              []string
 }
 
 // A Node is a database of a cluster.
 type Node struct {
 	Name   string
 	Config *pgxpool.Config
+}
+
+// QueueSchema returns the schema of the queue. given reports whether the command line has --schema. It does no I/O.
+func (t Target) QueueSchema(given bool, env func(string) string) (pg.Schema, error) {
+	field, name := "--schema", t.Schema
+	if !given {
+		field, name = "REBASE_SCHEMA", env("REBASE_SCHEMA")
+	} else if name == "" { // an empty variable of a script would select another queue
+		return pg.Schema{}, Invalid(field, name, "needs a value")
+	}
+	s, reason := pg.NewSchema(name)
+	if reason != "" {
+		return s, Invalid(field, name, reason)
+	}
+	if s.IsDefault() {
+		return s, nil
+	}
+	table, nodes, err := t.Cluster(env)
+	if table != "" || len(nodes) > 0 {
+		err = Invalid(field, name, `a cluster works only in the schema "rebase"`)
+	}
+	return s, err
 }
 
 // Cluster returns the table of a Citus cluster, or the nodes of a cluster of plain databases. If both are empty, the target is one

@@ -178,16 +178,16 @@ func (f *Filter) Filter(now time.Time) (rebase.Filter, error) {
 	}, err
 }
 
-// Continue returns the command line that continues a search with the remaining statuses after a cursor. left is the number of jobs
+// Continue returns the arguments of the command that continues a search with the remaining statuses after a cursor. left is the number of jobs
 // that are missing to --limit. The command line does not contain the address of the database.
 func (f *Filter) Continue(left int, statuses []string, cursor string) string {
 	var b strings.Builder
-	b.WriteString(f.cmd.CommandPath())
+	b.WriteString(strings.TrimPrefix(f.cmd.CommandPath(), "rebase "))
 	add := func(name, value string) { b.WriteString(" --" + name + " " + terminal.ShellWord(value)) }
 	f.cmd.Flags().Visit(func(flag *pflag.Flag) {
 		list, isList := flag.Value.(pflag.SliceValue)
 		switch {
-		case flag.Name == "database-url", flag.Name == "nodes", flag.Name == "status", flag.Name == "cursor":
+		case flag.Name == "database-url", flag.Name == "nodes", flag.Name == "schema", flag.Name == "status", flag.Name == "cursor":
 		case flag.Name == "limit" && left > 0:
 			add(flag.Name, fmt.Sprint(left))
 		case isList:

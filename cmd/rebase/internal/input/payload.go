@@ -18,6 +18,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The payload of enqueue is an argument, or standard input if the argument is "-". Without an argument, enqueue reads
@@ -157,9 +158,9 @@ func (j JSON) toUTF8(raw []byte) (json.RawMessage, error) {
 }
 
 // Explain returns a hint to append to the error for rejected JSON. It returns "" if the JSON contains no common mistake.
-func (j JSON) Explain(args []string, raw []byte) string {
+func (j JSON) Explain(s pg.Schema, args []string, raw []byte) string {
 	if len(args) > 0 && namesFile(args[0]) {
-		return ": this is the name of a file. To send its content, redirect it: rebase " + j.command + " < FILE"
+		return ": this is the name of a file. To send its content, redirect it: " + s.Command(j.command) + " < FILE"
 	}
 	syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(raw, new(any)))
 	if ok && syntax.Offset > 0 {

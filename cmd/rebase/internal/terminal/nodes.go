@@ -9,12 +9,12 @@ import (
 
 // The nodes of a cluster, and the output of a command that has run on several of them.
 
-// Program returns the beginning of a command that the output suggests.
-func (p *Printer) Program() string {
-	if p.Node == "" {
-		return "rebase"
+// Command returns a command that the output suggests, for the same node and schema.
+func (p *Printer) Command(args string) string {
+	if p.Node != "" {
+		args = "--node " + ShellWord(p.Node) + " " + args
 	}
-	return "rebase --node " + ShellWord(p.Node)
+	return p.Schema.Command(args)
 }
 
 // A NodeRecord is a line of nodes --json.

@@ -9,6 +9,8 @@ import (
 	"os"
 
 	"golang.org/x/term"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // Streams connect a command with its environment.
@@ -59,9 +61,10 @@ func redirected(f *os.File) bool {
 // A Printer prints the results of a command.
 type Printer struct {
 	Streams
-	Out  *bufio.Writer // the buffer of Streams.Out, which no function uses directly
-	JSON bool          // print JSON instead of text
-	Node string        // the node of a cluster that the output is about
+	Out    *bufio.Writer // the buffer of Streams.Out, which no function uses directly
+	JSON   bool          // print JSON instead of text
+	Node   string        // the node of a cluster that the output is about
+	Schema pg.Schema     // the schema of the queue
 }
 
 // NewPrinter returns a Printer that prints text to the streams. The caller must flush Out.

@@ -48,7 +48,7 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 	}
 	commands = append(commands, actionOf(f)...)
 	for i := range commands {
-		commands[i] = p.Program() + " " + commands[i]
+		commands[i] = p.Command(commands[i])
 	}
 	return commands
 }

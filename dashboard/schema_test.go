@@ -1,0 +1,31 @@
+package dashboard_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/dashboard"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+func TestPagesAndTheirCommandsNameAnotherSchema(t *testing.T) {
+	t.Parallel()
+	q := rebase.New(pgtest.Empty(t), &rebase.Options{Schema: "billing", Logger: pgtest.Logger(t)})
+	board, _ := dashboard.NewPatient(q, ann())
+	text := func(path string) string {
+		w := httptest.NewRecorder()
+		board.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		return answer{body: w.Body.String()}.text()
+	}
+	require.Contains(t, text("/"), "rebase migrate --schema billing")
+	require.NoError(t, q.Migrate(t.Context()))
+	_, err := q.Enqueue(t.Context(), "rebase.jobs", nil, nil)
+	require.NoError(t, err)
+	require.Contains(t, text("/"), "rebase billing – ")
+	require.Contains(t, text("/job?id=1"), "rebase show 1 --schema billing")
+	require.Contains(t, text("/confirm?do=cancel&task=rebase.jobs"), "--task rebase.jobs --schema billing", "the user's value stays")
+}
