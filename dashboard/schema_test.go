@@ -27,5 +27,5 @@ func TestPagesAndTheirCommandsNameAnotherSchema(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, text("/"), "rebase billing – ")
 	require.Contains(t, text("/job?id=1"), "rebase show 1 --schema billing")
-	require.Contains(t, text("/confirm?do=cancel&task=rebase.jobs"), "--task rebase.jobs --schema billing", "the user's value stays")
+	require.Contains(t, text("/confirm?do=cancel&of=task%3Drebase.jobs"), "--task rebase.jobs --schema billing", "the user's value stays")
 }

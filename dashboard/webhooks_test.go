@@ -35,7 +35,7 @@ func hookSiteWith(t *testing.T, status int) (*site, *webhook.Dispatcher) {
 	rig := harness.NewRig(t)
 	sealer, err := webhook.AESGCM(make([]byte, 32))
 	require.NoError(t, err)
-	store := webhook.NewPGStore(rig.Pool, sealer)
+	store := webhook.NewQueueStore(rig.Q, sealer)
 	require.NoError(t, store.Migrate(t.Context()))
 	for _, id := range []string{"good", "bad"} {
 		require.NoError(t, store.Put(t.Context(), id, webhook.Endpoint{URL: receiver.URL + "/" + id, Secrets: []webhook.Secret{webhook.NewSecret()}, Events: []string{"order.*"}}))

@@ -345,7 +345,7 @@ var erased = step{run: func(s *shop) {
 var endpoint = step{run: func(s *shop) {
 	sealer, err := webhook.AESGCM(make([]byte, 32))
 	s.must(err)
-	store := webhook.NewPGStore(s.Pool, sealer)
+	store := webhook.NewQueueStore(s.Q, sealer)
 	s.must(store.Migrate(s.t.Context()))
 	s.must(store.Put(s.t.Context(), lane, webhook.Endpoint{URL: "https://example.org", Secrets: []webhook.Secret{webhook.NewSecret()}}))
 }}

@@ -24,6 +24,7 @@ func (d *desk) as(name string) string {
 
 // downAs returns the value of --nodes for a node that refuses connections.
 func (d *desk) downAs(name string) string {
+	otherschema.SkipCluster(d.t)
 	config := d.pool.Config().ConnConfig
 	_, address := pgconn.NetworkAddress(config.Host, config.Port)
 	proxy, err := faultnet.Listen(address)

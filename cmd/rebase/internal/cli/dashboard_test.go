@@ -133,7 +133,7 @@ func TestDashboardShowsWebhooksWithoutTheirKey(t *testing.T) {
 
 	sealer, err := webhook.AESGCM(make([]byte, 32))
 	require.NoError(t, err)
-	store := webhook.NewPGStore(d.pool, sealer)
+	store := webhook.NewQueueStore(d.q, sealer)
 	require.NoError(t, store.Migrate(t.Context()))
 	require.NoError(t, store.Put(t.Context(), "shop", webhook.Endpoint{URL: "https://shop.invalid/hush", Secrets: []webhook.Secret{webhook.NewSecret()}}))
 	code, body := ask(t, http.MethodGet, d.dashboard()+"webhooks", "")

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 )
 
 // Searches that take too long: how far they came, and the command that continues them.
@@ -41,8 +42,12 @@ func TestAListThatTakesTooLongShowsItsJobsAndTheCommandThatContinuesIt(t *testin
 	d := newDesk(t)
 	const rare = "it's `$HOME`\\1" + nasty
 	d.rare(rare)
-	d.setNodes(d.as("eu"))
-	r := d.run("list", "--status", "succeeded", "--error", rare, "--finished-after", "30d", "--json", "--timeout", "3s", "--limit", "7", "--nodes", d.as("eu"), "--node", "eu")
+	args := []string{"list", "--status", "succeeded", "--error", rare, "--finished-after", "30d", "--json", "--timeout", "3s", "--limit", "7"}
+	if otherschema.Schema.IsDefault() {
+		d.setNodes(d.as("eu"))
+		args = append(args, "--nodes", d.as("eu"), "--node", "eu")
+	}
+	r := d.run(args...)
 	require.Equal(t, 1, r.code)
 	require.Equal(t, []int64{3}, ids(decode[row](t, r.out)))
 	require.Regexp(t, `^rebase: the database took longer than 3s: .* The search reached job 5000, which ended at 20\S+ \S+Z, 4d20h ago\. This command continues it:\n  rebase list `, r.err)
