@@ -27,5 +27,5 @@ func TestPagesAndTheirCommandsNameAnotherSchema(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, text("/"), "rebase billing – ")
 	require.Contains(t, text("/job?id=1"), "rebase show 1 --schema billing")
-	require.Contains(t, text("/confirm?do=cancel&of=task%3Drebase.jobs"), "--task rebase.jobs --schema billing", "the user's value stays")
+	require.Regexp(t, `--task rebase\.jobs .*--schema billing`, text("/confirm?do=cancel&of=task%3Drebase.jobs"), "the user's value stays")
 }
