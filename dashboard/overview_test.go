@@ -17,6 +17,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -42,6 +43,7 @@ func (b *before) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQuery
 func (b *before) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
 
 func siteBefore(t *testing.T, text string) (*site, *before) {
+	text = otherschema.Schema.SQL(text)
 	b := &before{text: text}
 	return siteOn(t, harness.NewRigOn(t, pgtest.NewWith(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = b })), ann()), b
 }

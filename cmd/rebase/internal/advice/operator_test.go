@@ -80,7 +80,10 @@ func (s *shop) command(line string) int {
 		Size: func() (int, int) { return 120, 50 }, Env: func(name string) string { return env[name] }})
 	s.t.Log("$", line)
 	s.said += in.asked
-	s.printed = otherschema.AsDefault(s.t, in.out.String())
+	s.printed = in.out.String()
+	if !slices.Contains(args, "--sql") { // the script's comments are those of the migrations
+		s.printed = otherschema.AsDefault(s.t, s.printed)
+	}
 	return code
 }
 

@@ -36,7 +36,7 @@ var (
 	onlyReads = regexp.MustCompile(`^rebase ((health|stats|list|show|waiting|check|migrate)\b|schedules$)`)
 	// noRecipe matches the mere name of a command, commands for clusters, grants, and examples of enqueues.
 	noRecipe = regexp.MustCompile(`^rebase (show|dashboard|limit|redrive|resume|retry|purge|restart|cancel|delete|edit|mark-succeeded|nodes|adopt|signal|enqueue TASK)$|` +
-		`^rebase (check|stats) --(citus|node)|^(?i:grant) |rebase\.(enqueue|debounce|publish\(|signal\()`)
+		`^rebase (check|stats) --(citus|node)|^(?i:grant) |(rebase|billing_jobs)\.(enqueue|debounce|publish\(|signal\()`)
 )
 
 // inSource has patterns whose first group is a piece of advice.
