@@ -28,7 +28,7 @@ func (f problem) Mark() string {
 	switch {
 	case f.Bad():
 		return "failed"
-	case f.Kind == health.KindTaskPaused, f.Kind == health.KindLanePaused, f.Kind == health.KindSchedulePaused:
+	case f.Level == health.OK, f.Kind == health.KindTaskPaused, f.Kind == health.KindLanePaused, f.Kind == health.KindSchedulePaused:
 		return "paused"
 	}
 	return "watch"

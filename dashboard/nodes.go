@@ -222,7 +222,7 @@ func (p *nodesPage) heading() string {
 	case on[health.Unknown] != nil:
 		return "Not everything could be checked on " + names(health.Unknown)
 	case on[health.Watch] != nil:
-		return "No need to act now, but watch " + names(health.Watch)
+		return "Watch: " + names(health.Watch)
 	}
 	return "All is well on every node"
 }

@@ -108,7 +108,7 @@ func TestEachNodeHasItsOwnDashboardWithTheSameRules(t *testing.T) {
 		id = done.ID
 	}
 	s, reader := clusterSite(t, ann(), n...), clusterSite(t, nil, n...)
-	s.nodesPage("No need to act now, but watch 2 nodes", "us active No need to act now, but no worker is alive 0 0 1 0 0")
+	s.nodesPage("Watch: 2 nodes", "us active Watch: no worker is alive 0 0 1 0 0")
 	job := fmt.Sprint("nodes/us/job?id=", id)
 	for _, want := range []string{"– node us –", "secret of us", fmt.Sprintf("rebase show %d --node us", id), `href="../../"`} {
 		require.Contains(t, s.get(job).body, want)

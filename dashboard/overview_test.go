@@ -104,7 +104,7 @@ func TestATaskWithABacklogIsNotStalledWhileItsLastLaneRuns(t *testing.T) {
 	s.Exec(`insert into rebase.jobs (task, lane, run_at) select 'report', 'a', now() - interval '1 hour' from generate_series(0, $1)`, rebase.StatsCap)
 	s.Exec(`with j as (insert into rebase.jobs (task, lane, status, fence, started_at) values ('report', 'z', 'running', 7, now()) returning id)
 		insert into rebase.claims (token, locked_until, lease, worker, ids) select 7, now() + interval '5 min', '5 min', 'w', array[id] from j`)
-	require.Equal(t, "No need to act now, but report is behind", s.get("").heading())
+	require.Equal(t, "Watch: report is behind", s.get("").heading())
 	require.Contains(t, s.get("task?task=report").heading(), "1 of 5 slots")
 }
 

@@ -27,7 +27,7 @@ func TestThePagesNameTheHigherPriority(t *testing.T) {
 	job := s.get(s.outranked())
 	require.Contains(t, job.heading(), `it has priority 0, and waits for the jobs of lane "<b>bob@example.org" of task "mail", which have priority 7`)
 	require.NotContains(t, job.body, "<b>bob")
-	require.Equal(t, "No need to act now, but backfill waits for higher priorities", s.get("").heading())
+	require.Equal(t, "Watch: backfill waits for higher priorities", s.get("").heading())
 	require.Contains(t, s.get("").text(), "Lane “<b>bob@example.org” of mail has a higher priority")
 	require.Contains(t, s.get("task?task=mail").text(), "bob@example.org 7")
 	require.Contains(t, s.get("task?task=mail").body, `w</a></th><td class="n">2</td>`)

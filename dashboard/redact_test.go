@@ -78,7 +78,7 @@ func TestRedactHidesLanesOnEveryPage(t *testing.T) {
 		}
 	}
 	requireHidden()
-	require.Equal(t, "No need to act now, but a lane is at its limit", s.get("").heading())
+	require.Equal(t, "Watch: a lane is at its limit", s.get("").heading())
 	require.Contains(t, s.get(fmt.Sprintf("job?id=%d", ids[1])).heading(), "its lane is at its limit of 1")
 	for _, l := range []rebase.Limits{{Slots: 1}, {Paused: true}} {
 		l.Task, l.Lane = "lanes", "bob@example.org"

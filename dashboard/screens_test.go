@@ -63,7 +63,7 @@ var troubles = []struct {
 	name, heading, text string
 	make                func(s *site)
 }{
-	{"a mistyped task", "Act now: no worker serves reprot", "12 jobs wait, the oldest for 41 min. Workers serve a task “report”. Is the name mistyped", func(s *site) {
+	{"a mistyped task", "Act now: no worker serves reprot", "12 jobs wait, the oldest for 41 min. Start a worker that has a handler for it. If the name is mistyped", func(s *site) {
 		s.EnqueueMany("reprot", 12, nil)
 		s.Exec(`update rebase.jobs set run_at = now() - interval '41 min'`)
 	}},
@@ -72,7 +72,7 @@ var troubles = []struct {
 		s.Exec(`update rebase.jobs set run_at = now() - interval '6 min'`)
 		s.Exec(`delete from rebase.workers`)
 	}},
-	{"a deployment", "No need to act now, but no worker is alive", "No worker is alive: 1 job waits", func(s *site) {
+	{"a deployment", "Watch: no worker is alive", "No worker is alive: 1 job waits", func(s *site) {
 		s.Enqueue("report", nil)
 		s.Exec(`delete from rebase.workers`)
 	}},
@@ -84,19 +84,19 @@ var troubles = []struct {
 		s.dead("report", "refused", 1)
 		s.Exec(`update rebase.jobs set finished_at = now() - interval '2 days'`)
 	}},
-	{"a paused task", "No need to act now, but report is paused", "2 jobs wait", func(s *site) {
+	{"a paused task", "Watch: report is paused", "2 jobs wait", func(s *site) {
 		s.EnqueueMany("report", 2, nil)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
 	}},
-	{"a full lane", "No need to act now, but lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 1 job.", func(s *site) {
+	{"a full lane", "Watch: lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 1 job.", func(s *site) {
 		running := s.EnqueueMany("lanes", 2, &rebase.EnqueueOptions{Lane: "acme"})[0]
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 		harness.NewRigOn(s.t, s.Pool).Claimed(running)
 	}},
-	{"a paused lane", "No need to act now, but lane acme is paused", "Lane “acme” of report is paused: set by ann", func(s *site) {
+	{"a paused lane", "Watch: lane acme is paused", "Lane “acme” of report is paused: set by ann", func(s *site) {
 		s.post("task?do=limits&task=report", url.Values{"lane": {"acme"}, "paused": {"1"}})
 	}},
-	{"a backlog", "No need to act now, but report is behind", "1 job waits, the oldest for 9 min. 0 of 5 slots run its jobs.", func(s *site) {
+	{"a backlog", "Watch: report is behind", "1 job waits, the oldest for 9 min. 0 of 5 slots run its jobs.", func(s *site) {
 		s.Enqueue("report", nil)
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 	}},
@@ -117,7 +117,7 @@ var troubles = []struct {
 	{"late schedules with workers", "Act now: no worker fires schedule billing", "No worker fires schedule “billing”: it is late by 5 h.", func(s *site) {
 		s.Exec(`insert into rebase.schedules (id, task, cron, zone, next_run_at) select 'billing' || repeat('x', i), 'report', '@hourly', 'UTC', now() - interval '5 hours' + i * interval '1 hour' from generate_series(0, 1) i`)
 	}},
-	{"scheduled jobs without workers", "No need to act now, but no worker is alive", "No worker is alive: 2 jobs are due later.", func(s *site) {
+	{"scheduled jobs without workers", "Watch: no worker is alive", "No worker is alive: 2 jobs are due later.", func(s *site) {
 		s.EnqueueMany("report", 2, &rebase.EnqueueOptions{Delay: time.Hour})
 		s.Exec(`delete from rebase.workers`)
 	}},
@@ -127,7 +127,7 @@ var troubles = []struct {
 		}
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours' where id = $1`, s.Enqueue("zzz-billing", nil))
 	}},
-	{"jobs that fail and run again", "No need to act now, but jobs of report fail and run again", "report: 3,000 waiting jobs have failed and will run again.", func(s *site) {
+	{"jobs that fail and run again", "Watch: jobs of report fail and run again", "report: 3,000 waiting jobs have failed and will run again.", func(s *site) {
 		s.EnqueueMany("report", 3000, &rebase.EnqueueOptions{MaxAttempts: 8})
 		s.Exec(`update rebase.jobs set attempts = 4, runs = 4, last_error = 'connection refused', run_at = now() + interval '1 hour'`)
 	}},
@@ -135,12 +135,12 @@ var troubles = []struct {
 		s.EnqueueMany("report", 500, nil)
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours', created_at = now() - interval '3 hours'`)
 	}},
-	{"a task that waits for a paused lane", "No need to act now, but lane acme is paused", "Lane “acme” of report is paused: asked by them", func(s *site) {
+	{"a task that waits for a paused lane", "Watch: lane acme is paused", "Lane “acme” of report is paused: asked by them", func(s *site) {
 		s.EnqueueMany("report", 3, &rebase.EnqueueOptions{Lane: "acme"})
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours'`)
 		require.NoError(s.t, s.Q.SetLimits(s.t.Context(), rebase.Limits{Task: "report", Lane: "acme", Paused: true, Reason: "asked by them"}))
 	}},
-	{"many paused lanes and tasks", "No need to act now, but lane 1 is paused, and 9 more things", "Lane “5” of lanes is paused.", func(s *site) {
+	{"many paused lanes and tasks", "Watch: lane 1 is paused, and 9 more things", "Lane “5” of lanes is paused.", func(s *site) {
 		for i := range 6 {
 			require.NoError(s.t, s.Q.PauseTask(s.t.Context(), fmt.Sprint("a", i)))
 			require.NoError(s.t, s.Q.SetLimits(s.t.Context(), rebase.Limits{Task: "lanes", Lane: fmt.Sprint(i + 1), Paused: true}))
@@ -148,7 +148,7 @@ var troubles = []struct {
 		s.Enqueue("report", nil)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
 	}},
-	{"a lane with a limit that was set at run time", "No need to act now, but lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 2 jobs. Other lanes continue. The limit was set at run time", func(s *site) {
+	{"a lane with a limit that was set at run time", "Watch: lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 2 jobs. Other lanes continue. The limit was set at run time", func(s *site) {
 		ids := s.EnqueueMany("lanes", 3, &rebase.EnqueueOptions{Lane: "acme"})
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 		harness.NewRigOn(s.t, s.Pool).Claimed(ids[0])
@@ -293,7 +293,7 @@ func TestATaskIsPausedAndResumed(t *testing.T) {
 	s := newSite(t, ann())
 	s.serve("a")
 	s.Enqueue("a", nil)
-	require.Equal(t, "No need to act now, but a is paused", s.post("?do=pause&task=a", nil).heading())
+	require.Equal(t, "Watch: a is paused", s.post("?do=pause&task=a", nil).heading())
 	require.Equal(t, "a is paused, and 1 job waits", s.get("task?task=a").heading())
 	require.Equal(t, "0 of 5 slots for a are busy, and 1 job waits", s.post("task?do=resume&task=a", nil).heading())
 }

@@ -37,11 +37,13 @@ groups:
         for: 4m
         labels: {severity: warning}
         annotations:
-          summary: '{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} are late, and do not become fewer in time.'
+          summary: '{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} stand still, or have waited for too long.'
           description: 'They wait for a slot, a rate, a priority, their turn or other jobs. The verdict names the reason. If the task may wait this long, set its StartWithin.'
 
       - alert: RebaseJobsFail
-        expr: max by (job, node, task) (last_over_time(rebase_findings{kind=~"dead-letters|cancelled|retries|endpoint", level="act"}[3m]))
+        expr: |
+          max by (job, node, task) (last_over_time(rebase_findings{kind=~"dead-letters|retries|endpoint", level="act"}[3m]))
+          or max by (job, node, task) (last_over_time(rebase_findings{kind="cancelled"}[3m]))
         for: 4m
         labels: {severity: warning}
         annotations:

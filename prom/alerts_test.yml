@@ -685,7 +685,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: shop, task: mail}
             exp_annotations:
-              summary: 'Jobs of task mail are late, and do not become fewer in time.'
+              summary: 'Jobs of task mail stand still, or have waited for too long.'
               description: 'They wait for a slot, a rate, a priority, their turn or other jobs. The verdict names the reason. If the task may wait this long, set its StartWithin.'
 
   - name: dead-letters for long, and only worth watching
@@ -697,6 +697,20 @@ tests:
         values: '1x20'
     alert_rule_test:
       - {eval_time: 1m, alertname: RebaseJobsFail, exp_alerts: []}
+      - eval_time: 15m
+        alertname: RebaseJobsFail
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, task: mail}
+            exp_annotations:
+              summary: 'A large share of the jobs of task mail fails.'
+              description: 'Many jobs have failed for good, were cancelled, or wait for retries. The verdict names the error.'
+
+  - name: cancellations, which are only worth watching
+    interval: 1m
+    input_series:
+      - series: 'rebase_findings{job="shop", instance="a", kind="cancelled", level="watch", task="mail"}'
+        values: '1x20'
+    alert_rule_test:
       - eval_time: 15m
         alertname: RebaseJobsFail
         exp_alerts:

@@ -93,7 +93,7 @@ func TestTheNamesInJSONAreStable(t *testing.T) {
 	}
 	require.JSONEq(t, `{"level": "ok", "headline": "All is well: you do not have to act", "at": "0001-01-01T00:00:00Z", "findings": []}`, asJSON())
 	s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: webhook.Task, Lane: "b", Paused: true}))
-	require.JSONEq(t, `{"level": "watch", "headline": "No need to act now, but lane b is paused", "at": "0001-01-01T00:00:00Z", "findings": [{
+	require.JSONEq(t, `{"level": "watch", "headline": "Watch: lane b is paused", "at": "0001-01-01T00:00:00Z", "findings": [{
 		"kind": "lane-paused", "level": "watch", "summary": "lane b is paused", "sentence": "Lane “b” of webhook-delivery is paused.",
 		"next": "Resume the lane when the reason for the pause is gone.", "action": "resume-lane", "task": "webhook-delivery", "lane": "b", "endpoint": "b"}]}`, asJSON())
 }

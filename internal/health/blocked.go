@@ -7,7 +7,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
-	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // Jobs that wait for a dead letter. The advice is checked against the jobs: a retry that the queue would refuse, or that would do the
@@ -46,7 +45,7 @@ func (st *state) blocked(t rebase.TaskStats) Finding {
 	f.Rest += " " + all + " are blocked in all."
 	if f.Action == RetryJob {
 		f.Action = Redrive
-		f.Next = "Fix the cause, and redrive the dead letters of the task. Each one keeps its place in its sequence." + st.repetition([]int64{b.ID})
+		f.Next = "Fix the cause, and redrive these dead letters. Each one keeps its place in its sequence." + redriveEffects
 	}
 	return f
 }
@@ -64,35 +63,32 @@ func (st *state) sequence(f *Finding, j *rebase.Job) string {
 
 // A twin is a newer job with the idempotency key of a dead letter.
 type twin struct {
-	Dead, ID int64
-	Status   rebase.Status
+	ID     int64
+	Status rebase.Status
 }
 
-// twinsSQL returns the unfinished twins of the dead letters $1 by jobs_key. If there is none, it searches for one that has succeeded. No
-// index has the keys of those, so it reads the $2 jobs after the dead letter, and the newest $2 jobs, by the primary key.
-const twinsSQL = `
-select d.id, x.id, x.status
-from unnest($1::bigint[]) i (id)
-cross join lateral (select p.id, p.task, p.key_hash from rebase.jobs p where p.id = i.id and p.key_hash is not null limit 1) d
+// twinSQL returns the unfinished twin of the dead letter $1 by jobs_key. If there is none, it searches for one that has succeeded. No
+// index has the keys of those, so it reads the 1,000 jobs after the dead letter, and the newest 1,000 jobs, by the primary key.
+const twinSQL = `
+select x.id, x.status
+from (select p.id, p.task, p.key_hash from rebase.jobs p where p.id = $1 and p.key_hash is not null limit 1) d
 cross join lateral (
   (select p.id, p.status from rebase.jobs p where p.finished_at is null and p.task = d.task and p.key_hash = d.key_hash and p.id <> d.id)
   union all
   select s.id, s.status
   from (
-    (select p.id, p.status, p.task, p.key_hash from rebase.jobs p where p.id > d.id order by p.id limit $2)
+    (select p.id, p.status, p.task, p.key_hash from rebase.jobs p where p.id > d.id order by p.id limit 1000)
     union all
-    (select p.id, p.status, p.task, p.key_hash from rebase.jobs p where p.id > d.id order by p.id desc limit $2)
+    (select p.id, p.status, p.task, p.key_hash from rebase.jobs p where p.id > d.id order by p.id desc limit 1000)
   ) s
   where s.status = 'succeeded' and s.task = d.task and s.key_hash = d.key_hash
   limit 1
 ) x`
 
-const searchedJobs = 1000
-
 // adviseRetry sets the next step for a dead letter.
 func (st *state) adviseRetry(f *Finding, x *rebase.Explanation) {
 	j := x.Job
-	twins := rows[twin](st, twinsSQL, []int64{j.ID}, searchedJobs)
+	twins := rows[twin](st, twinSQL, j.ID)
 	switch {
 	case st.err != nil || j.Status != rebase.StatusFailed:
 		f.Next = fmt.Sprintf("Examine job %d.", f.Job)
@@ -116,19 +112,6 @@ func (st *state) adviseRetry(f *Finding, x *rebase.Explanation) {
 	if retries && len(x.Subscribers) > 0 && len(x.Steps) > 0 {
 		f.Next += " A retry skips the stored steps, even if a subscriber of the failure has undone them."
 	}
-}
-
-// keyedSQL relies on the primary key.
-const keyedSQL = `select exists (select from rebase.jobs p where p.id = any($1::bigint[]) and p.key_hash is not null)`
-
-// repetition returns a warning if one of the dead letters has a key. A search for the twins of all of them would read too much.
-func (st *state) repetition(dead []int64) string {
-	var keyed bool
-	st.read(pg.Statement{SQL: keyedSQL, Args: []any{dead}, Rows: pg.Scan(&keyed)})
-	if !keyed {
-		return ""
-	}
-	return " If a later job with the same key has succeeded, a redrive does the work twice."
 }
 
 // staleStep is a part of the error of a step whose type has changed.

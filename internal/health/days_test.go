@@ -135,15 +135,27 @@ func TestTheVerdictFollowsTheOutcomeOverDays(t *testing.T) {
 			healthy.away = [2]time.Duration{healthy.now - 80*time.Second, never}
 			judge(healthy, "a deploy is no alarm", health.OK, health.Watch)
 
+			// Cancellations, signals and debounces never page. Waits are noticed only while retention keeps the jobs that needed less time.
+			mild := v.fault == "cancelled" || v.fault == "waits" && (v.kind == "signal" || v.kind == "debounce")
 			for _, lasted := range []time.Duration{5 * time.Hour, 30 * time.Hour, 4*day + time.Hour} {
-				want := health.Act
-				if v.fault == "cancelled" && v.affected < 20 && lasted > 3*day {
-					want = health.Watch // after retention, the task looks as if it had always cancelled this share
+				lasted += 5 * v.usual
+				want := []health.Level{health.Act}
+				forgotten := v.fault == "waits" && lasted > 3*day
+				fewCancelled := v.fault == "cancelled" && v.affected < 20
+				switch {
+				case fewCancelled, forgotten && mild:
+					want = []health.Level{health.OK, health.Watch}
+				case forgotten:
+					want = []health.Level{health.Watch, health.Act}
+				case mild:
+					want = []health.Level{health.Watch}
 				}
-				judge(v.at(onset+5*v.usual+lasted, never), "harm that continues stays urgent", want)
+				judge(v.at(onset+lasted, never), "harm that continues keeps its level", want...)
 			}
-			ago := map[string]time.Duration{"dead": 9 * day, "failed": 4 * day}[v.fault]
-			judge(v.at(onset+3*v.usual+max(ago, 2*day), onset+12*time.Hour), "large harm does not fade", health.Watch, health.Act)
+			if !mild {
+				ago := map[string]time.Duration{"dead": 9 * day, "failed": 4 * day}[v.fault]
+				judge(v.at(onset+3*v.usual+max(ago, 2*day), onset+12*time.Hour), "large harm does not fade", health.Watch, health.Act)
+			}
 
 			v.affected, v.followed = 2, false
 			judge(v.at(onset+30*time.Hour, never), "a few customers are no alarm", health.OK, health.Watch)

@@ -55,33 +55,22 @@ func (st *state) deadLetters(t rebase.TaskStats) Finding {
 	if t.Failed > 0 && t.Succeeded > 0 {
 		f.Rest += " Recently, " + format.Number(t.Succeeded) + " succeeded."
 	}
-	f.Bars = bars(all.Minutes)
-	f.Since = since
+	f.Since = all.Oldest
 	st.blame(&f, t, groups)
-
-	newest := groups[0].IDs[:min(groups[0].Count, 100)]
-	twins := rows[twin](st, twinsSQL, newest, 0)
-	switch {
-	case st.err != nil:
-	case len(twins) >= max(all.Count, t.Failed):
-		f.Next = fmt.Sprintf("They cannot be redriven, because newer jobs have their keys, such as job %d. When those have succeeded, mark the dead letters as succeeded.", twins[0].ID)
-	case strings.Contains(groups[0].Text, staleStep):
+	if strings.Contains(groups[0].Text, staleStep) {
 		f.Next = "A stored value no longer fits the code. Restore the old type, or edit the jobs to forget that step. Then redrive them."
-	default:
-		f.Action = Redrive
-		f.Next = "If they should have succeeded, fix the cause and redrive them." + st.repetition(newest)
-		if len(twins) > 0 {
-			f.Next += fmt.Sprintf(" Redrive leaves those whose keys newer jobs have, such as job %d, whose key job %d has.", twins[0].Dead, twins[0].ID)
-		}
+		return f
 	}
+	f.Action = Redrive
+	f.Next = "If they should have succeeded, fix the cause and redrive them, a few first." + redriveEffects
 	return f
 }
 
 // cancelled describes jobs that end as cancelled instead of succeeding.
 func (st *state) cancelled(t rebase.TaskStats) Finding {
 	return Finding{Kind: KindCancelled, Short: "jobs of " + t.Task + " were cancelled", Task: t.Task, Status: rebase.StatusCancelled,
-		Text: t.Task + ": ", Strong: "at least " + format.Plural(t.Cancelled, "job") + " ended as cancelled", Rest: ", which is a large share of the jobs of that time.",
-		Next: "Read their reasons, and find out why the handler or a caller cancels them. Their work has not been done."}
+		Text: t.Task + ": ", Strong: "at least " + format.Plural(t.Cancelled, "job") + " ended as cancelled", Rest: ", which is the majority of the jobs of that time.",
+		Next: "If you do not expect this, read their reasons, and find out why the handler or a caller cancels them."}
 }
 
 // blame adds the lane of the failures. If they are many, it also adds their error, by which they join those of other tasks.
@@ -101,7 +90,6 @@ func sum(groups []*selection.Group) selection.Group {
 	all := selection.Group{Lane: groups[0].Lane, Oldest: groups[0].Oldest}
 	for _, g := range groups {
 		all.Count += g.Count
-		all.Minutes = append(all.Minutes, g.Minutes...)
 		if g.Lane != all.Lane {
 			all.Lane = ""
 		}
@@ -138,22 +126,7 @@ func (st *state) period(g selection.Group) string {
 	return fmt.Sprintf("The first failed %s ago, and the last %s ago.", st.age(g.Oldest), st.age(g.Newest))
 }
 
-// bars returns a chart of failures from their ages in minutes. Each bar covers two minutes.
-func bars(minutes []int32) (list []bar) {
-	var n [30]int
-	for _, m := range minutes {
-		n[min(max(29-int(m)/2, 0), 29)]++
-	}
-	for i, count := range n {
-		if count > 0 {
-			height := max(20*count/slices.Max(n[:]), 2)
-			list = append(list, bar{X: i, Y: 20 - height, Height: height})
-		}
-	}
-	return list
-}
-
-const afterTheFix = " After the fix, use run-now with --waits-for retry, or the jobs wait for their backoff."
+const afterTheFix = " After the fix, resume it, and run the jobs that wait for a retry now. Otherwise they wait for their backoff."
 
 // retries describes the jobs of a task that have failed and will run again.
 func (st *state) retries(t rebase.TaskStats) Finding {

@@ -17,7 +17,7 @@ type Level string
 
 // The levels, from the least to the most urgent.
 const (
-	OK      Level = "ok"      // there is no finding
+	OK      Level = "ok"      // no check has fired; a finding with this level is only a fact
 	Watch   Level = "watch"   // it can wait until the morning
 	Unknown Level = "unknown" // not everything could be checked
 	Act     Level = "act"     // jobs do not run, do not end, or have failed
@@ -78,7 +78,7 @@ const (
 	ResumeTask     Action = "resume-task"
 	PauseLane      Action = "pause-lane"
 	ResumeLane     Action = "resume-lane"
-	RemoveHold     Action = "remove-hold" // RunNow for the job, SetLimits without limits, and then with Limits
+	RemoveHold     Action = "remove-hold" // RunNow for the job, SetLimits without limits, and then with the earlier ones
 	Unsubscribe    Action = "unsubscribe"
 	DeleteSchedule Action = "delete-schedule"
 	ResumeSchedule Action = "resume-schedule"
@@ -87,8 +87,9 @@ const (
 
 // The effects that a next step must name before an operator takes it.
 const (
-	cancelEffects = " A cancellation starts the job's clean-up and the next job of its sequence, and cancels the jobs that have it in After."
-	rollsBack     = " Ending a session rolls back its transaction."
+	cancelEffects  = " A cancellation starts the job's clean-up and the next job of its sequence, and cancels the jobs that have it in After."
+	redriveEffects = " If a later job with the same key has succeeded, a redrive does the work twice."
+	rollsBack      = " Ending a session rolls back its transaction."
 )
 
 // A Finding is one problem of a queue. Its sentences contain names and errors of users, which the caller must escape.
@@ -99,7 +100,7 @@ type Finding struct {
 	Sentence string `json:"sentence"`
 	Next     string `json:"next"`             // the next step
 	Action   Action `json:"action,omitempty"` // the call that Next recommends
-	Command  string `json:"sql,omitempty"`    // SQL for the next step
+	Command  string `json:"sql,omitempty"`    // SQL for the next step, which only reads
 
 	// The subject. A name that Redact changes is empty.
 	Task     string        `json:"task,omitempty"`
@@ -114,8 +115,7 @@ type Finding struct {
 	Status   rebase.Status `json:"status,omitempty"` // with Task and Lane, it selects the jobs to examine
 
 	Text, Strong, Rest string    `json:"-"` // the parts of Sentence; the middle one is the most important
-	Bars               []bar     `json:"-"` // failures in the last hour
-	Since              time.Time `json:"-"` // the start of this hour
+	Since              time.Time `json:"-"` // when the first dead letter of the sentence failed
 
 	Limits rebase.Limits `json:"-"` // of Task and Lane, set at run time; the action must keep their slots and rate
 
@@ -124,9 +124,6 @@ type Finding struct {
 	also  string // the sentence that this finding adds to another one with its cause
 	added int    // the number of findings that have added a sentence
 }
-
-// A bar is a part of a chart with 30 bars, whose height is 20.
-type bar struct{ X, Y, Height int }
 
 // shown is the maximum number of findings of a kind.
 const shown = 5
@@ -139,7 +136,7 @@ func actIf(urgent bool) Level {
 	return Watch
 }
 
-func (l Level) rank() int { return slices.Index([]Level{Act, Unknown, Watch}, l) }
+func (l Level) rank() int { return slices.Index([]Level{Act, Unknown, Watch, OK}, l) }
 
 // merged joins the findings that have the same key. The first one keeps its text, and gets the highest level.
 func merged(list []Finding, key func(Finding) string) (rest []Finding) {
@@ -187,7 +184,7 @@ func (r *Report) conclude(list []Finding) {
 		r.Level = list[0].Level
 		r.Findings = append(r.Findings, f)
 	}
-	r.Heading, r.Title = heading(list)
+	r.Heading, r.Title = heading(slices.DeleteFunc(list, func(f Finding) bool { return f.Level == OK }))
 }
 
 // heading returns the verdict in a sentence, and in two or three words.
@@ -214,9 +211,9 @@ func heading(list []Finding) (heading, title string) {
 		}
 		return heading, "Not checked"
 	case rest == 1:
-		return "No need to act now, but " + list[0].Short, "1 to watch"
+		return "Watch: " + list[0].Short, "1 to watch"
 	case rest > 1:
-		return fmt.Sprintf("No need to act now, but %s, and %s", list[0].Short, format.Plural(rest-1, "more thing")), fmt.Sprint(rest, " to watch")
+		return fmt.Sprintf("Watch: %s, and %s", list[0].Short, format.Plural(rest-1, "more thing")), fmt.Sprint(rest, " to watch")
 	}
 	return "All is well: you do not have to act", "All is well"
 }

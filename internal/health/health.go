@@ -3,9 +3,9 @@
 //
 // The level follows from the symptoms in Stats, whatever their cause: level.go has the rules. The other files explain a symptom, and can
 // fail to do so. Notices describe states that are worth watching before a job suffers, such as a pause or a silent worker. Findings with
-// the same cause become one, with the highest of their levels. Only four states of the whole queue are urgent by themselves: no worker
-// runs passes, no worker takes back jobs, a schedule cannot fire, and PostgreSQL's notification queue fills up. A pause becomes
-// urgent after a day.
+// the same cause become one, with the highest of their levels. Only five states of the whole queue are urgent by themselves: no worker
+// runs passes, no worker takes back jobs, workers keep dying, a schedule cannot fire, and PostgreSQL's notification queue fills up.
+// A pause becomes urgent after a day.
 //
 // Each read covers small tables, the running jobs, or a limited number of entries of an index.
 //
@@ -60,7 +60,7 @@ var symptoms = []rule{
 	{outcomeLevel(symptom.Dead), func(t rebase.TaskStats) int64 { return int64(t.Failed) }, (*state).deadLetters},
 	{outcomeLevel(symptom.Failing), func(t rebase.TaskStats) int64 { return int64(t.Failing) }, (*state).retries},
 	{outcomeLevel(symptom.Unfinished), func(t rebase.TaskStats) int64 { return int64(t.Stuck) }, (*state).stuck},
-	{outcomeLevel(symptom.Cancelled), func(t rebase.TaskStats) int64 { return int64(t.Cancelled) }, (*state).cancelled},
+	{cancelledLevel, func(t rebase.TaskStats) int64 { return int64(t.Cancelled) }, (*state).cancelled},
 	{lateLevel, func(t rebase.TaskStats) int64 { return int64(t.Behind) }, (*state).late},
 }
 

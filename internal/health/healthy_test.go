@@ -65,6 +65,13 @@ var oddities = map[string]func(*scene){
 		s.has(1, started)
 		s.passes("90 min")
 	},
+	"long jobs within their Timeout in all slots": func(s *scene) {
+		s.EnqueueMany("video", 2, nil)
+		s.serve(2, "video", harness.UntilDone, &rebase.TaskOptions{Timeout: 3 * time.Hour, StartWithin: 2 * time.Hour})
+		s.has(2, started)
+		s.passes("80 min")
+		s.due("video", "", 3)
+	},
 	"jobs that sleep or await a signal after a failed attempt": func(s *scene) {
 		s.EnqueueMany("order", 120, nil)
 		s.Handle("order", &rebase.WorkerOptions{Concurrency: 20}, func(ctx context.Context, job *rebase.Job) error {

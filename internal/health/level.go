@@ -10,12 +10,13 @@ import (
 )
 
 // The level of each symptom of a task. These functions see no cause, so an unknown cause cannot hide a symptom.
-// Watch means that some jobs suffer. Act means that they will continue to suffer unless an operator acts.
+// Watch means that some jobs suffer. Act means that they will continue to suffer unless an operator acts. Act follows from a fixed
+// number or from a limit that the user has declared, and never from a trend. docs/operations/monitoring.md lists the rules.
 
 const (
 	// behind is the time after which waiting jobs are late. A deploy may leave a task without workers for this long.
 	behind = 5 * time.Minute
-	// stalled is the time after which an operator must act if late jobs do not become fewer.
+	// stalled is the time after which an operator must act if late jobs stand still.
 	stalled = 15 * time.Minute
 	// neglected is the time after which a pause no longer excuses the jobs that pile up.
 	neglected = 24 * time.Hour
@@ -24,16 +25,13 @@ const (
 // allowed returns the time for which a job or a slot of the task may wait.
 func allowed(t rebase.TaskStats) time.Duration { return cmp.Or(t.StartWithin, behind) }
 
-// othersFault reports whether only a few customers suffer, whatever the symptom is. An endpoint is a customer's own server. Other lanes
-// can also be shards or priorities, so they must be a small minority.
+// othersFault reports whether only a few customers suffer, whatever the symptom is. An endpoint is a customer's own server, so only
+// several of them can show a fault of ours. Other lanes can also be shards or priorities, so they must be a small minority.
 func othersFault(t rebase.TaskStats) bool {
-	if t.TroubledLanes == 0 {
-		return false
-	}
 	if t.Task == webhook.Task {
-		return t.TroubledLanes <= t.WorkingLanes
+		return t.TroubledLanes <= max(t.WorkingLanes, 1)
 	}
-	return t.TroubledLanes <= 5 && 4*t.TroubledLanes <= t.WorkingLanes
+	return t.TroubledLanes > 0 && t.TroubledLanes <= 5 && 4*t.TroubledLanes <= t.WorkingLanes
 }
 
 // harmLevel is the level of a symptom that is present.
@@ -42,25 +40,24 @@ func harmLevel(t rebase.TaskStats, severe bool) Level {
 }
 
 func lateLevel(t rebase.TaskStats, now time.Time) Level {
-	drainsInTime := t.Drain > 0 && t.Drain <= t.StartWithin
-	getsWorse := t.Stalled || t.Growing
 	switch {
 	case t.Paused, t.Behind <= allowed(t):
 		return OK
 	case t.Workers == 0 && now.Sub(t.LastRun) > behind:
 		return Act
-	case t.StartWithin > 0:
-		return harmLevel(t, !drainsInTime)
 	}
-	return harmLevel(t, t.Behind >= stalled && getsWorse)
+	standsStill := t.Stalled && t.Behind >= stalled
+	return harmLevel(t, t.StartWithin > 0 || standsStill || t.Behind >= symptom.TooLong)
 }
 
-// blockedLevel is the level of jobs whose wait never ends by itself. They need not become late first, and no customer can free them.
+// blockedLevel is the level of jobs whose wait never ends by itself. They need not become late first, unless an endpoint is the cause.
 func blockedLevel(t rebase.TaskStats, _ time.Time) Level {
 	if !t.Blocked {
 		return OK
 	}
-	return actIf(!t.Paused)
+	behindDeadLetter := t.BlockedSequences > 0 || t.AwaitedDeadLetter != 0
+	byEndpoint := t.Task == webhook.Task && behindDeadLetter
+	return actIf(!t.Paused && !byEndpoint)
 }
 
 // outcomeLevel returns the level of the jobs that have a fate other than success.
@@ -87,10 +84,16 @@ func notable(t rebase.TaskStats, fate string) bool {
 		retries := t.Failing > 0 || t.Capped
 		down := t.FailingFor > 0 && retries
 		return fifth || down
-	case symptom.Unfinished:
-		return t.Stuck > 0
 	}
-	return t.Cancelled > 0
+	return t.Stuck > 0
+}
+
+// cancelledLevel is at most Watch, because a handler or a caller has decided each cancellation.
+func cancelledLevel(t rebase.TaskStats, _ time.Time) Level {
+	if t.Cancelled == 0 {
+		return OK
+	}
+	return Watch
 }
 
 func pausedLevel(t rebase.TaskStats, lasted time.Duration) Level {

@@ -68,6 +68,7 @@ type life struct {
 	sequences map[string][]*simJob
 	ended     []simRun
 	story     []string
+	steady    bool // no number changes
 }
 
 func pick[T any](l *life, values ...T) T { return values[l.IntN(len(values))] }
@@ -136,7 +137,7 @@ func (l *life) enqueue(t *simTask) {
 // step lets one tick pass.
 func (l *life) step() {
 	l.now += tick
-	if l.Float64() < float64(tick)/float64(35*time.Minute) {
+	if l.Float64() < float64(tick)/float64(35*time.Minute) && !l.steady {
 		l.change()
 	}
 	for _, t := range l.tasks {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,9 +71,9 @@ func (s *scene) run(w *rebase.Worker) *harness.Running {
 	return running
 }
 
-// worker returns a worker that retries after an hour, and does not wait for its handlers at the end of the test.
+// worker returns a worker that has no Timeout, retries after an hour, and does not wait for its handlers at the end of the test.
 func (s *scene) worker(slots int, task string, h rebase.Handler, opts *rebase.TaskOptions) *rebase.Worker {
-	w := s.Worker(&rebase.WorkerOptions{Concurrency: slots, Timeout: 2 * time.Hour, ShutdownTimeout: 30 * time.Millisecond, Backoff: harness.At(time.Hour)})
+	w := s.Worker(&rebase.WorkerOptions{Concurrency: slots, Timeout: -1, ShutdownTimeout: 30 * time.Millisecond, Backoff: harness.At(time.Hour)})
 	w.Register(task, h, opts)
 	return w
 }
@@ -140,8 +141,8 @@ func (s *scene) act(f health.Finding) {
 	case health.DeleteSchedule:
 		err = s.Q.DeleteSchedule(s.ctx, f.Schedule)
 	default:
-		require.NotEmpty(s.t, f.Command, "the finding has neither an action nor SQL")
-		s.Exec(f.Command)
+		require.Contains(s.t, f.Command, "from pg_stat_activity where pid", "the finding has neither an action nor a session")
+		s.Exec(`select pg_terminate_backend(s.pid) from (` + strings.TrimSuffix(f.Command, ";") + `) s`)
 	}
 	s.must(err)
 }

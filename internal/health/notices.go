@@ -10,6 +10,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/symptom"
 )
 
 // Notices about workers. A notice is worth watching before any job suffers. A symptom with the same cause raises its level.
@@ -69,14 +70,23 @@ func (st *state) silent(w Worker) Finding {
 	return f
 }
 
+// shortLivedSQL counts the workers that have started and died within the time $1. A worker that shuts down deletes its row.
+const shortLivedSQL = `select count(*)::int from rebase.workers w where w.started_at > now() - $1::interval and not (` + schema.Alive + `)`
+
+// crashLoop is the number of such workers from which they keep dying. The workers of a lost machine are older.
+const crashLoop = 5
+
 // died reports workers that stopped without giving back their jobs, and handlers that do not stop.
 func (st *state) died() (list []Finding) {
-	if n := int(st.LeaseExpirations); n > 0 {
-		list = append(list, Finding{
-			Kind: KindWorkersDied, Short: "workers have died",
-			Text: "Workers stopped renewing their leases. ", Strong: format.Plural(n, "job") + " ran again", Rest: " or will, in this hour and the one before.",
-			Next: "Check whether processes were killed, for example because they used too much memory.",
-		})
+	var deaths int
+	st.read(pg.Statement{SQL: shortLivedSQL, Args: []any{pg.Interval(stalled)}, Rows: pg.Scan(&deaths)})
+	const killed = "Check whether processes were killed, for example because they used too much memory."
+	if deaths >= crashLoop {
+		list = append(list, Finding{Kind: KindWorkersDied, Level: Act, Short: "workers keep dying", Next: killed,
+			Strong: format.Plural(deaths, "worker") + " have started and died", Rest: " in the last " + format.Age(stalled) + "."})
+	} else if n := int(st.LeaseExpirations); n > 0 {
+		list = append(list, Finding{Kind: KindWorkersDied, Short: "workers have died", Next: killed,
+			Text: "Workers stopped renewing their leases. ", Strong: format.Plural(n, "job") + " ran again", Rest: " or will, in this hour and the one before."})
 	}
 	if n := st.AbandonedHandlers; n > 0 {
 		list = append(list, Finding{
@@ -142,7 +152,7 @@ func (st *state) unreleased() []Finding {
 		Next: "Search the log of the workers for the error. If all of them are older than the schema, start a worker of the current release, for any task."}
 	slots := st.served[task].slots
 	if h := st.holder(task); pid == 0 && slots > 0 && h.All >= slots { // the job could not start anyway
-		f.Level = actIf(st.clogs(h) && st.At.Sub(since) >= stalled)
+		f.Level = actIf(st.task(task).StartWithin > 0 || st.At.Sub(since) >= symptom.TooLong)
 		f.Rest += " "
 		st.noSlot(&f, h, slots)
 	}
@@ -153,7 +163,7 @@ func (st *state) unreleased() []Finding {
 	if pid != 0 {
 		f.Rest += fmt.Sprintf(" PostgreSQL process %d holds the lock that workers need for this.", pid)
 		f.Next = "If the same process still holds the lock when you check again, end it." + rollsBack
-		f.Command = terminate(pid)
+		f.Command = showSession(pid)
 	}
 	return []Finding{f}
 }

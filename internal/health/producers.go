@@ -6,7 +6,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
-// The notice about a task whose jobs no longer arrive.
+// A task whose jobs no longer arrive. This fact does not change the verdict, because a weekend looks the same.
 
 // ceasedSQL finds those of the tasks $1 that have had runs in each half hour from this time yesterday on, for at least twelve hours, and
 // then none for an hour. A task that rests at night or runs by the hour has gaps. The statement relies on the primary key.
@@ -35,7 +35,7 @@ func (st *state) ceased() (list []Finding) {
 		At   time.Time
 	}
 	for _, e := range rows[end](st, ceasedSQL, idle) {
-		list = append(list, Finding{Kind: KindNoJobs, Short: e.Task + " gets no more jobs", Task: e.Task,
+		list = append(list, Finding{Kind: KindNoJobs, Level: OK, Short: e.Task + " gets no more jobs", Task: e.Task,
 			Text: e.Task + " has had ", Strong: "no job for at least " + st.age(e.At), Rest: ". Before that, it had jobs in every half hour.",
 			Next: "If you expect jobs, check the service that enqueues them."})
 	}

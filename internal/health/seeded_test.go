@@ -125,7 +125,7 @@ func (s *scene) store(l *life) {
 				history = append(history, row{"run": i + 1, "outcome": run.outcome, "started_at": at(run.started)})
 				r["history"] = history[max(len(history)-20, 0):]
 			case run.outcome == "sleeps":
-				add("steps", row{"job": j.id, "n": 1, "kind": "wait", "name": "nap", "sleeps": true, "at": at(run.ended)})
+				add("steps", row{"job": j.id, "n": 1, "kind": "wait", "name": cmp.Or(j.awaits, "nap"), "sleeps": j.awaits == "", "at": at(run.ended)})
 			default:
 				history = append(history, row{"run": i + 1, "outcome": run.outcome, "error": "boom", "started_at": at(run.started), "ended_at": at(run.ended)})
 				r["history"], r["last_error"] = history[max(len(history)-20, 0):], "boom"

@@ -63,19 +63,20 @@ func (st *state) snapshot() []Finding {
 	if !h.Since.IsZero() {
 		f.Text = fmt.Sprintf("The %s %s has held a snapshot for %s.", h.Kind, h.Holder, st.age(h.Since))
 	}
-	name := "'" + strings.ReplaceAll(h.Holder, "'", "''") + "'"
 	switch {
 	case h.Kind == "prepared transaction":
-		f.Command = "rollback prepared " + name + ";"
+		f.Command = "select gid, prepared, owner from pg_prepared_xacts;"
 		f.Next += " A rollback loses its changes, even if other servers have committed their parts."
-	case h.PID != 0:
-		f.Command = terminate(h.PID)
-		f.Next += rollsBack
 	case h.Kind == "replication slot":
-		f.Command = "select pg_drop_replication_slot(" + name + ");  -- if its consumer is gone"
+		f.Command = "select slot_name, active, active_pid from pg_replication_slots;"
 		f.Next += " Its consumer cannot continue afterwards."
+	default:
+		f.Command = showSession(h.PID)
+		f.Next = "If it is a backup, let it finish. " + f.Next + rollsBack
 	}
 	return []Finding{f}
 }
 
-func terminate(pid int) string { return fmt.Sprintf("select pg_terminate_backend(%d);", pid) }
+func showSession(pid int) string {
+	return fmt.Sprintf("select pid, application_name, state, xact_start, query from pg_stat_activity where pid = %d;", pid)
+}

@@ -26,7 +26,7 @@ import (
 // A sickness is the only finding that a situation causes, and its repair.
 type sickness struct {
 	want   health.Finding // Kind, Level, Action and the subject; Sentence and Next are parts of the texts
-	repair func()         // follows Next; if nil, the test performs Action or runs the SQL
+	repair func()         // follows Next; if nil, the test performs Action or ends the session that the SQL shows
 	after  []health.Kind  // the findings that remain
 }
 
@@ -61,25 +61,17 @@ var sicknesses = map[string]func(*scene) sickness{
 			Sentence: "No slot is free for mail"}}
 	},
 	"another task fills the slots until its timeout": func(s *scene) sickness {
-		s.EnqueueMany("pdf", 5, nil)
-		s.once("pdf", harness.Succeed, nil)
-		ids := s.EnqueueMany("pdf", 2, nil)
-		w := s.worker(2, "pdf", harness.UntilDone, nil)
+		s.EnqueueMany("pdf", 2, nil)
+		w := s.worker(2, "pdf", harness.UntilDone, &rebase.TaskOptions{Timeout: 3 * time.Hour})
 		w.Register("mail", harness.Succeed, nil)
 		s.run(w)
 		s.has(2, started)
-		s.passes("8 min")
-		s.due("mail", "", 3)
+		s.passes("40 min")
+		id := s.due("mail", "", 3)[0]
 		return sickness{
-			want: health.Finding{Kind: health.KindBehind, Level: health.Act, Task: "pdf", Status: running, Action: health.PauseTask,
-				Sentence: "Jobs of pdf have 2 of 2. They have been running for 8 min.", Next: "would also fill any new slots"},
-			repair: func() {
-				s.must(s.Q.PauseTask(s.ctx, "pdf"))
-				for _, id := range ids {
-					s.must(s.Q.Restart(s.ctx, id, 0))
-				}
-			},
-			after: []health.Kind{health.KindTaskPaused},
+			want: health.Finding{Kind: health.KindBehind, Level: health.Act, Task: "mail", Job: id, Status: pending,
+				Sentence: "Jobs of pdf have 2 of 2. They have been running for 40 min.", Next: "more workers"},
+			repair: func() { s.serve(5, "mail", harness.Succeed, nil) },
 		}
 	},
 	"an endpoint asks for a pause": func(s *scene) sickness {

@@ -13,23 +13,21 @@ import (
 
 // A holder is the task that has the most jobs in the slots that a task waits for. It is zero if they hold none.
 type holder struct {
-	Task            string
-	Group           string    // the ConcurrencyGroup of both tasks, if it is full
-	Jobs, All       int       // its jobs, and those of all tasks
-	Started, Active time.Time // the medians of the starts, and of the last signs of progress
+	Task      string
+	Group     string    // the ConcurrencyGroup of both tasks, if it is full
+	Jobs, All int       // its jobs, and those of all tasks
+	Started   time.Time // the median of the starts
 }
 
 // holderSQL reads at most 500 held jobs of the workers of the task $1, by the ids in rebase.claims. If the task or its group is at
 // its own limit in a worker, the other jobs of that worker do not count.
-func holderSQL(a schema.Access) string {
-	return `
+var holderSQL = `
 select h.task, coalesce(min(h.group_name) filter (where h.at_limit), ''), count(*)::int, (sum(count(*)) over ())::int,
-  coalesce(percentile_disc(0.5) within group (order by h.started_at), now()), coalesce(percentile_disc(0.5) within group (order by h.active), now())
+  coalesce(percentile_disc(0.5) within group (order by h.started_at), now())
 from (
   select j.*, count(*) filter (where j.shares) over (partition by j.worker) >= j.slots as at_limit
   from (
-    select k.worker, w.slots, w.group_name, x.task = any(w.sharing) as shares,
-      x.task, x.started_at, case when x.started_at is not null then greatest(x.started_at, ` + a.Progressed("x.id") + `) end as active
+    select k.worker, w.slots, w.group_name, x.task = any(w.sharing) as shares, x.task, x.started_at
     from ` + schema.Held + `
     join (
       select w.id, ` + schema.Slots("$1::text") + ` as slots, ` + schema.Group("$1::text") + ` as group_name, ` + schema.SharingSlots("$1::text") + ` as sharing
@@ -44,20 +42,18 @@ where h.shares or not h.at_limit
 group by h.task
 order by count(h.started_at) desc, count(*) desc, h.task
 limit 1`
-}
 
 func (st *state) holder(task string) holder {
-	if list := rows[holder](st, holderSQL(st.access), task); len(list) > 0 {
+	if list := rows[holder](st, holderSQL, task); len(list) > 0 {
 		return list[0]
 	}
 	return holder{}
 }
 
-// clogs reports whether the holder's jobs run far longer than usual, or only end by failing.
+// clogs reports whether the holder's jobs hang, or only end by failing.
 func (st *state) clogs(h holder) bool {
 	t := st.task(h.Task)
-	tooLong := t.Usual > 0 && st.At.Sub(h.Active)/3 >= max(t.Usual, time.Minute)
-	return tooLong || t.FailingFor > 0 || 2*t.Hanging > h.Jobs
+	return t.FailingFor > 0 || 2*t.Hanging > h.Jobs
 }
 
 // noSlot names the holder of the slots, and sets the next step.
@@ -80,8 +76,7 @@ func (st *state) noSlot(f *Finding, h holder, slots int) {
 	if age := st.At.Sub(h.Started); age >= time.Minute {
 		f.Rest += " They have been running for " + format.Age(age) + "."
 	}
-	mayHang := st.task(h.Task).Usual == 0 && st.At.Sub(h.Active) >= behind
-	if !st.clogs(h) && !mayHang {
+	if !st.clogs(h) {
 		return
 	}
 	f.Task = h.Task

@@ -71,6 +71,8 @@ func awaits(ctx context.Context, job *rebase.Job) error {
 	return err
 }
 
+func sleeps(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "trial", 14*day) }
+
 func ledger() *rebase.EnqueueOptions {
 	return &rebase.EnqueueOptions{Sequence: "ledger", MaxAttempts: 25}
 }
@@ -95,7 +97,7 @@ var situations = map[string]func(*scene) outcome{
 		s.once("post", awaits, nil)
 		s.later("40 min")
 		s.idle("post")
-		return outcome{health.KindBehind, health.Act, "waits for job 1 of post, which awaits the signal “approved”."}
+		return outcome{health.KindLooping, health.Watch, "job 1 has made no progress for 40 min, and awaits the signal “approved”."}
 	},
 	"one job follows a job that awaits a signal": func(s *scene) outcome {
 		s.EnqueueMany("post", 2, ledger())
@@ -105,9 +107,9 @@ var situations = map[string]func(*scene) outcome{
 		return outcome{}
 	},
 	"jobs arrive faster than their sequence runs them": func(s *scene) outcome {
-		s.arrive("post", 480, "27 min", ledger())
+		s.arrive("post", 480, "70 min", ledger())
 		s.moves()
-		s.ran("post", 6, 0)
+		s.ran("post", 3, 0)
 		s.idle("post")
 		return outcome{health.KindBehind, health.Act, "A sequence runs one job at a time. The backlog does not shrink."}
 	},
@@ -118,7 +120,7 @@ var situations = map[string]func(*scene) outcome{
 		s.ran("post", 2, 0)
 		s.idle("post")
 		require.InDelta(s.t, 5, s.Stats().Tasks[0].Drain.Hours(), 0.9)
-		return outcome{}
+		return outcome{health.KindBehind, health.Act, "The backlog shrinks"}
 	},
 	"eight payouts fail again and again": func(s *scene) outcome {
 		s.EnqueueMany("pay", 8, &rebase.EnqueueOptions{MaxAttempts: 12})
@@ -162,7 +164,7 @@ var situations = map[string]func(*scene) outcome{
 		s.once("order", awaits, nil)
 		s.later("40 min")
 		s.idle("order")
-		return outcome{health.KindUnreceived, health.Act, "at least 30 jobs wait for one signal~ awaits “approved”, and was sent “approve” 40 min ago."}
+		return outcome{health.KindUnreceived, health.Watch, "at least 30 jobs wait for one signal~ awaits “approved”, and was sent “approve” 40 min ago."}
 	},
 	"a job polls without an end": func(s *scene) outcome {
 		s.Enqueue("poll", nil)
@@ -174,11 +176,11 @@ var situations = map[string]func(*scene) outcome{
 		return outcome{health.KindLooping, health.Watch, "job 1 has made no progress for 40 min, and has run 80 times. In this task, 2 jobs wait."}
 	},
 	"a backlog grows under a rate": func(s *scene) outcome {
-		s.arrive("mail", 2418, "40 min", nil)
+		s.arrive("mail", 2418, "70 min", nil)
 		s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "mail", Rate: rebase.Rate{Jobs: 6, Per: time.Minute}}))
-		s.ran("mail", 6, 35*time.Minute)
+		s.ran("mail", 6, 65*time.Minute)
 		s.idle("mail")
-		return outcome{health.KindBehind, health.Act, "2,418 jobs wait, the oldest for 40 min. They wait for a rate or a hold. The backlog does not shrink."}
+		return outcome{health.KindBehind, health.Act, "2,418 jobs wait, the oldest for 70 min. They wait for a rate or a hold. The backlog does not shrink."}
 	},
 	"enqueues postpone a job without an end": func(s *scene) outcome {
 		s.EnqueueMany("index", 10, nil)
@@ -190,7 +192,7 @@ var situations = map[string]func(*scene) outcome{
 			s.once("index", harness.Succeed, nil)
 		}
 		s.idle("index")
-		return outcome{health.KindLooping, health.Act, "each new enqueue with its key postpones it"}
+		return outcome{health.KindLooping, health.Watch, "each new enqueue with its key postpones it"}
 	},
 	"a campaign with keys is nearly due": func(s *scene) outcome {
 		s.EnqueueMany("mail", 10, nil)
@@ -217,7 +219,7 @@ var situations = map[string]func(*scene) outcome{
 			s.Exec(`insert into rebase.activity select 1800, $1, i, now() - i * interval '30 min', 9, 9, 0, 0, 0, 9, 0, 1 from generate_series(`+halfHours+`) i`, task)
 		}
 		s.idle("mail", "daytime", "hourly", "steady")
-		return outcome{health.KindNoJobs, health.Watch, "mail has had no job for at least 2 h"}
+		return outcome{health.KindNoJobs, health.OK, "mail has had no job for at least 2 h"}
 	},
 	"a handler cancels all its jobs": func(s *scene) outcome {
 		for _, err := range []error{nil, rebase.ErrCancelled} {
@@ -226,7 +228,7 @@ var situations = map[string]func(*scene) outcome{
 			s.later("40 min")
 		}
 		s.idle("mail")
-		return outcome{health.KindCancelled, health.Act, "at least 30 jobs ended as cancelled"}
+		return outcome{health.KindCancelled, health.Watch, "at least 30 jobs ended as cancelled"}
 	},
 	"an operator has cancelled a backlog": func(s *scene) outcome {
 		s.EnqueueMany("mail", 30, nil)
@@ -243,7 +245,43 @@ var situations = map[string]func(*scene) outcome{
 			s.later("40 min")
 		}
 		s.idle("order")
-		return outcome{health.KindLooping, health.Act, "awaits the signal “approved”. Its jobs usually end within ~, and 30 jobs are far beyond that."}
+		return outcome{health.KindLooping, health.Watch, "awaits the signal “approved”. Its jobs usually end within ~, and 30 jobs are far beyond that."}
+	},
+	"approvals take days in a new task": func(s *scene) outcome {
+		s.once("ship", harness.Succeed, &rebase.TaskOptions{StartWithin: time.Minute})
+		for _, id := range s.EnqueueMany("order", 30, nil) {
+			next := s.Enqueue("ship", &rebase.EnqueueOptions{After: []int64{id}})
+			s.Enqueue("ship", &rebase.EnqueueOptions{After: []int64{next}})
+		}
+		s.once("order", awaits, nil)
+		s.later("4 days")
+		s.idle("order", "ship")
+		return outcome{}
+	},
+	"an approval has just ended": func(s *scene) outcome {
+		id := s.Enqueue("order", nil)
+		s.Enqueue("ship", &rebase.EnqueueOptions{After: []int64{id}})
+		s.once("order", awaits, nil)
+		s.later("4 days")
+		s.must(s.Q.MarkSucceeded(s.ctx, id, ""))
+		s.idle("order", "ship")
+		return outcome{}
+	},
+	"jobs sleep far longer than their task usually needs": func(s *scene) outcome {
+		for _, h := range []rebase.Handler{harness.Succeed, sleeps} {
+			s.EnqueueMany("trial", 30, nil)
+			s.once("trial", h, nil)
+			s.later("3 hours")
+		}
+		s.idle("trial")
+		return outcome{}
+	},
+	"all jobs fail behind a backlog that Stats does not count to its end": func(s *scene) outcome {
+		s.Exec(`insert into rebase.jobs (task) select 'mail' from generate_series(0, $1::int)`, rebase.StatsCap)
+		s.ran("mail", 20, 0)
+		s.Exec(`update rebase.activity set retried = runs, succeeded = 0`)
+		s.idle("mail")
+		return outcome{health.KindRetries, health.Act, "hardly any run has succeeded"}
 	},
 	"a deploy interrupts an import": func(s *scene) outcome {
 		s.EnqueueMany("mail", 1000, nil)

@@ -38,12 +38,10 @@ func (st *state) unserved() (list []Finding) {
 		f := Finding{
 			Kind: KindUnserved, Short: "no worker serves " + t.Task, Task: t.Task, Status: rebase.StatusPending, cause: st.unservedCause(t.Task),
 			Text: fmt.Sprintf("No live worker serves task “%s”: ", t.Task), Strong: allWaiting(t), Rest: fmt.Sprintf(", the oldest for %s.", format.Age(t.Late)),
-			Next: "Start a worker that has a handler for it.",
+			Next: "Start a worker that has a handler for it. If the name is mistyped, register the handler under both names.",
 		}
 		if len(t.Topics) > 0 {
 			f.subscribes(t)
-		} else if name := st.similar(t.Task); name != "" {
-			f.Next = fmt.Sprintf("Workers serve a task “%s”. Is the name mistyped where these jobs are made? To run those that wait, register the handler under both names.", name)
 		}
 		list = append(list, f)
 	}
@@ -108,35 +106,4 @@ func (st *state) deserted(due []rebase.TaskStats) []Finding {
 		f.subscribes(due[0])
 	}
 	return []Finding{f}
-}
-
-// similar returns a served task whose name differs by one or two letters.
-func (st *state) similar(name string) string {
-	for served := range st.served {
-		if served != name && min(len(name), len(served)) > 3 && distance(name, served) <= 2 {
-			return served
-		}
-	}
-	return ""
-}
-
-// distance returns the number of bytes to insert, delete or replace between two names.
-func distance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		corner := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			change := corner
-			if a[i] != b[j] {
-				change++
-			}
-			corner = row[j+1]
-			row[j+1] = min(change, corner+1, row[j]+1)
-		}
-	}
-	return row[len(b)]
 }

@@ -29,7 +29,6 @@ func (st *state) late(t rebase.TaskStats) Finding {
 	case t.Workers == 0:
 		f.cause = st.unservedCause(t.Task)
 		f.also = ""
-		f.Next = "Start a worker that has a handler for it."
 	case len(x.WaitsFor) > 0:
 		st.behindJob(&f, x)
 	default:
@@ -62,11 +61,10 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 	if x.Reason == rebase.ReasonSequence {
 		where = st.sequence(f, x.Job) + " waits for"
 	}
-	for hops := 0; hops < 3 && len(x.WaitsFor) > 0; hops++ {
+	for hops := 0; hops < 10 && len(x.WaitsFor) > 0; hops++ {
 		x = st.explain(x.WaitsFor[0])
 	}
 	j := x.Job
-	t := st.task(j.Task)
 	f.Rest += fmt.Sprintf("%s job %d of %s", where, j.ID, j.Task)
 	f.Job = j.ID
 	f.also += fmt.Sprintf(" %s job %d.", where, j.ID)
@@ -81,25 +79,16 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 		f.cause = failuresOf(j.Task)
 	case failed(j):
 		f.Rest += ", which fails" + with(j.LastError) + "."
-		f.Next = "Fix the cause. The job then continues with its next attempt, or now with run-now. If its payload is wrong, edit it."
+		f.Next = "Fix the cause. The job then continues with its next attempt, or when you run it now. If its payload is wrong, edit it."
 		f.cause = failuresOf(j.Task)
-	case x.Reason == rebase.ReasonSignal && x.Awaits != nil:
-		f.Rest += ", which awaits the signal “" + format.Short(60, x.Awaits.Name) + "”."
-		f.Next = "Send that signal. The others continue when the job has succeeded."
-		f.cause = stuckOf(j.Task)
 	case x.Reason == rebase.ReasonScheduled:
 		f.Rest += ", which is due in " + format.Age(x.In) + "."
-	case j.ID == t.StuckJob:
+	case j.ID == st.task(j.Task).StuckJob:
 		f.Rest += ", which does not end."
 		f.cause = stuckOf(j.Task)
 	case x.Reason == rebase.ReasonUnserved:
 		f.Rest += ", whose task has no worker."
 		f.cause = st.unservedCause(j.Task)
-	case x.Reason == rebase.ReasonSlotsBusy && x.Busy >= x.Slots:
-		f.Rest += ". "
-		h := st.holder(j.Task)
-		st.noSlot(f, h, x.Slots)
-		f.cause = st.slotsOf(j.Task, h.Group)
 	case f.Sequence != "":
 		f.Rest += ". A sequence runs one job at a time."
 		f.Next = "If its jobs do not wait for slots, more workers do not help. Make the handler faster, or use more sequences."
@@ -116,21 +105,25 @@ const (
 // obstacle explains a job that waits for no other job.
 func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation) {
 	busy := t.Running + t.ClaimedAhead
-	lane := st.lane(t.Task, x.Job.Lane)
-	lacksSlot := x.Reason == rebase.ReasonLaneBusy || x.Reason == rebase.ReasonSlotsBusy || x.Reason == rebase.ReasonOutranked
-	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited for long.
-	outranked := x.HigherTask != "" && st.At.Sub(x.HigherSince) < stalled
+	full := x.Busy >= x.Slots
 	var h holder
-	full := x.Slots > 0 && x.Busy >= x.Slots
 	if full {
 		h = st.holder(t.Task)
 	}
-	hanging := st.hangingRival(t, h)
-	higherHolds := h.Task == x.HigherTask && !st.clogs(h)
+	hanging := h.Task
+	if t.Hanging > 0 {
+		hanging = t.Task
+	}
+	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited for long.
+	higherRuns := x.HigherTask != "" && (x.Busy > 0 || st.At.Sub(x.HigherSince) < stalled)
+	higherHolds := h.Task == "" || h.Task == x.HigherTask && !st.clogs(h)
 	betweenTokens := x.Reason == rebase.ReasonWaiting && t.Rate.Jobs+t.LaneRate.Jobs > 0 && !t.Stalled
 	switch {
 	case x.Job.ID == 0:
 		f.Rest += unknownCause
+	case x.Reason == rebase.ReasonChildren:
+		f.Rest += "It waits for its children."
+		f.Next = "Examine the children that have not ended."
 	case x.Job.Parked():
 		f.Rest += "No worker has made it due."
 		f.cause = string(KindNotReleased)
@@ -140,22 +133,23 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.also = ""
 	case x.Reason == rebase.ReasonRejected:
 		f.cause = "rejected " + t.Task
-	case x.Reason == rebase.ReasonLocked:
+	case x.Reason == rebase.ReasonLocked && t.Stalled: // a claim also locks the row for a moment
 		f.Kind = KindLocked
 		f.Short = "a session has locked a job of " + t.Task
 		f.Rest += fmt.Sprintf("PostgreSQL process %d has locked its row.", x.Blockers[0])
-		f.Next = "End the transaction of that session." + rollsBack
-		f.Command = terminate(x.Blockers[0])
+		f.Next = "If the same process still holds the lock when you check again, end its transaction." + rollsBack
+		f.Command = showSession(x.Blockers[0])
 		f.cause = f.Command
 	case x.Reason == rebase.ReasonRateLimited, betweenTokens:
 		f.Rest += "They wait for a rate or a hold."
 		f.Next = "If they should be faster, raise the rate or remove the hold."
 		f.cause = holdOf(t.Task, x.Job.Lane)
-	case lacksSlot && t.Stalled && hanging != "":
+	case t.Stalled && st.task(hanging).Hanging > 0:
 		f.also = fmt.Sprintf("No slot is free for %s, of which %s, the oldest for %s.", t.Task, f.Strong, format.Age(t.Behind))
 		f.Rest += "Jobs of " + hanging + " hang in the slots."
 		f.cause = stuckOf(hanging)
 	case x.Reason == rebase.ReasonLaneBusy:
+		lane := st.lane(t.Task, x.Job.Lane)
 		f.Kind = KindLaneFull
 		f.Short = lane.short() + " is at its limit"
 		f.Lane = lane.whole
@@ -165,15 +159,12 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		if slices.ContainsFunc(t.Limits, func(l rebase.Limits) bool { return l.Lane == x.Job.Lane && l.Slots > 0 }) {
 			f.Next = "Other lanes continue. The limit was set at run time. If this lane should be faster, raise or remove it."
 		}
-	case h.Task != "" && !higherHolds:
-		st.noSlot(f, h, x.Slots)
-		f.cause = st.slotsOf(t.Task, h.Group)
-	case outranked, x.HigherTask != "" && x.Busy > 0:
+	case higherRuns && higherHolds:
 		f.Short = t.Task + " waits for higher priorities"
 		f.Rest += st.higher(x) + " has a higher priority, and its jobs take the slots."
 		f.Next = "If these jobs must not wait, start more workers, or limit the jobs that have the higher priority."
 		f.cause = st.slotsOf(t.Task, h.Group)
-	case x.Busy >= x.Slots:
+	case full:
 		st.noSlot(f, h, x.Slots)
 		f.cause = st.slotsOf(t.Task, h.Group)
 	case x.Reason == rebase.ReasonSlotsBusy:
@@ -203,25 +194,6 @@ func (st *state) slotsOf(task, group string) string {
 		}
 	}
 	return strings.Join(cause, " ")
-}
-
-// hangingRival returns a task whose jobs hang in the slots that t waits for, or "".
-func (st *state) hangingRival(t rebase.TaskStats, h holder) string {
-	switch {
-	case t.Hanging > 0:
-		return t.Task
-	case st.task(h.Task).Hanging > 0:
-		return h.Task
-	case h.Group != "":
-		return ""
-	}
-	for _, w := range st.Workers {
-		i := slices.IndexFunc(w.Tasks, func(task string) bool { return st.task(task).Hanging > 0 })
-		if i >= 0 && slices.Contains(w.Tasks, t.Task) {
-			return w.Tasks[i]
-		}
-	}
-	return ""
 }
 
 // higher names the task or lane that outranks a job, for the start of a sentence.

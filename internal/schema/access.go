@@ -58,7 +58,7 @@ var tables = []tableEntry{
 	{name: Conditions, worker: allPrivileges,
 		columns: `id bigint, place bigint, due timestamptz, parked boolean, failed boolean, sequence text, after bigint[], awaits text`},
 	{name: Dependencies, worker: "select"},
-	{name: Steps, worker: allPrivileges, columns: `job bigint, n bigint, at timestamptz, kind text, name text, value jsonb`},
+	{name: Steps, worker: allPrivileges, columns: `job bigint, n bigint, at timestamptz, sleeps boolean, kind text, name text, value jsonb`},
 	{name: Activity, worker: allPrivileges},
 }
 

@@ -30,10 +30,9 @@ type Group struct {
 	// text distinguishes them from the other jobs that were read.
 	Contains string `json:"contains,omitempty"`
 
-	IDs     []int64 `json:"-"` // the newest failure first
-	Minutes []int32 `json:"-"` // the ages of those that failed within the last hour
-	Of      string  `json:"-"` // the query that selects these jobs; "" if there is none
-	Blank   bool    `json:"-"` // the error has no text
+	IDs   []int64 `json:"-"` // the newest failure first
+	Of    string  `json:"-"` // the query that selects these jobs; "" if there is none
+	Blank bool    `json:"-"` // the error has no text
 
 	pieces []string // the texts that all errors contain
 	jobs   []*failure
@@ -60,7 +59,7 @@ const (
 // deadSQL relies on jobs_dead, and reads the latest $1 dead letters of the task $2 or, if it is empty, of all tasks. Workers store
 // at most 4,000 characters of an error.
 const deadSQL = `
-select d.id, d.task, d.lane, coalesce(left(d.last_error, 4000), ''), d.finished_at, now()
+select d.id, d.task, d.lane, coalesce(left(d.last_error, 4000), ''), d.finished_at
 from rebase.jobs d
 where d.dead and ($2::text = '' or d.task = $2::text) and d.finished_at > coalesce($3::timestamptz, '-infinity')
 order by d.finished_at desc
@@ -83,7 +82,7 @@ func (r *Reader) Groups(ctx context.Context, task string, since time.Time) ([]*G
 // retriesSQL relies on jobs_unfinished, and examines $3 jobs of the task $2. In each lane, retries are due after the jobs that have not run.
 // It leaves out jobs that have snoozed or waited since their failure. A wait adds no entry to the history.
 var retriesSQL = `
-select x.id, x.task, x.lane, coalesce(left(x.last_error, 4000), ''), x.updated_at, now()
+select x.id, x.task, x.lane, coalesce(left(x.last_error, 4000), ''), x.updated_at
 from (
   select p.id, p.task, p.lane, p.last_error, p.updated_at, p.status, p.attempts, p.runs, ` + schema.LastEntry("p") + ` as last
   from rebase.jobs p
@@ -107,11 +106,10 @@ func (r *Reader) Retries(ctx context.Context, task string) ([]*Group, error) {
 func (r *Reader) groups(ctx context.Context, st pg.Statement) (list []*Group, err error) {
 	var failures []*failure
 	var f failure
-	var now time.Time
 	st.Rows = pg.Each(func() {
 		f.shape = shapeOf(f.text)
 		failures = append(failures, new(f))
-	}, &f.id, &f.task, &f.lane, &f.text, &f.at, &now)
+	}, &f.id, &f.task, &f.lane, &f.text, &f.at)
 	if err := r.Pool.Read(ctx, st); err != nil {
 		return nil, err
 	}
@@ -125,7 +123,7 @@ func (r *Reader) groups(ctx context.Context, st pg.Statement) (list []*Group, er
 	}
 	list = merged(list)
 	for _, g := range list {
-		g.count(now)
+		g.count()
 		if _, whole := r.VisibleLane(g.Task, g.Lane); !whole {
 			g.Lane = ""
 		}
@@ -135,7 +133,7 @@ func (r *Reader) groups(ctx context.Context, st pg.Statement) (list []*Group, er
 }
 
 // count sets the fields that describe the jobs.
-func (g *Group) count(now time.Time) {
+func (g *Group) count() {
 	slices.SortStableFunc(g.jobs, func(x, y *failure) int { return y.at.Compare(x.at) })
 	g.Count = len(g.jobs)
 	g.Lane = g.jobs[0].lane
@@ -146,9 +144,6 @@ func (g *Group) count(now time.Time) {
 		g.IDs = append(g.IDs, f.id)
 		if f.lane != g.Lane {
 			g.Lane = ""
-		}
-		if age := now.Sub(f.at); age < time.Hour {
-			g.Minutes = append(g.Minutes, int32(age/time.Minute))
 		}
 	}
 }

@@ -52,7 +52,8 @@ type returnedJob struct {
 	since                   string // the start of the first of them
 	first                   string // the start of its first run, if that is known
 	created, updated, runAt time.Time
-	awaits                  *string    // a signal, or "" for its children
+	awaits                  *string // a signal, a sleep, or "" for its children
+	awaitsSignal            bool
 	progressed              *time.Time // its latest step or progress
 	signalled               *time.Time // its oldest signal, if it waits for one with another name
 }
@@ -79,14 +80,20 @@ func (j returnedJob) quietSince() time.Time {
 	return since
 }
 
-// planned reports whether the job waits for its children, which have their own symptoms, or for one long delay instead of many short ones.
+// planned reports whether the job sleeps, waits for its children, which have their own symptoms, or has one long delay instead of many short ones.
 func (j returnedJob) planned() bool {
 	if j.awaits != nil {
-		return *j.awaits == ""
+		return !j.awaitsSignal
 	}
 	delay := j.runAt.Sub(j.updated)
 	long := delay >= max(j.updated.Sub(j.began())/4, quietFor)
 	return long && j.runs > 0 && j.runs < manyRuns
+}
+
+// awaitsSignalSQL reports whether the latest wait of the job j was for a signal. It relies on the primary key.
+func awaitsSignalSQL(a schema.Access) string {
+	return `coalesce((
+  select not s.sleeps and s.name <> '' from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind = 'wait' order by s.at desc limit 1), false)`
 }
 
 // returnedSQL reads the jobs $1 and their steps by the primary keys. Retry leaves the history, but resets the attempts. After its
@@ -94,6 +101,7 @@ func (j returnedJob) planned() bool {
 func returnedSQL(a schema.Access) string {
 	return `
 select j.task, j.id, j.lane, j.status = 'running', z.paused, j.replaced, j.runs, j.updated_at, j.run_at, c.awaits,
+  c.awaits is not null and ` + awaitsSignalSQL(a) + `,
   coalesce(case
     when j.history -> 0 -> 'run' = '1' then j.history -> 0 ->> 'started_at'
     when j.runs = 1 then to_jsonb(coalesce(j.started_at, j.updated_at)) #>> '{}' end, ''),
@@ -123,7 +131,7 @@ func (e *examination) readReturned() []pg.Statement {
 		ids = append(ids, e.choose(e.task(task).Returned, min(max(sampledJobs/len(tasks), sampledJobs/100), sampledJobs/10))...)
 	}
 	return collect(e, func(s *signs) *[]returnedJob { return &s.sample }, func(j *returnedJob) []any {
-		return []any{&j.id, &j.lane, &j.running, &j.paused, &j.replaced, &j.runs, &j.updated, &j.runAt, &j.awaits, &j.first,
+		return []any{&j.id, &j.lane, &j.running, &j.paused, &j.replaced, &j.runs, &j.updated, &j.runAt, &j.awaits, &j.awaitsSignal, &j.first,
 			&j.failures, &j.since, &j.created, &j.progressed, &j.signalled}
 	}, returnedSQL(e.access), ids)
 }
@@ -218,34 +226,38 @@ func (e *examination) setFailing(t *Task) {
 	}
 	t.Succeeded = past.Since(began.Add(-time.Minute)).Total().Succeeded
 
-	several := fresh >= 3
-	outweigh := t.Failing >= 3 && 4*t.Failing >= past.Total().Succeeded
 	uncounted := t.Capped && outage.Total().Retried >= 100 // the counted jobs have not run yet
-	affected := several || outweigh || uncounted
-	if len(outage) > 0 && affected {
+	several := fresh >= 3 || uncounted
+	if len(outage) > 0 && several {
 		t.FailingFor = e.ago(outage.Start())
 	}
 }
 
-// A runningJob has run for long or has lost its worker. If its id is 0, it stands for the other jobs that workers hold in its lane.
+// A runningJob hangs or has lost its worker. If its id is 0, it stands for the other jobs that workers hold in its lane.
 type runningJob struct {
-	id     int64
-	lane   string
-	active *time.Time // its last sign of life
-	lost   *time.Time // the last sign of life of its worker, if that is dead
+	id   int64
+	lane string
+	hung *time.Time // its last sign of life, if it hangs
+	lost *time.Time // the last sign of life of its worker, if that is dead
 }
 
-// runningSQL reads running jobs by the ids in rebase.claims, and the details only of those that started before the time $1.
+// runningSQL reads running jobs by the ids in rebase.claims, and the details only of old ones. A job hangs if it has made no progress
+// for the time $1. A job with a Timeout does not hang, unless its worker has failed to end it.
 func runningSQL(a schema.Access) string {
 	return `
-select distinct x.task, case when coalesce(s.active, s.lost) is null then 0 else x.id end, x.lane, s.active, s.lost
+select distinct x.task, case when coalesce(s.hung, o.lost) is null then 0 else x.id end, x.lane, s.hung, o.lost
 from ` + schema.Held + `
 left join rebase.workers w on w.id = k.worker
 cross join lateral (
-  select case when x.started_at < now() - $1::interval then greatest(x.started_at, ` + a.Progressed("x.id") + `) end as active,
+  select now() - greatest($1::interval, (` + schema.Timeout("x.task") + ` + 60) * interval '1 s') as quiet,
     case when not (` + schema.Alive + `) then w.seen_at when w.id is null and k.locked_until < now() then k.locked_until end as lost
   offset 0
-) s
+) o
+left join lateral (
+  select p.active as hung
+  from (select greatest(x.started_at, ` + a.Progressed("x.id") + `) as active where x.started_at < o.quiet and o.lost is null offset 0) p
+  where p.active < o.quiet
+) s on true
 order by 2`
 }
 
@@ -254,23 +266,8 @@ func (e *examination) readRunning() []pg.Statement {
 		return nil
 	}
 	return collect(e, func(s *signs) *[]runningJob { return &s.running }, func(j *runningJob) []any {
-		return []any{&j.id, &j.lane, &j.active, &j.lost}
+		return []any{&j.id, &j.lane, &j.hung, &j.lost}
 	}, runningSQL(e.access), pg.Interval(quietFor))
-}
-
-// hangs reports whether a job of the task has been running without progress for long, and for twice as long as any run of the last day.
-// Periods without a success do not count: their runs may have hung until the timeout.
-func (e *examination) hangs(task string, j runningJob) bool {
-	if j.active == nil || j.lost != nil {
-		return false
-	}
-	var longest time.Duration
-	for _, p := range e.past[task] {
-		if p.Succeeded > 0 {
-			longest = max(longest, time.Duration(p.LongestRun*float64(time.Second)))
-		}
-	}
-	return e.ago(*j.active) >= max(quietFor, 2*longest)
 }
 
 // setStuck sets the symptoms of jobs that do not end. StuckJob is a running job if one hangs.
@@ -283,15 +280,15 @@ func (e *examination) setStuck(t *Task) {
 		}
 	}
 	for _, j := range s.running {
-		if e.hangs(t.Name, j) {
+		if j.hung != nil {
 			t.Hanging++
-			stuck(j.id, *j.active)
+			stuck(j.id, *j.hung)
 		}
 	}
 	hanging := t.StuckJob
 	for _, j := range s.sample {
 		since := j.quietSince()
-		postponed := j.runs == 0 && j.failures == 0 && e.ago(since) >= time.Hour
+		postponed := j.runs == 0 && j.failures == 0 && e.ago(since) >= TooLong
 		repeats := j.runs >= manyRuns || postponed
 		unusual := e.ago(since)/2 >= t.Usual
 		runsAgain := j.running && j.failures > 0

@@ -31,24 +31,27 @@ type backlog struct {
 	created  time.Time // later than since if RunAt was in the past, which must not look like a long standstill
 	backlogs int       // the number of the task's backlogs, including those that are not in the sample
 
-	waiting, arrived int     // its jobs, up to a limit, and those that came in the last third of the wait
-	seconds          float64 // the time in which they arrived
+	waiting, arrived int       // its jobs, up to a limit, and those that came in the last third of the wait
+	seconds          float64   // the time in which they arrived
+	newest           time.Time // the arrival of its last job
 
-	rated bool // a rate has let a job of the lane start within its period
+	rated   bool // a rate has let a job of the lane start within its period
+	passing bool // the task has a worker, and nudges wait that may release the job
 
-	// The job for which a parked job waits.
+	// The job for which a parked job waits, through any other parked jobs.
 	ahead struct {
 		id                    int64
 		task                  string
 		dead, pending, failed bool
+		awaitsSignal          bool
 		runs                  int
 		failingSince          string
-		runAt, updated        time.Time
+		runAt                 time.Time
 	}
 }
 
 func (l *backlog) fields() []any {
-	return []any{&l.id, &l.lane, &l.since, &l.created, &l.backlogs, &l.waiting, &l.arrived, &l.seconds}
+	return []any{&l.id, &l.lane, &l.since, &l.created, &l.backlogs, &l.waiting, &l.arrived, &l.seconds, &l.newest}
 }
 
 // lanesOfSQL finds at most $2 lanes of the task t.task by a loose scan of jobs_unfinished, from the end. Its last row can be null.
@@ -73,7 +76,8 @@ func arrivalsSQL(tail string) string {
 cross join lateral (select greatest($2 / least(h.backlogs, $3), 10) as most, least((now() - h.since) / 3, interval '30 min') as span) w
 cross join lateral (
   select count(*)::int as waiting, (count(*) filter (where x.due > now() - w.span))::int as arrived,
-    extract(epoch from case when count(*) = w.most then least(now() - min(x.due), w.span) else w.span end)::float8 as seconds
+    extract(epoch from case when count(*) = w.most then least(now() - min(x.due), w.span) else w.span end)::float8 as seconds,
+    coalesce(max(x.due), h.since) as newest
   from (` + tail + ` limit w.most) x (due)
   where x.due <= now()
 ) c`
@@ -88,7 +92,7 @@ func pausedSQL(a schema.Access, task, lane string) string {
 // jobs of jobs_reaped.
 func lanesSQL(a schema.Access) string {
 	return `
-select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds,
+select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds, c.newest,
   exists (select from ` + a.Rows(schema.Buckets) + ` b where b.task = t.task and b.full_at > now() - interval '1 min' offset 0)
   or exists (select from ` + a.Rows(schema.LaneBuckets) + ` b where b.task = t.task and b.lane = h.lane and b.full_at > now() - interval '1 min' offset 0)
 from unnest($1::text[]) t (task)
@@ -147,17 +151,23 @@ func (e *examination) readLanes() []pg.Statement {
 }
 
 // parkedSQL returns the $3 oldest backlogs of parked jobs of each of the tasks $1, with the job j for which each waits. It reads the first
-// parked jobs of each lane by jobs_unfinished, 500 at most, and sequences by conditions_place. It reads nothing if no job has conditions.
+// parked jobs of each lane by jobs_unfinished, 500 at most, and sequences by conditions_place. Parents count only in the tasks $4, which have
+// StartWithin; their children are in details_open. Without such tasks, it reads nothing if no job has conditions.
 func parkedSQL(a schema.Access) string {
+	nudged := `false`
+	if a.Can("select", schema.Nudges) {
+		nudged = `(select n.id from rebase.nudges n order by n.id desc limit 1) is not null`
+	}
 	return `
-select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds,
+select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds, c.newest,
   coalesce(j.id, 0), coalesce(j.task, ''), coalesce(j.dead, false), coalesce(j.status = 'pending', false), f.latest, coalesce(j.runs, 0), f.since,
-  coalesce(j.run_at, now()), coalesce(j.updated_at, now())
+  coalesce(j.run_at, now()), ` + awaitsSignalSQL(a) + `,
+  ` + nudged + ` and exists (select from rebase.workers w where ` + schema.Serving("t.task") + `)
 from unnest($1::text[]) t (task)
 cross join lateral (` + lanesOfSQL + `
   select y.*, (count(*) over ())::int as backlogs
   from (
-    select distinct on (coalesce(k.sequence, x.id::text)) x.id, x.lane, x.created_at, k.sequence, k.due as since
+    select distinct on (coalesce(k.sequence, x.id::text)) x.id, x.lane, x.created_at, k.sequence, coalesce(k.due, x.updated_at) as since
     from lanes l
     cross join lateral (
       select p.id, p.lane, p.created_at, p.updated_at
@@ -166,24 +176,32 @@ cross join lateral (` + lanesOfSQL + `
       order by p.id
       limit greatest(least($2, 500) / (select count(*) from lanes where lanes.lane is not null), 2)
     ) x
-    cross join lateral (select p.sequence, p.parked, coalesce(p.due, x.updated_at) as due from rebase.conditions p where p.id = x.id limit 1) k
-    where l.lane is not null and k.parked and k.due <= now() and not ` + pausedSQL(a, "t.task", "x.lane") + `
-    order by coalesce(k.sequence, x.id::text), k.due, x.id
+    left join lateral (select p.sequence, p.parked, p.due from rebase.conditions p where p.id = x.id limit 1) k on true
+    where l.lane is not null and coalesce(k.parked, t.task = any($4::text[])) and coalesce(k.due, x.updated_at) <= now()
+    and not ` + pausedSQL(a, "t.task", "x.lane") + `
+    order by coalesce(k.sequence, x.id::text), since, x.id
   ) y
   order by y.since, y.id
   limit $3
 ) h` + arrivalsSQL(`
     select p.due from rebase.conditions p where p.sequence = h.sequence and p.place is not null order by p.place desc`) + `
 left join lateral (
-  select p.*
-  from rebase.jobs p
-  where p.id = coalesce(
-    nullif((select k.id from rebase.conditions k where k.sequence = h.sequence and k.place is not null order by k.place limit 1), h.id),
-    (select min(d.awaited) from ` + a.Rows(schema.Dependencies) + ` d where d.job = h.id and d.outcome is distinct from 'succeeded'))
-  limit 1
+  with recursive ahead (id, n) as (
+    select h.id, 0
+    union all
+    select coalesce(
+      nullif((select k.id from rebase.conditions k where k.sequence = o.sequence and k.place is not null order by k.place limit 1), b.id),
+      (select min(d.awaited) from ` + a.Rows(schema.Dependencies) + ` d where d.job = b.id and o.parked and d.outcome is distinct from 'succeeded'),
+      (select (select c.id from rebase.jobs c where c.id = d.id and c.finished_at is null)
+      from ` + a.Rows(schema.Details) + ` d where t.task = any($4::text[]) and d.parent = b.id and not d.ended order by d.id limit 1)), b.n + 1
+    from ahead b
+    left join lateral (select p.sequence, p.parked from rebase.conditions p where p.id = b.id and p.parked limit 1) o on true
+    where b.n < 10 and b.id is not null
+  )
+  select p.* from rebase.jobs p where p.id = (select b.id from ahead b where b.n > 0 and b.id is not null order by b.n desc limit 1) limit 1
 ) j on true
 cross join lateral ` + failedSinceSQL(`j.runs - (j.status = 'running')::int`) + ` f
-where (select k.id from rebase.conditions k order by k.id desc limit 1) is not null
+where ((select k.id from rebase.conditions k order by k.id desc limit 1) is not null or cardinality($4::text[]) > 0)
 and not exists (select from rebase.paused z where z.task = j.task) and not ` + pausedSQL(a, "j.task", "j.lane")
 }
 
@@ -194,10 +212,11 @@ func (e *examination) readParked() []pg.Statement {
 	if tasks == nil || !e.access.Can("select", schema.Conditions) {
 		return nil
 	}
+	limited := e.tasksWith(func(t *Task) bool { return mayBeParked(t) && e.StartWithin[t.Name] > 0 })
 	return collect(e, func(s *signs) *[]backlog { return &s.parked }, func(l *backlog) []any {
 		j := &l.ahead
-		return append(l.fields(), &j.id, &j.task, &j.dead, &j.pending, &j.failed, &j.runs, &j.failingSince, &j.runAt, &j.updated)
-	}, parkedSQL(e.access), e.backlogArgs(tasks)...)
+		return append(l.fields(), &j.id, &j.task, &j.dead, &j.pending, &j.failed, &j.runs, &j.failingSince, &j.runAt, &j.awaitsSignal, &l.passing)
+	}, parkedSQL(e.access), append(e.backlogArgs(tasks), limited)...)
 }
 
 // awaitedSQL returns the oldest dead letter of each task for which a job with After waits. It examines the latest 2,000 dead letters by
@@ -221,50 +240,49 @@ func (e *examination) readAwaited() []pg.Statement {
 	return []pg.Statement{{SQL: awaitedSQL, Rows: pg.Each(func() { e.task(task).AwaitedDeadLetter = id }, &task, &id)}}
 }
 
-// A trend describes backlogs of one kind.
+// A trend describes backlogs of one kind, the oldest first.
 type trend struct {
-	since            time.Time
-	job              int64
-	stalled, growing bool
-	healthy          bool // the jobs wait for jobs with which nothing is wrong
 	backlogs         []backlog
+	stalled, growing bool
+	excused          bool // the jobs wait as their callers have planned
 	drain            time.Duration
 }
 
-// setLate sets the symptoms of waiting jobs. Its trend is the worst one among the jobs that have waited for long.
+// setLate sets the symptoms of waiting jobs. Its trend is that of the oldest jobs that stand still, or else of the oldest jobs.
 func (e *examination) setLate(t *Task) {
 	s := e.of(t.Name)
 	if !t.Paused && !e.hasOldJobs(t) {
 		t.Late = t.OldestReady
 		t.Behind = t.OldestReady
 	}
-	trends := slices.Concat(e.laneTrends(t.Name), e.parkedTrends(t.Name))
+	trends := slices.Concat(e.laneTrends(t.Name), e.parkedTrends(t))
 	for _, j := range s.running {
 		if j.lost != nil {
-			trends = append(trends, trend{since: *j.lost, job: j.id, stalled: true})
+			trends = append(trends, trend{backlogs: []backlog{{id: j.id, lane: j.lane, since: *j.lost}}, stalled: true})
 		}
 	}
 	if trends == nil {
 		return
 	}
-	slices.SortStableFunc(trends, func(x, y trend) int { return x.since.Compare(y.since) })
-	t.Late = max(t.Late, e.ago(trends[0].since))
+	slices.SortStableFunc(trends, func(x, y trend) int { return x.backlogs[0].since.Compare(y.backlogs[0].since) })
 	worst := trends[0]
-	trends = slices.DeleteFunc(trends, func(tr trend) bool { return tr.healthy && e.StartWithin[t.Name] == 0 })
-	if len(trends) > 0 {
-		worst = trends[0]
-		t.Behind = max(t.Behind, e.ago(worst.since))
-	}
-	for _, tr := range slices.Backward(trends) {
-		bad := tr.stalled || tr.growing
-		if bad && e.ago(tr.since) >= quietFor {
+	t.Late = max(t.Late, e.ago(worst.backlogs[0].since))
+	standsStill := false
+	for _, tr := range slices.Backward(slices.DeleteFunc(trends, func(tr trend) bool { return tr.excused })) {
+		still := tr.stalled && e.ago(tr.backlogs[0].since) >= quietFor
+		if still || !standsStill {
 			worst = tr
-			for _, l := range tr.backlogs {
+			standsStill = still
+		}
+		for _, l := range tr.backlogs {
+			waited := min(e.ago(l.since), e.ago(l.created.Add(-quietFor))) // a RunAt in the past is not a long wait
+			t.Behind = max(t.Behind, waited)
+			if still || waited >= cmp.Or(e.StartWithin[t.Name], TooLong) {
 				s.harms = append(s.harms, harm{l.id, l.lane, l.since, float64(max(l.waiting, 1))})
 			}
 		}
 	}
-	t.LateJob = worst.job
+	t.LateJob = worst.backlogs[0].id
 	t.Stalled = worst.stalled
 	t.Growing = worst.growing
 	t.Drain = worst.drain
@@ -287,14 +305,14 @@ func (e *examination) laneTrends(task string) (trends []trend) {
 		// Without figures, as with workers of earlier releases, any running job shows that the lanes take turns.
 		runs := slices.ContainsFunc(s.running, func(j runningJob) bool {
 			itsTurn := j.lane == l.lane || sum.Runs == 0
-			return itsTurn && j.lost == nil && !e.hangs(task, j)
+			return itsTurn && j.lost == nil && j.hung == nil
 		})
 		oldOnesLeave := sum.Runs > sum.Retried && 2*sum.LongestWait >= (waited-recently).Seconds()
 		switch {
 		case runs, oldOnesLeave, l.rated, waited < recently:
 			moving = append(moving, l)
 		default:
-			trends = append(trends, trend{since: l.since, job: l.id, stalled: true, backlogs: []backlog{l}})
+			trends = append(trends, trend{backlogs: []backlog{l}, stalled: true})
 		}
 	}
 	if moving == nil {
@@ -305,54 +323,48 @@ func (e *examination) laneTrends(task string) (trends []trend) {
 	return append(trends, e.flow(moving, e.perSecond(left, past), math.Inf(1)))
 }
 
-// parkedTrends returns a trend for the sequences whose first jobs come and go, and one for each other backlog.
-func (e *examination) parkedTrends(task string) (trends []trend) {
-	var moving []backlog
-	for _, l := range e.of(task).parked {
+// parkedTrends returns trends for the sequences whose first jobs come and go, and one for each other backlog. A few jobs behind a healthy
+// job are an ordinary workflow, unless their task has StartWithin. No limit applies behind a job that awaits a signal.
+func (e *examination) parkedTrends(t *Task) (trends []trend) {
+	moving := map[bool][]backlog{} // by whether they are excused
+	for _, l := range e.of(t.Name).parked {
 		j := l.ahead
-		hangs := slices.ContainsFunc(e.of(j.task).running, func(r runningJob) bool { return r.id == j.id && e.hangs(j.task, r) })
-		rests := j.pending && j.runAt.After(e.At) && e.ago(j.updated) >= recently
-		still := hangs || rests || j.runs >= manyRuns
-		fine, sick := e.judgeAhead(l)
+		hangs := slices.ContainsFunc(e.of(j.task).running, func(r runningJob) bool { return r.id == j.id && r.hung != nil })
 		failsFor := e.ago(timeOr(j.failingSince, e.At)) + max(j.runAt.Sub(e.At), 0)
 		fails := j.failed && failsFor >= recently
-		piles := still && l.waiting >= longBacklog && !fine
-		stalled := j.dead || fails || piles
-		unreleased := j.id == 0
-		healthy := !stalled && !hangs && !sick && !unreleased
-		if stalled || sick || still || l.waiting == 0 {
-			trends = append(trends, trend{since: l.since, job: l.id, stalled: stalled, healthy: healthy, backlogs: []backlog{l}})
+		stalled := j.dead || fails || hangs
+		rests := j.pending && j.runAt.After(e.At)
+		long := l.waiting >= longBacklog
+		delayedBatch := rests && j.runs == 0 && l.newest.Sub(l.since) < quietFor
+		var excused bool
+		switch {
+		case stalled:
+		case j.id == 0:
+			excused = l.passing && !long // the verdict has its own check for passes that are overdue
+		case j.awaitsSignal:
+			excused = true
+			if long && t.Stuck == 0 && e.ago(l.since) >= quietFor {
+				t.Stuck = e.ago(l.since)
+				t.StuckJob = j.id
+			}
+		case e.StartWithin[t.Name] == 0:
+			excused = !long || delayedBatch
+		}
+		if stalled || rests || l.waiting == 0 {
+			trends = append(trends, trend{backlogs: []backlog{l}, stalled: stalled, excused: excused})
 		} else {
-			moving = append(moving, l)
+			moving[excused] = append(moving[excused], l)
 		}
 	}
-	if moving == nil {
-		return trends
-	}
-	past := e.past[task].Since(e.At.Add(-recently))
+	past := e.past[t.Name].Since(e.At.Add(-recently))
 	sum := past.Total()
 	oneAtATime := float64(sum.Runs) / max(sum.Ran, 1e-9)
-	tr := e.flow(moving, e.perSecond(float64(sum.Succeeded), past), oneAtATime)
-	delaysNewJobs := slices.ContainsFunc(tr.backlogs, func(l backlog) bool { return l.arrived >= fewArrivals })
-	lacksTurn := slices.ContainsFunc(moving, func(l backlog) bool { return l.ahead.id == 0 }) && sum.Succeeded == 0
-	tr.healthy = !tr.growing && !delaysNewJobs && !lacksTurn
-	return append(trends, tr)
-}
-
-// judgeAhead reports whether the job before a backlog waits as planned or as usual, or should have ended. Both are false if that is unknown.
-func (e *examination) judgeAhead(l backlog) (fine, sick bool) {
-	batch := l.arrived < fewArrivals
-	sample := e.of(l.ahead.task).sample
-	i := slices.IndexFunc(sample, func(j returnedJob) bool { return j.id == l.ahead.id })
-	if i < 0 {
-		return batch && l.ahead.runs == 0, false
+	for excused, backlogs := range moving {
+		tr := e.flow(backlogs, e.perSecond(float64(sum.Succeeded), past), oneAtATime)
+		tr.excused = excused
+		trends = append(trends, tr)
 	}
-	t := e.task(l.ahead.task)
-	sick = e.overdue(t, sample[i])
-	if sample[i].planned() {
-		return batch, false
-	}
-	return batch && t.Usual > 0 && !sick && !sample[i].running, sick
+	return trends
 }
 
 // perSecond returns the speed at which jobs have left since the start of the periods. It is 0, for unknown, if they have only just begun.
@@ -365,6 +377,7 @@ func (e *examination) perSecond(jobs float64, past activity.Past) float64 {
 
 // flow compares the arrivals of the oldest backlogs with their share of a speed, in jobs per second. No backlog is faster than the limit.
 func (e *examination) flow(backlogs []backlog, speed, limit float64) trend {
+	tr := trend{backlogs: backlogs}
 	oldest := backlogs[0]
 	sharing := oldest.backlogs
 	if i := slices.IndexFunc(backlogs, func(l backlog) bool { return e.ago(l.since) < e.ago(oldest.since)/2 }); i > 0 {
@@ -379,7 +392,6 @@ func (e *examination) flow(backlogs []backlog, speed, limit float64) trend {
 		arrived += l.arrived
 		arriving += float64(l.arrived) / max(l.seconds, 1)
 	}
-	tr := trend{since: oldest.since, job: oldest.id, backlogs: backlogs}
 	switch {
 	case leaving == 0:
 	case arriving < 0.9*leaving:

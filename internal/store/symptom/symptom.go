@@ -23,6 +23,8 @@ const (
 	recently = 10 * time.Minute
 	// quietFor is the time without progress after which a job is stuck.
 	quietFor = 15 * time.Minute
+	// TooLong is the longest wait of a job whose task has no StartWithin, even if the jobs before it move.
+	TooLong = time.Hour
 )
 
 // A Queue contains the counts from which an examination starts.
@@ -36,13 +38,13 @@ type Queue struct {
 
 // A Task contains the counts of a task, and its symptoms.
 type Task struct {
-	Name                   string
-	HasJobs                bool // unfinished jobs or dead letters
-	Capped                 bool // the counts are lower bounds
-	Paused, HasPausedLane  bool
-	Held, Parked, Retrying int
-	OldestReady            time.Duration
-	Returned               []int64 // unfinished jobs that have run or may have been postponed, those with the most attempts first
+	Name                  string
+	HasJobs               bool // unfinished jobs or dead letters
+	Capped                bool // the counts are lower bounds
+	Paused, HasPausedLane bool
+	Held, Parked          int
+	OldestReady           time.Duration
+	Returned              []int64 // unfinished jobs that have run or may have been postponed, those with the most attempts first
 
 	Symptoms
 }
@@ -144,8 +146,8 @@ func Examine(ctx context.Context, pool pg.Pool, access schema.Access, q *Queue) 
 		for i, j := range s.sample {
 			s.sample[i].jobs = max(e.represents[j.id], 1)
 		}
-		if cancelled, _ := e.cancellations(task); cancelled != nil {
-			e.task(task)
+		if n := e.cancelled(task); n > 0 {
+			e.task(task).Cancelled = n
 		}
 	}
 	for i := range e.Tasks {
@@ -153,14 +155,12 @@ func Examine(ctx context.Context, pool pg.Pool, access schema.Access, q *Queue) 
 		if past := e.past[t.Name]; len(past) > 0 {
 			t.LastRun = past[0].Start.UTC()
 		}
-		t.Usual = e.usual(t)
+		t.Usual = e.usual(t.Name)
 		e.setFailing(t)
 		e.setStuck(t)
 		e.setOutcome(t)
-	}
-	for i := range e.Tasks { // a job can wait for a stuck job of another task
-		e.setLate(&e.Tasks[i])
-		e.setLanes(&e.Tasks[i])
+		e.setLate(t)
+		e.setLanes(t)
 	}
 	return nil
 }

@@ -57,16 +57,6 @@ func (p Past) Failing() (failing Past, fineUntil time.Time) {
 	return p, time.Time{}
 }
 
-// LastSuccess returns the end of the newest period with a success, or zero.
-func (p Past) LastSuccess() time.Time {
-	for i := range p {
-		if p[i].Succeeded > 0 {
-			return p[i].End
-		}
-	}
-	return time.Time{}
-}
-
 // Start returns the start of the oldest period. There must be one.
 func (p Past) Start() time.Time { return p[len(p)-1].Start }
 

@@ -34,6 +34,7 @@ type step struct {
 	claim        // the advice that it follows
 	recipe  bool // the claim selects code to run
 	buttons bool // the dashboard has another way to take the step
+	asks    bool // it reads a finding of the verdict
 	run     func(*shop)
 }
 
@@ -160,28 +161,52 @@ func entry(page, heading string) step {
 }
 
 type finding struct {
-	Kind, Next, Action, SQL string
-	Commands                []string
+	Kind, Sentence, Next, Action, SQL string
+	Job                               int64
+	Commands                          []string
 }
 
-// finding returns the finding of a kind, as the command line prints it.
-func (s *shop) finding(kinds string) finding {
+// findings returns the findings as the command line prints them.
+func (s *shop) findings() []finding {
 	var report struct{ Findings []finding }
 	s.command("rebase health --json")
 	require.NoError(s.t, json.Unmarshal([]byte(s.printed), &report), s.printed)
-	i := slices.IndexFunc(report.Findings, func(f finding) bool { return slices.Contains(strings.Fields(kinds), f.Kind) })
-	require.NotEqual(s.t, -1, i, "no finding is %s: %s", kinds, s.printed)
-	s.said += report.Findings[i].Next
-	return report.Findings[i]
+	return report.Findings
 }
 
-// verdict runs the commands of a finding, or presses its button.
+// finding returns the finding of a kind.
+func (s *shop) finding(kinds string) finding {
+	list := s.findings()
+	i := slices.IndexFunc(list, func(f finding) bool { return slices.Contains(strings.Fields(kinds), f.Kind) })
+	require.NotEqual(s.t, -1, i, "no finding is %s: %s", kinds, s.printed)
+	s.said += list[i].Next
+	return list[i]
+}
+
+// typed are the commands of the actions for which the verdict prints none. The operator has checked the condition of their sentence.
+var typed = map[string]string{
+	"restart-job":     "rebase restart ID",
+	"reclaim":         "rebase reclaim WORKER",
+	"retry-instead":   "rebase delete COPY\nrebase retry ID",
+	"cancel-job":      "rebase cancel ID",
+	"redrive":         "rebase redrive --task TASK",
+	"unsubscribe":     "rebase unsubscribe paid crm",
+	"delete-schedule": "rebase schedules delete SCHEDULE",
+	"remove-hold": "rebase run-now ID\nrebase limit TASK --remove --lane " + lane +
+		"\nrebase limit TASK --slots 9 --rate 6000/min --burst 50 --lane " + lane,
+}
+
+// verdict runs the commands of a finding and its action, or presses its button.
 func verdict(kinds, action string) step {
-	return step{claim: claim{"verdict", action}, buttons: action != "" && action != "redrive", run: func(s *shop) {
+	return step{claim: claim{"verdict", action}, buttons: action != "" && action != "redrive", asks: true, run: func(s *shop) {
 		f := s.finding(kinds)
 		require.Equal(s.t, action, f.Action, f.Next)
 		if !s.dashboard {
-			s.shell(strings.Join(f.Commands, "\n"))
+			for _, script := range append(f.Commands, s.fill(typed[action])) {
+				if script != "" {
+					s.shell(script)
+				}
+			}
 			s.psql(f.SQL)
 			return
 		}
@@ -261,8 +286,12 @@ var marksByForce = step{buttons: true, run: func(s *shop) {
 	preview("", "do=mark&id=ID").run(s)
 }}
 
-// printedSQL runs the statement at the end of the latest output.
-var printedSQL = step{run: func(s *shop) { s.psql(s.match(s.printed, `(select .*;)`)) }}
+// endsSession ends the session that the latest output names.
+var endsSession = step{run: func(s *shop) {
+	prints(`\b(PID)\b`).run(s)
+	s.psql(s.fill(`select pg_terminate_backend(PID)`))
+	sessionEnded.run(s)
+}}
 
 // server runs the verdict's SQL for a state of the server that would take too long to build up. The finding must contain notice.
 func server(words, notice string, change func(*shop, *rebase.Stats)) step {

@@ -149,7 +149,7 @@ func (s *shop) handle(ctx context.Context, job *rebase.Job, d document) error {
 }
 
 func (s *shop) worker() *rebase.Worker {
-	w := s.Worker(&rebase.WorkerOptions{Concurrency: 1, Timeout: 2 * time.Hour, Backoff: harness.At(time.Hour)})
+	w := s.Worker(&rebase.WorkerOptions{Concurrency: 1, Timeout: -1, Backoff: harness.At(time.Hour)})
 	for _, name := range []string{task, "other", "clean-up", "alarm"} {
 		rebase.Handle(w, name, s.handle, nil)
 	}

@@ -59,12 +59,13 @@ func TestHealthHasAnExitCodeAndStatsKeepsItsOwn(t *testing.T) {
 	}
 	r := d.run("health")
 	require.Equal(t, 7, r.code)
-	require.Regexp(t, `(?s)^Act now: .*\nact +.*550 \\x1b\[2J.*\n +rebase redrive --task mail\n`, r.out)
+	require.Regexp(t, `(?s)^Act now: .*\nact +.*550 \\x1b\[2J.*\n +rebase list --status failed --task mail --finished-after 20\S+Z\n`, r.out)
 	ages := regexp.MustCompile(`(< )?\d+ (s|min)\b`) // they grow between the two commands
 	require.Contains(t, ages.ReplaceAllString(d.ok("stats"), "AGE"), "\n"+ages.ReplaceAllString(r.out, "AGE"))
 	require.Contains(t, d.ok("stats", "--json"), `"verdict":{"level":"act",`)
 
 	d.follow("dead-letters")
+	d.ok("redrive", "--task", "mail", "--yes")
 	d.drain("mail", succeed)
 	v, code := d.verdict()
 	require.Equal(t, "watch", v.Level)
@@ -79,7 +80,7 @@ func TestStatsNamesHungSlots(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	d.enqueue("sync", nil)
-	w := rebase.NewWorker(d.q, &rebase.WorkerOptions{Concurrency: 1, ShutdownTimeout: time.Millisecond})
+	w := rebase.NewWorker(d.q, &rebase.WorkerOptions{Concurrency: 1, Timeout: -1, ShutdownTimeout: time.Millisecond})
 	w.Register("sync", func(ctx context.Context, _ *rebase.Job) error { <-ctx.Done(); return ctx.Err() }, nil)
 	d.work(w)
 	d.until("the job runs", func() bool {
@@ -87,7 +88,7 @@ func TestStatsNamesHungSlots(t *testing.T) {
 	})
 	d.ok("enqueue", "sync", "--delay", "1h")
 	d.exec(`update rebase.jobs set started_at = started_at - interval '16 minutes', run_at = now() - interval '16 minutes', created_at = now() - interval '16 minutes'`)
-	require.Regexp(t, `(?ms)^sync [^\n]* hung$.* rebase restart 1\n`, d.ok("stats"))
+	require.Regexp(t, `(?ms)^sync [^\n]* hung$.* rebase show 1\n`, d.ok("stats"))
 }
 
 func TestStatsNamesAHeldLane(t *testing.T) {

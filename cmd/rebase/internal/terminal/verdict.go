@@ -5,12 +5,16 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
 // The verdict. Package health decides what is wrong and what to do. This file only translates each next step to commands.
+//
+// A printed command is safe to paste: it only reads, is undone by its opposite, or changes exactly the job that its sentence names.
+// Other actions depend on a condition that only the operator can check, so no command performs them.
 
 var levelStyles = map[health.Level]style{health.OK: green, health.Watch: yellow, health.Unknown: yellow, health.Act: red}
 
@@ -35,72 +39,52 @@ func (p *Printer) PrintVerdict(r *health.Report) error {
 	return nil
 }
 
-// commandsOf returns the command that shows the subject of a finding, and those of its action.
+// commandsOf returns the command that shows the subject of a finding, and that of its action.
 func (p *Printer) commandsOf(f *health.Finding) []string {
 	commands := []string{}
 	switch {
 	case f.Job != 0:
 		commands = append(commands, fmt.Sprint("show ", f.Job))
 	case f.Status != "":
-		commands = append(commands, command("list"+option("status", string(f.Status))+option("task", f.Task)+option("lane", f.Lane)))
+		list := "list" + option("status", string(f.Status)) + option("task", f.Task) + option("lane", f.Lane)
+		if !f.Since.IsZero() {
+			list += option("finished-after", f.Since.UTC().Format(time.RFC3339))
+		}
+		commands = append(commands, list)
 	case f.Schedule != "":
 		commands = append(commands, "schedules")
 	}
-	commands = append(commands, actionOf(f)...)
+	if action := actionOf(f); action != "" {
+		commands = append(commands, action)
+	}
 	for i := range commands {
 		commands[i] = p.Command(commands[i])
 	}
 	return commands
 }
 
-func actionOf(f *health.Finding) []string {
-	job := fmt.Sprint(f.Job)
+func actionOf(f *health.Finding) string {
 	lane := option("lane", f.Lane)
 	kept := limitOptions(f.Limits)
 	switch f.Action {
 	case health.RetryJob:
-		return []string{command("retry", job)}
-	case health.RetryInstead:
-		return []string{command("delete", fmt.Sprint(f.Twin)), command("retry", job)}
+		return fmt.Sprint("retry ", f.Job)
 	case health.MarkSucceeded:
-		return []string{command("mark-succeeded", job)}
-	case health.CancelJob:
-		return []string{command("cancel", job)}
-	case health.RestartJob:
-		return []string{command("restart", job)}
+		return fmt.Sprint("mark-succeeded ", f.Job)
 	case health.Reclaim:
-		return []string{command("reclaim", f.Worker)}
-	case health.Redrive:
-		return []string{command("redrive" + option("task", f.Task) + lane)}
+		return command("reclaim --dry-run", f.Worker)
 	case health.PauseTask:
-		if f.Status == rebase.StatusRunning {
-			return []string{command("pause", f.Task), command("restart" + option("task", f.Task))}
-		}
-		return []string{command("pause", f.Task)}
+		return command("pause", f.Task)
 	case health.ResumeTask:
-		return []string{command("resume", f.Task)}
+		return command("resume", f.Task)
 	case health.PauseLane:
-		return []string{command("limit --pause"+kept+lane, f.Task)}
+		return command("limit --pause"+kept+lane, f.Task)
 	case health.ResumeLane:
-		return []string{command("limit"+cmp.Or(kept, " --remove")+lane, f.Task)}
-	case health.RemoveHold:
-		var commands []string
-		if f.Job != 0 { // first, because the job may have ended a moment after the hold
-			commands = append(commands, command("run-now", job))
-		}
-		commands = append(commands, command("limit --remove"+lane, f.Task))
-		if kept != "" {
-			commands = append(commands, command("limit"+kept+lane, f.Task))
-		}
-		return commands
-	case health.Unsubscribe:
-		return []string{command("unsubscribe", f.Topic, f.Task)}
-	case health.DeleteSchedule:
-		return []string{command("schedules delete", f.Schedule)}
+		return command("limit"+cmp.Or(kept, " --remove")+lane, f.Task)
 	case health.ResumeSchedule:
-		return []string{command("schedules resume", f.Schedule)}
+		return command("schedules resume", f.Schedule)
 	}
-	return nil
+	return ""
 }
 
 // limitOptions returns the flags that keep the slots and the rate, because the command limit replaces all limits.
