@@ -66,8 +66,10 @@ var oddities = map[string]func(*scene){
 		s.passes("90 min")
 	},
 	"long jobs within their Timeout in all slots": func(s *scene) {
+		limits := &rebase.TaskOptions{Timeout: 3 * time.Hour, StartWithin: 2 * time.Hour}
+		s.once("video", harness.Succeed, limits) // stores StartWithin before it returns
 		s.EnqueueMany("video", 2, nil)
-		s.serve(2, "video", harness.UntilDone, &rebase.TaskOptions{Timeout: 3 * time.Hour, StartWithin: 2 * time.Hour})
+		s.serve(2, "video", harness.UntilDone, limits)
 		s.has(2, started)
 		s.passes("80 min")
 		s.due("video", "", 3)
