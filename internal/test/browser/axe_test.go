@@ -19,7 +19,7 @@ import (
 
 const axeVersion = "4.14.1"
 
-// axe returns the source of axe-core, or skips the test.
+// axe returns the source of axe-core.
 func axe(t *testing.T) string {
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
@@ -28,7 +28,7 @@ func axe(t *testing.T) string {
 	if _, err := os.Stat(file); err != nil {
 		require.NoError(t, os.MkdirAll(dir, 0o755))
 		if out, err := exec.CommandContext(t.Context(), "npm", "pack", "--silent", "--pack-destination", dir, "axe-core@"+axeVersion).CombinedOutput(); err != nil {
-			t.Skipf("npm cannot fetch axe-core: %v %s", err, out)
+			lacks(t, "npm cannot fetch axe-core: %v %s", err, out)
 		}
 	}
 	f, err := os.Open(file)

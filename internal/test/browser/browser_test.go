@@ -35,14 +35,23 @@ type user struct {
 // patience is the maximum time for a page, and for the start of the browser. The machine may be slow.
 const patience = 90 * time.Second
 
-// chromium returns the path of a browser, or skips the test.
+// lacks skips a test that lacks a tool. If $REBASE_TEST_REQUIRE_ALL is set, as it is in ./check, the test fails.
+func lacks(t testing.TB, format string, args ...any) {
+	t.Helper()
+	if os.Getenv("REBASE_TEST_REQUIRE_ALL") != "" {
+		t.Fatalf(format, args...)
+	}
+	t.Skipf(format, args...)
+}
+
+// chromium returns the path of a browser.
 func chromium(t testing.TB) string {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path
 		}
 	}
-	t.Skip("there is no chromium on the PATH")
+	lacks(t, "there is no chromium on the PATH")
 	return ""
 }
 
