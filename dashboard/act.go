@@ -250,7 +250,8 @@ func (v *view) Did() *did {
 	case "restart":
 		return &did{Mark: "succeeded", Text: "The job was restarted."}
 	case "reclaim":
-		return &did{Mark: "succeeded", Text: "The leases of the worker have ended. A live worker takes its jobs back."}
+		n, _ := strconv.Atoi(v.Query.Get("n"))
+		return &did{Mark: "succeeded", Text: "You have reclaimed " + format.Plural(n, "job") + " of " + format.Short(60, v.Query.Get("worker")) + "."}
 	case "signal":
 		return &did{Mark: "succeeded", Text: "The signal was sent."}
 	case "edit":

@@ -24,7 +24,7 @@ func TestChartsShowWhatWorkersHaveDone(t *testing.T) {
 		}
 		return nil
 	})
-	require.Regexp(t, `class="spark".*<path d="M1[6-9] 100v-\d+.*</svg>7</td><td class="n">1</td>`, s.get("").body)
+	require.Regexp(t, `class="spark".*<path d="M1[6-9] 100v-\d+.*</svg>7<span class="unit"> succeeded</span></td>\s*<td class="n">1<span class="unit"> failure</span></td>`, s.get("").body)
 	for _, path := range []string{"task?task=mail", "task?task=mail&last=day"} {
 		text := s.get(path).text()
 		require.Contains(t, text, "Throughput 7 jobs succeeded")

@@ -52,7 +52,7 @@ func TestAnOperatorEditsADeadLetterAndMarksIt(t *testing.T) {
 	question := s.get(s.get(jobPath(2)).links("do=mark&id=1")[0])
 	require.Equal(t, "Mark job 1 of pay as succeeded?", question.heading())
 	a = s.post(question.links("do=mark")[0], url.Values{"reason": {"paid by hand"}})
-	require.Regexp(t, `Job 1 was marked as succeeded .*: marked by ann: paid by hand`, a.heading())
+	require.Regexp(t, `Job 1 was marked as succeeded .*: marked by ann: paid by hand`, a.heading()+" "+a.why())
 	require.NotContains(t, a.text(), "attempt 1 succeeded")
 	require.Contains(t, a.text(), "The job was marked as succeeded.")
 	require.Equal(t, 1, s.Once("pay", nil, harness.Succeed))

@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -20,7 +21,9 @@ import (
 
 type jobPage struct {
 	*rebase.Job
+	crew    // Silent contains only the worker that holds the job
 	Heading string
+	Details string // the rest of the explanation
 	Steps   []format.Step
 	Payload []format.Piece
 	Size    int // the size of the payload, in bytes
@@ -72,7 +75,7 @@ func (v *view) job(ctx context.Context) (page, error) {
 	p.State.Parent = j.WaitsForChildren()
 	p.State.Parked = j.Parked()
 	p.State.Waits = p.State.Pending && j.RunAt.After(x.At) && !p.State.Parked && x.Awaits == nil
-	p.Heading = v.explain(x) // the job is redacted from here on
+	p.Heading, p.Details = format.Headline(v.explain(x)) // the job is redacted from here on
 	p.Steps = format.Steps(j, x.At)
 	p.Size = len(j.Payload)
 	p.Body = bodyOf(j)
@@ -96,6 +99,7 @@ func (v *view) job(ctx context.Context) (page, error) {
 // surroundings reads the parts without which the page is still useful.
 func (v *view) surroundings(ctx context.Context, p *jobPage, x *rebase.Explanation, sequence string) error {
 	return v.readParts(ctx,
+		part{"whether its worker is silent", func() error { return v.findSilentWorker(ctx, p, x) }},
 		part{"whether a dead letter blocks this job", func() error { return v.findBlockers(ctx, p, x.WaitsFor) }},
 		part{"whether this job blocks its sequence", func() error { return v.countBehind(ctx, p, sequence) }},
 		part{"its checkpoint and its timeout", func() error {
@@ -112,6 +116,18 @@ func (v *view) surroundings(ctx context.Context, p *jobPage, x *rebase.Explanati
 			p.Picture, err = v.picture(ctx, x)
 			return err
 		}})
+}
+
+func (v *view) findSilentWorker(ctx context.Context, p *jobPage, x *rebase.Explanation) (err error) {
+	restarted := p.State.Waits && len(p.History) > 0 && p.History[len(p.History)-1].Outcome == "restarted"
+	if x.Reason == rebase.ReasonWorkerDied || restarted {
+		p.crew, err = v.crew(ctx)
+		p.Silent = slices.DeleteFunc(p.Silent, func(w health.Worker) bool {
+			released := restarted && !slices.Contains(w.IDs, p.ID)
+			return w.ID != p.LockedBy || released
+		})
+	}
+	return err
 }
 
 // findBlockers finds the first dead letters among the jobs.
@@ -190,6 +206,9 @@ func (v *view) explain(x *rebase.Explanation) string {
 	}
 	if sequence != shownSequence {
 		text = strings.ReplaceAll(text, fmt.Sprintf("sequence %q", sequence), "its sequence")
+	}
+	if x.Reason == rebase.ReasonRetry { // a headline must not end with "after"
+		text = strings.Replace(text, ", after: ", "; last error: ", 1)
 	}
 	return fmt.Sprintf("Job %d %s", x.Job.ID, format.Relative(x.At, text))
 }

@@ -25,7 +25,7 @@ func TestThePagesNameTheHigherPriority(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	job := s.get(s.outranked())
-	require.Contains(t, job.heading(), `it has priority 0, and waits for the jobs of lane "<b>bob@example.org" of task "mail", which have priority 7`)
+	require.Contains(t, job.why(), `It has priority 0, and waits for the jobs of lane "<b>bob@example.org" of task "mail", which have priority 7`)
 	require.NotContains(t, job.body, "<b>bob")
 	require.Equal(t, "Watch: backfill waits for higher priorities", s.get("").heading())
 	require.Contains(t, s.get("").text(), "Lane “<b>bob@example.org” of mail has a higher priority")
@@ -46,7 +46,7 @@ func TestRedactHidesTheLaneWithTheHigherPriority(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	s := redacting(t, func(j *rebase.Job) { j.Lane = "" })
-	require.Contains(t, s.get(s.outranked()).heading(), `waits for the jobs of a lane of task "mail"`)
+	require.Contains(t, s.get(s.outranked()).why(), `waits for the jobs of a lane of task "mail"`)
 	for address, a := range s.crawl() {
 		require.NotContains(t, a.body, "bob@", address)
 	}

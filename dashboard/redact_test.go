@@ -79,7 +79,7 @@ func TestRedactHidesLanesOnEveryPage(t *testing.T) {
 	}
 	requireHidden()
 	require.Equal(t, "Watch: a lane is at its limit", s.get("").heading())
-	require.Contains(t, s.get(fmt.Sprintf("job?id=%d", ids[1])).heading(), "its lane is at its limit of 1")
+	require.Contains(t, s.get(fmt.Sprintf("job?id=%d", ids[1])).why(), "Its lane is at its limit of 1")
 	for _, l := range []rebase.Limits{{Slots: 1}, {Paused: true}} {
 		l.Task, l.Lane = "lanes", "bob@example.org"
 		require.NoError(t, s.Q.SetLimits(t.Context(), l))
@@ -89,7 +89,7 @@ func TestRedactHidesLanesOnEveryPage(t *testing.T) {
 	require.Contains(t, s.get("task?task=lanes").text(), "lane hidden paused")
 }
 
-// The page of a job contains its error three times: in the heading, in the last error and in the history.
+// The page of a job contains its error three times: below the heading, in the last error and in the history.
 func TestTheRedactOfTheDocumentHidesTheError(t *testing.T) {
 	t.Parallel()
 	s := redacting(t, func(job *rebase.Job) {

@@ -212,7 +212,7 @@ func TestTheOperatorIsInTheLogAndInTheReason(t *testing.T) {
 	s := newSite(t, ann())
 	one, two, three := s.Enqueue("a", nil), s.Enqueue("b", nil), s.Enqueue("b", nil)
 	a := s.post(fmt.Sprintf("confirm?do=cancel&id=%d", one), url.Values{"reason": {"the order was withdrawn"}})
-	require.Contains(t, a.heading(), "cancelled by ann: the order was withdrawn")
+	require.Contains(t, a.why(), "cancelled by ann: the order was withdrawn")
 	s.post("confirm?do=cancel&of=task%3Db", nil)
 	for _, id := range []int64{two, three} {
 		j, err := s.Q.Job(t.Context(), id)

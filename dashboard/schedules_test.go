@@ -29,3 +29,30 @@ func TestTheListMarksAScheduleThatNoWorkerDeclares(t *testing.T) {
 	require.Equal(t, 1, strings.Count(s.get("schedules").text(), "Delete…"))
 	require.Contains(t, s.get("schedules?delete=removed").text(), "A worker that declares it later creates it again.")
 }
+
+func TestTheListShowsTheNewerOfTheLastSlotAndTheRunOnStart(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	start := func() {
+		w := rebase.NewWorker(s.Q, nil)
+		w.Register("report", func(context.Context, *rebase.Job) error { return nil }, nil)
+		w.Schedule(rebase.Schedule{ID: "report", Task: "report", Cron: "@yearly", RunOnStart: true})
+		_, err := w.RunOnce(t.Context())
+		require.NoError(t, err)
+	}
+	start()
+	a := s.get("schedules")
+	require.Equal(t, []string{jobPath(1)}, a.links("job?"))
+	require.Regexp(t, `last [^a-z]+ succeeded`, a.text())
+
+	s.Exec(`update rebase.schedules set last_slot = '2020-01-01 00:00Z'`)
+	s.Exec(`insert into rebase.schedule_slots (schedule_id, slot) values ('report', '2020-01-01 00:00Z')`)
+	require.Contains(t, s.get("schedules").text(), "outcome unknown", "an older job does not stand for a deleted one")
+	slot := s.Enqueue("report", &rebase.EnqueueOptions{IdempotencyKey: "report@2020-01-01T00:00:00Z"})
+	require.Equal(t, []string{jobPath(slot)}, s.get("schedules").links("job?"))
+	start()
+	require.Equal(t, []string{jobPath(slot + 1)}, s.get("schedules").links("job?"))
+
+	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "new", Task: "report", Cron: "@yearly"}))
+	require.Contains(t, s.get("schedules").text(), "no slot yet")
+}

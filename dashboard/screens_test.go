@@ -370,7 +370,10 @@ func TestAnOperatorReclaimsTheJobsOfAWorkerThatStaysSilent(t *testing.T) {
 	require.Equal(t, "The worker is alive", operator.post(action, nil).heading())
 	require.False(t, harness.Ask[bool](s.Rig, ended))
 	s.Exec(silence)
-	require.Contains(t, operator.post(action, nil).text(), "The leases of the worker have ended")
+	after := operator.post(action, nil).text()
+	require.Contains(t, after, "You have reclaimed 1 job of w.")
+	require.Contains(t, after, "can run again when a worker is alive. Start a worker.")
+	require.NotRegexp(t, `Reclaim the jobs|you can reclaim`, after)
 	require.True(t, harness.Ask[bool](s.Rig, ended))
 }
 

@@ -70,6 +70,13 @@ func (a answer) heading() string {
 	return answer{body: head}.text()
 }
 
+// why returns the text below the heading of a job.
+func (a answer) why() string {
+	_, rest, _ := strings.Cut(a.body, `<p class="why">`)
+	why, _, _ := strings.Cut(rest, "</p>")
+	return answer{body: why}.text()
+}
+
 func (s *site) do(r *http.Request) answer {
 	s.t.Helper()
 	w := httptest.NewRecorder()

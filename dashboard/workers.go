@@ -19,23 +19,31 @@ import (
 // An operator who knows that a silent worker is dead can reclaim them.
 
 type workersPage struct {
-	Heading       string
-	Alive, Silent []health.Worker
+	Heading string
+	crew
+}
+
+// A crew is the data of the template "silent".
+type crew struct{ Alive, Silent []health.Worker }
+
+func (v *view) crew(ctx context.Context) (c crew, err error) {
+	list, err := health.Workers(ctx, v.Pool)
+	for _, w := range list {
+		if w.Alive {
+			c.Alive = append(c.Alive, w)
+		} else {
+			c.Silent = append(c.Silent, w)
+		}
+	}
+	return c, err
 }
 
 func (v *view) workers(ctx context.Context) (page, error) {
-	list, err := health.Workers(ctx, v.Pool)
+	c, err := v.crew(ctx)
 	if err != nil {
 		return page{}, err
 	}
-	p := &workersPage{}
-	for _, w := range list {
-		if w.Alive {
-			p.Alive = append(p.Alive, w)
-		} else {
-			p.Silent = append(p.Silent, w)
-		}
-	}
+	p := &workersPage{crew: c}
 	alive, silent := len(p.Alive), len(p.Silent)
 	switch {
 	case alive == 0:
@@ -80,7 +88,7 @@ func (v *view) reclaim(ctx context.Context) (effect, error) {
 		return e, &rebase.PayloadError{Field: "seen", Reason: fmt.Sprintf("%.40q is not a time", v.Query.Get("seen"))}
 	}
 	e.jobs, err = health.ReclaimUnheard(ctx, v.Queue, id, seen)
-	e.page = redirect("workers", url.Values{"did": {"reclaim"}})
+	e.page = redirect("workers", url.Values{"did": {"reclaim"}, "worker": {id}, "n": {fmt.Sprint(e.jobs)}})
 	if errors.Is(err, health.ErrHeard) {
 		e.page = message(http.StatusConflict, "The worker is alive", "Nothing was changed: "+err.Error()+".")
 	}

@@ -31,7 +31,7 @@ var outcomes = map[string]Step{
 	"cancelled": {Mark: "cancelled", Text: "was cancelled"},
 	"setback":   {Mark: "watch", Text: "was stopped by the database", Note: "No attempt was used."},
 	"released":  {Mark: "cancelled", Text: "was put back", Note: "The worker shut down. No attempt was used."},
-	"crashed":   {Mark: "failed", Text: "ended without a result", Note: "The worker died or lost its connection."},
+	"crashed":   {Mark: "failed", Text: "ended without a result", Note: "The worker died or was cut off, or an operator reclaimed its jobs."},
 	"broken":    {Mark: "failed", Text: "could not start", Note: "The worker could not read the job."},
 	"marked":    {Mark: "succeeded", Text: "marked as succeeded"},
 	"edited":    {Mark: "pending", Text: "edited"},
@@ -71,6 +71,12 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 		default:
 			s.Text = fmt.Sprintf("attempt %d %s", a.Attempt, s.Text)
 		}
+		if a.Outcome == "crashed" {
+			s.Note = "The job was taken back at " + a.EndedAt.UTC().Format(time.TimeOnly) + " UTC. " + s.Note
+		}
+		if a.Outcome == "crashed" && !a.StartedAt.IsZero() {
+			s.Error = "" // it is "lease expired", even if a lock file or Reclaim has ended the lease
+		}
 		if !a.StartedAt.IsZero() {
 			s.After = a.EndedAt.Sub(a.StartedAt)
 		}
@@ -91,6 +97,8 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 		list = append(list, Step{At: j.RunAt, Mark: "later", Text: "continues in " + Age(j.RunAt.Sub(now))})
 	case j.Status == rebase.StatusPending && j.RunAt.After(now):
 		list = append(list, Step{At: j.RunAt, Mark: "later", Text: fmt.Sprintf("attempt %d of %d is due in %s", j.Attempts+1, j.MaxAttempts, Age(j.RunAt.Sub(now)))})
+	case j.Status == rebase.StatusPending && last == "crashed": // it keeps its RunAt, which is before the crash
+		list = append(list, Step{Mark: "pending", Text: fmt.Sprintf("attempt %d of %d is due", j.Attempts+1, j.MaxAttempts)})
 	case j.Status == rebase.StatusPending:
 		list = append(list, Step{At: j.RunAt, Mark: "pending", Text: fmt.Sprintf("attempt %d of %d is due", j.Attempts+1, j.MaxAttempts)})
 	case j.Status == rebase.StatusSucceeded && last != "succeeded" && last != "marked":

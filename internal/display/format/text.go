@@ -47,12 +47,14 @@ func unsafe(r rune) bool {
 	return embedsDirection || isolatesDirection || separatesLines
 }
 
-// Short cuts a text to n characters.
+var lastWord = regexp.MustCompile(`\s+\S{0,20}$`)
+
+// Short cuts a text to at most n characters. It cuts between words, unless the last one is very long.
 func Short(n int, s string) string {
 	for i := range s {
 		n--
 		if n < 0 {
-			return s[:i] + "…"
+			return lastWord.ReplaceAllString(s[:i], "") + "…"
 		}
 	}
 	return s
@@ -121,4 +123,24 @@ func Relative(now time.Time, sentence string) string {
 			return age + " ago"
 		}
 	}) + sentence[len(own):]
+}
+
+// clause matches a sentence at its first semicolon or colon outside of quotes.
+var clause = regexp.MustCompile(`(?s)^((?:"(?:[^"\\]|\\.)*"|[^"])*?)([;:]) ([a-z]?)(.*)`)
+
+// Headline returns the first clause of a sentence of rebase.Explanation, and the other clauses as sentences. An error, which follows a
+// colon, stays as it is.
+func Headline(sentence string) (first, rest string) {
+	m := clause.FindStringSubmatch(sentence)
+	if m == nil {
+		return sentence, ""
+	}
+	if m[2] == ":" {
+		return m[1] + ":", m[3] + m[4]
+	}
+	second, rest := Headline(strings.ToUpper(m[3]) + m[4])
+	if !strings.HasSuffix(second, ":") {
+		second += "."
+	}
+	return m[1], strings.TrimSpace(second + " " + rest)
 }

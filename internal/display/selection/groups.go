@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -256,11 +258,13 @@ func breakAtControl(r rune) rune {
 	return r
 }
 
-// Ends cuts an error to n characters. It removes the middle, because an error begins with its operation and ends with its cause.
+var firstWord = regexp.MustCompile(`^\S{0,20}\s+`)
+
+// Ends cuts an error to about n characters, between words. It removes the middle, because an error begins with its operation and ends with its cause.
 func Ends(n int, text string) string {
 	runes := []rune(text)
 	if len(runes) <= n {
 		return text
 	}
-	return string(runes[:n/2]) + " […] " + string(runes[len(runes)-n/2:])
+	return strings.TrimSuffix(format.Short(n/2, text), "…") + " […] " + firstWord.ReplaceAllString(string(runes[len(runes)-n/2:]), "")
 }

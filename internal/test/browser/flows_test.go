@@ -43,7 +43,7 @@ func TestAUserFindsAJobByItsKeyAndReadsWhyItDoesNotRun(t *testing.T) {
 		u.leads(func() { u.types(search, "order-58122\r") })
 		u.sees("1 job with the key order-58122")
 		u.activate(`//tbody//a`)
-		u.sees(`no live worker serves task "reprot"`)
+		u.sees(`No live worker serves task "reprot"`)
 		require.Contains(u.t, eval[string](u, `location.search`), harness.Itoa(id))
 	})
 }

@@ -30,6 +30,7 @@ import (
 // every screen in every scene. The pictures in the documents are the overview and the task of the scene "outage", 1280 pixels wide.
 
 var pictures = flag.String("pictures", "", "write pictures of all screens into this directory")
+var wide = flag.Int64("width", 1280, "with -pictures, the width of the wide pictures, in pixels")
 var only = flag.String("screens", "", "with -pictures, a regular expression that selects screens")
 
 //go:embed testdata/shop.sql
@@ -42,12 +43,13 @@ var troubleSQL string
 var activitySQL string
 
 var scenes = map[string]func(t *testing.T) *user{
-	"empty":   func(t *testing.T) *user { return newUser(t, 1280, 900, 1) },
-	"healthy": func(t *testing.T) *user { u := newUser(t, 1280, 900, 1); u.Exec(shopSQL + activitySQL); return u },
-	"trouble": trouble,
-	"outage":  outage,
-	"down":    down,
-	"large":   func(t *testing.T) *user { return serve(t, largeRig(t)).browse(1280, 900, 1) },
+	"empty":    func(t *testing.T) *user { return newUser(t, 1280, 900, 1) },
+	"healthy":  func(t *testing.T) *user { u := newUser(t, 1280, 900, 1); u.Exec(shopSQL + activitySQL); return u },
+	"trouble":  trouble,
+	"outage":   outage,
+	"deserted": deserted,
+	"down":     down,
+	"large":    func(t *testing.T) *user { return serve(t, largeRig(t)).browse(1280, 900, 1) },
 }
 
 // trouble is the scene of trouble.sql, with a session that holds an old snapshot.
@@ -75,6 +77,20 @@ update rebase.jobs set run_at = now() where status = 'pending' and task = 'sync-
 delete from rebase.paused;
 delete from rebase.schedules where error is not null or paused;
 update rebase.workers set seen_at = now()`)
+	return u
+}
+
+// deserted is the scene after an operator has reclaimed the jobs of two workers. No worker is alive.
+func deserted(t *testing.T) *user {
+	u := newUser(t, 1280, 900, 1)
+	u.Exec(shopSQL + `
+delete from rebase.jobs where status = 'running' and locked_by not like 'hooks-%';
+update rebase.workers set seen_at = now() - interval '2 min'`)
+	_, err := u.Q.Reclaim(t.Context(), "hooks-19c0e55f")
+	require.NoError(t, err)
+	u.Reap()
+	_, err = u.Q.Reclaim(t.Context(), "hooks-1b7e90fc")
+	require.NoError(t, err)
 	return u
 }
 
@@ -132,8 +148,12 @@ func (u *user) screens() map[string]string {
 		list["restart"] = fmt.Sprintf("confirm?do=restart&id=%d", id)
 		list["mark"] = fmt.Sprintf("confirm?do=mark&id=%d", id)
 	}
+	if id := harness.Ask[int64](u.Rig, `select coalesce(min(id), 0) from rebase.jobs where history @> '[{"outcome": "crashed"}]'`); id != 0 {
+		list["taken"] = fmt.Sprintf("job?id=%d", id)
+	}
 	if id := harness.Ask[string](u.Rig, `select coalesce(min(id), '') from rebase.workers where seen_at < now() - interval '100 s'`); id != "" {
 		list["reclaim"] = "confirm?do=reclaim&worker=" + id
+		list["held"] = fmt.Sprintf("job?id=%d", harness.Ask[int64](u.Rig, `select max(id) from rebase.jobs where status = 'running' and locked_by like 'hooks-%'`))
 	}
 	list["effects"] = "confirm?do=cancel&of=task%3Dclose-month"
 	list["running"] = "jobs?status=running"
@@ -180,6 +200,17 @@ func (u *user) show(path string) {
 	u.open(path)
 }
 
+func TestAPhoneShowsAllColumnsOfTasksAndWorkers(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, 390, 800, 1)
+	u.Exec(shopSQL + troubleSQL + activitySQL)
+	for path, text := range map[string]string{"": "17 retrying", "workers": "last seen"} {
+		u.show(path)
+		require.False(t, eval[bool](u, `[...document.querySelectorAll(".scroll")].some(e => e.scrollWidth > e.clientWidth)`), "a table of %q scrolls sideways", path)
+		require.Contains(t, eval[string](u, `document.querySelector("table").innerText`), text)
+	}
+}
+
 func TestPictures(t *testing.T) {
 	if *pictures == "" {
 		t.Skip("needs -pictures")
@@ -196,7 +227,7 @@ func (u *user) writePictures(scene string) {
 		}
 		u.show(path)
 		eval[string](u, `document.querySelector("header bdi").textContent &&= "shop"`) // the test's database has a random name
-		for _, width := range []int64{1280, 390} {
+		for _, width := range []int64{*wide, 390} {
 			u.run(chromedp.EmulateViewport(width, 800))
 			for _, scheme := range []string{"light", "dark"} {
 				u.colours(scheme)
