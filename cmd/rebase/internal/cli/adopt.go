@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/display/notation"
 )
 
 // The command adopt turns a copy of a node into a node of its own. Package cluster decides which rows were copied.
@@ -32,7 +33,7 @@ func (a *app) adoptCommand() *cobra.Command {
 			if a.Node == "" {
 				return errors.New("--node is missing: set the name of the copy. 'rebase nodes' lists the names")
 			}
-			at, ok := input.ParseTime(copiedAt)
+			at, ok := notation.ParseTime(copiedAt)
 			if !ok && cmd.Flags().Changed("copied-at") {
 				return input.Invalid("--copied-at", copiedAt, input.WantTime)
 			}

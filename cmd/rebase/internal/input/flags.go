@@ -1,37 +1,22 @@
 package input
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/rebasejobs/rebase/internal/display/notation"
 )
 
 // The values of flags and arguments. Each value is checked when it is parsed, before the command connects. The error names the
 // flag and the value.
 
-// timeParts matches a date, a time of day, and a zone. Go's own format names the zone after its offset.
-var timeParts = regexp.MustCompile(`^(\S{10})[T ](\d\d?:\d\d)(:[\d.,]+)? ?(?:Z|UTC|GMT|([+-]\d\d)(?::?(\d\d))?(?: [A-Z]{3,5})?)$`)
-
-// WantTime describes the input of ParseTime.
+// WantTime describes the input of notation.ParseTime.
 const WantTime = "want a time with its zone, such as 2026-03-01T12:00:00Z or '2026-03-01 12:00+01', or a date such as 2026-03-01 (UTC)"
-
-// ParseTime parses a time with a zone, or a date in UTC. It reports whether s is valid.
-func ParseTime(s string) (time.Time, bool) {
-	layout := time.DateOnly
-	s = strings.ToUpper(plainSpaces(s))
-	if m := timeParts.FindStringSubmatch(s); m != nil {
-		layout = time.RFC3339
-		s = m[1] + "T" + m[2] + cmp.Or(m[3], ":00") + cmp.Or(m[4], "+00") + ":" + cmp.Or(m[5], "00")
-	}
-	t, err := time.Parse(layout, s)
-	return t, err == nil
-}
 
 // ParseStatuses replaces each status with the spelling of the library. It does not check them.
 func ParseStatuses(list []string) {
@@ -55,11 +40,11 @@ func (f *momentFlag) String() string { return f.text }
 
 func (f *momentFlag) Set(s string) error {
 	f.text = s
-	if t, ok := ParseTime(s); ok {
+	if t, ok := notation.ParseTime(s); ok {
 		f.at = t
 		return nil
 	}
-	d, err := parseAge(s)
+	d, err := notation.ParseDuration(s)
 	if err != nil || d == 0 {
 		return errors.New(WantTime + ", or how long ago: 90m, 7d")
 	}
