@@ -18,7 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
-	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/display/notation"
 )
 
 // The screen "edit" changes the payload, the time, the lane and the steps of a job.
@@ -212,7 +212,7 @@ func (v *view) newPayload(p *editPage) (json.RawMessage, error) {
 // newStart returns the time of the form, or zero if the field is empty. It keeps the typed text in the page.
 func (v *view) newStart(p *editPage) (time.Time, error) {
 	p.Start = strings.TrimSpace(v.r.PostFormValue("start"))
-	at, ok := selection.ParseStart(v.Now, p.Start)
+	at, ok := notation.ParseStart(v.Now, notation.InUTC(p.Start))
 	if !ok && p.Start != "" {
 		reason := fmt.Sprintf("%q is not a time. Use now, in 90m, in 7d or 2026-12-01 03:12 (UTC)", format.Short(40, p.Start))
 		return at, &rebase.PayloadError{Field: "start", Reason: reason}

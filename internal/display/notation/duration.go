@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Durations, in Go's notation or as people write them: 90m, 1.5d, 1h 30m, 2 days. Months and years have no fixed
-// length, and a comma in a number has two meanings, so they are refused.
+// Durations, in Go's notation or as people write them: 90m, 1.5d, 1h 30m, 2 days. Months and years have no fixed length, and a comma in a
+// number has two meanings, so they are refused. The exceptions are the forms in which long ages are printed: 1y35d and 1,200 days.
 
 // A unit is a multiple of a unit of time.ParseDuration.
 type unit struct {
@@ -34,6 +34,8 @@ func unitOf(name string) (unit, bool) {
 		return unit{"h", 24}, true
 	case "w", "week", "weeks":
 		return unit{"h", 7 * 24}, true
+	case "y":
+		return unit{"h", 365 * 24}, true
 	}
 	return unit{}, false
 }
@@ -41,11 +43,15 @@ func unitOf(name string) (unit, bool) {
 // term matches a number and its unit at the beginning of a duration.
 var term = regexp.MustCompile(`^\+?(\d+\.?\d*|\.\d+) ?(\pL+),? ?`)
 
+// manyDays matches a number of days whose digits are grouped.
+var manyDays = regexp.MustCompile(`^([1-9]\d{0,2}),(\d{3} days)$`)
+
 var errDuration = errors.New("want a duration such as 90m, 12h, 7d or 2w")
 
 // ParseDuration parses a duration that is not negative.
 func ParseDuration(s string) (total time.Duration, err error) {
-	for rest := plainSpaces(s); ; {
+	rest := manyDays.ReplaceAllString(plainSpaces(s), "$1$2")
+	for {
 		text := rest
 		u := unit{factor: 1} // only 0 needs no unit
 		if m := term.FindStringSubmatch(rest); m == nil {

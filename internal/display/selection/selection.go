@@ -7,7 +7,6 @@ package selection
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"net/url"
 	"slices"
 	"strconv"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/display/notation"
 )
 
 // Of returns the part of a query that selects jobs. Forms that lead to another screen pass this part on as one value, "of", because browsers
@@ -78,9 +78,7 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 			if err != nil {
 				return f, &rebase.PayloadError{Field: name, Reason: err.Error()}
 			}
-			if at.IsZero() {
-				*at = at.Add(time.Microsecond) // a Filter ignores the zero time, and would select every job
-			}
+			*at = Bound(*at)
 		}
 	}
 	for name, id := range map[string]*int64{"parent": &f.Parent, "family": &f.Family} {
@@ -142,42 +140,21 @@ func quote(s string) string {
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// parseTime reads a time such as 2026-12-01, 2026-12-01 03:12 (UTC) or 90m, which is 90 minutes before now.
+// parseTime reads a time of an address.
 func parseTime(now time.Time, s string) (time.Time, error) {
-	s = strings.TrimSpace(s)
-	for _, layout := range []string{time.RFC3339, time.DateOnly, "2006-01-02 15:04", time.DateTime} {
-		if t, err := time.Parse(layout, s); err == nil {
-			return t, nil
-		}
-	}
-	age, ok := parseAge(s)
+	at, ok := notation.ParsePast(now, notation.InUTC(s))
 	if !ok {
-		return time.Time{}, fmt.Errorf("%q is not a time. Use 90m, 12h, 7d or 2026-12-01 03:12 (UTC)", cmp.Or(format.Short(40, s), " "))
+		return at, fmt.Errorf("%q is not a time. Use 90m, 12h, 7d or 2026-12-01 03:12 (UTC)", cmp.Or(format.Short(40, strings.TrimSpace(s)), " "))
 	}
-	return now.Add(-age), nil
+	return at, nil
 }
 
-func parseAge(s string) (time.Duration, bool) {
-	units := map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour, "w": 7 * 24 * time.Hour}
-	digits, unit := s[:max(len(s)-1, 0)], s[max(len(s)-1, 0):]
-	n, err := strconv.ParseUint(digits, 10, 16)
-	if err != nil || units[unit] == 0 || time.Duration(n) > math.MaxInt64/units[unit] {
-		return 0, false
+// Bound returns a time for a Filter. A Filter ignores the zero time, and would select every job.
+func Bound(at time.Time) time.Time {
+	if at.IsZero() {
+		return at.Add(time.Microsecond)
 	}
-	return time.Duration(n) * units[unit], true
-}
-
-// ParseStart reads a time such as 2026-12-01 03:12 (UTC), "now", or "in 90m". It reports whether s is valid.
-func ParseStart(now time.Time, s string) (time.Time, bool) {
-	s = strings.TrimSpace(s)
-	if s == "now" {
-		return now, true
-	}
-	if d, ok := parseAge(strings.TrimPrefix(s, "in ")); ok {
-		return now.Add(d), true
-	}
-	t, err := parseTime(now, s)
-	return t, err == nil && !t.IsZero()
+	return at
 }
 
 // Settle makes the times of a selection absolute, and ends it at the time of the preview. The action then changes no jobs that were made or

@@ -129,7 +129,7 @@ func (f *Filter) CheckChoice(args []string) error {
 }
 
 // ended reports whether the filter selects only finished jobs.
-func (f *Filter) ended() bool { return f.finishedAfter.text != "" || f.finishedBefore.text != "" }
+func (f *Filter) ended() bool { return f.finishedAfter != "" || f.finishedBefore != "" }
 
 // Wanted returns the statuses to search one after the other. The status "" stands for all, which one search reads together.
 func (f *Filter) Wanted() []string {

@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/rebasejobs/rebase/internal/display/notation"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
 // The values of flags and arguments. Each value is checked when it is parsed, before the command connects. The error names the
@@ -29,40 +30,30 @@ func ParseStatuses(list []string) {
 }
 
 // A momentFlag is a time, or a duration before now by the database's clock.
-type momentFlag struct {
-	text string
-	at   time.Time
-	ago  time.Duration
-}
+type momentFlag string
 
 func (f *momentFlag) Type() string   { return "time" }
-func (f *momentFlag) String() string { return f.text }
+func (f *momentFlag) String() string { return string(*f) }
 
 func (f *momentFlag) Set(s string) error {
-	f.text = s
-	if t, ok := notation.ParseTime(s); ok {
-		f.at = t
-		return nil
-	}
-	d, err := notation.ParseDuration(s)
-	if err != nil || d == 0 {
+	*f = momentFlag(s)
+	now := time.Now()
+	if at, ok := notation.ParsePast(now, s); !ok || at.Equal(now) {
 		return errors.New(WantTime + ", or how long ago: 90m, 7d")
 	}
-	f.ago = d
 	return nil
 }
 
 // resolve returns the time. The flag keeps it, so that the command that continues a search selects the same jobs.
 func (f *momentFlag) resolve(now time.Time) time.Time {
-	if f.ago > 0 {
-		f.at = now.Add(-f.ago)
-		f.ago = 0
-		f.text = f.at.UTC().Format(time.RFC3339Nano)
+	at, set := notation.ParsePast(now, f.String())
+	if !set {
+		return time.Time{}
 	}
-	if f.text != "" && f.at.IsZero() {
-		return f.at.Add(time.Microsecond) // a rebase.Filter ignores the zero time, and would select every job
+	if _, absolute := notation.ParseTime(f.String()); !absolute {
+		*f = momentFlag(at.UTC().Format(time.RFC3339Nano))
 	}
-	return f.at
+	return selection.Bound(at)
 }
 
 // ParseMeta parses the values of --meta, NAME=VALUE.

@@ -21,7 +21,7 @@ func TestDurationsAsPeopleTypeThem(t *testing.T) {
 		require.NoError(t, got.Set(text), text)
 		require.Equal(t, want, time.Duration(got), text)
 	}
-	for _, text := range []string{"", " ", "5", "1h 30", "-5m", "1h-5m", "1M", "1 month", "1y", "1,5d", "1 000s", "d", "20000w", "15000w 15000w"} {
+	for _, text := range []string{"", " ", "5", "1h 30", "-5m", "1h-5m", "1M", "1 month", "1 year", "1,500s", "1,5d", "1 000s", "d", "20000w", "15000w 15000w"} {
 		require.Error(t, new(input.Age).Set(text), text)
 	}
 }
