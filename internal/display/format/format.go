@@ -1,4 +1,4 @@
-// Package format formats numbers, times, jobs and payloads for the people who read a page.
+// Package format formats numbers, times, jobs and payloads for the people who read a page or a terminal.
 //
 // Names, errors and payloads may come from third parties. html/template escapes their markup, and [Visible] then escapes the control
 // characters of the whole page, so no template can forget one.
@@ -15,13 +15,13 @@ import (
 
 // Funcs are the functions of templates.
 var Funcs = map[string]any{
-	"short": Short, "number": Number, "plural": Plural, "age": Age, "took": Took,
+	"short": Short, "number": Number[int], "plural": Plural, "age": Age, "took": Took,
 	"ago": ago, "at": At, "full": full, "second": second, "stamp": stamp, "next": next, "atLeast": AtLeast, "mark": Mark, "endless": Endless,
 }
 
 // Number groups digits by thousands.
-func Number(n int) string {
-	s := strconv.Itoa(n)
+func Number[N int | int64](n N) string {
+	s := strconv.FormatInt(int64(n), 10)
 	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
 		s = s[:i] + "," + s[i:]
 	}
@@ -29,12 +29,7 @@ func Number(n int) string {
 }
 
 // Capped formats a number that was counted up to a limit.
-func Capped(n, limit int) string {
-	if n >= limit {
-		return Number(limit) + "+"
-	}
-	return Number(n)
-}
+func Capped(n, limit int) string { return AtLeast(min(n, limit), n >= limit) }
 
 // AtLeast formats a count, which is a lower bound if more is true.
 func AtLeast(n int, more bool) string {

@@ -34,6 +34,9 @@ func Visible(page []byte) []byte {
 	return out
 }
 
+// Unsafe reports whether Visible replaces the character.
+func Unsafe(r rune) bool { return unsafe(r) }
+
 func unsafe(r rune) bool {
 	switch {
 	case r == '\n', r == '\t':

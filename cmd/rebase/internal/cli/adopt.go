@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
 )
 
@@ -83,5 +84,5 @@ func (a *app) adopt(ctx context.Context, c *database.Cluster, adoption bridge.Ad
 
 func describeAdopted(r bridge.Adopted) string {
 	return fmt.Sprintf("the copies of %s and %s of node %s (newer and kept: %d)",
-		terminal.Plural(r.Jobs, "job"), terminal.Plural(r.Schedules, "schedule"), terminal.Clean(r.Original), r.Kept)
+		format.Plural(r.Jobs, "job"), format.Plural(r.Schedules, "schedule"), terminal.Clean(r.Original), r.Kept)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
@@ -177,7 +178,7 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 	a.noteParked(parked)
 	a.noteWaits(b.change, s.Waits)
 	a.noteEffects(ctx, d, b.change, f.ids)
-	what := terminal.Plural(len(f.ids), b.noun) + terminal.Counts(f.tasks)
+	what := format.Plural(len(f.ids), b.noun) + terminal.Counts(f.tasks)
 	switch {
 	case a.dryRun && a.JSON:
 		return errors.Join(err, a.bulkRecord(b, len(f.ids), 0, nil))
@@ -195,13 +196,13 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 		a.printLeft(left)
 	}
 	if locked := left.Count(listing.IsLocked); locked > 0 {
-		fmt.Fprintf(a.Err, "rebase: skipped %s that another session has locked: repeat the command\n", terminal.Plural(locked, "job"))
+		fmt.Fprintf(a.Err, "rebase: skipped %s that another session has locked: repeat the command\n", format.Plural(locked, "job"))
 	}
 	err = cmp.Or(failed, err)
 	if a.JSON {
 		return errors.Join(err, a.bulkRecord(b, total, n, left))
 	}
-	fmt.Fprintf(a.Out, "%s %s of %s\n", b.done, terminal.Number(n), terminal.Plural(total, b.noun))
+	fmt.Fprintf(a.Out, "%s %s of %s\n", b.done, format.Number(n), format.Plural(total, b.noun))
 	return err
 }
 
@@ -308,7 +309,7 @@ func (a *app) changeFound(ctx context.Context, b *bulk, s *search, f *found) (n 
 	defer bar.Clear()
 	for i, batch := range f.batches() {
 		if i > 0 {
-			bar.Show(float64(n)/float64(len(f.ids)), fmt.Sprintf("%s of %s %s", terminal.Number(n), terminal.Number(len(f.ids)), b.done))
+			bar.Show(float64(n)/float64(len(f.ids)), fmt.Sprintf("%s of %s %s", format.Number(n), format.Number(len(f.ids)), b.done))
 		}
 		m, err := b.apply(ctx, s.DB, batch)
 		n += m

@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -169,7 +170,7 @@ func (a *app) question(ctx context.Context, d *database.DB, c change, ids []int6
 	case a.dryRun, a.yes:
 		return ""
 	case len(ids) > 1:
-		return fmt.Sprintf("This will %s %s%s.", c.verb, terminal.Plural(len(ids), "job"), c.complement())
+		return fmt.Sprintf("This will %s %s%s.", c.verb, format.Plural(len(ids), "job"), c.complement())
 	case c.name != "retry" || !a.InTTY:
 		return ""
 	}

@@ -27,7 +27,7 @@ func awaitsOthers(j *rebase.Job) bool { return j.Parked() && !j.WaitsForChildren
 func (a *app) noteParents(c change, ids ...int64) {
 	more := ""
 	if len(ids) > 1 {
-		more = " The same applies to " + terminal.Plural(len(ids)-1, "more job") + "."
+		more = " The same applies to " + format.Plural(len(ids)-1, "more job") + "."
 	}
 	switch {
 	case c.name == "run-now":
@@ -40,7 +40,7 @@ func (a *app) noteParents(c change, ids ...int64) {
 // noteParked prints the number of jobs that run-now has left out.
 func (a *app) noteParked(ids map[int64]bool) {
 	if len(ids) > 0 {
-		fmt.Fprintf(a.Err, "note: this leaves out %s that must wait for a sequence or for other jobs\n", terminal.Plural(len(ids), "job"))
+		fmt.Fprintf(a.Err, "note: this leaves out %s that must wait for a sequence or for other jobs\n", format.Plural(len(ids), "job"))
 	}
 }
 

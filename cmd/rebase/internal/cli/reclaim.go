@@ -17,6 +17,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
@@ -134,7 +135,7 @@ func (r *reclaim) ask(a *app, ctx context.Context) error {
 	if a.dryRun {
 		return nil
 	}
-	return a.confirm(ctx, "This will reclaim "+terminal.Plural(jobs, "job")+" of "+terminal.Plural(workers, "worker")+".")
+	return a.confirm(ctx, "This will reclaim "+format.Plural(jobs, "job")+" of "+format.Plural(workers, "worker")+".")
 }
 
 // apply reclaims the jobs of the workers that show has selected.
@@ -170,6 +171,6 @@ func (a *app) reclaimWorker(ctx context.Context, d *database.DB, w health.Worker
 			DryRun bool      `json:"dry_run"`
 		}{w.ID, w.Seen.UTC(), jobs, a.dryRun})
 	}
-	_, err = fmt.Fprintf(a.Out, "%s %s of worker %s\n", done, terminal.Plural(jobs, "job"), terminal.Label(w.ID))
+	_, err = fmt.Fprintf(a.Out, "%s %s of worker %s\n", done, format.Plural(jobs, "job"), terminal.Label(w.ID))
 	return err
 }

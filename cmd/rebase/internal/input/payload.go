@@ -18,6 +18,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -89,7 +90,7 @@ func (j JSON) Read(ctx context.Context, s terminal.Streams, args []string) (json
 	}
 	// Other text may be the remaining lines of a loop's input, or the rest of a script.
 	if begin := bytes.TrimSpace(text); !bytes.HasPrefix(begin, []byte("{")) && !bytes.HasPrefix(begin, []byte("[")) {
-		return nil, &UsageError{j.Name + " from standard input", terminal.Plural(len(raw), "byte"), // the text itself may be secret
+		return nil, &UsageError{j.Name + " from standard input", format.Plural(len(raw), "byte"), // the text itself may be secret
 			"is not a JSON object or array. Add the argument - to send it, or < /dev/null for " + j.without}
 	}
 	return text, nil
@@ -126,7 +127,7 @@ func (j JSON) readInput(ctx context.Context, s terminal.Streams, giveUp <-chan t
 			return nil, fmt.Errorf("read the %s from standard input: %w", j.Name, got.err)
 		}
 		if len(got.raw) > maxInput {
-			return nil, &UsageError{j.Name, "-", fmt.Sprintf("is longer than %s bytes", terminal.Number(maxInput))}
+			return nil, &UsageError{j.Name, "-", fmt.Sprintf("is longer than %s bytes", format.Number(maxInput))}
 		}
 		return got.raw, nil
 	}

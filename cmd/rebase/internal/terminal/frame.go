@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // The frames of the command watch. In a file or a pipe, a frame is one line per task.
@@ -95,7 +96,7 @@ func (p *Printer) PrintFrame(fr *Frame, first bool) error {
 func (p *Printer) picture(fr *Frame) string {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s   %s   %s\n\n", p.paint(bold, Instant(fr.At)),
-		Plural(fr.Workers, "live worker"), p.paint(warn("", fr.DeadLetters > 0, red).style, deadLetters(fr.DeadLetters)))
+		format.Plural(fr.Workers, "live worker"), p.paint(warn("", fr.DeadLetters > 0, red).style, deadLetters(fr.DeadLetters)))
 	t := p.table("TASK", ">READY", ">OLDEST", ">RUNNING", ">SCHEDULED", ">RETRYING", ">ENQUEUED/s", ">SUCCEEDED/s", ">FAILED/s", "STATE")
 	rates := more(fr.AtLeast)
 	for _, x := range fr.Tasks {
@@ -107,7 +108,7 @@ func (p *Printer) picture(fr *Frame) string {
 		if x.OldestReady > 0 {
 			oldest = Age(time.Duration(x.OldestReady * float64(time.Second)))
 		}
-		t.add(Label(x.Task), Number(x.Ready)+plus, oldest, Number(x.Running)+plus, Number(x.Scheduled)+plus, Number(x.Retrying)+plus,
+		t.add(Label(x.Task), format.Number(x.Ready)+plus, oldest, format.Number(x.Running)+plus, format.Number(x.Scheduled)+plus, format.Number(x.Retrying)+plus,
 			rate(x.Enqueued)+rates, rate(x.Succeeded)+rates, warn(rate(x.Failed)+rates, x.Failed > 0, red), x.state)
 	}
 	if len(t.rows) == 0 {
@@ -177,7 +178,7 @@ func rate(x float64) string {
 	case x < 100:
 		return fmt.Sprintf("%.1f", x)
 	}
-	return Number(int64(x + 0.5))
+	return format.Number(int64(x + 0.5))
 }
 
 // PrintOutage reports why there is no new frame. On a terminal, the report replaces the line with the time, and the cursor

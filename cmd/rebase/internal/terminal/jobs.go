@@ -195,7 +195,7 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		"task", Label(j.Task),
 		"lane", Label(j.Lane),
 		"status", p.paint(statusCell(j.Status).style, string(j.Status)),
-		"attempts", fmt.Sprintf("%d of %d, %s", j.Attempts, j.MaxAttempts, Plural(j.Runs, "run")),
+		"attempts", fmt.Sprintf("%d of %d, %s", j.Attempts, j.MaxAttempts, format.Plural(j.Runs, "run")),
 		"key", Label(j.IdempotencyKey),
 		"meta", pairs(j.Meta),
 		"sequence", Label(j.Sequence),
@@ -204,7 +204,7 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		"parent", parent,
 		"source", source,
 		"subscribers", format.IDs(x.Subscribers, 10),
-		"children", children.Describe(Number),
+		"children", children.Describe(format.Number),
 		"progress", progress(j.Progress),
 		"slot", at(&j.Slot),
 		"created", at(&j.CreatedAt),
@@ -239,9 +239,9 @@ func progress(p rebase.Progress) string {
 	var parts []string
 	switch {
 	case p.Total > 0:
-		parts = append(parts, fmt.Sprintf("%s of %s (%s)", Number(p.Done), Number(p.Total), percent(float64(p.Done)/float64(p.Total))))
+		parts = append(parts, fmt.Sprintf("%s of %s (%s)", format.Number(p.Done), format.Number(p.Total), percent(float64(p.Done)/float64(p.Total))))
 	case p.Done != 0:
-		parts = append(parts, Number(p.Done))
+		parts = append(parts, format.Number(p.Done))
 	}
 	if p.Note != "" {
 		parts = append(parts, Clean(p.Note))
@@ -330,7 +330,7 @@ func (p *Printer) PrintExamples(jobs []*rebase.Job, total int, l Listing) {
 	}
 	t.Flush()
 	if more := total - len(jobs); more > 0 {
-		fmt.Fprintf(stderr.Out, "… %s\n", Plural(more, "more job"))
+		fmt.Fprintf(stderr.Out, "… %s\n", format.Plural(more, "more job"))
 	}
 	_ = stderr.Out.Flush() // like the errors of all messages, this one cannot be reported
 }

@@ -4,7 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"unicode"
+
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // JSON output. The names are those of the columns, and they never change. A null in the table is null in JSON, never "" or a
@@ -26,7 +27,7 @@ func (p *Printer) PrintJSON(v any) error {
 func escapeJSON(raw []byte) []byte {
 	var b bytes.Buffer
 	for _, r := range string(raw) {
-		if unsafe(r) && !(r < 0x80 && unicode.IsSpace(r)) {
+		if format.Unsafe(r) {
 			fmt.Fprintf(&b, `\u%04x`, r)
 		} else {
 			b.WriteRune(r)

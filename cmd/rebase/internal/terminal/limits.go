@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // The limits of tasks and lanes, with their reasons.
@@ -51,7 +52,7 @@ func (p *Printer) PrintLimitChange(l rebase.Limits, before, after *rebase.TaskSt
 	p.fields(p.Out, "before", DescribeLimits(before, l.Lane), "after", DescribeLimits(after, l.Lane))
 	if lanes := len(after.Limits) - len(ofLane(after.Limits, "")); l == (rebase.Limits{Task: l.Task}) && lanes > 0 {
 		_ = p.Out.Flush() // the result comes first; its error is reported at the end
-		fmt.Fprintf(p.Err, "note: the limits of %s remain: see '%s'\n", Plural(lanes, "lane"), p.Command("limit "+ShellWord(l.Task)))
+		fmt.Fprintf(p.Err, "note: the limits of %s remain: see '%s'\n", format.Plural(lanes, "lane"), p.Command("limit "+ShellWord(l.Task)))
 	}
 	return nil
 }
@@ -124,7 +125,7 @@ func limitWords(l rebase.Limits) string {
 		parts = append(parts, "paused")
 	}
 	if l.Slots > 0 {
-		parts = append(parts, Plural(l.Slots, "slot"))
+		parts = append(parts, format.Plural(l.Slots, "slot"))
 	}
 	if l.Rate.Jobs > 0 {
 		parts = append(parts, FormatRate(l.Rate))

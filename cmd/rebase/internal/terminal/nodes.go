@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/rebasejobs/rebase/cluster"
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // The nodes of a cluster, and the output of a command that has run on several of them.
@@ -47,7 +48,7 @@ func (p *Printer) PrintNodes(nodes []NodeRecord) error {
 			up = map[bool]cell{true: {"yes", plain}, false: {"no", red}}[*n.Up]
 		}
 		if n.Left != nil {
-			left = Number(*n.Left)
+			left = format.Number(*n.Left)
 		}
 		t.add(Clean(n.Node), address, Clean(string(n.State)), left, up)
 	}

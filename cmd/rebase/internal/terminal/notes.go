@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // Rates, limits, topics, blocked sequences, and jobs that the database rejects. The commands stats and watch print them in tables
@@ -40,7 +41,7 @@ func (p *Printer) notes(w io.Writer, s *rebase.Stats) {
 	}
 	blocked := p.table("BLOCKED SEQUENCE", "TASK", ">WAITING", "SINCE", "REPAIR")
 	for _, b := range s.Blocked {
-		blocked.add(cell{Label(b.Sequence), red}, Label(b.Task), Number(b.Waiting)+more(b.Waiting >= rebase.BlockedCap), Since(s.At, b.Since),
+		blocked.add(cell{Label(b.Sequence), red}, Label(b.Task), format.AtLeast(b.Waiting, b.Waiting >= rebase.BlockedCap), Since(s.At, b.Since),
 			p.Command(fmt.Sprint("retry ", b.ID))+", or "+p.Command(fmt.Sprint("delete ", b.ID)))
 	}
 	for _, t := range []*Table{limits, topics, blocked, rejected} {
@@ -52,7 +53,7 @@ func (p *Printer) notes(w io.Writer, s *rebase.Stats) {
 		fmt.Fprintln(w)
 		t.flush(w)
 		if more > 0 {
-			fmt.Fprintf(w, "… %s; --json prints all\n", Plural(more, "more row"))
+			fmt.Fprintf(w, "… %s; --json prints all\n", format.Plural(more, "more row"))
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // Schedules: a row in a list, and the JSON of a row.
@@ -43,7 +44,7 @@ func (t *Table) Schedule(s *rebase.ScheduleState, now time.Time) error {
 		state = cell{"no worker declares it", yellow}
 		next = ""
 	}
-	t.addToList(Label(s.ID), Label(s.Task), slotsOf(s), Clean(zoneOf(s)), next, last, warn(Number(s.Missed), s.Missed > 0, yellow), from, state)
+	t.addToList(Label(s.ID), Label(s.Task), slotsOf(s), Clean(zoneOf(s)), next, last, warn(format.Number(s.Missed), s.Missed > 0, yellow), from, state)
 	return nil
 }
 

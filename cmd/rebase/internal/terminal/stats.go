@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
@@ -38,10 +39,10 @@ func (p *Printer) PrintStats(s *rebase.Stats, verdict *health.Report) error {
 		}
 		parked := ""
 		if x.Parked > 0 {
-			parked = Number(x.Parked) + plus
+			parked = format.Number(x.Parked) + plus
 		}
-		t.add(Label(x.Task), Number(x.Ready)+plus, Number(x.Scheduled)+plus, parked, Number(x.Running)+plus, Number(x.ClaimedAhead)+plus, Number(x.Retrying)+plus,
-			oldest, late, warn(Number(x.DeadLetters)+more(s.DeadLetters >= rebase.StatsCap), x.DeadLetters > 0, red), Number(x.Workers), Number(x.Slots), stateCell(x, s, verdict))
+		t.add(Label(x.Task), format.Number(x.Ready)+plus, format.Number(x.Scheduled)+plus, parked, format.Number(x.Running)+plus, format.Number(x.ClaimedAhead)+plus, format.Number(x.Retrying)+plus,
+			oldest, late, warn(format.AtLeast(x.DeadLetters, s.DeadLetters >= rebase.StatsCap), x.DeadLetters > 0, red), format.Number(x.Workers), format.Number(x.Slots), stateCell(x, s, verdict))
 	}
 	if len(t.rows) == 0 {
 		fmt.Fprintln(p.Out, "no unfinished jobs and no dead letters")
@@ -55,7 +56,7 @@ func (p *Printer) PrintStats(s *rebase.Stats, verdict *health.Report) error {
 		for _, task := range w.Tasks {
 			tasks = append(tasks, Label(task))
 		}
-		t.add(Clean(w.ID), Clean(w.Host), Number(w.Concurrency), Age(s.At.Sub(w.StartedAt)), Since(s.At, w.SeenAt), strings.Join(tasks, " "))
+		t.add(Clean(w.ID), Clean(w.Host), format.Number(w.Concurrency), Age(s.At.Sub(w.StartedAt)), Since(s.At, w.SeenAt), strings.Join(tasks, " "))
 	}
 	if len(s.Workers) == 0 {
 		fmt.Fprintln(p.Out, p.paint(yellow, "no live workers"))
@@ -89,7 +90,7 @@ func stateCell(x rebase.TaskStats, s *rebase.Stats, verdict *health.Report) cell
 	}
 	c = c.and(kindsCell(verdict, x.Task))
 	if x.BlockedSequences > 0 {
-		c = c.and(cell{Plural(x.BlockedSequences, "blocked sequence"), red})
+		c = c.and(cell{format.Plural(x.BlockedSequences, "blocked sequence"), red})
 	}
 	if x.Replacements == 0 {
 		return c
@@ -98,7 +99,7 @@ func stateCell(x rebase.TaskStats, s *rebase.Stats, verdict *health.Report) cell
 	if x.Replacements > 1 {
 		wait = " wait to replace jobs"
 	}
-	return c.and(cell{Plural(x.Replacements, "enqueue") + wait, yellow})
+	return c.and(cell{format.Plural(x.Replacements, "enqueue") + wait, yellow})
 }
 
 // and joins two cells, either of which may be empty. Red prevails.
@@ -113,16 +114,16 @@ func (c cell) and(other cell) cell {
 }
 
 func (p *Printer) signs(s *rebase.Stats) {
-	count := func(n int64) string { return p.paint(warn("", n > 0, yellow).style, Number(n)) }
+	count := func(n int64) string { return p.paint(warn("", n > 0, yellow).style, format.Number(n)) }
 	horizon := "none"
 	if h := s.Horizon; h != nil {
-		horizon = fmt.Sprintf("%s %s, %s begun since", h.Kind, Clean(h.Holder), Plural(int(h.XIDs), "transaction"))
+		horizon = fmt.Sprintf("%s %s, %s begun since", h.Kind, Clean(h.Holder), format.Plural(int(h.XIDs), "transaction"))
 		if !h.Since.IsZero() {
 			horizon += ", " + Age(s.At.Sub(h.Since)) + " old"
 		}
 	}
 	p.fields(p.Out,
-		"dead letters", p.paint(warn("", s.DeadLetters > 0, red).style, Number(s.DeadLetters)+more(s.DeadLetters >= rebase.StatsCap)),
+		"dead letters", p.paint(warn("", s.DeadLetters > 0, red).style, format.AtLeast(s.DeadLetters, s.DeadLetters >= rebase.StatsCap)),
 		"leases expired", count(s.LeaseExpirations)+" in this hour and the one before",
 		"handlers abandoned", count(int64(s.AbandonedHandlers)),
 		"slots missed", count(s.MissedSlots),
@@ -136,7 +137,7 @@ func (p *Printer) signs(s *rebase.Stats) {
 func totals(m map[string]int64) string {
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(m)) {
-		parts = append(parts, Clean(name)+" "+Number(m[name]))
+		parts = append(parts, Clean(name)+" "+format.Number(m[name]))
 	}
 	if len(parts) == 0 {
 		return ""

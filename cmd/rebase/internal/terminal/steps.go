@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // The steps and waits of a job, and the signals that it has not received.
@@ -35,7 +36,7 @@ func (p *Printer) steps(x *rebase.Explanation) {
 			deadline = Instant(s.Deadline)
 		}
 		if s.Value == nil && s.Size > 0 {
-			value = "(" + Plural(s.Size, "byte") + ")"
+			value = "(" + format.Plural(s.Size, "byte") + ")"
 		}
 		tries := ""
 		if s.Tries > 0 {

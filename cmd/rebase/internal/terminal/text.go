@@ -12,35 +12,16 @@ import (
 	"unicode/utf8"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // Text and numbers for terminals. All text from a row passes through Clean or cleanLines before it is printed. Payloads and
 // errors may come from third parties, and must not move the cursor, change the title of the window or the direction of text.
 
 // Clean returns the text as a single line, with escapes instead of control characters.
-func Clean(s string) string {
-	if !strings.ContainsFunc(s, unsafe) && utf8.ValidString(s) {
-		return s
-	}
-	var b strings.Builder
-	for i, r := range s {
-		switch {
-		case r == '\n':
-			b.WriteString(`\n`)
-		case r == '\t':
-			b.WriteString(`\t`)
-		case r == utf8.RuneError && !strings.HasPrefix(s[i:], string(utf8.RuneError)):
-			fmt.Fprintf(&b, `\x%02x`, s[i])
-		case !unsafe(r):
-			b.WriteRune(r)
-		case r < 0x100:
-			fmt.Fprintf(&b, `\x%02x`, r)
-		default:
-			fmt.Fprintf(&b, `\u%04x`, r)
-		}
-	}
-	return b.String()
-}
+func Clean(s string) string { return oneLine.Replace(string(format.Visible([]byte(s)))) }
+
+var oneLine = strings.NewReplacer("\n", `\n`, "\t", `\t`)
 
 // Label formats the name of a task, lane, key or schedule. It adds quotes if the name has spaces that would be invisible.
 func Label(s string) string {
@@ -67,17 +48,6 @@ func ShellWord(s string) string {
 		}
 	}
 	return "$'" + b.String() + "'"
-}
-
-// unsafe reports whether r is a control character, changes the direction of text, breaks a line, or has no width.
-func unsafe(r rune) bool {
-	switch {
-	case unicode.IsControl(r), r == 0x061c, r == 0x200b, r == 0x200e, r == 0x200f, r == 0x2060, r == 0xfeff:
-		return true
-	case r >= 0x202a && r <= 0x202e, r >= 0x2066 && r <= 0x2069, r == 0x2028, r == 0x2029:
-		return true
-	}
-	return false
 }
 
 // cleanLines is like clean for each line of the text.
@@ -138,15 +108,6 @@ func Since(now, t time.Time) string {
 // Instant formats a time.
 func Instant(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }
 
-// Number groups digits by thousands.
-func Number[N int | int64](n N) string {
-	s := strconv.FormatInt(int64(n), 10)
-	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
-		s = s[:i] + "," + s[i:]
-	}
-	return s
-}
-
 // more returns "+" if a number is a lower bound.
 func more(capped bool) string {
 	if capped {
@@ -157,17 +118,7 @@ func more(capped bool) string {
 
 // deadLetters formats the number of dead letters. It is a lower bound if Stats has reached its limit.
 func deadLetters(n int) string {
-	if n >= rebase.StatsCap {
-		return Number(n) + "+ dead letters"
-	}
-	return Plural(n, "dead letter")
-}
-
-func Plural(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return Number(n) + " " + what + "s"
+	return format.Plural(format.AtLeast(n, n >= rebase.StatsCap), "dead letter")
 }
 
 // Counts formats numbers of jobs by name, the largest first: " (mail 12, report 3)".
@@ -187,7 +138,7 @@ func Counts(counts map[string]int) string {
 			parts = append(parts, fmt.Sprintf("%d more", len(names)-i))
 			break
 		}
-		parts = append(parts, fmt.Sprintf("%s %s", Label(name), Number(counts[name])))
+		parts = append(parts, fmt.Sprintf("%s %s", Label(name), format.Number(counts[name])))
 	}
 	return " (" + strings.Join(parts, ", ") + ")"
 }

@@ -79,7 +79,7 @@ func (p *Printer) printFirst(t *Table, omitted int) {
 		t.Flush()
 	}
 	if omitted > 0 {
-		fmt.Fprintf(p.Out, "… %s more\n", Number(omitted))
+		fmt.Fprintf(p.Out, "… %s more\n", format.Number(omitted))
 	}
 }
 
