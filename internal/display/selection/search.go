@@ -1,27 +1,12 @@
 package selection
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
 )
-
-// matches reports whether a job still fits the filter after Hide. Otherwise a search would reveal text that Hide has removed.
-func matches(j *rebase.Job, f *rebase.Filter) bool {
-	for name, value := range f.Meta {
-		if j.Meta[name] != value {
-			return false
-		}
-	}
-	fits := func(want, have string) bool { return want == "" || want == have }
-	fitsEvent := f.EventKey == "" || strings.HasSuffix(j.IdempotencyKey, ":"+f.EventKey)
-	return fits(f.Task, j.Task) && fits(f.Lane, j.Lane) && fits(f.Sequence, j.Sequence) && fits(f.IdempotencyKey, j.IdempotencyKey) && fitsEvent &&
-		strings.Contains(j.LastError, f.ErrorContains) && bytes.Contains(j.Payload, []byte(f.PayloadContains))
-}
 
 // inState reports whether a pending job is in one of States.
 func (r *Reader) inState(j *rebase.Job, state string) bool {
@@ -64,6 +49,7 @@ func (r *Reader) Search(ctx context.Context, s *Found, f Selection, limit int) e
 	case f.State == "": // otherwise jobs may be left out
 		sent.Limit = limit - len(s.Jobs) + 1 // reads no more payloads than necessary
 	}
+	wanted := conditionsOf(&f.Filter)
 	for job, err := range r.Queue.Jobs(ctx, sent) {
 		if err != nil {
 			if job == nil || !TimedOut(ctx, err) {
@@ -78,7 +64,7 @@ func (r *Reader) Search(ctx context.Context, s *Found, f Selection, limit int) e
 			return nil
 		}
 		r.Hide(job)
-		if !matches(job, &f.Filter) || !r.inState(job, f.State) {
+		if !wanted.match(job, &f.Filter) || !r.inState(job, f.State) {
 			continue
 		}
 		if len(s.Jobs) == limit { // one more than a page has
@@ -109,8 +95,7 @@ const narrowed = 1000
 // Narrow returns the filter for an action. It replaces a selection by the ids of its jobs if it has a State, or if Redact may hide
 // the text that it searches. If more is true, the ids may not be all.
 func (r *Reader) Narrow(ctx context.Context, f Selection) (_ rebase.Filter, more bool, err error) {
-	texts := f.Lane+f.Sequence+f.IdempotencyKey+f.EventKey+f.PayloadContains+f.ErrorContains != "" || f.Meta != nil
-	mayBeHidden := r.Redact != nil && texts
+	mayBeHidden := r.Redact != nil && conditionsOf(&f.Filter).mayBeHidden()
 	if f.State == "" && !mayBeHidden {
 		return f.Filter, false, nil
 	}

@@ -23,11 +23,9 @@ import (
 // change line breaks in the values of forms.
 func Of(q url.Values) url.Values {
 	s := url.Values{}
-	for _, name := range []string{
-		"id", "parent", "family", "status", "state", "task", "lane", "sequence", "key", "event", "payload", "error", "meta", "after", "before", "ended-after", "ended-before",
-		"waits", "signal", "unreceived",
-	} {
-		if q.Get(name) != "" {
+	for name := range q {
+		selects := name == "state" || slices.ContainsFunc(Fields, func(c Field) bool { return c.Param == name })
+		if selects && q.Get(name) != "" {
 			s[name] = q[name]
 		}
 	}
@@ -48,11 +46,16 @@ var States = []string{"ready", "retrying", "scheduled"}
 
 // Filter returns the selection of a query. It returns a *rebase.PayloadError for a value that is not valid.
 func (r *Reader) Filter(q url.Values) (f Selection, err error) {
-	f = Selection{State: q.Get("state"), Filter: rebase.Filter{
-		Status: rebase.Status(q.Get("status")), Task: q.Get("task"), Lane: q.Get("lane"), Sequence: q.Get("sequence"),
-		IdempotencyKey: q.Get("key"), EventKey: q.Get("event"), PayloadContains: q.Get("payload"), ErrorContains: q.Get("error"), Cursor: q.Get("cursor"),
-		WaitsFor: q.Get("waits"), Signal: q.Get("signal"), Unreceived: q.Get("unreceived"),
-	}}
+	f = Selection{State: q.Get("state"), Filter: rebase.Filter{Cursor: q.Get("cursor")}}
+	for _, c := range Fields {
+		listsJobs := c.Param == "id" && len(q["id"]) > 0 // an empty id is an error, and must not select every job
+		if q.Get(c.Param) == "" && !listsJobs {
+			continue
+		}
+		if err := r.parse(c, q, &f.Filter); err != nil {
+			return f, err
+		}
+	}
 	if f.Waits() {
 		f.Status = cmp.Or(f.Status, rebase.StatusPending)
 	}
@@ -63,47 +66,50 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 	if f.PayloadContains != "" && !r.Texts() {
 		return f, &rebase.PayloadError{Field: "payload", Reason: "you may not see payloads, so you cannot search them"}
 	}
-	if s := q.Get("meta"); s != "" {
-		name, value, ok := strings.Cut(s, "=")
-		if !ok {
-			return f, &rebase.PayloadError{Field: "Meta", Reason: "want NAME=VALUE"}
-		}
-		f.Meta = map[string]string{strings.TrimSpace(name): value}
-	}
-	for name, at := range map[string]*time.Time{
-		"after": &f.CreatedAfter, "before": &f.CreatedBefore, "ended-after": &f.FinishedAfter, "ended-before": &f.FinishedBefore,
-	} {
-		if s := q.Get(name); s != "" {
-			*at, err = parseTime(r.Now, s)
-			if err != nil {
-				return f, &rebase.PayloadError{Field: name, Reason: err.Error()}
-			}
-			*at = Bound(*at)
-		}
-	}
-	for name, id := range map[string]*int64{"parent": &f.Parent, "family": &f.Family} {
-		if s := q.Get(name); s != "" {
-			*id, err = strconv.ParseInt(s, 10, 64)
-			if err != nil {
-				return f, &rebase.PayloadError{Field: name, Reason: "want the number of a job"}
-			}
-		}
-	}
-	for _, list := range q["id"] {
-		for s := range strings.SplitSeq(list, " ") {
-			id, err := strconv.ParseInt(s, 10, 64)
-			if err != nil {
-				return f, &rebase.PayloadError{Field: "id", Reason: "want the number of a job"}
-			}
-			f.IDs = append(f.IDs, id)
-		}
-	}
 	zeroParent := q.Get("parent") != "" && f.Parent == 0
 	zeroFamily := q.Get("family") != "" && f.Family == 0
 	if zeroParent || zeroFamily {
 		f.IDs = []int64{} // there is no job 0, but a Filter ignores that id
 	}
 	return f, nil
+}
+
+// parse sets a field of the filter to its value in the query.
+func (r *Reader) parse(c Field, q url.Values, f *rebase.Filter) error {
+	s := q.Get(c.Param)
+	badID := &rebase.PayloadError{Field: c.Param, Reason: "want the number of a job"}
+	switch field := c.In(f).(type) {
+	case *time.Time:
+		at, ok := notation.ParsePast(r.Now, notation.InUTC(s))
+		if !ok {
+			reason := fmt.Sprintf("%q is not a time. Use 90m, 12h, 7d or 2026-12-01 03:12 (UTC)", cmp.Or(format.Short(40, strings.TrimSpace(s)), " "))
+			return &rebase.PayloadError{Field: c.Param, Reason: reason}
+		}
+		*field = Bound(at)
+	case *map[string]string:
+		name, value, ok := strings.Cut(s, "=")
+		if !ok {
+			return &rebase.PayloadError{Field: c.Name, Reason: "want NAME=VALUE"}
+		}
+		*field = map[string]string{strings.TrimSpace(name): value}
+	case *int64:
+		id, err := strconv.ParseInt(s, 10, 64)
+		if err != nil {
+			return badID
+		}
+		*field = id
+	case *[]int64:
+		for word := range strings.SplitSeq(strings.Join(q[c.Param], " "), " ") {
+			id, err := strconv.ParseInt(word, 10, 64)
+			if err != nil {
+				return badID
+			}
+			*field = append(*field, id)
+		}
+	default:
+		c.value(f).SetString(s)
+	}
+	return nil
 }
 
 // Command returns the command that does the same in a terminal, or "" if there is none.
@@ -116,13 +122,9 @@ func Command(verb string, q url.Values) string {
 	for _, ids := range q["id"] {
 		line.WriteString(" " + ids)
 	}
-	for _, flag := range [][2]string{
-		{"status", "status"}, {"task", "task"}, {"lane", "lane"}, {"key", "key"}, {"error", "error"}, {"meta", "meta"}, {"parent", "parent"}, {"family", "family"},
-		{"sequence", "sequence"}, {"event", "event-key"}, {"payload", "payload"}, {"waits", "waits-for"}, {"signal", "signal"}, {"unreceived", "unreceived"},
-		{"after", "created-after"}, {"before", "created-before"}, {"ended-after", "finished-after"}, {"ended-before", "finished-before"},
-	} {
-		if s := q.Get(flag[0]); s != "" {
-			line.WriteString(" \\\n  --" + flag[1] + " " + quote(s))
+	for _, c := range Fields {
+		if s := q.Get(c.Param); s != "" && c.Param != "id" {
+			line.WriteString(" \\\n  --" + c.Flag + " " + quote(s))
 		}
 	}
 	return line.String()
@@ -138,15 +140,6 @@ func quote(s string) string {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
-
-// parseTime reads a time of an address.
-func parseTime(now time.Time, s string) (time.Time, error) {
-	at, ok := notation.ParsePast(now, notation.InUTC(s))
-	if !ok {
-		return at, fmt.Errorf("%q is not a time. Use 90m, 12h, 7d or 2026-12-01 03:12 (UTC)", cmp.Or(format.Short(40, strings.TrimSpace(s)), " "))
-	}
-	return at, nil
 }
 
 // Bound returns a time for a Filter. A Filter ignores the zero time, and would select every job.
@@ -167,15 +160,16 @@ func (r *Reader) Settle(q url.Values, dead bool) {
 	if len(q["id"]) == 0 && q.Get(limit) == "" {
 		q.Set(limit, "0s")
 	}
-	for _, name := range []string{"after", "before", "ended-after", "ended-before"} {
-		at, err := parseTime(r.Now, q.Get(name))
-		if err != nil {
-			continue // there is none: the filter was valid
+	for _, c := range Fields {
+		_, isTime := c.In(new(rebase.Filter)).(*time.Time)
+		at, set := notation.ParsePast(r.Now, notation.InUTC(q.Get(c.Param)))
+		if !isTime || !set {
+			continue
 		}
-		if name == limit && at.After(r.Now) {
+		if c.Param == limit && at.After(r.Now) {
 			at = r.Now
 		}
-		q.Set(name, at.UTC().Format(time.RFC3339Nano))
+		q.Set(c.Param, at.UTC().Format(time.RFC3339Nano))
 	}
 }
 

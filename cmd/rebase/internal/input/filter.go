@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -30,14 +31,9 @@ type Filter struct {
 	cmd *cobra.Command
 	set *pflag.FlagSet // the flags of the filter, without the command's other flags
 
-	status                                                     []string
-	task, lane, key, eventKey, sequence, text, payload         string
-	waitsFor, signal, unreceived                               string
-	ids                                                        IDs
-	parent, family                                             int64
-	meta                                                       []string
-	createdAfter, createdBefore, finishedAfter, finishedBefore momentFlag
-	cursor                                                     string
+	values       rebase.Filter // of the flags that need no further parsing
+	status, meta []string
+	times        map[*time.Time]*momentFlag // by their fields in values
 }
 
 // AddTo adds the flags to a command. limit is the default of --limit.
@@ -51,27 +47,26 @@ func (f *Filter) AddTo(cmd *cobra.Command, limit int) {
 	}
 	f.cmd = cmd
 	f.set = pflag.NewFlagSet("", pflag.ContinueOnError)
-	f.set.StringSliceVar(&f.status, "status", nil, "jobs with this `status`, or 'all'; may be repeated (default "+strings.Join(usual, ",")+")")
-	f.set.StringVar(&f.task, "task", "", "jobs of this task")
-	f.set.StringVar(&f.lane, "lane", "", "jobs of this lane")
-	f.set.StringVar(&f.key, "key", "", "jobs with this idempotency key")
-	f.set.StringVar(&f.eventKey, "event-key", "", "jobs of the events that were published with this key")
-	f.set.StringVar(&f.sequence, "sequence", "", "jobs of this sequence")
-	f.set.StringVar(&f.waitsFor, "waits-for", "", "jobs that wait for this `thing`: "+strings.Join(listing.Kinds, ", "))
-	f.set.StringVar(&f.signal, "signal", "", "jobs that await the signal with this `name`")
-	f.set.StringVar(&f.unreceived, "unreceived", "", "jobs that were sent the signal with this `name`, and await another one")
-	f.set.StringVar(&f.payload, "payload", "", "jobs whose payload contains this text")
-	f.set.StringVar(&f.text, "error", "", "jobs whose last error contains this text")
-	f.set.StringArrayVar(&f.meta, "meta", nil, "jobs with this metadata, `NAME=VALUE`; may be repeated")
-	f.set.Var(&f.ids, "id", "jobs with these `ids`, such as 17,18; may be repeated")
-	f.set.Int64Var(&f.parent, "parent", 0, "children of the job with this `id`")
-	f.set.Int64Var(&f.family, "family", 0, "the job with this `id` and all its descendants")
-	f.set.Var(&f.createdAfter, "created-after", "jobs enqueued at or after this `time`")
-	f.set.Var(&f.createdBefore, "created-before", "jobs enqueued before this `time`")
-	f.set.Var(&f.finishedAfter, "finished-after", "jobs that ended at or after this `time`")
-	f.set.Var(&f.finishedBefore, "finished-before", "jobs that ended before this `time`")
+	f.times = map[*time.Time]*momentFlag{}
+	for _, c := range selection.Fields {
+		switch field := c.In(&f.values).(type) {
+		case *rebase.Status:
+			f.set.StringSliceVar(&f.status, c.Flag, nil, c.Help+" (default "+strings.Join(usual, ",")+")")
+		case *string:
+			f.set.StringVar(field, c.Flag, "", c.Help)
+		case *int64:
+			f.set.Int64Var(field, c.Flag, 0, c.Help)
+		case *[]int64:
+			f.set.Var((*IDs)(field), c.Flag, c.Help)
+		case *map[string]string:
+			f.set.StringArrayVar(&f.meta, c.Flag, nil, c.Help)
+		case *time.Time:
+			f.times[field] = new(momentFlag)
+			f.set.Var(f.times[field], c.Flag, c.Help)
+		}
+	}
 	f.set.IntVar(&f.Limit, "limit", limit, "maximum number of jobs; 0 for all")
-	f.set.StringVar(&f.cursor, "cursor", "", "continue after the job with this `cursor`")
+	f.set.StringVar(&f.values.Cursor, "cursor", "", "continue after the job with this `cursor`")
 	cmd.Flags().AddFlagSet(f.set)
 }
 
@@ -80,13 +75,13 @@ func (f *Filter) Check() error {
 	if f.Limit < 0 {
 		return &UsageError{"--limit", fmt.Sprint(f.Limit), "must not be below zero"}
 	}
-	for name, id := range map[string]int64{"parent": f.parent, "family": f.family} {
+	for name, id := range map[string]int64{"parent": f.values.Parent, "family": f.values.Family} {
 		if f.set.Changed(name) && id < 1 {
 			return &UsageError{"--" + name, fmt.Sprint(id), "want the number of a job"}
 		}
 	}
-	if f.waitsFor != "" && !slices.Contains(listing.Kinds, f.waitsFor) {
-		return &UsageError{"--waits-for", f.waitsFor, "want one of " + strings.Join(listing.Kinds, ", ")}
+	if f.values.WaitsFor != "" && !slices.Contains(listing.Kinds, f.values.WaitsFor) {
+		return &UsageError{"--waits-for", f.values.WaitsFor, "want one of " + strings.Join(listing.Kinds, ", ")}
 	}
 	ParseStatuses(f.status)
 	for _, s := range f.status {
@@ -114,12 +109,12 @@ func (f *Filter) CheckChoice(args []string) error {
 			empty = append(empty, "--"+flag.Name)
 		}
 	})
-	partial := f.Limit > 0 || f.cursor != ""
+	partial := f.Limit > 0 || f.values.Cursor != ""
 	switch {
 	case len(empty) > 0:
 		return &UsageError{empty[0], "", "needs a value. To select jobs by other flags only, leave it out"}
-	case f.family != 0 && partial:
-		return &UsageError{"--family", fmt.Sprint(f.family), "can't be used with --limit or --cursor, which could select children without their parent"}
+	case f.values.Family != 0 && partial:
+		return &UsageError{"--family", fmt.Sprint(f.values.Family), "can't be used with --limit or --cursor, which could select children without their parent"}
 	case len(args) > 0 && len(selects) > 0:
 		return &UsageError{f.cmd.Name() + ": argument", args[0], "can't be used with " + selects[0] + ". To select some of these jobs, pass their ids with --id"}
 	case len(args) == 0 && len(selects) == 0:
@@ -129,7 +124,9 @@ func (f *Filter) CheckChoice(args []string) error {
 }
 
 // ended reports whether the filter selects only finished jobs.
-func (f *Filter) ended() bool { return f.finishedAfter != "" || f.finishedBefore != "" }
+func (f *Filter) ended() bool {
+	return f.set.Changed("finished-after") || f.set.Changed("finished-before")
+}
 
 // Wanted returns the statuses to search one after the other. The status "" stands for all, which one search reads together.
 func (f *Filter) Wanted() []string {
@@ -143,7 +140,7 @@ func (f *Filter) Wanted() []string {
 		}
 	}
 	defaultIsAll := f.Usual == nil || f.ended() || f.Newest
-	waits := f.waitsFor != "" || f.signal != "" || f.unreceived != ""
+	waits := selection.Selection{Filter: f.values}.Waits()
 	anyStatus := len(f.status) == 0 || slices.Contains(f.status, "all")
 	switch {
 	case waits && anyStatus && slices.Contains(f.Statuses, "pending"):
@@ -167,15 +164,13 @@ func (f *Filter) Omitted() []string {
 }
 
 // Filter returns the filter without a status. now is the time of the database.
-func (f *Filter) Filter(now time.Time) (rebase.Filter, error) {
-	meta, err := ParseMeta(f.meta)
-	return rebase.Filter{
-		Task: f.task, Lane: f.lane, IdempotencyKey: f.key, ErrorContains: f.text, Meta: meta, IDs: f.ids, Parent: f.parent, Family: f.family,
-		EventKey: f.eventKey, Sequence: f.sequence, PayloadContains: f.payload, WaitsFor: f.waitsFor, Signal: f.signal, Unreceived: f.unreceived,
-		CreatedAfter: f.createdAfter.resolve(now), CreatedBefore: f.createdBefore.resolve(now),
-		FinishedAfter: f.finishedAfter.resolve(now), FinishedBefore: f.finishedBefore.resolve(now),
-		Newest: f.Newest, Cursor: f.cursor,
-	}, err
+func (f *Filter) Filter(now time.Time) (_ rebase.Filter, err error) {
+	for field, flag := range f.times {
+		*field = flag.resolve(now)
+	}
+	f.values.Newest = f.Newest
+	f.values.Meta, err = ParseMeta(f.meta)
+	return f.values, err
 }
 
 // Continue returns the arguments of the command that continues a search with the remaining statuses after a cursor. left is the number of jobs
@@ -213,9 +208,12 @@ func (f *Filter) Continue(left int, statuses []string, cursor string) string {
 
 // FlagOf returns the flag for the field of a *rebase.PayloadError, or the field if it has none.
 func FlagOf(field string) string {
-	flags := map[string]string{"Status": "--status", "Task": "--task", "Lane": "--lane", "IdempotencyKey": "--key", "ErrorContains": "--error", "Meta": "--meta", "Cursor": "--cursor",
-		"EventKey": "--event-key", "Sequence": "--sequence", "PayloadContains": "--payload", "sequence": "--sequence", "after": "--after",
-		"WaitsFor": "--waits-for", "Signal": "--signal", "Unreceived": "--unreceived",
+	for _, c := range selection.Fields {
+		if c.Name == field {
+			return "--" + c.Flag
+		}
+	}
+	flags := map[string]string{"Cursor": "--cursor", "sequence": "--sequence", "after": "--after",
 		"replace": "--replace", "debounce": "--debounce", "max_wait": "--max-wait", "unique_for": "--unique-for", "parent": "--parent",
 		"slots": "--slots", "rate": "--rate", "reason": "--reason"}
 	return cmp.Or(flags[field], field)
