@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
@@ -254,5 +255,5 @@ func (p *confirmPage) address(v *view, q url.Values) {
 	if p.Do == "redrive" && len(q["id"]) > 0 {
 		name = "retry" // redrive takes no ids
 	}
-	p.Command = selection.Command(name, q)
+	p.Command = action.Command(name, q)
 }

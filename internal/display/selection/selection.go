@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
@@ -110,36 +109,6 @@ func (r *Reader) parse(c Field, q url.Values, f *rebase.Filter) error {
 		c.value(f).SetString(s)
 	}
 	return nil
-}
-
-// Command returns the command that does the same in a terminal, or "" if there is none.
-func Command(verb string, q url.Values) string {
-	if q.Has("state") {
-		return ""
-	}
-	var line strings.Builder
-	line.WriteString("rebase " + verb)
-	for _, ids := range q["id"] {
-		line.WriteString(" " + ids)
-	}
-	for _, c := range Fields {
-		if s := q.Get(c.Param); s != "" && c.Param != "id" {
-			line.WriteString(" \\\n  --" + c.Flag + " " + quote(s))
-		}
-	}
-	return line.String()
-}
-
-// quote returns a word for a shell.
-func quote(s string) string {
-	plain := func(r rune) bool {
-		letter := r < utf8.RuneSelf && isLetter(byte(r))
-		return letter || strings.ContainsRune("0123456789-_./:=", r)
-	}
-	if s != "" && strings.TrimLeftFunc(s, plain) == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
 // Bound returns a time for a Filter. A Filter ignores the zero time, and would select every job.

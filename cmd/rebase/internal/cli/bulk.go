@@ -15,6 +15,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
@@ -284,7 +285,7 @@ func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (tota
 		if limit > 0 {
 			total = min(total, limit)
 		}
-		if err != nil && !database.IsOfJob(err) {
+		if err != nil && !action.IsOfJob(err) {
 			return total, n, errors.Join(err, rejection)
 		}
 		rejection = cmp.Or(rejection, err)
@@ -313,7 +314,7 @@ func (a *app) changeFound(ctx context.Context, b *bulk, s *search, f *found) (n 
 		}
 		m, err := b.apply(ctx, s.DB, batch)
 		n += m
-		if err != nil && !database.IsOfJob(err) {
+		if err != nil && !action.IsOfJob(err) {
 			return n, errors.Join(err, rejection)
 		}
 		rejection = cmp.Or(rejection, err)

@@ -136,10 +136,3 @@ var secret = regexp.MustCompile(`"(\\.|[^"\\])*(postgres(ql)?://|password=)(\\.|
 
 // WithoutAddress returns the text of any other error, with "(not shown)" in the place of addresses.
 func WithoutAddress(text string) string { return secret.ReplaceAllString(text, "(not shown)") }
-
-// IsOfJob reports whether the library has changed the other jobs of the batch although the database rejected the change of a job: by a value
-// (class 22), a constraint (class 23) or an exception of a trigger (class P0).
-func IsOfJob(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && len(pgErr.Code) == 5 && slices.Contains([]string{"22", "23", "P0"}, pgErr.Code[:2])
-}
