@@ -1,7 +1,6 @@
 package dashboard
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
@@ -152,21 +152,18 @@ func (v *view) reason(done string) string {
 func (v *view) changeJob(ctx context.Context, do string, id int64) (effect, error) {
 	e := effect{jobs: 1, about: []any{"job_id", id}}
 	var err error
-	switch do {
-	case "run":
-		e.jobs, err = v.Queue.RunNow(ctx, rebase.Filter{IDs: []int64{id}})
-	case "cancel":
-		err = v.Queue.Cancel(ctx, id, v.reason("cancelled"))
-	case "delete":
-		err = v.Queue.Delete(ctx, id)
-	default:
-		err = v.Queue.Retry(ctx, id)
+	does := verbs[do].does
+	options := action.Options{Reason: v.reason("cancelled")}
+	if does.One != nil {
+		err = does.One(ctx, v.Queue, id, options)
+	} else {
+		e.jobs, err = does.Many(ctx, v.Queue, rebase.Filter{IDs: []int64{id}}, options)
 	}
 	if err != nil {
 		e.jobs = 0
 	}
 	did := url.Values{"did": {do}, "n": {fmt.Sprint(e.jobs)}}
-	if do == "delete" {
+	if does == action.Delete {
 		e.page = redirect("jobs", did)
 		return e, err
 	}
@@ -184,22 +181,14 @@ func (v *view) changeJobs(ctx context.Context, do string, q url.Values, s select
 	shown := url.Values{}
 	var left listing.Report
 	ctx = listing.WithReport(ctx, &left)
-	switch do {
-	case "redrive":
-		e.jobs, err = v.redrive(ctx, f, redriven(s).statuses)
+	does := verbs[do].does
+	e.jobs, err = v.apply(ctx, does, f, s)
+	if does == action.Redrive {
 		addLeft(shown, left)
 		if tried := without(q.Get("id"), left); tried != "" { // f has ids if Redact has narrowed it
 			shown.Set("tried", tried)
 			shown.Set("of", v.Query.Get("rest"))
 		}
-	case "run":
-		e.jobs, err = v.Queue.RunNow(ctx, f)
-	case "cancel":
-		e.jobs, err = v.Queue.CancelAll(ctx, f, v.reason("cancelled"))
-	case "delete":
-		e.jobs, err = v.Queue.DeleteAll(ctx, f)
-	default:
-		err = &rebase.PayloadError{Field: "selection", Reason: "this action changes one job at a time"}
 	}
 	if locked := left.Count(listing.IsLocked); locked > 0 {
 		e.about = append(e.about, "locked", locked)
@@ -220,12 +209,18 @@ func (v *view) changeJobs(ctx context.Context, do string, q url.Values, s select
 	return e, err
 }
 
-// redrive runs the jobs of each status again.
-func (v *view) redrive(ctx context.Context, f rebase.Filter, statuses []rebase.Status) (total int, err error) {
+// apply changes the jobs of f, which Narrow has returned for the selection.
+func (v *view) apply(ctx context.Context, a *action.Action, f rebase.Filter, s selection.Selection) (total int, err error) {
+	if a.Many == nil {
+		return 0, &rebase.PayloadError{Field: "selection", Reason: "this action changes one job at a time"}
+	}
+	statuses := []string{string(f.Status)}
+	if a.Named != nil && f.Status == "" { // the library takes these only by their status
+		statuses = a.Selected(s.Filter)
+	}
 	for _, status := range statuses {
-		one := f
-		one.Status = cmp.Or(f.Status, status)
-		n, err := v.Queue.Redrive(ctx, one, 0)
+		f.Status = rebase.Status(status)
+		n, err := a.Many(ctx, v.Queue, f, action.Options{Reason: v.reason("cancelled")})
 		total += n
 		if err != nil {
 			return total, err

@@ -1,7 +1,6 @@
 package dashboard
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -18,46 +17,43 @@ import (
 // The screen "confirm" is the preview of an action that cancels, deletes or concerns many jobs. It is a GET and changes nothing. Its
 // button sends the same address as a POST, with the time of the preview, so that later jobs are not affected.
 
-// A verb is an action on selected jobs.
+// A verb is an action on selected jobs, with the words of its pages.
 type verb struct {
-	Name     string          // the text of the button
-	Noun     string          // the name of a job that the action changes
-	statuses []rebase.Status // the jobs that it can change; "" for all that are not running
-	Effect   string          // describes the effect on the jobs
-	done     string          // completes the sentence "12 jobs were …"
-	unless   string          // why the action may have changed no job
-	command  string          // the equivalent command of the command line
+	does   *action.Action
+	Name   string // the text of the button
+	Noun   string // the name of a job that the action changes
+	Effect string // describes the effect on the jobs
+	done   string // completes the sentence "12 jobs were …"
+	unless string // why the action may have changed no job
 }
 
 var verbs = map[string]*verb{
-	"redrive": {Name: "Redrive", Noun: "dead letter", statuses: []rebase.Status{rebase.StatusFailed}, done: "redriven", command: "redrive",
+	"redrive": {does: action.Redrive, Name: "Redrive", Noun: "dead letter", done: "redriven",
 		Effect: "Each is due immediately, under its own id, with all its attempts again. A job does not change if a newer one has its key.",
 		unless: "Newer jobs have the same keys, or another session has locked the jobs."},
-	"run": {Name: "Run now", Noun: "pending job", statuses: []rebase.Status{rebase.StatusPending}, done: "made due", command: "run-now",
+	"run": {does: action.RunNow, Name: "Run now", Noun: "pending job", done: "made due",
 		Effect: "Each is due immediately and starts when a slot is free. Jobs that are due already do not change. A job that waits for its children starts before they have ended, without their results. A job that waits in a sequence or after other jobs does not start.",
 		unless: "Jobs do not change if they are due already or have ended, or if another session has locked them."},
-	"cancel": {Name: "Cancel", Noun: "unfinished job", statuses: []rebase.Status{rebase.StatusPending, rebase.StatusRunning}, done: "cancelled", command: "cancel",
+	"cancel": {does: action.Cancel, Name: "Cancel", Noun: "unfinished job", done: "cancelled",
 		Effect: "Each ends without a result. The context of a running handler ends a moment later. You can run cancelled jobs again, but that does not undo the effects on other jobs.",
 		unless: "They have ended, or another session has locked them."},
-	"delete": {Name: "Delete", Noun: "job", statuses: []rebase.Status{""}, done: "deleted", command: "delete",
+	"delete": {does: action.Delete, Name: "Delete", Noun: "job", done: "deleted",
 		Effect: "Payloads, errors and histories are lost. Running jobs stay.",
 		unless: "They are running or do not exist any more, or another session has locked them."},
-	"retry": {Name: "Run again", Noun: "job", statuses: []rebase.Status{rebase.StatusSucceeded, rebase.StatusFailed, rebase.StatusCancelled}, done: "made pending again", command: "retry",
+	"retry": {does: action.Retry, Name: "Run again", Noun: "job", done: "made pending again",
 		Effect: "It is due immediately, under its own id. It has ended before, so its effects may happen twice."},
 }
 
-// redriven returns the verb "redrive" for a selection. It takes cancelled jobs only if the selection names them or their status.
-func redriven(s selection.Selection) *verb {
-	verb := *verbs["redrive"]
+// among returns the verb for jobs with these statuses. Only redrive has another noun for some of them.
+func (w verb) among(statuses []string) *verb {
 	switch {
-	case s.Status == rebase.StatusCancelled:
-		verb.Noun = "cancelled job"
-		verb.statuses = []rebase.Status{rebase.StatusCancelled}
-	case s.Status == "" && s.IDs != nil:
-		verb.Noun = "ended job"
-		verb.statuses = []rebase.Status{rebase.StatusFailed, rebase.StatusCancelled}
+	case w.does != action.Redrive:
+	case len(statuses) > 1:
+		w.Noun = "ended job"
+	case slices.Equal(statuses, w.does.Named):
+		w.Noun = "cancelled job"
 	}
-	return &verb
+	return &w
 }
 
 type confirmPage struct {
@@ -78,7 +74,8 @@ type confirmPage struct {
 
 	Effects, EffectsOfTen []string // on other jobs, of Action and of Ten
 
-	filter rebase.Filter
+	filter   rebase.Filter
+	statuses []string // of the jobs that the action changes
 }
 
 // selected returns the selection of a confirm address: the chosen jobs, or the query in "of".
@@ -116,10 +113,8 @@ func (v *view) confirm(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	if do == "redrive" {
-		verb = redriven(f)
-	}
-	p := &confirmPage{verb: verb, Do: do, Reason: do == "cancel", Back: selection.Link("jobs", q)}
+	statuses := verb.does.Selected(f.Filter)
+	p := &confirmPage{verb: verb.among(statuses), Do: do, Reason: verb.does == action.Cancel, Back: selection.Link("jobs", q), statuses: statuses}
 	if v.Section() == "dead" {
 		p.Back = selection.Link("dead", nil)
 	}
@@ -143,7 +138,7 @@ func (v *view) confirm(ctx context.Context) (page, error) {
 func (v *view) offerFamily(ctx context.Context, p *confirmPage, id int64) error {
 	children, err := listing.CountChildren(ctx, v.Pool, id)
 	p.Children = children.Describe(format.Number)
-	if p.Do == "cancel" || p.Do == "delete" {
+	if p.does.Ends != "" {
 		p.Family = selection.Link("confirm", url.Values{"do": {p.Do}, "of": {fmt.Sprint("family=", id)}})
 	}
 	return err
@@ -163,12 +158,13 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 		defer cancel()
 	}
 	s := new(selection.Found)
-	for _, status := range p.statuses {
-		if status != "" && f.Status != "" && f.Status != status {
-			continue
-		}
+	searches := p.statuses
+	if p.does == action.Delete {
+		searches = []string{string(f.Status)} // "" reads all statuses in one search
+	}
+	for _, status := range searches {
 		one := f
-		one.Status = cmp.Or(status, f.Status)
+		one.Status = rebase.Status(status)
 		if err := v.Search(ctx, s, selection.Selection{Filter: one}, 10); err != nil {
 			return err
 		}
@@ -178,7 +174,7 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 		}
 		counts, err := v.Queue.Count(ctx, one)
 		for found, n := range counts {
-			if found != rebase.StatusRunning || status == found {
+			if p.does.Changes(found) {
 				p.N += n
 			}
 		}
@@ -187,10 +183,7 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 			return err
 		}
 	}
-	p.Jobs = s.Jobs
-	if p.statuses[0] == "" {
-		p.Jobs = slices.DeleteFunc(p.Jobs, func(j *rebase.Job) bool { return j.Status == rebase.StatusRunning })
-	}
+	p.Jobs = slices.DeleteFunc(s.Jobs, func(j *rebase.Job) bool { return !p.does.Changes(j.Status) })
 	p.N = max(p.N, len(p.Jobs))
 	p.Least = p.Least || p.N >= rebase.StatsCap
 	return nil
@@ -203,12 +196,7 @@ func (p *confirmPage) single() bool { return p.N == 1 && len(p.Jobs) == 1 && !p.
 func (p *confirmPage) hasMore() bool { return p.N > len(p.Jobs) || p.Least }
 
 // Amount formats the number of jobs.
-func (p *confirmPage) Amount() string {
-	if p.Least {
-		return format.Number(p.N) + "+"
-	}
-	return format.Number(p.N)
-}
+func (p *confirmPage) Amount() string { return format.AtLeast(p.N, p.Least) }
 
 func (p *confirmPage) question(q url.Values) string {
 	of := ""
@@ -236,10 +224,10 @@ func (p *confirmPage) address(v *view, q url.Values) {
 		ids = append(ids, fmt.Sprint(j.ID))
 	}
 	shown := url.Values{"id": {strings.Join(ids, " ")}}
-	v.Settle(q, p.Do == "redrive")
+	v.Settle(q, p.does.ByEnd)
 	to := func(s url.Values) string {
 		a := url.Values{"do": {p.Do}, "of": {s.Encode()}, "from": {v.Section()}}
-		if p.Do == "redrive" {
+		if p.does == action.Redrive {
 			a.Set("rest", q.Encode())
 		}
 		return selection.Link("confirm", a)
@@ -248,12 +236,5 @@ func (p *confirmPage) address(v *view, q url.Values) {
 	if p.hasMore() && !q.Has("family") { // the first jobs of a family could be children without their parent
 		p.Ten = to(shown)
 	}
-	if len(p.statuses) == 1 && p.statuses[0] != "" && p.statuses[0] != rebase.StatusCancelled {
-		q.Del("status") // it is the default of the command
-	}
-	name := p.command
-	if p.Do == "redrive" && len(q["id"]) > 0 {
-		name = "retry" // redrive takes no ids
-	}
-	p.Command = action.Command(name, q)
+	p.Command = p.does.Command(q, p.statuses)
 }

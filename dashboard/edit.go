@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
 )
@@ -53,10 +54,6 @@ type stepChoice struct {
 	Checked bool
 }
 
-func repairable(j *rebase.Job) bool {
-	return j.Status == rebase.StatusPending || j.Status == rebase.StatusFailed
-}
-
 func (v *view) editOf(ctx context.Context) (*editPage, error) {
 	id, err := v.jobID()
 	if err != nil {
@@ -67,7 +64,7 @@ func (v *view) editOf(ctx context.Context) (*editPage, error) {
 		return nil, err
 	}
 	j := x.Job
-	if !repairable(j) {
+	if !action.Edit.Changes(j.Status) {
 		return nil, &rebase.StateError{ID: id, Status: j.Status}
 	}
 	shown := v.redacted(j)

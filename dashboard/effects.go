@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
@@ -28,9 +29,8 @@ func (v *view) unknownEffects(ctx context.Context, err error) []string {
 
 // foresee adds the effects of both buttons to a preview. The end of only the first jobs can start the other selected ones.
 func (v *view) foresee(p *confirmPage) {
-	how := listing.Action(p.Do)
-	ends := how == listing.Cancel || how == listing.Delete
-	if !ends || p.N == 0 {
+	how := p.does.Ends
+	if how == "" || p.N == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(v.r.Context(), v.patience) // counting may have used the time of the page
@@ -44,7 +44,7 @@ func (v *view) foresee(p *confirmPage) {
 		return
 	}
 	p.EffectsOfTen = p.Effects
-	ids, err := v.endedBy(ctx, how, p.filter)
+	ids, err := v.endedBy(ctx, p.does, p.filter)
 	if err != nil {
 		p.Effects = v.unknownEffects(ctx, err)
 		return
@@ -59,14 +59,14 @@ func (v *view) foresee(p *confirmPage) {
 }
 
 // endedBy returns the first jobs of the filter that the action ends.
-func (v *view) endedBy(ctx context.Context, how listing.Action, f rebase.Filter) (ids []int64, err error) {
-	f.Unfinished = how == listing.Cancel && f.Status == ""
+func (v *view) endedBy(ctx context.Context, a *action.Action, f rebase.Filter) (ids []int64, err error) {
+	f.Unfinished = a == action.Cancel && f.Status == ""
 	f.Limit = rebase.StatsCap
 	for j, err := range v.Queue.Jobs(ctx, f) {
 		if err != nil {
 			return nil, err
 		}
-		if how == listing.Cancel || j.Status != rebase.StatusRunning {
+		if a.Changes(j.Status) {
 			ids = append(ids, j.ID)
 		}
 	}

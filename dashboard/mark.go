@@ -7,6 +7,7 @@ import (
 	"net/url"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
@@ -28,7 +29,7 @@ func (v *view) askMark(ctx context.Context) (question, error) {
 			"The job is running. The context of its handler ends, and the job does not run again. Do this if you have done its work by hand.",
 			handlerMayContinue + " Other jobs do not wait until it has returned.",
 		}
-	case repairable(j):
+	case action.Mark.Changes(j.Status):
 		q.Effects = []string{"The job ends without running. Do this if you have done its work by hand."}
 	default:
 		return question{}, &rebase.StateError{ID: j.ID, Status: j.Status}

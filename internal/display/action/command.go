@@ -3,28 +3,45 @@ package action
 import (
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
-// Command returns the command that does the same in a terminal, or "" if there is none.
-func Command(verb string, q url.Values) string {
-	if q.Has("state") {
-		return ""
-	}
-	var line strings.Builder
-	line.WriteString("rebase " + verb)
-	for _, ids := range q["id"] {
-		line.WriteString(" " + ids)
-	}
+// Command returns the command that applies the action to the jobs of an address, or "" if there is none. statuses is the result of
+// Selected for these jobs.
+func (a *Action) Command(q url.Values, statuses []string) string {
+	ids := strings.Fields(strings.Join(q["id"], " "))
+	var flags strings.Builder
 	for _, c := range selection.Fields {
-		if s := q.Get(c.Param); s != "" && c.Param != "id" {
-			line.WriteString(" \\\n  --" + c.Flag + " " + quote(s))
+		if s := q.Get(c.Param); s != "" && c.Param != "id" && c.Param != "status" {
+			flags.WriteString(flag(c.Flag, s))
 		}
 	}
-	return line.String()
+	narrower := q.Has("status") && !slices.Equal(statuses, a.Statuses)
+	wider := len(statuses) > len(a.Statuses)
+	status := ""
+	if narrower || wider {
+		status = flag("status", strings.Join(statuses, ","))
+	}
+	onlyIDs := len(ids) > 0 && flags.Len() == 0 && !narrower
+	switch {
+	case q.Has("state"), len(statuses) == 0:
+		return ""
+	case onlyIDs && a == Redrive: // redrive takes no arguments
+		return Retry.Command(url.Values{"id": ids}, Retry.Statuses)
+	case onlyIDs:
+		return "rebase " + a.Name + " " + strings.Join(ids, " ")
+	case a.Many == nil:
+		return ""
+	case len(ids) > 0: // a command takes either arguments or flags
+		return "rebase " + a.Name + flag("id", strings.Join(ids, ",")) + status + flags.String()
+	}
+	return "rebase " + a.Name + status + flags.String()
 }
+
+func flag(name, value string) string { return " \\\n  --" + name + " " + quote(value) }
 
 // plainWord matches a word that a shell reads unchanged.
 var plainWord = regexp.MustCompile(`^[\w./:=-]+$`)

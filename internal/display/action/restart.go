@@ -5,9 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -16,15 +13,15 @@ import (
 
 // The library restarts one job at a time, so the restart of a selection is a loop.
 
-// RestartAll restarts the selected jobs that are still running, and returns their number. It adds locked jobs to the report of ctx.
-func RestartAll(ctx context.Context, q *rebase.Queue, f rebase.Filter, delay time.Duration) (n int, rejection error) {
+// restartAll restarts the selected jobs that are still running, and returns their number. It adds locked jobs to the report of ctx.
+func restartAll(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options) (n int, rejection error) {
 	ids, err := restartOrder(ctx, q, f)
 	if err != nil {
 		return 0, err
 	}
 	left := listing.ReportOf(ctx)
 	for _, id := range ids {
-		err := q.Restart(ctx, id, delay)
+		err := q.Restart(ctx, id, o.Delay)
 		_, ended := errors.AsType[*rebase.StateError](err)
 		switch {
 		case err == nil:
@@ -56,11 +53,4 @@ func restartOrder(ctx context.Context, q *rebase.Queue, f rebase.Filter) ([]int6
 		}
 	}
 	return slices.Concat(ahead, started), nil
-}
-
-// IsOfJob reports whether the library has changed the other jobs of the batch although the database rejected the change of a job: by a value
-// (class 22), a constraint (class 23) or an exception of a trigger (class P0).
-func IsOfJob(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && len(pgErr.Code) == 5 && slices.Contains([]string{"22", "23", "P0"}, pgErr.Code[:2])
 }

@@ -17,7 +17,7 @@ import (
 // An Action is a way in which an operator ends jobs.
 type Action string
 
-// The values are the verbs of the command line and the dashboard.
+// The actions that end jobs.
 const (
 	Cancel Action = "cancel"
 	Delete Action = "delete"

@@ -224,7 +224,8 @@ func verdict(kinds, action string) step {
 
 // preview opens the dashboard's question for an action on jobs, and runs its command or presses its button.
 func preview(command, query string) step {
-	return step{claim: claim{"dashboard", command}, buttons: true, run: func(s *shop) {
+	do, _, _ := strings.Cut(strings.TrimPrefix(query, "do="), "&")
+	return step{claim: claim{"dashboard", do}, buttons: true, run: func(s *shop) {
 		page := s.open("GET", "confirm?"+s.fill(query))
 		s.said += s.match(page, `(<h1>.*?)<form`)
 		if s.dashboard {

@@ -46,7 +46,7 @@ var inSource = []struct{ files, source, kind, pattern string }{
 	{"internal/health/*.go explain.go", "verdict", "words",
 		`\b((?i:cancel|delete|mark|restart|edit|forget) (?:it|its|the|that|this|them|job)\b[a-z ]*|run-now[a-z -]*|rebase [a-z-]+ [-%])`},
 	{"cmd/rebase/internal/cli/refusals.go", "refusal", "words", `return "([^",]+)`},
-	{"dashboard/*.go", "dashboard", "action", `command: "(.+?)"`},
+	{"dashboard/*.go", "dashboard", "action", `"(\w+)": +\{does: `},
 	{"dashboard/*.go dashboard/*.html", "dashboard", "sh", `(?m)(?:^|[>“}])(rebase [a-z](?:[^<”#\n{]|\{\{\.ID}}|\{")*)`},
 	{"prom/alerts.yml", "alerts.yml", "sh", `"(rebase [^"]+)"`},
 }

@@ -25,14 +25,6 @@ import (
 // them, and asks for confirmation. Then it changes these jobs, in batches of ids. Jobs that are enqueued in the meantime do not
 // change.
 
-// A bulk is one of these commands.
-type bulk struct {
-	change            // the same command for ids
-	noun     string   // "dead letter"
-	statuses []string // the statuses that the command can change
-	all      func(ctx context.Context, q *rebase.Queue, f rebase.Filter) (int, error)
-}
-
 const bulkLong = `
 
 The command takes ids, or flags that select jobs. If flags select the jobs, it prints their number
@@ -40,17 +32,17 @@ and the first ten, asks for confirmation, and reports jobs that stay locked for 
 pass ids, it asks if there is more than one.`
 
 // bulkCommand adds the flags and the functions of a command that takes ids or a filter.
-func (a *app) bulkCommand(b *bulk, cmd *cobra.Command) *cobra.Command {
-	f := &input.Filter{Statuses: b.statuses}
-	cmd.Use = b.name + " [ID...]"
+func (a *app) bulkCommand(c *change, cmd *cobra.Command) *cobra.Command {
+	f := &input.Filter{Statuses: c.Statuses}
+	cmd.Use = c.Name + " [ID...]"
 	cmd.Long += bulkLong
 	cmd.Args = input.TakesIDs(0, -1)
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error { return cmp.Or(f.Check(), f.CheckChoice(args)) }
 	cmd.RunE = a.with(func(ctx context.Context, d *database.DB, args []string) error {
 		if len(args) > 0 {
-			return a.change(ctx, d, b.change, args)
+			return a.change(ctx, d, c, args)
 		}
-		return a.bulk(ctx, d, b, f)
+		return a.bulk(ctx, d, c, f)
 	})
 	a.addFilter(cmd, f, 0)
 	return a.guarded(cmd)
@@ -72,12 +64,12 @@ type found struct {
 }
 
 // find searches for the next jobs. If patient, it continues a search for linked jobs that takes too long, because these must change together.
-func (b *bulk) find(ctx context.Context, s *search, limit int, patient bool) (*found, error) {
+func (c *change) find(ctx context.Context, s *search, limit int, patient bool) (*found, error) {
 	f := &found{tasks: map[string]int{}, linked: s.Filter.Family != 0}
 	wanted := s.flags.Wanted()
 	// If the command takes all statuses, a job may change from one to another. For Redrive, no status means only dead letters.
-	allStatuses := wanted[0] == "" || len(wanted) == len(b.statuses)
-	every := allStatuses && b.name != "redrive"
+	allStatuses := wanted[0] == "" || len(wanted) == len(c.Statuses)
+	every := allStatuses && c.Action != action.Redrive
 	seen := map[int64]bool{} // a job that is postponed during the search appears again
 	visit := func(j *rebase.Job) error {
 		if seen[j.ID] {
@@ -89,7 +81,7 @@ func (b *bulk) find(ctx context.Context, s *search, limit int, patient bool) (*f
 		if every {
 			status = ""
 		}
-		f.groups = b.grouped(f.groups, s.Filter, status, j.ID)
+		f.groups = c.grouped(f.groups, s.Filter, status, j.ID)
 		return nil
 	}
 	for {
@@ -117,7 +109,7 @@ func (f *found) add(j *rebase.Job) {
 
 // grouped adds a job to the last group, or to a new one with the conditions of the search. A group has one status, which the library
 // checks again. Pending jobs are found first, so no later group can start one of them.
-func (b *bulk) grouped(groups []rebase.Filter, search rebase.Filter, status rebase.Status, id int64) []rebase.Filter {
+func (c *change) grouped(groups []rebase.Filter, search rebase.Filter, status rebase.Status, id int64) []rebase.Filter {
 	if n := len(groups); n > 0 && groups[n-1].Status == status {
 		groups[n-1].IDs = append(groups[n-1].IDs, id)
 		return groups
@@ -126,7 +118,7 @@ func (b *bulk) grouped(groups []rebase.Filter, search rebase.Filter, status reba
 	search.IDs = []int64{id}
 	search.Limit = 0
 	search.Cursor = ""
-	if b.name == "delete" && len(groups) > 0 {
+	if c.Action == action.Delete && len(groups) > 0 {
 		search.Family = 0 // an earlier group may delete the links of the family
 	}
 	return append(groups, search)
@@ -147,16 +139,16 @@ func (f *found) batches() (batches []rebase.Filter) {
 	return batches
 }
 
-func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Filter) error {
+func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.Filter) error {
 	s, err := newSearch(ctx, d, flags)
 	if err != nil {
 		return err
 	}
-	parked := b.restrict(s)
-	f, err := b.find(ctx, s, flags.Limit, a.yes && !a.dryRun)
+	parked := c.restrict(s)
+	f, err := c.find(ctx, s, flags.Limit, a.yes && !a.dryRun)
 	cutOff := flags.Limit > 0 && len(f.ids) == flags.Limit
-	if err == nil && b.ends() && f.linked && cutOff {
-		s, f, err = b.firstToEnd(ctx, s, f)
+	if err == nil && c.Ends != "" && f.linked && cutOff {
+		s, f, err = c.firstToEnd(ctx, s, f)
 	}
 	resumable := s.Last != nil && s.Filter.Family == 0 && database.TooLong(err)
 	switch {
@@ -172,28 +164,32 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 			err = a.endedEarly(s, flags.Limit-len(f.ids), err)
 		}
 	}
-	endsFamily := s.Filter.Family != 0 && b.name != "run-now"
+	endsFamily := s.Filter.Family != 0 && c.Action != action.RunNow
 	if len(f.parents) > 0 && !endsFamily {
-		a.noteParents(b.change, f.parents...)
+		a.noteParents(c, f.parents...)
 	}
 	a.noteParked(parked)
-	a.noteWaits(b.change, s.Waits)
-	a.noteEffects(ctx, d, b.change, f.ids)
-	what := format.Plural(len(f.ids), b.noun) + terminal.Counts(f.tasks)
+	a.noteWaits(c, s.Waits)
+	a.noteEffects(ctx, d, c, f.ids)
+	noun := "job"
+	if c.Action == action.Redrive && slices.Equal(flags.Wanted(), c.Statuses) {
+		noun = "dead letter"
+	}
+	what := format.Plural(len(f.ids), noun) + terminal.Counts(f.tasks)
 	switch {
 	case a.dryRun && a.JSON:
-		return errors.Join(err, a.bulkRecord(b, len(f.ids), 0, nil))
+		return errors.Join(err, a.bulkRecord(c, len(f.ids), 0, nil))
 	case a.dryRun:
-		fmt.Fprintf(a.Out, "would %s %s\n", b.verb, what)
+		fmt.Fprintf(a.Out, "would %s %s\n", c.verb, what)
 		return err
 	case len(f.ids) > 0:
-		if err := a.confirm(ctx, "This will "+b.verb+" "+what+"."); err != nil {
+		if err := a.confirm(ctx, "This will "+c.verb+" "+what+"."); err != nil {
 			return err
 		}
 	}
 	var left listing.Report
-	total, n, failed := a.changeAll(listing.WithReport(ctx, &left), b, s, f)
-	if b.name == "redrive" {
+	total, n, failed := a.changeAll(listing.WithReport(ctx, &left), c, s, f)
+	if c.Action == action.Redrive {
 		a.printLeft(left)
 	}
 	if locked := left.Count(listing.IsLocked); locked > 0 {
@@ -201,19 +197,19 @@ func (a *app) bulk(ctx context.Context, d *database.DB, b *bulk, flags *input.Fi
 	}
 	err = cmp.Or(failed, err)
 	if a.JSON {
-		return errors.Join(err, a.bulkRecord(b, total, n, left))
+		return errors.Join(err, a.bulkRecord(c, total, n, left))
 	}
-	fmt.Fprintf(a.Out, "%s %s of %s\n", b.done, format.Number(n), format.Plural(total, b.noun))
+	fmt.Fprintf(a.Out, "%s %s of %s\n", c.done, format.Number(n), format.Plural(total, noun))
 	return err
 }
 
 // firstToEnd replaces linked jobs that a limit has cut off by as many of those that must end first, and returns their search. The end of
 // the first jobs of a sequence would start the others.
-func (b *bulk) firstToEnd(ctx context.Context, s *search, first *found) (*search, *found, error) {
+func (c *change) firstToEnd(ctx context.Context, s *search, first *found) (*search, *found, error) {
 	ids := first.ids
 	for !s.Done() {
 		place := s.Filter.Cursor
-		rest, err := b.find(ctx, s, 0, true)
+		rest, err := c.find(ctx, s, 0, true)
 		advanced := database.TooLong(err) && s.Filter.Cursor != place
 		if err != nil && !advanced {
 			return s, new(found), err
@@ -228,17 +224,17 @@ func (b *bulk) firstToEnd(ctx context.Context, s *search, first *found) (*search
 	if err != nil {
 		return s, new(found), err
 	}
-	b.restrict(chosen)
+	c.restrict(chosen)
 	chosen.Filter.IDs = ids[:min(len(ids), s.flags.Limit)]
-	f, err := b.find(ctx, chosen, 0, true)
+	f, err := c.find(ctx, chosen, 0, true)
 	return chosen, f, err
 }
 
 // restrict adds the conditions of the command to the search. Without a limit in time, the search might not end, because new jobs
 // are enqueued and others fail again. The search adds the parked jobs that run-now leaves out to the result.
-func (b *bulk) restrict(s *search) (parked map[int64]bool) {
+func (c *change) restrict(s *search) (parked map[int64]bool) {
 	before := &s.Filter.CreatedBefore
-	if b.name == "redrive" {
+	if c.ByEnd {
 		before = &s.Filter.FinishedBefore
 	}
 	if before.IsZero() || before.After(s.now) {
@@ -250,37 +246,37 @@ func (b *bulk) restrict(s *search) (parked map[int64]bool) {
 	}
 	parked = map[int64]bool{}
 	s.Skip = func(j *rebase.Job) bool {
-		if b.name == "run-now" && awaitsOthers(j) {
+		if c.Action == action.RunNow && awaitsOthers(j) {
 			parked[j.ID] = true
 			return true
 		}
-		alreadyDue := b.name == "run-now" && !j.RunAt.After(s.now)
-		return alreadyDue || !slices.Contains(b.statuses, string(j.Status))
+		alreadyDue := c.Action == action.RunNow && !j.RunAt.After(s.now)
+		return alreadyDue || !c.Changes(j.Status)
 	}
 	return parked
 }
 
 // bulkRecord prints the output of --json.
-func (a *app) bulkRecord(b *bulk, matched, changed int, left listing.Report) error {
+func (a *app) bulkRecord(c *change, matched, changed int, left listing.Report) error {
 	more := ""
 	if locked := left.Count(listing.IsLocked); locked > 0 {
 		more = fmt.Sprintf(`,"locked":%d`, locked)
 	}
-	if len(left) > 0 && b.name == "redrive" {
+	if len(left) > 0 && c.Action == action.Redrive {
 		list, _ := json.Marshal(left) // numbers and constants
 		more += `,"left":` + string(list)
 	}
-	_, err := fmt.Fprintf(a.Out, `{"matched":%d,"%s":%d,"dry_run":%t%s}`+"\n", matched, strings.ReplaceAll(b.done, " ", "_"), changed, a.dryRun, more)
+	_, err := fmt.Fprintf(a.Out, `{"matched":%d,"%s":%d,"dry_run":%t%s}`+"\n", matched, strings.ReplaceAll(c.done, " ", "_"), changed, a.dryRun, more)
 	return err
 }
 
 // changeAll changes the jobs, and returns the number of those that were found and of those that were changed. With --yes, it then
 // continues a search that took too long, or whose limit was not reached because jobs were skipped.
-func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (total, n int, rejection error) {
+func (a *app) changeAll(ctx context.Context, c *change, s *search, f *found) (total, n int, rejection error) {
 	limit := s.flags.Limit
 	for {
 		total += len(f.ids)
-		m, err := a.changeFound(ctx, b, s, f)
+		m, err := a.changeFound(ctx, c, s, f)
 		n += m
 		if limit > 0 {
 			total = min(total, limit)
@@ -294,25 +290,25 @@ func (a *app) changeAll(ctx context.Context, b *bulk, s *search, f *found) (tota
 			return total, n, rejection
 		}
 		place := s.Filter.Cursor
-		f, err = b.find(ctx, s, max(limit-n, 0), true)
+		f, err = c.find(ctx, s, max(limit-n, 0), true)
 		advanced := database.TooLong(err) && s.Filter.Cursor != place
 		if err != nil && !advanced {
 			return total, n, errors.Join(err, rejection)
 		}
-		a.noteEffects(ctx, s.DB, b.change, f.ids)
+		a.noteEffects(ctx, s.DB, c, f.ids)
 	}
 }
 
 // changeFound changes the jobs of one search, and returns their number. If the database rejects the change of some jobs, the error is
 // that of the first one.
-func (a *app) changeFound(ctx context.Context, b *bulk, s *search, f *found) (n int, rejection error) {
+func (a *app) changeFound(ctx context.Context, c *change, s *search, f *found) (n int, rejection error) {
 	bar := a.Bar()
 	defer bar.Clear()
 	for i, batch := range f.batches() {
 		if i > 0 {
-			bar.Show(float64(n)/float64(len(f.ids)), fmt.Sprintf("%s of %s %s", format.Number(n), format.Number(len(f.ids)), b.done))
+			bar.Show(float64(n)/float64(len(f.ids)), fmt.Sprintf("%s of %s %s", format.Number(n), format.Number(len(f.ids)), c.done))
 		}
-		m, err := b.apply(ctx, s.DB, batch)
+		m, err := c.apply(ctx, s.DB, batch)
 		n += m
 		if err != nil && !action.IsOfJob(err) {
 			return n, errors.Join(err, rejection)
@@ -322,10 +318,10 @@ func (a *app) changeFound(ctx context.Context, b *bulk, s *search, f *found) (n 
 	return n, rejection
 }
 
-func (b *bulk) apply(ctx context.Context, d *database.DB, batch rebase.Filter) (int, error) {
+func (c *change) apply(ctx context.Context, d *database.DB, batch rebase.Filter) (int, error) {
 	ctx, cancel := d.LimitMany(ctx, 1+(len(batch.IDs)-1)/bulkBatch)
 	defer cancel()
-	n, err := b.all(ctx, d.Queue, batch)
+	n, err := c.Many(ctx, d.Queue, batch, c.Options)
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}

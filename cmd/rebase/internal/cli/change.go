@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
@@ -19,29 +20,30 @@ import (
 // The commands retry, restart, cancel, delete and run-now change jobs by id. Each id has its own transaction. If one fails, the command
 // reports the id and continues with the others. Except retry, these commands also take a filter instead of ids: see bulk.go.
 
-// A change is one of these commands.
+// A change is one of these commands: an action with its words and its flags.
 type change struct {
-	name       string // "run-now"
+	*action.Action
+	action.Options
 	verb, done string // "bring forward", "brought forward"
-	do         func(ctx context.Context, d *database.DB, id int64) error
-	// allowed reports whether the library allows the change for a job with this status. It is for --dry-run.
-	allowed func(rebase.Status) bool
+	force      bool   // mark-succeeded also takes running jobs
+}
+
+// allowed reports whether the library allows the change for a job with this status.
+func (c *change) allowed(s rebase.Status) bool {
+	forced := c.force && s == rebase.StatusRunning
+	return c.Changes(s) || string(s) == c.Repeats || forced
 }
 
 // complement returns the words that follow the jobs in a sentence.
-func (c change) complement() string {
-	if c.name == markName {
+func (c *change) complement() string {
+	if c.Action == action.Mark {
 		return " as succeeded"
 	}
 	return ""
 }
 
-func finished(s rebase.Status) bool {
-	return s != rebase.StatusPending && s != rebase.StatusRunning
-}
-
 func (a *app) retryCommand() *cobra.Command {
-	c := change{"retry", "retry", "retried", func(ctx context.Context, d *database.DB, id int64) error { return d.Queue.Retry(ctx, id) }, finished}
+	c := &change{Action: action.Retry, verb: "retry", done: "retried"}
 	return a.guarded(&cobra.Command{
 		Use: "retry ID...", Short: "Make finished jobs pending again",
 		Long: `Makes finished jobs pending again, so that they run immediately. Use it for dead letters after you
@@ -67,17 +69,10 @@ The command first names the other jobs that it will start or cancel. To see them
 change, pass --dry-run.`
 
 func (a *app) cancelCommand() *cobra.Command {
-	var reason string
-	cmd := a.bulkCommand(&bulk{
-		change: change{"cancel", "cancel", "cancelled", func(ctx context.Context, d *database.DB, id int64) error { return d.Queue.Cancel(ctx, id, reason) },
-			func(s rebase.Status) bool { return !finished(s) || s == rebase.StatusCancelled }},
-		noun: "job", statuses: []string{"pending", "running"},
-		all: func(ctx context.Context, q *rebase.Queue, f rebase.Filter) (int, error) {
-			return q.CancelAll(ctx, f, reason)
-		},
-	}, &cobra.Command{Short: "Cancel jobs that have not ended", Long: cancelLong,
+	c := &change{Action: action.Cancel, verb: "cancel", done: "cancelled"}
+	cmd := a.bulkCommand(c, &cobra.Command{Short: "Cancel jobs that have not ended", Long: cancelLong,
 		Example: "  rebase cancel 17\n  rebase cancel --task send-receipt --lane customer-7 --reason 'sent twice'"})
-	cmd.Flags().StringVar(&reason, "reason", "", "reason, which becomes the job's last error")
+	cmd.Flags().StringVar(&c.Reason, "reason", "", "reason, which becomes the job's last error")
 	return cmd
 }
 
@@ -85,12 +80,8 @@ const deleteLong = `Deletes jobs that are not running, with their histories. For
 If a job has not succeeded, the jobs that wait for it with After are cancelled.` + effectsLong
 
 func (a *app) deleteCommand() *cobra.Command {
-	return a.bulkCommand(&bulk{
-		change: change{"delete", "delete", "deleted", func(ctx context.Context, d *database.DB, id int64) error { return d.Queue.Delete(ctx, id) },
-			func(s rebase.Status) bool { return s != rebase.StatusRunning }},
-		noun: "job", statuses: []string{"pending", "failed", "succeeded", "cancelled"},
-		all: func(ctx context.Context, q *rebase.Queue, f rebase.Filter) (int, error) { return q.DeleteAll(ctx, f) },
-	}, &cobra.Command{Short: "Delete jobs that are not running", Long: deleteLong,
+	c := &change{Action: action.Delete, verb: "delete", done: "deleted"}
+	return a.bulkCommand(c, &cobra.Command{Short: "Delete jobs that are not running", Long: deleteLong,
 		Example: "  rebase delete 17\n  rebase delete --lane customer-7 --status succeeded,cancelled"})
 }
 
@@ -99,11 +90,8 @@ Jobs that are already due do not change, and neither do jobs that wait for their
 or for the jobs of After.`
 
 func (a *app) runNowCommand() *cobra.Command {
-	return a.bulkCommand(&bulk{
-		change: change{"run-now", "bring forward", "brought forward", runNow, func(s rebase.Status) bool { return s == rebase.StatusPending }},
-		noun:   "job", statuses: []string{"pending"},
-		all: func(ctx context.Context, q *rebase.Queue, f rebase.Filter) (int, error) { return q.RunNow(ctx, f) },
-	}, &cobra.Command{Short: "Bring scheduled jobs and retries forward", Long: runNowLong,
+	c := &change{Action: action.RunNow, verb: "bring forward", done: "brought forward"}
+	return a.bulkCommand(c, &cobra.Command{Short: "Bring scheduled jobs and retries forward", Long: runNowLong,
 		Example: "  rebase run-now 17\n  rebase run-now --task send-invoice --error 'connection refused'"})
 }
 
@@ -127,7 +115,7 @@ func runNow(ctx context.Context, d *database.DB, id int64) error {
 	return nil
 }
 
-func (a *app) change(ctx context.Context, d *database.DB, c change, args []string) error {
+func (a *app) change(ctx context.Context, d *database.DB, c *change, args []string) error {
 	ids, err := input.ParseIDs(args)
 	if err != nil {
 		return err
@@ -138,7 +126,7 @@ func (a *app) change(ctx context.Context, d *database.DB, c change, args []strin
 			return err
 		}
 	}
-	if c.releases() && len(ids) > 1 {
+	if c.Ends != "" && len(ids) > 1 {
 		if ids, err = d.SortForEnding(ctx, ids); err != nil {
 			return err
 		}
@@ -165,13 +153,13 @@ func (a *app) change(ctx context.Context, d *database.DB, c change, args []strin
 // question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job that
 // has succeeded must be confirmed, because the id may be mistyped. No other change of one job has a question: a script that a shell has
 // started also has a terminal.
-func (a *app) question(ctx context.Context, d *database.DB, c change, ids []int64) string {
+func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int64) string {
 	switch {
 	case a.dryRun, a.yes:
 		return ""
 	case len(ids) > 1:
 		return fmt.Sprintf("This will %s %s%s.", c.verb, format.Plural(len(ids), "job"), c.complement())
-	case c.name != "retry" || !a.InTTY:
+	case c.Action != action.Retry || !a.InTTY:
 		return ""
 	}
 	ctx, cancel := d.Limit(ctx)
@@ -182,29 +170,39 @@ func (a *app) question(ctx context.Context, d *database.DB, c change, ids []int6
 	return fmt.Sprintf("Job %d has succeeded. This will run it again.", ids[0])
 }
 
-func (a *app) changeOne(ctx context.Context, d *database.DB, c change, id int64) error {
+func (a *app) changeOne(ctx context.Context, d *database.DB, c *change, id int64) error {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	do := c.do
-	if a.dryRun {
-		do = c.check
+	var err error
+	switch {
+	case a.dryRun:
+		err = c.check(ctx, d, id)
+	case c.Action == action.RunNow:
+		err = runNow(ctx, d, id)
+	case c.force:
+		err = a.forceMark(ctx, d, id, c.Reason)
+	default:
+		err = c.One(ctx, d.Queue, id, c.Options)
 	}
-	err := do(ctx, d, id)
-	if err == nil && c.name == markName {
+	switch {
+	case err != nil:
+	case c.Action == action.Mark:
 		a.warnIfItRan(ctx, d, id)
+	case c.Action == action.Restart && !a.dryRun:
+		a.noteSilentWorker(ctx, d, id)
 	}
 	return err
 }
 
 // check returns the error that the job's state would cause.
-func (c change) check(ctx context.Context, d *database.DB, id int64) error {
+func (c *change) check(ctx context.Context, d *database.DB, id int64) error {
 	job, err := d.Queue.Job(ctx, id)
 	switch {
 	case err != nil:
 		return err
 	case !c.allowed(job.Status):
-		return &rebase.StateError{ID: id, Status: job.Status, Operation: c.name}
-	case c.name != "run-now" || !awaitsOthers(job):
+		return &rebase.StateError{ID: id, Status: job.Status, Operation: c.Name}
+	case c.Action != action.RunNow || !awaitsOthers(job):
 		return nil
 	}
 	x, err := d.Queue.Explain(ctx, id)
@@ -222,11 +220,11 @@ type changeRecord struct {
 	Error  *string `json:"error"`
 }
 
-func (a *app) report(ctx context.Context, d *database.DB, c change, id int64, err error) error {
+func (a *app) report(ctx context.Context, d *database.DB, c *change, id int64, err error) error {
 	text := ""
 	if err != nil {
 		if errors.Is(err, rebase.ErrNotFound) {
-			err = &exit.NoJobError{Verb: c.name, ID: id}
+			err = &exit.NoJobError{Verb: c.Name, ID: id}
 		}
 		text = exit.Message(err, a.timeout, a.Schema)
 		fmt.Fprintln(a.Err, "rebase: "+terminal.Clean(text))

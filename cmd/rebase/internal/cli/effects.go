@@ -7,32 +7,26 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
-	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // A change can affect jobs that it does not select, or leave out jobs that it does select. These notes precede the question, and are
 // the same with --dry-run.
 
-// ends reports whether the change ends jobs without a success.
-func (c change) ends() bool { return c.name == "cancel" || c.name == "delete" }
-
-// releases reports whether the change can start the jobs that wait for a changed one.
-func (c change) releases() bool { return c.ends() || c.name == markName }
-
 // awaitsOthers reports whether a job is parked for its Sequence or After. Queue.RunNow does not start it.
 func awaitsOthers(j *rebase.Job) bool { return j.Parked() && !j.WaitsForChildren() }
 
 // noteParents prints what the change means for jobs with unfinished children.
-func (a *app) noteParents(c change, ids ...int64) {
+func (a *app) noteParents(c *change, ids ...int64) {
 	more := ""
 	if len(ids) > 1 {
 		more = " The same applies to " + format.Plural(len(ids)-1, "more job") + "."
 	}
 	switch {
-	case c.name == "run-now":
+	case c.Action == action.RunNow:
 		fmt.Fprintf(a.Err, "note: this starts job %d without waiting for its children.%s\n", ids[0], more)
-	case c.releases():
+	case c.Ends != "":
 		fmt.Fprintf(a.Err, "note: the children of job %d do not end with it.%s To cancel them:\n  %s\n", ids[0], more, a.Command(fmt.Sprint("cancel --family ", ids[0])))
 	}
 }
@@ -45,19 +39,19 @@ func (a *app) noteParked(ids map[int64]bool) {
 }
 
 // noteWaits prints that run-now does not end the waits of jobs.
-func (a *app) noteWaits(c change, waits terminal.Waits) {
-	if ids := waits.Begun(); c.name == "run-now" && len(ids) > 0 {
+func (a *app) noteWaits(c *change, waits terminal.Waits) {
+	if ids := waits.Begun(); c.Action == action.RunNow && len(ids) > 0 {
 		fmt.Fprintf(a.Err, "note: a job that sleeps or awaits something runs, and then waits again. This applies to %s. To end a sleep or a wait for a signal, use '%s'\n",
 			format.IDs(ids, bulkExamples), a.Schema.Command("signal"))
 	}
 }
 
 // noteEffects prints the jobs that the change starts or cancels. If they cannot be read, the change is still possible.
-func (a *app) noteEffects(ctx context.Context, d *database.DB, c change, ids []int64) {
-	if !c.releases() || len(ids) == 0 {
+func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []int64) {
+	if c.Ends == "" || len(ids) == 0 {
 		return
 	}
-	effects, err := d.Foresee(ctx, listing.Action(c.verb), ids)
+	effects, err := d.Foresee(ctx, c.Ends, ids)
 	clauses := format.Effects(effects)
 	if err != nil && ctx.Err() == nil {
 		clauses = append(clauses, format.UnknownEffects)
@@ -68,8 +62,8 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c change, ids []i
 }
 
 // preview prints the notes for a change by ids.
-func (a *app) preview(ctx context.Context, d *database.DB, c change, ids []int64) {
-	if !c.releases() && c.name != "run-now" {
+func (a *app) preview(ctx context.Context, d *database.DB, c *change, ids []int64) {
+	if c.Ends == "" && c.Action != action.RunNow {
 		return
 	}
 	var changed []int64
@@ -81,7 +75,7 @@ func (a *app) preview(ctx context.Context, d *database.DB, c change, ids []int64
 }
 
 // among returns the jobs that the change accepts. It ignores errors, because the change reports them.
-func (c change) among(ctx context.Context, d *database.DB, ids []int64) (jobs []*rebase.Job) {
+func (c *change) among(ctx context.Context, d *database.DB, ids []int64) (jobs []*rebase.Job) {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
 	for j, err := range d.Queue.Jobs(ctx, rebase.Filter{IDs: ids}) {
@@ -94,13 +88,13 @@ func (c change) among(ctx context.Context, d *database.DB, ids []int64) (jobs []
 }
 
 // noteJob prints what the change means for the job's handler, waits and children.
-func (a *app) noteJob(ctx context.Context, d *database.DB, c change, j *rebase.Job) {
+func (a *app) noteJob(ctx context.Context, d *database.DB, c *change, j *rebase.Job) {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	if c.name == markName && j.Status == rebase.StatusRunning {
+	if c.Action == action.Mark && j.Status == rebase.StatusRunning {
 		fmt.Fprintf(a.Err, "note: this interrupts job %d. Other jobs do not wait until its handler has returned\n", j.ID)
 	}
-	if c.name == "run-now" {
+	if c.Action == action.RunNow {
 		waits := terminal.Waits{}
 		_ = d.Waits(ctx, []*rebase.Job{j}, waits) // only for a note
 		a.noteWaits(c, waits)

@@ -9,11 +9,12 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/action"
 )
 
 // If the state of a job does not allow a change, a note names the commands that reach the operator's aim. None of them cancels a job.
 
-func (a *app) noteNextStep(ctx context.Context, d *database.DB, c change, err error) {
+func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err error) {
 	state, ok := errors.AsType[*rebase.StateError](err)
 	if !ok {
 		return
@@ -24,7 +25,7 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c change, err er
 	if err != nil || job.Status != state.Status {
 		return
 	}
-	aim, commands := nextStep(c.name, job)
+	aim, commands := nextStep(c.Action, job)
 	if aim != "" {
 		fmt.Fprintf(a.Err, "note: %s:\n", aim)
 	}
@@ -33,8 +34,8 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c change, err er
 	}
 }
 
-// nextStep returns the advice for a job that the named command has refused, or "" if there is none.
-func nextStep(name string, j *rebase.Job) (aim string, commands []string) {
+// nextStep returns the advice for a job that an action has refused, or "" if there is none.
+func nextStep(refused *action.Action, j *rebase.Job) (aim string, commands []string) {
 	on := func(command string) string { return fmt.Sprint(command, " ", j.ID) }
 	task := terminal.ShellWord(j.Task)
 	if strings.HasPrefix(j.Task, "-") {
@@ -42,9 +43,9 @@ func nextStep(name string, j *rebase.Job) (aim string, commands []string) {
 	}
 	running := j.Status == rebase.StatusRunning
 	switch {
-	case running && name == markName:
-		return "to interrupt the job and mark it, without running it again", []string{on(markName) + " --force"}
-	case running && name == "edit", running && name == "delete":
+	case running && refused == action.Mark:
+		return "to interrupt the job and mark it, without running it again", []string{on(refused.Name) + " --force"}
+	case running && refused == action.Edit, running && refused == action.Delete:
 		return "postpone the job by ten minutes, and then repeat this command", []string{on("restart") + " --delay 10m"}
 	case running:
 		return "to interrupt the job and run it again", []string{on("restart")}
@@ -52,14 +53,14 @@ func nextStep(name string, j *rebase.Job) (aim string, commands []string) {
 		return "to see what the job waits for", []string{on("show")}
 	case j.Status == rebase.StatusPending:
 		return "to make the job due now", []string{on("run-now")}
-	case name == "cancel" && j.Status == rebase.StatusFailed:
+	case refused == action.Cancel && j.Status == rebase.StatusFailed:
 		return "to see what deleting the dead letter would do", []string{on("delete") + " --dry-run"}
-	case name == "cancel":
+	case refused == action.Cancel:
 		return "", nil
-	case name == markName:
+	case refused == action.Mark:
 		return "these commands mark the job without running it, but do not undo the effects of its cancellation",
-			[]string{"pause " + task, on("retry"), on(markName), "resume " + task}
-	case name == "edit":
+			[]string{"pause " + task, on("retry"), on(refused.Name), "resume " + task}
+	case refused == action.Edit:
 		return "to run the job again with the change" + caveatOfRetry(j) + ", use these commands, repeat the edit, and then resume the task",
 			[]string{"pause " + task, on("retry")}
 	}

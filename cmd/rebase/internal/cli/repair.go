@@ -12,13 +12,12 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
 // The commands mark-succeeded and edit repair a job in its place. They take ids and no filter: each repair is a decision about one job.
-
-const markName = "mark-succeeded"
 
 const markLong = `Ends dead letters or pending jobs as succeeded, without running them. Use it when you have done
 their work by hand. The next job of a sequence and the jobs that wait with After then run, as after
@@ -28,31 +27,15 @@ With --force, the command also takes a running job: it restarts the job with a d
 then marks it. If there is more than one job, the command asks for confirmation.` + effectsLong
 
 func (a *app) markCommand() *cobra.Command {
-	var reason string
-	var force bool
-	c := change{
-		name: markName, verb: "mark", done: "marked",
-		do: func(ctx context.Context, d *database.DB, id int64) error {
-			if force {
-				return a.forceMark(ctx, d, id, reason)
-			}
-			return d.Queue.MarkSucceeded(ctx, id, reason)
-		},
-		allowed: func(s rebase.Status) bool {
-			if s == rebase.StatusRunning {
-				return force
-			}
-			return s != rebase.StatusCancelled
-		},
-	}
+	c := &change{Action: action.Mark, verb: "mark", done: "marked"}
 	cmd := a.guarded(&cobra.Command{
 		Use: "mark-succeeded ID...", Short: "End jobs as succeeded without running them", Long: markLong,
 		Example: "  rebase mark-succeeded 17 --reason 'booked by hand'",
 		Args:    input.TakesIDs(1, -1),
 		RunE:    a.with(func(ctx context.Context, d *database.DB, args []string) error { return a.change(ctx, d, c, args) }),
 	})
-	cmd.Flags().StringVar(&reason, "reason", "", "reason, for the job's history")
-	cmd.Flags().BoolVar(&force, "force", false, "if a job is running, interrupt its handler first")
+	cmd.Flags().StringVar(&c.Reason, "reason", "", "reason, for the job's history")
+	cmd.Flags().BoolVar(&c.force, "force", false, "if a job is running, interrupt its handler first")
 	return cmd
 }
 
@@ -153,7 +136,7 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 	} else if ok {
 		bad.Field = editFlagOf[bad.Field]
 	}
-	if printErr := a.report(ctx, d, change{name: "edit", done: "edited"}, ids[0], err); printErr != nil || err == nil {
+	if printErr := a.report(ctx, d, &change{Action: action.Edit, done: "edited"}, ids[0], err); printErr != nil || err == nil {
 		return printErr
 	}
 	return &exit.ReportedError{Code: exit.Code(err)}

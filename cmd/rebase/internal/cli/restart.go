@@ -3,11 +3,9 @@ package cli
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
@@ -24,26 +22,10 @@ Pass --delay if the old handler needs longer to return. If the jobs would hang a
 task first.`
 
 func (a *app) restartCommand() *cobra.Command {
-	var delay input.Age
-	cmd := a.bulkCommand(&bulk{
-		change: change{
-			name: "restart", verb: "restart", done: "restarted",
-			do: func(ctx context.Context, d *database.DB, id int64) error {
-				err := d.Queue.Restart(ctx, id, time.Duration(delay))
-				if err == nil {
-					a.noteSilentWorker(ctx, d, id)
-				}
-				return err
-			},
-			allowed: func(s rebase.Status) bool { return s == rebase.StatusRunning },
-		},
-		noun: "job", statuses: []string{"running"},
-		all: func(ctx context.Context, q *rebase.Queue, f rebase.Filter) (int, error) {
-			return action.RestartAll(ctx, q, f, time.Duration(delay))
-		},
-	}, &cobra.Command{Short: "Interrupt running jobs, and run them again", Long: restartLong,
+	c := &change{Action: action.Restart, verb: "restart", done: "restarted"}
+	cmd := a.bulkCommand(c, &cobra.Command{Short: "Interrupt running jobs, and run them again", Long: restartLong,
 		Example: "  rebase restart 17\n  rebase restart --task render-pdf --delay 10m"})
-	cmd.Flags().Var(&delay, "delay", "time from now to the earliest start of the next run")
+	cmd.Flags().Var((*input.Age)(&c.Delay), "delay", "time from now to the earliest start of the next run")
 	return cmd
 }
 

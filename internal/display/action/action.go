@@ -1,0 +1,113 @@
+// Package action is the table of the changes that operators make to jobs. The command line and the dashboard take the rules of each
+// change from here, and add only their words and their way to search for the jobs.
+package action
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/store/listing"
+)
+
+// An Action is a change of jobs.
+type Action struct {
+	Name     string   // the command
+	Statuses []string // of the jobs that it changes
+	Named    []string // further statuses, which a selection includes only if it names them or their jobs
+	Repeats  string   // the status in which the action has already happened, so that One reports no error
+
+	// ByEnd means that the action leaves out the jobs that ended after it began. Other actions leave out those that were enqueued later.
+	ByEnd bool
+	// Ends is the way in which the action ends jobs, which can start or cancel other jobs. If "", it ends none.
+	Ends listing.Action
+
+	One  func(ctx context.Context, q *rebase.Queue, id int64, o Options) error               // nil if the library has no such call
+	Many func(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options) (int, error) // nil if the action takes only ids
+}
+
+// Options are the values that an operator adds to an action.
+type Options struct {
+	Reason string        // for Cancel and Mark
+	Delay  time.Duration // for Restart
+}
+
+// The actions. Edit has no call here, because its argument is a whole form.
+var (
+	Retry = &Action{
+		Name: "retry", Statuses: []string{"succeeded", "failed", "cancelled"},
+		One: func(ctx context.Context, q *rebase.Queue, id int64, _ Options) error { return q.Retry(ctx, id) },
+	}
+	Redrive = &Action{
+		Name: "redrive", Statuses: []string{"failed"}, Named: []string{"cancelled"}, ByEnd: true,
+		One: Retry.One,
+		Many: func(ctx context.Context, q *rebase.Queue, f rebase.Filter, _ Options) (int, error) {
+			return q.Redrive(ctx, f, 0)
+		},
+	}
+	RunNow = &Action{
+		Name: "run-now", Statuses: []string{"pending"},
+		Many: func(ctx context.Context, q *rebase.Queue, f rebase.Filter, _ Options) (int, error) {
+			return q.RunNow(ctx, f)
+		},
+	}
+	Restart = &Action{
+		Name: "restart", Statuses: []string{"running"},
+		One: func(ctx context.Context, q *rebase.Queue, id int64, o Options) error {
+			return q.Restart(ctx, id, o.Delay)
+		},
+		Many: restartAll,
+	}
+	Cancel = &Action{
+		Name: "cancel", Statuses: []string{"pending", "running"}, Repeats: "cancelled", Ends: listing.Cancel,
+		One: func(ctx context.Context, q *rebase.Queue, id int64, o Options) error {
+			return q.Cancel(ctx, id, o.Reason)
+		},
+		Many: func(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options) (int, error) {
+			return q.CancelAll(ctx, f, o.Reason)
+		},
+	}
+	Delete = &Action{
+		Name: "delete", Statuses: []string{"pending", "failed", "succeeded", "cancelled"}, Ends: listing.Delete,
+		One: func(ctx context.Context, q *rebase.Queue, id int64, _ Options) error { return q.Delete(ctx, id) },
+		Many: func(ctx context.Context, q *rebase.Queue, f rebase.Filter, _ Options) (int, error) {
+			return q.DeleteAll(ctx, f)
+		},
+	}
+	Mark = &Action{
+		Name: "mark-succeeded", Statuses: []string{"pending", "failed"}, Repeats: "succeeded", Ends: listing.Mark,
+		One: func(ctx context.Context, q *rebase.Queue, id int64, o Options) error {
+			return q.MarkSucceeded(ctx, id, o.Reason)
+		},
+	}
+	Edit = &Action{Name: "edit", Statuses: []string{"pending", "failed"}}
+)
+
+// Changes reports whether the action can change a job with this status.
+func (a *Action) Changes(s rebase.Status) bool {
+	return slices.Contains(a.Statuses, string(s)) || slices.Contains(a.Named, string(s))
+}
+
+// Selected returns the statuses of the jobs that the action changes among those of a filter.
+func (a *Action) Selected(f rebase.Filter) []string {
+	switch {
+	case a.Changes(f.Status):
+		return []string{string(f.Status)}
+	case f.Status != "":
+		return nil
+	case f.IDs != nil:
+		return slices.Concat(a.Statuses, a.Named)
+	}
+	return a.Statuses
+}
+
+// IsOfJob reports whether the library has changed the other jobs of the batch although the database rejected the change of a job: by a value
+// (class 22), a constraint (class 23) or an exception of a trigger (class P0).
+func IsOfJob(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && len(pgErr.Code) == 5 && slices.Contains([]string{"22", "23", "P0"}, pgErr.Code[:2])
+}
