@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
@@ -48,11 +49,6 @@ func endedRunSQL(index string) string {
   where e.key_hash = s.hash)`
 }
 
-// slotKey returns the idempotency key of the job of a slot.
-func slotKey(schedule string, slot time.Time) string {
-	return schedule + "@" + slot.UTC().Format(time.RFC3339)
-}
-
 // readOutcomes adds the outcomes that it finds to a map, by schedule.
 func (v *view) readOutcomes(ctx context.Context, schedules []*rebase.ScheduleState, into map[string]outcome) error {
 	var ids, tasks []string
@@ -63,7 +59,7 @@ func (v *view) readOutcomes(ctx context.Context, schedules []*rebase.ScheduleSta
 			ids = append(ids, s.ID)
 			tasks = append(tasks, s.Task)
 			slots = append(slots, s.LastSlot)
-			hashes = append(hashes, insert.KeyHash(slotKey(s.ID, s.LastSlot)))
+			hashes = append(hashes, insert.KeyHash(selection.SlotKey(s.ID, s.LastSlot)))
 		}
 	}
 	if ids == nil {

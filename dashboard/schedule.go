@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -61,7 +62,7 @@ func (v *view) schedule(ctx context.Context) (page, error) {
 	}})
 	for i := 0; i < len(p.Runs) && err == nil; i++ {
 		r := &p.Runs[i]
-		r.Key = slotKey(id, r.Slot)
+		r.Key = selection.SlotKey(id, r.Slot)
 		err = v.findRun(ctx, r, len(p.Runs)-i)
 	}
 	p.Heading = p.heading()

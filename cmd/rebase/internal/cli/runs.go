@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -12,9 +11,10 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
-// The command schedules runs lists the jobs of a schedule. It recognises them by their key, ID@SLOT, which docs/guides/schedules.md promises.
+// The command schedules runs lists the jobs of a schedule.
 
 const runsLong = `Lists the latest jobs of a schedule with their outcomes, the newest first. It leaves out jobs that
 retention has deleted, and those of 'schedules fire', which have no slot.
@@ -47,10 +47,7 @@ func (a *app) runs(ctx context.Context, d *database.DB, id string, limit int) er
 		return err
 	}
 	s := &database.Search{DB: d, Filter: rebase.Filter{Task: schedule.Task, Newest: true}, Statuses: []string{""}, Waits: terminal.Waits{},
-		Skip: func(j *rebase.Job) bool {
-			slot, ok := strings.CutPrefix(j.IdempotencyKey, id+"@")
-			return !ok || j.Slot.IsZero() || strings.Contains(slot, "@")
-		}}
+		Skip: func(j *rebase.Job) bool { return j.IdempotencyKey != selection.SlotKey(id, j.Slot) }}
 	t := a.RunTable(terminal.Listing{Now: now, Waits: s.Waits})
 	n := 0
 	err = s.Each(ctx, limit, func(j *rebase.Job) error {
