@@ -16,7 +16,7 @@ func grouped(errors []string) (list []*Group) {
 	}
 	for _, jobs := range alike(failures) {
 		g := &Group{Task: "a", Text: strings.Join(common(jobs), mask), pieces: common(jobs), jobs: jobs}
-		g.count(jobs[0].at)
+		g.count()
 		list = append(list, g)
 	}
 	address(list, "failed", false)
