@@ -95,7 +95,13 @@ func TestWorkBeyondItsStartWithinIsReportedUnlessItWaitsBehindASignal(t *testing
 				s.later("3 hours")
 				s.idle("first", "between", "next")
 				report := s.verdict()
-				require.Equal(t, name == "a signal", report.Level == health.OK, "%s\n%+v", report.Heading, s.Stats().Tasks)
+				plannedForLater := o.opts.Delay+o.opts.Debounce > 0 && (linkName == "After" || linkName == "a chain")
+				require.Equal(t, name == "a signal" || plannedForLater, report.Level == health.OK, "%s\n%+v", report.Heading, s.Stats().Tasks)
+				if plannedForLater {
+					s.later("1 day")
+					tasks := s.Stats().Tasks
+					require.Greater(t, tasks[len(tasks)-1].Behind, 3*time.Hour, "the jobs of next were meant to start hours ago")
+				}
 			})
 		}
 	}

@@ -107,7 +107,7 @@ select j.task, j.id, j.lane, j.status = 'running', z.paused, j.replaced, j.runs,
     when j.runs = 1 then to_jsonb(coalesce(j.started_at, j.updated_at)) #>> '{}' end, ''),
   case
     when j.history is null then j.attempts - (j.status = 'running')::int
-    when not f.latest or j.attempts = 0 and f.outcome in ('failed', 'dead', 'crashed') then 0
+    when not f.latest or j.attempts = (j.status = 'running')::int and f.outcome in ('failed', 'dead', 'crashed') then 0
     when z.paused then 0
     when f.outcome = 'tried' and (
       select s.kind from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind > 'signal' order by s.at desc limit 1) <> 'try' then 0

@@ -38,6 +38,8 @@ type backlog struct {
 	rated   bool // a rate has let a job of the lane start within its period
 	passing bool // the task has a worker, and nudges wait that may release the job
 
+	planned *time.Time // see plannedSQL
+
 	// The job for which a parked job waits, through any other parked jobs.
 	ahead struct {
 		id                    int64
@@ -150,6 +152,20 @@ func (e *examination) readLanes() []pg.Statement {
 	return collect(e, func(s *signs) *[]backlog { return &s.lanes }, func(l *backlog) []any { return append(l.fields(), &l.rated) }, lanesSQL(e.access), e.backlogArgs(tasks)...)
 }
 
+// plannedSQL returns the time for which the job h was planned: the latest run time that a caller has chosen for a job of its After, or of
+// theirs. It is null if that is unknown, because a wait or a retry has changed run_at. It reads at most 20 jobs by the primary keys.
+const plannedSQL = `(
+  with recursive earlier (id) as (
+    select h.id
+    union
+    select unnest((select k.after[1:5] from rebase.conditions k where k.id = b.id)) from earlier b
+  )
+  select max(p.run_at)
+  from (select b.id from earlier b limit 20) b
+  cross join lateral (select x.run_at, x.runs, x.status from rebase.jobs x where x.id = b.id limit 1) p
+  where p.runs <= (p.status <> 'pending')::int and p.run_at < ` + schema.Parked + `
+  and (select k.id from rebase.conditions k where k.id = b.id) is null)`
+
 // parkedSQL returns the $3 oldest backlogs of parked jobs of each of the tasks $1, with the job j for which each waits. It reads the first
 // parked jobs of each lane by jobs_unfinished, 500 at most, and sequences by conditions_place. Parents count only in the tasks $4, which have
 // StartWithin; their children are in details_open. Without such tasks, it reads nothing if no job has conditions.
@@ -161,7 +177,7 @@ func parkedSQL(a schema.Access) string {
 	return `
 select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds, c.newest,
   coalesce(j.id, 0), coalesce(j.task, ''), coalesce(j.dead, false), coalesce(j.status = 'pending', false), f.latest, coalesce(j.runs, 0), f.since,
-  coalesce(j.run_at, now()), ` + awaitsSignalSQL(a) + `,
+  coalesce(j.run_at, now()), ` + awaitsSignalSQL(a) + `, case when t.task = any($4::text[]) then ` + plannedSQL + ` end,
   ` + nudged + ` and exists (select from rebase.workers w where ` + schema.Serving("t.task") + `)
 from unnest($1::text[]) t (task)
 cross join lateral (` + lanesOfSQL + `
@@ -215,7 +231,7 @@ func (e *examination) readParked() []pg.Statement {
 	limited := e.tasksWith(func(t *Task) bool { return mayBeParked(t) && e.StartWithin[t.Name] > 0 })
 	return collect(e, func(s *signs) *[]backlog { return &s.parked }, func(l *backlog) []any {
 		j := &l.ahead
-		return append(l.fields(), &j.id, &j.task, &j.dead, &j.pending, &j.failed, &j.runs, &j.failingSince, &j.runAt, &j.awaitsSignal, &l.passing)
+		return append(l.fields(), &j.id, &j.task, &j.dead, &j.pending, &j.failed, &j.runs, &j.failingSince, &j.runAt, &j.awaitsSignal, &l.planned, &l.passing)
 	}, parkedSQL(e.access), append(e.backlogArgs(tasks), limited)...)
 }
 
@@ -324,7 +340,7 @@ func (e *examination) laneTrends(task string) (trends []trend) {
 }
 
 // parkedTrends returns trends for the sequences whose first jobs come and go, and one for each other backlog. A few jobs behind a healthy
-// job are an ordinary workflow, unless their task has StartWithin. No limit applies behind a job that awaits a signal.
+// job are an ordinary workflow, unless their task has StartWithin, which counts from the planned time. No limit applies behind a job that awaits a signal.
 func (e *examination) parkedTrends(t *Task) (trends []trend) {
 	moving := map[bool][]backlog{} // by whether they are excused
 	for _, l := range e.of(t.Name).parked {
@@ -349,6 +365,8 @@ func (e *examination) parkedTrends(t *Task) (trends []trend) {
 			}
 		case e.StartWithin[t.Name] == 0:
 			excused = !long || delayedBatch
+		case l.planned != nil:
+			excused = e.ago(*l.planned) <= e.StartWithin[t.Name]
 		}
 		if stalled || rests || l.waiting == 0 {
 			trends = append(trends, trend{backlogs: []backlog{l}, stalled: stalled, excused: excused})

@@ -124,8 +124,8 @@ func (e *examination) keepsFailing(t *Task) bool {
 func (e *examination) dies(t *Task) bool {
 	latest := e.past[t.Name].Since(e.At.Add(-quietFor)).Total()
 	dead := min(latest.Dead, t.Failed) // the figures still contain redriven jobs
-	fifth := dead >= 10 && 4*dead >= latest.Succeeded
-	return fifth || manyErrors(float64(t.Failed), float64(t.Succeeded))
+	tenth := dead >= 10 && 9*dead >= latest.Succeeded
+	return tenth || manyErrors(float64(t.Failed), float64(t.Succeeded))
 }
 
 // setOutcome sets the shortfall. It needs the results of setFailing and setStuck.
