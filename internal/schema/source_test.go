@@ -34,7 +34,9 @@ func TestTheSourceIsTheMigratedSchema(t *testing.T) {
 	different := differences(want, got)
 	if *migrationName != "" {
 		require.NotEmpty(t, different, "the migrations already contain everything")
-		version := schema.NewestVersion() + 1
+		written, err := fs.Glob(migrations.FS, "*.sql")
+		require.NoError(t, err)
+		version := len(written) + 1
 		path := harness.Root(fmt.Sprintf("migrations/%04d_%s.sql", version, *migrationName))
 		require.NoError(t, os.WriteFile(path, []byte(nextMigration(source, different, got, version)), 0o644))
 		return
