@@ -163,7 +163,9 @@ func (s *shop) settle() {
 	const stillHangs = `id = $1 and status = 'running' and runs = 1`
 	if s.hanging != nil && s.Count(stillHangs, s.ids["ID"]) == 0 {
 		harness.Await(s.t, s.hanging.Done)
-		s.Until(func() bool { return s.Count(`status = 'pending' and run_at between now() and now() + interval '1 s'`) == 0 },
+		s.Until(func() bool {
+			return s.Count(`status = 'pending' and run_at between now() and now() + interval '1 s'`) == 0
+		},
 			"the second for the old handler of a restarted job is over")
 	}
 	s.Until(func() bool {
