@@ -108,7 +108,7 @@ func (p *schedulePage) heading() string {
 	}
 	switch {
 	case len(p.Runs) == 0:
-		return p.ID + " has not fired recently"
+		return p.ID + " has had no slot recently"
 	case count[rebase.StatusFailed] > 0:
 		return fmt.Sprintf("%s: %d of %s failed%s", p.ID, count[rebase.StatusFailed], runs, rest)
 	case unknown > 0 && count[rebase.StatusSucceeded] == 0:
