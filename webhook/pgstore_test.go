@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -247,7 +248,7 @@ func TestPGStoreMigrateTellsWhoMay(t *testing.T) {
 		require.NoError(t, err)
 		t.Cleanup(weak.Close)
 		err = storeOn(weak, newSealer(t, 'k')).Migrate(t.Context())
-		require.ErrorContains(t, err, "webhook: migrate: the role is not allowed to create or change the tables; call Migrate as the owner of the schema rebase", name)
+		require.ErrorContains(t, err, "webhook: migrate: the role is not allowed to create or change the tables; call Migrate as the owner of the schema "+otherschema.Schema.Name(), name)
 		require.ErrorContains(t, err, "permission denied", name)
 	}
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -309,7 +310,7 @@ func TestEventsBeforeTheirMigrationReturnTheNextStep(t *testing.T) {
 		require.NoError(t, err)
 		d := r.dispatcher(s, nil)
 		_, err = d.Publish(t.Context(), tx, webhook.Delivery{Event: "order.paid"})
-		require.EqualError(t, err, "webhook: publish: webhook: endpoints: "+reason)
+		require.EqualError(t, err, "webhook: publish: webhook: endpoints: "+otherschema.Schema.SQL(reason))
 		_, err = d.Send(t.Context(), tx, webhook.Delivery{Endpoint: "shop"})
 		require.NoError(t, err)
 		require.NoError(t, tx.Commit(t.Context()))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 )
 
 type order struct{ Number int }
@@ -281,7 +282,7 @@ func TestAWorkerWithoutSubscriptionsWorksOnTheSchemaBeforeTopics(t *testing.T) {
 	_, err := w.RunOnce(t.Context())
 	refused, ok := errors.AsType[*rebase.SchemaError](err)
 	require.True(t, ok, "%v", err)
-	require.Contains(t, refused.Reason, "rebase.subscriptions")
+	require.Contains(t, refused.Reason, otherschema.Schema.SQL("rebase.subscriptions"))
 	stats, err := r.Q.Stats(t.Context())
 	require.NoError(t, err)
 	require.Len(t, stats.Tasks, 1)

@@ -28,7 +28,8 @@ func TestAnIdleWorkerPlansSixRoundTripsAMinute(t *testing.T) {
 	var planned map[string]int
 	r.Until(func() bool {
 		planned = w.RoundTrips(2 * time.Minute)
-		return planned["orphans"] == 0 && planned["purge"] == 0
+		reaperIsDue := planned["reap"] > 1000 // its time is the zero time
+		return planned["orphans"] == 0 && planned["purge"] == 0 && !reaperIsDue
 	}, "the duties of the start are done")
 	t.Logf("in two minutes: %v", planned)
 	require.LessOrEqual(t, planned["look"], 4)
