@@ -319,7 +319,7 @@ func TestEventsBeforeTheirMigrationReturnTheNextStep(t *testing.T) {
 	s := r.version1()
 	requireNextStep(s)
 	err := s.Put(t.Context(), "shop", r.subscriber("a.test", "order.*"))
-	require.EqualError(t, err, `webhook: put "shop": `+reason)
+	require.EqualError(t, err, `webhook: put "shop": `+otherschema.Schema.SQL(reason))
 	require.Empty(t, listed(t, s, nil, ""), "an endpoint without its events must not be stored")
 }
 
