@@ -102,8 +102,8 @@ func (m *model) run() {
 		"retry":            m.retry,
 		"delete":           m.delete,
 		"purge":            m.purge,
-		"time goes by":     m.timePasses,
-		"time goes by 2":   m.timePasses,
+		"time passes":      m.timePasses,
+		"time passes 2":    m.timePasses,
 	})
 	m.check()
 }
