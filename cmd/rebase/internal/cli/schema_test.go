@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"context"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -62,7 +63,7 @@ func TestAnUnusableSchemaEndsWithTwoBeforeTheCommandConnects(t *testing.T) {
 
 func TestTheScriptForAnotherSchemaAcceptsTheSchemasThatMigrateAccepts(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("psql"); err != nil {
+	if _, err := exec.LookPath("psql"); err != nil && os.Getenv("REBASE_TEST_REQUIRE_ALL") == "" {
 		t.Skip(err)
 	}
 	d := twoQueues(t)
