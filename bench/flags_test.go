@@ -61,8 +61,8 @@ func TestEarlierRunsAreShownTogether(t *testing.T) {
 	require.NoError(t, err)
 	var out strings.Builder
 	require.NoError(t, again(cfg, &out))
-	require.Regexp(t, `TARGET +drain ÷ river's +6 +≥ 3.8 +met`, out.String())
-	require.Regexp(t, `TARGET +memory +60 +≤ 64 +met`, out.String())
+	require.Regexp(t, `drain +river +10 .* 6\s`, out.String())
+	require.Regexp(t, `memory +rebase +60 `, out.String())
 	require.FileExists(t, filepath.Join(dir, "memory.svg"))
 
 	cfg.From = []string{filepath.Join(dir, "none.json")}

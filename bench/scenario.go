@@ -41,8 +41,8 @@ var allScenarios = []*scenario{
 	service, quietService, busyService, wideService, mixedService, pausedService, lanedService, largeService, orderedService,
 	serviceByTasks, serviceByMode,
 	commits, commitsOfFour, slowCommits, slowCommitsOfFour,
-	drain, drain5, held, backup, enqueue, insert, wake, recovery, work1ms, work100ms, retained, backlog, tenants, fair, fairPriority,
-	latency20, payload, multi, idle, stream, memory, price, sequences, oneSequence, parked, heldSequences, parkedWake,
+	drain, drain5, held, enqueue, insert, wake, recovery, work1ms, work100ms, retained, backlog, tenants, fair, fairPriority,
+	latency20, payload, multi, idle, memory, sequences, oneSequence, parked, heldSequences, parkedWake,
 	steps, longSteps, signalWake,
 }
 

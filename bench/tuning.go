@@ -2,7 +2,7 @@ package main
 
 // The best concurrency of a system depends on the machine and on the scenario. If the system has several candidates, a
 // tuned scenario runs each round with each of them. The candidate with the best median rate then stands for the system in
-// the table, the targets and the pictures. The choice is made once, because the better value of each round would favour
+// the table and the pictures. The choice is made once, because the better value of each round would favour
 // the system whenever the machine is noisy.
 
 import (

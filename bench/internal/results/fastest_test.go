@@ -1,7 +1,6 @@
 package results
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,18 +21,4 @@ func TestTheCandidateWithTheBestMedianRateStandsForItsSystem(t *testing.T) {
 	}
 	require.Equal(t, map[string]float64{"rebase": 1, "river": 21}, medians)
 	require.Len(t, r.Discarded, 3)
-}
-
-func TestATargetIsNotMetBecauseTheOtherSystemFellBehind(t *testing.T) {
-	t.Parallel()
-	for pace, want := range map[float64]string{1: "met", 0.5: "OVERLOADED"} {
-		var out strings.Builder
-		writeVerdicts(&out, []Summary{
-			{Scenario: "service.p50", System: "rebase", Median: 5},
-			{Scenario: "service.p50", System: "riverdefaults", Median: 50},
-			{Scenario: "service.pace", System: "rebase", Median: 1},
-			{Scenario: "service.pace", System: "riverdefaults", Median: pace},
-		})
-		require.Regexp(t, `0.1 +≤ 0.5 +`+want, out.String())
-	}
 }

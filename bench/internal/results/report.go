@@ -1,5 +1,4 @@
-// Package results summarises the values that the benchmark measured, and shows them as a table, as met or missed targets
-// and as pictures.
+// Package results summarises the values that the benchmark measured, and shows them as a table and as pictures.
 //
 // For each scenario and system, it reports the median, the spread, and the ratio of rebase to the system. The spread is the
 // median absolute deviation, which a single bad round does not change. The minimum and the maximum are also reported,
@@ -191,11 +190,9 @@ func writeTable(out io.Writer, sums []Summary) {
 	_ = w.Flush()
 }
 
-// Show prints the table and the targets, and draws the pictures in the directory dir unless it is empty.
+// Show prints the table, and draws the pictures in the directory dir unless it is empty.
 func Show(out io.Writer, dir string, sums []Summary) error {
 	writeTable(out, sums)
-	fmt.Fprintln(out)
-	writeVerdicts(out, sums)
 	if dir == "" {
 		return nil
 	}

@@ -38,7 +38,6 @@ var NoFloors = &System{
 type ceilingClient struct {
 	*rebaseClient
 	head bool // always claim from the head of the index
-	lack lack
 }
 
 // Work runs both loops until stop is called. w.slots is the number of jobs in a claim.
@@ -47,13 +46,9 @@ func (c *ceilingClient) Work(ctx context.Context, w Worker, h Handler) (func() e
 	if err := c.pool.QueryRow(ctx, "select pg_postmaster_start_time()").Scan(&server); err != nil {
 		return nil, err
 	}
-	claim, runAt, err := c.statement()
-	if err != nil {
-		return nil, err
-	}
 	l := loops{
 		head:  c.head,
-		claim: claim, runAt: runAt,
+		claim: claimSQL, runAt: 5,
 		claimArgs: func(token int64, n int, from floor) []any {
 			one, all := []int32{1}, []int32{int32(n)} // the parameters of claimsql.Claim, for one task with one lane
 			return []any{token, "ceiling", "300 s", false, []string{""}, []time.Time{from.at}, []int64{from.id}, n, []string{task}, one, one, all, all}

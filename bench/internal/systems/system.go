@@ -16,7 +16,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 )
 
 // args is the payload of every job.
@@ -117,11 +116,10 @@ type System struct {
 }
 
 // All contains all systems, in the order of the tables.
-var All = slices.Concat(
-	[]*System{Rebase, River, RiverDefaults, gueSystem, graphileSystem, pgbossSystem, DBOS, DBOSDirect, Ceiling, NoFloors, Bare, BareDelete},
-	Lacking,
-	[]*System{PlainInsert, PlainNotify},
-)
+var All = []*System{
+	Rebase, River, RiverDefaults, gueSystem, graphileSystem, pgbossSystem, DBOS, DBOSDirect,
+	Ceiling, NoFloors, Bare, BareDelete, PlainInsert, PlainNotify,
+}
 
 var (
 	// Queues contains the queues whose handlers run in this process.
@@ -129,7 +127,7 @@ var (
 	// BulkQueues contains all queues that can be drained.
 	BulkQueues = append(Queues[:3:3], nodeQueues...)
 	// InLoops contains the systems that have loops, which send statements, instead of workers.
-	InLoops = append([]*System{Ceiling, NoFloors, Bare, BareDelete}, Lacking...)
+	InLoops = []*System{Ceiling, NoFloors, Bare, BareDelete}
 )
 
 // Names returns the names of all systems.
