@@ -84,7 +84,7 @@ func newBoard(queue *rebase.Queue, opts *Options) *board {
 
 // boardWith returns a board that has no queue yet.
 func boardWith(opts *Options) *board {
-	b := &board{patience: patience, glance: glance}
+	b := &board{patience: bridge.Slack * patience, glance: bridge.Slack * glance}
 	if opts != nil {
 		b.Options = *opts
 	}

@@ -206,6 +206,7 @@ func TestAPhoneShowsAllColumnsOfTasksAndWorkers(t *testing.T) {
 	u.Exec(shopSQL + troubleSQL + activitySQL)
 	for path, text := range map[string]string{"": "17 retrying", "workers": "last seen"} {
 		u.show(path)
+		u.sees(text)
 		require.False(t, eval[bool](u, `[...document.querySelectorAll(".scroll")].some(e => e.scrollWidth > e.clientWidth)`), "a table of %q scrolls sideways", path)
 		require.Contains(t, eval[string](u, `document.querySelector("table").innerText`), text)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/child"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgbouncer"
@@ -24,6 +25,7 @@ func TestMain(m *testing.M) {
 	if child.Is() {
 		os.Exit(child.Main(serve))
 	}
+	bridge.Slack = 20
 	pgtest.Main(m)
 }
 
