@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,16 @@ type effect struct {
 	page      // where the effect is visible
 	jobs  int // the number of jobs that were changed
 	about []any
+}
+
+// onJob returns the effect of an action on one job that has ended with err. It leads to the page of the job.
+func onJob(id int64, did string, err error, about ...any) (effect, error) {
+	e := effect{about: append([]any{"job_id", id}, about...)}
+	if err == nil {
+		e.jobs = 1
+		e.page = redirect("job", url.Values{"id": {fmt.Sprint(id)}, "did": {did}})
+	}
+	return e, err
 }
 
 func (v *view) act() page {
@@ -66,10 +77,19 @@ func (v *view) act() page {
 	return e.page
 }
 
+// actions are those that have their own function.
+var actions = map[string]func(*view, context.Context) (effect, error){
+	"restart": (*view).restart, "signal": (*view).signal, "mark": (*view).mark, "edit": (*view).saveEdit, "copy": (*view).enqueueCopy,
+	"limits": (*view).changeLimits, "reclaim": (*view).reclaim,
+}
+
 // do runs an action on a task, or on jobs.
 func (v *view) do(ctx context.Context, do string) (effect, error) {
 	if err := v.readForm(); err != nil {
 		return effect{}, err
+	}
+	if act := actions[do]; act != nil {
+		return act(v, ctx)
 	}
 	task := v.Query.Get("task")
 	back := redirect(v.Screen, nil)
@@ -81,25 +101,11 @@ func (v *view) do(ctx context.Context, do string) (effect, error) {
 		return effect{page: back, about: []any{"task", task}}, v.Queue.PauseTask(ctx, task)
 	case "resume":
 		return effect{page: back, about: []any{"task", task}}, v.Queue.ResumeTask(ctx, task)
-	case "limits":
-		return v.changeLimits(ctx)
 	case "pause-lane", "resume-lane", "end-hold":
 		return v.changeLane(ctx, do, back)
-	case "signal":
-		return v.signal(ctx)
 	case "unsubscribe":
 		topic := v.Query.Get("topic")
 		return effect{page: redirect("task", url.Values{"task": {task}}), about: []any{"task", task, "topic", topic}}, v.Queue.Unsubscribe(ctx, topic, task)
-	case "restart":
-		return v.restart(ctx)
-	case "reclaim":
-		return v.reclaim(ctx)
-	case "copy":
-		return v.enqueueCopy(ctx)
-	case "edit":
-		return v.saveEdit(ctx)
-	case "mark":
-		return v.mark(ctx)
 	case "fire", "pause-schedule", "resume-schedule", "delete-schedule":
 		return v.changeSchedule(ctx, do)
 	case "ping", "enable", "disable":
@@ -235,6 +241,16 @@ type did struct {
 	Link       *Link // a link to the effect or to the next step
 }
 
+// didToJob are the sentences about actions that take only one job.
+var didToJob = map[string]*did{
+	"restart":   {Mark: "succeeded", Text: "The job was restarted."},
+	"signal":    {Mark: "succeeded", Text: "The signal was sent."},
+	"edit":      {Mark: "succeeded", Text: "The job was edited."},
+	"copy":      {Mark: "succeeded", Text: "The copy was enqueued. This is its page."},
+	"mark":      {Mark: "succeeded", Text: "The job was marked as succeeded."},
+	"mark-late": {Mark: "watch", Text: "The job " + format.RanBeforeTheMark + "."},
+}
+
 // Did returns nil if no action led to the page.
 func (v *view) Did() *did {
 	switch v.Query.Get("did") {
@@ -242,23 +258,11 @@ func (v *view) Did() *did {
 		return v.fired()
 	case "enable":
 		return v.enabled()
-	case "restart":
-		return &did{Mark: "succeeded", Text: "The job was restarted."}
 	case "reclaim":
 		n, _ := strconv.Atoi(v.Query.Get("n"))
 		return &did{Mark: "succeeded", Text: "You have reclaimed " + format.Plural(n, "job") + " of " + format.Short(60, v.Query.Get("worker")) + "."}
-	case "signal":
-		return &did{Mark: "succeeded", Text: "The signal was sent."}
-	case "edit":
-		return &did{Mark: "succeeded", Text: "The job was edited."}
-	case "mark":
-		return &did{Mark: "succeeded", Text: "The job was marked as succeeded."}
-	case "mark-late":
-		return &did{Mark: "watch", Text: "The job " + format.RanBeforeTheMark + "."}
-	case "copy":
-		return &did{Mark: "succeeded", Text: "The copy was enqueued. This is its page."}
 	}
-	return v.changed()
+	return cmp.Or(didToJob[v.Query.Get("did")], v.changed())
 }
 
 // changed describes an action on selected jobs.

@@ -33,7 +33,7 @@ func (v *view) sparks(ctx context.Context) (sparks, error) {
 func (v *view) charts(ctx context.Context, task string) (*chart.Set, error) {
 	access, err := schema.AccessOf(ctx, v.Pool)
 	if err != nil || !activity.Readable(access) {
-		return nil, v.optional(ctx, "the charts", err)
+		return nil, err
 	}
 	ring := activity.Hour
 	if v.Query.Get("last") == "day" {
@@ -41,7 +41,7 @@ func (v *view) charts(ctx context.Context, task string) (*chart.Set, error) {
 	}
 	sums, err := activity.OfTask(ctx, v.Pool, ring, task, v.Now)
 	if err != nil {
-		return nil, v.optional(ctx, "the charts", err)
+		return nil, err
 	}
 	return chart.Of(ring, v.Now, sums), nil
 }

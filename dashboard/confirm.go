@@ -189,6 +189,14 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 	return nil
 }
 
+// ids returns the jobs that the page lists.
+func (p *confirmPage) ids() (ids []int64) {
+	for _, j := range p.Jobs {
+		ids = append(ids, j.ID)
+	}
+	return ids
+}
+
 // single reports whether the action is known to change exactly one job.
 func (p *confirmPage) single() bool { return p.N == 1 && len(p.Jobs) == 1 && !p.Least }
 
@@ -219,11 +227,7 @@ func (p *confirmPage) question(q url.Values) string {
 
 // address sets the addresses of the buttons and the command for a terminal.
 func (p *confirmPage) address(v *view, q url.Values) {
-	ids := []string{}
-	for _, j := range p.Jobs {
-		ids = append(ids, fmt.Sprint(j.ID))
-	}
-	shown := url.Values{"id": {strings.Join(ids, " ")}}
+	shown := url.Values{"id": {strings.Trim(fmt.Sprint(p.ids()), "[]")}}
 	v.Settle(q, p.does.ByEnd)
 	to := func(s url.Values) string {
 		a := url.Values{"do": {p.Do}, "of": {s.Encode()}, "from": {v.Section()}}

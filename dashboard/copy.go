@@ -30,15 +30,11 @@ type copyPage struct {
 }
 
 func (v *view) copyOf(ctx context.Context) (*copyPage, error) {
-	j, err := v.addressed(ctx)
+	stored, err := v.addressed(ctx)
 	if err != nil {
 		return nil, err
 	}
-	stored := *j
-	// Redact may change the payload and the metadata in place.
-	stored.Payload = bytes.Clone(j.Payload)
-	stored.Meta = maps.Clone(j.Meta)
-	v.Hide(j)
+	j := v.redacted(stored)
 	if j.Task != stored.Task {
 		return nil, &rebase.PayloadError{Field: "id", Reason: "the task of this job is hidden, so it cannot be copied"}
 	}

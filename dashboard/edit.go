@@ -153,8 +153,6 @@ func (v *view) saveEdit(ctx context.Context) (effect, error) {
 	payload, badPayload := v.newPayload(p)
 	start, badStart := v.newStart(p)
 	lane, badLane := v.newLane(p)
-	e := effect{about: []any{"job_id", p.ID, "payload_changed", payload != nil, "forgotten_steps", len(steps),
-		"time_changed", !start.IsZero(), "lane_changed", lane != nil}}
 	err = cmp.Or(badPayload, badStart, badLane)
 	switch {
 	case err != nil:
@@ -165,16 +163,13 @@ func (v *view) saveEdit(ctx context.Context) (effect, error) {
 	default:
 		err = v.Queue.Edit(ctx, p.ID, rebase.Edit{Payload: payload, ForgetSteps: steps, RunAt: start, Lane: lane})
 	}
+	e, err := onJob(p.ID, "edit", err, "payload_changed", payload != nil, "forgotten_steps", len(steps),
+		"time_changed", !start.IsZero(), "lane_changed", lane != nil)
 	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok {
 		p.Fault = bad.Field + ": " + bad.Reason
 		e.page = p.page(http.StatusBadRequest)
 	}
-	if err != nil {
-		return e, err
-	}
-	e.jobs = 1
-	e.page = redirect("job", url.Values{"id": {fmt.Sprint(p.ID)}, "did": {"edit"}})
-	return e, nil
+	return e, err
 }
 
 // checkedSteps returns the names of the selected steps, and checks their boxes in the page.

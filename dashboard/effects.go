@@ -35,11 +35,7 @@ func (v *view) foresee(p *confirmPage) {
 	}
 	ctx, cancel := context.WithTimeout(v.r.Context(), v.patience) // counting may have used the time of the page
 	defer cancel()
-	var ids []int64
-	for _, j := range p.Jobs {
-		ids = append(ids, j.ID)
-	}
-	p.Effects = v.effects(ctx, how, ids...)
+	p.Effects = v.effects(ctx, how, p.ids()...)
 	if !p.hasMore() {
 		return
 	}

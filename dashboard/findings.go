@@ -12,14 +12,6 @@ import (
 
 type problem struct{ health.Finding }
 
-// Problems returns the findings.
-func (p *overviewPage) Problems() (list []problem) {
-	for _, f := range p.Findings {
-		list = append(list, problem{f})
-	}
-	return list
-}
-
 // Bad reports whether an operator has to act now.
 func (f problem) Bad() bool { return f.Level == health.Act }
 
@@ -103,27 +95,22 @@ func (f problem) Repair() *repair {
 	return nil
 }
 
-// Button returns the text of the link to the subject, or "" if there is none.
-func (f problem) Button() string { text, _ := f.link(); return text }
-
-// Link returns the address of the subject.
-func (f problem) Link() string { _, address := f.link(); return address }
-
-func (f problem) link() (text, address string) {
+// Subject returns the link to the subject of the finding, or nil if there is none.
+func (f problem) Subject() *Link {
 	task := url.Values{"task": {f.Task}}
 	switch {
 	case f.Kind == health.KindDeadLetters, f.Action == health.Redrive:
-		return "See the errors", selection.Link("dead", task)
+		return &Link{"See the errors", selection.Link("dead", task)}
 	case f.Kind == health.KindHold, f.Kind == health.KindLanePaused, f.Kind == health.KindLaneFull, f.Kind == health.KindEndpoint:
-		return "See the task", selection.Link("task", task)
+		return &Link{"See the task", selection.Link("task", task)}
 	case f.Job != 0 && f.Kind != health.KindHung:
-		return "See the job", fmt.Sprintf("job?id=%d", f.Job)
+		return &Link{"See the job", fmt.Sprintf("job?id=%d", f.Job)}
 	case f.Status != "":
-		return "See the jobs", selection.Link("jobs", selection.Of(url.Values{"task": {f.Task}, "lane": {f.Lane}, "status": {string(f.Status)}}))
+		return &Link{"See the jobs", selection.Link("jobs", selection.Of(url.Values{"task": {f.Task}, "lane": {f.Lane}, "status": {string(f.Status)}}))}
 	case f.Schedule != "":
-		return "See the schedules", "schedules"
+		return &Link{"See the schedules", "schedules"}
 	case f.Kind == health.KindNoWorker, f.Kind == health.KindWorkerSilent, f.Kind == health.KindWorkersDied, f.Kind == health.KindAbandoned:
-		return "See the workers", "workers"
+		return &Link{"See the workers", "workers"}
 	}
-	return "", ""
+	return nil
 }

@@ -138,7 +138,10 @@ func (v *view) findBlockers(ctx context.Context, p *jobPage, ids []int64) error 
 	failed := new(selection.Found)
 	err := v.Search(ctx, failed, selection.Selection{Filter: rebase.Filter{IDs: ids, Status: rebase.StatusFailed}}, 5)
 	p.Blockers = failed.Jobs
-	return cmp.Or(err, failed.Unfinished())
+	if failed.Last != 0 {
+		return context.DeadlineExceeded
+	}
+	return err
 }
 
 func (v *view) countBehind(ctx context.Context, p *jobPage, sequence string) error {

@@ -74,6 +74,14 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	return page{file: "jobs.html", Title: p.Heading, Data: p}, nil
 }
 
+// taskNamesSQL reads the small tables only.
+const taskNamesSQL = `
+select distinct n.task
+from rebase.workers w
+cross join lateral unnest(w.tasks) n (task)
+order by n.task
+limit 500`
+
 // complete adds the parts without which the page is still useful.
 func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection) error {
 	p.Tabs = v.tabs()
@@ -84,9 +92,8 @@ func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection
 			return err
 		}})
 	}
-	parts = append(parts, part{"the tasks that the filter suggests", func() (err error) {
-		p.Tasks, err = v.taskNames(ctx)
-		return err
+	parts = append(parts, part{"the tasks that the filter suggests", func() error {
+		return v.Pool.Read(ctx, pg.Statement{SQL: taskNamesSQL, Rows: collect(&p.Tasks, pgx.RowTo[string])})
 	}})
 	if !p.More {
 		parts = append(parts, part{"the numbers of the tabs", func() error { return v.countTabs(ctx, p.Tabs, f.Task) }})
@@ -127,22 +134,6 @@ func (v *view) list(ctx context.Context, s *selection.Found, f selection.Selecti
 	return err
 }
 
-// taskNamesSQL reads the small tables only.
-const taskNamesSQL = `
-select distinct n.task
-from rebase.workers w
-cross join lateral unnest(w.tasks) n (task)
-order by n.task
-limit 500`
-
-func (v *view) taskNames(ctx context.Context) (names []string, err error) {
-	err = v.Pool.Read(ctx, pg.Statement{SQL: taskNamesSQL, Rows: func(rows pgx.Rows) error {
-		names, err = pgx.CollectRows(rows, pgx.RowTo[string])
-		return err
-	}})
-	return names, err
-}
-
 // describe names the jobs that a query selects.
 func describe(q url.Values) string {
 	var text strings.Builder
@@ -174,7 +165,7 @@ func describe(q url.Values) string {
 func (p *jobsPage) heading(f *selection.Selection, q url.Values) string {
 	text := describe(q)
 	order := ", newest first"
-	if f.Status == rebase.StatusPending {
+	if p.ByTask {
 		order = ", by task, lane and due time"
 	}
 	switch {
@@ -221,18 +212,15 @@ func (v *view) glimpse(ctx context.Context, filters ...rebase.Filter) bool {
 	})
 }
 
-// HasLanes, HasSequences, HasKeys and HasErrors report whether a column has a value.
-func (p *jobsPage) HasLanes() bool { return p.has(func(j *rebase.Job) string { return j.Lane }) }
-func (p *jobsPage) HasSequences() bool {
-	return p.has(func(j *rebase.Job) string { return j.Sequence })
-}
-func (p *jobsPage) HasKeys() bool {
-	return p.has(func(j *rebase.Job) string { return j.IdempotencyKey })
-}
-func (p *jobsPage) HasErrors() bool { return p.has(func(j *rebase.Job) string { return j.LastError }) }
-
-func (p *jobsPage) has(field func(*rebase.Job) string) bool {
-	return slices.ContainsFunc(p.Jobs, func(j *rebase.Job) bool { return field(j) != "" })
+// Filled returns the optional columns that have a value.
+func (p *jobsPage) Filled() (has struct{ Lanes, Sequences, Keys, Errors bool }) {
+	for _, j := range p.Jobs {
+		has.Lanes = has.Lanes || j.Lane != ""
+		has.Sequences = has.Sequences || j.Sequence != ""
+		has.Keys = has.Keys || j.IdempotencyKey != ""
+		has.Errors = has.Errors || j.LastError != ""
+	}
+	return has
 }
 
 // Excerpt returns the beginning of a job's payload or, in a search, the part with the text.

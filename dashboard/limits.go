@@ -11,8 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/display/notation"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -33,20 +36,6 @@ func periodName(d time.Duration) string {
 		}
 	}
 	return d.String()
-}
-
-// parsePeriod reads the result of periodName.
-func parsePeriod(s string) (time.Duration, error) {
-	for _, p := range periods {
-		if s == p.Name || s == "" {
-			return p.per, nil
-		}
-	}
-	d, err := time.ParseDuration(s)
-	if err != nil || d <= 0 {
-		return 0, &rebase.PayloadError{Field: "per", Reason: "want second, minute, hour, day or a duration such as 10s"}
-	}
-	return d, nil
 }
 
 // rate formats a rate.
@@ -119,10 +108,9 @@ func (v *view) changeLimits(ctx context.Context) (effect, error) {
 			}
 		}
 		if l.Rate.Jobs > 0 {
-			var err error
-			l.Rate.Per, err = parsePeriod(v.r.PostFormValue("per"))
-			if err != nil {
-				return e, err
+			l.Rate.Per, _ = notation.ParsePeriod(cmp.Or(v.r.PostFormValue("per"), "second")) // 0 after an error
+			if l.Rate.Per == 0 {
+				return e, &rebase.PayloadError{Field: "per", Reason: "want second, minute, hour, day or a duration such as 10s"}
 			}
 			if burst, same := strings.CutPrefix(v.r.PostFormValue("kept"), kept(l.Rate)+" "); same { // another rate has another default
 				l.Rate.Burst, _ = strconv.Atoi(burst)
@@ -155,13 +143,12 @@ func (v *view) setLimits(ctx context.Context, l rebase.Limits) (released int, er
 	access, err := schema.AccessOf(ctx, v.Pool)
 	var ids []int64
 	if err == nil && !limiting(l) && access.Can("select", schema.Limits) {
-		var id int64
-		err = v.Pool.Read(ctx, pg.Statement{SQL: rateLimitedSQL, Args: []any{l.Task, l.Lane}, Rows: pg.Each(func() { ids = append(ids, id) }, &id)})
+		err = v.Pool.Read(ctx, pg.Statement{SQL: rateLimitedSQL, Args: []any{l.Task, l.Lane}, Rows: collect(&ids, pgx.RowTo[int64])})
 	}
 	if err == nil {
 		err = v.Queue.SetLimits(ctx, l)
 	}
-	if err != nil || ids == nil {
+	if err != nil || len(ids) == 0 {
 		return 0, err
 	}
 	return v.Queue.RunNow(ctx, rebase.Filter{IDs: ids})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/url"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
@@ -48,13 +47,13 @@ func (v *view) mark(ctx context.Context) (effect, error) {
 	if err != nil {
 		return effect{}, err
 	}
-	e := effect{about: []any{"job_id", id}, page: redirect("job", url.Values{"id": {fmt.Sprint(id)}, "did": {"mark"}})}
 	restarted := false
 	if v.Query.Has("force") {
 		restarted, err = selection.ForceMark(ctx, v.Queue, id, v.reason("marked"))
 	} else {
 		err = v.Queue.MarkSucceeded(ctx, id, v.reason("marked"))
 	}
+	e, err := onJob(id, "mark", err)
 	if err != nil && restarted {
 		e.page = message(http.StatusConflict, fmt.Sprintf("Job %d %s", id, selection.RestartedOnly), "Go back and mark it again. The cause: "+v.Rejection(reasonOf(err)))
 	}
@@ -62,9 +61,8 @@ func (v *view) mark(ctx context.Context) (effect, error) {
 		return e, err
 	}
 	if j, err := v.Queue.Job(ctx, id); err == nil && format.SucceededByRunning(j) {
-		e.page = redirect("job", url.Values{"id": {fmt.Sprint(id)}, "did": {"mark-late"}})
-		return e, nil
+		e, _ = onJob(id, "mark-late", nil)
+		e.jobs = 0
 	}
-	e.jobs = 1
 	return e, nil
 }

@@ -174,15 +174,13 @@ func (c *clusterBoard) row(ctx context.Context, s cluster.Status) nodeRow {
 }
 
 func (r *nodeRow) count(tasks []health.TaskRow, s *rebase.Stats) {
-	var sum health.TaskRow
+	var stats []rebase.TaskStats
 	for _, t := range tasks {
-		sum.Ready += t.Ready
-		sum.Scheduled += t.Scheduled
-		sum.Running += t.Running + t.ClaimedAhead
-		sum.Capped = sum.Capped || t.Capped
+		stats = append(stats, t.TaskStats)
 	}
-	r.Ready = sum.Amount(sum.Ready)
-	r.Scheduled = sum.Amount(sum.Scheduled)
+	sum := total(stats, "")
+	r.Ready = format.AtLeast(sum.Ready, sum.Capped)
+	r.Scheduled = format.AtLeast(sum.Scheduled, sum.Capped)
 	r.Running = format.Number(sum.Running)
 	r.Dead = format.Capped(s.DeadLetters, rebase.StatsCap)
 	r.Workers = format.Number(len(s.Workers))

@@ -15,8 +15,9 @@ import (
 
 type overviewPage struct {
 	*health.Report
-	Limit  int // the number at which counting stops
-	Sparks sparks
+	Limit    int // the number at which counting stops
+	Sparks   sparks
+	Problems []problem
 }
 
 func (v *view) overview(ctx context.Context) (page, error) {
@@ -28,6 +29,9 @@ func (v *view) overview(ctx context.Context) (page, error) {
 		return page{file: "empty.html", Title: "Nothing here yet", Data: emptyPage{Schema: true}}, nil
 	}
 	p := &overviewPage{Report: report, Limit: rebase.StatsCap}
+	for _, f := range report.Findings {
+		p.Problems = append(p.Problems, problem{f})
+	}
 	p.Sparks, err = v.sparks(ctx)
 	return page{file: "overview.html", Title: report.Title, Data: p}, err
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -89,13 +91,9 @@ func (v *view) picture(ctx context.Context, x *rebase.Explanation) (*picture, er
 	if len(g.columns) == 1 {
 		return nil, nil
 	}
-	jobs := map[int64]*rebase.Job{}
-	for j, err := range v.Queue.Jobs(ctx, rebase.Filter{IDs: slices.Concat(g.columns...)}) {
-		if err != nil {
-			return nil, err
-		}
-		v.Hide(j)
-		jobs[j.ID] = j
+	jobs, err := v.ByID(ctx, slices.Concat(g.columns...))
+	if err != nil {
+		return nil, err
 	}
 	return v.draw(g, jobs, x.Job.ID), nil
 }
@@ -145,14 +143,13 @@ func (v *view) extend(ctx context.Context, g *graph, statements []string, back b
 	if found == nil {
 		return nil
 	}
-	var id int64
-	err := v.Pool.Read(ctx, pg.Statement{SQL: urgentSQL, Args: []any{found, columnSize + 1}, Rows: pg.Each(func() { column = append(column, id) }, &id)})
+	err := v.Pool.Read(ctx, pg.Statement{SQL: urgentSQL, Args: []any{found, columnSize + 1}, Rows: collect(&column, pgx.RowTo[int64])})
 	if len(column) > columnSize {
 		column = column[:columnSize]
 		g.cut = true
 	}
 	slices.SortFunc(column, func(x, y int64) int { return cmp.Or(cmp.Compare(place[x], place[y]), cmp.Compare(x, y)) })
-	if column != nil {
+	if len(column) > 0 {
 		g.columns = append(g.columns, column)
 	}
 	return err

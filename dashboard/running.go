@@ -3,7 +3,6 @@ package dashboard
 import (
 	"context"
 	"fmt"
-	"net/url"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -115,10 +114,5 @@ func (v *view) restart(ctx context.Context) (effect, error) {
 	if err != nil {
 		return effect{}, err
 	}
-	e := effect{about: []any{"job_id", id}, page: redirect("job", url.Values{"id": {fmt.Sprint(id)}, "did": {"restart"}})}
-	if err := v.Queue.Restart(ctx, id, 0); err != nil {
-		return e, err
-	}
-	e.jobs = 1
-	return e, nil
+	return onJob(id, "restart", v.Queue.Restart(ctx, id, 0))
 }

@@ -56,10 +56,7 @@ func (v *view) schedule(ctx context.Context) (page, error) {
 	if p.ScheduleState == nil {
 		return page{}, rebase.ErrNotFound
 	}
-	err := v.Pool.Read(ctx, pg.Statement{SQL: slotsSQL, Args: []any{id}, Rows: func(rows pgx.Rows) (err error) {
-		p.Runs, err = pgx.CollectRows(rows, pgx.RowToStructByPos[slotRun])
-		return err
-	}})
+	err := v.Pool.Read(ctx, pg.Statement{SQL: slotsSQL, Args: []any{id}, Rows: collect(&p.Runs, pgx.RowToStructByPos[slotRun])})
 	for i := 0; i < len(p.Runs) && err == nil; i++ {
 		r := &p.Runs[i]
 		r.Key = selection.SlotKey(id, r.Slot)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -115,13 +114,9 @@ func (v *view) signal(ctx context.Context) (effect, error) {
 		return effect{}, errBadForm
 	}
 	name := cmp.Or(v.Query.Get("signal"), v.r.PostFormValue("signal"))
-	e := effect{about: []any{"job_id", id, "signal", name}, page: redirect("job", url.Values{"id": {fmt.Sprint(id)}, "did": {"signal"}})}
 	value, err := parseJSON("value", cmp.Or(strings.TrimSpace(v.typed("value")), "null"))
 	if err == nil {
 		err = rebase.Signal[any](name).Send(ctx, v.Queue, id, value)
 	}
-	if err == nil {
-		e.jobs = 1
-	}
-	return e, err
+	return onJob(id, "signal", err, "signal", name)
 }

@@ -40,14 +40,9 @@ func (v *view) tabs() (list []tab) {
 	return list
 }
 
-// countTabs counts the jobs of a task or, if it is "", of all tasks.
-func (v *view) countTabs(ctx context.Context, tabs []tab, task string) error {
-	s, err := v.Queue.Stats(ctx)
-	if err != nil {
-		return err
-	}
-	var sum rebase.TaskStats
-	for _, t := range s.Tasks {
+// total returns the numbers of the jobs of a task or, if it is "", of all tasks. Running includes the jobs that were claimed ahead.
+func total(tasks []rebase.TaskStats, task string) (sum rebase.TaskStats) {
+	for _, t := range tasks {
 		if task == "" || t.Task == task {
 			sum.Ready += t.Ready
 			sum.Retrying += t.Retrying
@@ -57,6 +52,16 @@ func (v *view) countTabs(ctx context.Context, tabs []tab, task string) error {
 			sum.Capped = sum.Capped || t.Capped
 		}
 	}
+	return sum
+}
+
+// countTabs counts the jobs of a task or, if it is "", of all tasks.
+func (v *view) countTabs(ctx context.Context, tabs []tab, task string) error {
+	s, err := v.Queue.Stats(ctx)
+	if err != nil {
+		return err
+	}
+	sum := total(s.Tasks, task)
 	if sum.Capped && task != "" { // the page of the task counts further
 		row, err := health.Task(ctx, &v.Reader, s, task)
 		if err != nil {

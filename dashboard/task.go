@@ -121,14 +121,8 @@ func (v *view) readTask(ctx context.Context, p *taskPage, s *rebase.Stats) error
 	return v.readParts(ctx,
 		part{"workers and lanes", func() error {
 			return v.Pool.Read(ctx,
-				pg.Statement{SQL: serversSQL, Args: []any{p.Task}, Rows: func(rows pgx.Rows) (err error) {
-					p.Servers, err = pgx.CollectRows(rows, pgx.RowToStructByPos[server])
-					return err
-				}},
-				pg.Statement{SQL: laneRowsSQL, Args: []any{p.Task, rebase.StatsCap}, Rows: func(rows pgx.Rows) (err error) {
-					p.Lanes, err = pgx.CollectRows(rows, pgx.RowToStructByPos[laneRow])
-					return err
-				}})
+				pg.Statement{SQL: serversSQL, Args: []any{p.Task}, Rows: collect(&p.Servers, pgx.RowToStructByPos[server])},
+				pg.Statement{SQL: laneRowsSQL, Args: []any{p.Task, rebase.StatsCap}, Rows: collect(&p.Lanes, pgx.RowToStructByPos[laneRow])})
 		}},
 		part{"the charts", func() (err error) {
 			p.Charts, err = v.charts(ctx, p.Task)

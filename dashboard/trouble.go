@@ -1,18 +1,16 @@
 package dashboard
 
 import (
-	"errors"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The screens for the time when a page cannot be read, or an action fails: the database does not answer, it is too
@@ -35,17 +33,17 @@ func (v *view) trouble(err error, spent time.Duration) page {
 	if spent > 100*time.Millisecond {
 		p.Tried = format.Took(spent)
 	}
-	pgErr, rejected := errors.AsType[*pgconn.PgError](err)
-	lacks := rejected && slices.Contains(undefined, pgErr.Code)
+	code := pg.SQLState(err)
+	lacks := slices.Contains(undefined, code)
 	p.Answers = true
 	switch {
 	case lacks && !v.Now.IsZero():
 		p.Heading = v.olderSchema()
 	case lacks:
 		return page{file: "empty.html", Title: "The schema is missing", Data: emptyPage{}, status: http.StatusServiceUnavailable}
-	case rejected && pgErr.Code == "42501": // insufficient_privilege
+	case code == "42501": // insufficient_privilege
 		p.Heading = "The database refuses to show the queue"
-	case rejected && pgErr.Code != "57014" && !v.Now.IsZero(): // query_canceled
+	case code != "" && code != "57014" && !v.Now.IsZero(): // query_canceled
 		p.Heading = "The database has rejected a statement"
 	case !v.Now.IsZero():
 		p.Heading = "The database answers, but not in time for this page"
@@ -55,17 +53,9 @@ func (v *view) trouble(err error, spent time.Duration) page {
 		p.Answers = false
 	}
 	if s := p.Last; s != nil {
-		var ready, running int
-		more := ""
-		for _, t := range s.Tasks {
-			ready += t.Ready
-			running += t.Running + t.ClaimedAhead
-			if t.Capped {
-				more = "+"
-			}
-		}
-		p.Ready = format.Number(ready) + more + " jobs"
-		p.Running = format.Number(running) + more + " jobs"
+		sum := total(s.Tasks, "")
+		p.Ready = format.AtLeast(sum.Ready, sum.Capped) + " jobs"
+		p.Running = format.AtLeast(sum.Running, sum.Capped) + " jobs"
 	}
 	return page{file: "trouble.html", Title: p.Heading, Data: p, status: http.StatusServiceUnavailable}
 }
@@ -90,10 +80,7 @@ type failedPage struct{ Heading, Reason, Next, Back string }
 func (v *view) rejection(err error) page {
 	p := &failedPage{Heading: "It is unknown whether the action has taken effect", Reason: reasonOf(err), Back: v.origin(),
 		Next: "The database has not confirmed it. Go back and check before you repeat it."}
-	code := ""
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
-		code = e.Code
-	}
+	code := pg.SQLState(err)
 	switch {
 	case v.Now.IsZero() && v.exhausted(err):
 		p.Heading = "Nothing was changed: all connections of this service to the database are busy"
@@ -132,7 +119,7 @@ func (v *view) origin() string {
 
 // reasonOf returns the last part of an error: the first ones name the address of the database.
 func reasonOf(err error) string {
-	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
+	if pg.SQLState(err) != "" {
 		return err.Error()
 	}
 	text := err.Error()

@@ -15,6 +15,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
@@ -91,7 +93,7 @@ func (b *board) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		v.page = withSlash(r)
 	case r.Method == http.MethodPost:
 		v.page = v.act()
-	case r.Method == http.MethodGet, r.Method == http.MethodHead:
+	case reads:
 		v.page = v.read()
 	default:
 		w.Header().Set("Allow", "GET, HEAD, POST")
@@ -167,46 +169,37 @@ func (v *view) head(ctx context.Context) error {
 	return v.Pool.Read(ctx, pg.Statement{SQL: headSQL, Args: []any{rebase.StatsCap, webhook.Task}, Rows: pg.Scan(&v.Now, &v.Database, &v.Dead, &v.delivers)})
 }
 
-var noPage = message(http.StatusNotFound, "There is no such page", "")
-
-// isForm reports whether the screen is the form of an action. Only an operator may see it.
-func isForm(screen string) bool {
-	return screen == "copy" || screen == "edit" || screen == "confirm"
+// collect returns a function for pg.Statement.Rows that reads all rows into a list.
+func collect[T any](into *[]T, row pgx.RowToFunc[T]) func(pgx.Rows) error {
+	return func(rows pgx.Rows) (err error) {
+		*into, err = pgx.CollectRows(rows, row)
+		return err
+	}
 }
 
+var noPage = message(http.StatusNotFound, "There is no such page", "")
+
+// screens are the pages that every user may see, by their paths.
+var screens = map[string]func(*view, context.Context) (page, error){
+	"": (*view).overview, "task": (*view).task, "workers": (*view).workers, "webhooks": (*view).webhooks,
+	"jobs": (*view).jobs, "job": (*view).job, "waiting": (*view).waiting, "dead": (*view).dead,
+	"schedules": (*view).schedules, "schedule": (*view).schedule,
+}
+
+// forms are the screens of actions. Only an operator may see them.
+var forms = map[string]func(*view, context.Context) (page, error){"copy": (*view).copy, "edit": (*view).edit, "confirm": (*view).confirm}
+
 func (v *view) show(ctx context.Context) (page, error) {
-	if isForm(v.Screen) && v.Operator == "" {
+	switch screen, form := screens[v.Screen], forms[v.Screen]; {
+	case screen != nil:
+		return screen(v, ctx)
+	case form == nil:
+		return noPage, nil
+	case v.Operator == "":
 		return readOnly, nil
+	default:
+		return form(v, ctx)
 	}
-	switch v.Screen {
-	case "":
-		return v.overview(ctx)
-	case "jobs":
-		return v.jobs(ctx)
-	case "waiting":
-		return v.waiting(ctx)
-	case "job":
-		return v.job(ctx)
-	case "copy":
-		return v.copy(ctx)
-	case "edit":
-		return v.edit(ctx)
-	case "schedule":
-		return v.schedule(ctx)
-	case "dead":
-		return v.dead(ctx)
-	case "confirm":
-		return v.confirm(ctx)
-	case "task":
-		return v.task(ctx)
-	case "schedules":
-		return v.schedules(ctx)
-	case "workers":
-		return v.workers(ctx)
-	case "webhooks":
-		return v.webhooks(ctx)
-	}
-	return noPage, nil
 }
 
 // Section returns the entry of the navigation to which the screen belongs.

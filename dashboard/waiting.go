@@ -1,9 +1,11 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/rebasejobs/rebase"
@@ -58,12 +60,7 @@ func (w *waiting) heading() string {
 	if total == 0 {
 		return "No job waits for a time, a signal or another job"
 	}
-	most := w.ByKind()[0]
-	for _, k := range w.ByKind() {
-		if k.Jobs > most.Jobs {
-			most = k
-		}
-	}
+	most := slices.MaxFunc(w.ByKind(), func(x, y kindCount) int { return cmp.Compare(x.Jobs, y.Jobs) })
 	switch {
 	case total == 1:
 		return "1 job waits for " + strings.Replace(most.Words, "their", "its", 1)
@@ -100,14 +97,11 @@ func (*waiting) Behind(n int) string { return format.Capped(n, listing.MaxBehind
 
 // Link returns the address of the pending jobs of a task, or of all tasks. conditions contains names and values.
 func (*waiting) Link(task string, conditions ...string) string {
-	q := url.Values{"status": {string(rebase.StatusPending)}}
-	conditions = append(conditions, "task", task)
+	q := url.Values{"status": {string(rebase.StatusPending)}, "task": {task}}
 	for i := 0; i+1 < len(conditions); i += 2 {
-		if conditions[i+1] != "" {
-			q.Set(conditions[i], conditions[i+1])
-		}
+		q.Set(conditions[i], conditions[i+1])
 	}
-	return selection.Link("jobs", q)
+	return selection.Link("jobs", selection.Of(q))
 }
 
 // readWaits reads what the jobs of a list wait for.

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
@@ -96,13 +98,15 @@ func (v *view) webhooks(ctx context.Context) (page, error) {
 
 // add adds an endpoint with the counts of its deliveries.
 func (p *webhooksPage) add(v *view, state webhook.EndpointState, counts health.Deliveries) {
-	e := endpoint{EndpointState: state, Deliveries: counts, Jobs: selection.JobsOf(webhook.Task, "lane", state.ID), lane: state.ID}
+	e := endpoint{EndpointState: state, Deliveries: counts, lane: state.ID}
+	jobs := url.Values{"task": {webhook.Task}, "lane": {state.ID}}
 	if lane, whole := v.VisibleLane(webhook.Task, state.ID); !whole {
-		e.Jobs = selection.JobsOf(webhook.Task)
+		jobs.Del("lane")
 		if !p.Listed { // otherwise the id is part of the configuration
 			e.ID = cmp.Or(lane, "a hidden endpoint")
 		}
 	}
+	e.Jobs = selection.Link("jobs", jobs)
 	if e.Disabled != "" || e.Fails() {
 		p.Failing = append(p.Failing, e)
 	}
@@ -191,22 +195,16 @@ func (v *view) endpointErrors(ctx context.Context, list []endpoint) error {
 	for _, e := range list {
 		lanes = append(lanes, e.lane)
 	}
-	var id int64
-	f := rebase.Filter{IDs: []int64{}}
-	err := v.Pool.Read(ctx, pg.Statement{SQL: failedDeliveriesSQL, Args: []any{webhook.Task, lanes, selection.MaxGrouped},
-		Rows: pg.Each(func() { f.IDs = append(f.IDs, id) }, &id)})
+	var ids []int64
+	err := v.Pool.Read(ctx, pg.Statement{SQL: failedDeliveriesSQL, Args: []any{webhook.Task, lanes, selection.MaxGrouped}, Rows: collect(&ids, pgx.RowTo[int64])})
 	if err != nil {
 		return err
 	}
-	for j, err := range v.Queue.Jobs(ctx, f) {
-		if err != nil {
-			return err
-		}
-		i := slices.Index(f.IDs, j.ID)
-		v.Hide(j)
-		list[i].Error = j.LastError
+	jobs, err := v.ByID(ctx, ids)
+	for id, j := range jobs {
+		list[slices.Index(ids, id)].Error = j.LastError
 	}
-	return nil
+	return err
 }
 
 // changeEndpoint runs an action on an endpoint or on a delivery.

@@ -4,13 +4,11 @@ package action
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -108,6 +106,6 @@ func (a *Action) Selected(f rebase.Filter) []string {
 // IsOfJob reports whether the library has changed the other jobs of the batch although the database rejected the change of a job: by a value
 // (class 22), a constraint (class 23) or an exception of a trigger (class P0).
 func IsOfJob(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && len(pgErr.Code) == 5 && slices.Contains([]string{"22", "23", "P0"}, pgErr.Code[:2])
+	code := pg.SQLState(err)
+	return len(code) == 5 && slices.Contains([]string{"22", "23", "P0"}, code[:2])
 }

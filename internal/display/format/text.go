@@ -34,9 +34,6 @@ func Visible(page []byte) []byte {
 	return out
 }
 
-// Unsafe reports whether Visible replaces the character.
-func Unsafe(r rune) bool { return unsafe(r) }
-
 func unsafe(r rune) bool {
 	switch {
 	case r == '\n', r == '\t':
@@ -73,12 +70,7 @@ var quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?`)
 
 // Pieces formats a JSON text. It cuts a text that is longer than limit bytes, and reports this.
 func Pieces(raw json.RawMessage, limit int) (list []Piece, cut bool) {
-	var b bytes.Buffer
-	if json.Indent(&b, raw, "", "  ") != nil {
-		b.Reset()
-		b.Write(raw)
-	}
-	text := b.String()
+	text := Indent(raw)
 	if cut = len(text) > limit; cut {
 		text = strings.ToValidUTF8(text[:limit], "")
 	}
@@ -90,14 +82,22 @@ func Pieces(raw json.RawMessage, limit int) (list []Piece, cut bool) {
 	return append(list, Piece{text[end:], false}), cut
 }
 
-// Editable formats a JSON text for a form. It contains no character that Visible would change, and has the same value.
-func Editable(raw json.RawMessage) string {
+// Indent formats a JSON text with one value in each line. It returns other texts unchanged.
+func Indent(raw json.RawMessage) string {
 	var b bytes.Buffer
 	if json.Indent(&b, raw, "", "  ") != nil {
 		return string(raw)
 	}
+	return b.String()
+}
+
+// Editable formats a JSON text for a form.
+func Editable(raw json.RawMessage) string { return VisibleJSON(Indent(raw)) }
+
+// VisibleJSON returns a JSON text with the same value that contains no character that Visible would change.
+func VisibleJSON(text string) string {
 	var out strings.Builder
-	for _, r := range b.String() {
+	for _, r := range text {
 		if unsafe(r) { // it is inside a string
 			fmt.Fprintf(&out, `\u%04x`, r)
 		} else {

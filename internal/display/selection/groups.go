@@ -153,25 +153,21 @@ func (g *Group) count() {
 // hideErrors redacts the newest job of each group. If that changes its error, the group shows the result, and keeps only the pieces
 // that are still visible.
 func (r *Reader) hideErrors(ctx context.Context, list []*Group) error {
-	if r.Redact == nil && r.Operator != "" {
+	if r.SeesAll() {
 		return nil
 	}
-	visible := map[int64]string{}
-	if r.Redact != nil && len(list) > 0 {
-		f := rebase.Filter{}
-		for _, g := range list {
-			f.IDs = append(f.IDs, g.jobs[0].id)
-		}
-		for j, err := range r.Queue.Jobs(ctx, f) {
-			if err != nil {
-				return err
-			}
-			r.Hide(j)
-			visible[j.ID] = j.LastError
+	var ids []int64
+	for _, g := range list {
+		if r.Texts() {
+			ids = append(ids, g.jobs[0].id)
 		}
 	}
+	visible, err := r.ByID(ctx, ids)
+	if err != nil {
+		return err
+	}
 	for _, g := range list {
-		if text := visible[g.jobs[0].id]; text != g.jobs[0].text {
+		if text := cmp.Or(visible[g.jobs[0].id], new(rebase.Job)).LastError; text != g.jobs[0].text {
 			g.Text = text
 			g.pieces = slices.DeleteFunc(g.pieces, func(p string) bool { return !strings.Contains(text, p) })
 		}

@@ -1,6 +1,7 @@
 package selection
 
 import (
+	"context"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -63,4 +64,20 @@ func (r *Reader) VisibleSequence(task, sequence string) (text string, whole bool
 	j := &rebase.Job{Task: task, Sequence: sequence}
 	r.Hide(j)
 	return j.Sequence, j.Sequence == sequence
+}
+
+// ByID returns the jobs that exist among these, as this user may see them.
+func (r *Reader) ByID(ctx context.Context, ids []int64) (map[int64]*rebase.Job, error) {
+	if len(ids) == 0 { // a filter without ids selects every job
+		return nil, nil
+	}
+	jobs := map[int64]*rebase.Job{}
+	for j, err := range r.Queue.Jobs(ctx, rebase.Filter{IDs: ids}) {
+		if err != nil {
+			return nil, err
+		}
+		jobs[j.ID] = j
+		r.Hide(j)
+	}
+	return jobs, nil
 }

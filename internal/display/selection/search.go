@@ -29,14 +29,6 @@ type Found struct {
 	Last int64     // the id of that job
 }
 
-// Unfinished returns context.DeadlineExceeded if the deadline has ended the search, and otherwise nil.
-func (s *Found) Unfinished() error {
-	if s.Last != 0 {
-		return context.DeadlineExceeded
-	}
-	return nil
-}
-
 // Search appends jobs to those found, up to a total of limit. If the deadline ends the search, this is not an error.
 //
 // With Redact, the database does not get the text to search in payloads. The jobs that it returned would determine how far the

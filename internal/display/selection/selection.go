@@ -151,11 +151,7 @@ func Link(screen string, query url.Values) string {
 	return next
 }
 
-// JobsOf returns the address of the jobs of a task. more contains names and values of further conditions.
-func JobsOf(task string, more ...string) string {
-	q := url.Values{"task": {task}}
-	for i := 0; i+1 < len(more); i += 2 {
-		q.Set(more[i], more[i+1])
-	}
-	return Link("jobs", q)
+// SlotKey returns the idempotency key of the job of a schedule's slot: ID@SLOT, which docs/guides/schedules.md promises.
+func SlotKey(schedule string, slot time.Time) string {
+	return schedule + "@" + slot.UTC().Format(time.RFC3339)
 }

@@ -52,34 +52,23 @@ func (r *Reader) Waiting(ctx context.Context, s *rebase.Stats, task string) (*Wa
 		return nil, err
 	}
 	w := &Waiting{Summary: summary, Waits: map[int64]listing.Wait{}}
-	if err := r.readFirstJobs(ctx, w); err != nil {
+	var ids []int64
+	for _, s := range w.Sequences {
+		ids = append(ids, s.First)
+	}
+	first, err := r.ByID(ctx, ids)
+	if err != nil {
 		return nil, err
 	}
-	return w, nil
-}
-
-func (r *Reader) readFirstJobs(ctx context.Context, w *Waiting) error {
-	if len(w.Sequences) == 0 {
-		return nil
-	}
-	var f rebase.Filter
 	for _, s := range w.Sequences {
-		f.IDs = append(f.IDs, s.First)
-	}
-	byID := map[int64]*rebase.Job{}
-	for j, err := range r.Queue.Jobs(ctx, f) {
-		if err != nil {
-			return err
-		}
-		byID[j.ID] = j
-	}
-	for _, s := range w.Sequences {
-		j := byID[s.First]
+		j := first[s.First]
 		if j == nil || s.Behind == 0 {
 			continue
 		}
-		r.Hide(j)
 		w.Longest = append(w.Longest, Sequence{Name: j.Sequence, Whole: j.Sequence == s.Name, First: j, Behind: s.Behind})
 	}
-	return listing.Waits(ctx, r.Pool, f.IDs, w.Waits)
+	if err := listing.Waits(ctx, r.Pool, ids, w.Waits); err != nil {
+		return nil, err
+	}
+	return w, nil
 }

@@ -69,17 +69,13 @@ func (a *app) adopt(ctx context.Context, c *database.Cluster, adoption bridge.Ad
 		}
 		verb = "deleted"
 	}
-	if a.JSON {
-		return a.PrintJSON(struct {
-			Original  string `json:"original"`
-			Jobs      int    `json:"jobs"`
-			Schedules int    `json:"schedules"`
-			Kept      int    `json:"kept"`
-			DryRun    bool   `json:"dry_run"`
-		}{result.Original, result.Jobs, result.Schedules, result.Kept, a.dryRun})
-	}
-	_, err = fmt.Fprintf(a.Out, "%s %s\n", verb, describeAdopted(result))
-	return err
+	return a.PrintResult(struct {
+		Original  string `json:"original"`
+		Jobs      int    `json:"jobs"`
+		Schedules int    `json:"schedules"`
+		Kept      int    `json:"kept"`
+		DryRun    bool   `json:"dry_run"`
+	}{result.Original, result.Jobs, result.Schedules, result.Kept, a.dryRun}, verb+" "+describeAdopted(result))
 }
 
 func describeAdopted(r bridge.Adopted) string {

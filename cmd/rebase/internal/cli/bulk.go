@@ -36,11 +36,11 @@ func (a *app) bulkCommand(c *change, cmd *cobra.Command) *cobra.Command {
 	f := &input.Filter{Statuses: c.Statuses}
 	cmd.Use = c.Name + " [ID...]"
 	cmd.Long += bulkLong
-	cmd.Args = input.TakesIDs(0, -1)
+	cmd.Args = input.TakesIDs(&a.ids, 0, -1)
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error { return cmp.Or(f.Check(), f.CheckChoice(args)) }
-	cmd.RunE = a.with(func(ctx context.Context, d *database.DB, args []string) error {
-		if len(args) > 0 {
-			return a.change(ctx, d, c, args)
+	cmd.RunE = a.with(func(ctx context.Context, d *database.DB, _ []string) error {
+		if len(a.ids) > 0 {
+			return a.change(ctx, d, c)
 		}
 		return a.bulk(ctx, d, c, f)
 	})
@@ -87,12 +87,26 @@ func (c *change) find(ctx context.Context, s *search, limit int, patient bool) (
 	for {
 		place := s.Filter.Cursor
 		err := s.Each(ctx, max(limit-len(f.ids), 0), visit)
-		advanced := database.TooLong(err) && s.Filter.Cursor != place
 		complete := limit > 0 && len(f.ids) >= limit
-		if !patient || !f.linked || !advanced || complete {
+		if !patient || !f.linked || !s.advanced(place, err) || complete {
 			return f, err
 		}
 	}
+}
+
+// advanced reports whether err is the end of the time for a search that has come beyond a cursor.
+func (s *search) advanced(cursor string, err error) bool {
+	return database.TooLong(err) && s.Filter.Cursor != cursor
+}
+
+// findMore is a patient find for a caller that continues the search. It returns no error if the time was over, but the search has advanced.
+func (c *change) findMore(ctx context.Context, s *search, limit int) (*found, error) {
+	place := s.Filter.Cursor
+	f, err := c.find(ctx, s, limit, true)
+	if s.advanced(place, err) {
+		return f, nil
+	}
+	return f, err
 }
 
 func (f *found) add(j *rebase.Job) {
@@ -168,7 +182,9 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 	if len(f.parents) > 0 && !endsFamily {
 		a.noteParents(c, f.parents...)
 	}
-	a.noteParked(parked)
+	if len(parked) > 0 {
+		fmt.Fprintf(a.Err, "note: this leaves out %s that must wait for a sequence or for other jobs\n", format.Plural(len(parked), "job"))
+	}
 	a.noteWaits(c, s.Waits)
 	a.noteEffects(ctx, d, c, f.ids)
 	noun := "job"
@@ -208,10 +224,8 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 func (c *change) firstToEnd(ctx context.Context, s *search, first *found) (*search, *found, error) {
 	ids := first.ids
 	for !s.Done() {
-		place := s.Filter.Cursor
-		rest, err := c.find(ctx, s, 0, true)
-		advanced := database.TooLong(err) && s.Filter.Cursor != place
-		if err != nil && !advanced {
+		rest, err := c.findMore(ctx, s, 0)
+		if err != nil {
 			return s, new(found), err
 		}
 		ids = append(ids, rest.ids...)
@@ -289,10 +303,7 @@ func (a *app) changeAll(ctx context.Context, c *change, s *search, f *found) (to
 		if !a.yes || s.Done() || atLimit {
 			return total, n, rejection
 		}
-		place := s.Filter.Cursor
-		f, err = c.find(ctx, s, max(limit-n, 0), true)
-		advanced := database.TooLong(err) && s.Filter.Cursor != place
-		if err != nil && !advanced {
+		if f, err = c.findMore(ctx, s, max(limit-n, 0)); err != nil {
 			return total, n, errors.Join(err, rejection)
 		}
 		a.noteEffects(ctx, s.DB, c, f.ids)

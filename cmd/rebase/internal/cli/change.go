@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -52,8 +51,8 @@ A dead letter keeps a later time that edit has given it.
 On a terminal, retry asks before it runs a job again that has succeeded.
 
 If there is more than one job, the command asks for confirmation. For many jobs, use redrive.`,
-		Args: input.TakesIDs(1, -1),
-		RunE: a.with(func(ctx context.Context, d *database.DB, args []string) error { return a.change(ctx, d, c, args) }),
+		Args: input.TakesIDs(&a.ids, 1, -1),
+		RunE: a.with(func(ctx context.Context, d *database.DB, _ []string) error { return a.change(ctx, d, c) }),
 	})
 }
 
@@ -96,30 +95,23 @@ func (a *app) runNowCommand() *cobra.Command {
 }
 
 // runNow brings one job forward. If Queue.RunNow skips the job, the error names the reason.
-func runNow(ctx context.Context, d *database.DB, id int64) error {
+func (c *change) runNow(ctx context.Context, d *database.DB, id int64) error {
 	n, err := d.Queue.RunNow(listing.WithReport(ctx, new(listing.Report)), rebase.Filter{IDs: []int64{id}})
 	if err != nil || n > 0 {
 		return err
 	}
-	x, err := d.Queue.Explain(ctx, id)
-	switch {
-	case err != nil:
+	if err := c.check(ctx, d, id); err != nil {
 		return err
-	case x.Job.Status != rebase.StatusPending:
-		return &rebase.StateError{ID: id, Status: x.Job.Status, Operation: "run-now"}
-	case awaitsOthers(x.Job):
-		return &exit.ParkedError{Explanation: x}
-	case x.Job.RunAt.After(x.At):
+	}
+	x, err := d.Queue.Explain(ctx, id)
+	if err == nil && x.Job.Status == rebase.StatusPending && x.Job.RunAt.After(x.At) {
 		return fmt.Errorf("run-now: job %d is locked by another session: try again", id)
 	}
-	return nil
+	return err
 }
 
-func (a *app) change(ctx context.Context, d *database.DB, c *change, args []string) error {
-	ids, err := input.ParseIDs(args)
-	if err != nil {
-		return err
-	}
+func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error) {
+	ids := a.ids
 	a.preview(ctx, d, c, ids)
 	if question := a.question(ctx, d, c, ids); question != "" {
 		if err := a.confirm(ctx, question); err != nil {
@@ -144,10 +136,7 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change, args []stri
 			code = exit.Code(err)
 		}
 	}
-	if code != exit.OK {
-		return &exit.ReportedError{Code: code}
-	}
-	return nil
+	return reported(code)
 }
 
 // question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job that
@@ -162,9 +151,7 @@ func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int
 	case c.Action != action.Retry || !a.InTTY:
 		return ""
 	}
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
-	if job, err := d.Queue.Job(ctx, ids[0]); err != nil || job.Status != rebase.StatusSucceeded {
+	if job, err := d.Job(ctx, ids[0]); err != nil || job.Status != rebase.StatusSucceeded {
 		return "" // retry reports the error
 	}
 	return fmt.Sprintf("Job %d has succeeded. This will run it again.", ids[0])
@@ -178,7 +165,7 @@ func (a *app) changeOne(ctx context.Context, d *database.DB, c *change, id int64
 	case a.dryRun:
 		err = c.check(ctx, d, id)
 	case c.Action == action.RunNow:
-		err = runNow(ctx, d, id)
+		err = c.runNow(ctx, d, id)
 	case c.force:
 		err = a.forceMark(ctx, d, id, c.Reason)
 	default:
@@ -223,22 +210,22 @@ type changeRecord struct {
 func (a *app) report(ctx context.Context, d *database.DB, c *change, id int64, err error) error {
 	text := ""
 	if err != nil {
-		if errors.Is(err, rebase.ErrNotFound) {
-			err = &exit.NoJobError{Verb: c.Name, ID: id}
-		}
-		text = exit.Message(err, a.timeout, a.Schema)
+		err = noJob(err, c.Name, id)
+		text = a.message(err)
 		fmt.Fprintln(a.Err, "rebase: "+terminal.Clean(text))
 		a.noteNextStep(ctx, d, c, err)
 	}
-	switch {
-	case a.JSON:
-		return a.PrintJSON(changeRecord{id, err == nil && !a.dryRun, a.dryRun, terminal.OrNull(text)})
-	case err != nil:
+	if err != nil && !a.JSON {
 		return nil
-	case a.dryRun:
-		_, err = fmt.Fprintf(a.Out, "would %s job %d%s\n", c.verb, id, c.complement())
-	default:
-		_, err = fmt.Fprintf(a.Out, "%s job %d%s\n", c.done, id, c.complement())
 	}
-	return err
+	done := c.done
+	if a.dryRun {
+		done = "would " + c.verb
+	}
+	return a.PrintResult(changeRecord{id, err == nil && !a.dryRun, a.dryRun, terminal.OrNull(text)}, fmt.Sprintf("%s job %d%s", done, id, c.complement()))
+}
+
+// noJob names the job in an error that reports that it does not exist.
+func noJob(err error, command string, id int64) error {
+	return exit.Missing(err, "%s: there is no job %d", command, id)
 }

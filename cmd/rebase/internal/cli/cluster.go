@@ -86,7 +86,7 @@ func (a *app) statusMessage(err error) string {
 	if database.TooLong(err) {
 		return "the server did not respond in time"
 	}
-	return exit.Message(err, a.timeout, a.Schema)
+	return a.message(err)
 }
 
 // unlisted prints that the list of nodes could not be read, and returns the exit code.
@@ -204,7 +204,7 @@ func (a *app) onNode(ctx context.Context, c *database.Cluster, s cluster.Status,
 	}
 	fail := func(err error) *outcome {
 		code := exit.Code(err)
-		text := exit.Message(err, a.timeout, a.Schema)
+		text := a.message(err)
 		if s.Err != nil { // the node is down, which is a problem
 			code = cmp.Or(f.problem, code)
 			text = a.statusMessage(err)

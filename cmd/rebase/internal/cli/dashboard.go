@@ -11,13 +11,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/webhook"
-	"github.com/spf13/cobra"
 )
 
 // The command dashboard serves the web pages of package dashboard until an interrupt, which is its normal end. A request must name this
@@ -64,14 +64,9 @@ func (a *app) webhooks(ctx context.Context, d *database.DB) *webhook.Dispatcher 
 	case database.TooLong(err):
 		fmt.Fprintln(a.Err, "note: there is no page Webhooks, because the database did not respond in time")
 	case err != nil:
-		fmt.Fprintln(a.Err, "note: there is no page Webhooks: "+terminal.Clean(exit.Message(err, a.timeout, a.Schema)))
+		fmt.Fprintln(a.Err, "note: there is no page Webhooks: "+terminal.Clean(a.message(err)))
 	}
 	return hooks
-}
-
-// A dashboardRecord is the output of dashboard --json.
-type dashboardRecord struct {
-	URL string `json:"url"`
 }
 
 // serve serves the pages until ctx ends.
@@ -80,12 +75,8 @@ func (a *app) serve(ctx context.Context, address string, h http.Handler) error {
 	if err != nil {
 		return fmt.Errorf("cannot listen on %s: %v", address, errors.Unwrap(err)) // a wrapped error would be reported as one of the database
 	}
-	url := "http://" + listener.Addr().String() + "/"
-	if a.JSON {
-		err = a.PrintJSON(dashboardRecord{url})
-	} else {
-		_, err = fmt.Fprintln(a.Out, url)
-	}
+	address = "http://" + listener.Addr().String() + "/"
+	err = a.PrintResult(map[string]string{"url": address}, address)
 	if err = errors.Join(err, a.Out.Flush()); err != nil {
 		return errors.Join(err, listener.Close())
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // A change can affect jobs that it does not select, or leave out jobs that it does select. These notes precede the question, and are
@@ -31,13 +32,6 @@ func (a *app) noteParents(c *change, ids ...int64) {
 	}
 }
 
-// noteParked prints the number of jobs that run-now has left out.
-func (a *app) noteParked(ids map[int64]bool) {
-	if len(ids) > 0 {
-		fmt.Fprintf(a.Err, "note: this leaves out %s that must wait for a sequence or for other jobs\n", format.Plural(len(ids), "job"))
-	}
-}
-
 // noteWaits prints that run-now does not end the waits of jobs.
 func (a *app) noteWaits(c *change, waits terminal.Waits) {
 	if ids := waits.Begun(); c.Action == action.RunNow && len(ids) > 0 {
@@ -51,7 +45,9 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []
 	if c.Ends == "" || len(ids) == 0 {
 		return
 	}
-	effects, err := d.Foresee(ctx, c.Ends, ids)
+	limited, cancel := d.Limit(ctx)
+	defer cancel()
+	effects, err := listing.Foresee(limited, d.Pool, c.Ends, ids)
 	clauses := format.Effects(effects)
 	if err != nil && ctx.Err() == nil {
 		clauses = append(clauses, format.UnknownEffects)
@@ -102,7 +98,7 @@ func (a *app) noteJob(ctx context.Context, d *database.DB, c *change, j *rebase.
 			return
 		}
 	}
-	if children, err := d.Children(ctx, j.ID); err == nil && children.Unfinished() {
+	if children, err := listing.CountChildren(ctx, d.Pool, j.ID); err == nil && children.Unfinished() {
 		a.noteParents(c, j.ID)
 	}
 }

@@ -39,11 +39,5 @@ func (a *app) health(ctx context.Context, d *database.DB, _ []string) error {
 	if err := errors.Join(a.PrintVerdict(r), a.Out.Flush()); err != nil {
 		return err
 	}
-	switch r.Level {
-	case health.Act:
-		return &exit.ReportedError{Code: exit.Unhealthy}
-	case health.Unknown:
-		return &exit.ReportedError{Code: exit.Failed}
-	}
-	return nil
+	return reported(map[health.Level]int{health.Act: exit.Unhealthy, health.Unknown: exit.Failed}[r.Level])
 }

@@ -132,9 +132,7 @@ func (f *limitFlags) limits(task string) rebase.Limits {
 
 // taskState returns the state of a task. A task that Stats does not contain has no limits.
 func taskState(ctx context.Context, d *database.DB, task string) (*rebase.TaskStats, error) {
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
-	s, err := d.Queue.Stats(ctx)
+	s, err := d.Stats(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -100,7 +100,13 @@ func (r *reclaim) onCluster(a *app, ctx context.Context, c *database.Cluster) er
 
 // show prints and selects the workers of one database. A restarted process has the host of its predecessor, so a host selects no live worker.
 func (r *reclaim) show(a *app, ctx context.Context, d *database.DB, _ []string) error {
-	workers, now, err := d.Workers(ctx, r.ids, r.hosts)
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	workers, err := health.FindWorkers(ctx, d.Pool, r.ids, r.hosts)
+	if err != nil {
+		return err
+	}
+	now, err := d.Now(ctx)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, w := range workers {
@@ -127,7 +133,7 @@ func (r *reclaim) ask(a *app, ctx context.Context) error {
 	switch {
 	case !r.known:
 		field, name := r.subject()
-		return &exit.NoWorkerError{Schema: a.Schema, Field: field, Name: name}
+		return exit.NotFoundError(fmt.Sprintf("reclaim: no worker has the %s %q; '%s' names the silent workers", field, name, a.Schema.Command("health")))
 	case workers == 0:
 		return reported(exit.Conflict)
 	}
@@ -163,14 +169,10 @@ func (a *app) reclaimWorker(ctx context.Context, d *database.DB, w health.Worker
 		}
 		done = "reclaimed"
 	}
-	if a.JSON {
-		return a.PrintJSON(struct {
-			Worker string    `json:"worker"`
-			SeenAt time.Time `json:"seen_at"`
-			Jobs   int       `json:"jobs"`
-			DryRun bool      `json:"dry_run"`
-		}{w.ID, w.Seen.UTC(), jobs, a.dryRun})
-	}
-	_, err = fmt.Fprintf(a.Out, "%s %s of worker %s\n", done, format.Plural(jobs, "job"), terminal.Label(w.ID))
-	return err
+	return a.PrintResult(struct {
+		Worker string    `json:"worker"`
+		SeenAt time.Time `json:"seen_at"`
+		Jobs   int       `json:"jobs"`
+		DryRun bool      `json:"dry_run"`
+	}{w.ID, w.Seen.UTC(), jobs, a.dryRun}, fmt.Sprintf("%s %s of worker %s", done, format.Plural(jobs, "job"), terminal.Label(w.ID)))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
@@ -19,9 +18,7 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err e
 	if !ok {
 		return
 	}
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
-	job, err := d.Queue.Job(ctx, state.ID)
+	job, err := d.Job(ctx, state.ID)
 	if err != nil || job.Status != state.Status {
 		return
 	}
@@ -37,10 +34,7 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err e
 // nextStep returns the advice for a job that an action has refused, or "" if there is none.
 func nextStep(refused *action.Action, j *rebase.Job) (aim string, commands []string) {
 	on := func(command string) string { return fmt.Sprint(command, " ", j.ID) }
-	task := terminal.ShellWord(j.Task)
-	if strings.HasPrefix(j.Task, "-") {
-		task = "-- " + task
-	}
+	pause, resume := terminal.Line("pause", j.Task), terminal.Line("resume", j.Task)
 	running := j.Status == rebase.StatusRunning
 	switch {
 	case running && refused == action.Mark:
@@ -59,10 +53,10 @@ func nextStep(refused *action.Action, j *rebase.Job) (aim string, commands []str
 		return "", nil
 	case refused == action.Mark:
 		return "these commands mark the job without running it, but do not undo the effects of its cancellation",
-			[]string{"pause " + task, on("retry"), on(refused.Name), "resume " + task}
+			[]string{pause, on("retry"), on(refused.Name), resume}
 	case refused == action.Edit:
 		return "to run the job again with the change" + caveatOfRetry(j) + ", use these commands, repeat the edit, and then resume the task",
-			[]string{"pause " + task, on("retry")}
+			[]string{pause, on("retry")}
 	}
 	return "to run the job again" + caveatOfRetry(j), []string{on("retry")}
 }

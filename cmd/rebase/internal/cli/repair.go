@@ -31,8 +31,8 @@ func (a *app) markCommand() *cobra.Command {
 	cmd := a.guarded(&cobra.Command{
 		Use: "mark-succeeded ID...", Short: "End jobs as succeeded without running them", Long: markLong,
 		Example: "  rebase mark-succeeded 17 --reason 'booked by hand'",
-		Args:    input.TakesIDs(1, -1),
-		RunE:    a.with(func(ctx context.Context, d *database.DB, args []string) error { return a.change(ctx, d, c, args) }),
+		Args:    input.TakesIDs(&a.ids, 1, -1),
+		RunE:    a.with(func(ctx context.Context, d *database.DB, _ []string) error { return a.change(ctx, d, c) }),
 	})
 	cmd.Flags().StringVar(&c.Reason, "reason", "", "reason, for the job's history")
 	cmd.Flags().BoolVar(&c.force, "force", false, "if a job is running, interrupt its handler first")
@@ -74,10 +74,7 @@ func (a *app) editCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "edit ID [PAYLOAD|-]", Short: "Change the payload, time, lane or steps of a job", Long: editLong,
 		Example: "  rebase edit 17 '{\"amount\": 1200}'\n  rebase edit 17 --forget-step charge\n  rebase edit 17 --lane urgent --delay 0s",
-		Args: cobra.MatchAll(input.Takes(1, 2), func(_ *cobra.Command, args []string) error {
-			_, err := input.ParseIDs(args[:1])
-			return err
-		}),
+		Args:    input.TakesID(&a.ids, 1, 2),
 		PreRunE: func(cmd *cobra.Command, _ []string) error { return f.check(cmd) },
 		RunE:    a.with(func(ctx context.Context, d *database.DB, args []string) error { return a.edit(ctx, d, f, args) }),
 	}
@@ -105,10 +102,6 @@ func (f *editFlags) check(cmd *cobra.Command) (err error) {
 var editFlagOf = map[string]string{"name": "--forget-step", "run_at": "--run-at", "lane": "--lane"}
 
 func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []string) error {
-	ids, err := input.ParseIDs(args[:1])
-	if err != nil {
-		return err
-	}
 	payload, err := input.NewPayload.Read(ctx, a.Streams, args[1:])
 	if err != nil {
 		return err
@@ -127,17 +120,16 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 	}
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
-	err = d.Queue.Edit(limited, ids[0], edit)
+	err = d.Queue.Edit(limited, a.ids[0], edit)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok && bad.Field == "payload" {
-		bad.Reason += input.NewPayload.Explain(a.Schema, args[1:], payload)
-	} else if ok {
+	input.NewPayload.Explain(err, a.Schema, args[1:], payload)
+	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok && bad.Field != "payload" {
 		bad.Field = editFlagOf[bad.Field]
 	}
-	if printErr := a.report(ctx, d, &change{Action: action.Edit, done: "edited"}, ids[0], err); printErr != nil || err == nil {
+	if printErr := a.report(ctx, d, &change{Action: action.Edit, done: "edited"}, a.ids[0], err); printErr != nil || err == nil {
 		return printErr
 	}
-	return &exit.ReportedError{Code: exit.Code(err)}
+	return reported(exit.Code(err))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/display/action"
+	"github.com/rebasejobs/rebase/internal/health"
 )
 
 // The command restart ends attempts, and no jobs. It therefore starts and cancels no other job.
@@ -35,7 +36,7 @@ func (a *app) noteSilentWorker(ctx context.Context, d *database.DB, id int64) {
 	if err != nil {
 		return
 	}
-	workers, _, _ := d.Workers(ctx, []string{job.LockedBy}, nil)
+	workers, _ := health.FindWorkers(ctx, d.Pool, []string{job.LockedBy}, nil)
 	if len(workers) == 1 && !workers[0].Alive && workers[0].Held > 0 {
 		fmt.Fprintf(a.Err, "note: job %d waits for the lease of worker %s, which sends no heartbeat. If that worker is dead, reclaim it\n", id, terminal.Clean(job.LockedBy))
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/display/selection"
@@ -72,7 +71,7 @@ func scheduleOf(ctx context.Context, d *database.DB, id string) (found *rebase.S
 		return nil
 	})
 	if err == nil && found == nil {
-		err = &exit.NoScheduleError{Verb: "runs", ID: id}
+		err = noSchedule(rebase.ErrNotFound, "runs", id)
 	}
 	return found, err
 }

@@ -2,15 +2,15 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
+
+	"github.com/spf13/cobra"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
-	"github.com/spf13/cobra"
 )
 
 // The command schedules lists schedules. Its subcommands show the runs of one schedule, or change it.
@@ -39,21 +39,20 @@ func (a *app) scheduleCommand(verb, done, short, long string, do func(*rebase.Qu
 		RunE: a.with(func(ctx context.Context, d *database.DB, args []string) error {
 			ctx, cancel := d.Limit(ctx)
 			defer cancel()
-			if err := do(d.Queue, ctx, args[0]); errors.Is(err, rebase.ErrNotFound) {
-				return &exit.NoScheduleError{Verb: verb, ID: args[0]}
-			} else if err != nil {
-				return err
+			if err := do(d.Queue, ctx, args[0]); err != nil {
+				return noSchedule(err, verb, args[0])
 			}
-			if a.JSON {
-				return a.PrintJSON(struct {
-					ID   string `json:"id"`
-					Done bool   `json:"done"`
-				}{args[0], true})
-			}
-			_, err := fmt.Fprintf(a.Out, "%s schedule %s\n", done, terminal.Label(args[0]))
-			return err
+			return a.PrintResult(struct {
+				ID   string `json:"id"`
+				Done bool   `json:"done"`
+			}{args[0], true}, done+" schedule "+terminal.Label(args[0]))
 		}),
 	}
+}
+
+// noSchedule names the schedule in an error that reports that it does not exist.
+func noSchedule(err error, command, id string) error {
+	return exit.Missing(err, "schedules %s: there is no schedule %q", command, id)
 }
 
 func (a *app) schedules(ctx context.Context, d *database.DB, _ []string) error {

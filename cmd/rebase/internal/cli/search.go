@@ -36,8 +36,7 @@ func newSearch(ctx context.Context, d *database.DB, f *input.Filter) (*search, e
 	if err != nil {
 		return nil, err
 	}
-	filter, err := f.Filter(now)
-	return &search{database.Search{DB: d, Filter: filter, Statuses: f.Wanted(), Waits: terminal.Waits{}}, f, now}, err
+	return &search{database.Search{DB: d, Filter: f.Filter(now), Statuses: f.Wanted(), Waits: terminal.Waits{}}, f, now}, nil
 }
 
 // listing returns what a table of the found jobs needs.
@@ -51,7 +50,7 @@ func (a *app) endedEarly(s *search, left int, err error) error {
 	if s.Last == nil {
 		return err
 	}
-	why := terminal.Clean(exit.Message(err, a.timeout, a.Schema)) + ". "
+	why := terminal.Clean(a.message(err)) + ". "
 	if errors.Is(err, context.Canceled) {
 		why = ""
 	}
@@ -61,5 +60,5 @@ func (a *app) endedEarly(s *search, left int, err error) error {
 	}
 	_ = a.Out.Flush() // the jobs come first; the error is reported at the end
 	fmt.Fprintf(a.Err, "rebase: %sThe search reached job %d, %s. This command continues it:\n  %s\n", why, s.Last.ID, at, a.Schema.Command(s.flags.Continue(left, s.Statuses, s.Filter.Cursor)))
-	return &exit.ReportedError{Code: exit.Code(err)}
+	return reported(exit.Code(err))
 }

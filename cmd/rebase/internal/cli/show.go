@@ -2,13 +2,12 @@ package cli
 
 import (
 	"context"
-	"errors"
 
-	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/spf13/cobra"
+
+	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
+	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // The command show prints all fields and the history of a job, and the sentence of Explain. One statement reads both, so they
@@ -18,22 +17,15 @@ func (a *app) showCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "show ID", Short: "Show a job, its history, and the reason for its state",
 		Long: "Shows a job: the reason for its state, its row, its steps and signals, its attempts, and its payload.\nFor a webhook, it also shows the decoded body.",
-		Args: input.TakesIDs(1, 1),
-		RunE: a.with(func(ctx context.Context, d *database.DB, args []string) error {
-			ids, err := input.ParseIDs(args)
-			if err != nil {
-				return err
-			}
+		Args: input.TakesIDs(&a.ids, 1, 1),
+		RunE: a.with(func(ctx context.Context, d *database.DB, _ []string) error {
 			ctx, cancel := d.Limit(ctx)
 			defer cancel()
-			x, err := d.Queue.Explain(ctx, ids[0])
-			if errors.Is(err, rebase.ErrNotFound) {
-				return &exit.NoJobError{Verb: "show", ID: ids[0]}
-			}
+			x, err := d.Queue.Explain(ctx, a.ids[0])
 			if err != nil {
-				return err
+				return noJob(err, "show", a.ids[0])
 			}
-			children, err := d.Children(ctx, ids[0])
+			children, err := listing.CountChildren(ctx, d.Pool, a.ids[0])
 			if err != nil {
 				return err
 			}

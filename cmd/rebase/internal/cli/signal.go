@@ -3,14 +3,12 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 )
@@ -28,20 +26,13 @@ func (a *app) signalCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "signal ID NAME [VALUE|-]", Short: "Send a signal to a job", Long: signalLong,
 		Example: "  rebase signal 17 approved '{\"by\": \"ada\"}'\n  rebase signal 17 approved < approval.json",
-		Args: cobra.MatchAll(input.Takes(2, 3), func(_ *cobra.Command, args []string) error {
-			_, err := input.ParseIDs(args[:1])
-			return err
-		}),
-		RunE: a.with(a.signal),
+		Args:    input.TakesID(&a.ids, 2, 3),
+		RunE:    a.with(a.signal),
 	}
 }
 
 func (a *app) signal(ctx context.Context, d *database.DB, args []string) error {
-	ids, err := input.ParseIDs(args[:1])
-	if err != nil {
-		return err
-	}
-	id := ids[0]
+	id := a.ids[0]
 	name := args[1]
 	value, err := input.Value.Read(ctx, a.Streams, args[2:])
 	if err != nil {
@@ -53,26 +44,17 @@ func (a *app) signal(ctx context.Context, d *database.DB, args []string) error {
 	if err == nil {
 		err = rebase.Signal[json.RawMessage](name).Send(ctx, d.Queue, id, value)
 	}
-	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok && bad.Field == "value" {
-		bad.Reason += input.Value.Explain(a.Schema, args[2:], value)
-	}
-	if errors.Is(err, rebase.ErrNotFound) {
-		return &exit.NoJobError{Verb: "signal", ID: id}
-	}
 	if err != nil {
-		return err
+		input.Value.Explain(err, a.Schema, args[2:], value)
+		return noJob(err, "signal", id)
 	}
 	awaited := before.Awaits != nil && before.Awaits.Name == name
 	if !awaited {
 		fmt.Fprintf(a.Err, "note: the job does not wait for this signal now, and keeps it: %s\n", terminal.Clean(before.String()))
 	}
-	if a.JSON {
-		return a.PrintJSON(struct {
-			ID      int64  `json:"id"`
-			Name    string `json:"name"`
-			Awaited bool   `json:"awaited"`
-		}{id, name, awaited})
-	}
-	_, err = fmt.Fprintf(a.Out, "sent signal %s to job %d\n", terminal.Label(name), id)
-	return err
+	return a.PrintResult(struct {
+		ID      int64  `json:"id"`
+		Name    string `json:"name"`
+		Awaited bool   `json:"awaited"`
+	}{id, name, awaited}, fmt.Sprintf("sent signal %s to job %d", terminal.Label(name), id))
 }

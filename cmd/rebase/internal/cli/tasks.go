@@ -6,59 +6,49 @@ import (
 	"slices"
 	"time"
 
+	"github.com/spf13/cobra"
+
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
-	"github.com/spf13/cobra"
 )
 
 // The commands pause and resume, and the names of tasks. Shells complete these names, and the commands print a note if a name is
 // unknown. An unknown task can still be paused, because it may be deployed later.
 
 func (a *app) pauseCommand() *cobra.Command {
-	return &cobra.Command{
+	return a.taskCommand("paused", (*rebase.Queue).PauseTask, &cobra.Command{
 		Use: "pause TASK", Short: "Pause a task",
 		Long: "Stops all workers from claiming jobs of the task, until you resume it. Running jobs continue, and\nnew jobs can be enqueued.",
-		Args: input.Takes(1, 1), ValidArgsFunction: a.taskNames,
-		RunE: a.everywhere(fanOut{run: func(a *app, ctx context.Context, d *database.DB, args []string) error {
-			return a.setPaused(ctx, d, args[0], true)
-		}}),
-	}
+	})
 }
 
 func (a *app) resumeCommand() *cobra.Command {
-	return &cobra.Command{
+	return a.taskCommand("resumed", (*rebase.Queue).ResumeTask, &cobra.Command{
 		Use: "resume TASK", Short: "End a pause", Long: "Ends the pause of a task. Idle workers start its jobs immediately.",
-		Args: input.Takes(1, 1), ValidArgsFunction: a.taskNames,
-		RunE: a.everywhere(fanOut{run: func(a *app, ctx context.Context, d *database.DB, args []string) error {
-			return a.setPaused(ctx, d, args[0], false)
-		}}),
-	}
+	})
 }
 
-func (a *app) setPaused(ctx context.Context, d *database.DB, task string, paused bool) error {
-	limited, cancel := d.Limit(ctx)
-	defer cancel()
-	do := d.Queue.ResumeTask
-	done := "resumed"
-	if paused {
-		do = d.Queue.PauseTask
-		done = "paused"
-	}
-	if err := do(limited, task); err != nil {
-		return err
-	}
-	if err := a.noteUnknown(ctx, d, task); err != nil {
-		return err
-	}
-	if a.JSON {
-		return a.PrintJSON(struct {
+func (a *app) taskCommand(done string, do func(*rebase.Queue, context.Context, string) error, cmd *cobra.Command) *cobra.Command {
+	cmd.Args = input.Takes(1, 1)
+	cmd.ValidArgsFunction = a.taskNames
+	cmd.RunE = a.everywhere(fanOut{run: func(a *app, ctx context.Context, d *database.DB, args []string) error {
+		task := args[0]
+		limited, cancel := d.Limit(ctx)
+		defer cancel()
+		if err := do(d.Queue, limited, task); err != nil {
+			return err
+		}
+		if err := a.noteUnknown(ctx, d, task); err != nil {
+			return err
+		}
+		return a.PrintResult(struct {
 			Task   string `json:"task"`
 			Paused bool   `json:"paused"`
-		}{task, paused})
-	}
-	_, err := fmt.Fprintf(a.Out, "%s task %s\n", done, terminal.Label(task))
-	return err
+		}{task, done == "paused"}, done+" task "+terminal.Label(task))
+	}})
+	return cmd
 }
 
 // noteUnknown prints a note if the name of a task may be mistyped.
@@ -77,15 +67,13 @@ type completer = func(*cobra.Command, []string, string) ([]string, cobra.ShellCo
 
 // completing queries the database for names. It ignores errors, because a shell cannot show them during a completion.
 func (a *app) completing(cmd *cobra.Command, ask func(context.Context, *database.DB) ([]string, error)) ([]string, cobra.ShellCompDirective) {
-	if a.readSchema(cmd, nil) != nil {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
+	badSchema := a.readSchema(cmd, nil)
 	c, err := a.openCluster()
-	if err != nil {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
 	if c != nil {
 		defer c.Close()
+	}
+	if badSchema != nil || err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
@@ -114,13 +102,11 @@ func (a *app) scheduleIDs(cmd *cobra.Command, args []string, _ string) ([]string
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	return a.completing(cmd, func(ctx context.Context, d *database.DB) (ids []string, err error) {
-		for s, err := range d.Queue.Schedules(ctx) {
-			if err != nil {
-				return nil, err
-			}
+		err = d.Schedules(ctx, func(s *rebase.ScheduleState) error {
 			ids = append(ids, s.ID)
-		}
-		return ids, nil
+			return nil
+		})
+		return ids, err
 	})
 }
 

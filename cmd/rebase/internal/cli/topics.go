@@ -36,7 +36,7 @@ func (a *app) unsubscribe(ctx context.Context, d *database.DB, topic, task strin
 		return err
 	}
 	if !slices.Contains(t.Topics, topic) {
-		return &exit.NoSubscriptionError{Schema: a.Schema, Topic: topic, Task: task}
+		return exit.NotFoundError(fmt.Sprintf("unsubscribe: task %q does not subscribe to topic %q; '%s' lists the subscriptions", task, topic, a.Schema.Command("stats")))
 	}
 	what := "task " + terminal.Label(task) + " from topic " + terminal.Label(topic)
 	done := "would unsubscribe"
@@ -54,14 +54,10 @@ func (a *app) unsubscribe(ctx context.Context, d *database.DB, topic, task strin
 	if t.Ready+t.Scheduled > 0 {
 		fmt.Fprintf(a.Err, "note: the pending jobs of the task stay. To cancel them:\n  %s\n", a.Command("cancel --task "+terminal.ShellWord(task)))
 	}
-	if a.JSON {
-		return a.PrintJSON(struct {
-			Topic  string `json:"topic"`
-			Task   string `json:"task"`
-			Done   bool   `json:"done"`
-			DryRun bool   `json:"dry_run"`
-		}{topic, task, !a.dryRun, a.dryRun})
-	}
-	_, err = fmt.Fprintln(a.Out, done, what)
-	return err
+	return a.PrintResult(struct {
+		Topic  string `json:"topic"`
+		Task   string `json:"task"`
+		Done   bool   `json:"done"`
+		DryRun bool   `json:"dry_run"`
+	}{topic, task, !a.dryRun, a.dryRun}, done+" "+what)
 }

@@ -5,6 +5,7 @@
 package database
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/pg/dial"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -70,11 +72,6 @@ func (d *DB) LimitMany(ctx context.Context, n int) (context.Context, context.Can
 	return context.WithTimeoutCause(ctx, time.Duration(n)*min(d.timeout, math.MaxInt64/time.Duration(n)), errTooLong)
 }
 
-// Children counts the children of a job.
-func (d *DB) Children(ctx context.Context, id int64) (listing.Children, error) {
-	return listing.CountChildren(ctx, d.Pool, id)
-}
-
 // SortForEnding returns the jobs in an order in which the end of one starts none of the others.
 func (d *DB) SortForEnding(ctx context.Context, ids []int64) ([]int64, error) {
 	ctx, cancel := d.Limit(ctx)
@@ -82,32 +79,38 @@ func (d *DB) SortForEnding(ctx context.Context, ids []int64) ([]int64, error) {
 	return listing.SortForEnding(ctx, d.Pool, ids)
 }
 
-// Foresee returns the effects that the end of the jobs has on other jobs.
-func (d *DB) Foresee(ctx context.Context, how listing.Action, ids []int64) (listing.Effects, error) {
+// Stats returns the state of the queue.
+func (d *DB) Stats(ctx context.Context) (*rebase.Stats, error) {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	return listing.Foresee(ctx, d.Pool, how, ids)
+	return d.Queue.Stats(ctx)
 }
 
-// patient returns the context of a listing. It ends if touch was not called for --timeout.
-func (d *DB) patient(ctx context.Context) (_ context.Context, touch func(), cancel func()) {
-	ctx, end := context.WithCancelCause(ctx)
-	timer := time.AfterFunc(d.timeout, func() { end(errTooLong) })
-	return ctx, func() { timer.Reset(d.timeout) }, func() { timer.Stop(); end(nil) }
-}
-
-// Schedules calls visit for each schedule.
-func (d *DB) Schedules(ctx context.Context, visit func(*rebase.ScheduleState) error) error {
-	ctx, touch, cancel := d.patient(ctx)
+// Job returns a job.
+func (d *DB) Job(ctx context.Context, id int64) (*rebase.Job, error) {
+	ctx, cancel := d.Limit(ctx)
 	defer cancel()
+	return d.Queue.Job(ctx, id)
+}
+
+// Waits adds the waits of the jobs to a map, by id. The row of a job that waits for a signal contains only the deadline.
+func (d *DB) Waits(ctx context.Context, jobs []*rebase.Job, into map[int64]listing.Wait) error {
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	return health.Operator(d.Queue).Waits(ctx, jobs, into)
+}
+
+// Schedules calls visit for each schedule. --timeout limits the wait for the next one.
+func (d *DB) Schedules(ctx context.Context, visit func(*rebase.ScheduleState) error) error {
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	timer := time.AfterFunc(d.timeout, func() { end(errTooLong) })
+	defer timer.Stop()
 	for s, err := range d.Queue.Schedules(ctx) {
 		if err != nil {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			return err
+			return cmp.Or(context.Cause(ctx), err)
 		}
-		touch()
+		timer.Reset(d.timeout)
 		if err := visit(s); err != nil {
 			return err
 		}
@@ -127,7 +130,7 @@ func (d *DB) in(ctx context.Context, f func(ctx context.Context, tx pg.Tx) error
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
 	return d.Pool.InTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pg.Tx) error {
-		if _, err := tx.Exec(ctx, settingsSQL, milliseconds(d.timeout)); err != nil {
+		if _, err := tx.Exec(ctx, settingsSQL, strconv.FormatInt(max(d.timeout.Milliseconds(), 1), 10)); err != nil {
 			return err
 		}
 		return f(ctx, tx)
@@ -149,5 +152,3 @@ func (d *DB) Version(ctx context.Context) (version int, err error) {
 	})
 	return version, err
 }
-
-func milliseconds(d time.Duration) string { return strconv.FormatInt(max(d.Milliseconds(), 1), 10) }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The errors of the database. Only the parser of an address knows the position of its password. Therefore error messages contain
@@ -35,11 +37,7 @@ func (e *MigrateError) Unwrap() error { return e.Err }
 
 // LacksSchema reports whether the database has no tables of rebase.
 func LacksSchema(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	if !ok {
-		return false
-	}
-	return pgErr.Code == "42P01" || pgErr.Code == "3F000" || pgErr.Code == "42883" // undefined table, schema, function
+	return slices.Contains([]string{"42P01", "3F000", "42883"}, pg.SQLState(err)) // undefined table, schema, function
 }
 
 // Forbidden returns the server's message if the role lacks a privilege, and "" for any other error.
@@ -50,15 +48,10 @@ func Forbidden(err error) string {
 	return ""
 }
 
-// cancelled reports whether the server has ended a statement, because of its own time limit or because of a request to cancel.
-func cancelled(err error) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pgErr.Code == "57014" // query_canceled
-}
-
 // TooLong reports whether a time limit has ended a statement or a search.
 func TooLong(err error) bool {
-	return errors.Is(err, errTooLong) || errors.Is(err, context.DeadlineExceeded) || cancelled(err)
+	cancelled := pg.SQLState(err) == "57014" // by the server's own time limit, or by a request
+	return errors.Is(err, errTooLong) || errors.Is(err, context.DeadlineExceeded) || cancelled
 }
 
 // Reason returns the text of an error of the database or of the connection. It returns "" for any other error. timeout is that of

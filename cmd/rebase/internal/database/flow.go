@@ -15,14 +15,6 @@ import (
 //
 // Every row is counted once. A query therefore ignores the last half second, in which other transactions may still commit.
 
-// The kinds of events that are counted.
-const (
-	enqueued = iota
-	succeeded
-	failed
-	kinds
-)
-
 // flowCap is the maximum number of rows of a kind that a query reads.
 const flowCap = 20_000
 
@@ -32,7 +24,7 @@ const flowWindow = 10
 // A sample is the result of one query.
 type sample struct {
 	seconds float64
-	counts  map[string]*[kinds]int
+	counts  map[string]map[string]float64 // by task and kind of event
 	capped  bool
 }
 
@@ -93,7 +85,7 @@ func (f *Flow) Count(ctx context.Context, d *DB) error {
 		if err := tx.QueryRow(ctx, flowNowSQL).Scan(&upto); err != nil {
 			return err
 		}
-		s := sample{counts: map[string]*[kinds]int{}}
+		s := sample{counts: map[string]map[string]float64{}}
 		if f.upto.IsZero() {
 			f.upto = upto.Add(-10 * time.Second)
 			if err := tx.QueryRow(ctx, flowBeginSQL, f.upto, flowCap).Scan(&f.mark, &s.capped); err != nil {
@@ -125,14 +117,13 @@ func (f *Flow) countUntil(ctx context.Context, tx pg.Tx, upto time.Time, s *samp
 	_, err := pgx.ForEachRow(rows, []any{&kind, &task, &n, &edge}, func() error {
 		sums[kind] += n
 		f.mark = max(f.mark, edge)
-		k, ok := map[string]int{"enqueued": enqueued, "succeeded": succeeded, "failed": failed}[kind]
-		if !ok {
-			return nil // cancelled jobs only use up the limit
+		if kind == "cancelled" { // these jobs only use up the limit
+			return nil
 		}
 		if s.counts[task] == nil {
-			s.counts[task] = new([kinds]int)
+			s.counts[task] = map[string]float64{}
 		}
-		s.counts[task][k] += n
+		s.counts[task][kind] += float64(n)
 		return nil
 	})
 	if err != nil {
@@ -149,7 +140,9 @@ func (f *Flow) countUntil(ctx context.Context, tx pg.Tx, upto time.Time, s *samp
 
 // Rates are the numbers of events per second: jobs that were enqueued, that succeeded, and that failed for good.
 type Rates struct {
-	Enqueued, Succeeded, Failed float64
+	Enqueued  float64 `json:"enqueued_per_second"`
+	Succeeded float64 `json:"succeeded_per_second"`
+	Failed    float64 `json:"failed_per_second"`
 }
 
 // Rates returns the means over the last calls of Count, by task. If atLeast, there were more events than a call counts.
@@ -163,9 +156,9 @@ func (f *Flow) Rates() (byTask map[string]Rates, atLeast bool) {
 		atLeast = atLeast || s.capped
 		for task, n := range s.counts {
 			r := byTask[task]
-			r.Enqueued += float64(n[enqueued]) / seconds
-			r.Succeeded += float64(n[succeeded]) / seconds
-			r.Failed += float64(n[failed]) / seconds
+			r.Enqueued += n["enqueued"] / seconds
+			r.Succeeded += n["succeeded"] / seconds
+			r.Failed += n["failed"] / seconds
 			byTask[task] = r
 		}
 	}

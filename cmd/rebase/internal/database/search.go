@@ -1,6 +1,7 @@
 package database
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/rebasejobs/rebase"
@@ -73,7 +74,7 @@ func (s *Search) page(ctx context.Context, size int) (jobs []*rebase.Job, err er
 				s.Filter.Cursor = j.Cursor()
 			}
 			if err != nil {
-				return jobs, s.cause(ctx, limited, err)
+				return jobs, cmp.Or(context.Cause(limited), err)
 			}
 			if s.Skip == nil || !s.Skip(j) {
 				jobs = append(jobs, j)
@@ -88,13 +89,6 @@ func (s *Search) page(ctx context.Context, size int) (jobs []*rebase.Job, err er
 		s.Last = nil
 	}
 	return jobs, nil
-}
-
-func (s *Search) cause(ctx, limited context.Context, err error) error {
-	if ctx.Err() != nil || limited.Err() != nil {
-		return context.Cause(limited)
-	}
-	return err
 }
 
 // Done reports whether the search has read all jobs.

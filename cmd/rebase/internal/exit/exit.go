@@ -33,44 +33,19 @@ type ReportedError struct{ Code int }
 
 func (e *ReportedError) Error() string { return "some jobs could not be changed" }
 
-// A NoJobError reports that a job does not exist.
-type NoJobError struct {
-	Verb string
-	ID   int64
+// A NotFoundError is the sentence about a job, a worker, a schedule or a subscription that does not exist.
+type NotFoundError string
+
+func (e NotFoundError) Error() string { return string(e) }
+func (e NotFoundError) Unwrap() error { return rebase.ErrNotFound }
+
+// Missing replaces rebase.ErrNotFound by a NotFoundError with this text. It returns other errors unchanged.
+func Missing(err error, format string, args ...any) error {
+	if errors.Is(err, rebase.ErrNotFound) {
+		return NotFoundError(fmt.Sprintf(format, args...))
+	}
+	return err
 }
-
-func (e *NoJobError) Error() string { return fmt.Sprintf("%s: there is no job %d", e.Verb, e.ID) }
-func (e *NoJobError) Unwrap() error { return rebase.ErrNotFound }
-
-// A NoScheduleError reports that a schedule does not exist.
-type NoScheduleError struct{ Verb, ID string }
-
-func (e *NoScheduleError) Error() string {
-	return fmt.Sprintf("schedules %s: there is no schedule %q", e.Verb, e.ID)
-}
-func (e *NoScheduleError) Unwrap() error { return rebase.ErrNotFound }
-
-// A NoSubscriptionError reports that a task does not subscribe to a topic.
-type NoSubscriptionError struct {
-	Topic, Task string
-	Schema      pg.Schema
-}
-
-func (e *NoSubscriptionError) Error() string {
-	return fmt.Sprintf("unsubscribe: task %q does not subscribe to topic %q; '%s' lists the subscriptions", e.Task, e.Topic, e.Schema.Command("stats"))
-}
-func (e *NoSubscriptionError) Unwrap() error { return rebase.ErrNotFound }
-
-// A NoWorkerError reports that no worker has an id or a host.
-type NoWorkerError struct {
-	Field, Name string
-	Schema      pg.Schema
-}
-
-func (e *NoWorkerError) Error() string {
-	return fmt.Sprintf("reclaim: no worker has the %s %q; '%s' names the silent workers", e.Field, e.Name, e.Schema.Command("health"))
-}
-func (e *NoWorkerError) Unwrap() error { return rebase.ErrNotFound }
 
 // A ParkedError reports that run-now cannot start a job, because it waits for other jobs.
 type ParkedError struct{ *rebase.Explanation }

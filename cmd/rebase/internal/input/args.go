@@ -24,12 +24,17 @@ func Takes(least, most int) cobra.PositionalArgs {
 	}
 }
 
-// TakesIDs checks the number of arguments, and whether they are ids of jobs.
-func TakesIDs(least, most int) cobra.PositionalArgs {
-	return cobra.MatchAll(Takes(least, most), func(_ *cobra.Command, args []string) error {
-		_, err := ParseIDs(args)
+// TakesIDs checks the number of arguments, and parses them as the ids of jobs.
+func TakesIDs(ids *[]int64, least, most int) cobra.PositionalArgs {
+	return cobra.MatchAll(Takes(least, most), func(_ *cobra.Command, args []string) (err error) {
+		*ids, err = parseIDs(args)
 		return err
 	})
+}
+
+// TakesID is like TakesIDs if only the first argument is an id.
+func TakesID(ids *[]int64, least, most int) cobra.PositionalArgs {
+	return cobra.MatchAll(Takes(least, most), func(cmd *cobra.Command, args []string) error { return TakesIDs(ids, 1, 1)(cmd, args[:1]) })
 }
 
 // TakesFlags rejects arguments, for commands that select jobs by flags. The error suggests instead, the command for single jobs.

@@ -41,17 +41,14 @@ func (f *Filter) AddTo(cmd *cobra.Command, limit int) {
 	if f.Statuses == nil {
 		f.Statuses = statuses
 	}
-	usual := f.Usual
-	if usual == nil {
-		usual = f.Statuses
-	}
+	usual := cmp.Or(strings.Join(f.Usual, ","), strings.Join(f.Statuses, ","))
 	f.cmd = cmd
 	f.set = pflag.NewFlagSet("", pflag.ContinueOnError)
 	f.times = map[*time.Time]*momentFlag{}
 	for _, c := range selection.Fields {
 		switch field := c.In(&f.values).(type) {
 		case *rebase.Status:
-			f.set.StringSliceVar(&f.status, c.Flag, nil, c.Help+" (default "+strings.Join(usual, ",")+")")
+			f.set.StringSliceVar(&f.status, c.Flag, nil, c.Help+" (default "+usual+")")
 		case *string:
 			f.set.StringVar(field, c.Flag, "", c.Help)
 		case *int64:
@@ -71,7 +68,7 @@ func (f *Filter) AddTo(cmd *cobra.Command, limit int) {
 }
 
 // Check reports values that are not valid, before the command connects.
-func (f *Filter) Check() error {
+func (f *Filter) Check() (err error) {
 	if f.Limit < 0 {
 		return &UsageError{"--limit", fmt.Sprint(f.Limit), "must not be below zero"}
 	}
@@ -89,7 +86,7 @@ func (f *Filter) Check() error {
 			return &UsageError{"--status", s, "want " + strings.Join(known, ", ") + " or all"}
 		}
 	}
-	_, err := ParseMeta(f.meta)
+	f.values.Meta, err = ParseMeta(f.meta)
 	return err
 }
 
@@ -123,11 +120,6 @@ func (f *Filter) CheckChoice(args []string) error {
 	return nil
 }
 
-// ended reports whether the filter selects only finished jobs.
-func (f *Filter) ended() bool {
-	return f.set.Changed("finished-after") || f.set.Changed("finished-before")
-}
-
 // Wanted returns the statuses to search one after the other. The status "" stands for all, which one search reads together.
 func (f *Filter) Wanted() []string {
 	all := f.Statuses
@@ -139,7 +131,8 @@ func (f *Filter) Wanted() []string {
 			all = append(slices.Clip(all), s)
 		}
 	}
-	defaultIsAll := f.Usual == nil || f.ended() || f.Newest
+	ended := f.set.Changed("finished-after") || f.set.Changed("finished-before")
+	defaultIsAll := f.Usual == nil || ended || f.Newest
 	waits := selection.Selection{Filter: f.values}.Waits()
 	anyStatus := len(f.status) == 0 || slices.Contains(f.status, "all")
 	switch {
@@ -155,22 +148,18 @@ func (f *Filter) Wanted() []string {
 	}))
 }
 
-// Omitted returns the statuses that --status all leaves out.
-func (f *Filter) Omitted() []string {
-	if !slices.Contains(f.status, "all") {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Clone(f.Named), func(s string) bool { return slices.Contains(f.status, s) })
+// Omits reports whether --status all leaves out a status that the command can select.
+func (f *Filter) Omits() bool {
+	return slices.Contains(f.status, "all") && slices.ContainsFunc(f.Named, func(s string) bool { return !slices.Contains(f.status, s) })
 }
 
-// Filter returns the filter without a status. now is the time of the database.
-func (f *Filter) Filter(now time.Time) (_ rebase.Filter, err error) {
+// Filter returns the filter without a status, after Check. now is the time of the database.
+func (f *Filter) Filter(now time.Time) rebase.Filter {
 	for field, flag := range f.times {
 		*field = flag.resolve(now)
 	}
 	f.values.Newest = f.Newest
-	f.values.Meta, err = ParseMeta(f.meta)
-	return f.values, err
+	return f.values
 }
 
 // Continue returns the arguments of the command that continues a search with the remaining statuses after a cursor. left is the number of jobs
@@ -197,11 +186,7 @@ func (f *Filter) Continue(left int, statuses []string, cursor string) string {
 			add(flag.Name, flag.Value.String())
 		}
 	})
-	status := strings.Join(statuses, ",")
-	if status == "" {
-		status = "all"
-	}
-	add("status", status)
+	add("status", cmp.Or(strings.Join(statuses, ","), "all"))
 	add("cursor", cursor)
 	return b.String()
 }

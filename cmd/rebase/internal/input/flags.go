@@ -75,8 +75,8 @@ func ParseMeta(list []string) (map[string]string, error) {
 	return meta, nil
 }
 
-// ParseIDs parses the ids of jobs and removes duplicates.
-func ParseIDs(args []string) ([]int64, error) {
+// parseIDs parses the ids of jobs and removes duplicates.
+func parseIDs(args []string) ([]int64, error) {
 	var ids []int64
 	for _, arg := range args {
 		id, err := strconv.ParseInt(strings.TrimSpace(arg), 10, 64)
@@ -104,7 +104,7 @@ func (f *IDs) String() string {
 
 // Set adds ids to the list.
 func (f *IDs) Set(s string) error {
-	ids, err := ParseIDs(strings.FieldsFunc(s, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }))
+	ids, err := parseIDs(strings.FieldsFunc(s, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }))
 	if err != nil || len(ids) == 0 {
 		return errors.New("want the numbers of jobs, such as 17,18")
 	}

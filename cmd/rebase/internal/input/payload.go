@@ -17,6 +17,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -158,8 +159,15 @@ func (j JSON) toUTF8(raw []byte) (json.RawMessage, error) {
 	return json.RawMessage(strings.TrimPrefix(string(text), "\ufeff")), nil
 }
 
-// Explain returns a hint to append to the error for rejected JSON. It returns "" if the JSON contains no common mistake.
-func (j JSON) Explain(s pg.Schema, args []string, raw []byte) string {
+// Explain adds a hint to err if the library has rejected the JSON.
+func (j JSON) Explain(err error, s pg.Schema, args []string, raw []byte) {
+	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok && bad.Field == j.Name {
+		bad.Reason += j.hint(s, args, raw)
+	}
+}
+
+// hint returns "" if the JSON contains no common mistake.
+func (j JSON) hint(s pg.Schema, args []string, raw []byte) string {
 	if len(args) > 0 && namesFile(args[0]) {
 		return ": this is the name of a file. To send its content, redirect it: " + s.Command(j.command) + " < FILE"
 	}

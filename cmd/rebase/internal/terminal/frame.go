@@ -3,6 +3,7 @@ package terminal
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -33,9 +34,7 @@ type frameRecord struct {
 	Retrying    int     `json:"retrying"`
 	Capped      bool    `json:"capped"`
 	OldestReady float64 `json:"oldest_ready_seconds"`
-	Enqueued    float64 `json:"enqueued_per_second"`
-	Succeeded   float64 `json:"succeeded_per_second"`
-	Failed      float64 `json:"failed_per_second"`
+	database.Rates
 	taskNotes
 	state   cell
 	jobless bool // the task has no jobs, and none has ended recently
@@ -54,18 +53,15 @@ func NewFrame(s *rebase.Stats, rates map[string]database.Rates, atLeast bool) *F
 			t.taskNotes = notesOf(new(rebase.TaskStats))
 		}
 		t.Task = task
-		t.Enqueued = r.Enqueued
-		t.Succeeded = r.Succeeded
-		t.Failed = r.Failed
+		t.Rates = r
 		t.jobless = false
 		byTask[task] = t
 	}
 	fr := &Frame{At: s.At.UTC(), Tasks: []frameRecord{}, Workers: len(s.Workers), DeadLetters: s.DeadLetters, AtLeast: atLeast,
 		SetAside: setAsideOf(s), stats: s}
-	for _, t := range byTask {
-		fr.Tasks = append(fr.Tasks, t)
+	for _, task := range slices.Sorted(maps.Keys(byTask)) {
+		fr.Tasks = append(fr.Tasks, byTask[task])
 	}
-	slices.SortFunc(fr.Tasks, func(x, y frameRecord) int { return strings.Compare(x.Task, y.Task) })
 	return fr
 }
 
@@ -104,10 +100,7 @@ func (p *Printer) picture(fr *Frame) string {
 			continue
 		}
 		plus := more(x.Capped)
-		oldest := ""
-		if x.OldestReady > 0 {
-			oldest = Age(time.Duration(x.OldestReady * float64(time.Second)))
-		}
+		oldest := onlyIf(x.OldestReady > 0, Age(time.Duration(x.OldestReady*float64(time.Second))))
 		t.add(Label(x.Task), format.Number(x.Ready)+plus, oldest, format.Number(x.Running)+plus, format.Number(x.Scheduled)+plus, format.Number(x.Retrying)+plus,
 			rate(x.Enqueued)+rates, rate(x.Succeeded)+rates, warn(rate(x.Failed)+rates, x.Failed > 0, red), x.state)
 	}

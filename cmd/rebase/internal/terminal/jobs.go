@@ -1,7 +1,6 @@
 package terminal
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -141,14 +140,11 @@ func recordOf(j *rebase.Job, waits Waits) jobRecord {
 
 // pairs formats a map, ordered by key.
 func pairs(m map[string]string) string {
-	var b bytes.Buffer
+	var list []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
-		if b.Len() > 0 {
-			b.WriteByte(' ')
-		}
-		fmt.Fprintf(&b, "%s=%s", Label(k), Label(m[k]))
+		list = append(list, Label(k)+"="+Label(m[k]))
 	}
-	return b.String()
+	return strings.Join(list, " ")
 }
 
 // PrintExplanation prints a job with all its fields, its history, and the reason for its state.
@@ -169,14 +165,6 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 	}
 	j := x.Job
 	fmt.Fprintf(p.Out, "%s\n\n", p.wrap(Clean(x.String()), ""))
-	parent := ""
-	if j.Parent != 0 {
-		parent = fmt.Sprint(j.Parent)
-	}
-	source := ""
-	if j.Source != 0 {
-		source = fmt.Sprint(j.Source)
-	}
 	at := func(t *time.Time) string {
 		if t == nil || t.IsZero() {
 			return ""
@@ -201,8 +189,8 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		"sequence", Label(j.Sequence),
 		"after", format.IDs(j.After, len(j.After)),
 		"waits for", format.IDs(x.WaitsFor, len(x.WaitsFor)),
-		"parent", parent,
-		"source", source,
+		"parent", onlyIf(j.Parent != 0, fmt.Sprint(j.Parent)),
+		"source", onlyIf(j.Source != 0, fmt.Sprint(j.Source)),
 		"subscribers", format.IDs(x.Subscribers, 10),
 		"children", children.Describe(format.Number),
 		"progress", progress(j.Progress),
@@ -214,14 +202,12 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		"locked by", Clean(j.LockedBy),
 		"locked until", at(j.LockedUntil),
 	)
-	p.block("last error", cleanLines(j.LastError))
+	p.block("last error", j.LastError)
 	p.steps(x)
 	p.history(j)
-	p.block("payload", payloadLines(j.Payload))
-	p.block("body", cleanLines(bodyOf(j)))
-	if j.Result != nil {
-		p.block("result", payloadLines(j.Result))
-	}
+	p.block("payload", format.Indent(j.Payload))
+	p.block("body", bodyOf(j))
+	p.block("result", format.Indent(j.Result))
 	return nil
 }
 
@@ -249,8 +235,9 @@ func progress(p rebase.Progress) string {
 	return strings.Join(parts, ", ")
 }
 
-// block prints a title and lines. If there are no lines, it prints nothing.
-func (p *Printer) block(title string, lines []string) {
+// block prints a title and a text. If the text is empty, it prints nothing.
+func (p *Printer) block(title, text string) {
+	lines := cleanLines(text)
 	if len(lines) == 1 && lines[0] == "" {
 		return
 	}
@@ -267,10 +254,7 @@ func (p *Printer) history(j *rebase.Job) {
 	fmt.Fprintf(p.Out, "\n%s\n", p.paint(bold, "history"))
 	t := p.table(">  RUN", ">ATTEMPT", "ENDED", "OUTCOME", ">TOOK", "WORKER", "STEP?", "ERROR")
 	for _, h := range j.History {
-		took := ""
-		if !h.StartedAt.IsZero() {
-			took = Age(h.EndedAt.Sub(h.StartedAt))
-		}
+		took := onlyIf(!h.StartedAt.IsZero(), Age(h.EndedAt.Sub(h.StartedAt)))
 		t.add(h.Run, h.Attempt, Instant(h.EndedAt), outcomeCell(h.Outcome), took, Clean(h.Worker), Clean(h.Step), firstLine(h.Error))
 	}
 	t.flush(p.Out)
@@ -280,15 +264,6 @@ func outcomeCell(outcome string) cell {
 	styles := map[string]style{"succeeded": green, "marked": green, "failed": red, "dead": red, "crashed": red, "setback": yellow, "tried": yellow, "snoozed": yellow,
 		"restarted": yellow}
 	return cell{Clean(outcome), styles[outcome]}
-}
-
-// payloadLines formats the payload for a terminal. With --json, the payload is printed without changes.
-func payloadLines(raw json.RawMessage) []string {
-	var b bytes.Buffer
-	if err := json.Indent(&b, raw, "", "  "); err != nil {
-		return cleanLines(string(raw))
-	}
-	return cleanLines(b.String())
 }
 
 // wrap breaks a sentence into lines that fit the terminal. The further lines begin with indent, and the first one follows such a text.

@@ -20,20 +20,17 @@ func (p *Printer) PrintJSON(v any) error {
 	if err := enc.Encode(v); err != nil {
 		return err
 	}
-	_, err := p.Out.Write(escapeJSON(b.Bytes()))
+	_, err := p.Out.WriteString(format.VisibleJSON(b.String()))
 	return err
 }
 
-func escapeJSON(raw []byte) []byte {
-	var b bytes.Buffer
-	for _, r := range string(raw) {
-		if format.Unsafe(r) {
-			fmt.Fprintf(&b, `\u%04x`, r)
-		} else {
-			b.WriteRune(r)
-		}
+// PrintResult prints the result of a command: the record with --json, and otherwise the line.
+func (p *Printer) PrintResult(record any, line string) error {
+	if p.JSON {
+		return p.PrintJSON(record)
 	}
-	return b.Bytes()
+	_, err := fmt.Fprintln(p.Out, line)
+	return err
 }
 
 // OrNull returns nil for a zero value.

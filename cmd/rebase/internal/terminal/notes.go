@@ -3,7 +3,6 @@ package terminal
 import (
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -24,11 +23,7 @@ func (p *Printer) notes(w io.Writer, s *rebase.Stats) {
 			limits.limit(l)
 		}
 		if len(t.Topics) > 0 {
-			var names []string
-			for _, topic := range t.Topics {
-				names = append(names, Label(topic))
-			}
-			topics.add(Label(t.Task), strings.Join(names, " "))
+			topics.add(Label(t.Task), labels(t.Topics))
 		}
 	}
 	rejected := p.table(">REJECTED JOB", "TASK", "ERROR OF THE DATABASE")

@@ -1,6 +1,7 @@
 package terminal
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -22,15 +23,9 @@ func (t *Table) Schedule(s *rebase.ScheduleState, now time.Time) error {
 	if t.p.JSON {
 		return t.p.PrintJSON(scheduleOf(s))
 	}
-	next := ""
-	last := "never"
+	next := onlyIf(!s.NextRunAt.IsZero(), Since(now, s.NextRunAt))
+	last := cmp.Or(onlyIf(!s.LastSlot.IsZero(), Instant(s.LastSlot)), "never")
 	from := "run time"
-	if !s.NextRunAt.IsZero() {
-		next = Since(now, s.NextRunAt)
-	}
-	if !s.LastSlot.IsZero() {
-		last = Instant(s.LastSlot)
-	}
 	if s.Declared {
 		from = "code"
 	}
@@ -44,7 +39,7 @@ func (t *Table) Schedule(s *rebase.ScheduleState, now time.Time) error {
 		state = cell{"no worker declares it", yellow}
 		next = ""
 	}
-	t.addToList(Label(s.ID), Label(s.Task), slotsOf(s), Clean(zoneOf(s)), next, last, warn(format.Number(s.Missed), s.Missed > 0, yellow), from, state)
+	t.addToList(Label(s.ID), Label(s.Task), slotsOf(s), Clean(cmp.Or(s.Zone, "UTC")), next, last, warn(format.Number(s.Missed), s.Missed > 0, yellow), from, state)
 	return nil
 }
 
@@ -63,13 +58,6 @@ func slotsOf(s *rebase.ScheduleState) string {
 		}
 	}
 	return text.String()
-}
-
-func zoneOf(s *rebase.ScheduleState) string {
-	if s.Zone == "" {
-		return "UTC"
-	}
-	return s.Zone
 }
 
 // A scheduleRecord is a row of rebase.schedules. Every and Spread are in seconds.
@@ -105,25 +93,19 @@ func scheduleOf(s *rebase.ScheduleState) scheduleRecord {
 	}
 	payload, _ := s.Payload.(json.RawMessage) // always a json.RawMessage; nil is printed as null
 	return scheduleRecord{
-		ID: s.ID, Task: s.Task, Cron: s.Cron, Every: OrNull(s.Every.Seconds()), Zone: zoneOf(s), NextRunAt: OrNull(s.NextRunAt), LastSlot: OrNull(s.LastSlot), Lane: s.Lane,
+		ID: s.ID, Task: s.Task, Cron: s.Cron, Every: OrNull(s.Every.Seconds()), Zone: cmp.Or(s.Zone, "UTC"), NextRunAt: OrNull(s.NextRunAt), LastSlot: OrNull(s.LastSlot), Lane: s.Lane,
 		MaxAttempts: s.MaxAttempts, Spread: s.Window.Seconds(), CatchUp: catchUp, NoOverlap: s.NoOverlap, Paused: s.Paused, Missed: s.Missed,
 		Error: OrNull(s.Error), Declared: s.Declared, Orphaned: s.Orphaned, Meta: s.Meta, Payload: payload,
 	}
 }
 
-// A RunTable is a table of the jobs of one schedule.
-type RunTable struct {
-	*Table
-	Listing
-}
-
 // RunTable returns a table of the jobs of one schedule.
-func (p *Printer) RunTable(l Listing) *RunTable {
-	return &RunTable{p.table("SLOT", ">ID", "STATUS", ">ATTEMPTS", "WHEN", ">TOOK", "LAST ERROR"), l}
+func (p *Printer) RunTable(l Listing) *JobTable {
+	return &JobTable{p.table("SLOT", ">ID", "STATUS", ">ATTEMPTS", "WHEN", ">TOOK", "LAST ERROR"), l}
 }
 
-// Run adds a job. With JSON, it prints the job immediately.
-func (t *RunTable) Run(j *rebase.Job) error {
+// Run adds a job to a RunTable. With JSON, it prints the job immediately.
+func (t *JobTable) Run(j *rebase.Job) error {
 	if t.p.JSON {
 		return t.p.PrintJSON(recordOf(j, t.Waits))
 	}

@@ -29,18 +29,9 @@ func (p *Printer) PrintStats(s *rebase.Stats, verdict *health.Report) error {
 			continue
 		}
 		plus := more(x.Capped)
-		oldest := ""
-		if x.OldestReady > 0 {
-			oldest = Age(x.OldestReady)
-		}
-		late := ""
-		if x.Late > x.OldestReady+time.Minute { // it includes parked jobs
-			late = Age(x.Late)
-		}
-		parked := ""
-		if x.Parked > 0 {
-			parked = format.Number(x.Parked) + plus
-		}
+		oldest := onlyIf(x.OldestReady > 0, Age(x.OldestReady))
+		late := onlyIf(x.Late > x.OldestReady+time.Minute, Age(x.Late)) // it includes parked jobs
+		parked := onlyIf(x.Parked > 0, format.Number(x.Parked)+plus)
 		t.add(Label(x.Task), format.Number(x.Ready)+plus, format.Number(x.Scheduled)+plus, parked, format.Number(x.Running)+plus, format.Number(x.ClaimedAhead)+plus, format.Number(x.Retrying)+plus,
 			oldest, late, warn(format.AtLeast(x.DeadLetters, s.DeadLetters >= rebase.StatsCap), x.DeadLetters > 0, red), format.Number(x.Workers), format.Number(x.Slots), stateCell(x, s, verdict))
 	}
@@ -52,11 +43,7 @@ func (p *Printer) PrintStats(s *rebase.Stats, verdict *health.Report) error {
 	fmt.Fprintln(p.Out)
 	t = p.table("WORKER", "HOST", ">SLOTS", ">UP", ">SEEN", "TASKS")
 	for _, w := range s.Workers {
-		var tasks []string
-		for _, task := range w.Tasks {
-			tasks = append(tasks, Label(task))
-		}
-		t.add(Clean(w.ID), Clean(w.Host), format.Number(w.Concurrency), Age(s.At.Sub(w.StartedAt)), Since(s.At, w.SeenAt), strings.Join(tasks, " "))
+		t.add(Clean(w.ID), Clean(w.Host), format.Number(w.Concurrency), Age(s.At.Sub(w.StartedAt)), Since(s.At, w.SeenAt), labels(w.Tasks))
 	}
 	if len(s.Workers) == 0 {
 		fmt.Fprintln(p.Out, p.paint(yellow, "no live workers"))
@@ -139,10 +126,7 @@ func totals(m map[string]int64) string {
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		parts = append(parts, Clean(name)+" "+format.Number(m[name]))
 	}
-	if len(parts) == 0 {
-		return ""
-	}
-	return strings.Join(parts, ", ") + "; up to 30 s old"
+	return onlyIf(len(parts) > 0, strings.Join(parts, ", ")+"; up to 30 s old")
 }
 
 // statsRecord is the output of stats --json.

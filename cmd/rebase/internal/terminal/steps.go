@@ -22,7 +22,6 @@ func (p *Printer) steps(x *rebase.Explanation) {
 	t := p.table("  KIND", "NAME", "STATE", "AT", "DEADLINE?", "FAILED TRIES?", "VALUE")
 	for _, s := range all {
 		state := cell{strings.ReplaceAll(string(s.State), "_", " "), green}
-		deadline := ""
 		value := Clean(string(s.Value))
 		switch {
 		case s.Kind == rebase.KindSignal:
@@ -32,20 +31,14 @@ func (p *Printer) steps(x *rebase.Explanation) {
 		case s.State == rebase.StepOpen, s.State == rebase.StepTimedOut:
 			state.style = yellow
 		}
-		if !s.Deadline.IsZero() {
-			deadline = Instant(s.Deadline)
-		}
 		if s.Value == nil && s.Size > 0 {
 			value = "(" + format.Plural(s.Size, "byte") + ")"
-		}
-		tries := ""
-		if s.Tries > 0 {
-			tries = fmt.Sprint(s.Tries)
 		}
 		if s.Tries > 0 && s.State != rebase.StepDone {
 			value = "error: " + firstLine(s.Error)
 		}
-		t.add("  "+string(s.Kind), Label(s.Name), state, Instant(s.At), deadline, tries, value)
+		deadline := onlyIf(!s.Deadline.IsZero(), Instant(s.Deadline))
+		t.add("  "+string(s.Kind), Label(s.Name), state, Instant(s.At), deadline, onlyIf(s.Tries > 0, fmt.Sprint(s.Tries)), value)
 	}
 	t.flush(p.Out)
 }

@@ -1,6 +1,7 @@
 package terminal
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -29,6 +30,23 @@ func Label(s string) string {
 		return strconv.Quote(s)
 	}
 	return Clean(s)
+}
+
+// labels formats a list of names.
+func labels(names []string) string {
+	var list []string
+	for _, name := range names {
+		list = append(list, Label(name))
+	}
+	return strings.Join(list, " ")
+}
+
+// onlyIf returns the text of a cell or a field, which is empty unless there is a value to show.
+func onlyIf(show bool, text string) string {
+	if !show {
+		return ""
+	}
+	return text
 }
 
 // ShellWord formats an argument so that a POSIX shell reads the same text. Control characters become escapes.
@@ -109,12 +127,7 @@ func Since(now, t time.Time) string {
 func Instant(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05Z") }
 
 // more returns "+" if a number is a lower bound.
-func more(capped bool) string {
-	if capped {
-		return "+"
-	}
-	return ""
-}
+func more(capped bool) string { return onlyIf(capped, "+") }
 
 // deadLetters formats the number of dead letters. It is a lower bound if Stats has reached its limit.
 func deadLetters(n int) string {
@@ -127,10 +140,7 @@ func Counts(counts map[string]int) string {
 		return ""
 	}
 	names := slices.SortedFunc(maps.Keys(counts), func(x, y string) int {
-		if c := counts[y] - counts[x]; c != 0 {
-			return c
-		}
-		return strings.Compare(x, y)
+		return cmp.Or(counts[y]-counts[x], strings.Compare(x, y))
 	})
 	var parts []string
 	for i, name := range names {

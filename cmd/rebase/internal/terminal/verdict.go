@@ -72,17 +72,17 @@ func actionOf(f *health.Finding) string {
 	case health.MarkSucceeded:
 		return fmt.Sprint("mark-succeeded ", f.Job)
 	case health.Reclaim:
-		return command("reclaim --dry-run", f.Worker)
+		return Line("reclaim --dry-run", f.Worker)
 	case health.PauseTask:
-		return command("pause", f.Task)
+		return Line("pause", f.Task)
 	case health.ResumeTask:
-		return command("resume", f.Task)
+		return Line("resume", f.Task)
 	case health.PauseLane:
-		return command("limit --pause"+kept+lane, f.Task)
+		return Line("limit --pause"+kept+lane, f.Task)
 	case health.ResumeLane:
-		return command("limit"+cmp.Or(kept, " --remove")+lane, f.Task)
+		return Line("limit"+cmp.Or(kept, " --remove")+lane, f.Task)
 	case health.ResumeSchedule:
-		return command("schedules resume", f.Schedule)
+		return Line("schedules resume", f.Schedule)
 	}
 	return ""
 }
@@ -101,8 +101,8 @@ func limitOptions(l rebase.Limits) (flags string) {
 	return flags
 }
 
-// command returns a line for a shell, without the program. The arguments may be any text, even one that looks like a flag.
-func command(words string, args ...string) string {
+// Line returns a line for a shell, without the program. The arguments may be any text, even one that looks like a flag.
+func Line(words string, args ...string) string {
 	if slices.ContainsFunc(args, func(s string) bool { return strings.HasPrefix(s, "-") }) {
 		words += " --"
 	}
@@ -113,12 +113,7 @@ func command(words string, args ...string) string {
 }
 
 // option returns a flag with its value, or "" if the value is empty.
-func option(name, value string) string {
-	if value == "" {
-		return ""
-	}
-	return " --" + name + " " + ShellWord(value)
-}
+func option(name, value string) string { return onlyIf(value != "", " --"+name+" "+ShellWord(value)) }
 
 // kindsCell returns the kinds of a task's findings, except those for which stateCell has its own words. r may be nil.
 func kindsCell(r *health.Report, task string) (c cell) {
