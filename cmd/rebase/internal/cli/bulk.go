@@ -204,18 +204,18 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 		}
 	}
 	var left listing.Report
-	total, n, failed := a.changeAll(listing.WithReport(ctx, &left), c, s, f)
+	t, failed := a.changeAll(listing.WithReport(ctx, &left), c, s, f)
 	if c.Action == action.Redrive {
 		a.printLeft(left)
 	}
 	if locked := left.Count(listing.IsLocked); locked > 0 {
 		fmt.Fprintf(a.Err, "rebase: skipped %s that another session has locked: repeat the command\n", format.Plural(locked, "job"))
 	}
-	err = cmp.Or(failed, err)
+	err = cmp.Or(errors.Join(failed, t.rejection), err)
 	if a.JSON {
-		return errors.Join(err, a.bulkRecord(c, total, n, left))
+		return errors.Join(err, a.bulkRecord(c, t.found, t.changed, left))
 	}
-	fmt.Fprintf(a.Out, "%s %s of %s\n", c.done, format.Number(n), format.Plural(total, noun))
+	fmt.Fprintf(a.Out, "%s %s of %s\n", c.done, format.Number(t.changed), format.Plural(t.found, noun))
 	return err
 }
 
@@ -284,49 +284,50 @@ func (a *app) bulkRecord(c *change, matched, changed int, left listing.Report) e
 	return err
 }
 
-// changeAll changes the jobs, and returns the number of those that were found and of those that were changed. With --yes, it then
-// continues a search that took too long, or whose limit was not reached because jobs were skipped.
-func (a *app) changeAll(ctx context.Context, c *change, s *search, f *found) (total, n int, rejection error) {
+// A tally is the result of a change so far.
+type tally struct {
+	found, changed int
+	rejection      error // of the first job whose change the database has rejected; the other jobs still change
+}
+
+// changeAll changes the jobs. With --yes, it then continues a search that took too long, or whose limit was not reached because jobs
+// were skipped.
+func (a *app) changeAll(ctx context.Context, c *change, s *search, f *found) (t tally, err error) {
 	limit := s.flags.Limit
 	for {
-		total += len(f.ids)
-		m, err := a.changeFound(ctx, c, s, f)
-		n += m
+		t.found += len(f.ids)
 		if limit > 0 {
-			total = min(total, limit)
+			t.found = min(t.found, limit)
 		}
-		if err != nil && !action.IsOfJob(err) {
-			return total, n, errors.Join(err, rejection)
+		err := a.changeFound(ctx, c, s.DB, f, &t)
+		atLimit := limit > 0 && t.changed >= limit
+		if err != nil || !a.yes || s.Done() || atLimit {
+			return t, err
 		}
-		rejection = cmp.Or(rejection, err)
-		atLimit := limit > 0 && n >= limit
-		if !a.yes || s.Done() || atLimit {
-			return total, n, rejection
-		}
-		if f, err = c.findMore(ctx, s, max(limit-n, 0)); err != nil {
-			return total, n, errors.Join(err, rejection)
+		if f, err = c.findMore(ctx, s, max(limit-t.changed, 0)); err != nil {
+			return t, err
 		}
 		a.noteEffects(ctx, s.DB, c, f.ids)
 	}
 }
 
-// changeFound changes the jobs of one search, and returns their number. If the database rejects the change of some jobs, the error is
-// that of the first one.
-func (a *app) changeFound(ctx context.Context, c *change, s *search, f *found) (n int, rejection error) {
+// changeFound changes the jobs of one search.
+func (a *app) changeFound(ctx context.Context, c *change, d *database.DB, f *found, t *tally) error {
 	bar := a.Bar()
 	defer bar.Clear()
+	before := t.changed
 	for i, batch := range f.batches() {
-		if i > 0 {
+		if n := t.changed - before; i > 0 {
 			bar.Show(float64(n)/float64(len(f.ids)), fmt.Sprintf("%s of %s %s", format.Number(n), format.Number(len(f.ids)), c.done))
 		}
-		m, err := c.apply(ctx, s.DB, batch)
-		n += m
+		n, err := c.apply(ctx, d, batch)
+		t.changed += n
 		if err != nil && !action.IsOfJob(err) {
-			return n, errors.Join(err, rejection)
+			return err
 		}
-		rejection = cmp.Or(rejection, err)
+		t.rejection = cmp.Or(t.rejection, err)
 	}
-	return n, rejection
+	return nil
 }
 
 func (c *change) apply(ctx context.Context, d *database.DB, batch rebase.Filter) (int, error) {
