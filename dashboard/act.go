@@ -180,7 +180,7 @@ func (v *view) changeJob(ctx context.Context, do string, id int64) (effect, erro
 
 func (v *view) changeJobs(ctx context.Context, do string, q url.Values, s selection.Selection) (effect, error) {
 	e := effect{about: []any{"filter", q.Encode()}}
-	f, more, err := v.Narrow(ctx, s)
+	f, more, err := v.ToIDs(ctx, s)
 	if err != nil {
 		return e, err
 	}
@@ -215,7 +215,7 @@ func (v *view) changeJobs(ctx context.Context, do string, q url.Values, s select
 	return e, err
 }
 
-// apply changes the jobs of f, which Narrow has returned for the selection.
+// apply changes the jobs of f, which ToIDs has returned for the selection.
 func (v *view) apply(ctx context.Context, a *action.Action, f rebase.Filter, s selection.Selection) (total int, err error) {
 	if a.Many == nil {
 		return 0, &rebase.PayloadError{Field: "selection", Reason: "this action changes one job at a time"}

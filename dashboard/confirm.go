@@ -146,7 +146,7 @@ func (v *view) offerFamily(ctx context.Context, p *confirmPage, id int64) error 
 
 // preview counts the jobs that the action can change, and lists the first ten. Counting uses the rest of the page's time.
 func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.Selection) error {
-	f, more, err := v.Narrow(ctx, selected)
+	f, more, err := v.ToIDs(ctx, selected)
 	if err != nil {
 		return err
 	}
@@ -228,7 +228,7 @@ func (p *confirmPage) question(q url.Values) string {
 // address sets the addresses of the buttons and the command for a terminal.
 func (p *confirmPage) address(v *view, q url.Values) {
 	shown := url.Values{"id": {strings.Trim(fmt.Sprint(p.ids()), "[]")}}
-	v.Settle(q, p.does.ByEnd)
+	v.FreezeTimes(q, p.does.ByEnd)
 	to := func(s url.Values) string {
 		a := url.Values{"do": {p.Do}, "of": {s.Encode()}, "from": {v.Section()}}
 		if p.does == action.Redrive {

@@ -15,7 +15,7 @@ import (
 
 // effects returns clauses that complete the sentence "This …".
 func (v *view) effects(ctx context.Context, how listing.Action, ids ...int64) []string {
-	e, err := listing.Foresee(ctx, v.Pool, how, ids)
+	e, err := listing.EffectsOf(ctx, v.Pool, how, ids)
 	if err != nil {
 		return v.unknownEffects(ctx, err)
 	}

@@ -185,30 +185,25 @@ func (v *view) explain(x *rebase.Explanation) string {
 		v.Hide(&rejected)
 		x.Rejection = cmp.Or(rejected.LastError, selection.Hidden)
 	}
-	secret := x.Job.LastError != ""
-	lane := x.Job.Lane
-	sequence := x.Job.Sequence
+	stored := *x.Job
 	v.Hide(x.Job)
-	shown := x.Job.LastError
-	if secret && shown == "" {
-		x.Job.LastError = selection.Hidden
+	described := *x.Job
+	if stored.LastError != "" {
+		described.LastError = cmp.Or(described.LastError, selection.Hidden)
 	}
-	shownLane := x.Job.Lane
-	shownSequence := x.Job.Sequence
 	// The real lane and sequence determine the form of the sentence.
-	x.Job.Lane = lane
-	x.Job.Sequence = sequence
-	text := strings.TrimPrefix(x.String(), fmt.Sprintf("job %d (%s) ", x.Job.ID, x.Job.Task))
-	x.Job.LastError = shown
-	x.Job.Lane = shownLane
-	x.Job.Sequence = shownSequence
+	described.Lane = stored.Lane
+	described.Sequence = stored.Sequence
+	sentence := *x
+	sentence.Job = &described
+	text := strings.TrimPrefix(sentence.String(), fmt.Sprintf("job %d (%s) ", x.Job.ID, x.Job.Task))
 	if x.Reason == rebase.ReasonOutranked { // this sentence names no other lane
 		text = v.hideHigherLane(x, text)
-	} else if lane != shownLane {
-		text = strings.ReplaceAll(text, fmt.Sprintf("lane %q", lane), "its lane")
+	} else if stored.Lane != x.Job.Lane {
+		text = strings.ReplaceAll(text, fmt.Sprintf("lane %q", stored.Lane), "its lane")
 	}
-	if sequence != shownSequence {
-		text = strings.ReplaceAll(text, fmt.Sprintf("sequence %q", sequence), "its sequence")
+	if stored.Sequence != x.Job.Sequence {
+		text = strings.ReplaceAll(text, fmt.Sprintf("sequence %q", stored.Sequence), "its sequence")
 	}
 	if x.Reason == rebase.ReasonRetry { // a headline must not end with "after"
 		text = strings.Replace(text, ", after: ", "; last error: ", 1)

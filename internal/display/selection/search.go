@@ -84,9 +84,9 @@ func Linked(j *rebase.Job) bool {
 // apply to linked jobs.
 const narrowed = 1000
 
-// Narrow returns the filter for an action. It replaces a selection by the ids of its jobs if it has a State, or if Redact may hide
+// ToIDs returns the filter for an action. It replaces a selection by the ids of its jobs if it has a State, or if Redact may hide
 // the text that it searches. If more is true, the ids may not be all.
-func (r *Reader) Narrow(ctx context.Context, f Selection) (_ rebase.Filter, more bool, err error) {
+func (r *Reader) ToIDs(ctx context.Context, f Selection) (_ rebase.Filter, more bool, err error) {
 	mayBeHidden := r.Redact != nil && conditionsOf(&f.Filter).mayBeHidden()
 	if f.State == "" && !mayBeHidden {
 		return f.Filter, false, nil

@@ -31,7 +31,7 @@ func Of(q url.Values) url.Values {
 	return s
 }
 
-// A Selection is a filter with a condition that only Search and Narrow apply.
+// A Selection is a filter with a condition that only Search and ToIDs apply.
 type Selection struct {
 	rebase.Filter
 	State string // divides pending jobs: one of States, or "" for all
@@ -119,9 +119,9 @@ func Bound(at time.Time) time.Time {
 	return at
 }
 
-// Settle makes the times of a selection absolute, and ends it at the time of the preview. The action then changes no jobs that were made or
+// FreezeTimes makes the times of a selection absolute, and ends it at the time of the preview. The action then changes no jobs that were made or
 // have failed after the preview. dead means that the action changes only dead letters.
-func (r *Reader) Settle(q url.Values, dead bool) {
+func (r *Reader) FreezeTimes(q url.Values, dead bool) {
 	limit := "before"
 	if dead || q.Get("status") == string(rebase.StatusFailed) {
 		limit = "ended-before"

@@ -10,7 +10,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
 
-// The end of a job can start or cancel other jobs, and a retry does not undo that. Foresee names these jobs before an operator acts.
+// The end of a job can start or cancel other jobs, and a retry does not undo that. EffectsOf names these jobs before an operator acts.
 // It takes no locks, so its result holds for the moment of the call. It reads the statuses of jobs, and not the copies that passes make,
 // because no worker may be running.
 
@@ -50,9 +50,9 @@ const maxForeseen = 100_000
 
 var errTooMany = errors.New("too many jobs for a preview")
 
-// Foresee returns the effects of ending the jobs. It leaves out the relations that the schema lacks or the role cannot read. With an
+// EffectsOf returns the effects of ending the jobs. It leaves out the relations that the schema lacks or the role cannot read. With an
 // error, the effects are incomplete.
-func Foresee(ctx context.Context, pool pg.Pool, how Action, ids []int64) (e Effects, err error) {
+func EffectsOf(ctx context.Context, pool pg.Pool, how Action, ids []int64) (e Effects, err error) {
 	access, err := schema.AccessOf(ctx, pool)
 	if err != nil {
 		return e, err

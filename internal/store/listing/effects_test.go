@@ -58,11 +58,11 @@ func TestTheForeseenEffectsAreThoseThatFollow(t *testing.T) {
 	}
 }
 
-// requireForeseen ends the jobs, and compares the result with that of Foresee.
+// requireForeseen ends the jobs, and compares the result with that of EffectsOf.
 func requireForeseen(t *testing.T, r *harness.Rig, operator pg.Pool, how listing.Action, ids []int64) {
 	parked := harness.List[int64](r, `select id from rebase.jobs where status = 'pending' and id <> all($1) and run_at = `+schema.Parked, ids)
 	undos := r.Count(`task = 'undo'`)
-	e, err := listing.Foresee(t.Context(), operator, how, ids)
+	e, err := listing.EffectsOf(t.Context(), operator, how, ids)
 	require.NoError(t, err)
 	for _, id := range ids {
 		switch how {
@@ -94,7 +94,7 @@ func TestEffectsCanBeReadOnOlderSchemas(t *testing.T) {
 	for _, version := range []int{8, 12, 20} {
 		r := harness.NewRigOn(t, pgtest.Empty(t))
 		r.MigrateTo(version)
-		e, err := listing.Foresee(t.Context(), pg.Pool{Pool: r.Pool}, listing.Cancel, []int64{r.Enqueue("t", nil)})
+		e, err := listing.EffectsOf(t.Context(), pg.Pool{Pool: r.Pool}, listing.Cancel, []int64{r.Enqueue("t", nil)})
 		require.NoError(t, err, version)
 		require.Zero(t, e)
 	}

@@ -47,7 +47,7 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []
 	}
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
-	effects, err := listing.Foresee(limited, d.Pool, c.Ends, ids)
+	effects, err := listing.EffectsOf(limited, d.Pool, c.Ends, ids)
 	clauses := format.Effects(effects)
 	if err != nil && ctx.Err() == nil {
 		clauses = append(clauses, format.UnknownEffects)
