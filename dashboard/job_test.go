@@ -22,7 +22,7 @@ func TestThePageOfAJobShowsTheSilenceOfItsWorker(t *testing.T) {
 	s.Exec(`update rebase.workers set seen_at = now() - interval '2 min'`)
 	a := s.get(jobPath(id))
 	require.Regexp(t, `^Job 1 is held by w, last seen [^;]* ago$`, a.heading())
-	require.Regexp(t, `^If that worker has died, .*\. No worker is alive\. A new one waits up to 41.5 s before it takes the job back\.$`, a.why())
+	require.Regexp(t, `^If that worker has died, .*\. No worker is alive\. A new one waits up to a minute before it takes the job back\.$`, a.why())
 	require.Contains(t, a.text(), "A restart would wait")
 	require.Equal(t, []string{"confirm?do=reclaim&worker=w"}, a.links("do=reclaim"))
 	require.Empty(t, siteOn(t, s.Rig, nil).get(jobPath(id)).links("do=reclaim"))

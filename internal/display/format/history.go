@@ -37,6 +37,14 @@ var outcomes = map[string]Step{
 	"edited":    {Mark: "pending", Text: "edited"},
 }
 
+// Cause returns the error of an attempt. A crash is stored as "lease expired", even if a lock file or Reclaim has ended the lease.
+func Cause(a rebase.Attempt) string {
+	if a.Outcome == "crashed" && !a.StartedAt.IsZero() {
+		return outcomes[a.Outcome].Note
+	}
+	return a.Error
+}
+
 // Steps returns the history of a job, from its enqueue to its next attempt.
 func Steps(j *rebase.Job, now time.Time) []Step {
 	list := []Step{{At: j.CreatedAt, Mark: "pending", Text: "enqueued"}}
@@ -74,8 +82,8 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 		if a.Outcome == "crashed" {
 			s.Note = "The job was taken back at " + a.EndedAt.UTC().Format(time.TimeOnly) + " UTC. " + s.Note
 		}
-		if a.Outcome == "crashed" && !a.StartedAt.IsZero() {
-			s.Error = "" // it is "lease expired", even if a lock file or Reclaim has ended the lease
+		if Cause(a) != a.Error {
+			s.Error = "" // the note contains the cause
 		}
 		if !a.StartedAt.IsZero() {
 			s.After = a.EndedAt.Sub(a.StartedAt)

@@ -32,7 +32,7 @@ func TestExplainDecidesFromAllFacts(t *testing.T) {
 		"returned RateLimited": {`update rebase.jobs set history = '[{"outcome": "snoozed"}]';` + limit + `('t', 'x', 10, false, '2999-01-01Z', 'wide')`, rebase.ReasonRateLimited, "2999-01-01 00:00:00Z"},
 		"replaced":             {wideLane + `select rebase.replace('t', 'k')`, "replaced", "a newer enqueue with its key"},
 		"short lease": {`update rebase.workers set lease = '3 s', seen_at = now() - interval '10 s';
-			update rebase.jobs set status = 'running', fence = 7, locked_by = 'w'`, rebase.ReasonWorkerDied, "up to 41.5 s before it takes the job back"},
+			update rebase.jobs set status = 'running', fence = 7, locked_by = 'w'`, rebase.ReasonWorkerDied, "up to a minute before it takes the job back"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := harness.NewRigOn(t, r.Pool)

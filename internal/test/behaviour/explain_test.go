@@ -162,7 +162,7 @@ var explainCases = []explainCase{
 		variant: `is held by w, which has no heartbeat; if that worker has died, another one takes the job back after its lease ends in 42s`,
 		row:     held + `, started_at = now(), attempts = 1`, extra: func(d *harness.Rig) { lives(d) }, reason: rebase.ReasonWorkerDied},
 	{when: "Its worker is silent, and no other is alive",
-		variant: `is held by w, last seen at TIME; if that worker has died, another one takes the job back after its lease ends in 42s; no worker is alive; a new one waits up to 41.5 s before it takes the job back`,
+		variant: `is held by w, last seen at TIME; if that worker has died, another one takes the job back after its lease ends in 42s; no worker is alive; a new one waits up to a minute before it takes the job back`,
 		row:     held + `, started_at = now(), attempts = 1`, worker: `5, now() - interval '2 min', '{}'`, reason: rebase.ReasonWorkerDied},
 	{when: "Its lease has ended", row: ended + `, started_at = now(), attempts = 1`, worker: fiveSlots, reason: rebase.ReasonWorkerDied,
 		also: func(t *testing.T, x *rebase.Explanation) { require.Zero(t, x.In) }},

@@ -101,3 +101,15 @@ func TestReclaimFindsTheWorkersOfAHostOnAllNodesThatAreUp(t *testing.T) {
 	require.Equal(t, []string{"a"}, eu.reclaimed())
 	require.Equal(t, []string{"b"}, us.reclaimed())
 }
+
+func TestShowDoesNotClaimThatTheLeaseOfAReclaimedJobHasExpired(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.enqueue("t", nil)
+	d.exec(`update rebase.jobs set history = jsonb_build_array(jsonb_build_object('attempt', 1, 'run', 1, 'started_at', now(), 'ended_at', now(),
+		'worker', 'old', 'outcome', 'crashed', 'error', 'lease expired at 2026-12-01T03:12:00Z'))`)
+	text := d.ok("show", "1")
+	require.Contains(t, text, "The worker died or was cut off, or an operator reclaimed its jobs.")
+	require.NotContains(t, text, "lease expired")
+	require.Contains(t, d.ok("show", "1", "--json"), `"error":"lease expired at 2026-12-01T03:12:00Z"`)
+}

@@ -255,7 +255,7 @@ func (p *Printer) history(j *rebase.Job) {
 	t := p.table(">  RUN", ">ATTEMPT", "ENDED", "OUTCOME", ">TOOK", "WORKER", "STEP?", "ERROR")
 	for _, h := range j.History {
 		took := onlyIf(!h.StartedAt.IsZero(), Age(h.EndedAt.Sub(h.StartedAt)))
-		t.add(h.Run, h.Attempt, Instant(h.EndedAt), outcomeCell(h.Outcome), took, Clean(h.Worker), Clean(h.Step), firstLine(h.Error))
+		t.add(h.Run, h.Attempt, Instant(h.EndedAt), outcomeCell(h.Outcome), took, Clean(h.Worker), Clean(h.Step), firstLine(format.Cause(h)))
 	}
 	t.flush(p.Out)
 }
