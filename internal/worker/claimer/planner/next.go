@@ -77,7 +77,7 @@ func (p *Planner) takeTimers(now time.Time) {
 			p.openUnseen(t)
 		case !now.Before(t.recheckAt):
 			p.openUnseen(t)
-			p.rescues.recheck(t)
+			p.rescues.recheck(t, p.hasRoom(t))
 		}
 	}
 }
@@ -131,10 +131,10 @@ func (p *Planner) resume(now time.Time) {
 		if !p.sleep.Asleep() {
 			p.alarm.ClaimNow()
 		}
-		if !r.Recheck {
+		if r.Recheck {
+			p.rescues.recheck(t, p.hasRoom(t))
+		} else {
 			p.rescues.resumed(t)
-		} else if p.d.FreeLocked() > 0 && t.RoomLocked() > 0 {
-			p.rescues.recheck(t)
 		}
 	}
 }

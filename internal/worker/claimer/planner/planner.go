@@ -119,6 +119,9 @@ func (p *Planner) ratesLanes(t *task) bool {
 // RatesLanes reports whether claims of the task may leave rows in rebase.lane_buckets.
 func (p *Planner) RatesLanes(name string) bool { return p.ratesLanes(p.byName[name]) }
 
+// hasRoom reports whether a job of the task could start now.
+func (p *Planner) hasRoom(t *task) bool { return p.d.FreeLocked() > 0 && t.RoomLocked() > 0 }
+
 // hasJobs reports whether jobs of the task were seen that a claim may take.
 func (t *task) hasJobs() bool { return t.turns.Lanes.Len() > 0 && !t.throttled() }
 

@@ -19,11 +19,12 @@ func (r *rescues) foundJobs() {
 	}
 }
 
-func (r *rescues) recheck(t *task) {
+// recheck records an expired timer. Without room, the claim waits for the end of a job, and that event finds the jobs.
+func (r *rescues) recheck(t *task, hasRoom bool) {
 	if r.rechecked == nil {
 		r.rechecked = map[*task]bool{}
 	}
-	r.rechecked[t] = true
+	r.rechecked[t] = hasRoom
 }
 
 // resumed ends a recheck whose claim an event has also made due.

@@ -193,7 +193,7 @@ func (p *Planner) yields(now time.Time) (tasks []string) {
 	for _, t := range p.tasks {
 		t.readForCrew = t.readForCrew && t.open && p.crew.Size > 1
 		secondIsolated := t.isolatedDue() && p.d.IsolatedLocked()
-		lacksRoom := p.d.FreeLocked() <= 0 || t.RoomLocked() <= 0 || secondIsolated
+		lacksRoom := !p.hasRoom(t) || secondIsolated
 		if !t.readForCrew || !lacksRoom {
 			continue
 		}
