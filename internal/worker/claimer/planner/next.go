@@ -72,8 +72,12 @@ func (p *Planner) takeTimers(now time.Time) {
 		switch due := t.TakeClaimDueLocked(now); {
 		case due && known:
 			p.wakeup(t)
+			// A member that has yielded the task may not know this time, and would let its shift pass.
+			if p.sleep.Locked() && now.Sub(t.sharedUntil) < sleep.LongestPoll {
+				p.sleep.SkimNow()
+			}
 		case due:
-			t.readForCrew = t.readForCrew || p.crew.onShift(now)
+			p.noteRead(t, true, now)
 			p.openUnseen(t)
 		case !now.Before(t.recheckAt):
 			p.openUnseen(t)

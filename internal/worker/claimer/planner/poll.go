@@ -143,6 +143,9 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 			continue
 		}
 		t.beginBacklog()
+		if poll.Full {
+			p.noteRead(t, true, now)
+		}
 		p.agenda.afterPoll = true
 	}
 	if !p.agenda.afterPoll {

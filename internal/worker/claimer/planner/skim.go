@@ -34,6 +34,14 @@ func (p *Planner) readAt(t *task, chooses bool, from time.Time) time.Time {
 	return p.crew.shift(from)
 }
 
+// noteRead records a read of the task. expected reports a sign of due jobs. A read outside the shift uses up that sign, for which the
+// worker would have yielded in its shift. So it also counts for the crew, unless all members read the task.
+func (p *Planner) noteRead(t *task, expected bool, now time.Time) {
+	shared := now.Before(t.sharedUntil)
+	early := expected && !shared
+	t.readForCrew = t.readForCrew || p.crew.onShift(now) || early
+}
+
 // nextReads returns the times of the next read for a wake-up, and of the next beat. Neither is before now.
 func (p *Planner) nextReads(now time.Time) (wakeup, beat time.Time) {
 	wakeup, beat = loop.Never, loop.Never
@@ -68,10 +76,9 @@ func (p *Planner) planSkim(now time.Time) *Skim {
 	s := &Skim{Reads: Reads{Found: newFindings()}, all: all, FromHeads: woken || !now.Before(p.headsAt)}
 	s.Upkeep = woken || beat.Equal(now) || !p.sleep.Beating() // otherwise each pass would cause the next one
 	busy := p.hasBacklog(now) || p.pollsAreSlow()
-	onShift := p.crew.onShift(now)
 	for _, t := range p.tasks {
 		if t.unread || all {
-			t.readForCrew = t.readForCrew || onShift
+			p.noteRead(t, t.unread, now)
 			p.include(s, t, busy, now)
 		}
 	}

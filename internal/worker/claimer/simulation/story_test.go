@@ -24,6 +24,9 @@ var (
 // rareSeeds have situations that the first stories lack, such as a yield at the edge of a shift.
 var rareSeeds = []uint64{1230, 1932, 3863, 3947, 5301, 6143}
 
+// In the stories of fullSeeds, the worker on shift has no room, and has not read a new job or the time of a retry.
+var fullSeeds = []uint64{1805, 2993, 4228, 6166, 8880, 9272, 15123}
+
 const ms = time.Millisecond
 
 // Guarantee 10, and the proof in package listener.
@@ -35,7 +38,7 @@ func TestNoDueJobWaitsForTheFallbackPollWhileASlotIsFree(t *testing.T) {
 	}
 	var all []uint64
 	if *oneSeed == 0 {
-		all = slices.Clone(rareSeeds)
+		all = slices.Concat(rareSeeds, fullSeeds)
 	}
 	for seed := first; seed <= last; seed++ {
 		all = append(all, seed)
