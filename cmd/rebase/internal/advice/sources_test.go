@@ -42,8 +42,8 @@ var (
 // inSource has patterns whose first group is a piece of advice.
 var inSource = []struct{ files, source, kind, pattern string }{
 	{"internal/health/*.go", "verdict", "action", `Action += "(.+?)"`},
-	{"internal/health/*.go stats.go", "verdict", "words", `(?:Command(?::| =) "|"select |run: select )((?:select )?\w+)`},
-	{"internal/health/*.go explain.go", "verdict", "words",
+	{"internal/health/*.go stats*.go", "verdict", "words", `(?:Command(?::| =) "|"select |run: select )((?:select )?\w+)`},
+	{"internal/health/*.go explain*.go", "verdict", "words",
 		`\b((?i:cancel|delete|mark|restart|edit|forget) (?:it|its|the|that|this|them|job)\b[a-z ]*|run-now[a-z -]*|rebase [a-z-]+ [-%])`},
 	{"cmd/rebase/internal/cli/refusals.go", "refusal", "words", `return "([^",]+)`},
 	{"dashboard/*.go", "dashboard", "action", `"(\w+)": +\{does: `},

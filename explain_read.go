@@ -1,0 +1,409 @@
+package rebase
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/details"
+)
+
+// This file contains the statements of Explain, and the functions that read their rows.
+
+const maxChildrenLeft = 1000
+
+// joinLimitsSQL joins the limits, the declared rates and the buckets of the task j.task and the lane j.lane.
+func joinLimitsSQL(a schema.Access) string {
+	return `
+left join ` + a.Rows(schema.Limits) + ` t on t.task = j.task and t.lane = ''
+left join ` + a.Rows(schema.Limits) + ` l on l.task = j.task and l.lane = j.lane and j.lane <> ''
+left join ` + a.Rows(schema.Buckets) + ` b on b.task = j.task
+left join ` + schema.DeclaredRates + ` r on r.task = j.task
+left join ` + a.Rows(schema.LaneBuckets) + ` lb on lb.task = j.task and lb.lane = j.lane
+left join ` + schema.DeclaredLaneRates + ` lr on lr.task = j.task`
+}
+
+// These conditions on the rows of joinLimitsSQL report whether a rate has no token left. They are null if there is no rate.
+// A bucket far below zero was written with a slower rate, and the next claim corrects it.
+const (
+	rateSpentSQL     = `coalesce(t.burst, r.burst) - coalesce(t.jobs / extract(epoch from t.per), r.rate) * extract(epoch from b.full_at - statement_timestamp()) between -1 and 0.999`
+	laneRateSpentSQL = `coalesce(l.burst, lr.burst) - coalesce(l.jobs / extract(epoch from l.per), lr.rate) * extract(epoch from lb.full_at - statement_timestamp()) between -1 and 0.999`
+)
+
+// explainSQL reads the job $1 by its primary key, and its children by details_open. The column ended is behind until a worker has
+// updated it, so the statement also reads their jobs. It reads no index of unfinished jobs, so old snapshots do not make it slower.
+func explainSQL(a schema.Access) string {
+	blockers := `'{}'::int[]`
+	if a.Sees("pg_locks") {
+		blockers = `array(select distinct h.pid from pg_locks h where h.locktype = 'transactionid' and h.granted and h.transactionid = j.xmax and h.pid is not null)`
+	}
+	return `
+with held as materialized (select k.worker, x.task, x.lane from ` + schema.Held + `)
+select statement_timestamp(),
+  exists (select from rebase.paused z where z.task = j.task),
+  not exists (select from rebase.workers w where ` + schema.Alive + `),
+  not exists (select from rebase.workers w where w.id = j.locked_by and ` + schema.Alive + `),
+  (select w.seen_at from rebase.workers w where w.id = j.locked_by),
+  s.workers, s.slots, s.busy, s.full_group,
+  coalesce(l.slots, s.lane_limit, 0), (select count(*) from held h where h.task = j.task and h.lane = j.lane),
+  coalesce(t.slots, 0), (select count(*) from held h where h.task = j.task),
+  l.paused, greatest(t.held_until, l.held_until), l.reason, t.reason,
+  ` + rateSpentSQL + `,
+  ` + laneRateSpentSQL + `,
+  ` + blockers + `,
+  (select a.error from (` + setAsideSQL + `) a where a.id = j.id or a.id = 0 and a.task = j.task limit 1),
+  exists (select from ` + a.Rows(schema.Replacements) + ` e where e.task = j.task and e.key_hash = j.key_hash offset 0),
+  j.status = 'pending' and j.run_at = j.locked_until and j.run_at > statement_timestamp(),
+  (select count(*) from (
+    select from ` + a.Rows(schema.Details) + ` d
+    where d.parent = $1 and not d.ended and j.run_at = ` + schema.Parked + `
+    and (select c.finished_at is null from rebase.jobs c where c.id = d.id)
+    limit $2) c),
+  ` + hasPrioritiesSQL + `,
+  ` + schema.JobView + `
+from rebase.jobs j` + joinLimitsSQL(a) + `
+cross join lateral (
+  select count(*)::int as workers,
+    coalesce(sum(o.slots), 0)::int as slots,
+    coalesce(sum(o.slots - greatest(least(o.concurrency - o.held, o.slots - o.mine), 0)), 0)::int as busy,
+    min(o.group_name) filter (where o.mine >= o.slots) as full_group,
+    min(o.lane_limit) as lane_limit
+  from (
+    select w.concurrency, ` + schema.Slots("j.task") + ` as slots, ` + schema.LaneSlots("j.task") + ` as lane_limit,
+      ` + schema.Group("j.task") + ` as group_name, h.held, h.mine
+    from rebase.workers w
+    cross join lateral (select count(*) as held, count(*) filter (where x.task = any(` + schema.SharingSlots("j.task") + `)) as mine from held x where x.worker = w.id) h
+    where ` + schema.Serving("j.task") + `
+  ) o
+) s
+where j.id = $1`
+}
+
+// Explain returns the reason for the current state of a job. It returns ErrNotFound if the job does not exist.
+func (q *Queue) Explain(ctx context.Context, id int64) (*Explanation, error) {
+	x := new(Explanation)
+	access, err := q.readable(ctx)
+	if err == nil {
+		err = q.pool.Read(ctx, pg.Statement{SQL: explainSQL(access), Args: []any{id, maxChildrenLeft}, Rows: x.read})
+	}
+	if err == nil && x.Job == nil {
+		err = ErrNotFound
+	}
+	if err == nil {
+		err = q.readDetails(ctx, x.Job)
+	}
+	if err == nil {
+		err = x.readPredecessors(ctx, q.pool)
+	}
+	if err == nil {
+		err = x.readSubscribers(ctx, q.pool, access)
+	}
+	if err == nil {
+		err = x.readSteps(ctx, q.pool, access)
+	}
+	if err == nil {
+		err = x.readRival(ctx, q.pool, access)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("rebase: explain: job %d: %w", id, err)
+	}
+	x.decide()
+	return x, nil
+}
+
+// explainColumns is the number of columns before those of the job.
+const explainColumns = 25
+
+func (x *Explanation) read(rows pgx.Rows) error {
+	if !rows.Next() {
+		return rows.Err()
+	}
+	x.Job = new(Job)
+	if err := viewJob(rows, explainColumns, x.Job); err != nil {
+		return err
+	}
+	r := pg.NewRow(rows, 0)
+	x.At = r.Time()
+	x.Paused = r.Bool()
+	x.deserted = r.Bool()
+	x.silent = r.Bool()
+	x.WorkerSeen = r.Time()
+	x.Workers = int(r.Int())
+	x.Slots = int(r.Int())
+	x.Busy = int(r.Int())
+	x.fullGroup = r.Text(nil)
+	x.LaneLimit = int(r.Int())
+	x.LaneBusy = int(r.Int())
+	x.taskLimit = int(r.Int())
+	x.taskBusy = int(r.Int())
+	x.lanePaused = r.Bool()
+	x.heldUntil = r.Time()
+	x.laneNote = r.Text(nil)
+	x.taskNote = r.Text(nil)
+	x.rateSpent = r.Bool()
+	x.laneRateSpent = r.Bool()
+	r.Scan(&x.Blockers)
+	x.Rejection = r.Text(nil)
+	x.replaced = r.Bool()
+	x.restarted = r.Bool()
+	x.children = int(r.Int())
+	x.hasPriorities = r.Bool()
+	return r.Err
+}
+
+// readPredecessors finds the jobs for which a job with Sequence or After is parked.
+func (x *Explanation) readPredecessors(ctx context.Context, pool pg.Pool) error {
+	if !x.Job.Parked() || !x.Job.conditioned() {
+		return nil
+	}
+	var p predecessor
+	err := pool.Read(ctx,
+		pg.Statement{SQL: details.HeadSQL, Args: []any{x.Job.ID}, Rows: pg.Scan(&x.head.id, &x.head.status)},
+		pg.Statement{SQL: details.UnmetSQL, Args: []any{x.Job.ID}, Rows: pg.Each(func() { x.unmet = append(x.unmet, p) }, &p.id, &p.status)})
+	if x.head.id != 0 {
+		x.WaitsFor = append(x.WaitsFor, x.head.id)
+	}
+	for _, p := range x.unmet {
+		if p.id != x.head.id {
+			x.WaitsFor = append(x.WaitsFor, p.id)
+		}
+	}
+	return err
+}
+
+// subscribersSQL returns the newest jobs whose source is $1; see rebase.keep_source. It relies on dependencies_awaited.
+const subscribersSQL = `
+select s.job
+from (select p.job, p.n from rebase.dependencies p where p.awaited = $1 and p.outcome = 'succeeded' limit 10000) s
+where s.n = 0 and (select true from rebase.jobs j where j.id = s.job)
+order by s.job desc
+limit 100`
+
+// readSubscribers sets Subscribers. A job that has been retried since its end still has them.
+func (x *Explanation) readSubscribers(ctx context.Context, pool pg.Pool, a schema.Access) error {
+	neverEnded := x.Job.FinishedAt == nil && len(x.Job.History) == 0
+	if neverEnded || !a.Can("select", schema.Dependencies) {
+		return nil
+	}
+	var id int64
+	prepend := func() { x.Subscribers = append([]int64{id}, x.Subscribers...) }
+	return pool.Read(ctx, pg.Statement{SQL: subscribersSQL, Args: []any{x.Job.ID}, Rows: pg.Each(prepend, &id)})
+}
+
+const maxShownValue = 1 << 10
+
+// readSteps sets Steps, Signals and Awaits.
+func (x *Explanation) readSteps(ctx context.Context, pool pg.Pool, a schema.Access) error {
+	if !a.Can("select", schema.Steps) || !a.Can("select", schema.Conditions) || !a.Can("select", schema.Details) {
+		return nil
+	}
+	var e StepInfo
+	var deadline *time.Time
+	var sleeps, ended bool
+	var value []byte
+	var awaits *string
+	var children int
+	err := pool.Read(ctx,
+		pg.Statement{SQL: details.AwaitedSQL, Args: []any{x.Job.ID, x.Job.RunAt, maxChildrenLeft}, Rows: pg.Scan(&awaits, &children)},
+		pg.Statement{SQL: details.ListSQL(a.HasFunction(schema.Journal)), Args: []any{x.Job.ID, maxShownValue}, Rows: pg.Each(func() {
+			e.At = e.At.UTC()
+			e.Value = value
+			value = nil
+			x.addStep(e, deadline, sleeps, ended)
+		}, &e.Kind, &e.Name, &e.At, &deadline, &sleeps, &ended, &e.Size, &value, &e.Tries, &e.Error)})
+	if awaits != nil && x.Job.Status == StatusPending && x.Job.RunAt.After(x.At) && !x.Job.Parked() {
+		awaited := func(e StepInfo) bool { return e.Kind != KindStep && e.State == StepOpen && e.Name == *awaits }
+		if i := slices.IndexFunc(x.Steps, awaited); i >= 0 {
+			x.Awaits = &x.Steps[i]
+			x.children = children
+		}
+	}
+	return err
+}
+
+// addStep adds a row of rebase.steps.
+func (x *Explanation) addStep(e StepInfo, deadline *time.Time, sleeps, ended bool) {
+	hasTimeout := deadline != nil && deadline.Sub(e.At) < maxDelay
+	hasWakeTime := deadline != nil && sleeps
+	if hasTimeout || hasWakeTime {
+		e.Deadline = deadline.UTC()
+	}
+	e.State = StepDone
+	switch {
+	case e.Kind == KindSignal:
+		e.State = StepOpen
+		x.Signals = append(x.Signals, e)
+		return
+	case e.Kind == "try":
+		x.addTries(e, deadline)
+		return
+	case e.Kind == KindStep:
+		x.takeTries(&e)
+	case e.Name == "":
+		e.Kind = KindChildren
+		e.Value = nil
+		e.Size = 0
+	case sleeps:
+		e.Kind = KindSleep
+	default:
+		e.Kind = KindAwait
+		e.State = StepTimedOut
+	}
+	if !ended {
+		e.State = StepOpen
+	} else if e.Kind != KindStep && e.Size > 0 {
+		e.State = StepReceived
+	}
+	x.Steps = append(x.Steps, e)
+}
+
+// addTries adds a step of which only failed tries are known. next is the time of the next one.
+func (x *Explanation) addTries(e StepInfo, next *time.Time) {
+	e.Kind = KindStep
+	e.State = StepFailed
+	if next != nil {
+		e.State = StepOpen
+		e.Deadline = next.UTC()
+	}
+	x.Steps = append(x.Steps, e)
+}
+
+// takeTries moves the failed tries of a step that has succeeded since into e.
+func (x *Explanation) takeTries(e *StepInfo) {
+	if i := slices.IndexFunc(x.Steps, func(s StepInfo) bool { return s.Tries > 0 && s.Name == e.Name }); i >= 0 {
+		e.Tries = x.Steps[i].Tries
+		e.Error = x.Steps[i].Error
+		x.Steps = slices.Delete(x.Steps, i, i+1)
+	}
+}
+
+// Explain decides whether a due job waits for higher priorities. The command line, the dashboard and the verdict use this one rule.
+//
+// A job is outranked if each live worker of its task also serves a due job that has a higher priority there, and that could use the
+// worker's next free slot. The number of busy slots does not matter, because slots are free for a moment between two claims.
+
+// rivalLanes is the number of lanes in which Explain searches for a higher priority, in addition to those of LanePriorities. The higher
+// tasks share this number, but each gets at least five.
+const rivalLanes = 500
+
+// hasPrioritiesSQL reports whether a live worker of the job j has declared a priority.
+var hasPrioritiesSQL = `exists (
+    select from rebase.workers w
+    where ` + schema.Serving("j.task") + ` and (w.limits @? '$.*.priority' or w.limits @? '$.*.lane_priorities'))`
+
+// rivalLanesSQL finds the lanes that can outrank the lane $2 of the task $1: about $3 lanes of the tasks with a higher Priority, by a
+// loose scan of jobs_unfinished, and the higher lanes of LanePriorities. The concatenation decompresses a worker's limits once, and
+// not for each lane.
+var rivalLanesSQL = `
+serving as materialized (
+  select w.id, w.tasks, w.concurrency, w.limits || '{}' as limits, ` + schema.Priority("$1::text", "$2::text") + ` as own,
+    ` + schema.SharingSlots("$1::text") + ` as sharing
+  from rebase.workers w
+  where ` + schema.Serving("$1::text") + `
+), scanned (task, lane, remaining) as (
+  select t.task, (
+    select p.lane from rebase.jobs p
+    where p.finished_at is null and p.crashes = 0 and p.task = t.task
+    order by p.lane limit 1), greatest($3::int / count(*) over (), 5)
+  from (
+    select distinct n.task
+    from serving w
+    cross join lateral unnest(w.tasks) n (task)
+    where ` + schema.TaskPriority("n.task") + ` > w.own
+  ) t
+  union all
+  select s.task, (
+    select p.lane from rebase.jobs p
+    where p.finished_at is null and p.crashes = 0 and p.task = s.task and p.lane > s.lane
+    order by p.lane limit 1), s.remaining - 1
+  from scanned s
+  where s.lane is not null and s.remaining > 1
+), lanes as (
+  select s.task, s.lane
+  from scanned s
+  where s.lane is not null
+  union
+  select n.task, k.lane
+  from serving w
+  cross join lateral unnest(w.tasks) n (task)
+  cross join lateral jsonb_object_keys(` + schema.LanePriorities("n.task") + `) k (lane)
+  where ` + schema.Priority("n.task", "k.lane") + ` > w.own
+)`
+
+// rivalsSQL reads the first due job of each of these lanes by jobs_unfinished. It omits lanes that wait for a pause, a hold or a rate.
+func rivalsSQL(a schema.Access) string {
+	return `
+rivals as materialized (
+  select j.task, j.lane, d.run_at, t.slots as task_limit, l.slots as lane_limit
+  from lanes j
+  cross join lateral (
+    select p.run_at
+    from rebase.jobs p
+    where p.finished_at is null and p.crashes = 0 and p.task = j.task and p.lane = j.lane and p.status = 'pending' and p.run_at <= statement_timestamp()
+    order by p.run_at, p.id
+    limit 1
+  ) d` + joinLimitsSQL(a) + `
+  where not exists (select from rebase.paused z where z.task = j.task)
+  and l.paused is not true
+  and (greatest(t.held_until, l.held_until) > statement_timestamp()) is not true
+  and (` + rateSpentSQL + `) is not true
+  and (` + laneRateSpentSQL + `) is not true
+)`
+}
+
+// outrankedSQL returns a row if the lane $2 of the task $1 is outranked on all its workers. The row has the highest of the rivals.
+//
+// A rival that is at a limit of running jobs leaves the other slots to lower priorities. It still counts if there are no other slots:
+// if its jobs fill the worker, or if the task $1 shares that limit. If the group of the task $1 is full, only rivals in that group count.
+func outrankedSQL(a schema.Access) string {
+	hasRoom := func(task string) string {
+		return `(` + schema.Slots(task) + ` = w.concurrency
+      or ` + schema.Slots(task) + ` > (select count(*) from held h where h.worker = w.id and h.task = any(` + schema.SharingSlots(task) + `)))`
+	}
+	return `
+with recursive held as materialized (select k.worker, x.task, x.lane from ` + schema.Held + `),` + rivalLanesSQL + `,` + rivalsSQL(a) + `,
+first as materialized (
+  select w.own, r.task, r.lane, r.priority, r.run_at
+  from serving w
+  left join lateral (
+    select r.task, r.lane, r.run_at, ` + schema.Priority("r.task", "r.lane") + ` as priority
+    from rivals r
+    cross join lateral (
+      select count(*) as of_task, count(*) filter (where h.lane = r.lane) as of_lane,
+        count(*) filter (where h.worker = w.id) as of_task_here, count(*) filter (where h.worker = w.id and h.lane = r.lane) as of_lane_here
+      from held h
+      where h.task = r.task
+    ) n
+    where w.tasks @> array[r.task] and ` + schema.Priority("r.task", "r.lane") + ` > w.own
+    and (r.task = any(w.sharing) or ` + hasRoom("r.task") + `)
+    and (r.task = any(w.sharing) or ` + schema.Group("$1::text") + ` is null or ` + hasRoom("$1::text") + `)
+    and (r.task = $1 or (n.of_task >= r.task_limit) is not true or n.of_task_here >= w.concurrency)
+    and (r.lane = '' or (n.of_lane >= coalesce(r.lane_limit, ` + schema.LaneSlots("r.task") + `)) is not true or n.of_lane_here >= w.concurrency)
+    order by priority desc, r.run_at
+    limit 1
+  ) r on true
+)
+select f.task, f.lane, f.run_at, f.priority, f.own
+from first f
+where not exists (select from first o where o.task is null)
+order by f.priority desc, f.run_at
+limit 1`
+}
+
+// readRival finds the jobs that outrank a due job. It sends no statement unless the job's workers have priorities.
+func (x *Explanation) readRival(ctx context.Context, pool pg.Pool, a schema.Access) error {
+	j := x.Job
+	due := j.Status == StatusPending && !j.RunAt.After(x.At)
+	if !due || !x.hasPriorities {
+		return nil
+	}
+	return pool.Read(ctx, pg.Statement{
+		SQL: outrankedSQL(a), Args: []any{j.Task, j.Lane, rivalLanes},
+		Rows: pg.Scan(&x.HigherTask, &x.HigherLane, &x.HigherSince, &x.higherPriority, &x.priority),
+	})
+}

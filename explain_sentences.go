@@ -1,0 +1,382 @@
+package rebase
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
+)
+
+// This file chooses the reason of an Explanation, and describes it. It does no I/O.
+
+// decide sets the reason. If there are several, it is the first one that has to end before the job can run.
+func (x *Explanation) decide() {
+	j := x.Job
+	switch j.Status {
+	case StatusSucceeded:
+		x.Reason = ReasonSucceeded
+	case StatusFailed:
+		x.Reason = ReasonFailed
+	case StatusCancelled:
+		x.Reason = ReasonCancelled
+	case StatusRunning:
+		x.decideRunning()
+	default:
+		x.decidePending()
+	}
+}
+
+func (x *Explanation) decideRunning() {
+	j := x.Job
+	if j.LockedUntil != nil {
+		x.In = max(j.LockedUntil.Sub(x.At), 0)
+	}
+	switch {
+	case x.In == 0, x.silent && len(x.Blockers) == 0:
+		x.Reason = ReasonWorkerDied
+	case j.StartedAt == nil:
+		x.Reason = ReasonClaimedAhead
+	default:
+		x.Reason = ReasonRunning
+	}
+}
+
+func (x *Explanation) decidePending() {
+	j := x.Job
+	x.In = max(j.RunAt.Sub(x.At), 0)
+	hasFailed := j.Attempts > 0 || j.crashes != 0
+	switch {
+	case j.WaitsForChildren():
+		x.Reason = ReasonChildren
+	case j.Parked():
+		x.Reason, _ = x.condition()
+	case x.Awaits != nil:
+		x.Reason, _ = x.wait()
+	case x.nextTry() != nil:
+		x.Reason = ReasonRetry
+	case x.In > 0 && j.lastEntry().Outcome == dispatch.Snoozed:
+		x.Reason = ReasonScheduled
+	case x.In > 0 && j.setbacks > 0 && j.crashes == 0 && j.lastEntry().Outcome != dispatch.Failed: // failures and crashes keep the count
+		x.Reason = ReasonSetback
+	case x.In > 0 && hasFailed:
+		x.Reason = ReasonRetry
+	case x.In > 0:
+		x.Reason = ReasonScheduled
+	default:
+		x.Reason, _ = x.obstacle()
+	}
+}
+
+// obstacle returns the reason why a due job has not started, and its description. Lasting obstacles come first.
+func (x *Explanation) obstacle() (Reason, string) {
+	switch j := x.Job; {
+	case x.Paused:
+		return ReasonPaused, "its task is paused"
+	case x.lanePaused:
+		return ReasonPaused, fmt.Sprintf("lane %q is paused", j.Lane) + because(x.laneNote)
+	case x.Workers == 0:
+		return ReasonUnserved, fmt.Sprintf("no live worker serves task %q", j.Task)
+	case x.Rejection != "":
+		return ReasonRejected, "the database rejects its claim, which is tried again: " + firstLine(x.Rejection)
+	case x.heldUntil.After(x.At):
+		return ReasonRateLimited, "a service refuses calls until " + clock(&x.heldUntil)
+	case len(x.Blockers) > 0:
+		return ReasonLocked, "its row is locked by PostgreSQL process " + x.pids()
+	case j.Lane != "" && x.LaneLimit > 0 && x.LaneBusy >= x.LaneLimit:
+		return ReasonLaneBusy, fmt.Sprintf("lane %q is at its limit of %d", j.Lane, x.LaneLimit) + because(x.laneNote)
+	case x.taskLimit > 0 && x.taskBusy >= x.taskLimit:
+		return ReasonSlotsBusy, fmt.Sprintf("its task is at its limit of %s over all workers", plural(x.taskLimit, "job")) + because(x.taskNote)
+	case x.laneRateSpent:
+		return ReasonRateLimited, fmt.Sprintf("the rate of lane %q is used up", j.Lane) + because(x.laneNote)
+	case x.rateSpent:
+		return ReasonRateLimited, "the rate of its task is used up" + because(x.taskNote)
+	case j.crashes != 0:
+		return ReasonReaped, fmt.Sprintf("its worker died (%s in a row), so it waits for a free slot on a worker that has claimed no other jobs ahead", plural(j.crashes, "time"))
+	case x.HigherTask != "":
+		return ReasonOutranked, x.outranked()
+	case x.Busy >= x.Slots && x.fullGroup != "":
+		return ReasonSlotsBusy, fmt.Sprintf("the slots of its group %q are busy, %d of %d", x.fullGroup, x.Busy, x.Slots)
+	case x.Busy >= x.Slots:
+		return ReasonSlotsBusy, fmt.Sprintf("the slots for its task are busy, %d of %d", x.Busy, x.Slots)
+	case x.replaced:
+		return ReasonReplaced, "a worker must first apply a newer enqueue with its key"
+	}
+	return ReasonWaiting, fmt.Sprintf("%d of %s for its task on %s are busy, so it starts soon", x.Busy, plural(x.Slots, "slot"), plural(x.Workers, "live worker"))
+}
+
+// String returns the explanation as a sentence.
+func (x *Explanation) String() string {
+	j := x.Job
+	s := fmt.Sprintf("job %d (%s) ", j.ID, j.Task)
+	switch x.Reason {
+	case ReasonSucceeded:
+		if last := j.lastEntry(); last.Outcome == schema.Marked {
+			return s + "was marked as succeeded at " + clock(j.FinishedAt) + because(last.Error)
+		}
+		return s + fmt.Sprintf("succeeded at %s, in attempt %d, run by %s", clock(j.FinishedAt), max(j.Attempts, 1), j.LockedBy)
+	case ReasonFailed:
+		return s + fmt.Sprintf("failed for good at %s, after %s%s: %s", clock(j.FinishedAt), plural(j.Attempts, "attempt"), j.inStep(), firstLine(j.LastError))
+	case ReasonCancelled:
+		return s + "was cancelled at " + clock(j.FinishedAt) + because(j.cancelReason())
+	case ReasonRunning:
+		s += fmt.Sprintf("has been running since %s, in attempt %d of %d, on %s%s", clock(j.StartedAt), j.Attempts, j.MaxAttempts, j.LockedBy, x.blocked())
+		if x.replaced {
+			s += "; another run follows it, because its key was enqueued again"
+		}
+		return s
+	case ReasonClaimedAhead:
+		return s + fmt.Sprintf("was claimed ahead by %s; it waits for a free slot there, or it started less than 30 s ago", j.LockedBy)
+	case ReasonWorkerDied:
+		return s + x.died()
+	}
+	if x.replaced && x.Reason != ReasonReplaced {
+		return s + x.pending() + "; a newer enqueue with its key will change it"
+	}
+	return s + x.pending()
+}
+
+// cancelReason returns the reason of the cancellation. LastError may be the error of an earlier attempt.
+func (j *Job) cancelReason() string {
+	if last := j.lastEntry(); last.Outcome == dispatch.Cancelled {
+		return last.Error
+	}
+	return j.LastError
+}
+
+// lastEntry returns the latest entry of the history that is not an edit, or the zero value.
+func (j *Job) lastEntry() Attempt {
+	for _, a := range slices.Backward(j.History) {
+		if a.Outcome != schema.Edited {
+			return a
+		}
+	}
+	return Attempt{}
+}
+
+// newWorkerReaps describes the delay of guarantee 5, rounded up for an operator.
+const newWorkerReaps = "no worker is alive; a new one waits up to a minute before it takes the job back"
+
+func (x *Explanation) died() string {
+	j := x.Job
+	seen := "which has no heartbeat"
+	if !x.WorkerSeen.IsZero() {
+		seen = "last seen at " + clock(&x.WorkerSeen)
+	}
+	if x.In == 0 {
+		reaped := "another worker takes the job back soon"
+		if x.deserted {
+			reaped = newWorkerReaps
+		}
+		return fmt.Sprintf("was running on %s, %s; its lease ended at %s, and %s%s", j.LockedBy, seen, clock(j.LockedUntil), reaped, x.blocked())
+	}
+	s := fmt.Sprintf("is held by %s, %s; if that worker has died, another one takes the job back after its lease ends in %s", j.LockedBy, seen, round(x.In))
+	if x.deserted {
+		s += "; " + newWorkerReaps
+	}
+	return s
+}
+
+func (x *Explanation) pending() string {
+	j := x.Job
+	if x.restarted && x.silent {
+		return fmt.Sprintf("was restarted, and waits until the lease of %s ends, at most %s more; if that worker is dead, reclaim it", j.LockedBy, round(x.In))
+	}
+	if x.restarted {
+		return "was restarted, and waits until its old attempt has ended, at most " + round(x.In) + " more"
+	}
+	if x.Awaits != nil {
+		_, wait := x.wait()
+		return wait
+	}
+	switch x.Reason {
+	case ReasonChildren:
+		return x.childrenLeft()
+	case ReasonSequence, ReasonAfter:
+		_, condition := x.condition()
+		return condition
+	case ReasonScheduled:
+		if j.lastEntry().Outcome == dispatch.Snoozed {
+			return "is due in " + round(x.In) + ": its handler snoozed it"
+		}
+		return "is due in " + round(x.In)
+	case ReasonRetry:
+		if e := x.nextTry(); e != nil {
+			return fmt.Sprintf("is due in %s, for try %d of step %q, after: %s", round(x.In), e.Tries+1, e.Name, firstLine(j.LastError))
+		}
+		return fmt.Sprintf("is due in %s, for attempt %d of %d%s, after: %s", round(x.In), j.Attempts+1, j.MaxAttempts, j.inStep(), firstLine(j.LastError))
+	case ReasonSetback:
+		return fmt.Sprintf("is due in %s; a problem with the database or its connection stopped it %s, which used no attempt: %s", round(x.In), plural(j.setbacks, "time"), firstLine(j.LastError))
+	}
+	_, obstacle := x.obstacle()
+	return "has been due since " + clock(&j.RunAt) + "; " + obstacle
+}
+
+func (x *Explanation) childrenLeft() string {
+	left := plural(x.children, "child")
+	switch {
+	case x.children == 0 && x.deserted:
+		return "is not due yet: its children have ended, and the next worker that starts makes it due"
+	case x.children == 0:
+		return "is not due yet: its children have ended, and a worker makes it due soon"
+	case x.children == maxChildrenLeft:
+		left = "at least " + left
+	}
+	return "waits until its children have ended; " + left + " left"
+}
+
+func (x *Explanation) blocked() string {
+	if len(x.Blockers) == 0 {
+		return ""
+	}
+	return " (its row is locked by PostgreSQL process " + x.pids() + ")"
+}
+
+func (x *Explanation) pids() string { return strings.Trim(fmt.Sprint(x.Blockers), "[]") }
+
+func because(text string) string {
+	if text == "" {
+		return ""
+	}
+	return ": " + firstLine(text)
+}
+
+func firstLine(s string) string {
+	line, _, _ := strings.Cut(s, "\n")
+	return payload.Storable(line, 300)
+}
+
+func clock(t *time.Time) string {
+	if t == nil {
+		return "an unknown time"
+	}
+	return t.UTC().Format("2006-01-02 15:04:05Z")
+}
+
+// round formats a duration with two or three digits.
+func round(d time.Duration) string {
+	switch {
+	case d < time.Second:
+		return d.Round(time.Millisecond).String()
+	case d < time.Minute:
+		return d.Round(100 * time.Millisecond).String()
+	}
+	return d.Round(time.Second).String()
+}
+
+func plural(n int, what string) string {
+	if n == 1 {
+		return "1 " + what
+	}
+	if what == "child" {
+		return fmt.Sprintf("%d children", n)
+	}
+	return fmt.Sprintf("%d %ss", n, what)
+}
+
+// condition returns the reason why a job with Sequence or After is parked, and its description.
+func (x *Explanation) condition() (Reason, string) {
+	switch j := x.Job; {
+	case x.head.status == StatusFailed:
+		return ReasonSequence, fmt.Sprintf("waits in sequence %q behind job %d, which failed for good; retry or delete that job (a deletion cancels the jobs that have it in After)", j.Sequence, x.head.id)
+	case x.head.id != 0:
+		return ReasonSequence, fmt.Sprintf("waits in sequence %q behind job %d, which is %s", j.Sequence, x.head.id, x.head.status)
+	case len(x.unmet) > 0:
+		return ReasonAfter, fmt.Sprintf("waits for %s; %s", plural(len(x.unmet), "job"), x.unmet[0].obstacle())
+	}
+	ready := "is ready, but " + x.unreleased()
+	if x.Job.Sequence != "" {
+		return ReasonSequence, ready
+	}
+	return ReasonAfter, ready
+}
+
+// unreleased describes why a job whose condition holds is not due.
+func (x *Explanation) unreleased() string {
+	cause := "this needs a worker that knows schema version 18"
+	if x.deserted {
+		cause = "no worker is alive"
+	} else if x.Workers > 0 && x.Busy >= x.Slots {
+		cause = "the slots for its task are busy"
+	}
+	return "no worker has made it due; " + cause
+}
+
+// obstacle describes a job of After that has not succeeded.
+func (p predecessor) obstacle() string {
+	switch p.status {
+	case StatusFailed:
+		return fmt.Sprintf("job %d failed for good; retry it, or cancel this job", p.id)
+	case StatusCancelled, statusDeleted:
+		return fmt.Sprintf("job %d was %s, so a worker cancels this job soon", p.id, p.status)
+	}
+	return fmt.Sprintf("job %d is %s", p.id, p.status)
+}
+
+// nextTry returns the step for whose next try the job waits, or nil.
+func (x *Explanation) nextTry() (next *StepInfo) {
+	if x.In == 0 || !x.Job.waitedIn(x.Job.Runs) {
+		return nil
+	}
+	for i, e := range x.Steps {
+		earlier := next == nil || e.Deadline.Before(next.Deadline)
+		if e.Kind == KindStep && e.Deadline.After(x.At) && earlier {
+			next = &x.Steps[i]
+		}
+	}
+	return next
+}
+
+// inStep names the step in which the latest attempt has failed, as a part of a sentence, unless the error names it.
+func (j *Job) inStep() string {
+	step := j.lastEntry().Step
+	name := fmt.Sprintf("step %q", step)
+	if step == "" || strings.Contains(firstLine(j.LastError), name) {
+		return ""
+	}
+	return ", in " + name
+}
+
+// wait returns the reason of a job that is in a wait, and its description.
+func (x *Explanation) wait() (reason Reason, text string) {
+	w := x.Awaits
+	left := round(max(w.Deadline.Sub(x.At), 0))
+	switch {
+	case w.Kind == KindChildren:
+		reason = ReasonChildren
+		text = x.childrenLeft()
+	case slices.ContainsFunc(x.Signals, func(s StepInfo) bool { return s.Name == w.Name }):
+		reason = ReasonSignal
+		text = fmt.Sprintf("has the signal %q, but %s", w.Name, x.unreleased())
+	case w.Kind == KindSleep:
+		reason = ReasonScheduled
+		text = fmt.Sprintf("sleeps in %q for %s more", w.Name, left)
+	case w.Deadline.IsZero():
+		reason = ReasonSignal
+		text = fmt.Sprintf("waits for %q", w.Name)
+	default:
+		reason = ReasonSignal
+		text = fmt.Sprintf("waits for %q, at most %s more", w.Name, left)
+	}
+	for _, e := range slices.Backward(x.Steps) {
+		if e.Kind == KindStep && e.State == StepDone {
+			return reason, text + fmt.Sprintf("; its last step was %q", e.Name)
+		}
+	}
+	return reason, text
+}
+
+// outranked describes the jobs that go first.
+func (x *Explanation) outranked() string {
+	rival := fmt.Sprintf("task %q", x.HigherTask)
+	switch {
+	case x.HigherLane != "":
+		rival = fmt.Sprintf("lane %q of %s", x.HigherLane, rival)
+	case x.HigherTask == x.Job.Task:
+		rival += " without a lane"
+	}
+	return fmt.Sprintf("it has priority %d, and waits for the jobs of %s, which have priority %d", x.priority, rival, x.higherPriority)
+}

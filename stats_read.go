@@ -1,0 +1,468 @@
+package rebase
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/details"
+	"github.com/rebasejobs/rebase/internal/upkeep/activity"
+)
+
+// This file contains the statements of Stats, and the functions that read their rows.
+
+// These conditions choose between the indexes jobs_unfinished and jobs_reaped.
+const (
+	inUnfinished = `p.crashes = 0`
+	inReaped     = `p.crashes <> 0`
+)
+
+// statsTasksSQL returns a common table expression that finds the tasks by a loose scan, from the end of each task: while a
+// transaction holds an old snapshot, the entries at its head belong to ended jobs.
+func statsTasksSQL(name, index string) string {
+	return name + ` (task) as (
+  (select p.task from rebase.jobs p where p.finished_at is null and ` + index + ` order by p.task desc limit 1)
+  union all
+  select (
+    select p.task from rebase.jobs p
+    where p.finished_at is null and ` + index + ` and p.task < f.task
+    order by p.task desc limit 1)
+  from ` + name + ` f
+  where f.task is not null
+)`
+}
+
+// statsOldestSQL finds the oldest ready job of a capped task, lane by lane. It starts at lane and runAt, so that it does not read
+// the entries of ended jobs again.
+func statsOldestSQL(index, lane, runAt string) string {
+	return `
+  with recursive lanes (lane) as (
+    (select p.lane from rebase.jobs p
+    where c.n > (select share.n from share) and p.finished_at is null and ` + index + ` and p.task = live.task
+    and (p.lane, p.run_at) >= (` + lane + `, ` + runAt + `)
+    order by p.lane limit 1)
+    union all
+    select (
+      select p.lane from rebase.jobs p
+      where p.finished_at is null and ` + index + ` and p.task = live.task and p.lane > l.lane
+      order by p.lane limit 1)
+    from lanes l
+    where l.lane is not null
+  )
+  select min(h.run_at) as oldest
+  from (select lanes.lane from lanes where lanes.lane is not null limit (select share.n from share)) l
+  cross join lateral (
+    select p.run_at
+    from rebase.jobs p
+    where p.finished_at is null and ` + index + ` and p.task = live.task and p.lane = l.lane and p.status = 'pending' and p.run_at <= statement_timestamp()
+    and p.run_at >= case when l.lane = ` + lane + ` then ` + runAt + ` else '-infinity' end
+    order by p.run_at, p.id
+    limit 1
+  ) h`
+}
+
+// taskStatsSQL finds the tasks by loose scans of jobs_unfinished and jobs_reaped, and counts the first jobs of each task, $1 in
+// all. Jobs whose worker died come first. If a task has more jobs, the counted ones may all be of one lane and due later.
+// Therefore the statement then also reads the oldest job of each lane, by the same indexes, and the running jobs by their claims.
+var taskStatsSQL = `
+with recursive ` + statsTasksSQL("found", inUnfinished) + `, ` + statsTasksSQL("reaped", inReaped) + `, held as materialized (
+  select x.task, count(x.started_at)::int as running, (count(*) - count(x.started_at))::int as ahead
+  from ` + schema.Held + `
+  group by x.task
+), dead as materialized (
+  select d.task, count(*)::int as n
+  from (select p.task from rebase.jobs p where p.dead order by p.finished_at desc limit $1) d
+  group by d.task
+), live as (
+  select f.task from found f where f.task is not null
+  union
+  select f.task from reaped f where f.task is not null
+  union
+  select dead.task from dead
+), share as materialized (
+  select greatest($1::int / greatest(count(*), 1), 100)::int as n from live
+)
+select live.task, c.ready, c.scheduled, c.parked, greatest(c.running, h.running), greatest(c.ahead, h.ahead), c.retrying, c.n > (select share.n from share),
+  coalesce((extract(epoch from statement_timestamp() - least(c.oldest, o.oldest, r.oldest)) * 1000000)::bigint, 0), coalesce(a.attempts, '{}'::jsonb),
+  coalesce(dead.n, 0), coalesce(s.workers, 0), coalesce(s.slots, 0), exists (select from rebase.paused z where z.task = live.task), c.returned
+from live
+left join dead on dead.task = live.task
+cross join lateral (
+  select
+    count(*)::int as n,
+    (count(*) filter (where x.status = 'pending' and x.run_at <= statement_timestamp()))::int as ready,
+    (count(*) filter (where x.status = 'pending' and x.run_at > statement_timestamp()))::int as scheduled,
+    (count(*) filter (where x.status = 'pending' and x.run_at = ` + schema.Parked + `))::int as parked,
+    (count(*) filter (where x.status = 'running' and x.started_at is not null))::int as running,
+    (count(*) filter (where x.status = 'running' and x.started_at is null))::int as ahead,
+    (count(*) filter (where x.status = 'pending' and x.attempts > 0))::int as retrying,
+    min(x.run_at) filter (where x.status = 'pending' and x.run_at <= statement_timestamp()) as oldest,
+    array_agg(x.attempts) as attempts,
+    (array_agg(x.id order by x.attempts desc, x.runs desc) filter (where x.runs > (x.status = 'running')::int or x.status = 'pending' and x.attempts > 0
+      or x.keyed and x.created_at < now() - interval '15 min' and x.run_at between now() and now() + interval '10 min')) as returned,
+    coalesce(max(x.lane) filter (where x.crashes = 0), '') as lane,
+    coalesce(min(x.run_at) filter (where x.crashes = 0), '-infinity') as run_at
+  from (
+    (select p.id, p.runs, p.status, p.run_at, p.started_at, p.attempts, p.lane, p.crashes, p.created_at, p.key_hash is not null as keyed
+    from rebase.jobs p
+    where p.finished_at is null and p.crashes <> 0 and p.task = live.task
+    order by p.task, p.lane, p.run_at, p.id
+    limit (select share.n + 1 from share))
+    union all
+    (select p.id, p.runs, p.status, p.run_at, p.started_at, p.attempts, p.lane, p.crashes, p.created_at, p.key_hash is not null as keyed
+    from rebase.jobs p
+    where p.finished_at is null and p.crashes = 0 and p.task = live.task
+    order by p.task, p.lane, p.run_at, p.id
+    limit (select share.n + 1 from share))
+    limit (select share.n + 1 from share)
+  ) x
+) c
+left join lateral (select * from held where c.n > (select share.n from share) and held.task = live.task limit 1) h on true
+cross join lateral (` + statsOldestSQL(inUnfinished, `c.lane`, `c.run_at`) + `
+) o
+cross join lateral (` + statsOldestSQL(inReaped, `''`, `'-infinity'::timestamptz`) + `
+) r
+left join lateral (
+  select jsonb_object_agg(g.attempts, g.n) as attempts
+  from (select u.attempts, count(*) as n from unnest(c.attempts) u (attempts) group by u.attempts) g
+) a on true
+` + taskWorkersSQL("live.task") + `
+order by live.task`
+
+// taskWorkersSQL counts the live workers of a task, and their slots.
+func taskWorkersSQL(task string) string {
+	return `
+left join lateral (
+  select count(*)::int as workers, sum(` + schema.Slots(task) + `)::int as slots
+  from rebase.workers w
+  where ` + schema.Serving(task) + `
+) s on true`
+}
+
+const workerStatsSQL = `
+select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.counters
+from rebase.workers w
+where ` + schema.Alive + `
+order by w.id`
+
+// totalsSQL adds the counters in the rows of workers to the counters of workers that have stopped. The row of a dead worker
+// stays for an hour or longer, so all rows count. A single statement has one snapshot, so a worker that stops in the meantime
+// is counted once.
+const totalsSQL = `
+select c.name, sum(c.value)::bigint, coalesce(sum(c.value) filter (where c.hour >= date_trunc('hour', statement_timestamp(), 'UTC') - interval '1 hour'), 0)::bigint
+from (
+  select k.hour, k.name, k.value
+  from rebase.counters k
+  union all
+  select null, n.key, n.value::bigint
+  from rebase.workers w
+  cross join lateral jsonb_each_text(w.counters) n
+  where n.key <> 'abandoned'
+) c
+group by c.name`
+
+const serverSQL = `
+select statement_timestamp(),
+  (select count(*)::int from (select from rebase.jobs p where p.dead limit $1) d),
+  pg_notification_queue_usage(),
+  (select coalesce(sum(s.missed), 0)::bigint from rebase.schedules s)`
+
+// lockWaitsSQL names the database, because tables of other databases may have the same oid.
+const lockWaitsSQL = `
+select count(distinct l.pid)::int
+from pg_locks l
+join pg_stat_activity a on a.pid = l.pid
+where a.wait_event_type = 'Lock' and l.database = ` + schema.DatabaseID + `
+and l.relation in (select c.oid from pg_class c where c.relnamespace = 'rebase'::regnamespace)`
+
+// horizonSQL finds the holder of the oldest snapshot among the sessions that vacuum considers: sessions of this database,
+// walsenders, replication slots and prepared transactions. An idle session whose transaction has written has no snapshot, but
+// also counts. Sessions that run vacuum do not count, and neither does the catalog_xmin of logical slots.
+const horizonSQL = `
+select h.kind, h.holder, h.pid, h.since, h.age
+from (
+  select 'session' as kind, coalesce(nullif(a.application_name, ''), a.backend_type, '') as holder, a.pid, a.xact_start as since,
+    greatest(age(a.backend_xmin), age(a.backend_xid))::bigint as age
+  from pg_stat_activity a
+  where (a.backend_xmin is not null or a.backend_xid is not null) and a.pid <> pg_backend_pid()
+  and (a.datname = current_database() or a.datid is null and a.backend_type <> 'client backend') -- which is still connecting
+  and not exists (select from pg_stat_progress_vacuum v where v.pid = a.pid)
+  union all
+  select 'replication slot', s.slot_name::text, coalesce(s.active_pid, 0), null, age(s.xmin)::bigint
+  from pg_replication_slots s
+  where s.xmin is not null
+  union all
+  select 'prepared transaction', p.gid, 0, p.prepared, age(p.transaction)::bigint
+  from pg_prepared_xacts p
+  where p.database = current_database()
+) h
+where h.age > 0
+order by h.age desc, h.since
+limit 1`
+
+// extraStatsSQL reads topics and replacements. It also returns tasks without jobs.
+func extraStatsSQL(a schema.Access) string {
+	return `
+select t.task, t.topics, t.replacements, coalesce(s.workers, 0), coalesce(s.slots, 0), exists (select from rebase.paused z where z.task = t.task)
+from (
+  select x.task, coalesce(array_agg(x.topic order by x.topic) filter (where x.topic is not null), '{}') as topics, sum(x.replacements) as replacements
+  from (
+    select s.task, s.topic, 0 as replacements from ` + a.Rows(schema.Subscriptions) + ` s
+    union all
+    select r.task, null, count(*) from ` + a.Rows(schema.Replacements) + ` r group by r.task
+    union all
+    select o.task, null, 0 from ` + a.Rows(schema.Limits) + ` o where ` + schema.Limiting + `
+    union all
+    select d.task, null, 0 from ` + ratesSQL(a) + ` d
+  ) x
+  group by x.task
+) t` + taskWorkersSQL("t.task")
+}
+
+// ratesSQL returns the declared rates that are in force, and whether they are for each lane. Without buckets, workers ignore them.
+func ratesSQL(a schema.Access) string {
+	return `(
+  select d.*, false as lanes from ` + schema.DeclaredRates + ` d where ` + strconv.FormatBool(a.Has(schema.Buckets)) + `
+  union all
+  select d.*, true from ` + schema.DeclaredLaneRates + ` d where ` + strconv.FormatBool(a.Has(schema.LaneBuckets)) + `)`
+}
+
+// Stats returns the state of the queue. Finished jobs do not make it slower, unless a transaction holds an old snapshot.
+func (q *Queue) Stats(ctx context.Context) (*Stats, error) {
+	access, err := q.readable(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("rebase: stats: %w", withLockHolder(ctx, q.pool, err))
+	}
+	s := &Stats{Totals: map[string]int64{}}
+	e := &examination{Stats: s, within: map[string]time.Duration{}, returned: map[string][]int64{}}
+	all := []pg.Statement{
+		{SQL: taskStatsSQL, Args: []any{StatsCap}, Rows: e.readTasks},
+		{SQL: workerStatsSQL, Rows: s.readWorkers},
+		{SQL: totalsSQL, Rows: s.readTotals},
+		{SQL: setAsideSQL, Rows: s.readSetAside},
+		{SQL: serverSQL, Args: []any{StatsCap}, Rows: pg.Scan(&s.At, &s.DeadLetters, &s.NotificationQueue, &s.MissedSlots)},
+		{SQL: extraStatsSQL(access), Rows: s.readExtra},
+		{SQL: limitStatsSQL(access), Rows: s.readLimits},
+	}
+	if access.Sees("pg_locks", "pg_stat_activity") {
+		all = append(all, pg.Statement{SQL: lockWaitsSQL, Rows: pg.Scan(&s.LockWaits)})
+	}
+	if access.Sees("pg_stat_activity", "pg_stat_progress_vacuum", "pg_replication_slots", "pg_prepared_xacts") {
+		all = append(all, pg.Statement{SQL: horizonSQL, Rows: s.readHorizon})
+	}
+	if access.Can("select", schema.Conditions) {
+		all = append(all, s.blockedSequences())
+	}
+	if activity.Readable(access) {
+		all = append(all, activity.StartWithin(e.within))
+	}
+	err = q.pool.Read(ctx, all...)
+	if err == nil {
+		err = e.examine(ctx, q.pool, access)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("rebase: stats: %w", withLockHolder(ctx, q.pool, err))
+	}
+	slices.SortStableFunc(s.Tasks, func(a, b TaskStats) int { return cmp.Compare(a.Task, b.Task) })
+	return s, nil
+}
+
+func (e *examination) readTasks(rows pgx.Rows) error {
+	*e.Stats = Stats{Totals: map[string]int64{}}
+	var t TaskStats
+	var returned []int64
+	var oldest int64
+	_, err := pgx.ForEachRow(rows, []any{&t.Task, &t.Ready, &t.Scheduled, &t.Parked, &t.Running, &t.ClaimedAhead, &t.Retrying, &t.Capped, &oldest,
+		&t.Attempts, &t.DeadLetters, &t.Workers, &t.Slots, &t.Paused, &returned}, func() error {
+		// A run time can be too long ago for a Duration.
+		t.OldestReady = time.Duration(min(oldest, math.MaxInt64/1000)) * time.Microsecond
+		e.Tasks = append(e.Tasks, t)
+		e.returned[t.Task] = returned
+		t = TaskStats{}
+		returned = nil
+		return nil
+	})
+	return err
+}
+
+func (s *Stats) readExtra(rows pgx.Rows) error {
+	var task string
+	var topics []string
+	var replacements, workers, slots int
+	var paused bool
+	_, err := pgx.ForEachRow(rows, []any{&task, &topics, &replacements, &workers, &slots, &paused}, func() error {
+		t := s.task(task)
+		t.Topics = topics
+		t.Replacements = replacements
+		t.Workers = workers
+		t.Slots = slots
+		t.Paused = paused
+		topics = nil
+		return nil
+	})
+	return err
+}
+
+// task returns the entry of a task, which may have neither jobs nor workers.
+func (s *Stats) task(name string) *TaskStats {
+	i := slices.IndexFunc(s.Tasks, func(t TaskStats) bool { return t.Task == name })
+	if i < 0 {
+		i = len(s.Tasks)
+		s.Tasks = append(s.Tasks, TaskStats{Task: name})
+	}
+	return &s.Tasks[i]
+}
+
+func (s *Stats) readWorkers(rows pgx.Rows) error {
+	var w WorkerStats
+	_, err := pgx.ForEachRow(rows, []any{&w.ID, &w.Host, &w.Tasks, &w.Concurrency, &w.StartedAt, &w.SeenAt, &w.Counters}, func() error {
+		s.Workers = append(s.Workers, w)
+		s.AbandonedHandlers += int(w.Counters["abandoned"])
+		w = WorkerStats{}
+		return nil
+	})
+	return err
+}
+
+func (s *Stats) readTotals(rows pgx.Rows) error {
+	var name string
+	var total, recent int64
+	_, err := pgx.ForEachRow(rows, []any{&name, &total, &recent}, func() error {
+		s.Totals[name] = total
+		if name == "lease_expired" {
+			s.LeaseExpirations = recent
+		}
+		return nil
+	})
+	return err
+}
+
+func (s *Stats) readHorizon(rows pgx.Rows) error {
+	var h Horizon
+	var since *time.Time
+	_, err := pgx.ForEachRow(rows, []any{&h.Kind, &h.Holder, &h.PID, &since, &h.XIDs}, func() error {
+		if since != nil {
+			h.Since = since.UTC()
+		}
+		s.Horizon = &h
+		return nil
+	})
+	return err
+}
+
+// setAsideSQL returns the jobs that the live workers have set aside. See package internal/worker/claimer/rejected.
+const setAsideSQL = `
+select distinct on (s.task, s.id) s.id, s.task, s.error
+from rebase.workers w
+cross join lateral jsonb_to_recordset(w.limits -> ` + schema.RejectedKeySQL + `) s (id bigint, task text, error text)
+where ` + schema.Alive + `
+and (s.id = 0 or exists (select from rebase.jobs p where p.id = s.id and p.status = 'pending'))
+order by s.task, s.id`
+
+func (s *Stats) readSetAside(rows pgx.Rows) (err error) {
+	s.SetAside, err = pgx.CollectRows(rows, pgx.RowToStructByPos[SetAsideJob])
+	return err
+}
+
+// limitStatsSQL returns the limits that apply now and, in the rows without a lane, the rates that workers declare.
+func limitStatsSQL(a schema.Access) string {
+	return `
+select o.task, o.lane, coalesce(o.slots, 0), coalesce(o.jobs, 0), coalesce((extract(epoch from o.per) * 1000000)::bigint, 0), coalesce(o.burst, 0),
+  o.paused, 0::float8, false,
+  concat_ws('; ', nullif(o.reason, ''), case when o.held_until > statement_timestamp() then 'a service refuses calls until ' || to_char(o.held_until at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS"Z"') end)
+from ` + a.Rows(schema.Limits) + ` o
+where ` + schema.Limiting + `
+union all
+select d.task, null, 0, 0, 0, d.burst, false, d.rate, d.lanes, ''
+from ` + ratesSQL(a) + ` d
+order by 1, 2 nulls first`
+}
+
+// rateOf returns a rate in the shortest usual period that has a whole number of jobs.
+func rateOf(perSecond float64, burst int) Rate {
+	for _, per := range []time.Duration{time.Second, time.Minute, time.Hour, 24 * time.Hour} {
+		if n := perSecond * per.Seconds(); n >= 0.999 && math.Abs(n-math.Round(n)) < 0.001*n {
+			return Rate{int(math.Round(n)), per, burst}
+		}
+	}
+	return Rate{1, time.Duration(float64(time.Second) / perSecond), burst}
+}
+
+// readLimits reads the limits. A rate that code declares comes first, and one that was set at run time overrides it.
+func (s *Stats) readLimits(rows pgx.Rows) error {
+	var l Limits
+	var lane *string
+	var per int64
+	var declared float64
+	var eachLane bool
+	_, err := pgx.ForEachRow(rows, []any{&l.Task, &lane, &l.Slots, &l.Rate.Jobs, &per, &l.Rate.Burst, &l.Paused, &declared, &eachLane, &l.Reason}, func() error {
+		l.Rate.Per = time.Duration(per) * time.Microsecond
+		if declared > 0 {
+			l.Rate = rateOf(declared, l.Rate.Burst)
+		}
+		t := s.task(l.Task)
+		ofTask := lane == nil || *lane == ""
+		if eachLane {
+			t.LaneRate = l.Rate
+		} else if ofTask && l.Rate.Jobs > 0 {
+			t.Rate = l.Rate
+		}
+		if lane != nil {
+			l.Lane = *lane
+			t.Limits = append(t.Limits, l)
+		}
+		l = Limits{}
+		lane = nil
+		return nil
+	})
+	return err
+}
+
+func (s *Stats) blockedSequences() pg.Statement {
+	return pg.Statement{SQL: details.BlockedSQL, Args: []any{BlockedCap, BlockedCap}, Rows: func(rows pgx.Rows) error {
+		var b BlockedSequence
+		_, err := pgx.ForEachRow(rows, []any{&b.Sequence, &b.ID, &b.Task, &b.Since, &b.Waiting}, func() error {
+			b.Since = b.Since.UTC()
+			s.Blocked = append(s.Blocked, b)
+			s.task(b.Task).BlockedSequences++
+			return nil
+		})
+		return err
+	}}
+}
+
+// Stats cannot read a locked table, which is when an operator needs it most. Its error therefore names the session.
+
+// lockHolderSQL returns the session that has the exclusive lock of a table, or for which such a lock waits: readers queue behind the
+// request. It prefers a session that does not wait itself, and reads no table of the queue.
+const lockHolderSQL = `
+select a.pid, a.application_name, c.relname::text
+from pg_locks l
+join pg_class c on c.oid = l.relation and c.relnamespace = 'rebase'::regnamespace
+join pg_stat_activity a on a.pid = any(case when l.granted then array[l.pid] else pg_blocking_pids(l.pid) end)
+where l.mode = 'AccessExclusiveLock' and l.database = ` + schema.DatabaseID + `
+order by cardinality(pg_blocking_pids(a.pid)), a.xact_start, c.relkind <> 'r'
+limit 1`
+
+// withLockHolder adds the holder of the lock to a lock timeout, if it is known.
+func withLockHolder(ctx context.Context, pool pg.Pool, err error) error {
+	if !pg.IsLockTimeout(err) {
+		return err
+	}
+	var pid int
+	var application, table string
+	readErr := pool.Read(ctx, pg.Statement{SQL: lockHolderSQL, Rows: pg.Scan(&pid, &application, &table)})
+	if readErr != nil || pid == 0 {
+		return err
+	}
+	return fmt.Errorf("%w; PostgreSQL process %d (application %q) has locked %s.%s; if that session is not needed, end it with pg_terminate_backend, which rolls back its transaction",
+		err, pid, application, pool.Schema.Name(), table)
+}
