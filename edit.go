@@ -199,7 +199,7 @@ with old as materialized (
   returning j.status
 )
 select old.status, w.status is not null, old.task, coalesce(steps.missing, ''), coalesce(steps.acted_on, ''), steps.later,
-  rebase.wake(old.task, case when w.status = 'pending' then $5::int else 2 end)
+  rebase.wake(old.task, case when w.status = 'pending' then $5::int else ` + pg.NotifyNever + ` end)
 from old
 cross join steps
 left join w on true`

@@ -37,6 +37,9 @@ func Each(f func(), dest ...any) func(pgx.Rows) error {
 // schedule changed) and "p:nonce" (a ping).
 const Channel = "rebase_jobs"
 
+// NotifyNever is the value of rebase.Never in SQL. With this NotifyMode, a statement sends no notification.
+const NotifyNever = "2"
+
 // MaxDelay is the longest time span in the table. It keeps run_at inside the years that PostgreSQL and Go both know.
 const MaxDelay = 10 * 365 * 24 * time.Hour
 

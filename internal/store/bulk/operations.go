@@ -92,7 +92,7 @@ with keyed as materialized (
   select pg_notify('` + pg.Channel + `', 'c:' || w.id) as answer
   from w
   join old on old.id = w.id
-  where old.status = 'running' and $2::int <> 2
+  where old.status = 'running' and $2::int <> ` + pg.NotifyNever + `
 )
 select count(*) + (select count(*) from keyed where keyed.done), (select count(told.answer) from told) from w`
 

@@ -2,14 +2,12 @@ package activity
 
 import (
 	"context"
-	"log/slog"
 	"maps"
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -21,21 +19,11 @@ const (
 	keepFor    = 10 * time.Minute // sums that the database rejects
 )
 
-// Config contains what a Writer needs from its worker.
-type Config struct {
-	Worker   string
-	Lease    lease.Lease
-	Log      *slog.Logger
-	Session  *pg.Session // the recorder's
-	Features func() *schema.Features
-	// StartWithin has an entry for each task of the worker, which is zero if the task declares none.
-	StartWithin map[string]time.Duration
-}
-
 // A Writer is a duty of the recorder, and belongs to its goroutine.
 type Writer struct {
-	Config
+	upkeep.Env
 	*loop.Timer
+	StartWithin map[string]time.Duration // for each task of the worker; zero if the task declares none
 
 	sums   map[key]Sum
 	pruned time.Time // the round that prunes also stores StartWithin
@@ -50,17 +38,17 @@ type key struct {
 
 func (k key) middle() time.Time { return time.Unix(k.minute*60+30, 0) }
 
-// NewWriter returns a writer for the loop that waits for the signal.
-func NewWriter(c Config, signal loop.Signal) *Writer {
-	w := &Writer{Config: c, sums: map[key]Sum{}}
+// NewWriter returns a writer, which is due immediately if a task declares StartWithin.
+func NewWriter(env upkeep.Env, startWithin map[string]time.Duration) *Writer {
+	w := &Writer{Env: env, StartWithin: startWithin, sums: map[key]Sum{}}
 	first := loop.Never
-	for _, d := range c.StartWithin {
+	for _, d := range startWithin {
 		if d > 0 {
 			w.owes = true
 			first = time.Now()
 		}
 	}
-	w.Timer = loop.NewTimer(signal, first)
+	w.Timer = loop.NewTimer(env.Dispatcher.Record, first)
 	return w
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 )
 
 // A reconciler finds waiting jobs whose nudges are missing; see schema/reconcile.sql. Each worker asks once a minute, and the database lets
@@ -25,7 +26,7 @@ const (
 // A Reconciler is a duty of the recorder.
 type Reconciler struct {
 	*loop.Timer
-	Config
+	upkeep.Env
 	releaser *Releaser
 	most     pg.Bound
 	resume   *int64 // the position of the walk, while this worker walks
@@ -33,12 +34,12 @@ type Reconciler struct {
 }
 
 // NewReconciler returns a reconciler. For RunOnce, its first slice is due immediately.
-func NewReconciler(c Config, releaser *Releaser, once bool) *Reconciler {
+func NewReconciler(env upkeep.Env, releaser *Releaser) *Reconciler {
 	first := time.Now().Add(repairPeriod / 2)
-	if once {
+	if env.Once {
 		first = time.Time{}
 	}
-	return &Reconciler{Config: c, Timer: loop.NewTimer(c.Dispatcher.Record, first), releaser: releaser}
+	return &Reconciler{Env: env, Timer: loop.NewTimer(env.Dispatcher.Record, first), releaser: releaser}
 }
 
 // Pending reports whether the first slice has not ended. RunOnce waits for it.

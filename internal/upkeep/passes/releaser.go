@@ -7,14 +7,13 @@ package passes
 import (
 	"context"
 	"encoding/json"
-	"log/slog"
 	"sync"
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -44,21 +43,10 @@ const (
 	manyOmitted = 100              // from here on, the database probably rejects every pass
 )
 
-// Config contains what the duties of this package need from their worker.
-type Config struct {
-	Worker     string
-	Lease      lease.Lease
-	Log        *slog.Logger
-	Notify     int32 // the NotifyMode
-	Session    *pg.Session
-	Dispatcher *dispatch.Dispatcher
-	Features   func() *schema.Features
-}
-
 // A Releaser is a duty of the recorder. It makes parked jobs due.
 type Releaser struct {
 	*loop.Timer
-	Config
+	upkeep.Env
 	most      pg.Bound      // limits the nudges of a pass after the database has rejected one
 	pause     time.Duration // the wait before the next pass; zero if the last one made progress
 	omitted   []int64       // jobs whose nudges the database rejects
@@ -71,8 +59,8 @@ type Releaser struct {
 }
 
 // NewReleaser returns a releaser whose first slice is due.
-func NewReleaser(c Config) *Releaser {
-	return &Releaser{Config: c, Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), nudged: true}
+func NewReleaser(env upkeep.Env) *Releaser {
+	return &Releaser{Env: env, Timer: loop.NewTimer(env.Dispatcher.Record, time.Time{}), nudged: true}
 }
 
 // Nudged requests a pass.

@@ -3,39 +3,27 @@ package progress
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 // progressDelay is the time for which reports are collected. One statement stores those of all handlers.
 const progressDelay = 2 * time.Second
 
-// Config contains what a Reporter needs from its worker.
-type Config struct {
-	Worker     string
-	Lease      lease.Lease
-	Log        *slog.Logger
-	Session    *pg.Session
-	Dispatcher *dispatch.Dispatcher
-	Features   func() *schema.Features
-}
-
 // A Reporter is a duty of the recorder. It stores the progress of running jobs.
 type Reporter struct {
 	*loop.Timer
-	Config
+	upkeep.Env
 }
 
 // NewReporter returns a reporter that is not due.
-func NewReporter(c Config) *Reporter {
-	return &Reporter{Config: c, Timer: loop.NewTimer(c.Dispatcher.Record, loop.Never)}
+func NewReporter(env upkeep.Env) *Reporter {
+	return &Reporter{Env: env, Timer: loop.NewTimer(env.Dispatcher.Record, loop.Never)}
 }
 
 // Reported is called after a handler has reported progress.

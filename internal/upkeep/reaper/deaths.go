@@ -17,9 +17,8 @@ import (
 type Deaths struct {
 	*loop.Timer
 	Config
-	reaper  *Reaper
-	allowed func() bool    // reports whether the worker can call rebase.reclaim
-	own     *lockfile.Lock // nil if the worker has no file
+	reaper *Reaper
+	own    *lockfile.Lock // nil if the worker has no file
 
 	mu   sync.Mutex
 	done map[lockfile.Death]bool // the deaths of the last check; true if Do has nothing left to do
@@ -29,8 +28,8 @@ type Deaths struct {
 const checkPeriod = 2 * time.Second
 
 // NewDeaths returns a duty that is due when a death is found.
-func NewDeaths(c Config, r *Reaper, allowed func() bool) *Deaths {
-	return &Deaths{Timer: loop.NewTimer(c.Dispatcher.Record, loop.Never), Config: c, reaper: r, allowed: allowed}
+func NewDeaths(c Config, r *Reaper) *Deaths {
+	return &Deaths{Timer: loop.NewTimer(c.Dispatcher.Record, loop.Never), Config: c, reaper: r}
 }
 
 // identitySQL returns a text that is the same through any pooler and after a failover, and differs in a restored dump.
@@ -89,7 +88,7 @@ func (d *Deaths) check() (due bool) {
 	for _, death := range deaths {
 		done[death] = d.done[death]
 		switch {
-		case !d.allowed():
+		case !d.Access().Allows(schema.ForReclaim):
 			death.Forget()
 		case !done[death]:
 			due = true

@@ -16,15 +16,14 @@ package reaper
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -162,13 +161,8 @@ const (
 
 // Config contains what the duties of this package need from their worker.
 type Config struct {
-	Worker     string
-	Lease      lease.Lease
-	Log        *slog.Logger
-	Notify     int32                            // the NotifyMode
-	Failed     func(ids []int64) []pg.Statement // follow the statement after which some of the jobs may have failed
-	Dispatcher *dispatch.Dispatcher
-	Session    *pg.Session // the recorder's
+	upkeep.Env
+	Failed func(ids []int64) []pg.Statement // follow the statement after which some of the jobs may have failed
 }
 
 // A Job was taken back.
@@ -190,8 +184,6 @@ type Reaper struct {
 	Witness func(at time.Time) bool
 	// Dead is called for each job that has failed because its worker died during its last attempt.
 	Dead func(Job)
-	// Once is set for RunOnce, which waits until the reaper is done.
-	Once bool
 
 	found    found
 	witness  bool           // leases have ended, and this process is too young to take their jobs back
@@ -221,10 +213,10 @@ type keptJob struct {
 	err error
 }
 
-// NewReaper returns a reaper that is due immediately.
-func NewReaper(c Config, once bool) *Reaper {
-	r := &Reaper{Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), Config: c, Once: once, unreaped: map[int64]bool{}}
-	if once {
+// NewReaper returns a reaper that is due immediately. RunOnce waits until it is done.
+func NewReaper(c Config) *Reaper {
+	r := &Reaper{Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), Config: c, unreaped: map[int64]bool{}}
+	if c.Once {
 		r.owed = loop.Never
 	}
 	return r

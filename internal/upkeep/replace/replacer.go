@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/upkeep"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 // A worker applies rows in two places: in a duty of the recorder, and immediately before a claim. It does neither until a poll, a
@@ -26,23 +27,10 @@ const (
 	idlePause = time.Second           // while rows remain: no notification reports the end of a lock or of a lease
 )
 
-// Config contains what a Replacer needs from its worker.
-type Config struct {
-	Worker  string
-	Lease   lease.Lease
-	Log     *slog.Logger
-	Notify  int32 // the NotifyMode
-	Session *pg.Session
-	Changed loop.Signal          // wakes a RunOnce that waits
-	Wake    func()               // wakes the claimer, because jobs may be due
-	Access  func() schema.Access // the worker's latest reading of the catalog
-	Holds   func(job int64) bool // reports whether the worker has an attempt of the job that it has not ended
-}
-
 // A Replacer is a duty of the recorder. It is due when a worker has found rows to apply.
 type Replacer struct {
 	*loop.Timer
-	Config
+	upkeep.Env
 	duty walk // only the recorder's goroutine uses it
 
 	// Only the claimer's goroutine uses these three fields.
@@ -59,10 +47,15 @@ type Replacer struct {
 }
 
 // New returns a replacer that is not due.
-func New(c Config, signal loop.Signal) *Replacer {
+func New(env upkeep.Env) *Replacer {
 	var once sync.Once
-	report := func(task string, err error) { once.Do(func() { logRejection(c.Log, task, err, "worker", c.Worker) }) }
-	return &Replacer{Timer: loop.NewTimer(signal, loop.Never), Config: c, duty: walk{report: report}, claims: walk{report: report, onlyTaken: true}}
+	report := func(task string, err error) {
+		once.Do(func() { logRejection(env.Log, task, err, "worker", env.Worker) })
+	}
+	return &Replacer{
+		Timer: loop.NewTimer(env.Dispatcher.Record, loop.Never), Env: env,
+		duty: walk{report: report}, claims: walk{report: report, onlyTaken: true},
+	}
 }
 
 func logRejection(log *slog.Logger, task string, err error, more ...any) {
@@ -73,7 +66,10 @@ func (r *Replacer) db(s *pg.Session) DB {
 	return DB{
 		Round:  func(ctx context.Context, all ...pg.Statement) error { return s.Round(ctx, r.Lease.Round(), all...) },
 		Access: r.Access(), Notify: r.Notify,
-		Left: func(worker string, job int64) bool { return worker == r.Worker && !r.Holds(job) },
+		Left: func(worker string, job int64) bool {
+			ofJob := func(a *dispatch.Attempt) bool { return a.ID == job }
+			return worker == r.Worker && !slices.ContainsFunc(r.Dispatcher.Holding().Attempts, ofJob)
+		},
 	}
 }
 
@@ -110,7 +106,7 @@ func (r *Replacer) Do(ctx context.Context, now time.Time) error {
 	jobs, err := r.duty.slice(ctx, r.db(r.Session))
 	appliedElsewhere := err == nil && expected && !r.duty.found
 	if len(jobs) > 0 || appliedElsewhere {
-		r.Wake()
+		r.Dispatcher.Wake("")
 	}
 	busy := errors.Is(err, errBusy)
 	unfinished := err == nil && !r.duty.done()
@@ -136,7 +132,7 @@ func (r *Replacer) plan(began time.Time, walking, remain bool) {
 	case remain:
 		r.By(time.Now().Add(idlePause))
 	}
-	r.Changed.Set()
+	r.Dispatcher.Changed.Set()
 }
 
 func cooldownAfter(began time.Time) time.Time {
@@ -170,6 +166,6 @@ func (r *Replacer) BeforeClaim(ctx context.Context, s *pg.Session) ([]pg.Stateme
 	if err != nil || len(jobs) == 0 {
 		return nil, err
 	}
-	r.Wake() // the claim may be for other tasks or lanes
+	r.Dispatcher.Wake("") // the claim may be for other tasks or lanes
 	return []pg.Statement{{SQL: currentSQL, Args: []any{jobs}}}, nil
 }

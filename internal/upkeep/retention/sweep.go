@@ -5,17 +5,16 @@ package retention
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 )
 
 const (
@@ -76,14 +75,10 @@ select count(*) from gone`
 
 // Config contains what a Sweep needs from its worker.
 type Config struct {
-	Worker            string
-	Lease             lease.Lease
-	Log               *slog.Logger
-	Session           *pg.Session   // the recorder's connection
+	upkeep.Env
 	Succeeded, Failed time.Duration // the times for which jobs are kept; if negative, indefinitely
 	// NewBatch returns a batch for the user's Archive function. If nil, there is no such function.
-	NewBatch                                func() Batch
-	Keys, Details, Conditions, Dependencies func() bool // report whether the worker can use the table of this name
+	NewBatch func() Batch
 	// Deleted requests a pass, which deletes the steps and conditions of deleted jobs. Their nudges wake no worker.
 	Deleted func()
 	// Archiving is true while the user's function runs, which may be longer than the worker.
@@ -113,8 +108,8 @@ type phase struct {
 }
 
 // New returns a sweep that is due immediately.
-func New(c Config, signal loop.Signal) *Sweep {
-	return &Sweep{Timer: loop.NewTimer(signal, time.Time{}), Config: c, phase: newPhase(false)}
+func New(c Config) *Sweep {
+	return &Sweep{Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), Config: c, phase: newPhase(false)}
 }
 
 func newPhase(dead bool) phase {
@@ -147,8 +142,8 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 	}
 	part := s.parts[0]
 	began := time.Now()
-	p := &purge{ids: part, keep: keep, dead: s.dead, few: s.few, settings: s.settings, details: s.Details(), awaited: s.Conditions()}
-	p.cautious = p.awaited && !s.Dependencies()
+	p := &purge{ids: part, keep: keep, dead: s.dead, few: s.few, settings: s.settings, details: s.Features().Details, awaited: s.Features().Conditions}
+	p.cautious = p.awaited && !s.Access().Can("select", schema.Dependencies)
 	if err := s.purge(ctx, p); err != nil {
 		return s.failed(ctx, began, err)
 	}
@@ -226,7 +221,7 @@ func (s *Sweep) end(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	s.Set(now.Add(Period))
-	s.keys = s.Keys()
+	s.keys = s.Features().Replacements
 	if s.keys {
 		s.Set(loop.Cooldown(now))
 	}

@@ -4,16 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 )
 
 // Every worker makes the jobs of due schedules, and there is no leader. A worker reads the due schedules, computes their
@@ -135,13 +134,8 @@ where ctid = any(array(select s.ctid from rebase.schedule_slots s where s.fired_
 
 // Config contains what a Firer needs from its worker.
 type Config struct {
-	Worker    string
-	Lease     lease.Lease
-	Log       *slog.Logger
-	Session   *pg.Session // the recorder's
-	Notify    int32       // the NotifyMode
-	Once      bool        // RunOnce: errors end it
-	IDs       []string    // the ids of the schedules that the code declares
+	upkeep.Env
+	IDs       []string // the ids of the schedules that the code declares
 	Declared  map[string]*Planned
 	Listening func() bool // notifications arrive
 	Made      func()      // jobs were made
@@ -163,9 +157,9 @@ type Firer struct {
 }
 
 // NewFirer returns a firer that is due immediately.
-func NewFirer(c Config, signal loop.Signal) *Firer {
+func NewFirer(c Config) *Firer {
 	onStart := slices.DeleteFunc(slices.Clone(c.IDs), func(id string) bool { return !c.Declared[id].RunOnStart })
-	return &Firer{Config: c, Timer: loop.NewTimer(signal, time.Time{}), unstarted: onStart}
+	return &Firer{Config: c, Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), unstarted: onStart}
 }
 
 // A look is the result of a query for due schedules.
