@@ -13,11 +13,8 @@ const (
 	afterLease  = `, j.started_at, j.finished_at`
 )
 
-// ClaimColumnCount and JobColumnCount are the numbers of these columns.
-const (
-	ClaimColumnCount = 18
-	JobColumnCount   = 24
-)
+// ClaimColumnCount is the number of ClaimColumns.
+const ClaimColumnCount = 18
 
 // Detailed is the column that shows whether a job has a row in rebase.details. It is null in a schema without that column: a name that
 // the inner query does not know is one of the outer query.

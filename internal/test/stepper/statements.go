@@ -42,3 +42,18 @@ func SetScheduleAt(ctx context.Context, pool *pgxpool.Pool, s rebase.Schedule, n
 
 // ScheduleOffset returns the schedule's offset in its window.
 func ScheduleOffset(s rebase.Schedule) time.Duration { return schedules.Offset(s.ID, s.Window) }
+
+// Spec returns a schedule as package schedules takes it.
+func Spec(s rebase.Schedule) schedules.Spec {
+	catchUp := 1
+	switch {
+	case s.CatchUp < 0:
+		catchUp = 0
+	case s.CatchUp > 0:
+		catchUp = int(s.CatchUp)
+	}
+	return schedules.Spec{
+		ID: s.ID, Cron: s.Cron, Every: s.Every, Zone: s.Zone, Task: s.Task, Lane: s.Lane, Payload: s.Payload, MaxAttempts: s.MaxAttempts, Meta: s.Meta,
+		Window: s.Window, CatchUp: catchUp, NoOverlap: s.NoOverlap,
+	}
+}

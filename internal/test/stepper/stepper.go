@@ -113,9 +113,6 @@ func (s *Stepper) FindLost() error {
 // Missing reports whether a claim with a lost reply may still be committed.
 func (s *Stepper) Missing() bool { return s.Lost.Missing() }
 
-// Later makes lost claims look as if they had been lost for long.
-func (s *Stepper) Later() { s.Lost.Age() }
-
 // Begin starts the job as a slot does.
 func (s *Stepper) Begin(h Hold) { s.BeginAt(h, time.Now()) }
 

@@ -75,7 +75,7 @@ func TestAShutdownDoesNotWaitLongForAClaimThatIsNotThere(t *testing.T) {
 	require.True(t, s.Missing())
 	require.NoError(t, s.FindLost())
 	require.True(t, s.Missing(), "it may be under way")
-	s.Later()
+	s.Lost.Age()
 	require.NoError(t, s.FindLost())
 	require.False(t, s.Missing())
 

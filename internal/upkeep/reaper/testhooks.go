@@ -1,18 +1,6 @@
 package reaper
 
-import (
-	"context"
-	"time"
-)
-
-// Age makes the lost claims look as if they had been lost for long. It is for tests.
-func (l *Lost) Age() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, c := range l.claims {
-		c.lost = time.Now().Add(-lostFor)
-	}
-}
+import "context"
 
 // Tokens returns the claims that Find has found. It is for tests, as is Take.
 func (r *Reaper) Tokens() []int64 { return r.found.tokens }

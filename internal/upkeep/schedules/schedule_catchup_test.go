@@ -34,7 +34,7 @@ func TestTenHoursOfMissedMinutes(t *testing.T) {
 	} {
 		s := minutely("a")
 		s.CatchUp = c.catchUp
-		fire, missed, next, err := stepper.SlotsAt(s, from, now)
+		fire, missed, next, err := SlotsAt(s, from, now)
 		require.NoError(t, err)
 		require.Len(t, fire, c.fire, name)
 		require.Equal(t, c.missed, missed, name)
@@ -84,7 +84,7 @@ func TestSkipSpeaksOfSlotsThatAreLate(t *testing.T) {
 	s := rebase.Schedule{ID: "a", Cron: "0 * * * *", Task: "t", CatchUp: rebase.CatchUpSkip}
 	slot := instant(t, "2026-05-06T10:00:00Z")
 	for late, want := range map[time.Duration]int{0: 1, time.Minute: 1, time.Minute + time.Microsecond: 0, 59 * time.Minute: 0} {
-		fire, missed, next, err := stepper.SlotsAt(s, slot, slot.Add(late))
+		fire, missed, next, err := SlotsAt(s, slot, slot.Add(late))
 		require.NoError(t, err)
 		require.Len(t, fire, want, late)
 		require.Equal(t, 1-want, missed, late)
@@ -110,14 +110,14 @@ func TestWithoutOverlapOneMissedSlotFiresAtMost(t *testing.T) {
 func TestCatchUpFollowsTheZonesClock(t *testing.T) {
 	t.Parallel()
 	s := rebase.Schedule{ID: "a", Cron: "30 1 * * *", Zone: "America/New_York", Task: "t", CatchUp: rebase.CatchUpAll(10)}
-	fire, missed, next, err := stepper.SlotsAt(s, instant(t, "2026-11-01T05:30:00Z"), instant(t, "2026-11-02T06:00:00Z"))
+	fire, missed, next, err := SlotsAt(s, instant(t, "2026-11-01T05:30:00Z"), instant(t, "2026-11-02T06:00:00Z"))
 	require.NoError(t, err)
 	require.Equal(t, []time.Time{instant(t, "2026-11-01T05:30:00Z")}, fire)
 	require.Zero(t, missed)
 	require.Equal(t, instant(t, "2026-11-02T06:30:00Z"), next)
 
 	s.Cron = "30 2 * * *"
-	fire, _, next, err = stepper.SlotsAt(s, instant(t, "2026-03-08T07:00:00Z"), instant(t, "2026-03-09T06:29:59Z"))
+	fire, _, next, err = SlotsAt(s, instant(t, "2026-03-08T07:00:00Z"), instant(t, "2026-03-09T06:29:59Z"))
 	require.NoError(t, err)
 	require.Equal(t, []time.Time{instant(t, "2026-03-08T07:00:00Z")}, fire)
 	require.Equal(t, instant(t, "2026-03-09T06:30:00Z"), next)
@@ -129,12 +129,12 @@ func TestOffsetDelaysTheFiringOfASlot(t *testing.T) {
 	s := rebase.Schedule{ID: "job-0001", Cron: "0 * * * *", Task: "t", Window: 300 * time.Second}
 	slot := instant(t, "2026-05-06T10:00:00Z")
 	at := slot.Add(stepper.ScheduleOffset(s))
-	fire, missed, next, err := stepper.SlotsAt(s, slot, at.Add(-time.Millisecond))
+	fire, missed, next, err := SlotsAt(s, slot, at.Add(-time.Millisecond))
 	require.NoError(t, err)
 	require.Empty(t, fire)
 	require.Zero(t, missed)
 	require.Equal(t, slot, next)
-	fire, _, next, err = stepper.SlotsAt(s, slot, at)
+	fire, _, next, err = SlotsAt(s, slot, at)
 	require.NoError(t, err)
 	require.Equal(t, []time.Time{slot}, fire)
 	require.Equal(t, slot.Add(time.Hour), next)

@@ -17,7 +17,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // onlyJob is the one job that there is.
@@ -84,7 +83,7 @@ func TestOneSlotSeenByTwentyInstancesIsOneJob(t *testing.T) {
 	r := harness.NewRig(t)
 	set(r, minutely("a"))
 	r.Due("a", 0)
-	firers := make([]*stepper.Firer, 20)
+	firers := make([]*Firer, 20)
 	for i := range firers {
 		firers[i] = firer(r)
 		due, err := firers[i].Look(t.Context())

@@ -20,10 +20,10 @@ import (
 func TestSlotsOfABrokenScheduleAreFiredOrMissedWhoeverHealsIt(t *testing.T) {
 	t.Parallel()
 	s := rebase.Schedule{ID: "a", Cron: "0 * * * *", Task: "t"}
-	for how, heal := range map[string]func(*harness.Rig) *stepper.Firer{
-		"a look at the table": func(r *harness.Rig) *stepper.Firer { return firer(r) },
-		"a declaration":       func(r *harness.Rig) *stepper.Firer { return firer(r, s) },
-		"SetSchedule":         func(r *harness.Rig) *stepper.Firer { set(r, s); return firer(r) },
+	for how, heal := range map[string]func(*harness.Rig) *Firer{
+		"a look at the table": func(r *harness.Rig) *Firer { return firer(r) },
+		"a declaration":       func(r *harness.Rig) *Firer { return firer(r, s) },
+		"SetSchedule":         func(r *harness.Rig) *Firer { set(r, s); return firer(r) },
 	} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()

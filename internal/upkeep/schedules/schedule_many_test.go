@@ -17,7 +17,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/internal/test/stepper"
 	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 )
 
@@ -36,7 +35,7 @@ func TestTwentyWorkersMakeOneJobASlot(t *testing.T) {
 		s.ID = fmt.Sprintf("set-%02d", i)
 		set(r, s)
 	}
-	firers := make([]*stepper.Firer, 20)
+	firers := make([]*Firer, 20)
 	for i := range firers {
 		firers[i] = firer(r, declared...)
 	}

@@ -11,12 +11,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // caughtUp steps the firer until no further step is due immediately, and returns how many jobs of
 // the schedule each step made.
-func caughtUp(r *harness.Rig, f *stepper.Firer, id string) (steps []int) {
+func caughtUp(r *harness.Rig, f *Firer, id string) (steps []int) {
 	r.T.Helper()
 	for made := 0; ; {
 		wait, err := f.Duty(r.T.Context(), time.Now())

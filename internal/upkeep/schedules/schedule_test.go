@@ -47,18 +47,18 @@ func shift(r *harness.Rig, d time.Duration) {
 }
 
 // firer steps a worker that declares the schedules.
-func firer(r *harness.Rig, declared ...rebase.Schedule) *stepper.Firer {
+func firer(r *harness.Rig, declared ...rebase.Schedule) *Firer {
 	w := r.Worker(nil)
 	for _, s := range declared {
 		w.Schedule(s)
 	}
-	f := stepper.NewFirer(r.T.Context(), w)
+	f := NewFirer(r.T.Context(), w)
 	r.T.Cleanup(f.Close)
 	return f
 }
 
 // duty lets the firer do what it has to now.
-func duty(r *harness.Rig, f *stepper.Firer) {
+func duty(r *harness.Rig, f *Firer) {
 	r.T.Helper()
 	_, err := f.Duty(r.T.Context(), time.Now())
 	require.NoError(r.T, err)
@@ -139,7 +139,7 @@ func TestLastLiveDeclarationWins(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	old, young := firer(r, minutely("a")), firer(r, rebase.Schedule{ID: "a", Cron: "@hourly", Task: "report"})
-	for _, f := range []*stepper.Firer{old, young} {
+	for _, f := range []*Firer{old, young} {
 		require.NoError(t, f.Appear(t.Context()))
 	}
 	r.Exec(`update rebase.workers set started_at = started_at - interval '1 hour' where id = $1`, old.Name())
@@ -159,16 +159,16 @@ func TestVersionsThatStartTogetherDoNotTakeTurns(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	a, b := firer(r, minutely("a")), firer(r, rebase.Schedule{ID: "a", Cron: "@hourly", Task: "report"})
-	for _, f := range []*stepper.Firer{a, b} {
+	for _, f := range []*Firer{a, b} {
 		require.NoError(t, f.Appear(t.Context()))
 	}
 	r.Exec(`update rebase.workers set started_at = now()`)
-	for _, f := range []*stepper.Firer{a, b, a, b} {
+	for _, f := range []*Firer{a, b, a, b} {
 		require.NoError(t, f.Tend(t.Context()))
 	}
 	version := func() int { return harness.Ask[int](r, `select version::int from rebase.schedules`) }
 	before := version()
-	for _, f := range []*stepper.Firer{a, b, b, a} {
+	for _, f := range []*Firer{a, b, b, a} {
 		require.NoError(t, f.Tend(t.Context()))
 	}
 	require.Equal(t, before, version())

@@ -1,4 +1,4 @@
-package stepper
+package schedules_test
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 )
 
@@ -68,24 +69,9 @@ func (f *Firer) Told(during bool) bool {
 	return f.Due(time.Now())
 }
 
-// Spec returns a schedule as package schedules takes it.
-func Spec(s rebase.Schedule) schedules.Spec {
-	catchUp := 1
-	switch {
-	case s.CatchUp < 0:
-		catchUp = 0
-	case s.CatchUp > 0:
-		catchUp = int(s.CatchUp)
-	}
-	return schedules.Spec{
-		ID: s.ID, Cron: s.Cron, Every: s.Every, Zone: s.Zone, Task: s.Task, Lane: s.Lane, Payload: s.Payload, MaxAttempts: s.MaxAttempts, Meta: s.Meta,
-		Window: s.Window, CatchUp: catchUp, NoOverlap: s.NoOverlap,
-	}
-}
-
 // SlotsAt returns what happens at now to a schedule whose next slot was from.
 func SlotsAt(s rebase.Schedule, from, now time.Time) (fire []time.Time, missed int, next time.Time, err error) {
-	p, err := schedules.Plan(Spec(s), 0)
+	p, err := schedules.Plan(stepper.Spec(s), 0)
 	if err != nil {
 		return nil, 0, time.Time{}, err
 	}
