@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/bulk"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
@@ -22,11 +23,7 @@ func (q *Queue) bulk(limit int, afterCommit func()) bulk.Config {
 // selected checks the filter of an operation that can change every job of the queue, and returns the jobs that exist now: an
 // operation must end although new jobs arrive. The filter's status must be one of those given. If there is one, it is the default.
 func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ...Status) (l *listing.Filter, from *listing.Place, now time.Time, err error) {
-	allowed := f.Status == ""
-	for _, s := range statuses {
-		allowed = allowed || f.Status == s
-	}
-	if !allowed {
+	if f.Status != "" && !slices.Contains(statuses, f.Status) {
 		return nil, nil, now, &PayloadError{Task: payload.Storable(f.Task, 100), Field: "Status", Reason: fmt.Sprintf("%s jobs cannot be changed in this way", f.Status), call: call}
 	}
 	if f.isEmpty() {
@@ -83,11 +80,11 @@ func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err er
 	} else {
 		limit = max(limit, f.Limit)
 	}
-	reopen, err := q.reopen(ctx, listing.Locked)
+	access, err := schema.AccessOf(ctx, q.pool)
 	if err != nil {
 		return 0, fmt.Errorf("rebase: redrive: %w", err)
 	}
-	return bulk.Redrive(q.bulk(limit, q.Wake), reopen).Run(ctx, l, from)
+	return bulk.Redrive(q.bulk(limit, q.Wake), q.reopen(access, listing.Locked)).Run(ctx, l, from)
 }
 
 // CancelAll cancels the unfinished jobs that the filter selects, as Cancel does with a single job, and returns their

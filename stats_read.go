@@ -280,17 +280,15 @@ func (e *examination) readTasks(rows pgx.Rows) error {
 	var t TaskStats
 	var returned []int64
 	var oldest int64
-	_, err := pgx.ForEachRow(rows, []any{&t.Task, &t.Ready, &t.Scheduled, &t.Parked, &t.Running, &t.ClaimedAhead, &t.Retrying, &t.Capped, &oldest,
-		&t.Attempts, &t.DeadLetters, &t.Workers, &t.Slots, &t.Paused, &returned}, func() error {
+	return pg.Each(func() {
 		// A run time can be too long ago for a Duration.
 		t.OldestReady = time.Duration(min(oldest, math.MaxInt64/1000)) * time.Microsecond
 		e.Tasks = append(e.Tasks, t)
 		e.returned[t.Task] = returned
 		t = TaskStats{}
 		returned = nil
-		return nil
-	})
-	return err
+	}, &t.Task, &t.Ready, &t.Scheduled, &t.Parked, &t.Running, &t.ClaimedAhead, &t.Retrying, &t.Capped, &oldest,
+		&t.Attempts, &t.DeadLetters, &t.Workers, &t.Slots, &t.Paused, &returned)(rows)
 }
 
 func (s *Stats) readExtra(rows pgx.Rows) error {
@@ -298,7 +296,7 @@ func (s *Stats) readExtra(rows pgx.Rows) error {
 	var topics []string
 	var replacements, workers, slots int
 	var paused bool
-	_, err := pgx.ForEachRow(rows, []any{&task, &topics, &replacements, &workers, &slots, &paused}, func() error {
+	return pg.Each(func() {
 		t := s.task(task)
 		t.Topics = topics
 		t.Replacements = replacements
@@ -306,9 +304,7 @@ func (s *Stats) readExtra(rows pgx.Rows) error {
 		t.Slots = slots
 		t.Paused = paused
 		topics = nil
-		return nil
-	})
-	return err
+	}, &task, &topics, &replacements, &workers, &slots, &paused)(rows)
 }
 
 // task returns the entry of a task, which may have neither jobs nor workers.
@@ -323,39 +319,33 @@ func (s *Stats) task(name string) *TaskStats {
 
 func (s *Stats) readWorkers(rows pgx.Rows) error {
 	var w WorkerStats
-	_, err := pgx.ForEachRow(rows, []any{&w.ID, &w.Host, &w.Tasks, &w.Concurrency, &w.StartedAt, &w.SeenAt, &w.Counters}, func() error {
+	return pg.Each(func() {
 		s.Workers = append(s.Workers, w)
 		s.AbandonedHandlers += int(w.Counters["abandoned"])
 		w = WorkerStats{}
-		return nil
-	})
-	return err
+	}, &w.ID, &w.Host, &w.Tasks, &w.Concurrency, &w.StartedAt, &w.SeenAt, &w.Counters)(rows)
 }
 
 func (s *Stats) readTotals(rows pgx.Rows) error {
 	var name string
 	var total, recent int64
-	_, err := pgx.ForEachRow(rows, []any{&name, &total, &recent}, func() error {
+	return pg.Each(func() {
 		s.Totals[name] = total
 		if name == "lease_expired" {
 			s.LeaseExpirations = recent
 		}
-		return nil
-	})
-	return err
+	}, &name, &total, &recent)(rows)
 }
 
 func (s *Stats) readHorizon(rows pgx.Rows) error {
 	var h Horizon
 	var since *time.Time
-	_, err := pgx.ForEachRow(rows, []any{&h.Kind, &h.Holder, &h.PID, &since, &h.XIDs}, func() error {
+	return pg.Each(func() {
 		if since != nil {
 			h.Since = since.UTC()
 		}
 		s.Horizon = &h
-		return nil
-	})
-	return err
+	}, &h.Kind, &h.Holder, &h.PID, &since, &h.XIDs)(rows)
 }
 
 // setAsideSQL returns the jobs that the live workers have set aside. See package internal/worker/claimer/rejected.
@@ -403,7 +393,7 @@ func (s *Stats) readLimits(rows pgx.Rows) error {
 	var per int64
 	var declared float64
 	var eachLane bool
-	_, err := pgx.ForEachRow(rows, []any{&l.Task, &lane, &l.Slots, &l.Rate.Jobs, &per, &l.Rate.Burst, &l.Paused, &declared, &eachLane, &l.Reason}, func() error {
+	return pg.Each(func() {
 		l.Rate.Per = time.Duration(per) * time.Microsecond
 		if declared > 0 {
 			l.Rate = rateOf(declared, l.Rate.Burst)
@@ -421,22 +411,16 @@ func (s *Stats) readLimits(rows pgx.Rows) error {
 		}
 		l = Limits{}
 		lane = nil
-		return nil
-	})
-	return err
+	}, &l.Task, &lane, &l.Slots, &l.Rate.Jobs, &per, &l.Rate.Burst, &l.Paused, &declared, &eachLane, &l.Reason)(rows)
 }
 
 func (s *Stats) blockedSequences() pg.Statement {
-	return pg.Statement{SQL: details.BlockedSQL, Args: []any{BlockedCap, BlockedCap}, Rows: func(rows pgx.Rows) error {
-		var b BlockedSequence
-		_, err := pgx.ForEachRow(rows, []any{&b.Sequence, &b.ID, &b.Task, &b.Since, &b.Waiting}, func() error {
-			b.Since = b.Since.UTC()
-			s.Blocked = append(s.Blocked, b)
-			s.task(b.Task).BlockedSequences++
-			return nil
-		})
-		return err
-	}}
+	var b BlockedSequence
+	return pg.Statement{SQL: details.BlockedSQL, Args: []any{BlockedCap, BlockedCap}, Rows: pg.Each(func() {
+		b.Since = b.Since.UTC()
+		s.Blocked = append(s.Blocked, b)
+		s.task(b.Task).BlockedSequences++
+	}, &b.Sequence, &b.ID, &b.Task, &b.Since, &b.Waiting)}
 }
 
 // Stats cannot read a locked table, which is when an operator needs it most. Its error therefore names the session.

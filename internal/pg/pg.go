@@ -21,6 +21,14 @@ type Statement struct {
 // Scan returns a function for Statement.Rows that reads the only row into dest. If there is no row, dest does not change.
 func Scan(dest ...any) func(pgx.Rows) error { return Each(func() {}, dest...) }
 
+// Column returns a function for Statement.Rows that reads the only column of all rows.
+func Column[T any](into *[]T) func(pgx.Rows) error {
+	return func(rows pgx.Rows) (err error) {
+		*into, err = pgx.CollectRows(rows, pgx.RowTo[T])
+		return err
+	}
+}
+
 // Each returns a function for Statement.Rows that reads each row into dest and then calls f.
 func Each(f func(), dest ...any) func(pgx.Rows) error {
 	return func(rows pgx.Rows) error {

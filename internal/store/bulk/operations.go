@@ -106,7 +106,7 @@ func Cancel(c Config, reason string) *Operation {
 const cancelKeyedSQL = `
 select count(c.done)
 from (` + keyedSQL + `) k
-cross join lateral rebase.cancel(k.id, '', 2) c`
+cross join lateral rebase.cancel(k.id, '', ` + pg.NotifyNever + `) c`
 
 const deleteAllSQL = `
 with w as (

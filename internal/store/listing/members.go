@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -209,9 +207,6 @@ limit $16`, ids)
 }
 
 func readIDs(ctx context.Context, pool pg.Pool, sql string, args ...any) (ids []int64, err error) {
-	err = pool.Read(ctx, pg.Statement{SQL: sql, Args: args, Rows: func(rows pgx.Rows) (err error) {
-		ids, err = pgx.CollectRows(rows, pgx.RowTo[int64])
-		return err
-	}})
+	err = pool.Read(ctx, pg.Statement{SQL: sql, Args: args, Rows: pg.Column(&ids)})
 	return ids, err
 }

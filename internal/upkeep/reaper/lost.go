@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
@@ -152,10 +150,7 @@ func (l *Lost) Do(ctx context.Context, now time.Time) error {
 // find gives the jobs of a lost claim back if it was committed.
 func (l *Lost) find(ctx context.Context, c *lostClaim) (found bool, err error) {
 	var ids []int64
-	err = l.Session.Round(ctx, l.Lease.Round(), pg.Statement{SQL: claimedSQL, Args: []any{c.Token}, Rows: func(rows pgx.Rows) (err error) {
-		ids, err = pgx.CollectRows(rows, pgx.RowTo[int64])
-		return err
-	}})
+	err = l.Session.Round(ctx, l.Lease.Round(), pg.Statement{SQL: claimedSQL, Args: []any{c.Token}, Rows: pg.Column(&ids)})
 	if err != nil || len(ids) == 0 {
 		return false, err
 	}

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -61,10 +59,7 @@ func NewUnserved(c Config, at time.Time) *Unserved {
 func (u *Unserved) Do(ctx context.Context, now time.Time) error {
 	u.Set(now.Add(UnservedPeriod))
 	var tasks []string
-	err := u.Session.Round(ctx, u.Lease.Round(), pg.Statement{SQL: unservedSQL, Rows: func(rows pgx.Rows) (err error) {
-		tasks, err = pgx.CollectRows(rows, pgx.RowTo[string])
-		return err
-	}})
+	err := u.Session.Round(ctx, u.Lease.Round(), pg.Statement{SQL: unservedSQL, Rows: pg.Column(&tasks)})
 	if err != nil {
 		return err
 	}

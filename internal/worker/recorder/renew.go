@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
@@ -103,10 +101,7 @@ func (r *Recorder) extend(ctx context.Context, n *renewal) error {
 }
 
 func (r *Recorder) extendClaims(n *renewal) pg.Statement {
-	return pg.Statement{SQL: renewClaimsSQL, Args: []any{n.Tokens, pg.Interval(time.Duration(r.Lease))}, Rows: func(rows pgx.Rows) (err error) {
-		n.kept, err = pgx.CollectRows(rows, pgx.RowTo[int64])
-		return err
-	}}
+	return pg.Statement{SQL: renewClaimsSQL, Args: []any{n.Tokens, pg.Interval(time.Duration(r.Lease))}, Rows: pg.Column(&n.kept)}
 }
 
 func (r *Recorder) extendJobs(n *renewal) pg.Statement {
