@@ -13,18 +13,15 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// This file sets the variables of package bridge, through which dashboard and rebasetest reach unexported parts.
+// This file sets the variables of package bridge, through which cluster, dashboard and rebasetest reach unexported parts.
 
-// Package dashboard needs the pool and the log of a queue.
 func init() {
-	bridge.Queue = func(queue any) (pg.Pool, *slog.Logger) {
-		q := queue.(*Queue)
-		return q.pool, q.log
-	}
-}
-
-// Package bridge needs the parts of a run.
-func init() {
+	bridge.Queue = func(queue any) (pg.Pool, *slog.Logger) { return queue.(*Queue).pool, queue.(*Queue).log }
+	bridge.QueueOf = func(worker any) any { return worker.(*Worker).q }
+	bridge.Join = func(queue any, node *bridge.Node) { queue.(*Queue).join(node) }
+	bridge.NodeOf = func(job any) string { return job.(*Job).nodeName() }
+	bridge.LimitsChanged = func(task string) pg.Statement { return pg.Statement{SQL: limitsChangedSQL, Args: []any{task}} }
+	bridge.ReadJobs = readJobsWith
 	bridge.NewRun = func(ctx context.Context, worker any, once bool) *bridge.Run {
 		return newRun(ctx, worker.(*Worker), once).parts()
 	}
@@ -34,19 +31,32 @@ func init() {
 		}
 		return nil
 	}
-	bridge.ReadJob = func(rows pgx.Rows) (any, error) {
-		j := new(Job)
-		return j, viewJob(rows, 0, j)
+}
+
+func readJobsWith(st pg.Statement, run func(pg.Statement) error) (any, error) {
+	var jobs []*Job
+	st.Rows = func(rows pgx.Rows) error {
+		for rows.Next() {
+			j := new(Job)
+			if err := viewJob(rows, 0, j); err != nil {
+				return err
+			}
+			jobs = append(jobs, j)
+		}
+		return nil
 	}
-	bridge.LimitsChanged = func(task string) pg.Statement { return pg.Statement{SQL: limitsChangedSQL, Args: []any{task}} }
-	bridge.ReadDetails = func(jobs any, run func(pg.Statement) error) error { return detailsOf(jobs.([]*Job), run) }
+	if err := run(st); err != nil {
+		return []*Job(nil), err
+	}
+	return jobs, detailsOf(jobs, run)
 }
 
 func (r *run) parts() *bridge.Run {
 	return &bridge.Run{
-		Dispatcher: r.dispatcher, Reach: r.reach, Results: r.results, Claimer: r.claimer, Recorder: r.recorder, Listener: r.listener,
-		Reaper: r.reaper, Lost: r.lost, Firer: r.firer, Releaser: r.releaser, Call: r.call,
-		Job: func(a *dispatch.Attempt) any { return r.jobOf(a) },
+		Dispatcher: r.dispatcher, Claimer: r.claimer, Recorder: r.recorder, Listener: r.listener,
+		Reach: r.reach, Results: r.results, Reaper: r.reaper, Lost: r.lost, Firer: r.firer, Releaser: r.releaser,
+		Call: r.call,
+		Job:  func(a *dispatch.Attempt) any { return r.jobOf(a) },
 		Judge: func(cause error, a *dispatch.Attempt, err error) dispatch.Outcome {
 			if cause == ErrTimeout {
 				return r.judgeTimeout(a)

@@ -16,12 +16,6 @@ import (
 // another node is atomic only with an anchor (package cluster). Each function that writes to the queue in a transaction in
 // which the user also writes must therefore call anchor.
 
-func init() {
-	bridge.Join = func(queue any, node *bridge.Node) { queue.(*Queue).join(node) }
-	bridge.NodeOf = func(job any) string { return job.(*Job).nodeName() }
-	bridge.QueueOf = func(worker any) any { return worker.(*Worker).q }
-}
-
 func (q *Queue) join(node *bridge.Node) {
 	q.node.Store(node)
 	if q.events != nil {

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -30,28 +28,18 @@ import (
 func jobsTx(ctx context.Context, tx pg.Tx, task string) (jobs []*rebase.Job, err error) {
 	err = undone(ctx, tx, func() (err error) {
 		if err = applyReplacements(ctx, tx, task); err == nil {
-			jobs, err = readJobs(ctx, tx, `select `+schema.JobView+` from rebase.jobs j where j.task = $1 order by j.id`, task)
+			jobs, err = readJobs(ctx, tx, `j.task = $1 order by j.id`, task)
 		}
 		return err
 	})
 	return jobs, err
 }
 
-func readJobs(ctx context.Context, tx pg.Tx, sql string, args ...any) (jobs []*rebase.Job, err error) {
-	err = exec(ctx, tx, pg.Statement{SQL: sql, Args: args, Rows: func(rows pgx.Rows) error {
-		for rows.Next() {
-			j, err := bridge.ReadJob(rows)
-			if err != nil {
-				return err
-			}
-			jobs = append(jobs, j.(*rebase.Job))
-		}
-		return nil
-	}})
-	if err != nil {
-		return nil, err
-	}
-	return jobs, bridge.ReadDetails(jobs, func(st pg.Statement) error { return exec(ctx, tx, st) })
+// readJobs returns the jobs for which a condition on the row j holds.
+func readJobs(ctx context.Context, tx pg.Tx, where string, args ...any) ([]*rebase.Job, error) {
+	st := pg.Statement{SQL: `select ` + schema.JobView + ` from rebase.jobs j where ` + where, Args: args}
+	jobs, err := bridge.ReadJobs(st, func(st pg.Statement) error { return exec(ctx, tx, st) })
+	return jobs.([]*rebase.Job), err
 }
 
 // exec runs a worker's statement in the transaction.
@@ -108,7 +96,7 @@ func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int
 	if err != nil {
 		return nil, fmt.Errorf("record the result of job %d: %w", a.ID, err)
 	}
-	jobs, err := readJobs(ctx, tx, `select `+schema.JobView+` from rebase.jobs j where j.id = $1`, a.ID)
+	jobs, err := readJobs(ctx, tx, `j.id = $1`, a.ID)
 	if err == nil && len(jobs) == 0 {
 		err = rebase.ErrNotFound
 	}
@@ -124,7 +112,7 @@ func checkNotParked(ctx context.Context, tx pg.Tx, id int64) error {
 	if id == 0 {
 		return nil
 	}
-	jobs, err := readJobs(ctx, tx, `select `+schema.JobView+` from rebase.jobs j where j.id = $1`, id)
+	jobs, err := readJobs(ctx, tx, `j.id = $1`, id)
 	if len(jobs) == 1 && jobs[0].Parked() && !jobs[0].WaitsForChildren() {
 		return fmt.Errorf("job %d waits for other jobs by its Sequence or After; run those first", id)
 	}

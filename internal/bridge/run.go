@@ -22,11 +22,8 @@ var (
 	// CurrentRun returns the current run of a *rebase.Worker, or nil.
 	CurrentRun func(worker any) *Run
 
-	// ReadJob reads a row with schema.JobView into a new *rebase.Job.
-	ReadJob func(rows pgx.Rows) (job any, err error)
-
-	// ReadDetails reads Parent, Result and Progress of a []*rebase.Job, by a statement that run sends.
-	ReadDetails func(jobs any, run func(pg.Statement) error) error
+	// ReadJobs returns the []*rebase.Job that a statement selects with schema.JobView, with their details. run sends the statements.
+	ReadJobs func(st pg.Statement, run func(pg.Statement) error) (jobs any, err error)
 )
 
 // A Run contains the parts of a run.
