@@ -42,7 +42,7 @@ func (w *Worker) Ready(ctx context.Context) error {
 	if err := w.Live(); err != nil {
 		return err
 	}
-	rejection := cmp.Or(r.reach.Results.Rejection(), r.reach.Claims.Rejection()) // while results cannot be written, no job is claimed
+	rejection := cmp.Or(r.connectivity.Results.Rejection(), r.connectivity.Claims.Rejection()) // while results cannot be written, no job is claimed
 	d := r.dispatcher
 	d.Lock()
 	defer d.Unlock()
@@ -53,7 +53,7 @@ func (w *Worker) Ready(ctx context.Context) error {
 		return fmt.Errorf("rebase: the database refuses the worker: %w", rejection)
 	case r.recorder.LastIteration().IsZero():
 		return errors.New("rebase: worker is waiting for the database")
-	case r.reach.Claims.Away() || r.reach.Results.Away():
+	case r.connectivity.Claims.Away() || r.connectivity.Results.Away():
 		return errors.New("rebase: the database can't be reached")
 	case d.AbandonedLocked() >= d.Concurrency:
 		return fmt.Errorf("rebase: %d handlers are still running after their attempts have timed out or lost their lease; there are %d slots", d.AbandonedLocked(), d.Concurrency)

@@ -189,7 +189,7 @@ func (c *stepCall[T]) usesTry(ctx context.Context, err error) bool {
 		return true
 	}
 	if !a.WasCut() && !errors.Is(err, context.DeadlineExceeded) { // the worker's own session may be the last that a crashing server ends
-		loop.Sleep(r.dispatcher.Doubt, ctx.Done())
+		loop.Sleep(r.dispatcher.FailureDelay, ctx.Done())
 	}
 	return !a.WasCut() && ctx.Err() == nil
 }

@@ -12,8 +12,8 @@ import (
 
 // Where a worker or a Queue uses a transaction of its own, this package uses a savepoint in the test's transaction.
 
-// undone calls f, and then undoes its changes, locks and settings.
-func undone(ctx context.Context, tx pg.Tx, f func() error) error {
+// withRollback calls f, and then undoes its changes, locks and settings.
+func withRollback(ctx context.Context, tx pg.Tx, f func() error) error {
 	before, err := tx.Raw.Begin(ctx)
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func reader(tx pg.Tx) pg.Reader {
 			return err
 		}
 		ctx = context.WithoutCancel(ctx) // an interrupted statement would end the test's connection
-		return undone(ctx, tx, func() error { return execAll(ctx, tx, all...) })
+		return withRollback(ctx, tx, func() error { return execAll(ctx, tx, all...) })
 	}
 }
 

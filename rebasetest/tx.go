@@ -26,7 +26,7 @@ import (
 
 // jobsTx returns the task's jobs as the transaction sees them, in the order of their ids, with the fields of their replacements.
 func jobsTx(ctx context.Context, tx pg.Tx, task string) (jobs []*rebase.Job, err error) {
-	err = undone(ctx, tx, func() (err error) {
+	err = withRollback(ctx, tx, func() (err error) {
 		if err = applyReplacements(ctx, tx, task); err == nil {
 			jobs, err = readJobs(ctx, tx, `j.task = $1 order by j.id`, task)
 		}
@@ -213,12 +213,12 @@ func upkeepTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string) error
 
 // answerTx returns the result of a job whose row no longer has the claim's token.
 func answerTx(ctx context.Context, tx pg.Tx, a *dispatch.Attempt) (*Result, error) {
-	var strays []dispatch.Stray
-	if err := exec(ctx, tx, recorder.Strayed([]*dispatch.Attempt{a}, &strays)); err != nil {
+	var mismatches []dispatch.FenceMismatch
+	if err := exec(ctx, tx, recorder.FindMismatches([]*dispatch.Attempt{a}, &mismatches)); err != nil {
 		return nil, err
 	}
 	err := a.Outcome.Cause
-	if len(strays) == 0 || !strays[0].Recorded() {
+	if len(mismatches) == 0 || !mismatches[0].Recorded() {
 		return &Result{Outcome: rebase.EventLeaseLost, Err: cmp.Or(err, rebase.ErrLeaseLost)}, nil
 	}
 	if errors.Is(err, dispatch.ErrNotCommitted) {

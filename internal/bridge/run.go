@@ -28,16 +28,16 @@ var (
 
 // A Run contains the parts of a run.
 type Run struct {
-	Dispatcher *dispatch.Dispatcher
-	Reach      *pg.Reach
-	Results    *pg.Session // the recorder's
-	Claimer    *claimer.Claimer
-	Recorder   *recorder.Recorder
-	Listener   *listener.Listener // nil if the worker only polls
-	Reaper     *reaper.Reaper
-	Lost       *reaper.Lost
-	Firer      *schedules.Firer
-	Releaser   *passes.Releaser
+	Dispatcher   *dispatch.Dispatcher
+	Connectivity *pg.Connectivity
+	Results      *pg.Session // the recorder's
+	Claimer      *claimer.Claimer
+	Recorder     *recorder.Recorder
+	Listener     *listener.Listener // nil if the worker only polls
+	Reaper       *reaper.Reaper
+	Lost         *reaper.Lost
+	Firer        *schedules.Firer
+	Releaser     *passes.Releaser
 
 	// Job returns the *rebase.Job that the handler of an attempt gets.
 	Job func(a *dispatch.Attempt) any

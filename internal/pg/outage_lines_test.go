@@ -17,12 +17,12 @@ import (
 func TestARoundThatHungInAnOutageIsNoSecondOne(t *testing.T) {
 	t.Parallel()
 	lost := pg.Lost(harness.ErrBoom)
-	told := func(rounds func(o *pg.Reach)) (away, back int) {
+	told := func(rounds func(o *pg.Connectivity)) (away, back int) {
 		of := &harness.Rig{Log: harness.NewLogbook(t)}
-		rounds(pg.NewReach(slog.New(of.Log), "w", func() {}))
+		rounds(pg.NewConnectivity(slog.New(of.Log), "w", func() {}))
 		return of.OutageLines()
 	}
-	outage := func(o *pg.Reach) (hung time.Time) {
+	outage := func(o *pg.Connectivity) (hung time.Time) {
 		o.Claims.Report(time.Now(), nil)
 		o.Results.Report(time.Now(), lost)
 		o.Claims.Report(time.Now(), lost)
@@ -31,7 +31,7 @@ func TestARoundThatHungInAnOutageIsNoSecondOne(t *testing.T) {
 		return hung
 	}
 
-	away, back := told(func(o *pg.Reach) {
+	away, back := told(func(o *pg.Connectivity) {
 		hung := outage(o)
 		o.Results.Report(time.Now(), nil)
 		o.Claims.Report(hung, lost)
@@ -39,7 +39,7 @@ func TestARoundThatHungInAnOutageIsNoSecondOne(t *testing.T) {
 	})
 	require.Equal(t, []int{1, 1}, []int{away, back})
 
-	away, back = told(func(o *pg.Reach) {
+	away, back = told(func(o *pg.Connectivity) {
 		hung := outage(o)
 		o.Results.Report(time.Now(), nil)
 		o.Claims.Report(hung, lost)
@@ -47,7 +47,7 @@ func TestARoundThatHungInAnOutageIsNoSecondOne(t *testing.T) {
 	})
 	require.Equal(t, []int{2, 1}, []int{away, back}, "the second such round counts")
 
-	away, back = told(func(o *pg.Reach) {
+	away, back = told(func(o *pg.Connectivity) {
 		hung := outage(o)
 		o.Claims.Report(time.Now(), lost)
 		o.Results.Report(time.Now(), nil)

@@ -43,7 +43,7 @@ func TestDuringAnOutageAWorkerConnectsTwiceASecondAtRandomTimes(t *testing.T) {
 
 // redials returns the times at which three loops of a worker connect during an outage.
 func redials(outage time.Duration) (times []time.Time) {
-	r := pg.NewReach(slog.New(slog.DiscardHandler), "w", func() {})
+	r := pg.NewConnectivity(slog.New(slog.DiscardHandler), "w", func() {})
 	end := make(chan struct{})
 	var mu sync.Mutex
 	var loops sync.WaitGroup

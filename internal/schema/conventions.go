@@ -57,7 +57,7 @@ const (
 )
 
 // DefaultsKey is the member of rebase.workers.limits with the timeout of those tasks that have no member, and with the seconds of
-// Recorder.Witness. No task has this name.
+// Recorder.RecordUptime. No task has this name.
 const (
 	DefaultsKey    = "\t"
 	DefaultsKeySQL = `chr(9)`

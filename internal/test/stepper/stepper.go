@@ -28,10 +28,10 @@ type Stepper struct {
 // NewStepper prepares a run of the worker, which must not run.
 func NewStepper(ctx context.Context, w *rebase.Worker) *Stepper {
 	r := bridge.NewRun(ctx, w, false)
-	r.Dispatcher.Gather = 0
+	r.Dispatcher.SuccessInterval = 0
 	r.Dispatcher.Concurrency = 0 // no slot: nothing begins by itself
-	r.Reaper.Trusted = func(time.Time) (time.Duration, bool) { return 365 * 24 * time.Hour, true }
-	r.Recorder.Riders = r.Recorder.Riders[:1] // no pings
+	r.Reaper.RenewingFor = func(time.Time) (time.Duration, bool) { return 365 * 24 * time.Hour, true }
+	r.Recorder.HeartbeatHooks = r.Recorder.HeartbeatHooks[:1] // no pings
 	return &Stepper{r, context.WithoutCancel(ctx)}
 }
 

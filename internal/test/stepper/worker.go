@@ -62,11 +62,11 @@ func (w Inside) PingOpen() bool {
 	return r != nil && r.Listener.PingOpen()
 }
 
-// Trusted returns the time since when renewals have succeeded without a break. It returns the zero time if they have not.
-func (w Inside) Trusted() time.Time {
+// RenewingSince returns the time since when renewals have succeeded without a break. It returns the zero time if they have not.
+func (w Inside) RenewingSince() time.Time {
 	if r := w.run(); r != nil {
 		if now := time.Now(); true {
-			if d, ok := r.Recorder.Trusted(now); ok {
+			if d, ok := r.Recorder.RenewingFor(now); ok {
 				return now.Add(-d)
 			}
 		}

@@ -42,7 +42,7 @@ select exists (
 // passIfAwaited returns the statement that requests a pass if a job waits. Otherwise the nudges can share a later pass: most sequences
 // of a service have only one job, and a pass costs more than a claim.
 func (r *Releaser) passIfAwaited(ids []int64) pg.Statement {
-	r.request(dispatch.Gather)
+	r.request(dispatch.SuccessInterval)
 	var awaited bool
 	return pg.Statement{SQL: awaitedSQL, Args: []any{ids}, Rows: pg.Each(func() {
 		if awaited {

@@ -161,7 +161,7 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 	}
 	// After a small pass, the nudges that are left have mostly arrived meanwhile. The claimer finds them with its next wake-up or beat.
 	if left && released > 0 && putOff == 0 && taken+released < most/10 {
-		r.request(dispatch.Gather)
+		r.request(dispatch.SuccessInterval)
 		return false, nil
 	}
 	return taken != 0 && left, nil

@@ -57,7 +57,7 @@ var (
 	expiredSQL = expired(`$1::interval`)
 
 	// witnessedSQL is for crash loops, in which no process lives for long enough. It adds up the times that workers have witnessed since
-	// the end of the lease and the start of the server; see Recorder.Witness. Times that overlap count once.
+	// the end of the lease and the start of the server; see Recorder.RecordUptime. Times that overlap count once.
 	witnessedSQL = expired(`greatest($1::interval, (
       select sum(upper(s.span) - lower(s.span))
       from unnest(tstzmultirange(tstzrange(greatest(k.locked_until, pg_postmaster_start_time()), null)) * (
@@ -178,10 +178,10 @@ type Job struct {
 type Reaper struct {
 	*loop.Timer
 	Config
-	// Trusted returns the time for which renewals have succeeded without a break. It reports false if the last one has not.
-	Trusted func(now time.Time) (time.Duration, bool)
-	// Witness is Recorder.Witness.
-	Witness func(at time.Time) bool
+	// RenewingFor returns the time for which renewals have succeeded without a break. It reports false if the last one has not.
+	RenewingFor func(now time.Time) (time.Duration, bool)
+	// RecordUptime is Recorder.RecordUptime.
+	RecordUptime func(at time.Time) bool
 	// Dead is called for each job that has failed because its worker died during its last attempt.
 	Dead func(Job)
 
@@ -238,7 +238,7 @@ func (r *Reaper) Owes() bool {
 
 // Do takes back jobs for one slice.
 func (r *Reaper) Do(ctx context.Context, now time.Time) error {
-	trusted, ok := r.Trusted(now)
+	trusted, ok := r.RenewingFor(now)
 	if !ok {
 		r.found.parts = nil
 		trusted = 0 // the workers of these jobs may renew them before this one may take them back
@@ -246,7 +246,7 @@ func (r *Reaper) Do(ctx context.Context, now time.Time) error {
 	err := r.Reap(ctx, trusted)
 	// The heartbeats of a witness begin quickly, because its process may live for less than a second.
 	heartbeat := now.Add(min(100*time.Millisecond+trusted/4, 2*time.Second))
-	r.witness = err == nil && r.found.wait > 0 && r.Witness(heartbeat)
+	r.witness = err == nil && r.found.wait > 0 && r.RecordUptime(heartbeat)
 	next := loop.Never
 	switch {
 	case err != nil:

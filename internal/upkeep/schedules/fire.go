@@ -141,7 +141,7 @@ type Config struct {
 	Made      func()      // jobs were made
 }
 
-// A Firer fires schedules. It is a duty of the recorder, and a rider of the heartbeat.
+// A Firer fires schedules. It is a duty of the recorder, and a hook of the heartbeat.
 type Firer struct {
 	*loop.Timer
 	Config

@@ -32,7 +32,7 @@ type Config struct {
 	Lease        lease.Lease
 	PollInterval time.Duration // until the second poll, if notifications do not arrive
 	Log          *slog.Logger
-	Reach        *pg.Reach
+	Connectivity *pg.Connectivity
 	Sleeper      Sleeper // nil if the worker only polls
 	// NewReader returns a function that reads the jobs of one claim. A row begins with schema.ClaimColumns.
 	NewReader func() Reader
@@ -166,7 +166,7 @@ func (k *Claimer) succeeded(step planner.Step, began time.Time) {
 	if poll, ok := step.(*planner.Poll); ok && poll.Early {
 		return
 	}
-	k.Reach.Claims.Report(began, nil)
+	k.Connectivity.Claims.Report(began, nil)
 	k.redial.Reset()
 	k.lockTimeouts = 0
 }
@@ -190,11 +190,11 @@ func (k *Claimer) failed(step planner.Step, began time.Time, err error) (end boo
 	if pg.IsLockTimeout(err) && k.lockTimeouts <= maxLockTimeouts {
 		return false
 	}
-	k.Reach.Claims.Report(began, err)
+	k.Connectivity.Claims.Report(began, err)
 	if k.Failed(err) {
 		return true
 	}
-	k.Reach.WaitToRedial(&k.redial, k.Stop)
+	k.Connectivity.WaitToRedial(&k.redial, k.Stop)
 	return false
 }
 

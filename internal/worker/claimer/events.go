@@ -64,7 +64,7 @@ func (k *Claimer) waitsUntil(t time.Time) bool {
 // workerState implements planner.Worker.
 type workerState struct{ k *Claimer }
 
-func (w workerState) CanRenew() bool     { return !w.k.Reach.Results.Away() }
+func (w workerState) CanRenew() bool     { return !w.k.Connectivity.Results.Away() }
 func (w workerState) HasLimits() bool    { return w.k.Features().Limits }
 func (w workerState) HasLaneRates() bool { return w.k.Features().LaneRates }
 func (w workerState) UsesFloors() bool   { return w.k.Floors.InUse() }

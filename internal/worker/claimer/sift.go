@@ -147,7 +147,7 @@ func (s *sifter) sift(task string, room *planner.Room) (found []rejected.Job, er
 		if !rejectsJobs(cause) {
 			return found, cause
 		}
-		text := payload.Storable(s.k.Reach.Schema.Advise(cause).Error(), 300)
+		text := payload.Storable(s.k.Connectivity.Schema.Advise(cause).Error(), 300)
 		guilty = len(parts)
 		job, alone := parts.Rejected()
 		if alone {

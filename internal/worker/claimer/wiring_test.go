@@ -37,13 +37,13 @@ func TestNothingIsClaimedWhileNoLeaseCanBeRenewed(t *testing.T) {
 		return ok
 	}
 	require.True(t, claims())
-	run.Reach.Results.Report(time.Now(), pg.Lost(io.EOF))
+	run.Connectivity.Results.Report(time.Now(), pg.Lost(io.EOF))
 	require.True(t, claims(), "a broken connection is replaced immediately")
-	run.Reach.Results.Report(time.Now(), pg.Lost(io.EOF))
+	run.Connectivity.Results.Report(time.Now(), pg.Lost(io.EOF))
 	require.False(t, claims())
-	run.Reach.Claims.Report(time.Now(), nil)
+	run.Connectivity.Claims.Report(time.Now(), nil)
 	require.False(t, claims())
-	run.Reach.Results.Report(time.Now(), nil)
+	run.Connectivity.Results.Report(time.Now(), nil)
 	require.False(t, run.Dispatcher.Alarm.Waits(), "the end of the outage ends the claimer's wait")
 	require.True(t, claims())
 }

@@ -17,7 +17,7 @@ func oneSlot(tasks []*dispatch.Task, jobs ...dispatch.Attempt) (d *dispatch.Disp
 		t.Limit = 1
 	}
 	d = dispatch.New(dispatch.Config{
-		Concurrency: 1, Lease: lease.Lease(time.Hour), Gather: dispatch.Gather, Handlers: context.Background(), Base: context.Background(),
+		Concurrency: 1, Lease: lease.Lease(time.Hour), SuccessInterval: dispatch.SuccessInterval, Handlers: context.Background(), Base: context.Background(),
 		Start: func(a *dispatch.Attempt) { first = a },
 	}, tasks)
 	d.Receive(time.Now(), &dispatch.Claim{Token: 1, Attempts: jobs})

@@ -23,10 +23,10 @@ import (
 type Config struct {
 	Concurrency int
 	Lease       lease.Lease
-	// Doubt is the time for which a failure is kept before it is written, if an outage may be its cause.
-	Doubt time.Duration
-	// Gather is the time between rounds of plain successes that nothing waits for. If zero, each is written immediately.
-	Gather time.Duration
+	// FailureDelay is the time for which a failure is kept before it is written, if an outage may be its cause.
+	FailureDelay time.Duration
+	// SuccessInterval is the time between rounds of plain successes that nothing waits for. If zero, each is written immediately.
+	SuccessInterval time.Duration
 	// Notifies reports that the worker's statements notify sleeping workers.
 	Notifies bool
 	// Handlers is the parent of the handlers' contexts. It never ends. Timers end with Base, after the last result.

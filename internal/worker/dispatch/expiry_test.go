@@ -31,7 +31,7 @@ func inBubble(t *testing.T, timeout time.Duration, test func(*testing.T, *timed)
 		ctx := t.Context()
 		d := &timed{started: make(chan *dispatch.Attempt, 2), began: time.Now()}
 		d.Dispatcher = dispatch.New(dispatch.Config{
-			Concurrency: 1, Lease: lease.Lease(10 * time.Second), Doubt: time.Second, Handlers: ctx, Base: ctx,
+			Concurrency: 1, Lease: lease.Lease(10 * time.Second), FailureDelay: time.Second, Handlers: ctx, Base: ctx,
 			Causes: dispatch.Causes{Timeout: errTimeout, LeaseLost: errLeaseLost},
 			Start:  func(a *dispatch.Attempt) { d.started <- a },
 			Cut:    func() time.Time { return time.Time{} },
@@ -150,6 +150,6 @@ func TestADoubtfulFailureIsKeptBeforeItIsWritten(t *testing.T) {
 	inBubble(t, 0, func(t *testing.T, d *timed) {
 		a, _ := d.claim(dispatch.Row{})
 		d.Finish(a, dispatch.Outcome{Kind: dispatch.Failed, Doubtful: true, Setback: time.Minute}, time.Now())
-		d.becomes(t, d.Doubt, func() bool { return d.writes(dispatch.Failed) })
+		d.becomes(t, d.FailureDelay, func() bool { return d.writes(dispatch.Failed) })
 	})
 }

@@ -34,7 +34,7 @@ func (d *Dispatcher) Holding() *Holding {
 
 // Renewed updates the local deadlines after a renewal that was sent at a given time, and ends the attempts that have lost their
 // jobs. kept are the tokens whose claims were extended.
-func (d *Dispatcher) Renewed(kept []int64, strays []Stray, sent time.Time) (lost []Report) {
+func (d *Dispatcher) Renewed(kept []int64, mismatches []FenceMismatch, sent time.Time) (lost []Report) {
 	d.Lock()
 	defer d.Unlock()
 	for _, token := range kept {
@@ -43,8 +43,8 @@ func (d *Dispatcher) Renewed(kept []int64, strays []Stray, sent time.Time) (lost
 			d.arm(c.deadline)
 		}
 	}
-	for i := range strays {
-		s := &strays[i]
+	for i := range mismatches {
+		s := &mismatches[i]
 		switch a := s.Attempt; {
 		case a.state == settled:
 		case s.Recorded():

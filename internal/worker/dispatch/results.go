@@ -46,7 +46,7 @@ func (d *Dispatcher) save(a *Attempt, o Outcome) {
 	d.reconsider(a)
 	b := &d.outbox
 	if a.Outcome.Doubtful {
-		b.later = append(b.later, deferred{a, time.Now().Add(d.Doubt)})
+		b.later = append(b.later, deferred{a, time.Now().Add(d.FailureDelay)})
 	} else {
 		b.waiting = append(b.waiting, a)
 	}
@@ -98,19 +98,19 @@ type Round struct {
 	Over   []*Claim // whose jobs are all settled
 	Offers []string // tasks whose freed slots other workers must learn of
 
-	Free      bool           // the statement for quick results passes over locked rows
-	Succeeded int64          // number of quick results that were written
-	Ended     map[int]string // the new statuses of the others that were written, by their index
-	Strays    []Stray        // among the others
-	Detailed  bool           // some of the jobs have details
-	Replaced  bool           // replacements with the keys of these jobs may have to be applied
+	Free       bool            // the statement for quick results passes over locked rows
+	Succeeded  int64           // number of quick results that were written
+	Ended      map[int]string  // the new statuses of the others that were written, by their index
+	Mismatches []FenceMismatch // among the others
+	Detailed   bool            // some of the jobs have details
+	Replaced   bool            // replacements with the keys of these jobs may have to be applied
 
 	Reports []Report // what must be logged
 }
 
-// A Stray is an attempt whose job no longer has the claim's token. If the fence is minus the token, a result of the attempt was
+// A FenceMismatch is an attempt whose job no longer has the claim's token. If the fence is minus the token, a result of the attempt was
 // recorded: the reply was lost, or CompleteTx wrote it. Otherwise the lease is lost.
-type Stray struct {
+type FenceMismatch struct {
 	*Attempt
 	Fence     int64
 	Status    string // of the job; "" if it was deleted
@@ -118,9 +118,9 @@ type Stray struct {
 }
 
 // Recorded reports whether a result of the attempt is in the row.
-func (s *Stray) Recorded() bool { return s.Fence == -s.Claim.Token }
+func (s *FenceMismatch) Recorded() bool { return s.Fence == -s.Claim.Token }
 
-func (s *Stray) event() string {
+func (s *FenceMismatch) event() string {
 	switch {
 	case s.Status == Cancelled:
 		return Cancelled
@@ -179,19 +179,19 @@ func (d *Dispatcher) TakeRound(now time.Time, limit, bytes int) *Round {
 	b.sending = n > 0
 	r.Offers = d.offers(r)
 	if n > 0 && n < manyResults {
-		b.gatherUntil = now.Add(d.Gather)
+		b.gatherUntil = now.Add(d.SuccessInterval)
 	}
 	return r
 }
 
-// Gather is the usual value of Config.Gather.
-const Gather = 50 * time.Millisecond
+// SuccessInterval is the usual value of Config.SuccessInterval.
+const SuccessInterval = 50 * time.Millisecond
 
 // manyResults is the number of results that are worth a round of their own.
 const manyResults = 50
 
 // gathers reports whether the results in the outbox wait for others. A transaction costs the server as much as several results, so
-// plain successes are written at most once in Gather. A result does not wait if another job can depend on it: through its details, its
+// plain successes are written at most once in SuccessInterval. A result does not wait if another job can depend on it: through its details, its
 // key or a limit.
 func (d *Dispatcher) gathers(now time.Time) bool {
 	b := &d.outbox
@@ -243,8 +243,8 @@ func (d *Dispatcher) Confirm(r *Round) {
 			b.waiting = append(b.waiting, a)
 		}
 	}
-	for i := range r.Strays {
-		switch s := &r.Strays[i]; {
+	for i := range r.Mismatches {
+		switch s := &r.Mismatches[i]; {
 		case s.state != finished:
 		case s.Recorded():
 			d.conclude(r, s.Attempt, s.Status, now)

@@ -69,16 +69,16 @@ var errSilent = errors.New("pings stopped arriving")
 
 // Config contains what a Listener needs from its worker.
 type Config struct {
-	Worker  string
-	Tasks   []string
-	Schema  pg.Schema
-	Lease   lease.Lease
-	Log     *slog.Logger
-	Connect func(context.Context) (*pgx.Conn, error)
-	Reach   *pg.Reach
-	Renew   *loop.Timer // the timer of the heartbeats, which also send the pings
-	Base    context.Context
-	Quit    <-chan struct{}
+	Worker       string
+	Tasks        []string
+	Schema       pg.Schema
+	Lease        lease.Lease
+	Log          *slog.Logger
+	Connect      func(context.Context) (*pgx.Conn, error)
+	Connectivity *pg.Connectivity
+	Renew        *loop.Timer // the timer of the heartbeats, which also send the pings
+	Base         context.Context
+	Quit         <-chan struct{}
 
 	Listening func(works bool)  // notifications begin or cease to arrive
 	Notified  func(task string) // a job of the task has become pending
@@ -131,7 +131,7 @@ func (l *Listener) Run() {
 			useless++
 			continue
 		}
-		l.Reach.WaitToRedial(&again, l.Quit)
+		l.Connectivity.WaitToRedial(&again, l.Quit)
 	}
 }
 
@@ -352,7 +352,7 @@ func (l *Listener) hears() {
 // until now.
 func (l *Listener) deaf(err error) (heard bool) {
 	_, useless := errors.AsType[unprovenError](err)
-	away := l.Reach.Results.Away()
+	away := l.Connectivity.Results.Away()
 	l.mu.Lock()
 	heard = l.listening
 	if l.listening || l.deafSince.IsZero() {

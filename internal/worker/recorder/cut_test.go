@@ -83,7 +83,7 @@ func TestACutIsNotAFailureIfTheWorkersOwnSessionEndsAfterIt(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	s := harness.NewStepper(t, r.Pool, nil, "x")
-	s.Dispatcher.Doubt = time.Hour // until DoubtIsOver
+	s.Dispatcher.FailureDelay = time.Hour // until DoubtIsOver
 	require.NoError(t, s.Renew(), "it is connected")
 	ids := finishAll(t, r, s, cuts)
 	require.Equal(t, len(cuts), r.Count("status = 'running' and attempts = 1"), "nothing is written yet")

@@ -12,14 +12,14 @@ import (
 )
 
 // The heartbeat updates the worker's row in rebase.workers, by which other workers know that it is alive and which tasks it
-// serves. The same round contains the statements of the riders: the ping of the listener, and the query for the next schedule.
+// serves. The same round contains the statements of the hooks: the ping of the listener, and the query for the next schedule.
 //
 // The heartbeat is not part of the renewals, because it can meet locks of other sessions. A ping is a NOTIFY. Its commit takes
 // a lock of the whole cluster, and waits while another such commit waits for its standby or its disk. It fails when the
 // notification queue is full. If the server rejects the round, the worker tries again at the next renewal and keeps its leases.
 
-// A Rider adds statements to each heartbeat.
-type Rider interface {
+// A HeartbeatHook adds statements to each heartbeat.
+type HeartbeatHook interface {
 	// Statements returns the statements. held reports that another one is due, but must wait because the server rejected it.
 	Statements() (statements []pg.Statement, held bool)
 	// Sent is called after a heartbeat that the server has committed or rejected.
@@ -52,8 +52,8 @@ from rebase.claims k`
 // the round was rolled back.
 func (r *Recorder) sendHeartbeat(ctx context.Context, more ...pg.Statement) (rejection, err error) {
 	held := false
-	for _, rider := range r.Riders {
-		st, h := rider.Statements()
+	for _, hook := range r.HeartbeatHooks {
+		st, h := hook.Statements()
 		more = append(more, st...)
 		held = held || h
 	}
@@ -61,8 +61,8 @@ func (r *Recorder) sendHeartbeat(ctx context.Context, more ...pg.Statement) (rej
 	if err != nil && !pg.IsRejected(err) {
 		return nil, err
 	}
-	for _, rider := range r.Riders {
-		rider.Sent(err != nil)
+	for _, hook := range r.HeartbeatHooks {
+		hook.Sent(err != nil)
 	}
 	if err == nil {
 		r.rejectionLogged = r.rejectionLogged && held
@@ -172,8 +172,8 @@ with gone as (
   returning $2::jsonb as counters
 )` + schema.Fold
 
-// Goodbye deletes the worker's row and closes the connection. Abandoned handlers may still return during this time.
-func (r *Recorder) Goodbye(ctx context.Context) {
+// Unregister deletes the worker's row and closes the connection. Abandoned handlers may still return during this time.
+func (r *Recorder) Unregister(ctx context.Context) {
 	defer r.session.Drop()
 	if !r.session.Connected() {
 		return

@@ -31,19 +31,19 @@ type Duty interface {
 
 // Config contains what a Recorder needs from its worker.
 type Config struct {
-	Worker, Host string
-	Tasks        []string
-	Schedules    []string      // the ids that the code declares
-	Timeout      time.Duration // the time limit of an attempt, unless its task has another
-	Lease        lease.Lease
-	Log          *slog.Logger
-	FailureLevel slog.Level // the log level of a failed attempt that another one follows
-	Notify       int32      // the NotifyMode
-	Reach        *pg.Reach
-	Base         context.Context
-	Quit         <-chan struct{}
-	Riders       []Rider
-	Upkeep       pg.Upkeep
+	Worker, Host   string
+	Tasks          []string
+	Schedules      []string      // the ids that the code declares
+	Timeout        time.Duration // the time limit of an attempt, unless its task has another
+	Lease          lease.Lease
+	Log            *slog.Logger
+	FailureLevel   slog.Level // the log level of a failed attempt that another one follows
+	Notify         int32      // the NotifyMode
+	Connectivity   *pg.Connectivity
+	Base           context.Context
+	Quit           <-chan struct{}
+	HeartbeatHooks []HeartbeatHook
+	Upkeep         pg.Upkeep
 
 	Aside      func() []byte                                 // the jobs that are set aside, for the worker's row; called with the dispatcher's lock
 	Publish    func(ids []int64) []pg.Statement              // publishes those of the jobs that have become dead letters
@@ -103,16 +103,16 @@ func (r *Recorder) Run() {
 		did, wait, err := r.next()
 		switch {
 		case pg.IsLost(err):
-			r.Reach.Results.Report(began, err)
+			r.Connectivity.Results.Report(began, err)
 			r.distrust()
 			r.Lost(err)
-			r.Reach.WaitToRedial(&again, r.Quit)
+			r.Connectivity.WaitToRedial(&again, r.Quit)
 		case err != nil:
-			r.Log.Error("rebase: a statement of the worker failed", "error", r.Reach.Schema.Advise(err), "worker", r.Worker)
+			r.Log.Error("rebase: a statement of the worker failed", "error", r.Connectivity.Schema.Advise(err), "worker", r.Worker)
 			loop.Sleep(again.Next(), r.Quit)
 		case did:
 			again.Reset()
-			r.Reach.Results.Report(began, nil)
+			r.Connectivity.Results.Report(began, nil)
 		default:
 			r.d.Record.Wait(wait, r.Quit)
 		}
@@ -192,7 +192,7 @@ func (r *Recorder) renewAll(ctx context.Context, now time.Time) error {
 		r.setTrusted(time.Time{})
 		return err
 	}
-	return r.letGo(ctx)
+	return r.releaseRestarted(ctx)
 }
 
 // distrust records that the connection was interrupted. A renewal comes next, and the worker takes no jobs of others back
@@ -222,9 +222,9 @@ func (r *Recorder) stoppedLocked(now time.Time) bool {
 	return now.Sub(r.renewed) > r.Lease.Period()+time.Second
 }
 
-// Witness requests a heartbeat that leaves the time of Trusted in the worker's row, where it outlives the process. It reports false
+// RecordUptime requests a heartbeat that leaves the time of RenewingFor in the worker's row, where it outlives the process. It reports false
 // if renewals have ever been interrupted: the pauses of an outage that comes and goes must not add up.
-func (r *Recorder) Witness(at time.Time) bool {
+func (r *Recorder) RecordUptime(at time.Time) bool {
 	r.mu.Lock()
 	r.witness = true
 	r.mu.Unlock()
@@ -245,8 +245,8 @@ func (r *Recorder) witnessed(now time.Time) time.Duration {
 	return now.Sub(r.first)
 }
 
-// Trusted returns the time for which renewals have succeeded without a break. It reports false if the last one has not.
-func (r *Recorder) Trusted(now time.Time) (d time.Duration, ok bool) {
+// RenewingFor returns the time for which renewals have succeeded without a break. It reports false if the last one has not.
+func (r *Recorder) RenewingFor(now time.Time) (d time.Duration, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return now.Sub(r.trusted), !r.trusted.IsZero()

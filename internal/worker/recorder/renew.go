@@ -49,8 +49,8 @@ where j.ctid = x.ctid`
 // A renewal contains the results of one round.
 type renewal struct {
 	*dispatch.Holding
-	kept   []int64 // tokens whose claims were extended
-	strays []dispatch.Stray
+	kept       []int64 // tokens whose claims were extended
+	mismatches []dispatch.FenceMismatch
 }
 
 // renew extends all leases and then sends a heartbeat. If the worker holds no job, one round does both. If the database
@@ -83,9 +83,9 @@ func (r *Recorder) renew(ctx context.Context) error {
 // extend extends all leases, and ends the attempts that have lost theirs. The leases need only the first statement.
 // If the database rejects one of the others, because of a single row or a lock on the table, extend leaves it out.
 func (r *Recorder) extend(ctx context.Context, n *renewal) error {
-	all := []pg.Statement{r.extendClaims(n), Strayed(n.Attempts, &n.strays), r.extendJobs(n)}
+	all := []pg.Statement{r.extendClaims(n), FindMismatches(n.Attempts, &n.mismatches), r.extendJobs(n)}
 	for {
-		n.strays = nil
+		n.mismatches = nil
 		sent := time.Now()
 		err := r.session.Round(ctx, r.Lease.Round(), all...)
 		if last := len(all) - 1; last > 0 && pg.IsRejected(err) {
@@ -118,8 +118,8 @@ func (r *Recorder) extendJobs(n *renewal) pg.Statement {
 // extended ends the attempts that have lost their jobs. If a claim was not extended, because its row was locked or it was
 // reclaimed, the next renewal follows soon.
 func (r *Recorder) extended(n *renewal, sent time.Time) {
-	lost := r.d.Renewed(n.kept, n.strays, sent)
-	r.noteRestarts(n.strays)
+	lost := r.d.Renewed(n.kept, n.mismatches, sent)
+	r.noteRestarts(n.mismatches)
 	if len(n.kept) < len(n.Tokens) {
 		r.Renew.By(sent.Add(time.Second))
 	}

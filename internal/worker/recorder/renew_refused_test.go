@@ -119,7 +119,7 @@ func TestARefusedRenewalEndsNoLease(t *testing.T) {
 			bad := c.ids[2]
 			require.Empty(t, r.Log.Matching("WARN rebase:"))
 			require.Empty(t, r.Log.Matching("ERROR rebase:"))
-			require.False(t, stepper.Of(c.w).Trusted().IsZero())
+			require.False(t, stepper.Of(c.w).RenewingSince().IsZero())
 			release()
 			over()
 			r.Until(func() bool { return r.Count("id = $1 and locked_until > clock_timestamp()", bad) == 1 }, "it is renewed")

@@ -116,7 +116,7 @@ func TestANotifyThatCannotCommitStopsNoRenewal(t *testing.T) {
 	w.Register("other", harness.Succeed, nil)
 	idle.Start(w)
 	r.Until(func() bool {
-		return stepper.Of(l.w).Listening() && stepper.Of(w).Listening() && !stepper.Of(w).Trusted().IsZero()
+		return stepper.Of(l.w).Listening() && stepper.Of(w).Listening() && !stepper.Of(w).RenewingSince().IsZero()
 	}, "both receive notifications")
 
 	release := holdNotifies(r)
@@ -124,7 +124,7 @@ func TestANotifyThatCannotCommitStopsNoRenewal(t *testing.T) {
 	for _, r := range []*harness.Rig{r, idle} {
 		r.Until(func() bool { return len(r.Log.Matching("WARN", "renewals continue")) > 0 }, "the worker logs that pings don't go through")
 	}
-	require.True(t, !stepper.Of(l.w).Trusted().IsZero() && !stepper.Of(w).Trusted().IsZero(), "both may reap")
+	require.True(t, !stepper.Of(l.w).RenewingSince().IsZero() && !stepper.Of(w).RenewingSince().IsZero(), "both may reap")
 	now := harness.Ask[time.Time](r, "select clock_timestamp()")
 	r.Until(func() bool {
 		return harness.Ask[int](r, "select count(*)::int from rebase.workers where seen_at > $1::timestamptz", now) == 2
@@ -233,7 +233,7 @@ func TestAWorkerWithoutJobsNoticesThatNobodyCanRenew(t *testing.T) {
 	w := r.Worker(&harness.ShortLease)
 	w.Register("a", harness.Succeed, nil)
 	r.Start(w)
-	trusts := func() bool { return !stepper.Of(w).Trusted().IsZero() }
+	trusts := func() bool { return !stepper.Of(w).RenewingSince().IsZero() }
 	r.Until(trusts, "its renewals go through")
 	tx, err := r.Pool.Begin(t.Context())
 	require.NoError(t, err)
@@ -244,7 +244,7 @@ func TestAWorkerWithoutJobsNoticesThatNobodyCanRenew(t *testing.T) {
 	freed := time.Now()
 	require.NoError(t, tx.Commit(t.Context()))
 	r.Until(trusts, "they do again")
-	require.True(t, stepper.Of(w).Trusted().After(freed), "its time of trust begins again, though not with the renewal that waited")
+	require.True(t, stepper.Of(w).RenewingSince().After(freed), "its time of trust begins again, though not with the renewal that waited")
 }
 
 // If the reply to a release is lost, the renewal that comes before the answer does not report

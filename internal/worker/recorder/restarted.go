@@ -19,9 +19,9 @@ var letGoSQL = `
 with ` + schema.LetGo(`rows from (unnest($1::bigint[]), unnest($2::bigint[])) i (id, token)`, `$3::int`) + `
 select l.id from locked l`
 
-// noteRestarts remembers the restarted jobs among the strays. The dispatcher must have ended their attempts.
-func (r *Recorder) noteRestarts(strays []dispatch.Stray) {
-	for _, s := range strays {
+// noteRestarts remembers the restarted jobs among the mismatches. The dispatcher must have ended their attempts.
+func (r *Recorder) noteRestarts(mismatches []dispatch.FenceMismatch) {
+	for _, s := range mismatches {
 		if s.Restarted {
 			r.Log.Info("rebase: a running job was restarted", "job_id", s.ID, "task", s.Task, "attempt", s.Number, "worker", r.Worker)
 			r.restarted = append(r.restarted, s.Attempt)
@@ -29,8 +29,8 @@ func (r *Recorder) noteRestarts(strays []dispatch.Stray) {
 	}
 }
 
-// letGo lets the restarted jobs run again. The next renewal returns to those that are locked.
-func (r *Recorder) letGo(ctx context.Context) error {
+// releaseRestarted lets the restarted jobs run again. The next renewal returns to those that are locked.
+func (r *Recorder) releaseRestarted(ctx context.Context) error {
 	if len(r.restarted) == 0 {
 		return nil
 	}

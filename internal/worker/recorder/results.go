@@ -150,11 +150,11 @@ func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, e
 		r.report(round.Reports)
 		r.Written(round.Quick)
 		r.Written(round.Others)
-		if len(round.Strays) == 0 {
+		if len(round.Mismatches) == 0 {
 			return true, nil
 		}
-		r.noteRestarts(round.Strays)
-		return true, r.letGo(ctx)
+		r.noteRestarts(round.Mismatches)
+		return true, r.releaseRestarted(ctx)
 	case pg.TookTooLong(err, time.Since(began), r.Lease.Round()):
 		r.most.Shrink(n)
 	}
@@ -166,7 +166,7 @@ func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, e
 func (r *Recorder) unwritten(round *dispatch.Round, n int, err error) error {
 	lost := pg.IsLost(err)
 	if lost {
-		r.Reach.Broken()
+		r.Connectivity.Broken()
 	} else if len(round.Over) == 0 && n > 1 {
 		r.most.Shrink(n)
 	}
@@ -187,7 +187,7 @@ func (r *Recorder) statements(round *dispatch.Round) []pg.Statement {
 		all = append(all, r.succeed(round)...)
 	}
 	if len(round.Others) > 0 {
-		all = append(all, Strayed(round.Others, &round.Strays), Record(round, r.Notify))
+		all = append(all, FindMismatches(round.Others, &round.Mismatches), Record(round, r.Notify))
 		if failed := failures(round.Others); failed != nil {
 			all = append(all, r.Publish(failed)...)
 		}
@@ -256,14 +256,14 @@ func Record(round *dispatch.Round, notify int32) pg.Statement {
 		Rows: pg.Each(func() { round.Ended[ord-1] = status }, &ord, &status, &asked)}
 }
 
-// Strayed returns the statement that finds those attempts whose jobs no longer have the claim's token.
-func Strayed(list []*dispatch.Attempt, strays *[]dispatch.Stray) pg.Statement {
+// FindMismatches returns the statement that finds those attempts whose jobs no longer have the claim's token.
+func FindMismatches(list []*dispatch.Attempt, mismatches *[]dispatch.FenceMismatch) pg.Statement {
 	ids, fences := fencesOf(list)
 	var ord int
-	var s dispatch.Stray
+	var s dispatch.FenceMismatch
 	return pg.Statement{SQL: strayedSQL, Args: []any{ids, fences}, Rows: pg.Each(func() {
 		s.Attempt = list[ord-1]
-		*strays = append(*strays, s)
+		*mismatches = append(*mismatches, s)
 	}, &ord, &s.Fence, &s.Status, &s.Restarted)}
 }
 

@@ -55,7 +55,7 @@ func (w *world) addWorker(slots int, rtt time.Duration, tasks []*task) *worker {
 		declared = append(declared, &own)
 	}
 	k.d = dispatch.New(dispatch.Config{
-		Concurrency: slots, Gather: dispatch.Gather, Notifies: true, Lease: lease.Lease(24 * time.Hour), Handlers: context.Background(), Base: context.Background(), Start: k.start,
+		Concurrency: slots, SuccessInterval: dispatch.SuccessInterval, Notifies: true, Lease: lease.Lease(24 * time.Hour), Handlers: context.Background(), Base: context.Background(), Start: k.start,
 	}, declared)
 	k.planner = planner.New(planner.Config{
 		PollInterval: pollInterval, Rejected: &rejected.List{}, Worker: k,

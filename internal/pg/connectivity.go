@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// A Reach records whether the two connections of a worker reach the database. It logs each change once, and spaces out the
+// A Connectivity records whether the two connections of a worker reach the database. It logs each change once, and spaces out the
 // attempts to connect.
-type Reach struct {
+type Connectivity struct {
 	Claims, Results ConnState
 	Schema          Schema // for the advice in errors
 
@@ -30,41 +30,41 @@ type Reach struct {
 
 // A ConnState is the state of one connection.
 type ConnState struct {
-	reach  *Reach
-	away   bool
-	err    error // the last error, if away
-	failed bool  // the last round failed
-	stale  bool  // the last round failed, but did not count
+	connectivity *Connectivity
+	away         bool
+	err          error // the last error, if away
+	failed       bool  // the last round failed
+	stale        bool  // the last round failed, but did not count
 }
 
-// NewReach returns a Reach for connections that have not been used. It calls back when a connection works again.
-func NewReach(log *slog.Logger, worker string, back func()) *Reach {
-	r := &Reach{log: log, worker: worker, back: back, returned: make(chan struct{})}
-	r.Claims.reach = r
-	r.Results.reach = r
+// NewConnectivity returns a Connectivity for connections that have not been used. It calls back when a connection works again.
+func NewConnectivity(log *slog.Logger, worker string, back func()) *Connectivity {
+	r := &Connectivity{log: log, worker: worker, back: back, returned: make(chan struct{})}
+	r.Claims.connectivity = r
+	r.Results.connectivity = r
 	return r
 }
 
 // Away reports whether the connection does not reach the database.
 func (l *ConnState) Away() bool {
-	l.reach.mu.Lock()
-	defer l.reach.mu.Unlock()
+	l.connectivity.mu.Lock()
+	defer l.connectivity.mu.Unlock()
 	return l.away
 }
 
 // Rejection returns the database's own error, with the next step. It returns nil if the connection works, or if the database
 // did not answer.
 func (l *ConnState) Rejection() error {
-	l.reach.mu.Lock()
-	defer l.reach.mu.Unlock()
+	l.connectivity.mu.Lock()
+	defer l.connectivity.mu.Unlock()
 	if pgErr, ok := errors.AsType[*pgconn.PgError](l.err); ok && l.away {
-		return l.reach.Schema.Advise(pgErr) // without the hosts that a failed connect names
+		return l.connectivity.Schema.Advise(pgErr) // without the hosts that a failed connect names
 	}
 	return nil
 }
 
 // Cut returns the time at which either connection was last found broken.
-func (r *Reach) Cut() time.Time {
+func (r *Connectivity) Cut() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.cut
@@ -74,7 +74,7 @@ func (r *Reach) Cut() time.Time {
 // yet, because that connection may have been broken for long: the next round must fail as well. A round that began before the
 // other connection's last success may only have waited for the end of an outage. One such round does not count.
 func (l *ConnState) Report(began time.Time, err error) {
-	r := l.reach
+	r := l.connectivity
 	r.mu.Lock()
 	// Behind such a pooler, rounds fail and succeed alternately. One message is enough.
 	pooler := IsPooler(err)
@@ -118,7 +118,7 @@ func (l *ConnState) Report(began time.Time, err error) {
 	}
 }
 
-func (r *Reach) logChange(away bool, err error) {
+func (r *Connectivity) logChange(away bool, err error) {
 	_, answered := errors.AsType[*pgconn.PgError](err)
 	switch err := r.Schema.Advise(err); {
 	case !away:
@@ -154,7 +154,7 @@ func (r *Redial) Reset() { r.failures = 0 }
 // WaitToRedial waits before a loop tries the database again. The first attempt after a broken connection follows immediately.
 // After that, only one loop tries at a time, so that a process connects about twice a second during an outage, and work resumes
 // within a second after it. When one loop has succeeded, the others follow immediately.
-func (r *Reach) WaitToRedial(again *Redial, done <-chan struct{}) {
+func (r *Connectivity) WaitToRedial(again *Redial, done <-chan struct{}) {
 	r.mu.Lock()
 	returned := r.returned
 	wait := again.Next()
@@ -174,7 +174,7 @@ func (r *Reach) WaitToRedial(again *Redial, done <-chan struct{}) {
 }
 
 // Broken records that a round has ended with a broken connection, before Report is called.
-func (r *Reach) Broken() {
+func (r *Connectivity) Broken() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.cut = time.Now()

@@ -15,7 +15,7 @@ import (
 func TestAPoolerIsLoggedOnceEvenIfTheOtherConnectionSucceededDuringItsFirstError(t *testing.T) {
 	t.Parallel()
 	var log strings.Builder
-	r := pg.NewReach(slog.New(slog.NewTextHandler(&log, nil)), "w", func() {})
+	r := pg.NewConnectivity(slog.New(slog.NewTextHandler(&log, nil)), "w", func() {})
 	err := pg.Lost(&pgconn.PgError{Code: "26000"})
 	r.Results.Report(time.Now(), nil)
 	r.Claims.Report(time.Now().Add(-time.Second), err)
