@@ -24,7 +24,8 @@ func (q *Queue) bulk(limit int, afterCommit func()) bulk.Config {
 // operation must end although new jobs arrive. The filter's status must be one of those given. If there is one, it is the default.
 func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ...Status) (l *listing.Filter, from *listing.Place, now time.Time, err error) {
 	if f.Status != "" && !slices.Contains(statuses, f.Status) {
-		return nil, nil, now, &PayloadError{Task: payload.Storable(f.Task, 100), Field: "Status", Reason: fmt.Sprintf("%s jobs cannot be changed in this way", f.Status), call: call}
+		reason := fmt.Sprintf("%s jobs cannot be changed in this way", f.Status)
+		return nil, nil, now, &PayloadError{Task: payload.Storable(f.Task, 100), Field: "Status", Reason: reason, call: call}
 	}
 	if f.isEmpty() {
 		return nil, nil, now, &PayloadError{Field: "filter", Reason: "it is empty and would select every job", call: call}
@@ -62,7 +63,8 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
 	f.Status = cmp.Or(f.Status, StatusFailed)
 	if f.Status != StatusFailed && f.Status != StatusCancelled {
-		return 0, &PayloadError{Task: payload.Storable(f.Task, 100), Field: "Status", Reason: fmt.Sprintf("only failed and cancelled jobs can be redriven, not %s ones", payload.Storable(string(f.Status), 40)), call: "redrive"}
+		reason := fmt.Sprintf("only failed and cancelled jobs can be redriven, not %s ones", payload.Storable(string(f.Status), 40))
+		return 0, &PayloadError{Task: payload.Storable(f.Task, 100), Field: "Status", Reason: reason, call: "redrive"}
 	}
 	l, from, err := q.listing(ctx, &f, false)
 	if err != nil {

@@ -95,7 +95,8 @@ func (x *Explanation) obstacle() (Reason, string) {
 	case x.rateSpent:
 		return ReasonRateLimited, "the rate of its task is used up" + because(x.taskNote)
 	case j.crashes != 0:
-		return ReasonReaped, fmt.Sprintf("its worker died (%s in a row), so it waits for a free slot on a worker that has claimed no other jobs ahead", plural(j.crashes, "time"))
+		return ReasonReaped, fmt.Sprintf("its worker died (%s in a row), so it waits for a free slot on a worker that has claimed no other jobs ahead",
+			plural(j.crashes, "time"))
 	case x.HigherTask != "":
 		return ReasonOutranked, x.outranked()
 	case x.Busy >= x.Slots && x.fullGroup != "":
@@ -209,7 +210,8 @@ func (x *Explanation) pending() string {
 		}
 		return fmt.Sprintf("is due in %s, for attempt %d of %d%s, after: %s", round(x.In), j.Attempts+1, j.MaxAttempts, j.inStep(), firstLine(j.LastError))
 	case ReasonSetback:
-		return fmt.Sprintf("is due in %s; a problem with the database or its connection stopped it %s, which used no attempt: %s", round(x.In), plural(j.setbacks, "time"), firstLine(j.LastError))
+		return fmt.Sprintf("is due in %s; a problem with the database or its connection stopped it %s, which used no attempt: %s",
+			round(x.In), plural(j.setbacks, "time"), firstLine(j.LastError))
 	}
 	_, obstacle := x.obstacle()
 	return "has been due since " + clock(&j.RunAt) + "; " + obstacle
@@ -281,7 +283,8 @@ func plural(n int, what string) string {
 func (x *Explanation) condition() (Reason, string) {
 	switch j := x.Job; {
 	case x.head.status == StatusFailed:
-		return ReasonSequence, fmt.Sprintf("waits in sequence %q behind job %d, which failed for good; retry or delete that job (a deletion cancels the jobs that have it in After)", j.Sequence, x.head.id)
+		return ReasonSequence, fmt.Sprintf("waits in sequence %q behind job %d, which failed for good; retry or delete that job (a deletion cancels the jobs that have it in After)",
+			j.Sequence, x.head.id)
 	case x.head.id != 0:
 		return ReasonSequence, fmt.Sprintf("waits in sequence %q behind job %d, which is %s", j.Sequence, x.head.id, x.head.status)
 	case len(x.unmet) > 0:

@@ -49,7 +49,8 @@ func (r *run) warnOfFeatures() {
 	}
 	switch options := strings.Join(off, ", "); {
 	case f.Missing != "":
-		r.log.Warn("rebase: the role lacks privileges on some tables; functions that need them are off", "missing", r.w.q.pool.Schema.SQL(f.Missing), "options", options, "worker", r.id)
+		r.log.Warn("rebase: the role lacks privileges on some tables; functions that need them are off",
+			"missing", r.w.q.pool.Schema.SQL(f.Missing), "options", options, "worker", r.id)
 	case options != "":
 		r.log.Warn("rebase: the schema is not migrated; some options have no effect", "options", options, "worker", r.id)
 	}
@@ -60,7 +61,8 @@ func (q *Queue) readable(ctx context.Context) (schema.Access, error) {
 	access, err := schema.AccessOf(ctx, q.pool)
 	if tables := access.Unreadable(); len(tables) > 0 {
 		q.unreadable.Do(func() {
-			q.log.Warn("rebase: the role cannot read some tables; Stats and Explain are incomplete", "tables", q.pool.Schema.SQL(strings.Join(tables, ", ")))
+			q.log.Warn("rebase: the role cannot read some tables; Stats and Explain are incomplete",
+				"tables", q.pool.Schema.SQL(strings.Join(tables, ", ")))
 		})
 	}
 	return access, err

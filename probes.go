@@ -56,7 +56,8 @@ func (w *Worker) Ready(ctx context.Context) error {
 	case r.connectivity.Claims.Away() || r.connectivity.Results.Away():
 		return errors.New("rebase: the database can't be reached")
 	case d.AbandonedLocked() >= d.Concurrency:
-		return fmt.Errorf("rebase: %d handlers are still running after their attempts have timed out or lost their lease; there are %d slots", d.AbandonedLocked(), d.Concurrency)
+		return fmt.Errorf("rebase: %d handlers are still running after their attempts have timed out or lost their lease; there are %d slots",
+			d.AbandonedLocked(), d.Concurrency)
 	}
 	if j := r.claimer.RejectedTaskLocked(); j != nil {
 		return fmt.Errorf("rebase: the database rejects the claims of task %q: %s", j.Task, j.Error)
