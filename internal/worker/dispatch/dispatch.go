@@ -303,13 +303,6 @@ func (d *Dispatcher) Left() (still, unrecorded []int64) {
 	return still, unrecorded
 }
 
-// Holds reports whether the worker holds the job.
-func (d *Dispatcher) Holds(id int64) bool {
-	d.Lock()
-	defer d.Unlock()
-	return d.holds(id)
-}
-
 // WhenHeld calls f if the worker holds the job, or when the reply to a claim that was already sent brings it. f is called with
 // the lock, and must not block.
 func (d *Dispatcher) WhenHeld(id int64, f func()) {
