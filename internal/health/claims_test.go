@@ -117,6 +117,11 @@ func (s *scene) deliver(opts rebase.EnqueueOptions, h rebase.Handler) {
 
 // endpointTroubles last for three hours at an endpoint.
 var endpointTroubles = map[string]func(s *scene, endpoint string){
+	"a slow rate": func(s *scene, e string) {
+		s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: webhook.Task, Lane: e, Rate: rebase.Rate{Jobs: 1, Per: time.Hour}}))
+		s.once(webhook.Task, harness.Succeed, &rebase.TaskOptions{StartWithin: time.Minute})
+		s.deliver(rebase.EnqueueOptions{Lane: e}, nil)
+	},
 	"retries": func(s *scene, e string) { s.deliver(rebase.EnqueueOptions{Lane: e}, returns(harness.ErrBoom)) },
 	"dead letters": func(s *scene, e string) {
 		s.deliver(rebase.EnqueueOptions{Lane: e}, returns(rebase.Permanent(harness.ErrBoom)))
@@ -186,7 +191,10 @@ func TestWorkersThatKeepDyingPageAndALostMachineDoesNot(t *testing.T) {
 	s.Exec(died, "fifth", "3 min", 1)
 	report := s.finds(health.KindWorkersDied)
 	require.Equal(t, "Act now: workers keep dying", report.Heading)
-	require.Equal(t, "5 workers have started and died in the last 15 min.", report.Findings[0].Sentence)
+	require.Equal(t, "5 workers have started and died in the last 30 min.", report.Findings[0].Sentence)
+
+	s.Exec(`update rebase.workers set started_at = now() - interval '20 min', seen_at = now() - interval '16 min' where id <> 'w'`)
+	require.Equal(t, health.OK, s.verdict().Level, "the loop has ended")
 }
 
 // Each situation is judged at every minute of a time in which it passes no limit.

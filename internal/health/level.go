@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -43,11 +44,19 @@ func lateLevel(t rebase.TaskStats, now time.Time) Level {
 	switch {
 	case t.Paused, t.Behind <= allowed(t):
 		return OK
-	case t.Workers == 0 && now.Sub(t.LastRun) > behind:
+	case t.Workers == 0 && now.Sub(t.LastRun) > behind, throttled(t):
 		return Act
 	}
 	standsStill := t.Stalled && t.Behind >= stalled
 	return harmLevel(t, t.StartWithin > 0 || standsStill || t.Behind >= symptom.TooLong)
+}
+
+// throttled reports whether a lane's rate starts no job within StartWithin. These limits contradict each other, which is no customer's fault.
+func throttled(t rebase.TaskStats) bool {
+	tooSlow := func(l rebase.Limits) bool {
+		return l.Rate.Jobs > 0 && l.Rate.Per/time.Duration(l.Rate.Jobs) > t.StartWithin
+	}
+	return t.StartWithin > 0 && t.Task != webhook.Task && slices.ContainsFunc(t.Limits, tooSlow)
 }
 
 // blockedLevel is the level of jobs whose wait never ends by itself. They need not become late first, unless an endpoint is the cause.

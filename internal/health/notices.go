@@ -70,20 +70,24 @@ func (st *state) silent(w Worker) Finding {
 	return f
 }
 
-// shortLivedSQL counts the workers that have started and died within the time $1. A worker that shuts down deletes its row.
-const shortLivedSQL = `select count(*)::int from rebase.workers w where w.started_at > now() - $1::interval and not (` + schema.Alive + `)`
+// shortLivedSQL counts the workers that have started and died within 30 minutes, unless none has died for 15. A worker that shuts down deletes its row.
+const shortLivedSQL = `
+select count(*)::int
+from rebase.workers w
+where w.started_at > now() - interval '30 min' and not (` + schema.Alive + `)
+having max(w.seen_at) > now() - interval '15 min'`
 
-// crashLoop is the number of such workers from which they keep dying. The workers of a lost machine are older.
+// crashLoop is the number of such workers from which they keep dying. The workers of a lost machine are usually older.
 const crashLoop = 5
 
 // died reports workers that stopped without giving back their jobs, and handlers that do not stop.
 func (st *state) died() (list []Finding) {
 	var deaths int
-	st.read(pg.Statement{SQL: shortLivedSQL, Args: []any{pg.Interval(stalled)}, Rows: pg.Scan(&deaths)})
+	st.read(pg.Statement{SQL: shortLivedSQL, Rows: pg.Scan(&deaths)})
 	const killed = "Check whether processes were killed, for example because they used too much memory."
 	if deaths >= crashLoop {
 		list = append(list, Finding{Kind: KindWorkersDied, Level: Act, Short: "workers keep dying", Next: killed,
-			Strong: format.Plural(deaths, "worker") + " have started and died", Rest: " in the last " + format.Age(stalled) + "."})
+			Strong: format.Plural(deaths, "worker") + " have started and died", Rest: " in the last 30 min."})
 	} else if n := int(st.LeaseExpirations); n > 0 {
 		list = append(list, Finding{Kind: KindWorkersDied, Short: "workers have died", Next: killed,
 			Text: "Workers stopped renewing their leases. ", Strong: format.Plural(n, "job") + " ran again", Rest: " or will, in this hour and the one before."})

@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"flag"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -40,22 +41,29 @@ type script struct {
 }
 
 type scriptWorker struct {
-	id    string
-	slots int
+	id       string
+	slots    int
+	from, to time.Duration // if zero, the worker lives from the beginning, or until the end
+	killed   bool          // it leaves its row
+}
+
+func (w *scriptWorker) livesAt(at time.Duration) bool {
+	return w.from <= at && (w.to == 0 || at < w.to)
 }
 
 type scriptTask struct {
 	*script
 	name                 string
 	startWithin, timeout time.Duration
-	attempts             int
+	attempts, priority   int
+	spacing              time.Duration // between two starts, if the task has a rate that its jobs use up
 	perStep              bool
 	crew                 []*scriptWorker
 	turn                 int
 }
 
 type scriptSchedule struct {
-	every time.Duration // an hour or a day
+	every time.Duration // a day, an hour, or a part of an hour
 	last  *scriptJob
 }
 
@@ -102,6 +110,18 @@ func (c *script) hire(n, slots int) (crew []*scriptWorker) {
 	return crew
 }
 
+// replace ends a worker, and returns its successor.
+func (c *script) replace(w *scriptWorker, at time.Duration) *scriptWorker {
+	next := c.hire(1, w.slots)[0]
+	w.to, next.from = at, at
+	for _, t := range c.tasks {
+		if slices.Contains(t.crew, w) {
+			t.crew = append(slices.Clone(t.crew), next)
+		}
+	}
+	return next
+}
+
 func (c *script) task(name string, startWithin, timeout time.Duration, crew []*scriptWorker) *scriptTask {
 	t := &scriptTask{script: c, name: name, startWithin: startWithin, timeout: timeout, attempts: 3, crew: crew}
 	c.tasks = append(c.tasks, t)
@@ -134,10 +154,15 @@ func (t *scriptTask) sample(weight int, from, to time.Duration, perMinute float6
 // prompt is the wait of a job for which a slot is free.
 const prompt = 50 * time.Millisecond
 
-// runAt adds a run. The workers take turns.
+// runAt adds a run. The live workers take turns.
 func (j *scriptJob) runAt(due, start, takes time.Duration, outcome, text string) *scriptRun {
 	t := j.task
-	t.turn++
+	for range t.crew {
+		t.turn++
+		if t.crew[t.turn%len(t.crew)].livesAt(start) {
+			break
+		}
+	}
 	j.runs = append(j.runs, scriptRun{due: due, start: start, end: start + takes, worker: t.crew[t.turn%len(t.crew)], outcome: outcome, text: text})
 	return &j.runs[len(j.runs)-1]
 }
@@ -223,7 +248,7 @@ func (s *scene) play(c *script, now time.Duration) {
 	p.addFigures()
 	p.addSettings()
 
-	s.Exec(`truncate rebase.jobs, rebase.claims, rebase.workers, rebase.activity, rebase.counters, rebase.schedules, rebase.paused, rebase.limits, rebase.lane_buckets`)
+	s.Exec(`truncate rebase.jobs, rebase.claims, rebase.workers, rebase.activity, rebase.counters, rebase.schedules, rebase.paused, rebase.limits, rebase.buckets, rebase.lane_buckets`)
 	s.Exec(`alter table rebase.conditions disable trigger user`) // the rows are those after the passes
 	for table, rows := range p.tables {
 		columns := slices.Collect(maps.Keys(rows[0]))
@@ -316,6 +341,9 @@ func (p *snapshot) setState(j *scriptJob, begun int, r row) {
 	switch {
 	case last.end > p.now:
 		until := p.clock.Add(5 * time.Minute)
+		if !last.worker.livesAt(p.now) {
+			until = p.at(last.worker.to + 5*time.Minute)
+		}
 		r["status"], r["fence"], r["updated_at"], r["locked_until"] = "running", j.id, p.at(last.start), p.at(last.start+5*time.Minute)
 		p.add("claims", row{"token": j.id, "ids": []int64{j.id}, "worker": last.worker.id, "lease": 5 * time.Minute, "locked_until": until, "tasks": []string{j.task.name}})
 	case begun == len(j.runs) && last.outcome == "dead":
@@ -450,32 +478,48 @@ func (p *snapshot) addFigures() {
 
 func (p *snapshot) addWorkers() {
 	for _, w := range p.workers {
+		seen := p.now
+		if w.killed {
+			seen = min(seen, w.to)
+		}
+		if w.from > p.now || !w.killed && !w.livesAt(p.now) {
+			continue
+		}
 		var names []string
 		limits := row{schema.DefaultsKey: row{"timeout": 900, "schedules": []string{}}}
 		for _, t := range p.tasks {
 			if slices.Contains(t.crew, w) {
 				names = append(names, t.name)
-				limits[t.name] = row{"slots": w.slots, "lane": 0, "burst": 1, "timeout": t.timeout.Seconds(), "per_step": t.perStep}
+				own := row{"slots": w.slots, "lane": 0, "burst": 1, "timeout": t.timeout.Seconds(), "per_step": t.perStep, "priority": t.priority}
+				if t.spacing > 0 {
+					own["rate"] = 1 / t.spacing.Seconds()
+				}
+				limits[t.name] = own
 			}
 		}
 		p.add("workers", row{"id": w.id, "host": w.id, "tasks": names, "concurrency": w.slots, "lease": 5 * time.Minute,
-			"started_at": p.at(p.jobs[0].created), "seen_at": p.clock, "limits": limits, "counters": p.counters[w]})
+			"started_at": p.at(max(w.from, p.jobs[0].created)), "seen_at": p.at(seen), "limits": limits, "counters": p.counters[w]})
 	}
 }
 
-// addSettings adds the schedules, the pauses and the rate.
+// addSettings adds the schedules, the pauses and the rates.
 func (p *snapshot) addSettings() {
 	for _, s := range p.schedules {
 		last := p.at(s.last.created)
 		cron := last.Format("4 15") + " * * *"
-		if s.every == time.Hour {
-			cron = last.Format("4") + " * * * *"
+		if minutes := int(s.every.Minutes()); minutes <= 60 {
+			cron = fmt.Sprintf("%d-59/%d * * * *", last.Minute()%minutes, minutes)
 		}
 		p.add("schedules", row{"id": s.last.schedule, "task": s.last.task.name, "cron": cron, "zone": "UTC", "last_slot": last, "last_job": s.last.id,
 			"next_slot": last.Add(s.every), "next_run_at": last.Add(s.every), "ahead": s.every, "created_at": p.at(p.jobs[0].created), "updated_at": last})
 	}
 	for task, since := range p.paused {
 		p.add("paused", row{"task": task, "paused_at": p.at(since)})
+	}
+	for _, t := range p.tasks {
+		if t.spacing > 0 {
+			p.add("buckets", row{"task": t.name, "full_at": p.at(p.now.Truncate(t.spacing) + t.spacing)})
+		}
 	}
 	if r := p.laneRate; r != nil {
 		next := r.since + (p.now - r.since).Truncate(r.interval) + r.interval

@@ -26,6 +26,8 @@ type labelled struct {
 	want []health.Level
 	// actual is the level that the verdict gives instead, if the situation is beyond its limits. docs/operations/monitoring.md states them.
 	actual health.Level
+	// cause is a pattern for the sentence of the first finding.
+	cause string
 	// write fills the script, and returns the facts that the tables must then show.
 	write func(c *script) []fact
 }
@@ -70,7 +72,7 @@ var twentySituations = []labelled{
 func TestTheVerdictGivesEachSituationItsLevel(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	for _, v := range twentySituations {
+	for _, v := range slices.Concat(twentySituations, secondSituations) {
 		t.Run(v.name, func(t *testing.T) {
 			s, c := newScene(t), &script{now: tuesday(14, 0)}
 			facts := v.write(c)
@@ -88,6 +90,10 @@ func TestTheVerdictGivesEachSituationItsLevel(t *testing.T) {
 				}
 				for _, f := range facts {
 					f.check(s, c.tasks[0].name)
+				}
+				if v.cause != "" {
+					require.NotEmpty(t, report.Findings)
+					require.Regexp(t, pattern(v.cause), report.Findings[0].Sentence)
 				}
 			}
 			if v.actual == "" {

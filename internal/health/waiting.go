@@ -142,6 +142,9 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.cause = f.Command
 	case x.Reason == rebase.ReasonRateLimited, betweenTokens:
 		f.Rest += "They wait for a rate or a hold."
+		if x.Job.Lane != "" {
+			f.Rest += " The oldest is in " + st.lane(t.Task, x.Job.Lane).short() + "."
+		}
 		f.Next = "If they should be faster, raise the rate or remove the hold."
 		f.cause = holdOf(t.Task, x.Job.Lane)
 	case t.Stalled && st.task(hanging).Hanging > 0:
