@@ -40,9 +40,8 @@ func (st *state) blocked(t rebase.TaskStats) Finding {
 	if len(sequences) == 1 {
 		return f
 	}
-	all := format.Capped(len(sequences), rebase.BlockedCap) + " sequences"
-	f.Short = all + " of " + t.Task + " are blocked"
-	f.Rest += " " + all + " are blocked in all."
+	f.Short = format.Capped(len(sequences), rebase.BlockedCap) + " sequences of " + t.Task + " are blocked"
+	f.Rest += " In all, " + f.Short + "."
 	if f.Action == RetryJob {
 		f.Action = Redrive
 		f.Next = "Fix the cause, and redrive these dead letters. Each one keeps its place in its sequence." + redriveEffects

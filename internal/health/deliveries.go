@@ -7,6 +7,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/symptom"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -25,37 +26,16 @@ type Deliveries struct {
 func (d Deliveries) Fails() bool { return d.Retrying > 0 || d.Recent > 0 }
 
 // Amount formats a count of unfinished deliveries.
-func (d Deliveries) Amount(n int) string {
-	if d.Capped {
-		return format.Number(n) + "+"
-	}
-	return format.Number(n)
-}
+func (d Deliveries) Amount(n int) string { return format.AtLeast(n, d.Capped) }
 
 // countedEndpoints is the maximum number of endpoints whose unfinished deliveries are counted.
 const countedEndpoints = 5000
 
-// eachLaneSQL finds at most $3 lanes of the task $1 by a loose scan of jobs_unfinished. Its last row can be null.
-const eachLaneSQL = `
-with recursive lanes (lane, n) as (
-  select (
-    select p.lane from rebase.jobs p
-    where p.finished_at is null and p.crashes = 0 and p.task = $1
-    order by p.lane limit 1), 1
-  union all
-  select (
-    select p.lane from rebase.jobs p
-    where p.finished_at is null and p.crashes = 0 and p.task = $1 and p.lane > l.lane
-    order by p.lane limit 1), l.n + 1
-  from lanes l
-  where l.lane is not null and l.n < $3
-)`
-
-const (
+var (
 	// unfinishedSQL relies on jobs_unfinished, and finds the lanes by a loose scan of at most $3 steps. It reads $2
 	// deliveries in all, at least 20 of each lane. Those that are due last come first, because they have failed. The
 	// attempt that is running has not failed.
-	unfinishedSQL = eachLaneSQL + `, share as materialized (
+	unfinishedSQL = symptom.LanesSQL("$1", "$3", false) + `, share as materialized (
   select greatest($2 / greatest(count(l.lane), 1), 20) as n from lanes l
 )
 select l.lane, c.waiting, c.retrying, c.waiting + c.retrying = share.n
@@ -91,9 +71,7 @@ func CountDeliveries(ctx context.Context, pool pg.Pool) (byID map[string]Deliver
 	byID = map[string]Deliveries{}
 	var lane string
 	var d Deliveries
-	dead := 0
-	recent := 0
-	ended := 0
+	var dead, recent, ended int
 	err = pool.Read(ctx,
 		pg.Statement{SQL: unfinishedSQL, Args: []any{webhook.Task, rebase.StatsCap, countedEndpoints}, Rows: pg.Each(func() {
 			byID[lane] = d

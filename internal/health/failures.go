@@ -51,7 +51,7 @@ func (st *state) deadLetters(t rebase.TaskStats) Finding {
 	jobs := format.Plural(format.Capped(max(all.Count, t.Failed), selection.MaxGrouped), "job")
 	f.Short = jobs + " of " + t.Task + " failed"
 	f.Strong = jobs + " failed for good"
-	f.Rest = errorsOf(groups) + ". " + st.period(all)
+	f.Rest = errorsOf(groups) + ". The last failure was " + st.age(all.Newest) + " ago."
 	if t.Failed > 0 && t.Succeeded > 0 {
 		f.Rest += " Recently, " + format.Number(t.Succeeded) + " succeeded."
 	}
@@ -105,28 +105,14 @@ func sum(groups []*selection.Group) selection.Group {
 
 // errorsOf names the most frequent error of a task's groups, as the end of a sentence.
 func errorsOf(groups []*selection.Group) string {
-	switch g := groups[0]; {
-	case g.Text == "" || len(groups) == 1:
-		return with(g.Text)
-	case 2*g.Count > sum(groups).Count:
-		return ", most of them" + with(g.Text)
-	default:
-		return fmt.Sprintf(" with %s different errors, %s of them%s", format.Number(len(groups)), format.Number(g.Count), with(g.Text))
+	if groups[0].Text == "" || len(groups) == 1 {
+		return with(groups[0].Text)
 	}
+	if 2*groups[0].Count > sum(groups).Count {
+		return ", most of them" + with(groups[0].Text)
+	}
+	return ", some of them" + with(groups[0].Text)
 }
-
-// period describes when jobs failed.
-func (st *state) period(g selection.Group) string {
-	if st.At.Sub(g.Oldest) < time.Minute {
-		return "That was within the last minute."
-	}
-	if g.Newest.Sub(g.Oldest) < time.Minute {
-		return "That was " + st.age(g.Newest) + " ago."
-	}
-	return fmt.Sprintf("The first failed %s ago, and the last %s ago.", st.age(g.Oldest), st.age(g.Newest))
-}
-
-const afterTheFix = " After the fix, resume it, and run the jobs that wait for a retry now. Otherwise they wait for their backoff."
 
 // retries describes the jobs of a task that have failed and will run again.
 func (st *state) retries(t rebase.TaskStats) Finding {
@@ -137,10 +123,11 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 	f := Finding{
 		Kind: KindRetries, Short: "jobs of " + t.Task + " fail and run again", Task: t.Task, Status: rebase.StatusPending, Action: PauseTask, cause: failuresOf(t.Task),
 		Text: t.Task + ": ", Strong: "jobs have failed", Rest: " and will run again.",
-		Next: "If a service does not answer, pause the task until it does: a paused job uses no attempt." + afterTheFix,
+		Next: "If a service does not answer, pause these jobs until it does: a paused job uses no attempt. " +
+			"After the fix, resume them, and run the jobs that wait for a retry now. Otherwise they wait for their backoff.",
 	}
 	if t.Failing > 1 {
-		f.Strong = TaskRow{TaskStats: t}.Amount(t.Failing) + " waiting jobs have failed"
+		f.Strong = format.AtLeast(t.Failing, t.Capped) + " waiting jobs have failed"
 	}
 	if t.FailingFor >= behind {
 		f.Short = "jobs of " + t.Task + " have been failing for " + format.Age(t.FailingFor)
@@ -155,7 +142,6 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 	st.blame(&f, t, groups)
 	if f.Lane != "" {
 		f.Action = PauseLane
-		f.Next = "If a service does not answer, pause the lane until it does: a paused job uses no attempt." + afterTheFix
 	}
 	return f
 }
@@ -166,28 +152,23 @@ func (f Finding) ofEndpoint(t rebase.TaskStats) Finding {
 		return f
 	}
 	f.Endpoint = f.Lane
-	ours := t.TroubledLanes > 1 && !othersFault(t)
-	if ours && f.cause == failuresOf(t.Task) {
-		f.Rest += fmt.Sprintf(" At least %d endpoints are affected, which is most of those with deliveries.", t.TroubledLanes)
-		f.Next = "Check your own network, DNS, proxy and secrets first. " + f.Next
-		if f.Kind == KindRetries {
-			f.Kind = KindEndpoint
-			f.Short = "webhooks fail"
-		}
-		return f
-	}
 	if f.Kind == KindRetries {
 		f.Kind = KindEndpoint
 		f.Short = "webhooks fail"
+	}
+	ours := t.TroubledLanes > 1 && !othersFault(t)
+	switch {
+	case ours && f.cause == failuresOf(t.Task):
+		f.Rest += fmt.Sprintf(" At least %d endpoints are affected, which is most of those with deliveries.", t.TroubledLanes)
+		f.Next = "Check your own network, DNS, proxy and secrets first. " + f.Next
+	case f.Kind == KindEndpoint:
 		f.Next = "Inform the owner of each endpoint that fails. Pause its lane until it is repaired: paused deliveries use no attempt, and other endpoints continue."
-	}
-	if f.Kind == KindEndpoint && f.Lane != "" {
-		f.Short = "endpoint " + format.Short(40, f.Lane) + " does not accept deliveries"
-		f.Text = "Endpoint “" + format.Short(40, f.Lane) + "”: "
-		f.Action = PauseLane
-	}
-	if f.Action == PauseTask {
 		f.Action = ""
+		if f.Lane != "" {
+			f.Short = "endpoint " + format.Short(40, f.Lane) + " does not accept deliveries"
+			f.Text = "Endpoint “" + format.Short(40, f.Lane) + "”: "
+			f.Action = PauseLane
+		}
 	}
 	return f
 }

@@ -73,8 +73,8 @@ const (
 	MarkSucceeded  Action = "mark-succeeded"
 	CancelJob      Action = "cancel-job"
 	RestartJob     Action = "restart-job"
-	Redrive        Action = "redrive"    // the dead letters of the task
-	PauseTask      Action = "pause-task" // with the Status running, then restart its jobs
+	Redrive        Action = "redrive" // the dead letters of the task
+	PauseTask      Action = "pause-task"
 	ResumeTask     Action = "resume-task"
 	PauseLane      Action = "pause-lane"
 	ResumeLane     Action = "resume-lane"

@@ -74,26 +74,22 @@ func (st *state) limits(task, lane string) rebase.Limits {
 type hold struct {
 	Task, Lane string
 	Until      time.Time
-	Job        int64 // the job that returned RateLimited; 0 if it is gone
+	Job        int64 // the job that returned RateLimited; 0 if it is not found
 }
 
 // holdsSQL returns the holds that last for more than a minute. Short holds are normal, and show as symptoms if they follow each other. It
-// finds the rate-limited job by jobs_unfinished. That job keeps its place at the front of its lane, or is due at the end of the hold if a
-// worker of an earlier release has run it. The holds of the webhooks, $2, are always short, and a failed attempt causes them.
+// finds the rate-limited job by jobs_unfinished, at the front of its lane. The holds of the webhooks, $2, are always short, and a failed
+// attempt causes them.
 func holdsSQL(a schema.Access) string {
 	return `
 select l.task, l.lane, l.held_until, coalesce((
   select x.id
   from (
-    select p.*
-    from (values ('-infinity'), (l.held_until - interval '1 s')) f (since)
-    cross join lateral (
-      select p.id, p.updated_at, p.history -> -1 as last
-      from rebase.jobs p
-      where p.finished_at is null and p.crashes = 0 and p.task = l.task and p.lane = l.lane and p.run_at >= f.since
-      order by p.run_at, p.id
-      limit 50
-    ) p
+    select p.id, p.updated_at, p.history -> -1 as last
+    from rebase.jobs p
+    where p.finished_at is null and p.crashes = 0 and p.task = l.task and p.lane = l.lane
+    order by p.run_at, p.id
+    limit 50
   ) x
   where x.last ->> 'outcome' in ('snoozed', case when l.task = $2 then 'failed' end) and x.last ->> 'error' <> ''
   order by x.updated_at desc

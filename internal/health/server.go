@@ -47,27 +47,24 @@ func (st *state) snapshot() []Finding {
 	if h == nil {
 		return nil
 	}
-	old := h.XIDs >= 1_000_000
+	old, length := h.XIDs >= 1_000_000, format.Plural(int(h.XIDs), "transaction")
 	if !h.Since.IsZero() {
-		old = st.At.Sub(h.Since) >= 2*behind
+		old, length = st.At.Sub(h.Since) >= 2*behind, st.age(h.Since)
 	}
 	if !old {
 		return nil
 	}
 	f := Finding{
 		Kind: KindSnapshot, Short: "a " + h.Kind + " holds an old snapshot",
-		Text: fmt.Sprintf("The %s %s holds a snapshot, and %s began since.", h.Kind, h.Holder, format.Plural(int(h.XIDs), "transaction")),
+		Text: fmt.Sprintf("The %s %s has held a snapshot for %s.", h.Kind, h.Holder, length),
 		Rest: " Jobs continue to run, but PostgreSQL cannot remove the rows of jobs that have ended since.",
 		Next: "End the " + h.Kind + " if it is not needed.",
 	}
-	if !h.Since.IsZero() {
-		f.Text = fmt.Sprintf("The %s %s has held a snapshot for %s.", h.Kind, h.Holder, st.age(h.Since))
-	}
-	switch {
-	case h.Kind == "prepared transaction":
+	switch h.Kind {
+	case "prepared transaction":
 		f.Command = "select gid, prepared, owner from pg_prepared_xacts;"
 		f.Next += " A rollback loses its changes, even if other servers have committed their parts."
-	case h.Kind == "replication slot":
+	case "replication slot":
 		f.Command = "select slot_name, active, active_pid from pg_replication_slots;"
 		f.Next += " Its consumer cannot continue afterwards."
 	default:

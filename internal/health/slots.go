@@ -4,12 +4,11 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// If no slot is free, the advice depends on the jobs that hold the slots. More workers help only if those jobs end.
+// If no slot is free, a finding names the task that holds the slots. If its jobs hang or fail, they have a finding of their own, which comes first.
 
 // A holder is the task that has the most jobs in the slots that a task waits for. It is zero if they hold none.
 type holder struct {
@@ -50,12 +49,6 @@ func (st *state) holder(task string) holder {
 	return holder{}
 }
 
-// clogs reports whether the holder's jobs hang, or only end by failing.
-func (st *state) clogs(h holder) bool {
-	t := st.task(h.Task)
-	return t.FailingFor > 0 || 2*t.Hanging > h.Jobs
-}
-
 // noSlot names the holder of the slots, and sets the next step.
 func (st *state) noSlot(f *Finding, h holder, slots int) {
 	if h.Group == "" {
@@ -76,13 +69,4 @@ func (st *state) noSlot(f *Finding, h holder, slots int) {
 	if age := st.At.Sub(h.Started); age >= time.Minute {
 		f.Rest += " They have been running for " + format.Age(age) + "."
 	}
-	if !st.clogs(h) {
-		return
-	}
-	f.Task = h.Task
-	f.Job = 0
-	f.Status = rebase.StatusRunning
-	f.Action = PauseTask
-	f.Next = "Find out what the handlers of " + h.Task + " wait for. Unless they need this long, they would also fill any new slots. " +
-		"Then pause that task and restart the jobs, which keep their turns and steps. Resume it after the fix."
 }

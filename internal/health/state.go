@@ -205,13 +205,10 @@ func isAre(n int, what string) string {
 
 // jobsWait formats a number of waiting jobs, which is a lower bound if more is true.
 func jobsWait(n int, more bool) string {
-	switch {
-	case more:
-		return format.Number(n) + "+ jobs wait"
-	case n == 1:
+	if n == 1 && !more {
 		return "1 job waits"
 	}
-	return format.Number(n) + " jobs wait"
+	return format.AtLeast(n, more) + " jobs wait"
 }
 
 func waiting(t rebase.TaskStats) string { return jobsWait(t.Ready, t.Capped) }

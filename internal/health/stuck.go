@@ -104,14 +104,10 @@ func (st *state) missed(t rebase.TaskStats) Finding {
 		f.Short = "schedule " + name + " misses its slots"
 		f.Text = fmt.Sprintf("Schedule “%s” has done ", name)
 		f.Strong = "no work for " + age
-		f.Rest = fmt.Sprintf(", because of its job %d of %s.", t.MissedJob, t.Task)
-		f.Next = fmt.Sprintf("Examine job %d.", t.MissedJob)
+		f.Rest = fmt.Sprintf(", because of its job %d of %s. It has NoOverlap, and that job has not ended.", t.MissedJob, t.Task)
+		f.Next = fmt.Sprintf("Find out why job %d does not end, or cancel it. The next slot then fires.", t.MissedJob) + cancelEffects
+		f.Action = CancelJob
 		f.cause = stuckOf(t.Task)
-		if j.ID != 0 {
-			f.Rest += " It has NoOverlap, and that job has not ended."
-			f.Next = fmt.Sprintf("Find out why job %d does not end, or cancel it. The next slot then fires.", j.ID) + cancelEffects
-			f.Action = CancelJob
-		}
 		if t.Workers == 0 {
 			f.cause = st.unservedCause(t.Task)
 		}

@@ -46,20 +46,10 @@ func (t TaskRow) Waits() time.Duration { return max(t.Late, t.OldestReady) }
 func (t TaskRow) Later() int { return t.Scheduled - t.Parked }
 
 // Dead formats the number of dead letters, which can be a lower bound.
-func (t TaskRow) Dead() string {
-	if t.moreDead {
-		return format.Number(t.DeadLetters) + "+"
-	}
-	return format.Number(t.DeadLetters)
-}
+func (t TaskRow) Dead() string { return format.AtLeast(t.DeadLetters, t.moreDead) }
 
 // Amount formats a count of jobs. If the task has more jobs than Stats counts, it is a lower bound.
-func (t TaskRow) Amount(n int) string {
-	if t.Capped {
-		return format.Number(n) + "+"
-	}
-	return format.Number(n)
-}
+func (t TaskRow) Amount(n int) string { return format.AtLeast(n, t.Capped) }
 
 // Summary describes the task in a sentence.
 func (t TaskRow) Summary() string {
@@ -77,8 +67,6 @@ func (t TaskRow) Summary() string {
 		return fmt.Sprintf("In %s, %s for other jobs", t.Task, jobsWait(t.Parked, t.Capped))
 	case t.Ready == 0 && t.Busy == 0:
 		return t.Task + " has nothing to do"
-	case t.Ready == 0:
-		return fmt.Sprintf("%s keeps up: %d of %d slots are busy", t.Task, t.Busy, t.Slots)
 	}
 	return fmt.Sprintf("%d of %d slots for %s are busy, and %s", t.Busy, t.Slots, t.Task, waits)
 }

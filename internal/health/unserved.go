@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -41,28 +40,19 @@ func (st *state) unserved() (list []Finding) {
 			Next: "Start a worker that has a handler for it. If the name is mistyped, register the handler under both names.",
 		}
 		if len(t.Topics) > 0 {
-			f.subscribes(t)
+			f.Topic = t.Topics[0]
+			f.Action = Unsubscribe
+			f.Rest += fmt.Sprintf(" The task subscribes to topic “%s”, so new jobs arrive.", f.Topic)
+			f.Next += " If the service of the task has been retired, unsubscribe the task and cancel its jobs." + cancelEffects
 		}
 		list = append(list, f)
 	}
 	return list
 }
 
-// subscribes adds the topics of a task without workers. They continue to make jobs after its service has been retired.
-func (f *Finding) subscribes(t rebase.TaskStats) {
-	f.Topic = t.Topics[0]
-	f.Action = Unsubscribe
-	f.Rest += fmt.Sprintf(" The task subscribes to topic “%s”", f.Topic)
-	if n := len(t.Topics) - 1; n > 0 {
-		f.Rest += " and " + format.Plural(n, "other topic")
-	}
-	f.Rest += ", so new jobs arrive."
-	f.Next += " If the service of the task has been retired, unsubscribe the task and cancel its jobs." + cancelEffects
-}
-
-// deserted returns what waits for a worker if none is alive. Jobs that a dead worker holds also wait, until a worker takes them back.
+// deserted names the most urgent work that waits while no worker is alive. Jobs that a dead worker holds also wait, until a worker takes them back.
 func (st *state) deserted(due []rebase.TaskStats) []Finding {
-	f := Finding{Kind: KindNoWorker, Short: "no worker is alive", Text: "No worker is alive: ", cause: string(KindNoWorker),
+	f := Finding{Kind: KindNoWorker, Short: "no worker is alive", Text: "No worker is alive: ", Rest: ".", cause: string(KindNoWorker),
 		Next: "Check the processes that run workers: have they ended, or can they not reach the database? If a timer starts them, set StartWithin."}
 	var held, later, schedules int
 	var missed time.Duration
@@ -78,32 +68,23 @@ func (st *state) deserted(due []rebase.TaskStats) []Finding {
 			f.Schedule = t.MissedSchedule
 		}
 	}
-	var facts []string
-	if len(due) == 1 {
+	switch {
+	case len(due) == 1:
 		f.Task = due[0].Task
-		facts = []string{allWaiting(due[0]) + ", the oldest for " + format.Age(due[0].Late)}
-	} else if len(due) > 1 {
-		facts = []string{fmt.Sprintf("jobs of %d tasks wait, the oldest for %s", len(due), format.Age(due[0].Late))}
-	}
-	if held > 0 {
-		facts = append(facts, isAre(held, "job")+" held by workers that have gone silent")
-	}
-	if schedules > 0 {
-		facts = append(facts, "schedules of "+format.Plural(schedules, "task")+" are late, by up to "+format.Age(missed))
-	}
-	if len(due) > 0 || len(facts) == 0 {
 		f.Status = rebase.StatusPending
-	}
-	if later > 0 {
-		facts = append(facts, isAre(later, "job")+" due later")
-	}
-	if len(facts) == 0 {
+		f.Strong = allWaiting(due[0]) + ", the oldest for " + format.Age(due[0].Late)
+	case len(due) > 1:
+		f.Status = rebase.StatusPending
+		f.Strong = fmt.Sprintf("jobs of %d tasks wait, the oldest for %s", len(due), format.Age(due[0].Late))
+	case held > 0:
+		f.Strong = isAre(held, "job") + " held by workers that have gone silent"
+	case schedules > 0:
+		f.Strong = "schedules of " + format.Plural(schedules, "task") + " are late, by up to " + format.Age(missed)
+	case later > 0:
+		f.Status = rebase.StatusPending
+		f.Strong = isAre(later, "job") + " due later"
+	default:
 		return nil
-	}
-	f.Strong = facts[0]
-	f.Rest = strings.TrimPrefix(strings.Join(facts, "; "), facts[0]) + "."
-	if len(due) == 1 && len(due[0].Topics) > 0 {
-		f.subscribes(due[0])
 	}
 	return []Finding{f}
 }

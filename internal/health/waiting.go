@@ -47,9 +47,7 @@ func trend(t rebase.TaskStats) string {
 	switch {
 	case t.Growing:
 		return " The backlog does not shrink."
-	case t.Drain > 0 && t.Capped:
-		return " The backlog shrinks, and needs at least " + format.Age(t.Drain) + "."
-	case t.Drain > 0:
+	case t.Drain > 0 && !t.Capped:
 		return " The backlog shrinks, and will be gone in about " + format.Age(t.Drain) + "."
 	}
 	return ""
@@ -69,6 +67,7 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 	f.Job = j.ID
 	f.also += fmt.Sprintf(" %s job %d.", where, j.ID)
 	f.Next = fmt.Sprintf("Examine job %d. The others continue when it has succeeded.", j.ID)
+	moves := trend(st.task(f.Task)) != ""
 	switch {
 	case j.ID == 0:
 		f.Rest = ". " + unknownCause
@@ -81,15 +80,7 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 		f.Rest += ", which fails" + with(j.LastError) + "."
 		f.Next = "Fix the cause. The job then continues with its next attempt, or when you run it now. If its payload is wrong, edit it."
 		f.cause = failuresOf(j.Task)
-	case x.Reason == rebase.ReasonScheduled:
-		f.Rest += ", which is due in " + format.Age(x.In) + "."
-	case j.ID == st.task(j.Task).StuckJob:
-		f.Rest += ", which does not end."
-		f.cause = stuckOf(j.Task)
-	case x.Reason == rebase.ReasonUnserved:
-		f.Rest += ", whose task has no worker."
-		f.cause = st.unservedCause(j.Task)
-	case f.Sequence != "":
+	case f.Sequence != "" && moves:
 		f.Rest += ". A sequence runs one job at a time."
 		f.Next = "If its jobs do not wait for slots, more workers do not help. Make the handler faster, or use more sequences."
 	default:
@@ -116,7 +107,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	}
 	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited for long.
 	higherRuns := x.HigherTask != "" && (x.Busy > 0 || st.At.Sub(x.HigherSince) < stalled)
-	higherHolds := h.Task == "" || h.Task == x.HigherTask && !st.clogs(h)
+	higherHolds := h.Task == "" || h.Task == x.HigherTask
 	betweenTokens := x.Reason == rebase.ReasonWaiting && t.Rate.Jobs+t.LaneRate.Jobs > 0 && !t.Stalled
 	switch {
 	case x.Job.ID == 0:
@@ -159,7 +150,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Job = 0
 		f.Rest += fmt.Sprintf("%s of %s is at its limit of %s.", lane.quoted(), t.Task, format.Plural(x.LaneLimit, "job"))
 		f.Next = "Other lanes continue. If this lane should be faster, raise LaneConcurrency."
-		if slices.ContainsFunc(t.Limits, func(l rebase.Limits) bool { return l.Lane == x.Job.Lane && l.Slots > 0 }) {
+		if st.limits(t.Task, x.Job.Lane).Slots > 0 {
 			f.Next = "Other lanes continue. The limit was set at run time. If this lane should be faster, raise or remove it."
 		}
 	case higherRuns && higherHolds:
@@ -201,11 +192,8 @@ func (st *state) slotsOf(task, group string) string {
 
 // higher names the task or lane that outranks a job, for the start of a sentence.
 func (st *state) higher(x *rebase.Explanation) string {
-	switch {
-	case x.HigherLane != "":
+	if x.HigherLane != "" || x.HigherTask == x.Job.Task {
 		return st.lane(x.HigherTask, x.HigherLane).quoted() + " of " + x.HigherTask
-	case x.HigherTask == x.Job.Task:
-		return "The default lane of " + x.HigherTask
 	}
 	return "Task " + x.HigherTask
 }

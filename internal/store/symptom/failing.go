@@ -178,20 +178,14 @@ where p.dead and p.finished_at > now() - interval '1 day'
 order by p.finished_at desc
 limit 200`
 
-func (e *examination) readDeadLanes() []pg.Statement {
-	if e.DeadLetters == 0 {
-		return nil
-	}
-	return collect(e, func(s *signs) *[]harm { return &s.deadLanes }, func(h *harm) []any { return []any{&h.lane, &h.since, &h.jobs} }, deadLanesSQL)
-}
-
 func (e *examination) readDead() []pg.Statement {
 	if e.DeadLetters == 0 {
 		return nil
 	}
 	var task string
 	var d deadLetters
-	return []pg.Statement{{SQL: deadSQL, Args: []any{e.Cap}, Rows: pg.Each(func() { e.of(task).dead = d }, &task, &d.day, &d.hour, &d.newest, &d.since)}}
+	lanes := collect(e, func(s *signs) *[]harm { return &s.deadLanes }, func(h *harm) []any { return []any{&h.lane, &h.since, &h.jobs} }, deadLanesSQL)
+	return append(lanes, pg.Statement{SQL: deadSQL, Args: []any{e.Cap}, Rows: pg.Each(func() { e.of(task).dead = d }, &task, &d.day, &d.hour, &d.newest, &d.since)})
 }
 
 // setFailing sets the symptoms of failures.

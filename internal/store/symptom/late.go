@@ -56,21 +56,23 @@ func (l *backlog) fields() []any {
 	return []any{&l.id, &l.lane, &l.since, &l.created, &l.backlogs, &l.waiting, &l.arrived, &l.seconds, &l.newest}
 }
 
-// lanesOfSQL finds at most $2 lanes of the task t.task by a loose scan of jobs_unfinished, from the end. Its last row can be null.
-const lanesOfSQL = `
+// LanesSQL finds at most the given number of lanes of a task by a loose scan of jobs_unfinished. Its last row can be null.
+func LanesSQL(task, most string, fromEnd bool) string {
+	order, next := "", ">"
+	if fromEnd {
+		order, next = " desc", "<"
+	}
+	lanes := `select p.lane from rebase.jobs p where p.finished_at is null and p.crashes = 0 and p.task = ` + task
+	first := ` order by p.lane` + order + ` limit 1`
+	return `
   with recursive lanes (lane, n) as (
-    select (
-      select p.lane from rebase.jobs p
-      where p.finished_at is null and p.crashes = 0 and p.task = t.task
-      order by p.lane desc limit 1), 1
+    select (` + lanes + first + `), 1
     union all
-    select (
-      select p.lane from rebase.jobs p
-      where p.finished_at is null and p.crashes = 0 and p.task = t.task and p.lane < l.lane
-      order by p.lane desc limit 1), l.n + 1
+    select (` + lanes + ` and p.lane ` + next + ` l.lane` + first + `), l.n + 1
     from lanes l
-    where l.lane is not null and l.n < $2
+    where l.lane is not null and l.n < ` + most + `
   )`
+}
 
 // arrivalsSQL counts the jobs of the backlog h. tail returns the times at which its newest jobs became due. The backlogs share the limit $2.
 func arrivalsSQL(tail string) string {
@@ -98,7 +100,7 @@ select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arr
   exists (select from ` + a.Rows(schema.Buckets) + ` b where b.task = t.task and b.full_at > now() - interval '1 min' offset 0)
   or exists (select from ` + a.Rows(schema.LaneBuckets) + ` b where b.task = t.task and b.lane = h.lane and b.full_at > now() - interval '1 min' offset 0)
 from unnest($1::text[]) t (task)
-cross join lateral (` + lanesOfSQL + `
+cross join lateral (` + LanesSQL("t.task", "$2", true) + `
   select x.id, x.lane, x.run_at as since, x.created_at, greatest(count(*) filter (where x.run_at < now() - interval '1 min') over (), 1)::int as backlogs
   from (
     select f.*
@@ -180,7 +182,7 @@ select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arr
   coalesce(j.run_at, now()), ` + awaitsSignalSQL(a) + `, case when t.task = any($4::text[]) then ` + plannedSQL + ` end,
   ` + nudged + ` and exists (select from rebase.workers w where ` + schema.Serving("t.task") + `)
 from unnest($1::text[]) t (task)
-cross join lateral (` + lanesOfSQL + `
+cross join lateral (` + LanesSQL("t.task", "$2", true) + `
   select y.*, (count(*) over ())::int as backlogs
   from (
     select distinct on (coalesce(k.sequence, x.id::text)) x.id, x.lane, x.created_at, k.sequence, coalesce(k.due, x.updated_at) as since
