@@ -119,7 +119,9 @@ func (s *scene) deliver(opts rebase.EnqueueOptions, h rebase.Handler) {
 var endpointTroubles = map[string]func(s *scene, endpoint string){
 	"a slow rate": func(s *scene, e string) {
 		s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: webhook.Task, Lane: e, Rate: rebase.Rate{Jobs: 1, Per: time.Hour}}))
-		s.once(webhook.Task, harness.Succeed, &rebase.TaskOptions{StartWithin: time.Minute})
+		if e == "a" { // a later RunOnce would wait for the rate
+			s.once(webhook.Task, harness.Succeed, &rebase.TaskOptions{StartWithin: time.Minute})
+		}
 		s.deliver(rebase.EnqueueOptions{Lane: e}, nil)
 	},
 	"retries": func(s *scene, e string) { s.deliver(rebase.EnqueueOptions{Lane: e}, returns(harness.ErrBoom)) },
