@@ -47,9 +47,11 @@ func (st *state) snapshot() []Finding {
 	if h == nil {
 		return nil
 	}
-	old, length := h.XIDs >= 1_000_000, format.Plural(int(h.XIDs), "transaction")
+	old := h.XIDs >= 1_000_000
+	length := format.Plural(int(h.XIDs), "transaction")
 	if !h.Since.IsZero() {
-		old, length = st.At.Sub(h.Since) >= 2*behind, st.age(h.Since)
+		old = st.At.Sub(h.Since) >= 2*behind
+		length = st.age(h.Since)
 	}
 	if !old {
 		return nil
