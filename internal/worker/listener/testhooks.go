@@ -21,8 +21,5 @@ func (l *Listener) Ordered() bool {
 	return l.order != nil
 }
 
-// Reply answers the order that waits.
-func (l *Listener) Reply(had bool) { l.reply(nil, had) }
-
 // Hear handles a notification.
 func (l *Listener) Hear(payload string) { l.heard(payload) }
