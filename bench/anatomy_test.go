@@ -27,7 +27,7 @@ func TestTheAnatomyOfADrainShowsWhatAJobWrites(t *testing.T) {
 		t.Skip(out.String())
 	}
 	for name, want := range map[string]map[string]float64{
-		"drain":       {"row locks": 1, "B-tree entries": 2, "TOAST rows written": 0},
+		"drain":       {"B-tree entries": 2, "TOAST rows written": 0},
 		"payload.10k": {"B-tree entries": 2, "TOAST rows written": 0, "TOAST rows deleted": 0},
 		"insert":      {"row locks": 0, "B-tree entries": 2},
 		"insert.keys": {"row locks": 0, "B-tree entries": 3},
@@ -41,6 +41,9 @@ func TestTheAnatomyOfADrainShowsWhatAJobWrites(t *testing.T) {
 		require.InDelta(t, 600, tableValue(t, text, "WAL, bytes"), 400, name)
 		require.FileExists(t, dir+"/anatomy-"+name+"-rebase.pprof")
 	}
+	// A claim locks each row. Depending on the timing, some results also do: those of small claims, and those that find their page full.
+	_, drained, _ := strings.Cut(out.String(), "## drain, a job\n")
+	require.InDelta(t, 1.4, tableValue(t, drained, "row locks"), 0.45, drained)
 	for _, statement := range []string{"claim", "results", "settings"} {
 		require.Contains(t, out.String(), "\n  "+statement+" ", "the statement isn't known by its text any more")
 	}
