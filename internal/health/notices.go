@@ -97,7 +97,7 @@ func (st *state) died() (list []Finding) {
 			Kind: KindAbandoned, Short: "handlers do not stop",
 			Strong: isAre(n, "handler") + " still running", Rest: " after the end of the attempt.",
 			Next: "Check again in a few seconds. If they remain, they ignore their context, and occupy memory until their process restarts. " +
-				"Restart it then, and pass the context to each call that waits.",
+				"Restart it, and pass the context to each call that waits.",
 		})
 	}
 	return list
