@@ -57,8 +57,16 @@ type Mix struct {
 
 func (m Mix) mixed() bool { return m.Lanes > 0 }
 
-// Fill enqueues the jobs that wait from the start. Other systems get none, which favours them.
+// Fill enqueues the jobs that wait from the start, also for the base. Other systems get none, which favours them.
 func (s Service) Fill(ctx context.Context, client Client) error {
+	if base, ok := client.(*remoteClient); ok && base.what.retain == retainRebaseSQL { // this library also works on an older schema
+		own, err := openRebase(ctx, base.url, 1)
+		if err != nil {
+			return err
+		}
+		defer own.Close()
+		client = own
+	}
 	c, ok := client.(*rebaseClient)
 	if !ok {
 		return nil
