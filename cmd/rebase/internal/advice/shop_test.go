@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -326,7 +327,7 @@ func session(statement string) step {
 		s.must(err)
 		s.t.Cleanup(func() { _ = conn.Close(context.Background()) })
 		s.ids["PID"] = int64(conn.PgConn().PID())
-		_, err = conn.Exec(s.t.Context(), "begin; "+s.fill(statement))
+		_, err = conn.Exec(s.t.Context(), "begin; "+otherschema.Schema.SQL(s.fill(statement)))
 		s.must(err)
 	}}
 }
