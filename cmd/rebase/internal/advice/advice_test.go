@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -255,7 +255,7 @@ func (a advice) rig(t *testing.T) *harness.Rig {
 		return harness.NewRig(t)
 	}
 	server := pgtest.Server(t, pgserver.Config{Settings: map[string]string{"max_prepared_transactions": "1", "wal_level": "replica"}})
-	pool, err := pgxpool.New(t.Context(), server.URL("postgres"))
+	pool, err := otherschema.NewPool(t.Context(), server.URL("postgres"))
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	r := harness.NewRigOn(t, pool)

@@ -323,11 +323,11 @@ var declared = step{run: func(s *shop) {
 // session runs a statement in a transaction that stays open, and sets the placeholder PID.
 func session(statement string) step {
 	return step{run: func(s *shop) {
-		conn, err := pgx.Connect(s.t.Context(), pgtest.URL(s.t, s.Pool))
+		conn, err := otherschema.Connect(s.t.Context(), pgtest.URL(s.t, s.Pool))
 		s.must(err)
 		s.t.Cleanup(func() { _ = conn.Close(context.Background()) })
 		s.ids["PID"] = int64(conn.PgConn().PID())
-		_, err = conn.Exec(s.t.Context(), "begin; "+otherschema.Schema.SQL(s.fill(statement)))
+		_, err = conn.Exec(s.t.Context(), "begin; "+s.fill(statement))
 		s.must(err)
 	}}
 }
