@@ -12,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
@@ -93,7 +91,7 @@ func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection
 		}})
 	}
 	parts = append(parts, part{"the tasks that the filter suggests", func() error {
-		return v.Pool.Read(ctx, pg.Statement{SQL: taskNamesSQL, Rows: collect(&p.Tasks, pgx.RowTo[string])})
+		return v.Pool.Read(ctx, pg.Statement{SQL: taskNamesSQL, Rows: pg.Column(&p.Tasks)})
 	}})
 	if !p.More {
 		parts = append(parts, part{"the numbers of the tabs", func() error { return v.countTabs(ctx, p.Tabs, f.Task) }})

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
@@ -143,7 +141,7 @@ func (v *view) setLimits(ctx context.Context, l rebase.Limits) (released int, er
 	access, err := schema.AccessOf(ctx, v.Pool)
 	var ids []int64
 	if err == nil && !limiting(l) && access.Can("select", schema.Limits) {
-		err = v.Pool.Read(ctx, pg.Statement{SQL: rateLimitedSQL, Args: []any{l.Task, l.Lane}, Rows: collect(&ids, pgx.RowTo[int64])})
+		err = v.Pool.Read(ctx, pg.Statement{SQL: rateLimitedSQL, Args: []any{l.Task, l.Lane}, Rows: pg.Column(&ids)})
 	}
 	if err == nil {
 		err = v.Queue.SetLimits(ctx, l)

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -143,7 +141,7 @@ func (v *view) extend(ctx context.Context, g *graph, statements []string, back b
 	if found == nil {
 		return nil
 	}
-	err := v.Pool.Read(ctx, pg.Statement{SQL: urgentSQL, Args: []any{found, columnSize + 1}, Rows: collect(&column, pgx.RowTo[int64])})
+	err := v.Pool.Read(ctx, pg.Statement{SQL: urgentSQL, Args: []any{found, columnSize + 1}, Rows: pg.Column(&column)})
 	if len(column) > columnSize {
 		column = column[:columnSize]
 		g.cut = true

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
@@ -196,7 +194,7 @@ func (v *view) endpointErrors(ctx context.Context, list []endpoint) error {
 		lanes = append(lanes, e.lane)
 	}
 	var ids []int64
-	err := v.Pool.Read(ctx, pg.Statement{SQL: failedDeliveriesSQL, Args: []any{webhook.Task, lanes, selection.MaxGrouped}, Rows: collect(&ids, pgx.RowTo[int64])})
+	err := v.Pool.Read(ctx, pg.Statement{SQL: failedDeliveriesSQL, Args: []any{webhook.Task, lanes, selection.MaxGrouped}, Rows: pg.Column(&ids)})
 	if err != nil {
 		return err
 	}
