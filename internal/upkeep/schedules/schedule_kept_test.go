@@ -21,9 +21,9 @@ func TestSlotsOfABrokenScheduleAreFiredOrMissedWhoeverHealsIt(t *testing.T) {
 	t.Parallel()
 	s := rebase.Schedule{ID: "a", Cron: "0 * * * *", Task: "t"}
 	for how, heal := range map[string]func(*harness.Rig) *Firer{
-		"a look at the table": func(r *harness.Rig) *Firer { return firer(r) },
-		"a declaration":       func(r *harness.Rig) *Firer { return firer(r, s) },
-		"SetSchedule":         func(r *harness.Rig) *Firer { set(r, s); return firer(r) },
+		"a query of the table": func(r *harness.Rig) *Firer { return firer(r) },
+		"a declaration":        func(r *harness.Rig) *Firer { return firer(r, s) },
+		"SetSchedule":          func(r *harness.Rig) *Firer { set(r, s); return firer(r) },
 	} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
