@@ -18,7 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/cli"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/termpic"
+	"github.com/rebasejobs/rebase/cmd/rebase/internal/test/termpic"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 

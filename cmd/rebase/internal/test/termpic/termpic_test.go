@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/termpic"
+	"github.com/rebasejobs/rebase/cmd/rebase/internal/test/termpic"
 )
 
 func TestPictureHasEveryWordAtItsColumn(t *testing.T) {
