@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/cli"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The commands cancel, delete and run-now with a filter. many_test.go has redrive.
@@ -189,4 +190,21 @@ func TestRunNowTellsEachJobsFate(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "rebase: run-now: job 2 is locked by another session: try again\n", d.fails(1, "run-now", "2"))
 	require.NoError(t, tx.Rollback(t.Context()))
+}
+
+// The limit is not reached after the first search, so only the failure can end the command.
+func TestAFailureEndsABulkCommandEvenAfterTheRejectionOfAJob(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	d := newDesk(t)
+	d.scheduled(1100, "mail", "")
+	d.exec(`create function interfere() returns trigger language plpgsql as $$ begin
+		if old.id = 1 then raise exception 'job 1 must stay'; end if;
+		perform pg_sleep(60);
+		return new;
+	end $$`)
+	d.exec(`create trigger interfere before update on rebase.jobs for each row when (old.id in (1, 1001)) execute function interfere()`)
+	errs := d.fails(1, "cancel", "--task", "mail", "--limit", "1001", "--timeout", "3s", "--yes")
+	require.Contains(t, errs, "took longer than 3s")
+	require.Equal(t, 100, d.count(`id >= 1001 and status = 'pending'`))
 }
