@@ -2,10 +2,10 @@ package action
 
 import (
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
@@ -41,15 +41,4 @@ func (a *Action) Command(q url.Values, statuses []string) string {
 	return "rebase " + a.Name + status + flags.String()
 }
 
-func flag(name, value string) string { return " \\\n  --" + name + " " + quote(value) }
-
-// plainWord matches a word that a shell reads unchanged.
-var plainWord = regexp.MustCompile(`^[\w./:=-]+$`)
-
-// quote returns a word for a shell.
-func quote(s string) string {
-	if plainWord.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
+func flag(name, value string) string { return " \\\n  --" + name + " " + format.ShellWord(value) }

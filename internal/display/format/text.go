@@ -47,6 +47,28 @@ func unsafe(r rune) bool {
 	return embedsDirection || isolatesDirection || separatesLines
 }
 
+// plainWord matches a word that a shell reads unchanged.
+var plainWord = regexp.MustCompile(`^[\w.,:/=+@%-]+$`)
+
+// ShellWord formats an argument so that a POSIX shell reads the same text. The result is one line, which Visible does not change.
+func ShellWord(s string) string {
+	if plainWord.MatchString(s) {
+		return s
+	}
+	if string(Visible([]byte(s))) == s && !strings.ContainsAny(s, "\n\t") {
+		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	}
+	var b strings.Builder
+	for _, c := range []byte(s) {
+		if c < ' ' || c >= 0x7f || c == '\'' || c == '\\' {
+			fmt.Fprintf(&b, `\%03o`, c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return "$'" + b.String() + "'"
+}
+
 var lastWord = regexp.MustCompile(`\s+\S{0,20}$`)
 
 // Short cuts a text to at most n characters. It cuts between words, unless the last one is very long.

@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
 // The command unsubscribe ends a subscription. It asks first, because the task never gets the events that are published afterwards.
@@ -52,7 +53,7 @@ func (a *app) unsubscribe(ctx context.Context, d *database.DB, topic, task strin
 		done = "unsubscribed"
 	}
 	if t.Ready+t.Scheduled > 0 {
-		fmt.Fprintf(a.Err, "note: the pending jobs of the task stay. To cancel them:\n  %s\n", a.Command("cancel --task "+terminal.ShellWord(task)))
+		fmt.Fprintf(a.Err, "note: the pending jobs of the task stay. To cancel them:\n  %s\n", a.Command("cancel --task "+format.ShellWord(task)))
 	}
 	return a.PrintResult(struct {
 		Topic  string `json:"topic"`

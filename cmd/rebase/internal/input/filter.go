@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/spf13/cobra"
@@ -167,7 +167,7 @@ func (f *Filter) Filter(now time.Time) rebase.Filter {
 func (f *Filter) Continue(left int, statuses []string, cursor string) string {
 	var b strings.Builder
 	b.WriteString(strings.TrimPrefix(f.cmd.CommandPath(), "rebase "))
-	add := func(name, value string) { b.WriteString(" --" + name + " " + terminal.ShellWord(value)) }
+	add := func(name, value string) { b.WriteString(" --" + name + " " + format.ShellWord(value)) }
 	f.cmd.Flags().Visit(func(flag *pflag.Flag) {
 		list, isList := flag.Value.(pflag.SliceValue)
 		switch {

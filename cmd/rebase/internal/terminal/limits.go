@@ -52,7 +52,7 @@ func (p *Printer) PrintLimitChange(l rebase.Limits, before, after *rebase.TaskSt
 	p.fields(p.Out, "before", DescribeLimits(before, l.Lane), "after", DescribeLimits(after, l.Lane))
 	if lanes := len(after.Limits) - len(ofLane(after.Limits, "")); l == (rebase.Limits{Task: l.Task}) && lanes > 0 {
 		_ = p.Out.Flush() // the result comes first; its error is reported at the end
-		fmt.Fprintf(p.Err, "note: the limits of %s remain: see '%s'\n", format.Plural(lanes, "lane"), p.Command("limit "+ShellWord(l.Task)))
+		fmt.Fprintf(p.Err, "note: the limits of %s remain: see '%s'\n", format.Plural(lanes, "lane"), p.Command("limit "+format.ShellWord(l.Task)))
 	}
 	return nil
 }

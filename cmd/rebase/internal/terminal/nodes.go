@@ -13,7 +13,7 @@ import (
 // Command returns a command that the output suggests, for the same node and schema.
 func (p *Printer) Command(args string) string {
 	if p.Node != "" {
-		args = "--node " + ShellWord(p.Node) + " " + args
+		args = "--node " + format.ShellWord(p.Node) + " " + args
 	}
 	return p.Schema.Command(args)
 }

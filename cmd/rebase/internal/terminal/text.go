@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
@@ -47,25 +45,6 @@ func onlyIf(show bool, text string) string {
 		return ""
 	}
 	return text
-}
-
-// ShellWord formats an argument so that a POSIX shell reads the same text. Control characters become escapes.
-func ShellWord(s string) string {
-	if s != "" && !strings.ContainsFunc(s, needsQuotes) {
-		return s
-	}
-	if Clean(s) == s {
-		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-	}
-	var b strings.Builder
-	for _, c := range []byte(s) {
-		if c < ' ' || c >= 0x7f || c == '\'' || c == '\\' {
-			fmt.Fprintf(&b, `\%03o`, c)
-		} else {
-			b.WriteByte(c)
-		}
-	}
-	return "$'" + b.String() + "'"
 }
 
 // cleanLines is like clean for each line of the text.
@@ -155,9 +134,3 @@ func Counts(counts map[string]int) string {
 
 // percent formats a fraction from 0 to 1, with at most one decimal.
 func percent(x float64) string { return strconv.FormatFloat(math.Round(x*1000)/10, 'f', -1, 64) + " %" }
-
-// needsQuotes reports whether a shell may give the character a special meaning.
-func needsQuotes(r rune) bool {
-	plain := unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_.,:/=+@%", r)
-	return !plain || r >= utf8.RuneSelf
-}

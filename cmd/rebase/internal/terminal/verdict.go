@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
@@ -107,13 +108,15 @@ func Line(words string, args ...string) string {
 		words += " --"
 	}
 	for _, arg := range args {
-		words += " " + ShellWord(arg)
+		words += " " + format.ShellWord(arg)
 	}
 	return words
 }
 
 // option returns a flag with its value, or "" if the value is empty.
-func option(name, value string) string { return onlyIf(value != "", " --"+name+" "+ShellWord(value)) }
+func option(name, value string) string {
+	return onlyIf(value != "", " --"+name+" "+format.ShellWord(value))
+}
 
 // kindsCell returns the kinds of a task's findings, except those for which stateCell has its own words. r may be nil.
 func kindsCell(r *health.Report, task string) (c cell) {
