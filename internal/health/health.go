@@ -48,20 +48,20 @@ var notices = []func(*state) []Finding{
 
 // A rule gives a symptom a level, a size that orders the tasks, and an explanation.
 type rule struct {
-	level    func(rebase.TaskStats, time.Time) Level
+	level    func(*state, rebase.TaskStats) Level
 	size     func(rebase.TaskStats) int64
 	describe func(*state, rebase.TaskStats) Finding
 }
 
 // symptoms are in the order of their findings within a level. Late jobs come last, because the others are often their cause.
 var symptoms = []rule{
-	{blockedLevel, func(t rebase.TaskStats) int64 { return int64(t.BlockedSequences) }, (*state).blocked},
-	{missedLevel, func(t rebase.TaskStats) int64 { return int64(t.Missed) }, (*state).missed},
+	{(*state).blockedLevel, func(t rebase.TaskStats) int64 { return int64(t.BlockedSequences) }, (*state).blocked},
+	{(*state).missedLevel, func(t rebase.TaskStats) int64 { return int64(t.Missed) }, (*state).missed},
 	{outcomeLevel(symptom.Dead), func(t rebase.TaskStats) int64 { return int64(t.Failed) }, (*state).deadLetters},
 	{outcomeLevel(symptom.Failing), func(t rebase.TaskStats) int64 { return int64(t.Failing) }, (*state).retries},
 	{outcomeLevel(symptom.Unfinished), func(t rebase.TaskStats) int64 { return int64(t.Stuck) }, (*state).stuck},
-	{cancelledLevel, func(t rebase.TaskStats) int64 { return int64(t.Cancelled) }, (*state).cancelled},
-	{lateLevel, func(t rebase.TaskStats) int64 { return int64(t.Behind) }, (*state).late},
+	{(*state).cancelledLevel, func(t rebase.TaskStats) int64 { return int64(t.Cancelled) }, (*state).cancelled},
+	{(*state).lateLevel, func(t rebase.TaskStats) int64 { return int64(t.Behind) }, (*state).late},
 }
 
 // Operator returns a reader from which nothing is hidden. Its Now is by this host's clock.
@@ -85,6 +85,7 @@ func Check(ctx context.Context, r *selection.Reader, s *rebase.Stats) (*Report, 
 	st := stateOf(ctx, r, s)
 	st.complete()
 	st.read(st.access.Read())
+	st.readResumed()
 	list := st.find()
 	if st.err != nil && !selection.TimedOut(ctx, st.err) {
 		return nil, st.err
@@ -100,7 +101,7 @@ func Check(ctx context.Context, r *selection.Reader, s *rebase.Stats) (*Report, 
 // isEmptySQL relies on the primary key.
 const isEmptySQL = `select not exists (select from rebase.jobs) and not exists (select from rebase.schedules) and not exists (select from rebase.workers)`
 
-// find returns the notices, and each symptom of the tasks in which it is worst. It continues after an error, because levels need only Stats.
+// find returns the notices, and each symptom of the tasks in which it is worst. It continues after an error, because Stats alone gives no level that is too low.
 func (st *state) find() (list []Finding) {
 	for _, notice := range notices {
 		for _, f := range notice(st) {
@@ -109,13 +110,13 @@ func (st *state) find() (list []Finding) {
 		}
 	}
 	for _, s := range symptoms {
-		tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t rebase.TaskStats) bool { return s.level(t, st.At) == OK })
+		tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t rebase.TaskStats) bool { return s.level(st, t) == OK })
 		slices.SortStableFunc(tasks, func(x, y rebase.TaskStats) int {
-			return cmp.Or(cmp.Compare(s.level(x, st.At).rank(), s.level(y, st.At).rank()), cmp.Compare(s.size(y), s.size(x)))
+			return cmp.Or(cmp.Compare(s.level(st, x).rank(), s.level(st, y).rank()), cmp.Compare(s.size(y), s.size(x)))
 		})
 		for _, t := range tasks[:min(len(tasks), shown)] {
 			f := s.describe(st, t).ofEndpoint(t)
-			f.Level = s.level(t, st.At)
+			f.Level = s.level(st, t)
 			if st.err != nil { // advice from half of the facts can be wrong
 				f.Next = checkAgain
 				f.Action = ""

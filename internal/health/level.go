@@ -26,6 +26,9 @@ const (
 // allowed returns the time for which a job or a slot of the task may wait.
 func allowed(t rebase.TaskStats) time.Duration { return cmp.Or(t.StartWithin, behind) }
 
+// tooLong returns the wait from which an operator must act, even if the jobs move.
+func tooLong(t rebase.TaskStats) time.Duration { return cmp.Or(t.StartWithin, symptom.TooLong) }
+
 // othersFault reports whether only a few customers suffer, whatever the symptom is. An endpoint is a customer's own server, so only
 // several of them can show a fault of ours. Other lanes can also be shards or priorities, so they must be a small minority.
 func othersFault(t rebase.TaskStats) bool {
@@ -40,15 +43,17 @@ func harmLevel(t rebase.TaskStats, severe bool) Level {
 	return actIf(severe && !t.Paused && !othersFault(t))
 }
 
-func lateLevel(t rebase.TaskStats, now time.Time) Level {
+func (st *state) lateLevel(t rebase.TaskStats) Level {
 	switch {
 	case t.Paused, t.Behind <= allowed(t):
 		return OK
-	case t.Workers == 0 && now.Sub(t.LastRun) > behind, throttled(t):
+	case t.Workers == 0 && st.At.Sub(t.LastRun) > behind, throttled(t):
 		return Act
+	case st.resumed[t.Task]:
+		return Watch
 	}
 	standsStill := t.Stalled && t.Behind >= stalled
-	return harmLevel(t, t.StartWithin > 0 || standsStill || t.Behind >= symptom.TooLong)
+	return harmLevel(t, standsStill || t.Behind >= tooLong(t))
 }
 
 // throttled reports whether a lane's rate starts no job within StartWithin. These limits contradict each other, which is no customer's fault.
@@ -60,7 +65,7 @@ func throttled(t rebase.TaskStats) bool {
 }
 
 // blockedLevel is the level of jobs whose wait never ends by itself. They need not become late first, unless an endpoint is the cause.
-func blockedLevel(t rebase.TaskStats, _ time.Time) Level {
+func (*state) blockedLevel(t rebase.TaskStats) Level {
 	if !t.Blocked {
 		return OK
 	}
@@ -70,8 +75,8 @@ func blockedLevel(t rebase.TaskStats, _ time.Time) Level {
 }
 
 // outcomeLevel returns the level of the jobs that have a fate other than success.
-func outcomeLevel(fate string) func(rebase.TaskStats, time.Time) Level {
-	return func(t rebase.TaskStats, _ time.Time) Level {
+func outcomeLevel(fate string) func(*state, rebase.TaskStats) Level {
+	return func(_ *state, t rebase.TaskStats) Level {
 		waitsForResume := fate == symptom.Failing || fate == symptom.Unfinished
 		switch {
 		case t.Paused && waitsForResume:
@@ -98,7 +103,7 @@ func notable(t rebase.TaskStats, fate string) bool {
 }
 
 // cancelledLevel is at most Watch, because a handler or a caller has decided each cancellation.
-func cancelledLevel(t rebase.TaskStats, _ time.Time) Level {
+func (*state) cancelledLevel(t rebase.TaskStats) Level {
 	if t.Cancelled == 0 {
 		return OK
 	}
@@ -109,7 +114,7 @@ func pausedLevel(t rebase.TaskStats, lasted time.Duration) Level {
 	return actIf(t.Ready+t.Parked >= symptom.ManyJobs && min(lasted, t.OldestReady) > max(neglected, t.StartWithin))
 }
 
-func missedLevel(t rebase.TaskStats, _ time.Time) Level {
+func (*state) missedLevel(t rebase.TaskStats) Level {
 	if t.Paused || t.Missed <= allowed(t) {
 		return OK
 	}

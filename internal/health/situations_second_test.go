@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -19,8 +18,7 @@ var secondSituations = []labelled{
 	{name: "long transcodes fill the fleet", want: onlyWell, write: longTranscodes},
 	{name: "approvals over the holidays", want: onlyWell, write: holidays},
 	{name: "a blip has healed", want: onlyWell, write: healedBlip},
-	// A pause leaves no trace when it ends, so these jobs look like any backlog beyond its StartWithin.
-	{name: "a planned pause has just ended", want: wellOrWatch, actual: health.Act, write: liftedPause},
+	{name: "a planned pause has just ended", want: wellOrWatch, write: liftedPause},
 	{name: "one hot sequence", want: onlyWell, write: hotSequence},
 	{name: "a batch polls by snooze", want: onlyWell, write: pollingBatch},
 	{name: "one run of an hourly schedule has failed", want: wellOrWatch, write: oneFailedRun},

@@ -28,6 +28,7 @@ type state struct {
 	access    schema.Access
 	served    map[string]served
 	paused    map[string]time.Time             // the start of each task's pause
+	resumed   map[string]bool                  // the tasks that catch up after a pause or an outage
 	dead      map[time.Time][]*selection.Group // the dead letters since a time
 	sequences map[int64]string                 // of the explained jobs, before Redact has seen them
 }
@@ -39,7 +40,7 @@ type served struct{ workers, slots int }
 func stateOf(ctx context.Context, r *selection.Reader, s *rebase.Stats) *state {
 	own := *s
 	own.Tasks = slices.Clone(s.Tasks)
-	return &state{Stats: &own, ctx: ctx, reader: r, dead: map[time.Time][]*selection.Group{}, sequences: map[int64]string{}}
+	return &state{Stats: &own, ctx: ctx, reader: r, resumed: map[string]bool{}, dead: map[time.Time][]*selection.Group{}, sequences: map[int64]string{}}
 }
 
 func (st *state) read(statements ...pg.Statement) {

@@ -129,7 +129,7 @@ func (st *state) orphanedSchedules() (list []Finding) {
 	}
 	for _, s := range orphans {
 		t := st.task(s.Task)
-		reported := t.MissedSchedule == s.ID && missedLevel(t, st.At) != OK
+		reported := t.MissedSchedule == s.ID && st.missedLevel(t) != OK
 		onDemand := within[s.Task] > 0 && st.served[s.Task].workers == 0
 		if !reported && !onDemand {
 			list = append(list, Finding{Kind: KindScheduleLate, Short: "no worker declares schedule " + s.ID, Schedule: s.ID, Action: DeleteSchedule,

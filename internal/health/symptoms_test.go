@@ -92,6 +92,31 @@ var situations = map[string]func(*scene) outcome{
 		s.idle("post")
 		return outcome{health.KindBehind, health.Act, "39 jobs wait, the oldest for 40 min. Sequence “ledger” waits for job 1 of post, which fails with “unknown account”."}
 	},
+	"the first job of a sequence is due tomorrow": func(s *scene) outcome {
+		s.once("post", harness.Succeed, &rebase.TaskOptions{StartWithin: 10 * time.Minute})
+		s.Enqueue("post", &rebase.EnqueueOptions{Sequence: "ledger", Delay: day})
+		s.Enqueue("post", ledger())
+		s.moves()
+		s.later("40 min")
+		s.idle("post")
+		return outcome{health.KindBehind, health.Act, "waits for job 1 of post, which is due in 23 h."}
+	},
+	"the first job of a sequence has no worker": func(s *scene) outcome {
+		s.Enqueue("open", ledger())
+		s.EnqueueMany("post", 40, ledger())
+		s.moves()
+		s.later("40 min")
+		s.idle("post")
+		return outcome{health.KindUnserved, health.Act, "No live worker serves task “open”~In post, 40 jobs wait~waits for job 1."}
+	},
+	"the first job of a sequence hangs": func(s *scene) outcome {
+		s.EnqueueMany("post", 40, ledger())
+		s.serve(5, "post", harness.UntilDone, nil)
+		s.has(1, started)
+		s.passes("40 min")
+		s.Exec(`update rebase.conditions set due = due - interval '40 min'`)
+		return outcome{health.KindHung, health.Act, "1 job is running without an end~In post, 39 jobs wait~waits for job 1."}
+	},
 	"the first job of a sequence awaits a signal": func(s *scene) outcome {
 		s.EnqueueMany("post", 40, ledger())
 		s.once("post", awaits, nil)
@@ -121,6 +146,20 @@ var situations = map[string]func(*scene) outcome{
 		s.idle("post")
 		require.InDelta(s.t, 5, s.Stats().Tasks[0].Drain.Hours(), 0.9)
 		return outcome{health.KindBehind, health.Act, "The backlog shrinks"}
+	},
+	"callers keep cancelling the due jobs": func(s *scene) outcome {
+		s.Exec(`insert into rebase.jobs (task, status, created_at, run_at, finished_at)
+			select 'post', 'cancelled', now() - interval '2 hours', now() - interval '2 hours', now() - i * interval '2 min' from generate_series(1, 25) i`)
+		s.idle("post")
+		return outcome{health.KindCancelled, health.Watch, "at least 25 jobs ended as cancelled"}
+	},
+	"a job has failed more often than its history records": func(s *scene) outcome {
+		s.Exec(`insert into rebase.jobs (task, attempts, max_attempts, runs, last_error, created_at, run_at, history)
+			select 'post', 500, 1000, 500, 'refused', now() - interval '40 min', now() + interval '1 min',
+				jsonb_agg(jsonb_build_object('attempt', i, 'run', i, 'started_at', now(), 'ended_at', now(), 'outcome', 'failed', 'error', 'refused'))
+			from generate_series(481, 500) i`)
+		s.idle("post")
+		return outcome{health.KindRetries, health.Watch, "job 1 has been failing for 40 min with “refused”"}
 	},
 	"eight payouts fail again and again": func(s *scene) outcome {
 		s.EnqueueMany("pay", 8, &rebase.EnqueueOptions{MaxAttempts: 12})

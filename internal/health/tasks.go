@@ -89,7 +89,7 @@ func (st *state) tasks() []TaskRow {
 	}
 	var list []TaskRow
 	for _, row := range rows {
-		row.Overdue = lateLevel(row.TaskStats, st.At) == Act
+		row.Overdue = st.lateLevel(row.TaskStats) == Act
 		row.moreDead = st.DeadLetters >= rebase.StatsCap
 		list = append(list, row)
 	}

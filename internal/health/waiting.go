@@ -34,6 +34,9 @@ func (st *state) late(t rebase.TaskStats) Finding {
 	default:
 		st.obstacle(&f, t, x)
 	}
+	if st.resumed[t.Task] {
+		f.Rest += " The task had stood still, and runs again."
+	}
 	f.Rest += trend(t)
 	if t.StartWithin > 0 {
 		f.Rest += " Its StartWithin is " + format.Age(t.StartWithin) + "."
@@ -80,6 +83,14 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 		f.Rest += ", which fails" + with(j.LastError) + "."
 		f.Next = "Fix the cause. The job then continues with its next attempt, or when you run it now. If its payload is wrong, edit it."
 		f.cause = failuresOf(j.Task)
+	case x.Reason == rebase.ReasonScheduled:
+		f.Rest += ", which is due in " + format.Age(x.In) + "."
+	case j.ID == st.task(j.Task).StuckJob:
+		f.Rest += ", which does not end."
+		f.cause = stuckOf(j.Task)
+	case x.Reason == rebase.ReasonUnserved:
+		f.Rest += ", whose task has no worker."
+		f.cause = st.unservedCause(j.Task)
 	case f.Sequence != "" && moves:
 		f.Rest += ". A sequence runs one job at a time."
 		f.Next = "If its jobs do not wait for slots, more workers do not help. Make the handler faster, or use more sequences."

@@ -57,6 +57,22 @@ func (p Past) Failing() (failing Past, fineUntil time.Time) {
 	return p, time.Time{}
 }
 
+// Resumed returns about when the latest gap between two runs ended that lasted at least as long as least. It returns zero if there is none.
+// running is the start of the oldest run that has not ended, or zero.
+func (p Past) Resumed(running time.Time, least time.Duration) time.Time {
+	since := running
+	for i := range p {
+		if since.Sub(p[i].End) >= least {
+			return since
+		}
+		began := p[i].Start.Add(-time.Duration(p[i].LongestRun * float64(time.Second)))
+		if since.IsZero() || began.Before(since) {
+			since = began
+		}
+	}
+	return time.Time{}
+}
+
 // Start returns the start of the oldest period. There must be one.
 func (p Past) Start() time.Time { return p[len(p)-1].Start }
 
