@@ -22,7 +22,7 @@ const day = 24 * time.Hour
 // the start are done.
 func TestAnIdleWorkerPlansSixRoundTripsAMinute(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	r := harness.NewRig(t)
 	w := r.Sleeper(nil, "a")
 	var planned map[string]int
@@ -58,7 +58,7 @@ func (m meter) Write(b []byte) (int, error) {
 
 // This test counts what a sleeping worker really sends in 40 s.
 func TestAnIdleWorkerSendsLittle(t *testing.T) {
-	t.Parallel()
+	pgtest.Alone(t)
 	if !harness.Long() {
 		t.Skip("takes a minute: set REBASE_LONG=1")
 	}
