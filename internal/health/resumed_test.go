@@ -36,6 +36,24 @@ func TestAResumeDoesNotPageUntilStartWithinHasPassedAgain(t *testing.T) {
 	require.Equal(t, "Act now: index is behind", s.verdict().Heading)
 }
 
+// Under a rate, no job is running most of the time, and the worker writes its first figures only after 15 s.
+func TestAResumeDoesNotPageBetweenTwoShortJobs(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	opts := rebase.TaskOptions{StartWithin: 10 * time.Minute}
+	s.Enqueue("index", nil)
+	s.once("index", harness.Succeed, &opts)
+	s.must(s.Q.PauseTask(s.ctx, "index"))
+	s.EnqueueMany("index", 5, nil)
+	s.later("3 hours")
+	opts.Rate = rebase.Rate{Jobs: 1, Per: 5 * time.Minute}
+	s.serve(1, "index", harness.Succeed, &opts)
+
+	s.must(s.Q.ResumeTask(s.ctx, "index"))
+	s.has(2, `status = 'succeeded'`)
+	require.Equal(t, "Watch: index is behind", s.verdict().Heading)
+}
+
 func TestOnlyALongGapBetweenRunsGivesATaskTimeToCatchUp(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

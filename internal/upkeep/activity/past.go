@@ -58,7 +58,7 @@ func (p Past) Failing() (failing Past, fineUntil time.Time) {
 }
 
 // Resumed returns about when the latest gap between two runs ended that lasted at least as long as least. It returns zero if there is none.
-// running is the start of the oldest run that has not ended, or zero.
+// running is the start of the oldest run that the periods may lack, or zero.
 func (p Past) Resumed(running time.Time, least time.Duration) time.Time {
 	since := running
 	for i := range p {
