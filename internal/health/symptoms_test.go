@@ -493,3 +493,24 @@ func TestAVerdictWithoutAllTablesIsUnknown(t *testing.T) {
 	require.Equal(t, health.Unknown, report.Level)
 	require.Contains(t, report.Findings[0].Sentence, "rebase.conditions")
 }
+
+func TestALateJobThatStartsDuringTheCheckDoesNotBlameTheWorkers(t *testing.T) {
+	t.Parallel()
+	for want, limits := range map[string]rebase.Limits{
+		"They wait for a rate or a hold.": {Task: "mail", Rate: rebase.Rate{Jobs: 6, Per: time.Minute}},
+		"The oldest no longer waits.":     {Task: "mail", Slots: 1},
+	} {
+		s := newScene(t)
+		s.arrive("mail", 100, "70 min", nil)
+		s.must(s.Q.SetLimits(s.ctx, limits))
+		s.ran("mail", 6, 65*time.Minute)
+		s.idle("mail")
+		stats := s.Stats()
+		s.must(s.Q.MarkSucceeded(s.ctx, stats.Tasks[0].LateJob, ""))
+
+		report, err := health.Check(s.ctx, health.Operator(s.Q), stats)
+		require.NoError(t, err)
+		require.Contains(t, report.Findings[0].Sentence, want)
+		require.NotContains(t, report.Findings[0].Next, "log")
+	}
+}

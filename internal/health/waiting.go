@@ -119,7 +119,10 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited for long.
 	higherRuns := x.HigherTask != "" && (x.Busy > 0 || st.At.Sub(x.HigherSince) < stalled)
 	higherHolds := h.Task == "" || h.Task == x.HigherTask
-	betweenTokens := x.Reason == rebase.ReasonWaiting && t.Rate.Jobs+t.LaneRate.Jobs > 0 && !t.Stalled
+	hasLeft := x.Job.Status != rebase.StatusPending // since Stats has read it
+	leftWithRoom := hasLeft && !full
+	hasSlot := x.Reason == rebase.ReasonWaiting || leftWithRoom
+	betweenTokens := hasSlot && t.Rate.Jobs+t.LaneRate.Jobs > 0 && !t.Stalled
 	switch {
 	case x.Job.ID == 0:
 		f.Rest += unknownCause
@@ -184,6 +187,8 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Rest += "No slot is busy, and no limit applies."
 		f.Next = "Read the log of its workers, and check their connections to the database. Restart a worker that starts nothing."
 		f.cause = st.slotsOf(t.Task, h.Group)
+	case hasLeft:
+		f.Rest += "The oldest no longer waits."
 	default:
 		f.Rest += fmt.Sprintf("%d of %d slots run its jobs. %s", busy, t.Slots, unknownCause)
 		f.Next = fmt.Sprintf("Examine job %d, and read the log of the workers.", x.Job.ID)
