@@ -212,7 +212,8 @@ func (m *model) purge(rt *rapid.T) {
 		require.NoError(rt, m.workers[0].Purge())
 		m.deleted(m.anyIDs(func(j *modelJob) bool {
 			p := m.jobs[m.parents[j.id]]
-			return j.finished() && (p == nil || p.status == rebase.StatusSucceeded)
+			parentNeedsIt := p != nil && p.status != rebase.StatusSucceeded
+			return j.finished() && !parentNeedsIt && !m.holdsUpSequence(j)
 		})...)
 	}
 }
