@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -59,8 +60,9 @@ func (c *citus) start(ctx context.Context, standbyOf int) (server, error) {
 	return server{s, pool}, nil
 }
 
-// clone promotes a standby of a group to a new group, which takes half of its shards.
-func (c *citus) clone(ctx context.Context, group int) error {
+// clone promotes a standby of a group to a new group, which takes half of its shards. It holds writes during the promotion, as the manual
+// demands: Citus 14.0 blocks only writes through the coordinator, and loses those that begin on a node.
+func (c *citus) clone(ctx context.Context, group int, writes sync.Locker) error {
 	port := (*c)[group].Port()
 	s, err := c.start(ctx, port)
 	if err != nil {
@@ -72,6 +74,8 @@ func (c *citus) clone(ctx context.Context, group int) error {
 	if err := c.call(ctx, `citus_add_clone_node('127.0.0.1', $1, '127.0.0.1', $2)`, s.Port(), port); err != nil {
 		return err
 	}
+	writes.Lock()
+	defer writes.Unlock()
 	return c.call(ctx, `citus_promote_clone_and_rebalance((select nodeid from pg_dist_node where nodeport = $1))`, s.Port())
 }
 

@@ -27,6 +27,7 @@ type shop struct {
 	anchor bool
 	stop   func() error
 
+	writes    sync.RWMutex // each transaction of the shop holds a read lock
 	next      atomic.Int64 // the last id of an order
 	confirmed sync.Map     // the ids of orders whose commit has returned nil
 	invisible atomic.Int64 // attempts that did not see their order
@@ -70,7 +71,7 @@ func (s *shop) worker(node *cluster.Node) *rebase.Worker {
 	}
 	w := rebase.NewWorker(node.Queue, opts)
 	ship.Handle(w, func(ctx context.Context, job *rebase.Job, o order) error {
-		return pgx.BeginFunc(ctx, node.Pool, func(tx pgx.Tx) error {
+		return s.transact(ctx, node, func(tx pgx.Tx) error {
 			err := tx.QueryRow(ctx, `select id from orders where customer = $1 and id = $2`, o.Customer, o.ID).Scan(&o.ID)
 			if errors.Is(err, pgx.ErrNoRows) {
 				s.invisible.Add(1)
@@ -85,6 +86,12 @@ func (s *shop) worker(node *cluster.Node) *rebase.Worker {
 		})
 	}, nil)
 	return w
+}
+
+func (s *shop) transact(ctx context.Context, node *cluster.Node, f func(pgx.Tx) error) error {
+	s.writes.RLock()
+	defer s.writes.RUnlock()
+	return pgx.BeginFunc(ctx, node.Pool, f)
 }
 
 // sell commits n orders with eight producers. It calls sold with the number of each confirmed order.
@@ -116,7 +123,7 @@ func (s *shop) place(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = pgx.BeginFunc(ctx, node.Pool, func(tx pgx.Tx) error {
+	err = s.transact(ctx, node, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, `insert into orders values ($1, $2)`, o.Customer, o.ID); err != nil {
 			return err
 		}

@@ -46,7 +46,7 @@ func (c *citus) events(s *shop) []event {
 			}
 			return c.call(ctx, `citus_remove_node('127.0.0.1', $1)`, (*c)[1].Port())
 		}},
-		{"clone server 2 as server 4", func(ctx context.Context) error { return c.clone(ctx, 2) }},
+		{"clone server 2 as server 4", func(ctx context.Context) error { return c.clone(ctx, 2, &s.writes) }},
 		crash(2),
 		{"adopt server 4", func(ctx context.Context) error { return s.adopt(ctx, (*c)[4]) }},
 		crash(3), crash(4),
