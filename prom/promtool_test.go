@@ -34,7 +34,7 @@ func TestPromtoolTakesTheAlerts(t *testing.T) {
 func TestPromtoolSeesEveryAlertFireWhenItShould(t *testing.T) {
 	t.Parallel()
 	fires, rests := map[string]bool{}, map[string]bool{}
-	for _, name := range []string{"alerts_test.yml", "alerts_day_test.yml"} {
+	for _, name := range []string{"alerts_test.yml", "alerts_day_test.yml", "alerts_queues_test.yml"} {
 		raw, err := os.ReadFile(name)
 		require.NoError(t, err)
 		var file struct {

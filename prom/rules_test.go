@@ -28,7 +28,8 @@ func exported(t *testing.T) map[string][]string {
 	series := map[string][]string{}
 	for _, f := range append(families, clusterFamilies(t)...) {
 		// Prometheus adds the first two labels to every series that it scrapes. In a cluster, series also have the third.
-		have := []string{"job", "instance", "node"}
+		// Users add the fourth.
+		have := []string{"job", "instance", "node", "queue"}
 		for _, l := range f.GetMetric()[0].GetLabel() {
 			have = append(have, l.GetName())
 		}
@@ -93,7 +94,7 @@ func TestAMisspeltMetricOrLabelInAnExpressionIsFound(t *testing.T) {
 	series := exported(t)
 	for expr, want := range map[string]string{
 		`sum by (task) (rate(rebase_jobs_succeded_total[5m]))`:                             "metric rebase_jobs_succeded_total",
-		`rebase_jobs_ready{queue="x"}`:                                                     "label queue of rebase_jobs_ready",
+		`rebase_jobs_ready{lane="x"}`:                                                      "label lane of rebase_jobs_ready",
 		`max by (task) (rebase_workers)`:                                                   "label task of rebase_workers",
 		`rebase_jobs_ready * on (task) rebase_up`:                                          "label task of rebase_up",
 		`histogram_quantile(0.9, sum by (le) (rate(rebase_handler_duration_seconds[5m])))`: "metric rebase_handler_duration_seconds",
@@ -115,7 +116,7 @@ type panel struct {
 	Title       string
 	Description string
 	GridPos     struct{ H, W, X, Y int }
-	Targets     []struct{ Expr string }
+	Targets     []struct{ Expr, LegendFormat string }
 }
 
 type dashboard struct {
@@ -134,7 +135,7 @@ func readDashboard(t *testing.T) (d dashboard) {
 }
 
 // grafana replaces variables as Grafana does.
-var grafana = strings.NewReplacer("$__rate_interval", "5m", "$job", ".*", "$task", ".*")
+var grafana = strings.NewReplacer("$__rate_interval", "5m", "$job", ".*", "$queue", ".*", "$task", ".*")
 
 func (d dashboard) expressions() (all []string) {
 	for _, p := range d.Panels {
@@ -233,7 +234,7 @@ func TestEveryMetricAndLabelOfTheAlertsIsExported(t *testing.T) {
 		require.NotEmpty(t, a.Annotations["summary"], a.Alert)
 		for _, text := range a.Annotations {
 			for _, m := range label.FindAllStringSubmatch(text, -1) {
-				require.Contains(t, []string{"job", "task", "kind", "node", "state"}, m[1], a.Alert)
+				require.Contains(t, []string{"job", "task", "kind", "queue", "node", "state"}, m[1], a.Alert)
 				require.Contains(t, a.Expr, m[1], "%s: %s is aggregated away", a.Alert, m[1])
 			}
 		}
