@@ -40,7 +40,7 @@ const (
 // In a handler, Wait returns an error for a job of the handler's own task, because such jobs could occupy all slots and
 // wait for each other. It also returns an error for a job that waits for such a job through its Children, at any depth,
 // for example for the parent of the handler's job, and for a job that waits for other jobs by Sequence or After, because
-// the handler's job may be among them.
+// the handler's job may be among them. These rules do not apply to a queue in another schema.
 //
 // A handler keeps its slot while it waits. If all slots of a worker wait, only other processes can run the awaited
 // jobs, and the worker logs a warning. A job with Children waits without a slot.
@@ -55,7 +55,7 @@ func (q *Queue) Wait(ctx context.Context, id int64) (*Job, error) {
 		if err != nil && !isTransient(err) && ctx.Err() == nil {
 			return nil, fmt.Errorf("rebase: wait for job %d: %w", id, err)
 		}
-		if r, ok := ctx.Value(runKey{}).(*run); ok && first {
+		if r := q.runOf(ctx); r != nil && first {
 			defer r.enterWait(ctx)()
 		}
 		q.waiters.block(ctx, q.pool, ended, recheck)
@@ -81,7 +81,11 @@ const endedSQL = `select task, finished_at is not null, run_at = ` + schema.Park
 // checkAwaited returns the job if it has ended, and an error if the caller must not wait for it. If recheck is true, such an
 // error can arise later.
 func (q *Queue) checkAwaited(ctx context.Context, id int64) (job *Job, recheck bool, err error) {
-	own, inHandler := ctx.Value(dispatch.TaskKey{}).(string)
+	var own string
+	var inHandler bool
+	if q.runOf(ctx) != nil {
+		own, inHandler = ctx.Value(dispatch.TaskKey{}).(string)
+	}
 	var task string
 	var done, parked bool
 	err = q.pool.Read(ctx, pg.Statement{SQL: endedSQL, Args: []any{id}, Rows: pg.Scan(&task, &done, &parked)})
@@ -127,6 +131,15 @@ func (q *Queue) checkParked(ctx context.Context, parent int64, task string) erro
 
 // runKey is the key of the *run in the context of a handler.
 type runKey struct{}
+
+// runOf returns the run whose handler has got ctx, or nil if there is none or its queue has another schema. It does not
+// compare pools, because two pools can lead to one database.
+func (q *Queue) runOf(ctx context.Context) *run {
+	if r, ok := ctx.Value(runKey{}).(*run); ok && r.w.q.Schema() == q.Schema() {
+		return r
+	}
+	return nil
+}
 
 // handlerWaits are the calls of Wait in the handlers of a run. The dispatcher's lock guards them.
 type handlerWaits struct {
