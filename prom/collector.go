@@ -76,6 +76,9 @@ func NewCollector(source Source, opts *CollectorOptions) *Collector {
 		panic("prom: NewCollector: nil source")
 	}
 	o := opts.withDefaults("NewCollector")
+	if q, ok := source.(*rebase.Queue); ok && q != nil && q.Schema() != "rebase" {
+		o.Logger = o.Logger.With("schema", q.Schema())
+	}
 	return &Collector{source: source, timeout: o.Timeout, maxAge: o.MaxAge, log: o.Logger, known: map[string]bool{}}
 }
 
