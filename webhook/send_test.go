@@ -130,7 +130,11 @@ func TestADeliveryEnqueuedBySQLIsSent(t *testing.T) {
 		jsonb_build_object('endpoint', 'shop', 'event', 'by.sql', 'body', encode(convert_to(repeat('long ', 40), 'UTF8'), 'base64')))
 		returning id`).Scan(&id))
 	require.Equal(t, rebase.StatusSucceeded, r.attempt(d, id).Status)
-	require.Equal(t, "job_1", to.all()[0].header.Get(webhook.HeaderDelivery))
+	want := "job_1"
+	if schema := r.q.Schema(); schema != "rebase" { // with REBASE_TEST_SCHEMA
+		want = "job_" + schema + "_1"
+	}
+	require.Equal(t, want, to.all()[0].header.Get(webhook.HeaderDelivery))
 	require.Equal(t, strings.Repeat("long ", 40), string(to.all()[0].body))
 }
 
