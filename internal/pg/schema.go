@@ -3,6 +3,7 @@ package pg
 import (
 	"fmt"
 	"hash/crc32"
+	"log/slog"
 	"regexp"
 	"slices"
 	"strconv"
@@ -92,6 +93,14 @@ func (s Schema) Command(args string) string {
 		return "rebase" + s.Flag() + " " + args
 	}
 	return "rebase " + args + s.Flag()
+}
+
+// Logger returns the logger for messages about the queue. Ids of jobs repeat between the queues of a process.
+func (s Schema) Logger(log *slog.Logger) *slog.Logger {
+	if s.IsDefault() {
+		return log
+	}
+	return log.With("schema", s.name)
 }
 
 // Lock translates the key of an advisory lock. A key of 31 bits keeps that size.

@@ -267,9 +267,8 @@ func NewLogbook(t testing.TB) *Logbook { return &Logbook{Next: pgtest.Logger(t).
 
 func (l *Logbook) Enabled(context.Context, slog.Level) bool { return true }
 
-func (l *Logbook) WithAttrs([]slog.Attr) slog.Handler {
-	panic("not needed: rebase logs with plain calls")
-}
+// WithAttrs drops the name of the schema, so that tests expect the same lines in each schema.
+func (l *Logbook) WithAttrs([]slog.Attr) slog.Handler { return l }
 
 func (l *Logbook) WithGroup(string) slog.Handler { panic("not needed: rebase logs with plain calls") }
 
