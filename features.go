@@ -75,7 +75,7 @@ func (q *Queue) checkTables(ctx context.Context, tx pg.Querier, jobs []*insert.J
 		return nil
 	}
 	if migrated, err := q.tables.Migrated(ctx, tx, f); migrated || err != nil {
-		return insert.Error(err)
+		return insert.Error(q.pool.Schema, err)
 	}
 	return q.lacks(f)
 }

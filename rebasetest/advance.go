@@ -56,7 +56,10 @@ func Advance(t TB, db interface {
 		return advance(ctx, tx, pg.Interval(d))
 	})
 	if err != nil {
-		t.Fatalf("rebasetest: Advance by %v: %v", d, pg.AdviseCaller(err))
+		t.Fatalf("rebasetest: Advance by %v: %v%s", d, in.pool.Schema.AdviseCaller(err), whichQueue(t, db, in.pool.Schema))
+	}
+	if in.pool.Pool == nil {
+		warnWithoutIn(t, db)
 	}
 }
 

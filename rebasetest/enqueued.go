@@ -26,7 +26,11 @@ type TB interface {
 // enqueued. It includes jobs that have ended.
 func Enqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []*rebase.Job {
 	t.Helper()
-	return jobs(t, own(tx), string(task))
+	all := jobs(t, own(tx), string(task))
+	if len(all) == 0 {
+		warnWithoutIn(t, tx)
+	}
+	return all
 }
 
 // Payloads returns the payloads of the jobs that [Enqueued] returns:
@@ -35,7 +39,7 @@ func Enqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []*rebase.Job {
 func Payloads[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []T {
 	t.Helper()
 	payloads := []T{}
-	for _, job := range jobs(t, own(tx), string(task)) {
+	for _, job := range Enqueued(t, tx, task) {
 		payloads = append(payloads, decode[T](t, job))
 	}
 	return payloads
@@ -59,10 +63,12 @@ func RequireEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(
 
 // RequireNotEnqueued fails the test if the task has a job for whose payload all match functions
 // return true. Without match functions, it fails if the task has any job.
+//
+// Without [In], it reads the schema "rebase". It logs a warning if that queue has never been used, and the database has another.
 func RequireNotEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(payload T) bool) {
 	t.Helper()
 	db := own(tx)
-	if found := matching(t, jobs(t, db, string(task)), match); len(found) > 0 {
+	if found := matching(t, Enqueued(t, tx, task), match); len(found) > 0 {
 		t.Fatalf("rebasetest: task %q must not have such a job, but there %s:%s", task, areJobs(len(found)), list(t, db, found))
 	}
 }
@@ -71,7 +77,7 @@ func jobs(t TB, tx pg.Tx, task string) []*rebase.Job {
 	t.Helper()
 	all, err := jobsTx(t.Context(), tx, task)
 	if err != nil {
-		t.Fatalf("rebasetest: list the jobs of task %q: %v", task, err)
+		t.Fatalf("rebasetest: list the jobs of task %q: %v%s", task, err, whichQueue(t, tx.Raw, tx.Schema))
 	}
 	return all
 }

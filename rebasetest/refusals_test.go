@@ -50,7 +50,8 @@ func TestTaskWithoutJobsHasNothingToRun(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	w := b.worker(fine, nil)
-	require.Equal(t, `rebasetest: no job of task "send-mail" is enqueued; this transaction sees no jobs at all (an event needs rebasetest.Subscribe first)`,
+	require.Equal(t, `rebasetest: no job of task "send-mail" is enqueued; this transaction sees no jobs at all (an event needs rebasetest.Subscribe first)`+
+		"\n\t"+`the queue in the schema "rebase" has never been used`,
 		b.failure(func(tb rebasetest.TB) { rebasetest.WorkOne(tb, b.tx, w, sendMail) }))
 }
 
@@ -62,7 +63,7 @@ func TestDatabaseWithoutTheSchemaIsToldSo(t *testing.T) {
 		"WorkOne":         func(tb rebasetest.TB, b *bench) { rebasetest.WorkOne(tb, b.tx, b.worker(fine, nil), sendMail) },
 	} {
 		b := newBenchOn(t, pgtest.Empty(t))
-		require.Contains(t, b.failure(func(tb rebasetest.TB) { f(tb, b) }), "the schema is missing, call Queue.Migrate: ", name)
+		require.Contains(t, b.failure(func(tb rebasetest.TB) { f(tb, b) }), `the schema "rebase" is missing: `, name)
 	}
 }
 

@@ -2,12 +2,14 @@ package rebasetest
 
 import (
 	"context"
+	"log/slog"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // In returns the transaction for the functions of this package, if the queue has another schema than "rebase". The functions that
@@ -50,4 +52,38 @@ func ownOf(tx pgx.Tx, w *rebase.Worker) pg.Tx {
 	}
 	pool, _ := bridge.Queue(bridge.QueueOf(w))
 	return pool.Join(tx)
+}
+
+// means is the way in which a test chooses a schema.
+const means = "Options.Schema and rebasetest.In"
+
+func survey(t TB, db schema.Beginner, s pg.Schema) schema.Survey {
+	return schema.TakeSurvey(context.WithoutCancel(t.Context()), db, s) // an interrupted statement would end the connection
+}
+
+// whichQueue returns the last line for a failure that the wrong queue can cause, or "" if that is unlikely.
+func whichQueue(t TB, db schema.Beginner, chosen pg.Schema) string {
+	s := survey(t, db, chosen)
+	if s.Presence == schema.Used && len(s.Others) == 0 {
+		return ""
+	}
+	return "\n\t" + s.Sentence(means)
+}
+
+// warnWithoutIn logs a warning if a call that succeeds has probably used the wrong queue. It does not fail the test, which
+// may assert that the default queue stays empty.
+func warnWithoutIn(t TB, db schema.Beginner) {
+	t.Helper()
+	if _, chosen := db.(inQueue); chosen {
+		return
+	}
+	s := survey(t, db, pg.Schema{})
+	if s.Presence == schema.Used || len(s.Others) == 0 {
+		return
+	}
+	if l, ok := t.(interface{ Logf(string, ...any) }); ok {
+		l.Logf("rebasetest: warning: %s", s.Sentence(means))
+		return
+	}
+	slog.Warn("rebasetest: the test may use the wrong queue", "reason", s.Sentence(means))
 }

@@ -18,7 +18,8 @@ func Subscribe(t TB, tx pgx.Tx, w *rebase.Worker) {
 	}
 	run := bridge.NewRun(t.Context(), w, true)
 	defer run.Close()
-	if err := run.Subscribe(t.Context(), ownOf(tx, w), ""); err != nil {
-		t.Fatalf("rebasetest: Subscribe: %v", err)
+	db := ownOf(tx, w)
+	if err := run.Subscribe(t.Context(), db, ""); err != nil {
+		t.Fatalf("rebasetest: Subscribe: %v%s", err, whichQueue(t, tx, db.Schema))
 	}
 }

@@ -46,7 +46,7 @@ func readJobs(ctx context.Context, tx pg.Tx, where string, args ...any) ([]*reba
 func exec(ctx context.Context, tx pg.Tx, st pg.Statement) error {
 	rows, err := tx.Query(ctx, st.SQL, st.Args...)
 	if err != nil {
-		return pg.AdviseCaller(err)
+		return tx.Schema.AdviseCaller(err)
 	}
 	defer rows.Close()
 	if st.Rows != nil {
@@ -55,7 +55,7 @@ func exec(ctx context.Context, tx pg.Tx, st pg.Statement) error {
 		}
 	}
 	rows.Close()
-	return pg.AdviseCaller(rows.Err())
+	return tx.Schema.AdviseCaller(rows.Err())
 }
 
 // workTx runs one pending job of the task: the one with the id, due or not, or, if id is 0, the next that is due. The result is

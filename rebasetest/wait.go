@@ -4,6 +4,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The deadline of a wait is stored, so running the job early does not end the wait. A test moves the deadline instead.
@@ -36,12 +37,15 @@ func SkipWait(t TB, tx pgx.Tx, job *rebase.Job) {
 		t.Fatalf("rebasetest: SkipWait: nil job")
 		return
 	}
-	rows, _ := db.Query(t.Context(), skipSQL, job.ID) // CollectRows returns the error
-	skipped, err := pgx.CollectRows(rows, pgx.RowTo[int64])
+	var skipped []int64
+	err := db.Savepoint(t.Context(), func(tx pg.Tx) error { // whichQueue needs the transaction after an error
+		return exec(t.Context(), tx, pg.Statement{SQL: skipSQL, Args: []any{job.ID}, Rows: pg.Column(&skipped)})
+	})
 	if err != nil {
-		t.Fatalf("rebasetest: skip the wait of job %d: %v", job.ID, err)
+		t.Fatalf("rebasetest: skip the wait of job %d: %v%s", job.ID, err, whichQueue(t, tx, db.Schema))
 	}
 	if len(skipped) == 0 {
-		t.Fatalf("rebasetest: job %d of task %q does not wait in a Sleep or an Await:%s", job.ID, job.Task, list(t, db, jobs(t, db, job.Task)))
+		t.Fatalf("rebasetest: job %d of task %q does not wait in a Sleep or an Await:%s%s",
+			job.ID, job.Task, list(t, db, jobs(t, db, job.Task)), whichQueue(t, tx, db.Schema))
 	}
 }

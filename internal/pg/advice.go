@@ -99,16 +99,20 @@ func (s Schema) nextStep(code string, inFunction bool) string {
 	return ""
 }
 
+// ChooseOr begins the advice for a schema that does not fit. It comes first, because a migration or a grant would hide
+// that the user has chosen the wrong schema.
+const ChooseOr = "set Options.Schema if the queue is in another schema, or "
+
 // AdviseCaller returns the error of a call that the user made, with the next step if the schema is missing, a lock was not
 // available, the server is read-only, or a pooler does not keep prepared statements.
-func AdviseCaller(err error) error {
+func (s Schema) AdviseCaller(err error) error {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
 		return err
 	}
 	missing := pgErr.Code == "42P01" || pgErr.Code == "3F000" // undefined_table, invalid_schema_name
 	if missing && pgErr.Where == "" {                         // otherwise a trigger of the user names it
-		return fmt.Errorf("the schema is missing, call Queue.Migrate: %w", err)
+		return fmt.Errorf("the schema %q is missing: %scall Queue.Migrate: %w", s.Name(), ChooseOr, err)
 	}
 	if pgErr.Code == "55P03" { // lock_not_available
 		return fmt.Errorf("another transaction has a lock on it, try again: %w", err)
@@ -116,7 +120,7 @@ func AdviseCaller(err error) error {
 	readOnly := pgErr.Code == "25006"
 	maybeStandby := pgErr.Code == "0A000" && pgErr.Where == ""
 	if readOnly || maybeStandby || IsPooler(err) {
-		return Schema{}.Advise(err) // these steps name no schema
+		return s.Advise(err)
 	}
 	return err
 }

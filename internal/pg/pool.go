@@ -118,7 +118,7 @@ func (p Pool) round(ctx context.Context, begin string, statements []Statement) e
 	b := p.Schema.roundBatch(settings, statementTimeout, statements)
 	b.QueuedQueries[0].SQL = begin
 	if c := conn.Conn(); describes(c.Config().DefaultQueryExecMode) {
-		return AdviseCaller(roundInSteps(ctx, c, b))
+		return p.Schema.AdviseCaller(roundInSteps(ctx, c, b))
 	}
-	return AdviseCaller(conn.SendBatch(ctx, b).Close())
+	return p.Schema.AdviseCaller(conn.SendBatch(ctx, b).Close())
 }

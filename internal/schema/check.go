@@ -20,9 +20,10 @@ func Check(ctx context.Context, db pg.Querier) error {
 	if err := probeServer(ctx, db); err != nil {
 		return err
 	}
+	s := db.Translates()
 	v, err := ReadVersions(ctx, db)
 	if pg.IsForbidden(err) {
-		return newError(0, db.Translates().SQL("no permission on rebase.migrations: grant usage on schema rebase and the tables to this role"))
+		return newError(0, s.SQL("no permission on rebase.migrations: "+pg.ChooseOr+"grant usage on schema rebase and the tables to this role"))
 	}
 	if err != nil {
 		return err
@@ -31,11 +32,13 @@ func Check(ctx context.Context, db pg.Querier) error {
 	newest := NewestVersion()
 	switch {
 	case version == 0:
-		return newError(0, "the schema is missing: call Queue.Migrate, or apply the files of package migrations")
+		return newError(0, fmt.Sprintf("the schema %q is missing: %scall Queue.Migrate", s.Name(), pg.ChooseOr))
 	case version < MinVersion:
-		return newError(version, fmt.Sprintf("version %d is too old for this binary, which needs %d: call Queue.Migrate", version, MinVersion))
+		return newError(version, fmt.Sprintf("version %d of the schema %q is too old for this binary, which needs %d: %scall Queue.Migrate",
+			version, s.Name(), MinVersion, pg.ChooseOr))
 	case v.MinReader > newest:
-		return newError(version, fmt.Sprintf("version %d can only be worked on by a binary that knows version %d; this one knows %d: update the service", version, v.MinReader, newest))
+		return newError(version, fmt.Sprintf("version %d of the schema %q needs a binary that knows version %d; this one knows %d: update the service",
+			version, s.Name(), v.MinReader, newest))
 	}
 	return checkServer(ctx, db, version)
 }
@@ -142,7 +145,7 @@ func checkServer(ctx context.Context, db pg.Querier, version int) error {
 	case session != "UTF8": // enqueues run on the pool's sessions as they are
 		return encodingError(version, session)
 	case missing != "":
-		return newError(version, "the role lacks privileges: "+missing)
+		return newError(version, fmt.Sprintf("the role lacks privileges: %s; %sgrant them in the schema %q", missing, pg.ChooseOr, db.Translates().Name()))
 	case readOnly:
 		return errReadOnly
 	}

@@ -25,7 +25,7 @@ func TestFunctionsWithoutTablesAreNoSchema(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.Exec(`create schema rebase; create function rebase.drop_replacements() returns int return 1`)
-	require.ErrorContains(t, r.Q.Check(t.Context()), "the schema is missing")
+	require.ErrorContains(t, r.Q.Check(t.Context()), `the schema "rebase" is missing`)
 }
 
 // A node of Citus has the domain and the functions of its coordinator, if a released binary has migrated that.

@@ -38,11 +38,11 @@ func (s sender) run(ctx context.Context, st pg.Statement) error {
 func InTx(ctx context.Context, tx pg.Querier, jobs []*Job, notify int32) error {
 	s := sender{tx, notify}
 	if err := s.enqueue(ctx, jobs); err != nil {
-		return Error(err)
+		return Error(tx.Translates(), err)
 	}
 	for _, st := range findDuplicates(jobs) {
 		if err := s.run(ctx, st); err != nil {
-			return Error(err)
+			return Error(tx.Translates(), err)
 		}
 	}
 	return nil
@@ -60,7 +60,7 @@ func Commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err e
 			j.Duplicate = false
 		}
 	}
-	return Error(err)
+	return Error(pool.Schema, err)
 }
 
 // begin starts a transaction that a pooler sends to the primary. Some poolers send a bare select to a replica.
@@ -138,9 +138,9 @@ func hasState(err error, codes ...string) bool {
 }
 
 // Error returns the error of an enqueue, or nil.
-func Error(err error) error {
+func Error(s pg.Schema, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("rebase: enqueue: %w", pg.AdviseCaller(err))
+	return fmt.Errorf("rebase: enqueue: %w", s.AdviseCaller(err))
 }

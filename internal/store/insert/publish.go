@@ -88,7 +88,7 @@ func Publish(ctx context.Context, tx pg.Querier, event *Job, notify int32) (jobs
 	if err = s.checkAfter(ctx, []*Job{event}); err == nil {
 		err = s.run(ctx, st)
 	}
-	return jobs, Error(err)
+	return jobs, Error(tx.Translates(), err)
 }
 
 // ownRowSQL selects the rows p that this transaction has written. In a savepoint, xmin is a later id than that of the transaction.

@@ -19,5 +19,5 @@ from ` + keyedColumns.row()
 // has too many signals.
 func Signal(ctx context.Context, tx pg.Querier, j *Job, name, value string, notify int32) (fits bool, err error) {
 	err = tx.QueryRow(ctx, signalKeySQL, keyedColumns.values(j, j.ID, name, value, notify)...).Scan(&fits)
-	return fits, pg.AdviseCaller(err)
+	return fits, tx.Translates().AdviseCaller(err)
 }
