@@ -28,7 +28,8 @@ func AsDefault(t interface{ Errorf(string, ...any) }, output string) string {
 		t.Errorf("one of the commands %q lacks%s: %s", commands, Schema.Flag(), output)
 	}
 	output = strings.ReplaceAll(output, Schema.Flag(), "")
-	output = regexp.MustCompile(`((?i:schema) )`+Schema.Name()+`\b`).ReplaceAllString(output, "${1}rebase")
+	output = strings.ReplaceAll(output, `note: this is the queue in the schema "`+Schema.Name()+"\"\n", "")
+	output = regexp.MustCompile(`((?i:schema) "?)`+Schema.Name()+`\b`).ReplaceAllString(output, "${1}rebase")
 	return regexp.MustCompile(`\b`+Schema.Name()+`\.([a-z_])`).ReplaceAllString(output, "rebase.$1")
 }
 

@@ -30,6 +30,9 @@ Every user who can connect to the address can read all jobs and change them, wit
 several people use this machine, or if you pass another address to --listen, add --read-only, or put
 the dashboard into your own service, behind its authentication.
 
+The command answers only requests for an IP address or localhost, so a proxy or a monitor cannot
+reach it by a host name.
+
 If the database has the tables of webhook.PGStore, there is a page for webhooks. It cannot ping an
 endpoint, because the command does not have the key of the secrets.`
 

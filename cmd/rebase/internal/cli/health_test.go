@@ -50,7 +50,7 @@ func (d *desk) follow(kind string) {
 func TestHealthHasAnExitCodeAndStatsKeepsItsOwn(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	require.Equal(t, result{out: "All is well: you do not have to act\n"}, d.run("health"))
+	require.Equal(t, result{out: "All is well: you do not have to act\n", err: neverUsed}, d.run("health"))
 	require.Regexp(t, `^{"level":"ok","headline":"All is well.*","at":"20.*","findings":\[\]}\n$`, d.ok("health", "--json"))
 	d.enqueue("-paused", nil)
 	d.ok("pause", "--", "-paused")

@@ -120,7 +120,7 @@ func TestSpacesAroundNamesAreVisible(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	const task = " mail"
-	require.Equal(t, "note: no live worker serves task \" mail\"\n", d.run("enqueue", task, "--lane", "a\u00a0", "--key", "a  b", "--meta", "x= y").err)
+	require.Equal(t, neverUsed+"note: no live worker serves task \" mail\"\n", d.run("enqueue", task, "--lane", "a\u00a0", "--key", "a  b", "--meta", "x= y").err)
 	require.Equal(t, "paused task \" mail\"\n", d.ok("pause", task))
 	require.Equal(t, "resumed task \" mail\"\n", d.ok("resume", task))
 	d.exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', array['sms', $1], 1, '1 h')`, task)

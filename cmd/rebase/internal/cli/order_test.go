@@ -56,7 +56,7 @@ func TestListAndShowNameWhatAParkedJobWaitsFor(t *testing.T) {
 func TestEnqueueNamesTheFlagOfAnInvalidCondition(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	require.Regexp(t, `^rebase: --after: .*404`, d.fails(2, "enqueue", "t", "--after", "404"))
+	require.Regexp(t, `(?m)^rebase: --after: .*404`, d.fails(2, "enqueue", "t", "--after", "404"))
 	require.Contains(t, d.fails(2, "enqueue", "t", "--after", ""), "--after")
 	require.Contains(t, d.fails(2, "enqueue", "t", "--sequence", strings.Repeat("s", 256)), "--sequence")
 	require.Zero(t, d.count("true"))

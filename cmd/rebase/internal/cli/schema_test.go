@@ -98,7 +98,7 @@ func TestMessagesAboutPrivilegesNameAnotherSchema(t *testing.T) {
 		require.NoError(t, err)
 	})
 	d.env["DATABASE_URL"] = pgtest.URL(t, d.pool) + "&options=-crole%3D" + role
-	require.Contains(t, d.fails(6, "check"), "no permission on billing.migrations: grant usage on schema billing")
+	require.Regexp(t, "no permission on billing.migrations: .*grant usage on schema billing", d.fails(6, "check"))
 	d.exec("grant usage on schema billing to " + role + "; grant all on all tables in schema billing to " + role +
 		"; grant all on all sequences in schema billing to " + role + "; revoke all on billing.details, billing.conditions from " + role)
 	for _, args := range [][]string{{"check"}, {"health"}, {"waiting"}, {"list", "--waits-for", "signal"}, {"purge", "--older-than", "1d", "--yes"}} {

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"math"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -52,6 +53,16 @@ func Open(config *pgxpool.Config, s pg.Schema, timeout time.Duration, log io.Wri
 		return nil, err
 	}
 	return newDB(rebase.New(pool, &rebase.Options{Schema: s.Name(), Logger: logger(log)}), timeout), nil
+}
+
+// OnSurvey makes a pool with this configuration take a survey on its first connection, before the command uses it. The
+// survey therefore opens no connection, and does not prolong the wait for a database that cannot be reached.
+func OnSurvey(config *pgxpool.Config, s pg.Schema, report func(schema.Survey)) {
+	var once sync.Once
+	config.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (usable bool, _ error) {
+		once.Do(func() { report(schema.TakeSurvey(ctx, conn, s)) })
+		return !conn.IsClosed(), nil
+	}
 }
 
 func newDB(q *rebase.Queue, timeout time.Duration) *DB {

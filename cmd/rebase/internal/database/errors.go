@@ -56,7 +56,7 @@ func TooLong(err error) bool {
 
 // Reason returns the text of an error of the database or of the connection. It returns "" for any other error. timeout is that of
 // the statements.
-func Reason(err error, timeout time.Duration) string {
+func Reason(err error, timeout time.Duration, s pg.Schema) string {
 	if e, ok := errors.AsType[*pgconn.ConnectError](err); ok {
 		return "the database can't be reached: " + causes(errors.Unwrap(e))
 	}
@@ -70,7 +70,7 @@ func Reason(err error, timeout time.Duration) string {
 	case TooLong(err):
 		return fmt.Sprintf("the database took longer than %s: increase --timeout, or select fewer jobs", timeout)
 	case Forbidden(err) != "":
-		return "the role lacks privileges: " + Forbidden(err)
+		return fmt.Sprintf("the role lacks privileges: %s; %sgrant them in the schema %q", Forbidden(err), pg.ChooseOr, s.Name())
 	}
 	return ""
 }

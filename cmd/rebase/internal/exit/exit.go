@@ -79,11 +79,11 @@ func Code(err error) int {
 // Message returns the text of an error without the prefix of the package. timeout is the value of --timeout. The caller must escape
 // the text, because it may contain text from a row.
 func Message(err error, timeout time.Duration, s pg.Schema) string {
-	if reason := database.Reason(err, timeout); reason != "" {
+	if reason := database.Reason(err, timeout, s); reason != "" {
 		return reason
 	}
 	if database.LacksSchema(err) {
-		return "the schema is missing or too old: run '" + s.Command("migrate") + "'"
+		return fmt.Sprintf("the schema %q is missing or too old: %srun '%s'", s.Name(), pg.ChooseOr, s.Command("migrate"))
 	}
 	if e, ok := errors.AsType[*rebase.SchemaError](err); ok && strings.HasPrefix(e.Reason, "Options.Schema ") {
 		return "--schema" + strings.TrimPrefix(e.Reason, "Options.Schema")

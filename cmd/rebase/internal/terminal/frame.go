@@ -109,6 +109,9 @@ func (p *Printer) picture(fr *Frame) string {
 	}
 	t.flush(&b)
 	p.notes(&b, fr.stats)
+	if p.Doubt != "" && fr.Workers+len(fr.Tasks) == 0 { // the first frame has erased the note
+		fmt.Fprintln(&b, p.wrap(p.Doubt, ""))
+	}
 	return b.String()
 }
 

@@ -65,6 +65,7 @@ type Printer struct {
 	JSON   bool          // print JSON instead of text
 	Node   string        // the node of a cluster that the output is about
 	Schema pg.Schema     // the schema of the queue
+	Doubt  string        // the note about a queue that is probably the wrong one
 }
 
 // NewPrinter returns a Printer that prints text to the streams. The caller must flush Out.
