@@ -131,6 +131,7 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 	}
 
 	p.polls.conclusive = poll.holdsNoJob
+	fallback := poll.Full && p.sleep.Settled()
 	if poll.Full {
 		p.sleep.FullPolled(found.Oldest, found.Drawn, now)
 	}
@@ -145,6 +146,9 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 		t.beginBacklog()
 		if poll.Full {
 			p.noteRead(t, true, now)
+		}
+		if fallback && !t.unread && t.recheck == 0 { // some producers never notify, so more such jobs will follow
+			p.sleep.PollQuickly(now)
 		}
 		p.agenda.afterPoll = true
 	}

@@ -115,6 +115,9 @@ func (p *Planner) include(s *Skim, t *task, busy bool, now time.Time) {
 	case claimed:
 	case !p.hasBlockedJobs(t):
 		s.Tasks = append(s.Tasks, t.Name)
+		if unread {
+			s.woken = append(s.woken, t.Name)
+		}
 		if p.sleep.NeedsTimer(unread) {
 			t.ReadBeginsLocked()
 			s.Peeks = append(s.Peeks, t.Name)
@@ -157,6 +160,10 @@ func (p *Planner) Skimmed(s *Skim, now time.Time) {
 		if !j.Claimed {
 			s.Found.Lanes[j.Task] = append(s.Found.Lanes[j.Task], j.Lane)
 			t.isolated = t.isolated || j.Isolated
+		}
+		announced := t.unread || slices.Contains(s.woken, j.Task)
+		if j.Claimed && !announced {
+			p.sleep.FoundSilentJob(now)
 		}
 	}
 	if slices.ContainsFunc(s.Seen, func(j Seen) bool { return j.Claimed }) {

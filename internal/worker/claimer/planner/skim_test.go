@@ -169,6 +169,9 @@ func TestAWorkerWithWorkFindsJobsWithoutANotificationWithinItsPollInterval(t *te
 	f.Notified("a", f.now)
 	f.skims(taken("a"))
 	require.Equal(t, []time.Duration{2 * sec, 2 * sec}, f.skimIntervals(2))
+	f.pass(f.waits())
+	f.skims(taken("b"))
+	require.Equal(t, []time.Duration{20 * ms, 20 * ms, 40 * ms}, f.skimIntervals(3), "more such jobs will follow")
 }
 
 // No notification reports the commit.

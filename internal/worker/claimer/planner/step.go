@@ -46,7 +46,8 @@ type Skim struct {
 	Reads
 	Seen []Seen // the result
 
-	all bool // it is for all closed tasks
+	all   bool     // it is for all closed tasks
+	woken []string // the tasks that wake-ups have named
 }
 
 // A Seen is a job that a skim has read.

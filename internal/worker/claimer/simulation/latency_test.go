@@ -62,6 +62,26 @@ func TestASlowFirstClaimDoesNotDelayTheWakeUpsOfALargeCrew(t *testing.T) {
 	require.Less(t, waits[len(waits)*99/100], 5*ms)
 }
 
+// Producers with Notify: Never, plain INSERTs and replication send no notification. The handlers are short, so the worker is idle
+// between two jobs.
+func TestAStreamOfJobsWithoutNotificationsDoesNotWaitForTheFallbackPoll(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ gap, median time.Duration }{
+		{gap: 3 * time.Second, median: time.Second},
+		{gap: time.Second, median: 400 * ms},
+		{gap: 200 * ms, median: 100 * ms},
+	} {
+		waits := waitsOf(t, 40*time.Second, func(w *world) {
+			task := w.addTask(dispatch.Task{}, 5*ms)
+			w.addWorker(32, ms, w.tasks)
+			for at := time.Second; at < 10*time.Minute; at += seconds(w.random.ExpFloat64() * c.gap.Seconds()) {
+				w.planJobs(at, 1, job{task: task, silent: true})
+			}
+		})
+		require.Less(t, waits[len(waits)/2], c.median, "%+v", c)
+	}
+}
+
 // A claim tries the lanes with a higher priority in passing, so their jobs do not wait for a poll.
 func TestAnUrgentLaneJoinsTheNextClaimOfABacklog(t *testing.T) {
 	t.Parallel()

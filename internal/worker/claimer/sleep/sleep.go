@@ -15,7 +15,7 @@
 // breaks. A worker with PollOnly, and RunOnce, stay awake.
 //
 // A sleeping worker also skims all tasks outside its shift, to find jobs without a notification: once in each PollInterval while it has
-// work, and 20, 40, 80 ms … after its own process has enqueued such a job.
+// work, and 20, 40, 80 ms … after it has found such a job, or its own process has enqueued one.
 package sleep
 
 import (
@@ -80,6 +80,7 @@ type State struct {
 	interval      time.Duration // until the next poll of a worker that is awake, or the next skim of a quick series
 	quickSeries   bool          // a sleeping worker expects jobs without a notification
 	skimAt        time.Time     // of the next skim of all tasks, apart from beats; the zero time if it was requested, or loop.Never
+	timedSkim     bool          // a timer has caused the last such skim
 }
 
 // New returns the state of a claimer that is awake.
@@ -233,6 +234,14 @@ func (s *State) PollQuickly(now time.Time) {
 	s.skimBy(now.Add(QuickPoll))
 }
 
+// FoundSilentJob records that a skim has found a job without a wake-up. Some producers never notify, so more will
+// follow. A worker with short handlers is idle between them, and would otherwise find them by its fallback poll.
+func (s *State) FoundSilentJob(now time.Time) {
+	if s.Settled() && s.timedSkim {
+		s.PollQuickly(now)
+	}
+}
+
 func (s *State) skimBy(t time.Time) {
 	if s.Locked() {
 		s.skimAt = loop.Min(s.skimAt, t)
@@ -258,6 +267,7 @@ func (s *State) NeedsTimer(woken bool) bool {
 
 // Skimmed ends a skim of all tasks, and plans the next one. working reports that the worker holds jobs.
 func (s *State) Skimmed(working bool, now time.Time) {
+	s.timedSkim = !s.skimAt.IsZero()
 	s.skimAt = loop.Never
 	s.empty++
 	if working {
