@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 // ranked puts the worker into a crew of three, at the start of the first worker's shift.
@@ -172,6 +173,26 @@ func TestAWorkerWithWorkFindsJobsWithoutANotificationWithinItsPollInterval(t *te
 	f.pass(f.waits())
 	f.skims(taken("b"))
 	require.Equal(t, []time.Duration{20 * ms, 20 * ms, 40 * ms}, f.skimIntervals(3), "more such jobs will follow")
+}
+
+// The series ends, so a worker that stays idle only polls again.
+func TestAJobThatOnlyTheFallbackPollFindsStartsQuickSkims(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze()
+	f.pass(f.waits())
+	poll := f.poll()
+	poll.Found.Lanes["a"] = []string{""}
+	f.Polled(poll, f.now)
+	f.delivers(f.claim(), "a", "")
+	f.pollsNothing()
+	f.d.Finish(f.started[0], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+	f.d.Confirm(f.d.TakeRound(f.now.Add(sec), 1, 1))
+	require.Equal(t, []time.Duration{20 * ms, 20 * ms, 40 * ms}, f.skimIntervals(3))
+	f.skimIntervals(8)
+	f.pollIntervals(1)
+	f.skimIntervals(1)
+	f.pollIntervals(1)
+	require.Equal(t, []time.Duration{30 * sec, 30 * sec}, f.pollIntervals(2))
 }
 
 // No notification reports the commit.
