@@ -45,6 +45,8 @@ func (p *Planner) Placed(c Crew) {
 // committed that the transaction has ended. Enqueued reports whether this worker serves the task.
 func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time) bool {
 	t := p.byName[task]
+	noWakeup := !notifies || !p.sleep.Asleep()
+	gapEnds := p.pace.sent.Add(shortGap)
 	switch {
 	case t == nil:
 		return false
@@ -54,9 +56,11 @@ func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time)
 		if committed && !p.sleep.NotifiedSince(now.Add(-Beat)) {
 			p.alarm.ClaimTaskBy(t.Task, now.Add(Beat))
 		}
+	case committed && noWakeup && now.Before(gapEnds): // without wake-ups, no beats combine the claims of a stream
+		p.alarm.ClaimTaskBy(t.Task, gapEnds)
 	case committed:
 		p.alarm.ClaimTaskBy(t.Task, time.Time{})
-	case !notifies || !p.sleep.Asleep(): // one of the polls finds the job when it is committed
+	case noWakeup: // one of the polls finds the job when it is committed
 		p.pollQuickly(now)
 	}
 	return true

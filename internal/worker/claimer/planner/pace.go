@@ -9,6 +9,7 @@ const (
 	// refillGap is the time between the claims of a worker with a full buffer.
 	refillGap = 5 * time.Millisecond
 	// shortGap replaces it in a worker with several tasks: a single job of one task must not wait long for those of another.
+	// It is also the shortest time between the claims that enqueues of the worker's own process cause.
 	shortGap = 2 * time.Millisecond
 )
 

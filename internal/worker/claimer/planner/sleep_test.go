@@ -34,6 +34,24 @@ func TestAnEnqueueInATransactionStartsQuickPolls(t *testing.T) {
 	require.Equal(t, 320*ms, f.waits())
 }
 
+// A worker that only polls never beats, so it would otherwise claim once for each enqueue of its process.
+func TestEnqueuesSoonAfterAClaimShareTheNextOne(t *testing.T) {
+	t.Parallel()
+	for _, notifies := range []bool{true, false} {
+		f := newFixture(t).idle()
+		f.d.Notifies = notifies
+		f.pass(ms / 2)
+		f.Enqueued("a", notifies, true, f.now)
+		require.Equal(t, 3*ms/2, f.waits())
+		f.pass(3 * ms / 2)
+		f.claimsNothing()
+		f.pollsNothing()
+		f.pass(2 * ms)
+		f.Enqueued("a", notifies, true, f.now)
+		f.claimsNothing()
+	}
+}
+
 func TestAJobThatIsFoundStartsTheSeriesOfPollsAgain(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).idle()
