@@ -74,7 +74,7 @@ func TestAStreamOfJobsWithoutNotificationsDoesNotWaitForTheFallbackPoll(t *testi
 		waits := waitsOf(t, 40*time.Second, func(w *world) {
 			task := w.addTask(dispatch.Task{}, 5*ms)
 			w.addWorker(32, ms, w.tasks)
-			for at := time.Second; at < 10*time.Minute; at += seconds(w.random.ExpFloat64() * c.gap.Seconds()) {
+			for at := time.Second; at < 40*time.Second+200*c.gap; at += seconds(w.random.ExpFloat64() * c.gap.Seconds()) {
 				w.planJobs(at, 1, job{task: task, silent: true})
 			}
 		})
