@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -83,7 +84,7 @@ func TestDashboardLogsEachAction(t *testing.T) {
 	require.NoError(t, err)
 	text, err := os.ReadFile(log.Name())
 	require.NoError(t, err)
-	require.Contains(t, string(text), `an operator acted" operator=`+u.Username+" action=cancel jobs=1")
+	require.Regexp(t, `an operator acted" (schema=\w+ )?operator=`+regexp.QuoteMeta(u.Username)+" action=cancel jobs=1", string(text))
 }
 
 // Another website could let its name point to 127.0.0.1. Its pages would then be of the same origin.
