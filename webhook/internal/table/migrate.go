@@ -32,7 +32,7 @@ const createSchema = "create schema if not exists rebase;"
 // Migrate creates the tables, or updates them to the newest version. It does not change newer tables. It waits for locks
 // until ctx ends.
 func (e *Endpoints) Migrate(ctx context.Context) error {
-	err := schema.Change(ctx, e.Pool, slog.Default(), func(tx pg.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
+	err := schema.Change(ctx, e.Pool, e.Pool.Schema.Logger(slog.Default()), func(tx pg.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
 	if pg.IsForbidden(err) {
 		return fmt.Errorf("the role is not allowed to create or change the tables; call Migrate as the owner of the schema %s or, if there is no such schema, as a role that may create it: %w", e.Pool.Schema.Name(), err)
 	}
