@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // Citus does not count writes to local tables when it chooses a two-phase commit. If a transaction writes to the queue and to
@@ -73,7 +75,8 @@ func (s *citus) prepare(ctx context.Context) error {
 	}
 	keyType := r.tenants.keyType
 	return createOnce(ctx, s.coordinator.node.Pool, anchorTable, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, `create table `+anchorTable+` (id `+keyType+` primary key)`); err != nil {
+		create := `create table ` + anchorTable + ` (id ` + keyType + ` primary key);`
+		if _, err := tx.Exec(ctx, create+schema.HandOverSQL("rebase.jobs", anchorTable)); err != nil {
 			return err
 		}
 		if _, err := tx.Exec(ctx, `select pg_catalog.create_distributed_table('`+anchorTable+`', 'id', colocate_with => $1::text)`, s.table); err != nil {

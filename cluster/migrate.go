@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
 
@@ -76,7 +77,7 @@ func (c *Cluster) migrateHome(ctx context.Context) ([]entry, error) {
 		return nil, err
 	}
 	err := createOnce(ctx, c.home.Pool, "rebase_cluster.nodes", func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, createRosterSQL)
+		_, err := tx.Exec(ctx, createRosterSQL+schema.HandOverSQL("rebase.jobs", "rebase_cluster", "rebase_cluster.nodes"))
 		return err
 	})
 	if err == nil {

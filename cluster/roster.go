@@ -26,7 +26,8 @@ create table rebase_cluster.nodes (
   name      text primary key,
   address   text not null,
   jobs_left bigint
-)`
+);
+`
 
 const readRosterSQL = `
 select name, address, coalesce(jobs_left, -1)

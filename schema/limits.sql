@@ -26,6 +26,8 @@ create table rebase.limits (
 
 -- One probe shows whether the claims of a task must count, however many of its lanes are paused.
 create index limits_counted on rebase.limits (task) where slots is not null or jobs is not null;
+-- One probe shows whether a handler of the task has returned RateLimited lately.
+create index limits_held on rebase.limits (task, held_until) where held_until is not null;
 
 -- How much of their rates the tasks have used. Only claims write this table. A bucket is the time at which it is full again. A bucket
 -- without a row is full.

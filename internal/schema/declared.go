@@ -68,6 +68,9 @@ func (f *Feature) newest() string {
 // Err returns the error of a call that cannot use the feature.
 func (f *Feature) Err(s pg.Schema) *Error {
 	reason := fmt.Sprintf("%s version %d of the schema", f.needs, f.since)
+	if !s.IsDefault() {
+		reason += fmt.Sprintf(" %q", s.Name())
+	}
 	var tables []string
 	for _, t := range f.tables {
 		tables = append(tables, s.Name()+"."+string(t))

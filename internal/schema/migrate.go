@@ -45,6 +45,9 @@ func Migrate(ctx context.Context, pool pg.Pool, log *slog.Logger) error {
 			return fmt.Errorf("rebase: migrate: %w", err)
 		}
 	}
+	for _, p := range pathProblems(ctx, pool) {
+		p.Log(log)
+	}
 	return nil
 }
 
@@ -60,7 +63,7 @@ func (m migration) apply(ctx context.Context, pool pg.Pool, log *slog.Logger) er
 		}
 		err = m.run(ctx, tx, w, v.Existing)
 		if pg.IsForbidden(err) {
-			err = fmt.Errorf("the role may not change the schema; migrate as its owner, or as a role that may create a schema: %w", err)
+			err = fmt.Errorf("the role may not change the schema; migrate as its owner, as a superuser, or as a role that may create a schema: %w", err)
 		}
 		if err != nil {
 			return fmt.Errorf("version %d: %w", m.version, err)
@@ -90,7 +93,9 @@ func (m migration) run(ctx context.Context, tx pg.Tx, w *Waiter, existing int) e
 	var grants string
 	var err error
 	if existing == 0 {
-		err = dropLeftovers(ctx, tx)
+		if err = CheckHiding(ctx, tx, queueTables()); err == nil {
+			err = dropLeftovers(ctx, tx)
+		}
 	} else if _, err = tx.Exec(ctx, forgetSQL, m.version); err == nil {
 		err = tx.QueryRow(ctx, grantsSQL, slices.Collect(maps.Keys(m.grants()))).Scan(&grants)
 	}
@@ -98,7 +103,7 @@ func (m migration) run(ctx context.Context, tx pg.Tx, w *Waiter, existing int) e
 		err = w.Lock(ctx, tx, migrationLocks[m.version]...)
 	}
 	if err == nil {
-		err = tx.Script(ctx, m.sql)
+		err = tx.Script(ctx, m.sql+m.handOver())
 	}
 	if err == nil && grants != "" {
 		_, err = tx.Raw.Exec(ctx, grants) // the server has written the real name of the schema

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // A LockMode is a mode of LOCK TABLE.
@@ -50,6 +48,10 @@ var migrationLocks = map[int][]Lock{
 		{Table: "conditions", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders},
 	},
 	24: {{Table: "keys", Mode: StopsReaders}, {Table: "jobs", Mode: StopsWriters}},
+	26: append(
+		handOverLocks("subscriptions", "replacements", "keys", "details", "conditions", "dependencies", "steps", "nudges", "limits",
+			"buckets", "lane_buckets", "activity", "repairs", "node", "schedules", "schedule_slots"),
+		Lock{Table: "limits", Mode: StopsWriters}),
 }
 
 const (
@@ -65,7 +67,7 @@ func stopVacuumSQL(locks []Lock) string {
 	var b strings.Builder
 	b.WriteString("do $$\nbegin\n  perform " + longTimeoutSQL + ";\n")
 	for _, l := range locks {
-		fmt.Fprintf(&b, "  lock table rebase.%s in %s mode;\n", l.Table, StopsVacuum)
+		fmt.Fprintf(&b, "  if %s then\n    lock table rebase.%s in %s mode;\n  end if;\n", l.condition(), l.Table, StopsVacuum)
 	}
 	return b.String() + "end $$;\n"
 }
@@ -86,23 +88,4 @@ begin
 `, l.condition(), l.Table, l.Mode)
 	}
 	return b.String() + "end $$;\n"
-}
-
-// Script returns the migrations above a version, for a tool that runs them in a transaction. Each makes one try to get its locks.
-func Script(s pg.Schema, after int) string {
-	var b strings.Builder
-	for _, m := range allMigrations() {
-		if m.version <= after {
-			continue
-		}
-		b.WriteString("-- " + m.name + "\n")
-		if m.version == 1 && !s.IsDefault() {
-			b.WriteString(checkOwnSQL)
-		}
-		if locks := migrationLocks[m.version]; locks != nil {
-			b.WriteString(stopVacuumSQL(locks) + lockSQL(locks, longestTry))
-		}
-		b.WriteString(shortTimeoutSQL + strings.TrimSpace(m.sql) + "\n\n")
-	}
-	return s.SQL(b.String())
 }

@@ -10,11 +10,14 @@ import (
 // A queue needs a schema of its own. A table "jobs" or "steps" of the application would count as the marker of a migration.
 
 // foreignSQL returns a table, a function or a type in a schema that has neither the first migration of a queue nor that of webhooks.
+// Migration tools create their tables of versions before they run a file, so those do not count.
 // It also tries a setting, which the server rejects if an extension has reserved the prefix.
 const foreignSQL = `
 select coalesce(min(pg_describe_object(d.classid, d.objid, 0)), ''), set_config('rebase.notify', '', true)
 from pg_depend d
+left join pg_class c on d.classid = 'pg_class'::regclass and c.oid = d.objid
 where d.refclassid = 'pg_namespace'::regclass and d.refobjid = to_regnamespace('rebase') and d.classid <> 'pg_default_acl'::regclass
+and coalesce(c.relname, '') !~ '^(goose_|schema_migrations|schema_version|flyway_schema_history|atlas_schema_revisions|databasechangelog)'
 and to_regtype('rebase.run_time') is null and coalesce(to_regclass('rebase.webhook_migrations'), to_regclass('rebase.webhook_endpoints')) is null`
 
 // checkOwnSQL is checkOwn for a script.

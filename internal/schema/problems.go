@@ -2,8 +2,10 @@ package schema
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"regexp"
+	"slices"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -15,6 +17,13 @@ import (
 type Problem struct {
 	Text   string `json:"problem"`
 	Repair string `json:"repair"` // the statement with which the schema's owner repairs it
+
+	StopsJobs bool `json:"-"` // one of the queue's functions fails, and only a superuser or the owner of an object can repair it
+}
+
+// Log warns of the problem.
+func (p Problem) Log(log *slog.Logger) {
+	log.Warn("rebase: the database needs a repair", "problem", p.Text, "repair", p.Repair)
 }
 
 // requiredTables are the tables without which a worker does not start; see checkServerSQL.
@@ -77,8 +86,8 @@ with space as (
 )
 select p.text, p.repair from problem p order by p.rank, p.repair collate "C"`
 
-// Problems returns the privileges of a worker that the pool's role lacks, the functions that every role can call although they need a
-// grant, and the settings that break the order of jobs.
+// Problems returns the privileges that the queue's functions lack, those of a worker that the pool's role lacks, the functions that every
+// role can call although they need a grant, and the settings that break the order of jobs or hide the application's tables.
 func Problems(ctx context.Context, pool pg.Pool) (problems []Problem, err error) {
 	public, private := functionGrants()
 	var names, privileges []string
@@ -88,12 +97,16 @@ func Problems(ctx context.Context, pool pg.Pool) (problems []Problem, err error)
 			privileges = append(privileges, t.worker)
 		}
 	}
+	problems, err = brokenFunctions(ctx, pool, slices.Concat(public, private))
+	if err != nil && !pg.IsForbidden(err) {
+		return nil, err
+	}
 	var p Problem
 	err = pool.Read(ctx, pg.Statement{
 		SQL: problemsSQL, Args: []any{names, privileges, public, private},
 		Rows: pg.Each(func() { problems = append(problems, p) }, &p.Text, &p.Repair),
 	})
-	return problems, err
+	return append(problems, pathProblems(ctx, pool)...), err
 }
 
 var (

@@ -18,3 +18,19 @@ func TestCheckWarnsOfCitusWithoutTheTriggerForTwoPhaseCommits(t *testing.T) {
 		create trigger two_phase after insert or update on rebase.jobs for each statement execute function two_phase()`)
 	require.NotContains(t, d.ok("check"), "Citus")
 }
+
+func TestCheckFailsIfAFunctionOfTheQueueLacksAPrivilege(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	role, _ := d.role()
+	d.exec(`grant all on schema rebase to ` + role + `; grant all on all tables in schema rebase to ` + role + `;
+		grant all on all functions in schema rebase to ` + role + `; alter function rebase.apply_keys owner to ` + role)
+	d.ok("check")
+	d.exec(`revoke all on function rebase.restarted_at from ` + role)
+	repair := "GRANT EXECUTE ON FUNCTION rebase.restarted_at TO " + role + ";"
+	message := d.fails(6, "check")
+	require.Contains(t, message, "rebase.apply_keys runs as the role "+role+", which lacks EXECUTE on rebase.restarted_at")
+	require.Contains(t, message, "as a superuser, run: "+repair)
+	d.exec(repair)
+	d.ok("check")
+}

@@ -1,0 +1,81 @@
+-- +goose Up
+-- Earlier migrations left their new objects with the role that applied them. If that was not the queue's owner, the owner's functions
+-- could not use these objects: after migration 25, jobs with Replace or Debounce did not start.
+
+-- The owner can neither take nor grant a function of a superuser. But it can drop a function in its own schema, and create it again.
+-- In the schema of an administrator, it can only let its own function do without the other.
+-- +goose StatementBegin
+do $$
+declare
+  caller constant oid := 'rebase.apply_keys'::regproc;
+  helper constant oid := 'rebase.restarted_at'::regproc;
+  definition text;
+begin
+  if has_function_privilege((select p.proowner from pg_proc p where p.oid = caller), helper, 'execute') then
+    return;
+  end if;
+  definition := pg_get_functiondef(helper);
+  drop function rebase.restarted_at;
+  execute definition;
+  revoke all on function rebase.restarted_at from public;
+exception when insufficient_privilege then
+  execute replace(pg_get_functiondef(caller), 'rebase.restarted_at(p.history)',
+    $body$(case when p.history -> -1 ->> 'outcome' = 'restarted' then (p.history -> -1 ->> 'ended_at')::timestamptz end)$body$);
+end $$;
+-- +goose StatementEnd
+
+-- The queue's owner gets the objects of the earlier migrations, if the migrating role can give them away.
+-- +goose StatementBegin
+do $$
+declare
+  queue_owner constant regrole := (select c.relowner from pg_class c where c.oid = to_regclass('rebase.jobs'));
+  stray text;
+begin
+  for stray in
+    select o.kind || n.name
+    from unnest(array['rebase.activity', 'rebase.advance_sequences', 'rebase.apply_keys', 'rebase.apply_replacements',
+      'rebase.await', 'rebase.buckets', 'rebase.cancel', 'rebase.cancel_dependents',
+      'rebase.cancel_replacements', 'rebase.changed', 'rebase.check_span', 'rebase.checked',
+      'rebase.choose_nudges', 'rebase.choose_slice', 'rebase.choose_waiting', 'rebase.claims_of',
+      'rebase.condition_set', 'rebase.conditions', 'rebase.copy_grants', 'rebase.copy_outcomes',
+      'rebase.copy_status', 'rebase.debounce', 'rebase.dependencies', 'rebase.details',
+      'rebase.drop_replacements', 'rebase.enqueue', 'rebase.enqueue_for', 'rebase.enqueue_many',
+      'rebase.enqueue_parked', 'rebase.enqueue_waiting', 'rebase.fail_try', 'rebase.faults',
+      'rebase.first_nudge', 'rebase.floor', 'rebase.fold_counters', 'rebase.forget_steps',
+      'rebase.forward_key', 'rebase.forward_signals', 'rebase.free_key', 'rebase.head',
+      'rebase.hold_job', 'rebase.insert_dependencies', 'rebase.journal', 'rebase.keep_failures',
+      'rebase.keep_source', 'rebase.keys', 'rebase.lane_buckets', 'rebase.left_over',
+      'rebase.limits', 'rebase.mark', 'rebase.move_signals', 'rebase.moved',
+      'rebase.node', 'rebase.notify_mode', 'rebase.nudges', 'rebase.open_dependencies',
+      'rebase.outcome', 'rebase.pass', 'rebase.pass_dead_letters', 'rebase.publish',
+      'rebase.publish_cancellation', 'rebase.ready', 'rebase.reclaim', 'rebase.record_job',
+      'rebase.release', 'rebase.renew_attempts', 'rebase.reopen', 'rebase.reopen_wait',
+      'rebase.repair', 'rebase.repair_job', 'rebase.repairs', 'rebase.replace',
+      'rebase.replacements', 'rebase.require_operator', 'rebase.reset_tries', 'rebase.restarted_at',
+      'rebase.schedule_slots', 'rebase.schedules', 'rebase.set_due', 'rebase.set_floor',
+      'rebase.settle_dependencies', 'rebase.signal', 'rebase.signal_key', 'rebase.steps',
+      'rebase.store_step', 'rebase.stored_steps', 'rebase.stored_value', 'rebase.subscriptions',
+      'rebase.take_key', 'rebase.touch_key', 'rebase.unkey_signals', 'rebase.waiters',
+      'rebase.wake_subscribers', 'rebase.wake_waiters', 'rebase.withdraw_cancellation']::text[]) n (name)
+    cross join lateral (
+      select 'schema ', s.nspowner from pg_namespace s where s.nspname = n.name
+      union all
+      select 'table ', c.relowner from pg_class c where c.oid = to_regclass(n.name) and n.name like '%.%'
+      union all
+      select 'function ', p.proowner from pg_proc p where p.oid = to_regproc(n.name) and n.name like '%.%'
+    ) o (kind, holder)
+    where o.holder <> queue_owner and pg_has_role(o.holder, queue_owner, 'usage') and pg_has_role(o.holder, 'usage')
+  loop
+    begin
+      execute format('alter %s owner to %s', stray, queue_owner);
+    exception when insufficient_privilege then -- the migrating role may not become the owner, or the owner may not create objects
+      execute format('grant all on %s to %s', stray, queue_owner);
+    end;
+  end loop;
+end $$;
+-- +goose StatementEnd
+
+-- The files in schema/ explain this index.
+create index limits_held on rebase.limits (task, held_until) where held_until is not null;
+
+insert into rebase.migrations (version, min_reader) values (26, 1);
