@@ -36,6 +36,7 @@ const (
 	thirdRelease  = "2c15613"
 	fourthRelease = "a0b0c80"
 	fifthRelease  = "e7812694"
+	sixthRelease  = "f13b6484"
 	today         = "today"
 )
 
@@ -48,11 +49,12 @@ var commands = map[string][]string{
 	thirdRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows"},
 	fourthRelease: {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
 	fifthRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
+	sixthRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
 	today:         {"worker", "flows", "tour"},
 }
 
 // releases are in the order of their age.
-var releases = []string{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease}
+var releases = []string{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease}
 
 // built contains the programs by library and name. Each library is compiled once, because the build cache cannot serve a new directory.
 var built = struct {

@@ -3,7 +3,6 @@ package compat
 // testdata/grants has the grants that each release documents. The comparison reads the catalog, so it also covers new objects.
 
 import (
-	"context"
 	"os"
 	"regexp"
 	"slices"
@@ -43,7 +42,7 @@ var roles = [][]string{{"worker"}, {"producer"}, {"enqueuer"}, {"operator"}, {"s
 
 // repeatsGrants reports whether docs/upgrading.md tells the administrator to repeat the role's grants.
 func repeatsGrants(release string, kinds []string) bool {
-	if release == fourthRelease || release == fifthRelease {
+	if slices.Index(releases, release) >= slices.Index(releases, fourthRelease) {
 		return false
 	}
 	return slices.Contains(kinds, "operator") || kinds[0] == "reader"
@@ -60,38 +59,41 @@ func grantFrom(r *harness.Rig, file, role string, kinds []string) {
 	}
 }
 
+// oldRoles creates the roles that a release documents. After the upgrade, the returned function requires that they have the rights of
+// new ones. That function returns a database with the new roles, and the names of an old and a new worker.
+func oldRoles(r *harness.Rig, release string) (requireRights func() (fresh *harness.Rig, oldWorker, newWorker string)) {
+	old := map[string]string{}
+	for _, kinds := range roles {
+		old[kinds[0]] = r.NewRole(kinds[0])
+		grantFrom(r, "testdata/grants/"+release+".sql", old[kinds[0]], kinds)
+	}
+	return func() (*harness.Rig, string, string) {
+		fresh := harness.NewRig(r.T)
+		documented := map[string]string{}
+		for _, kinds := range roles {
+			kind := kinds[0]
+			if repeatsGrants(release, kinds) {
+				grantFrom(r, harness.Root("docs/operations/database.md"), old[kind], kinds)
+			}
+			documented[kind] = harness.Role(r.T, fresh.Pool, kinds...)
+			require.Equal(r.T, harness.List[string](fresh, rightsSQL, documented[kind]), harness.List[string](r, rightsSQL, old[kind]), kind)
+		}
+		return fresh, old["worker"], documented["worker"]
+	}
+}
+
 func TestARoleOfEachReleaseHasTheRightsOfANewOneAfterTheUpgrade(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
 	eachRelease(t, func(t *testing.T, release string) {
-		r, fresh := databaseOf(t, release), harness.NewRig(t)
-		name := func(kinds []string) string { return kinds[0] + "_" + r.Pool.Config().ConnConfig.Database }
-		for _, kinds := range roles {
-			r.Exec("create role " + name(kinds))
-			t.Cleanup(func() {
-				_, err := r.Pool.Exec(context.Background(), "drop owned by "+name(kinds)+"; drop role "+name(kinds))
-				require.NoError(t, err)
-			})
-			grantFrom(r, "testdata/grants/"+release+".sql", name(kinds), kinds)
-		}
+		r := databaseOf(t, release)
+		requireRights := oldRoles(r, release)
 		require.NoError(t, r.Q.Migrate(t.Context()))
-
-		compare := func(kinds []string, documented string) {
-			want := harness.List[string](fresh, rightsSQL, documented)
-			require.Equal(t, want, harness.List[string](r, rightsSQL, name(kinds)), kinds[0])
-		}
-		documented := map[string]string{}
-		for _, kinds := range roles {
-			if repeatsGrants(release, kinds) {
-				grantFrom(r, harness.Root("docs/operations/database.md"), name(kinds), kinds)
-			}
-			documented[kinds[0]] = harness.Role(t, fresh.Pool, kinds...)
-			compare(kinds, documented[kinds[0]])
-		}
+		fresh, oldWorker, newWorker := requireRights()
 
 		// A restore without privileges drops these grants.
 		r.Exec(`revoke all on all tables in schema rebase from public`)
 		fresh.Exec(`revoke all on all tables in schema rebase from public`)
-		compare(roles[0], documented["worker"])
+		require.Equal(t, harness.List[string](fresh, rightsSQL, newWorker), harness.List[string](r, rightsSQL, oldWorker))
 	})
 }

@@ -2,12 +2,13 @@ package compat
 
 // What a release completes in unfriendly but ordinary surroundings, today's code completes too. Each library runs the program tour: it
 // migrates as an owner that is no superuser, and uses the queue with the documented grants. The archives have no command line, so
-// the case of a terminal is in TestBuiltProgram of cmd/rebase.
+// the case of a terminal is in TestBuiltProgram of cmd/rebase. An upgrade can also come from a member of the owner or from a superuser.
 
 import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +20,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
@@ -31,7 +34,8 @@ type route struct{ library, from string }
 var routes = []route{
 	{fourthRelease, ""}, {fourthRelease, thirdRelease},
 	{fifthRelease, ""}, {fifthRelease, fourthRelease},
-	{today, ""}, {today, thirdRelease}, {today, fourthRelease}, {today, fifthRelease},
+	{sixthRelease, ""},
+	{today, ""}, {today, thirdRelease}, {today, fourthRelease}, {today, fifthRelease}, {today, sixthRelease},
 }
 
 var surroundings = []struct {
@@ -66,32 +70,93 @@ func TestTodaysCodeCompletesWhatAReleaseCompletesInTheSameSurroundings(t *testin
 					return
 				}
 				require.NoError(t, s.travel(route, c.prepare, c.grant))
-				ended := harness.List[string](s.Rig, `select concat_ws(' ', task, status, count(*)) from rebase.jobs group by task, status order by task`)
-				require.Equal(t, []string{"bad cancelled 1", "good succeeded 7"}, ended)
+				require.Equal(t, []string{"bad cancelled 1", "good succeeded 7"}, s.ended())
 			})
 		}
 	}
+}
+
+// upgrades are the ways to apply the migrations above a version.
+var upgrades = map[string]func(s *site, role string, after int){
+	"Migrate":    func(s *site, role string, _ int) { require.NoError(s.T, s.tour(role, "migrate")) },
+	"the script": func(s *site, role string, after int) { s.As(role).Exec(schema.Script(pg.Schema{}, after)) },
+	"the files":  func(s *site, role string, after int) { s.As(role).ApplyFiles(after, schema.NewestVersion()) },
+}
+
+func TestEveryFeatureWorksWhicheverRoleHasUpgradedARelease(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	eachRelease(t, func(t *testing.T, release string) {
+		version := versionOf(t, release)
+		for i, kind := range harness.MigratorKinds {
+			for j, way := range slices.Sorted(maps.Keys(upgrades)) {
+				if sampled := (i+j+slices.Index(releases, release))%len(upgrades) == 0; !sampled && !harness.Long() {
+					continue
+				}
+				t.Run(kind+" with "+way, func(t *testing.T) {
+					t.Parallel()
+					s := newSite(t, today)
+					s.As(s.owner).ApplyFiles(0, version)
+					s.grantToTheRole(release)
+					requireRights := oldRoles(s.Rig, release)
+					upgrades[way](s, s.migrators[kind], version)
+					require.Equal(t, []string{s.owner}, s.Owners("rebase"))
+					requireRights()
+					s.useEveryFeature()
+				})
+			}
+		}
+	})
+}
+
+func TestAQueueThatTheLastReleaseHasUpgradedAsASuperuserIsHealed(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	for _, kind := range harness.MigratorKinds {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t, sixthRelease)
+			s.As(s.owner).ApplyFiles(0, versionOf(t, fifthRelease))
+			s.grantToTheRole(fifthRelease)
+			require.NoError(t, s.tour(s.migrators["superuser"], "migrate"))
+			require.Len(t, s.Owners("rebase"), 2)
+			s.command = []string{build(t, today, "tour")}
+			require.NoError(t, s.tour(s.migrators[kind], "migrate"))
+			s.useEveryFeature()
+		})
+	}
+}
+
+// useEveryFeature runs the whole tour as the owner, and as a role with the documented grants.
+func (s *site) useEveryFeature() {
+	for _, role := range []string{s.owner, s.user} {
+		for _, part := range []string{"use", "diagnose", "flows"} {
+			require.NoError(s.T, s.tour(role, part), "%s as %s", part, role)
+		}
+		require.Equal(s.T, []string{"bad cancelled 1", "flow succeeded 1", "good succeeded 13"}, s.ended())
+		s.Exec(`delete from rebase.jobs; delete from rebase.keys`)
+	}
+}
+
+func (s *site) ended() []string {
+	return harness.List[string](s.Rig, `select concat_ws(' ', task, status, count(*)) from rebase.jobs group by task, status order by task`)
 }
 
 // A site is an empty database with the roles of an application.
 type site struct {
 	*harness.Rig
 	owner, user string
-	command     []string      // starts the program tour
-	patience    time.Duration // for each start of the program
+	migrators   map[string]string // the roles that may migrate, by their kind
+	command     []string          // starts the program tour
+	patience    time.Duration     // for each start of the program
 }
 
 func newSite(t *testing.T, library string) *site {
 	s := &site{command: []string{build(t, library, "tour")}, patience: time.Minute}
 	s.Rig = harness.NewRigOn(t, pgtest.Empty(t))
-	database := s.Pool.Config().ConnConfig.Database
-	s.owner, s.user = "owner_"+database, "user_"+database // roles belong to the whole server
-	s.Exec("create role " + s.owner + "; create role " + s.user + "; grant create on database " + database + " to " + s.owner)
-	t.Cleanup(func() {
-		both := s.owner + ", " + s.user
-		_, err := s.Pool.Exec(context.Background(), "drop owned by "+both+" cascade; drop role "+both)
-		require.NoError(t, err)
-	})
+	s.migrators = s.Migrators()
+	s.owner = s.migrators["owner"]
+	s.user = s.NewRole("user")
 	return s
 }
 
@@ -101,8 +166,7 @@ func (s *site) travel(r route, prepare func(*site), grant func(*site, string)) e
 		grant = (*site).grantToTheRole
 	}
 	if r.from != "" {
-		asOwner := s.Another(func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["role"] = s.owner })
-		asOwner.MigrateTo(versionOf(s.T, r.from))
+		s.As(s.owner).MigrateTo(versionOf(s.T, r.from))
 		grant(s, r.from)
 	}
 	if prepare != nil {

@@ -1,6 +1,6 @@
 // Command tour does what most applications do with a queue, as the role in the variable ROLE. "tour migrate" calls Migrate,
-// "tour use" enqueues, works and operates, and "tour diagnose" calls Stats and Explain. It exits at the first error.
-// It uses only what commit a0b0c80 has.
+// "tour use" enqueues, works and operates, "tour diagnose" calls Stats and Explain, and "tour flows" uses the other features.
+// It exits at the first error. It uses only what commit a0b0c80 has.
 package main
 
 import (
@@ -47,7 +47,45 @@ func main() {
 		check(q.Stats(ctx))
 		check(q.Explain(ctx, id))
 		must(q.Delete(ctx, id))
+	case "flows":
+		flows(ctx, pool, q)
 	}
+}
+
+const approved rebase.Signal[string] = "approved"
+
+// flows makes one job of the task "flow" and six of the task "good", and runs them.
+func flows(ctx context.Context, pool *pgxpool.Pool, q *rebase.Queue) {
+	must(q.SetLimits(ctx, rebase.Limits{Task: "good", Slots: 2}))
+	must(q.SetLimits(ctx, rebase.Limits{Task: "good", Lane: "l", Rate: rebase.Rate{Jobs: 100}}))
+	for range 2 {
+		check(q.Enqueue(ctx, "good", nil, &rebase.EnqueueOptions{IdempotencyKey: "replaced", Replace: true, Lane: "l"}))
+		check(q.Enqueue(ctx, "good", nil, &rebase.EnqueueOptions{IdempotencyKey: "debounced", Debounce: time.Millisecond}))
+	}
+	flow := check(q.Enqueue(ctx, "flow", nil, &rebase.EnqueueOptions{Children: []rebase.Item{{Task: "good"}}}))
+	must(approved.Send(ctx, q, flow.ID, "ann"))
+	cancelled := check(q.Enqueue(ctx, "doomed", nil, nil))
+
+	w := rebase.NewWorker(q, nil)
+	w.Register("good", func(_ context.Context, job *rebase.Job) error { return job.SetResult("done") }, nil)
+	w.Register("flow", func(ctx context.Context, job *rebase.Job) error {
+		_, err := rebase.StepTx(ctx, job, "fan out", func(ctx context.Context, tx pgx.Tx) (rebase.Enqueued, error) {
+			must(q.CancelTx(ctx, tx, cancelled.ID, ""))
+			check(rebase.Topic[any]("paid").PublishTx(ctx, q, tx, nil, nil))
+			return q.EnqueueTx(ctx, tx, "good", nil, &rebase.EnqueueOptions{Parent: job.ID})
+		})
+		if err == nil {
+			_, _, err = approved.Await(ctx, job, time.Hour)
+		}
+		if err != nil {
+			return err
+		}
+		return job.AwaitChildren(ctx)
+	}, nil)
+	rebase.Topic[any]("paid").Subscribe(w, "good")
+	rebase.Task[any]("doomed").Cancelled().Subscribe(w, "good")
+	runUntilAllHaveEnded(ctx, pool, w)
+	must(q.Delete(ctx, cancelled.ID))
 }
 
 // enqueue makes seven jobs of the task "good", and one of the task "bad".
@@ -70,11 +108,16 @@ func work(ctx context.Context, pool *pgxpool.Pool, q *rebase.Queue) {
 	w := rebase.NewWorker(q, nil)
 	w.Register("good", func(context.Context, *rebase.Job) error { return nil }, nil)
 	w.Register("bad", func(context.Context, *rebase.Job) error { return rebase.Permanent(errors.New("boom")) }, nil)
+	runUntilAllHaveEnded(ctx, pool, w)
+}
+
+func runUntilAllHaveEnded(ctx context.Context, pool *pgxpool.Pool, w *rebase.Worker) {
 	running, stop := context.WithCancel(ctx)
 	go func() {
 		defer stop()
 		for ended := false; !ended; {
-			must(pool.QueryRow(ctx, `select bool_and(finished_at is not null) from rebase.jobs, pg_sleep(0.05)`).Scan(&ended))
+			must(pool.QueryRow(ctx, `select bool_and(finished_at is not null) and not exists (select from rebase.replacements)
+			from rebase.jobs, pg_sleep(0.05)`).Scan(&ended))
 		}
 	}()
 	must(w.Run(running))
