@@ -25,7 +25,7 @@ import (
 //
 //	tel.Enqueue(ctx, queue, SendWelcome.Item(Welcome{Email: "ada@example.org"}, nil))
 func (t *Telemetry) Enqueue(ctx context.Context, q *rebase.Queue, item rebase.Item) (rebase.Enqueued, error) {
-	return t.one(ctx, item, func(ctx context.Context, i rebase.Item) (rebase.Enqueued, error) {
+	return t.one(ctx, q, item, func(ctx context.Context, i rebase.Item) (rebase.Enqueued, error) {
 		return q.Enqueue(ctx, i.Task, i.Payload, i.Options)
 	})
 }
@@ -33,7 +33,7 @@ func (t *Telemetry) Enqueue(ctx context.Context, q *rebase.Queue, item rebase.It
 // EnqueueTx calls [rebase.Queue.EnqueueTx] in a span. The span reports the result of the statement, because it ends before
 // the transaction does.
 func (t *Telemetry) EnqueueTx(ctx context.Context, q *rebase.Queue, tx pgx.Tx, item rebase.Item) (rebase.Enqueued, error) {
-	return t.one(ctx, item, func(ctx context.Context, i rebase.Item) (rebase.Enqueued, error) {
+	return t.one(ctx, q, item, func(ctx context.Context, i rebase.Item) (rebase.Enqueued, error) {
 		return q.EnqueueTx(ctx, tx, i.Task, i.Payload, i.Options)
 	})
 }
@@ -42,19 +42,19 @@ func (t *Telemetry) EnqueueTx(ctx context.Context, q *rebase.Queue, tx pgx.Tx, i
 //
 // Deprecated: Use [Telemetry.EnqueueTx] with [rebase.SQL]. EnqueueSQL keeps working.
 func (t *Telemetry) EnqueueSQL(ctx context.Context, q *rebase.Queue, tx rebase.SQLTx, item rebase.Item) (rebase.Enqueued, error) {
-	return t.one(ctx, item, func(ctx context.Context, i rebase.Item) (rebase.Enqueued, error) {
+	return t.one(ctx, q, item, func(ctx context.Context, i rebase.Item) (rebase.Enqueued, error) {
 		return q.EnqueueSQL(ctx, tx, i.Task, i.Payload, i.Options)
 	})
 }
 
 // EnqueueMany calls [rebase.Queue.EnqueueMany] in one span, to which all jobs refer.
 func (t *Telemetry) EnqueueMany(ctx context.Context, q *rebase.Queue, items []rebase.Item) ([]rebase.Enqueued, error) {
-	return t.send(ctx, items, true, q.EnqueueMany)
+	return t.send(ctx, q, items, true, q.EnqueueMany)
 }
 
 // EnqueueManyTx calls [rebase.Queue.EnqueueManyTx] in one span, to which all jobs refer.
 func (t *Telemetry) EnqueueManyTx(ctx context.Context, q *rebase.Queue, tx pgx.Tx, items []rebase.Item) ([]rebase.Enqueued, error) {
-	return t.send(ctx, items, true, func(ctx context.Context, items []rebase.Item) ([]rebase.Enqueued, error) {
+	return t.send(ctx, q, items, true, func(ctx context.Context, items []rebase.Item) ([]rebase.Enqueued, error) {
 		return q.EnqueueManyTx(ctx, tx, items)
 	})
 }
@@ -98,8 +98,8 @@ func (t *Telemetry) creation(opts *rebase.EnqueueOptions) trace.SpanContext {
 	return trace.SpanContextFromContext(t.propagator.Extract(context.Background(), propagation.MapCarrier(opts.Meta)))
 }
 
-func (t *Telemetry) one(ctx context.Context, item rebase.Item, enqueue func(context.Context, rebase.Item) (rebase.Enqueued, error)) (rebase.Enqueued, error) {
-	done, err := t.send(ctx, []rebase.Item{item}, false, func(ctx context.Context, items []rebase.Item) ([]rebase.Enqueued, error) {
+func (t *Telemetry) one(ctx context.Context, q *rebase.Queue, item rebase.Item, enqueue func(context.Context, rebase.Item) (rebase.Enqueued, error)) (rebase.Enqueued, error) {
+	done, err := t.send(ctx, q, []rebase.Item{item}, false, func(ctx context.Context, items []rebase.Item) ([]rebase.Enqueued, error) {
 		done, err := enqueue(ctx, items[0])
 		return []rebase.Enqueued{done}, err
 	})
@@ -108,7 +108,7 @@ func (t *Telemetry) one(ctx context.Context, item rebase.Item, enqueue func(cont
 
 // send calls enqueue in a span. batch is set by the function that was called and not by the number of items, because the
 // conventions define a batch in this way.
-func (t *Telemetry) send(ctx context.Context, items []rebase.Item, batch bool, enqueue func(context.Context, []rebase.Item) ([]rebase.Enqueued, error)) ([]rebase.Enqueued, error) {
+func (t *Telemetry) send(ctx context.Context, q *rebase.Queue, items []rebase.Item, batch bool, enqueue func(context.Context, []rebase.Item) ([]rebase.Enqueued, error)) ([]rebase.Enqueued, error) {
 	if len(items) == 0 {
 		return enqueue(ctx, items)
 	}
@@ -116,7 +116,7 @@ func (t *Telemetry) send(ctx context.Context, items []rebase.Item, batch bool, e
 	for _, item := range items {
 		tasks[item.Task]++
 	}
-	attrs := operation("enqueue", semconv.MessagingOperationTypeSend)
+	attrs := operation("enqueue", semconv.MessagingOperationTypeSend, q.Schema())
 	name := "enqueue"
 	if len(tasks) == 1 {
 		attrs = append(attrs, semconv.MessagingDestinationName(items[0].Task))
@@ -135,7 +135,7 @@ func (t *Telemetry) send(ctx context.Context, items []rebase.Item, batch bool, e
 			}
 		}
 		for task, n := range tasks {
-			of := append(operation("enqueue", semconv.MessagingOperationTypeSend), semconv.MessagingDestinationName(task))
+			of := append(operation("enqueue", semconv.MessagingOperationTypeSend, q.Schema()), semconv.MessagingDestinationName(task))
 			t.sent.Add(ctx, int64(n), metric.WithAttributes(append(of, failure...)...))
 		}
 	}

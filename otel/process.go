@@ -58,7 +58,7 @@ func (t *Telemetry) startProcess(ctx context.Context, job *rebase.Job) (context.
 	case ambient.SpanContext().IsValid():
 		links = append(links, trace.Link{SpanContext: ambient.SpanContext()})
 	}
-	attrs := append(operation("process", semconv.MessagingOperationTypeProcess),
+	attrs := append(operation("process", semconv.MessagingOperationTypeProcess, job.Schema()),
 		semconv.MessagingDestinationName(job.Task),
 		semconv.MessagingMessageID(strconv.FormatInt(job.ID, 10)),
 		attemptKey.Int(job.Attempts), maxAttemptsKey.Int(job.MaxAttempts), runKey.Int(job.Runs),
@@ -79,7 +79,7 @@ func (t *Telemetry) endProcess(ctx context.Context, span trace.Span, job *rebase
 	// End is called here, where the handler's panic has been recovered. If Middleware deferred it, End would find the panic
 	// and record it a second time.
 	defer span.End()
-	attrs := append(operation("process", semconv.MessagingOperationTypeProcess), semconv.MessagingDestinationName(job.Task))
+	attrs := append(operation("process", semconv.MessagingOperationTypeProcess, job.Schema()), semconv.MessagingDestinationName(job.Task))
 	span.SetAttributes(outcomeKey.String(o.name))
 	if o.name == "snoozed" && is(o.err, rateLimited) {
 		span.SetAttributes(rateLimitedKey.Bool(true))

@@ -51,6 +51,7 @@ const (
 	maxAttemptsKey = attribute.Key("messaging.rebase.max_attempts")
 	runKey         = attribute.Key("messaging.rebase.run")
 	laneKey        = attribute.Key("messaging.rebase.lane")
+	schemaKey      = attribute.Key("messaging.rebase.schema")
 	sourceKey      = attribute.Key("messaging.rebase.source")
 	stepKey        = attribute.Key("messaging.rebase.step")
 	outcomeKey     = attribute.Key("messaging.rebase.outcome")
@@ -105,9 +106,13 @@ func handle(err error) {
 	}
 }
 
-// operation returns the attributes of every span and metric.
-func operation(name string, kind attribute.KeyValue) []attribute.KeyValue {
-	return []attribute.KeyValue{semconv.MessagingSystemKey.String(system), semconv.MessagingOperationName(name), kind}
+// operation returns the attributes of every span and metric. The default schema has none, so its series keep their identity.
+func operation(name string, kind attribute.KeyValue, schema string) []attribute.KeyValue {
+	attrs := []attribute.KeyValue{semconv.MessagingSystemKey.String(system), semconv.MessagingOperationName(name), kind}
+	if schema != "" && schema != "rebase" {
+		attrs = append(attrs, schemaKey.String(schema))
+	}
+	return attrs
 }
 
 // seconds returns the time since began.
