@@ -7,6 +7,9 @@
 -- The worker of a running job is notified unless mode is 2, even if it is awake. A waiting job loses its replacements. Those of a running
 -- job stay, and become the next job. mode is as in rebase.wake. The triggers on rebase.jobs get it through the setting rebase.notify,
 -- unless the transaction has set one.
+--
+-- The update sets every column of the constraint jobs_status. PostgreSQL first checks it on the row of the snapshot,
+-- which can be a dead letter whose retry committed while the statement waited.
 create or replace function rebase.cancel(job bigint, reason text default '', mode integer default 0)
   returns table (found text, done boolean)
   language sql volatile
@@ -19,7 +22,7 @@ begin atomic
     for no key update
   ), changed as (
     update rebase.jobs j
-    set status = 'cancelled', fence = 0, finished_at = statement_timestamp(), updated_at = statement_timestamp(), locked_until = null,
+    set status = 'cancelled', dead = false, fence = 0, finished_at = statement_timestamp(), updated_at = statement_timestamp(), locked_until = null,
       last_error = coalesce(nullif(left(cancel.reason, 4000), ''), j.last_error),
       history = (case when jsonb_typeof(j.history) is distinct from 'array' then '[]' when jsonb_array_length(j.history) >= 20 then j.history - 0 else j.history end) ||
         jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', j.started_at, 'ended_at', statement_timestamp(),

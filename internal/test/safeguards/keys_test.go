@@ -1,0 +1,120 @@
+package safeguards
+
+import (
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// Guarantee 6. The job has the payload 1, and its replacements have 2 and 3. One step applies them.
+func TestAStepForReplacementsLosesNoEnqueueAndChangesNoClaimedJob(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	const (
+		step  = `select from rebase.apply_replacements('{t}', array(select key_hash from rebase.jobs limit 1), 2, not exists (select from rebase.jobs where finished_at is null))`
+		claim = `update rebase.jobs set status = 'running', fence = 7;`
+		end   = `update rebase.jobs set status = 'succeeded', finished_at = now();`
+		clone = `insert into rebase.replacements (task, key, key_hash, payload, max_attempts, run_at, postpones)
+			select task, idempotency_key, key_hash, to_jsonb(n), 3, now(), false from rebase.jobs, `
+		flood = clone + `generate_series(4, 5003) n;`
+		late  = `create trigger late after update on rebase.replacements execute function enqueue_late();` // fires after the fold
+	)
+	r.Exec(`create function enqueue_late() returns trigger language plpgsql as $$ begin ` + clone + `generate_series(4, 4) n; return null; end $$`)
+	for _, c := range []struct {
+		name      string
+		committed string // statements before the step
+		open      string // statements of a transaction that commits after the step, or when the step waits
+		job       []int  // the payload of the unfinished job
+		left      []int  // the payloads of the remaining replacements
+	}{
+		{"a waiting job", "", "", []int{3}, nil},
+		{"an ended job", end, "", []int{3}, nil},
+		{"a running job", claim, "", []int{1}, []int{3}},
+		{"an open claim", "", claim, []int{1}, []int{3}},
+		{"another step", "", `select from rebase.apply_replacements('{other}', '{other}', 2, false)`, []int{1}, []int{2, 3}},
+		{"a later enqueue for a waiting job", late, "", []int{3}, []int{4}},
+		{"a later enqueue for an ended job", end + late, "", []int{3}, []int{4}},
+		{"more enqueues than it can fold", end + flood, "", nil, []int{5002, 5003}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := harness.NewRigOn(t, r.Pool)
+			r.Exec(`drop trigger if exists late on rebase.replacements; delete from rebase.replacements; delete from rebase.jobs`)
+			r.Exec(`select rebase.replace('t', 'k', to_jsonb(n)) from generate_series(1, 3) n;` + c.committed)
+			tx := r.Begin(pgx.TxOptions{})
+			_, err := tx.Exec(t.Context(), c.open)
+			require.NoError(t, err)
+			require.NoError(t, commitDuring(r, tx, func() error {
+				_, err := r.Pool.Exec(t.Context(), step)
+				return err
+			}))
+			require.ElementsMatch(t, c.job, harness.List[int](r, `select payload::int from rebase.jobs where finished_at is null`), "the job has the wrong payload")
+			require.ElementsMatch(t, c.left, harness.List[int](r, `select payload::int from rebase.replacements`), "an enqueue is lost, or will run twice")
+		})
+	}
+}
+
+// Guarantee 6. Another transaction takes an expired key again, and its job ends. Only the key's row then prevents a second job.
+func TestAKeyThatIsBeingTakenAgainStaysTaken(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	unique := &rebase.EnqueueOptions{IdempotencyKey: "k", UniqueFor: time.Hour}
+	const enqueueSQL = `select rebase.enqueue_for('t', 'k', '1 hour')`
+	for name, action := range map[string]func() error{
+		"Enqueue": func() error {
+			_, err := r.Q.Enqueue(t.Context(), "t", nil, unique)
+			return err
+		},
+		"enqueue_for": func() error {
+			_, err := r.Pool.Exec(t.Context(), enqueueSQL)
+			return err
+		},
+		"retention": retentionStepper(r, rebase.Retention{}).Purge,
+	} {
+		r.Exec(enqueueSQL)
+		r.Exec(`update rebase.keys set until = now() - interval '1 day'; delete from rebase.jobs`)
+		tx := r.Begin(pgx.TxOptions{})
+		_, err := tx.Exec(t.Context(), enqueueSQL+`; update rebase.jobs set status = 'succeeded', finished_at = now()`)
+		require.NoError(t, err)
+		require.NoError(t, commitDuring(r, tx, action), name)
+		require.True(t, r.Offer("t", unique).Duplicate, "%s has freed the key", name)
+		require.Equal(t, 1, r.Jobs(), "%s has made a second job for the key", name)
+	}
+}
+
+// Guarantee 1. After a restore, the sequence can return the id of another job. That conflict must not count as a taken key.
+func TestAnEnqueueWhoseIDIsTakenFails(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Enqueue("other", nil)
+	inGo := func(n int, opts rebase.EnqueueOptions) func() error {
+		return func() error {
+			items := make([]rebase.Item, n)
+			for i := range items {
+				items[i] = rebase.Item{Task: "t", Options: &opts}
+			}
+			_, err := r.Q.EnqueueMany(t.Context(), items)
+			return err
+		}
+	}
+	inSQL := func(call string) func() error {
+		return func() error {
+			_, err := r.Pool.Exec(t.Context(), `select rebase.`+call)
+			return err
+		}
+	}
+	for name, enqueue := range map[string]func() error{
+		"one job":         inGo(1, rebase.EnqueueOptions{IdempotencyKey: "k"}),
+		"a batch":         inGo(2, rebase.EnqueueOptions{IdempotencyKey: "k"}),
+		"enqueue":         inSQL(`enqueue('t', idempotency_key => 'k')`),
+		"enqueue_many":    inSQL(`enqueue_many('[{"task": "t", "idempotency_key": "k"}]')`),
+		"enqueue_waiting": inSQL(`enqueue_many('[{"task": "t", "idempotency_key": "k", "sequence": "s"}]')`),
+	} {
+		r.Exec(`select setval('rebase.jobs_id_seq', 1, false)`)
+		require.Error(t, enqueue(), "%s: the job is lost, and the caller gets no error", name)
+	}
+}
