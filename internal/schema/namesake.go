@@ -91,7 +91,8 @@ func CheckHiding(ctx context.Context, tx pg.Tx, tables []string) error {
 const firstInPathSQL = `
 select format('the role %I searches the schema rebase first, so the queue''s tables hide those of %s, and its new tables go into that schema',
     'rebase', min(l.oid::regnamespace::text)),
-  format('ALTER ROLE %I SET search_path = %s;', 'rebase', regexp_replace(l.path, '("\$user")\s*,\s*(.*)', '\2, \1'))
+  format('ALTER ROLE %I IN DATABASE %I SET search_path = %s;', 'rebase', current_database(),
+    regexp_replace(l.path, '("\$user")\s*,\s*(.*)', '\2, \1'))
 from (` + laterSchemasSQL + `) l
 where to_regrole('rebase') is not null and to_regnamespace('rebase') is not null
 group by l.path`

@@ -44,7 +44,7 @@ func TestAQueueWithTheNameOfARoleThatHidesNothingYetGetsAWarning(t *testing.T) {
 	t.Parallel()
 	r, name := namesake(t)
 	r.Exec(`create table orders ()`)
-	repair := `ALTER ROLE ` + name + ` SET search_path = public, "$user";`
+	repair := `ALTER ROLE ` + name + ` IN DATABASE ` + r.Pool.Config().ConnConfig.Database + ` SET search_path = public, "$user";`
 	require.NoError(t, r.Q.Migrate(t.Context()))
 	require.Len(t, r.Log.Matching("needs a repair", repair), 1)
 

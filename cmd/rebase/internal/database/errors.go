@@ -29,7 +29,7 @@ type MigrateError struct{ Err error }
 
 // Error returns the server's message and the next step.
 func (e *MigrateError) Error() string {
-	return "the role is not allowed to create or change the schema (" + Forbidden(e.Err) + "): run the command as the schema's owner, or as a role with CREATE on the database"
+	return "the role is not allowed to create or change the schema (" + Forbidden(e.Err) + "): run the command as the schema's owner or a superuser; a new queue needs CREATE on the database"
 }
 
 // Unwrap returns the error of the server.
