@@ -196,6 +196,19 @@ func TestAPassActsOnlyOnThePresentStateOfAJob(t *testing.T) {
 		"a retried dead letter loses its turn to a job that committed late",
 		`select in_sequence(2), passes(), ends(2, 'failed'), in_sequence(1), passes(), retry(2)`, `due(2) and not due(1)`,
 	}, {
+		"a retried job starts before its dependency has succeeded",
+		`select plain(1), after(2, 1), passes(), ends(2, 'cancelled'), passes(), retry(2)`, `not due(2)`,
+	}, {
+		"a retried parent starts before its child has ended",
+		`select family(1, 2), ends(1, 'cancelled'), passes(), retry(1)`, `not due(1)`,
+	}, {
+		"a parent waits indefinitely for a deleted child",
+		`select family(1, 2), remove(2)`, `due(1)`,
+	}, {
+		"a job that has succeeded skips its steps after a retry",
+		`select plain(1), claim(1), rebase.store_step(1, 7, 'step', '1'), ends(1, 'succeeded'), retry(1)`,
+		`not exists (select from rebase.steps)`,
+	}, {
 		"a dead letter loses its checkpoint",
 		`select family(1, 2); update rebase.details set saved = '1'; select ends(2, 'failed'), passes(), retry(2)`,
 		`(select saved = '1' from rebase.details where id = 2)`,
@@ -283,4 +296,13 @@ func TestAllPublishersTakeTheKeysOfSubscribersInOneOrder(t *testing.T) {
 	require.NoError(t, tx.Commit(t.Context()))
 	order := harness.Ask[string](r, `select string_agg(task, '' order by id) from rebase.jobs`)
 	require.Equal(t, "abcabcabc", order, "two publishers with one key can deadlock")
+}
+
+// Guarantee 2. The function has the privileges of the owner, and every role may call it.
+func TestAReaderCannotKeepAJobFromRetention(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`grant usage on schema rebase to pg_monitor; grant select on all tables in schema rebase to pg_monitor`)
+	_, err := r.Pool.Exec(t.Context(), `set local role pg_monitor; select rebase.keep_source(2, 1)`)
+	harness.RequireState(t, err, "42501")
 }
