@@ -199,6 +199,10 @@ func TestAPassActsOnlyOnThePresentStateOfAJob(t *testing.T) {
 		"a retried job starts before its dependency has succeeded",
 		`select plain(1), after(2, 1), passes(), ends(2, 'cancelled'), passes(), retry(2)`, `not due(2)`,
 	}, {
+		"a job whose dependency has succeeded overtakes the head of its sequence",
+		`select plain(1), ends(1, 'succeeded'), in_sequence(2), passes(),
+			rebase.enqueue_waiting(3, 't', 'null', now(), 3, null, '', null, 's', '{1}', false)`, `not due(3)`,
+	}, {
 		"a retried parent starts before its child has ended",
 		`select family(1, 2), ends(1, 'cancelled'), passes(), retry(1)`, `not due(1)`,
 	}, {
@@ -233,6 +237,9 @@ func TestAPassActsOnlyOnThePresentStateOfAJob(t *testing.T) {
 	}, {
 		"a signal ends the delay of a retry",
 		`select plain(1), awaits(1, 'a'), ends(1, 'cancelled'), retry(1, '2 days'), rebase.signal(1, 'a')`, `not due(1)`,
+	}, {
+		"a signal that no handler receives makes jobs indefinitely",
+		`select keyed(1), to_key(1, 'a'), ends(1, 'succeeded'), passes(), ends(holder(), 'succeeded')`, `holder() is null`,
 	}, {
 		"a retry deletes a signal to a key",
 		`select keyed(1), to_key(1, 'a'), passes(), ends(1, 'succeeded'), retry(1)`, `signals(1) = 'a'`,
@@ -270,15 +277,28 @@ func TestALateResultDoesNotPublishADeadLetterAgain(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.subscriptions (topic, task) values ('failed:t', 'subscriber')`)
-	id := r.Enqueue("t", nil)
+	ids := r.EnqueueMany("t", 2, nil)
 	s := harness.NewStepper(t, r.Pool, nil, "t")
-	holds, err := s.Claim("t", 1, false, false)
+	require.NoError(t, s.ReadSchema())
+	holds, err := s.Claim("t", 2, false, false)
 	require.NoError(t, err)
-	s.Begin(holds[0])
-	r.Ended(id, rebase.StatusFailed)
-	s.Finish(holds[0], rebase.Permanent(harness.ErrBoom))
+	r.Ended(ids[0], rebase.StatusFailed)
+	for _, h := range holds {
+		s.Begin(h)
+		s.Finish(h, rebase.Permanent(harness.ErrBoom))
+	}
 	require.NoError(t, s.Record())
-	require.Zero(t, r.Count(`task = 'subscriber'`), "an attempt that has lost its job has published the job's end")
+	require.Equal(t, 1, r.Count(`task = 'subscriber'`), "only the attempt that still holds its job may publish its end")
+}
+
+// Guarantees 11 and 13.
+func TestAJobThatHasEndedGetsNoChild(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	parent := r.Enqueue("t", nil)
+	r.Ended(parent, rebase.StatusSucceeded)
+	_, err := rebase.Task[int]("t").Enqueue(t.Context(), r.Q, 0, &rebase.EnqueueOptions{Parent: parent})
+	require.ErrorContains(t, err, "has ended", "the job has a parent that does not wait for it")
 }
 
 // Guarantee 6. Without its index, the table returns the subscribers in the order of their inserts.
