@@ -31,7 +31,8 @@ $$;
 revoke all on function rebase.left_over from public;
 
 -- Moves the signals that are left over for a key to the job "holder". If another transaction is moving a signal, the lock waits for it.
--- That transaction's job may also have ended, so the function repeats until no signal is left over.
+-- That transaction's job may also have ended, so the function repeats until no signal is left over. The update alone would also wait, and
+-- skip a signal that has moved; the explicit lock makes its order independent of the plan.
 create or replace function rebase.move_signals(task text, hash bytea, holder bigint) returns void
   language plpgsql
 as $$

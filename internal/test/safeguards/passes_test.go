@@ -232,6 +232,10 @@ func TestAPassActsOnlyOnThePresentStateOfAJob(t *testing.T) {
 		"a wait receives a signal with another name",
 		`select plain(1), claim(1), rebase.signal(1, 'b'), rebase.await(1, 7, 'a', 0, '1 day', false)`, `signals(1) = 'b'`,
 	}, {
+		"a wait that is repeated after a lost reply drops its signal, and takes the next one",
+		`select plain(1), claim(1), rebase.signal(1, 'a'), rebase.signal(1, 'a'),
+			rebase.await(1, 7, 'a', 0, '1 day', false), rebase.await(1, 7, 'a', 0, '1 day', false)`, `signals(1) = 'a'`,
+	}, {
 		"a signal ends a delay that is not its wait",
 		`select plain(1), awaits(1, 'a'), postpone(1), rebase.signal(1, 'a')`, `not due(1)`,
 	}, {
@@ -272,22 +276,31 @@ func TestAPassActsOnlyOnThePresentStateOfAJob(t *testing.T) {
 	}
 }
 
-// Guarantee 1. The job's own end has published the event, and its subscriber may have finished.
+// Guarantee 1. The attempts have lost two of three jobs, which become dead letters before and during the transaction of the results.
 func TestALateResultDoesNotPublishADeadLetterAgain(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	r.Exec(`insert into rebase.subscriptions (topic, task) values ('failed:t', 'subscriber')`)
-	ids := r.EnqueueMany("t", 2, nil)
+	r.Exec(pausePassSQL + `;
+		create trigger paused after update on rebase.jobs for each row when (new.dead and new.fence < 0) execute function paused.trigger();
+		insert into rebase.subscriptions (topic, task) values ('failed:t', 'subscriber')`)
+	ids := r.EnqueueMany("t", 3, nil)
 	s := harness.NewStepper(t, r.Pool, nil, "t")
 	require.NoError(t, s.ReadSchema())
-	holds, err := s.Claim("t", 2, false, false)
+	holds, err := s.Claim("t", 3, false, false)
 	require.NoError(t, err)
 	r.Ended(ids[0], rebase.StatusFailed)
+	r.Lose(ids[1])
 	for _, h := range holds {
 		s.Begin(h)
 		s.Finish(h, rebase.Permanent(harness.ErrBoom))
 	}
-	require.NoError(t, s.Record())
+	resume := openScript(r, `select pg_advisory_xact_lock(1)`)
+	done := make(chan error, 1)
+	go func() { done <- s.Record() }()
+	r.LockWaits(1)
+	r.Ended(ids[1], rebase.StatusFailed)
+	resume()
+	require.NoError(t, harness.Await(t, done))
 	require.Equal(t, 1, r.Count(`task = 'subscriber'`), "only the attempt that still holds its job may publish its end")
 }
 
