@@ -129,6 +129,9 @@ func TestAClaimLeavesAJobThatMustNotStart(t *testing.T) {
 		{harm: "a replaced payload runs", except: []string{"one"}, sql: `
 			insert into rebase.replacements (task, key, key_hash, payload, max_attempts, run_at, postpones)
 			values ('t', 'k', 'k', '1', 3, now(), false)`},
+		{harm: "an older payload runs after a newer one", sql: `
+			insert into rebase.replacements (id, task, key, key_hash, payload, max_attempts, run_at, postpones)
+			values (0, 't', 'k', 'k', '1', 3, now(), false)`},
 		{harm: "a debounced job starts too early", sql: `
 			insert into rebase.replacements (task, key, key_hash, payload, max_attempts, run_at, postpones)
 			values ('t', 'k', 'k', '1', 3, now() + interval '1 hour', true)`},
@@ -181,6 +184,29 @@ func TestAClaimLeavesAJobThatMustNotStart(t *testing.T) {
 					require.Equal(r.T, before, tables.read(r.T, tx, []int64{}), o.harm)
 				})
 			}
+		})
+	}
+}
+
+// A job that has come back is listed by two claims, but takes one slot.
+func TestAClaimTakesTheOldestJobForAFreeSlot(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	for _, k := range claimKinds {
+		if k.query == claimsql.Skim { // it takes all due jobs or none
+			continue
+		}
+		runRow(r, k.name, func(r *harness.Rig) {
+			k.reset(r)
+			r.Exec(oneRunsSQL + `
+				insert into rebase.claims (token, locked_until, lease, worker, ids) values (4, now(), '1 minute', 'v', '{2}')`)
+			r.Exec(`insert into rebase.jobs (id, task, lane, crashes, run_at) values (3, 't', 'l', $1, '2000-01-01')`, k.crashes)
+			if k.query != claimsql.Claim {
+				r.Exec(`insert into rebase.limits (task, slots) values ('t', 2)`)
+			}
+			require.NoError(r.T, k.send(r))
+			taken := harness.List[int64](r, `select id from rebase.jobs where fence = $1`, claimToken)
+			require.Equal(r.T, []int64{3}, taken, "the oldest job waits although a slot is free")
 		})
 	}
 }

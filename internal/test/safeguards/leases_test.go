@@ -46,6 +46,15 @@ func TestTheStatementsOfWorkersChangeOnlyWhatIsTheirs(t *testing.T) {
 		{harm: "a job that waits for a retry gets a claim", statement: "adoptSQL", args: []any{"", "", "-infinity", 0, 10},
 			given: `update rebase.jobs set status = 'pending', fence = -77`,
 			want:  `select count(*) = 1 from rebase.claims`},
+		{harm: "a live worker has no time to renew an adopted claim", statement: "adoptSQL",
+			args:  []any{"", "", "-infinity", 0, 10},
+			given: `delete from rebase.claims`,
+			want:  `select locked_until > now() from rebase.claims`},
+		{harm: "no reaper finds a job whose result a failover has lost", statement: "overSQL",
+			args: []any{tokens, "2000-01-01"}, want: `select count(*) = 1 from rebase.claims`},
+		{harm: "a locked claim delays results", statement: "overSQL", args: []any{tokens, nil},
+			given: `delete from rebase.jobs`, open: `select from rebase.claims for update`,
+			want: `select count(*) = 1 from rebase.claims`},
 		{harm: "a short RateLimited ends a long one", statement: "holdLaneSQL",
 			args:  []any{[]string{"t"}, []string{""}, []string{"1 s"}},
 			given: `insert into rebase.limits (task, held_until) values ('t', now() + interval '1 hour')`,
@@ -90,12 +99,19 @@ func TestTheStatementsOfWorkersChangeOnlyWhatIsTheirs(t *testing.T) {
 		require.Equal(r.T, 1, harness.Ask[int](r, count, "w"))
 		require.Zero(r.T, harness.Ask[int](r, count, "v"))
 	})
-	runRow(r, "time before the start of the server counts against a live worker", func(r *harness.Rig) {
-		begin(r, `update rebase.claims set locked_until = pg_postmaster_start_time() - interval '1 day';
-			insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at, limits)
-			values ('v', 'h', '{}', 1, '1 minute', pg_postmaster_start_time(),
-				jsonb_build_object(`+schema.DefaultsKeySQL+`, '{"witnessed": 3600}'::jsonb))`)
-		wait := `select x.wait from (` + queuePool(r).Schema.SQL(statements["witnessedSQL"]) + `) x (token, ids, wait)`
-		require.Positive(r.T, harness.Ask[int64](r, wait, "0 s"))
-	})
+	for name, given := range map[string]string{
+		"time before the end of the lease counts against a live worker": `
+			update rebase.workers set seen_at = (select locked_until from rebase.claims)`,
+		"time before the start of the server counts against a live worker": `
+			update rebase.claims set locked_until = pg_postmaster_start_time() - interval '1 day';
+			update rebase.workers set seen_at = pg_postmaster_start_time()`,
+	} {
+		runRow(r, name, func(r *harness.Rig) {
+			begin(r, `delete from rebase.workers;
+				insert into rebase.workers (id, host, tasks, concurrency, lease, limits)
+				values ('v', 'h', '{}', 1, '1 minute', jsonb_build_object(`+schema.DefaultsKeySQL+`, '{"witnessed": 3600}'::jsonb));`+given)
+			wait := `select x.wait from (` + queuePool(r).Schema.SQL(statements["witnessedSQL"]) + `) x (token, ids, wait)`
+			require.EqualValues(r.T, 31_500_000, harness.Ask[int64](r, wait, "0 s"), "microseconds until the reaper may act")
+		})
+	}
 }

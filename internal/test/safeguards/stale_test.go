@@ -126,7 +126,7 @@ func staleOutcome(err error) func(*staleScene) error {
 type staleFate struct {
 	name   string
 	lose   func(*staleScene)
-	open   string   // instead of lose: a statement whose transaction commits after the write has met its lock
+	open   string   // after lose: a statement whose transaction commits after the write has met its lock
 	allows []string // the writes that may still change something
 }
 
@@ -147,12 +147,16 @@ var staleFates = []staleFate{
 		require.NoError(s.T, s.Q.Restart(s.ctx, s.job.ID, 0))
 	}},
 	// The handler continues after a timeout. A round whose reply was lost stores its details again.
-	{name: "failed by its own attempt", allows: []string{"result", "parking"}, lose: func(s *staleScene) {
-		s.Exec(`update rebase.jobs set status = 'pending', fence = -fence, locked_until = null`)
-	}},
+	{name: "failed by its own attempt", allows: []string{"result", "parking"}, lose: (*staleScene).fail},
+	{name: "failed and being claimed", allows: []string{"result"}, lose: (*staleScene).fail,
+		open: `update rebase.jobs set status = 'running', fence = 1`},
 	{name: "completed by its own attempt", allows: []string{"result", "step"}, lose: func(s *staleScene) {
 		s.Exec(`update rebase.jobs set status = 'succeeded', fence = -fence, finished_at = now(), locked_until = null`)
 	}},
+}
+
+func (s *staleScene) fail() {
+	s.Exec(`update rebase.jobs set status = 'pending', fence = -fence, locked_until = null`)
 }
 
 func (s *staleScene) takeBack() {
@@ -228,8 +232,10 @@ func (s *staleScene) check(tables tableDump, fate staleFate, w staleWrite) {
 	var before []string
 	var waited bool
 	var err error
-	if fate.open == "" {
+	if fate.lose != nil {
 		fate.lose(s)
+	}
+	if fate.open == "" {
 		before = tables.read(s.T, s.Pool, own)
 		err = w.send(s)
 	} else {
