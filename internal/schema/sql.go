@@ -90,6 +90,8 @@ func AwaitsAttempt(token string) string {
 // LetGo returns the common table expressions that end this wait; see schema/moves.sql. attempts is a relation i with the columns id and
 // token. The relation "locked" has the same columns, and contains the jobs that still wait. As after a timeout, the old handler gets a
 // second to return. The statement relies on jobs_pkey.
+//
+// The second check of runs and status only avoids a needless lock: the update cannot see the ctid of a changed row.
 func LetGo(attempts, notify string) string {
 	return `waiting as materialized (
   select i.id, i.token, (select p.ctid from rebase.jobs p where p.id = i.id and p.runs = x.runs and p.status = 'pending' for no key update skip locked) as place

@@ -7,6 +7,9 @@ import "github.com/rebasejobs/rebase/internal/schema"
 // lane, and whether the job is isolated. It relies on jobs_unfinished, jobs_due and jobs_reaped.
 //
 // A task with a pause is left out, so that its jobs hide no others. A job with a replacement is left to a claim, which applies that first.
+//
+// The second check of status and run_at only avoids a needless lock: a row that has changed since the snapshot has a
+// new ctid, which the update cannot see.
 var Skim = &Query{claims: true, text: func(f form) string {
 	due := func(condition string) string {
 		return `
