@@ -39,6 +39,9 @@ func TestAStepForReplacementsLosesNoEnqueueAndChangesNoClaimedJob(t *testing.T) 
 		{"another step", "", `select from rebase.apply_replacements('{other}', '{other}', 2, false)`, []int{1}, []int{2, 3}},
 		{"a later enqueue for a waiting job", late, "", []int{3}, []int{4}},
 		{"a later enqueue for an ended job", end + late, "", []int{3}, []int{4}},
+		{"a cancellation that spares the next job", claim + `select rebase.cancel_replacements(array[id], '', null, false) from rebase.jobs`, "", []int{1}, []int{3}},
+		{"a cancellation by other meta", `select rebase.cancel_replacements(array[id], '', '{"a": "b"}', true), rebase.cancel(id) from rebase.jobs`, "", []int{3}, nil},
+		{"a drop without a cancellation", `select rebase.drop_replacements(id) from rebase.jobs`, "", []int{3}, nil},
 		{"more enqueues than it can fold", end + flood, "", nil, []int{5002, 5003}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -83,6 +86,39 @@ func TestAKeyThatIsBeingTakenAgainStaysTaken(t *testing.T) {
 		require.NoError(t, commitDuring(r, tx, action), name)
 		require.True(t, r.Offer("t", unique).Duplicate, "%s has freed the key", name)
 		require.Equal(t, 1, r.Jobs(), "%s has made a second job for the key", name)
+	}
+}
+
+// Guarantee 6. A batch lists the key of the task b first, but must wait for that of the task a before it takes any other.
+func TestABatchThatWaitsForItsFirstKeyHoldsNoLaterOne(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	unique := &rebase.EnqueueOptions{IdempotencyKey: "k", UniqueFor: time.Hour}
+	inSQL := func(members string) func() error {
+		return func() error {
+			_, err := r.Pool.Exec(t.Context(), `select rebase.enqueue_many('[{"task": "b", `+members+`}, {"task": "a", `+members+`}]')`)
+			return err
+		}
+	}
+	for name, batch := range map[string]func() error{
+		"UniqueFor": func() error {
+			_, err := r.Q.EnqueueMany(t.Context(), []rebase.Item{{Task: "b", Options: unique}, {Task: "a", Options: unique}})
+			return err
+		},
+		"enqueue_many":            inSQL(`"idempotency_key": "k"`),
+		"enqueue_many job by job": inSQL(`"idempotency_key": "k", "unique_for": "1 hour"`),
+	} {
+		r.Exec(`delete from rebase.jobs; delete from rebase.keys`)
+		tx := r.Begin(pgx.TxOptions{})
+		_, err := tx.Exec(t.Context(), `select rebase.enqueue_for('a', 'k', '1 hour')`)
+		require.NoError(t, err)
+		done := make(chan error, 1)
+		go func() { done <- batch() }()
+		r.LockWaits(1)
+		_, err = tx.Exec(t.Context(), `select rebase.enqueue_for('b', 'k', '1 hour')`)
+		require.NoError(t, err, "%s: the batch can deadlock with another one", name)
+		require.NoError(t, tx.Commit(t.Context()))
+		require.NoError(t, harness.Await(t, done))
 	}
 }
 

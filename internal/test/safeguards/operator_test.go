@@ -55,10 +55,14 @@ where id = $1`
 const operatedSQL = `
 select coalesce((select concat(to_jsonb(j), array(select e.name from rebase.steps e where e.job = j.id)) from rebase.jobs j where j.id = $1), '')`
 
-// prepare makes the only job of the database. It has a step, and has had the first status for a year.
+// prepare makes the only job of the database. It has a step, and has had the first status for a year. With a key, it
+// also has a replacement.
 func (c rivalChange) prepare(r *harness.Rig, key string) int64 {
-	r.Exec(`delete from rebase.jobs`)
+	r.Exec(`delete from rebase.jobs; delete from rebase.replacements`)
 	id := r.Enqueue("t", harness.Keyed(key))
+	if key != "" {
+		r.Exec(`select rebase.replace('t', $1)`, key)
+	}
 	r.Exec(rivalSQL, id, c.from, "1 year")
 	r.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'step', 's', '1')`, id)
 	return id
@@ -134,6 +138,9 @@ func TestAnActionOnOneJobFollowsTheChangeThatItHasWaitedFor(t *testing.T) {
 					require.NoError(t, err, "the action has refused a job that is %s", change.to)
 					if action.effect == "" {
 						require.Zero(t, r.Jobs(), "the action has reported a deletion, and the job exists")
+						if change.to == "pending" {
+							require.Zero(t, harness.Ask[int](r, `select count(*) from rebase.replacements`), "the deleted job will return")
+						}
 					} else {
 						require.Equal(t, 1, r.Count(action.effect), "the action has reported a change that it has not made")
 					}
@@ -230,7 +237,7 @@ func TestAnActionOnManyJobsFollowsAChangeAfterItsSelection(t *testing.T) {
 	}
 	cancelAll := func(ctx context.Context, f rebase.Filter) (int, error) { return q.CancelAll(ctx, f, "") }
 	redrive := func(ctx context.Context, f rebase.Filter) (int, error) { return q.Redrive(ctx, f, 0) }
-	const bulkLock, purgeLock = "with tried", "j.dead = $3"
+	const bulkLock, purgeLock = "with tried", "where j.id = any($1::bigint[])"
 	for _, action := range []struct {
 		name    string
 		do      func() error
@@ -258,7 +265,8 @@ func TestAnActionOnManyJobsFollowsAChangeAfterItsSelection(t *testing.T) {
 				t.Run(action.name+" meets "+change.name+" "+moment+" its lock", func(t *testing.T) {
 					r := harness.NewRigOn(t, r.Pool)
 					id := change.prepare(r, "")
-					selected, changed, tried, committed := make(chan bool), make(chan bool), make(chan bool, 1), make(chan bool)
+					selected, changed := make(chan bool), make(chan bool)
+					tried, committed := make(chan bool, 1), make(chan bool)
 					resume := sync.OnceFunc(func() { close(changed) })
 					finish := sync.OnceFunc(func() { close(committed) })
 					defer resume()
