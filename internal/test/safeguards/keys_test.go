@@ -102,8 +102,10 @@ func TestABatchThatWaitsForItsFirstKeyHoldsNoLaterOne(t *testing.T) {
 	}
 	for name, batch := range map[string]func() error{
 		"UniqueFor": func() error {
-			_, err := r.Q.EnqueueMany(t.Context(), []rebase.Item{{Task: "b", Options: unique}, {Task: "a", Options: unique}})
-			return err
+			return pgx.BeginFunc(t.Context(), r.Pool, func(tx pgx.Tx) error {
+				_, err := r.Q.EnqueueManyTx(t.Context(), tx, []rebase.Item{{Task: "b", Options: unique}, {Task: "a", Options: unique}})
+				return err
+			})
 		},
 		"enqueue_many":            inSQL(`"idempotency_key": "k"`),
 		"enqueue_many job by job": inSQL(`"idempotency_key": "k", "unique_for": "1 hour"`),
@@ -118,7 +120,7 @@ func TestABatchThatWaitsForItsFirstKeyHoldsNoLaterOne(t *testing.T) {
 		_, err = tx.Exec(t.Context(), `select rebase.enqueue_for('b', 'k', '1 hour')`)
 		require.NoError(t, err, "%s: the batch can deadlock with another one", name)
 		require.NoError(t, tx.Commit(t.Context()))
-		require.NoError(t, harness.Await(t, done))
+		require.NoError(t, harness.Await(t, done), "%s: the batch can deadlock with another one", name)
 	}
 }
 

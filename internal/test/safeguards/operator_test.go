@@ -51,27 +51,28 @@ set status = $2, dead = $2 = 'failed', fence = case when $2 = 'running' then 7 e
   finished_at = case when $2 not in ('pending', 'running') then now() - $3::interval end, updated_at = now() - $3::interval
 where id = $1`
 
-// operatedSQL returns the row and the steps of the job $1, or "" if it is deleted.
+// operatedSQL returns the row, the steps and the replacements of the job $1, or "" if it is deleted.
 const operatedSQL = `
-select coalesce((select concat(to_jsonb(j), array(select e.name from rebase.steps e where e.job = j.id)) from rebase.jobs j where j.id = $1), '')`
+select coalesce((
+  select concat(to_jsonb(j), array(select e.name from rebase.steps e where e.job = j.id), array(select id from rebase.replacements))
+  from rebase.jobs j where j.id = $1), '')`
 
-// prepare makes the only job of the database. It has a step, and has had the first status for a year. With a key, it
-// also has a replacement.
+// prepare makes the only job of the database. It has a step, and has had the first status for a year.
 func (c rivalChange) prepare(r *harness.Rig, key string) int64 {
 	r.Exec(`delete from rebase.jobs; delete from rebase.replacements`)
 	id := r.Enqueue("t", harness.Keyed(key))
-	if key != "" {
-		r.Exec(`select rebase.replace('t', $1)`, key)
-	}
 	r.Exec(rivalSQL, id, c.from, "1 year")
 	r.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'step', 's', '1')`, id)
 	return id
 }
 
-// begin makes the change in an open transaction, and returns the job as the change has left it.
+// begin makes the change in an open transaction, and returns the job as the change has left it. An unfinished job
+// with a key also gets a replacement.
 func (c rivalChange) begin(r *harness.Rig, id int64) (tx pgx.Tx, job string) {
 	tx = r.Begin(pgx.TxOptions{})
 	_, err := tx.Exec(r.T.Context(), rivalSQL, id, c.to, "0")
+	require.NoError(r.T, err)
+	_, err = tx.Exec(r.T.Context(), `select rebase.replace(task, idempotency_key) from rebase.jobs where key_hash is not null and finished_at is null`)
 	require.NoError(r.T, err)
 	require.NoError(r.T, tx.QueryRow(r.T.Context(), operatedSQL, id).Scan(&job))
 	return tx, job
@@ -171,7 +172,10 @@ type interludeTracer struct{ atomic.Pointer[interlude] }
 // withInterludes returns another rig on the database, and its tracer.
 func withInterludes(r *harness.Rig) (*harness.Rig, *interludeTracer) {
 	tracer := new(interludeTracer)
-	return r.Another(func(c *pgxpool.Config) { c.ConnConfig.Tracer = tracer }), tracer
+	return r.Another(func(c *pgxpool.Config) {
+		harness.ExecMode(c) // a round is one batch, so the interlude precedes its begin
+		c.ConnConfig.Tracer = tracer
+	}), tracer
 }
 
 func (tr *interludeTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, d pgx.TraceQueryStartData) context.Context {
@@ -208,6 +212,7 @@ func retentionStepper(r *harness.Rig, keep rebase.Retention) *stepper.Stepper {
 	w.Register("other", harness.Succeed, nil)
 	s := stepper.NewStepper(r.T.Context(), w)
 	r.T.Cleanup(s.Close)
+	require.NoError(r.T, s.ReadSchema())
 	return s
 }
 
@@ -248,6 +253,7 @@ func TestAnActionOnManyJobsFollowsAChangeAfterItsSelection(t *testing.T) {
 		{"CancelAll", bulk(cancelAll, rebase.Filter{}), bulkLock, "pending running", "pending running"},
 		{"CancelAll of pending jobs", bulk(cancelAll, rebase.Filter{Status: rebase.StatusPending}), bulkLock, "pending", "pending"},
 		{"DeleteAll", bulk(q.DeleteAll, rebase.Filter{}), bulkLock, "pending failed", "pending succeeded failed cancelled"},
+		{"DeleteAll with a key", bulk(q.DeleteAll, rebase.Filter{}), bulkLock, "pending", "pending cancelled"},
 		{"DeleteAll of unfinished jobs", bulk(q.DeleteAll, rebase.Filter{Unfinished: true}), bulkLock, "pending", "pending"},
 		{"DeleteAll of dead letters", bulk(q.DeleteAll, rebase.Filter{Status: rebase.StatusFailed}), bulkLock, "failed", "failed"},
 		{"Redrive", bulk(redrive, rebase.Filter{}), bulkLock, "failed", ""},
@@ -264,7 +270,11 @@ func TestAnActionOnManyJobsFollowsAChangeAfterItsSelection(t *testing.T) {
 			for _, moment := range []string{"before", "during"} {
 				t.Run(action.name+" meets "+change.name+" "+moment+" its lock", func(t *testing.T) {
 					r := harness.NewRigOn(t, r.Pool)
-					id := change.prepare(r, "")
+					key := ""
+					if strings.HasSuffix(action.name, "with a key") {
+						key = "k"
+					}
+					id := change.prepare(r, key)
 					selected, changed := make(chan bool), make(chan bool)
 					tried, committed := make(chan bool, 1), make(chan bool)
 					resume := sync.OnceFunc(func() { close(changed) })
