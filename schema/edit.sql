@@ -17,7 +17,7 @@ declare
   its_run_at timestamptz;
 begin
   perform rebase.require_operator();
-  -- An attempt writes steps under this lock, and reads them only once.
+  -- An attempt writes steps under this lock, and reads them only once. Edit already holds it, but a direct caller may not.
   select j.run_at from rebase.jobs j where j.id = job and j.status in ('pending', 'failed') for no key update into its_run_at;
   if not found then
     return;

@@ -8,7 +8,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The four operations, each after its statements. The statements change the jobs of listing.Locked.
+// The four operations, each after its statements. The statements change the jobs of listing.Locked. Their conditions on
+// the status and on run_at mostly repeat those of the lock, as a second guard.
 
 // redriveSQL makes the locked jobs pending again. It leaves out a job whose key is taken, by an unfinished job
 // (jobs_key) or by an earlier one of them. Jobs with keys are updated in the order of the keys, as enqueues insert them, so

@@ -1,6 +1,7 @@
 package safeguards
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -66,6 +67,7 @@ func TestAKeyThatIsBeingTakenAgainStaysTaken(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	unique := &rebase.EnqueueOptions{IdempotencyKey: "k", UniqueFor: time.Hour}
+	sweeper := retentionStepper(r, rebase.Retention{})
 	const enqueueSQL = `select rebase.enqueue_for('t', 'k', '1 hour')`
 	for name, action := range map[string]func() error{
 		"Enqueue": func() error {
@@ -76,7 +78,7 @@ func TestAKeyThatIsBeingTakenAgainStaysTaken(t *testing.T) {
 			_, err := r.Pool.Exec(t.Context(), enqueueSQL)
 			return err
 		},
-		"retention": retentionStepper(r, rebase.Retention{}).Purge,
+		"retention": func() error { return errors.Join(sweeper.Purge(), sweeper.PurgeNext()) }, // the keys follow the jobs
 	} {
 		r.Exec(enqueueSQL)
 		r.Exec(`update rebase.keys set until = now() - interval '1 day'; delete from rebase.jobs`)

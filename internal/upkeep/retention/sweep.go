@@ -61,7 +61,8 @@ with gone as (
 )` + schema.Fold
 
 // expiredKeysSQL deletes keys whose time of UniqueFor ended a minute ago. Without that minute, an enqueue that began before the end could
-// find its key deleted, and get it early. It relies on keys_until.
+// find its key deleted, and get it early. It relies on keys_until. The lock only avoids a wait: a key that is taken
+// again has another ctid.
 const (
 	expiredKeysSQL = `
 with gone as (

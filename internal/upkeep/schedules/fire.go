@@ -73,7 +73,7 @@ limit 1`
 // fireSQL moves the schedules $1 on, by compare and set, and makes the jobs of their slots ($7, $8). A slot that has fired
 // before makes no job. With NoOverlap, a slot also makes no job while the last job has not ended, and counts as missed.
 // The statement skips locked schedules, so that they delay no others. With NoOverlap, the job gets its id here, so that the
-// schedule's row can contain it.
+// schedule's row can contain it. The comparison with now() repeats dueSQL, in case the clock was set back since.
 const fireSQL = `
 with u as (
   select *
