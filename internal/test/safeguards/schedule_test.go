@@ -14,6 +14,7 @@ func TestAWriteFromAnOlderRowDoesNotUndoAChangeOfItsSchedule(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	ctx := t.Context()
+	r.Claimed(r.Enqueue("other", nil)) // job 1
 	traced, tracer := withInterludes(r)
 	fire := func() error {
 		_, err := traced.Worker(nil).RunOnce(ctx)
@@ -34,6 +35,7 @@ func TestAWriteFromAnOlderRowDoesNotUndoAChangeOfItsSchedule(t *testing.T) {
 		holds  string
 	}{
 		{"a schedule that was paused with SQL has fired", due, fire, "), slot as (", `paused = true`, `last_slot is null`},
+		{"a slot overlaps a running job", due + `, no_overlap = true`, fire, "), moved as (", `last_job = 1`, `last_slot is null`},
 		{"a corrected schedule is marked as broken", due + `, cron = 'bad'`, fire, "set error = $2", edit, `error is null`},
 		{"an edited schedule has a slot of its old expression", `next_run_at = now() + interval '1 year'`, fire, "set next_slot = $2", edit, isEdited},
 		{"a newer error is lost", `error = 'old'`, fire, "set error = null", `error = 'new', version = version + 1`, `error = 'new'`},
@@ -41,7 +43,7 @@ func TestAWriteFromAnOlderRowDoesNotUndoAChangeOfItsSchedule(t *testing.T) {
 	} {
 		t.Run(c.write, func(t *testing.T) {
 			r := harness.NewRigOn(t, r.Pool)
-			r.Exec(`delete from rebase.schedules`)
+			r.Exec(`delete from rebase.schedules; delete from rebase.schedule_slots`)
 			require.NoError(t, r.Q.SetSchedule(ctx, rebase.Schedule{ID: "s", Cron: "0 * * * *", Task: "t"}))
 			r.Exec(`update rebase.schedules set ` + c.state)
 			changed := make(chan error, 1)
