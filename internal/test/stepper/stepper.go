@@ -197,19 +197,26 @@ func (s *Stepper) Orphans(ctx context.Context) error {
 // Purge deletes all old jobs.
 func (s *Stepper) Purge() error {
 	sweep := duty[*retention.Sweep](s)
-	for _, dead := range []bool{false, true} {
-		sweep.Restart(dead)
-		for sweep.Dead() == dead {
-			if err := s.PurgeNext(); err != nil {
-				return err
-			}
+	sweep.Restart()
+	for {
+		if more, err := sweep.InOrder(s.ctx); !more || err != nil {
+			return err
 		}
 	}
-	return nil
 }
 
-// PurgeNext deletes the next batch.
-func (s *Stepper) PurgeNext() error { return duty[*retention.Sweep](s).Do(s.ctx, time.Now()) }
+// PurgeNext deletes the next batch. The phases of the sweep follow each other.
+func (s *Stepper) PurgeNext() error {
+	_, err := duty[*retention.Sweep](s).InOrder(s.ctx)
+	return err
+}
+
+// PurgeTurn is one turn of the sweep, as the worker's loop takes it. It reports whether another one follows soon.
+func (s *Stepper) PurgeTurn() (more bool, err error) {
+	sweep := duty[*retention.Sweep](s)
+	err = sweep.Do(s.ctx, time.Now())
+	return sweep.Due(time.Now().Add(retention.Period / 2)), err
+}
 
 // PurgeBatch sets the size of the next batch.
 func (s *Stepper) PurgeBatch(rows int) { duty[*retention.Sweep](s).SetBatch(rows) }

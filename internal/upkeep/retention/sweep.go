@@ -86,22 +86,37 @@ type Config struct {
 	Archiving *atomic.Bool
 }
 
-// A Sweep is the duty.
+// A Sweep is the duty. Its phases take turns, and each begins again an hour after its own end. So a phase with much to delete
+// delays no other.
 type Sweep struct {
 	*loop.Timer
 	Config
-	phase
-	most pg.Bound // the maximum number of jobs in a part
-	keys bool     // both phases of the sweep are done, and it deletes expired keys
+	phases [3]phase
+	*phase          // whose turn it is
+	most   pg.Bound // the maximum number of jobs in a part
+
+	resting atomic.Bool // each phase has ended, or waits after an error
+	hurried atomic.Bool // the sweep makes no pauses between its steps
 }
 
-// A phase is a part of a sweep. The first one deletes succeeded and cancelled jobs, and the second one dead letters.
+// A kind is what a phase deletes.
+type kind int
+
+const (
+	endedJobs   kind = iota // succeeded and cancelled ones
+	deadLetters             // jobs that have failed for good
+	leftovers               // the rows of dead workers, and expired keys
+)
+
+// A phase is a part of a sweep.
 type phase struct {
-	dead     bool      // the second phase, which deletes dead letters
+	kind     kind
+	next     time.Time // the earliest time of its next step
 	at       time.Time // when the last job of the page ended
 	seen     []int64   // the jobs that were read and ended at the time at
 	gone     int       // number of jobs that were deleted since seen was empty
 	parts    pg.Parts[int64]
+	caughtUp bool   // the page was not full, so it is the last one; on a busy queue, no page is empty
 	rejected int    // the number of consecutive parts that were rejected
 	stuck    int    // number of jobs of this phase that cannot be deleted
 	few      bool   // the last part contained a job that cannot be deleted
@@ -110,40 +125,80 @@ type phase struct {
 
 // New returns a sweep that is due immediately.
 func New(c Config) *Sweep {
-	return &Sweep{Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), Config: c, phase: newPhase(false)}
+	s := &Sweep{Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), Config: c}
+	for k := range s.phases {
+		s.phases[k].kind = kind(k)
+	}
+	return s
 }
 
-func newPhase(dead bool) phase {
-	return phase{dead: dead, at: time.Date(1, 1, 1, 0, 0, 0, 0, time.UTC)}
+// Hurry ends the pauses between the steps, and reports whether a step is left. RunOnce calls it when it has no more jobs.
+func (s *Sweep) Hurry() (unfinished bool) {
+	if s.resting.Load() {
+		return false
+	}
+	if !s.hurried.Swap(true) {
+		s.Now()
+	}
+	return true
 }
 
-// Do deletes one part. If there is none, it first reads a page.
+// Do takes one step of the phase that has waited longest.
 func (s *Sweep) Do(ctx context.Context, now time.Time) error {
-	if s.Archiving.Load() { // Archive ignores its context
-		s.Set(now.Add(time.Minute))
+	err := s.step(ctx, s.earliest(), now)
+	next := s.earliest().next
+	s.resting.Store(next.After(now))
+	if !s.hurried.Load() {
+		next = loop.Max(next, loop.Cooldown(now))
+	}
+	s.Set(next)
+	if s.Once {
+		s.Dispatcher.Changed.Set()
+	}
+	return err
+}
+
+func (s *Sweep) earliest() *phase {
+	first := &s.phases[0]
+	for k := range s.phases {
+		if s.phases[k].next.Before(first.next) {
+			first = &s.phases[k]
+		}
+	}
+	return first
+}
+
+// step deletes some rows, and plans the next step of the phase.
+func (s *Sweep) step(ctx context.Context, p *phase, now time.Time) error {
+	s.phase = p
+	s.next = now
+	switch {
+	case p.kind == leftovers:
+		return s.deleteLeftovers(ctx, now)
+	case s.Archiving.Load(): // Archive ignores its context
+		s.next = now.Add(time.Minute)
 		return nil
+	case p.kind == deadLetters:
+		return s.deleteJobs(ctx, oldDeadSQL, s.Failed, now)
 	}
-	if s.keys {
-		return s.deleteKeys(ctx, now)
-	}
-	keep := s.Succeeded
-	old := oldSQL
-	if s.dead {
-		keep = s.Failed
-		old = oldDeadSQL
-	}
-	if len(s.parts) == 0 && keep >= 0 {
+	return s.deleteJobs(ctx, oldSQL, s.Succeeded, now)
+}
+
+// deleteJobs deletes one part. If there is none, it first reads a page with the statement old.
+func (s *Sweep) deleteJobs(ctx context.Context, old string, keep time.Duration, now time.Time) error {
+	if len(s.parts) == 0 && keep >= 0 && !s.caughtUp {
 		if err := s.read(ctx, old, keep); err != nil {
-			s.Set(now.Add(time.Minute))
+			s.next = now.Add(time.Minute)
 			return err
 		}
 	}
 	if len(s.parts) == 0 {
-		return s.end(ctx, now)
+		s.end(now)
+		return nil
 	}
 	part := s.parts[0]
 	began := time.Now()
-	p := &purge{ids: part, keep: keep, dead: s.dead, few: s.few, settings: s.settings, details: s.Features().Details, awaited: s.Features().Conditions}
+	p := &purge{ids: part, keep: keep, dead: s.kind == deadLetters, few: s.few, settings: s.settings, details: s.Features().Details, awaited: s.Features().Conditions}
 	p.cautious = p.awaited && !s.Access().Can("select", schema.Dependencies)
 	if err := s.purge(ctx, p); err != nil {
 		return s.failed(ctx, began, err)
@@ -159,7 +214,6 @@ func (s *Sweep) Do(ctx context.Context, now time.Time) error {
 	s.few = len(p.stuck) > 0
 	s.rejected = 0
 	s.parts.Done()
-	s.Set(loop.Cooldown(now))
 	return nil
 }
 
@@ -191,19 +245,21 @@ func (s *Sweep) read(ctx context.Context, sql string, keep time.Duration) (err e
 			return nil
 		})
 		s.parts = slices.Collect(slices.Chunk(ids, s.most.Of(pageRows)))
+		s.caughtUp = err == nil && len(ids) < pageRows
 		return err
 	}})
 }
 
-// deleteKeys deletes some of the expired keys.
-func (s *Sweep) deleteKeys(ctx context.Context, now time.Time) error {
-	s.keys = false
-	s.Set(now.Add(Period))
+// deleteLeftovers deletes the rows of dead workers, and some of the expired keys.
+func (s *Sweep) deleteLeftovers(ctx context.Context, now time.Time) error {
+	s.next = now.Add(Period)
+	err := s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: deadWorkersSQL})
 	var n int
-	err := s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: expiredKeysSQL, Args: []any{keyRows}, Rows: pg.Scan(&n)})
+	if (err == nil || pg.IsRejected(err)) && s.Features().Replacements {
+		err = s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: expiredKeysSQL, Args: []any{keyRows}, Rows: pg.Scan(&n)})
+	}
 	if n == keyRows {
-		s.keys = true
-		s.Set(loop.Cooldown(now))
+		s.next = now
 	}
 	if pg.IsRejected(err) {
 		return nil
@@ -211,25 +267,12 @@ func (s *Sweep) deleteKeys(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// end begins the second phase of a sweep, or its end.
-func (s *Sweep) end(ctx context.Context, now time.Time) error {
+// end ends a phase that deletes jobs.
+func (s *Sweep) end(now time.Time) {
 	if s.stuck > maxNamed {
 		s.Log.Error("rebase: many old jobs can't be deleted", "jobs", s.stuck, "worker", s.Worker)
 	}
-	s.phase = newPhase(!s.dead)
-	if s.dead {
-		s.Set(loop.Cooldown(now))
-		return nil
-	}
-	s.Set(now.Add(Period))
-	s.keys = s.Features().Replacements
-	if s.keys {
-		s.Set(loop.Cooldown(now))
-	}
-	if err := s.Session.Round(ctx, s.Lease.Round(), pg.Statement{SQL: deadWorkersSQL}); err != nil && !pg.IsRejected(err) {
-		return err
-	}
-	return nil
+	*s.phase = phase{kind: s.kind, next: now.Add(Period)}
 }
 
 // cannotDelete logs a job that stays until the next sweep.
@@ -244,7 +287,7 @@ func (s *Sweep) cannotDelete(id int64, reason any) {
 // them. It logs a lost connection, because the recorder does not log every one. A connection that breaks immediately was
 // probably idle before, and the part is tried again as it is.
 func (s *Sweep) failed(ctx context.Context, began time.Time, err error) error {
-	s.Set(began.Add(time.Minute))
+	s.next = began.Add(time.Minute)
 	brokeEarly := pg.IsLost(err) && !errors.Is(err, pg.ErrGivenUp) && time.Since(began) < s.Lease.Round()/4
 	if pg.IsUnsent(err) || ctx.Err() != nil || brokeEarly {
 		return err
@@ -259,7 +302,7 @@ func (s *Sweep) failed(ctx context.Context, began time.Time, err error) error {
 		s.Log.Warn("rebase: deleting old jobs took too long or was cut off; the next batch is smaller", "batch", s.most.Of(pageRows), "error", err, "worker", s.Worker)
 		return err
 	}
-	s.Set(time.Now().Add(loop.Backoff(s.rejected)))
+	s.next = time.Now().Add(loop.Backoff(s.rejected))
 	s.rejected++
 	if alone {
 		return nil

@@ -1,20 +1,31 @@
 package retention
 
 import (
+	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The functions of this file are for tests.
 
-// Dead reports whether the sweep is in its second phase, which deletes dead letters.
-func (s *Sweep) Dead() bool { return s.dead }
+// InOrder takes a step of the first phase that has not ended, whatever its time is. After the last phase, it begins again.
+// more reports whether a phase that deletes jobs is left.
+func (s *Sweep) InOrder(ctx context.Context) (more bool, err error) {
+	open := func(p phase) bool { return time.Until(p.next) < Period/2 }
+	if !slices.ContainsFunc(s.phases[:], open) {
+		s.Restart()
+	}
+	err = s.step(ctx, &s.phases[slices.IndexFunc(s.phases[:], open)], time.Now())
+	return slices.ContainsFunc(s.phases[:leftovers], open), err
+}
 
-// Restart starts a phase of the sweep, unless it is under way.
-func (s *Sweep) Restart(dead bool) {
-	if s.dead != dead {
-		s.phase = newPhase(dead)
+// Restart makes all phases due. One that is under way continues.
+func (s *Sweep) Restart() {
+	for k := range s.phases {
+		s.phases[k].next = time.Time{}
 	}
 }
 
