@@ -7,8 +7,9 @@ package claimsql
 const Open = `
 select pg_snapshot_xmin(pg_current_snapshot())::text::bigint, case when $1::boolean then pg_current_xact_id()::text::bigint else 0 end`
 
-// newest is the number of due jobs of a task that a poll reads from jobs_due.
-const newest = "256"
+// newest is the number of due jobs of a task that a poll reads from jobs_due. It grows with the pages of that index, as
+// does the cost of the walk that it saves. The size needs only the lock that the scan of the index also takes.
+const newest = `(select greatest(256, pg_relation_size(to_regclass('rebase.jobs_due')) / 8192))`
 
 // since selects the due jobs that a poll reads: all, or those of the last t.age microseconds.
 const since = ` and p.run_at <= now() and p.run_at > case when t.age = 0 then '-infinity' else now() - t.age * interval '1 microsecond' end`
@@ -28,7 +29,7 @@ const since = ` and p.run_at <= now() and p.run_at > case when t.age = 0 then '-
 // A plain subquery is one probe for each task. PostgreSQL may hash exists(), and would then read the index of all tasks.
 var Poll = &Query{text: func(f form) string {
 	limits := `false, false`
-	if f.Limits { // the first relies on limits_counted
+	if f.Limits { // they rely on limits_counted and limits_held
 		limits = `(select true from rebase.limits o where o.task = t.task and (o.slots is not null or o.jobs is not null) limit 1) is true,
   (select true from rebase.limits o where o.task = t.task and o.held_until > now() - interval '1 hour' limit 1) is true`
 	}

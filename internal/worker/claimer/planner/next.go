@@ -100,7 +100,8 @@ func (p *Planner) claimOrPoll(now time.Time) Step {
 	if p.alarm.ClaimDue(now) {
 		return p.planClaim(now)
 	}
-	if p.alarm.PollDue(now) && p.pollsAreSlow() {
+	slow := p.pollsAreSlow() || p.lastPollWasSlow()
+	if p.alarm.PollDue(now) && slow {
 		p.delayPoll(now)
 	}
 	switch {

@@ -45,6 +45,10 @@ func (p *Planner) pollsAreSlow() bool {
 	return p.Worker.UsesFloors() || p.throttledLanes() >= manyThrottled
 }
 
+// lastPollWasSlow reports whether the server needed long for the last poll. Beside a large backlog, a poll passes the future
+// jobs of all lanes. Skims do not, so they continue.
+func (p *Planner) lastPollWasSlow() bool { return p.polls.took-p.Worker.RTT() > slowPollGap }
+
 // delayPoll gives slow polls a small part of the time. No job is claimed during a poll, so a poll also waits until claims have found
 // nothing for as long as it takes. Measured: under an old snapshot, a job otherwise starts after 17 ms instead of 2.
 func (p *Planner) delayPoll(now time.Time) {

@@ -35,6 +35,22 @@ func TestASlowPollWaitsUntilNoJobHasComeForAsLongAsItTakes(t *testing.T) {
 	f.poll()
 }
 
+// Beside a large backlog, a poll passes all future jobs. With LaneConcurrency, one would follow each job.
+func TestAPollThatWasSlowForAnyReasonIsNotRepeatedImmediately(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.claimsNothing()
+	p := f.poll()
+	f.pass(40 * ms)
+	f.Polled(p, f.now)
+	f.d.Wake("")
+	f.claimsNothing()
+	require.Positive(t, f.waits())
+	f.pass(800 * ms)
+	f.claimsNothing()
+	f.poll()
+}
+
 // A claim that becomes due during a poll makes the claimer drop the poll's result. If that happened to each slow poll, the
 // worker would find no job below a floor, and RunOnce would not return.
 func TestASlowPollThatHasWaitedIsNotInterrupted(t *testing.T) {
