@@ -60,6 +60,9 @@ var (
 	lanedService = serviceScenario("service.lanes", "Do many lanes make a job more expensive?",
 		"service.mixed with 10,000 lanes, and 20,000 jobs that are due tomorrow",
 		serviceSystems, serviceRate, serviceForm{mix: systems.Mix{Lanes: 10_000, Future: 20_000}})
+	oldService = serviceScenario("service.old", "What does a job cost after a year?",
+		"service.mixed beside 400,000 future jobs in 100,000 lanes, a paused lane of 20,000 jobs, and the rest of package oldqueue",
+		serviceSystems, serviceRate, serviceForm{mix: systems.Mix{Lanes: 100, Old: 400_000}})
 	largeService = serviceScenario("service.large", "What does a job cost in a service with 500 tasks?",
 		"service with 500 tasks",
 		serviceSystems, serviceRate, serviceForm{tasks: 500})
@@ -115,17 +118,13 @@ func serviceScenario(name, asks, about string, who []*systems.System, rate float
 }
 
 // servicePhases returns a warm-up that is fast enough to prepare all statements, a phase in which the backends report the
-// pages of the warm-up, and the measured phase.
+// pages of the warm-up, and the measured phase. The second also contains the first run of the hourly duties, 10 s after the start.
 func servicePhases(rate, scale float64) []systems.Phase {
 	times := func(d time.Duration, factor float64) time.Duration { return time.Duration(float64(d) * factor) }
-	settle := serviceWarmUp
-	if rate < serviceRate {
-		settle = idleReport
-	}
 	measured := max(serviceFor, times(time.Second, serviceJobs/rate))
 	return []systems.Phase{
 		{Rate: max(rate, serviceRate), Length: times(serviceWarmUp, min(scale, 1))},
-		{Rate: rate, Length: times(settle, min(scale, 1))},
+		{Rate: rate, Length: times(idleReport, min(scale, 1))},
 		{Rate: rate, Length: times(measured, scale)},
 	}
 }
@@ -182,6 +181,7 @@ type reading struct {
 func newDeployment(t *trial, form serviceForm, stream systems.Service) *deployment {
 	stream.Tasks = cmp.Or(form.tasks, serviceTasks)
 	stream.Mix = form.mix
+	stream.Old = int(float64(form.mix.Old) * min(t.scale(), 1))
 	return &deployment{trial: t, form: form, stream: stream}
 }
 

@@ -17,3 +17,10 @@ func TestAServiceIsMeasuredForEachSystemAndForm(t *testing.T) {
 		require.Positive(t, got["service.mode.describe."+value+" rebase"], value)
 	}
 }
+
+func TestAServiceIsMeasuredInAnOldQueue(t *testing.T) {
+	t.Parallel()
+	got, _ := measure(t, "-n", "1", "-scale", "0.02", "-scenarios", "service.old", "-systems", "rebase,riverdefaults")
+	require.Positive(t, got["service.old.tx rebase"])
+	require.Positive(t, got["service.old.tx riverdefaults"])
+}

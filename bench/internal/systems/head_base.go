@@ -2,13 +2,19 @@
 
 package systems
 
-// The substitutes for head.go in a build with another commit of the library.
+// The substitutes for head.go and old.go in a build with another commit of the library.
 
-import "github.com/rebasejobs/rebase"
+import (
+	"context"
+
+	"github.com/rebasejobs/rebase"
+)
 
 const rebaseName = baseName
 
 func urgentTask() (*rebase.TaskOptions, error) { return nil, ErrUnsupported }
+
+func (Service) fillOld(context.Context, Client) error { return ErrUnsupported }
 
 // The ceiling never runs with another commit, whose internal packages can have other paths.
 var claimSQL, succeedSQL, overSQL string

@@ -53,11 +53,12 @@ type Mix struct {
 	Lanes          int // if not 0, the service also has delays, retries and a task with LaneConcurrency
 	Sequences      int
 	Paused, Future int // the jobs that wait from the start: of a paused task, and for tomorrow
+	Old            int // the size of the old queue; River gets the same future jobs, and as many finished ones
 }
 
 func (m Mix) mixed() bool { return m.Lanes > 0 }
 
-// Fill enqueues the jobs that wait from the start, also for the base. Other systems get none, which favours them.
+// Fill enqueues the jobs that wait from the start, also for the base. Other systems get only those of Old, which favours them.
 func (s Service) Fill(ctx context.Context, client Client) error {
 	if base, ok := client.(*remoteClient); ok && base.what.retain == retainRebaseSQL { // this library also works on an older schema
 		own, err := openRebase(ctx, base.url, 1)
@@ -66,6 +67,9 @@ func (s Service) Fill(ctx context.Context, client Client) error {
 		}
 		defer own.Close()
 		client = own
+	}
+	if s.Old > 0 {
+		return s.fillOld(ctx, client)
 	}
 	c, ok := client.(*rebaseClient)
 	if !ok {
