@@ -24,11 +24,10 @@ type Manual struct {
 	Cutoff time.Time // the jobs ended before this time
 	At     time.Time // the end of the last job that was read
 
-	pool     pg.Pool
-	statuses []string
-	id       int64  // the id of the last job that was read
-	phases   []bool // the values of the column dead that remain
-	purge    purge
+	pool   pg.Pool
+	id     int64  // the id of the last job that was read
+	phases []bool // the values of the column dead that remain
+	purge  purge
 }
 
 // NewManual prepares the deletion of the jobs with these statuses that ended more than keep ago.
@@ -37,7 +36,7 @@ func NewManual(ctx context.Context, pool pg.Pool, keep time.Duration, statuses [
 	if err != nil {
 		return nil, err
 	}
-	m := &Manual{pool: pool, statuses: statuses, purge: purge{keep: keep, details: access.Can("select", schema.Details), awaited: access.Can("select", schema.Conditions)}}
+	m := &Manual{pool: pool, purge: purge{keep: keep, statuses: statuses, details: access.Can("select", schema.Details), awaited: access.Can("select", schema.Conditions)}}
 	m.purge.awaited = m.purge.awaited && access.Can("select", schema.Dependencies)
 	hiddenDetails := access.Has(schema.Details) && !m.purge.details
 	hiddenConditions := access.Has(schema.Conditions) && !m.purge.awaited
@@ -63,7 +62,7 @@ where j.dead = $1::boolean and j.finished_at < $2::timestamptz and j.status = an
 and (j.finished_at, j.id) > ($4::timestamptz, $5::bigint)`
 	return pg.Statement{SQL: sql + m.purge.unneeded(`x.finished_at < $2::timestamptz and x.status = any($3::text[])`) + `
 order by j.finished_at, j.id
-limit $6`, Args: []any{dead, m.Cutoff, m.statuses, m.At, m.id, limit}}
+limit $6`, Args: []any{dead, m.Cutoff, m.purge.statuses, m.At, m.id, limit}}
 }
 
 // maxCounted is the maximum number of dead letters, and of other jobs, that Count counts.

@@ -16,11 +16,12 @@ type purge struct {
 	ids      []int64
 	keep     time.Duration
 	dead     bool
-	few      bool   // some of the jobs probably cannot be deleted
-	settings string // the settings of the application's sessions; see pg.ApplicationSQL
-	details  bool   // the schema has rebase.details
-	awaited  bool   // the schema has rebase.conditions
-	cautious bool   // the role cannot read a table that shows which jobs are needed, so all jobs with details stay
+	statuses []string // if nil, any status
+	few      bool     // some of the jobs probably cannot be deleted
+	settings string   // the settings of the application's sessions; see pg.ApplicationSQL
+	details  bool     // the schema has rebase.details
+	awaited  bool     // the schema has rebase.conditions
+	cautious bool     // the role cannot read a table that shows which jobs are needed, so all jobs with details stay
 	stuck    []stuckJob
 	locked   int // number of jobs that may be deleted
 }
@@ -39,6 +40,10 @@ from rebase.jobs j
 where j.id = any($1::bigint[])
 and j.finished_at < now() - $2::interval
 and j.dead = $3::boolean`
+
+	// statusSQL follows purgeableSQL in lockOldSQL. If $2 is short, a retried job can already be old enough again.
+	statusSQL = `
+and j.status = any($6::text[])`
 
 	// childSQL excludes children of a job that has not succeeded. It will read their results, perhaps after a Retry.
 	childSQL = `
@@ -118,7 +123,11 @@ func (s *Sweep) purge(ctx context.Context, p *purge) error {
 
 // lockable returns the part of a statement that locks the jobs that may be deleted.
 func (p *purge) lockable() string {
-	return purgeableSQL + p.unneeded(`x.finished_at < now() - $2::interval`) + lockedSQL
+	sql := purgeableSQL
+	if p.statuses != nil {
+		sql += statusSQL
+	}
+	return sql + p.unneeded(`x.finished_at < now() - $2::interval`) + lockedSQL
 }
 
 // unneeded returns the conditions that exclude the jobs that other jobs still need. old is true if the job x is old enough to be deleted.
@@ -152,10 +161,14 @@ func (p *purge) statements() []pg.Statement {
 	if p.few {
 		step = fewRows
 	}
+	args := append(p.args(), step, p.settings)
+	if p.statuses != nil {
+		args = append(args, p.statuses)
+	}
 	var j stuckJob
 	p.stuck = nil
 	return []pg.Statement{
-		{SQL: fmt.Sprintf(lockOldSQL, p.lockable()), Args: append(p.args(), step, p.settings), Rows: pg.Scan(&p.locked, new(string), new(string))},
+		{SQL: fmt.Sprintf(lockOldSQL, p.lockable()), Args: args, Rows: pg.Scan(&p.locked, new(string), new(string))},
 		{SQL: purgeSQL},
 		{SQL: stuckSQL, Rows: pg.Each(func() { p.stuck = append(p.stuck, j) }, &j.id, &j.reason)},
 	}
