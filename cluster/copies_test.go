@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -81,6 +82,34 @@ func TestAdoptingKeepsTheJobsThatWereEnqueuedIntoTheCopy(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, bridge.Adopted{Original: "b", Jobs: 1, Kept: 1}, result)
 	require.Equal(t, []int64{own}, harness.List[int64](c, `select id from rebase.jobs`))
+}
+
+func TestAdoptingKeepsTheNewReplacementsSchedulesAndClaimsOfTheCopy(t *testing.T) {
+	t.Parallel()
+	a, b, c, _ := copied(t)
+	promoted := harness.Ask[time.Time](c, `select clock_timestamp()`)
+	c.Claimed(c.Enqueue("t", harness.Keyed("k")))
+	c.Exec(`select rebase.replace('t', 'k')`)
+	require.NoError(t, c.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Every: time.Hour, Task: "t"}))
+	require.NoError(t, second(adopt(t, plain("", a, b, c), "c", promoted)))
+	for _, table := range []string{"jobs", "replacements", "schedules", "claims"} {
+		require.Equal(t, 1, harness.Ask[int](c, `select count(*) from rebase.`+table), "the copy has lost its own %s", table)
+	}
+}
+
+// The open transaction represents the other adoption.
+func TestAnAdoptionThatWaitsForAnotherOneDeletesNothing(t *testing.T) {
+	t.Parallel()
+	a, b, c, _ := copied(t)
+	tx := c.Begin(pgx.TxOptions{})
+	_, err := tx.Exec(t.Context(), `update rebase.node set id = default, name = 'c', copy_as = null`)
+	require.NoError(t, err)
+	in, done := plain("", a, b, c), make(chan error, 1)
+	go func() { done <- second(adopt(t, in, "c", time.Time{})) }()
+	c.LockWaits(1)
+	require.NoError(t, tx.Commit(t.Context()))
+	require.ErrorIs(t, harness.Await(t, done), bridge.ErrNoCopy)
+	require.Equal(t, 1, c.Jobs())
 }
 
 func TestACopyThatReplacesItsOriginalRunsTheJobs(t *testing.T) {
