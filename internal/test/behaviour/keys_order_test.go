@@ -39,6 +39,9 @@ func TestOnlyOneWorkerAtATimeTakesOverEnqueues(t *testing.T) {
 	s := r.Stepper()
 	require.NoError(t, s.TakeOver())
 	require.Equal(t, "1", pending(r))
+	require.NoError(t, s.ReadSchema()) // from here on, the worker calls the schema's function
+	require.NoError(t, s.TakeOver())
+	require.Equal(t, "1", pending(r))
 	require.NoError(t, tx.Rollback(t.Context()))
 	require.NoError(t, s.TakeOver())
 	require.Equal(t, "2", pending(r))

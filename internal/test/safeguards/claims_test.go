@@ -63,7 +63,7 @@ var claimMoments = []struct {
 // pauseUpdates makes each update of jobs wait between its snapshot and its first row, while another transaction has
 // run pauseUpdatesSQL.
 func pauseUpdates(r *harness.Rig) {
-	r.Exec(`create function pause() returns trigger language plpgsql as $$
+	r.Exec(`create function pause() returns trigger language plpgsql set lock_timeout = 0 as $$
 		begin perform pg_advisory_lock_shared(1), pg_advisory_unlock_shared(1); return null; end $$;
 		create trigger pause before update on rebase.jobs for each statement execute function public.pause()`)
 }

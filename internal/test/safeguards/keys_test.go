@@ -2,6 +2,7 @@ package safeguards
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -35,6 +36,7 @@ func TestAStepForReplacementsLosesNoEnqueueAndChangesNoClaimedJob(t *testing.T) 
 	}{
 		{"a waiting job", "", "", []int{3}, nil},
 		{"an ended job", end, "", []int{3}, nil},
+		{"a newer job", end + `select rebase.enqueue('t', '9', idempotency_key => 'k')`, "", []int{9}, nil},
 		{"a running job", claim, "", []int{1}, []int{3}},
 		{"an open claim", "", claim, []int{1}, []int{3}},
 		{"another step", "", `select from rebase.apply_replacements('{other}', '{other}', 2, false)`, []int{1}, []int{2, 3}},
@@ -91,39 +93,62 @@ func TestAKeyThatIsBeingTakenAgainStaysTaken(t *testing.T) {
 	}
 }
 
-// Guarantee 6. A batch lists the key of the task b first, but must wait for that of the task a before it takes any other.
+// Guarantee 6. A batch lists the later key first, but must wait for the earlier one before it takes any other.
 func TestABatchThatWaitsForItsFirstKeyHoldsNoLaterOne(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	unique := &rebase.EnqueueOptions{IdempotencyKey: "k", UniqueFor: time.Hour}
-	inSQL := func(members string) func() error {
-		return func() error {
-			_, err := r.Pool.Exec(t.Context(), `select rebase.enqueue_many('[{"task": "b", `+members+`}, {"task": "a", `+members+`}]')`)
+	type key struct{ task, name string }
+	item := func(k key) rebase.Item {
+		return rebase.Item{Task: k.task, Options: &rebase.EnqueueOptions{IdempotencyKey: k.name, UniqueFor: time.Hour}}
+	}
+	inSQL := func(members string) func(a, b key) error {
+		return func(a, b key) error {
+			const job = `{"task": %q, "idempotency_key": %q%s}`
+			jobs := fmt.Sprintf("["+job+", "+job+"]", a.task, a.name, members, b.task, b.name, members)
+			_, err := r.Pool.Exec(t.Context(), `select rebase.enqueue_many($1::text::jsonb)`, jobs)
 			return err
 		}
 	}
-	for name, batch := range map[string]func() error{
-		"UniqueFor": func() error {
+	for name, batch := range map[string]func(a, b key) error{
+		"UniqueFor": func(a, b key) error {
 			return pgx.BeginFunc(t.Context(), r.Pool, func(tx pgx.Tx) error {
-				_, err := r.Q.EnqueueManyTx(t.Context(), tx, []rebase.Item{{Task: "b", Options: unique}, {Task: "a", Options: unique}})
+				_, err := r.Q.EnqueueManyTx(t.Context(), tx, []rebase.Item{item(a), item(b)})
 				return err
 			})
 		},
-		"enqueue_many":            inSQL(`"idempotency_key": "k"`),
-		"enqueue_many job by job": inSQL(`"idempotency_key": "k", "unique_for": "1 hour"`),
+		"enqueue_many":            inSQL(``),
+		"enqueue_many job by job": inSQL(`, "unique_for": "1 hour"`),
 	} {
-		r.Exec(`delete from rebase.jobs; delete from rebase.keys`)
-		tx := r.Begin(pgx.TxOptions{})
-		_, err := tx.Exec(t.Context(), `select rebase.enqueue_for('a', 'k', '1 hour')`)
-		require.NoError(t, err)
-		done := make(chan error, 1)
-		go func() { done <- batch() }()
-		r.LockWaits(1)
-		_, err = tx.Exec(t.Context(), `select rebase.enqueue_for('b', 'k', '1 hour')`)
-		require.NoError(t, err, "%s: the batch can deadlock with another one", name)
-		require.NoError(t, tx.Commit(t.Context()))
-		require.NoError(t, harness.Await(t, done), "%s: the batch can deadlock with another one", name)
+		for _, keys := range []struct{ earlier, later key }{
+			{key{"a", "k"}, key{"b", "k"}},
+			{key{"t", "b"}, key{"t", "a"}}, // by their hashes
+		} {
+			const takeSQL = `select rebase.enqueue_for($1, $2, '1 hour')`
+			r.Exec(`delete from rebase.jobs; delete from rebase.keys`)
+			tx := r.Begin(pgx.TxOptions{})
+			_, err := tx.Exec(t.Context(), takeSQL, keys.earlier.task, keys.earlier.name)
+			require.NoError(t, err)
+			done := make(chan error, 1)
+			go func() { done <- batch(keys.later, keys.earlier) }()
+			r.LockWaits(1)
+			_, err = tx.Exec(t.Context(), takeSQL, keys.later.task, keys.later.name)
+			require.NoError(t, err, "%s %v: the batch can deadlock with another one", name, keys)
+			require.NoError(t, tx.Commit(t.Context()))
+			require.NoError(t, harness.Await(t, done), "%s %v: the batch can deadlock with another one", name, keys)
+		}
 	}
+}
+
+// Guarantee 6.
+func TestTheLastItemOfABatchIsTheNewestReplacement(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Enqueue("t", harness.Keyed("k"))
+	opts := &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true}
+	_, err := r.Q.EnqueueMany(t.Context(), []rebase.Item{{Task: "t", Payload: 1, Options: opts}, {Task: "t", Payload: 2, Options: opts}})
+	require.NoError(t, err)
+	require.NoError(t, informedStepper(r).TakeOver())
+	require.Equal(t, 1, r.Count(`payload = '2'`), "the newest payload never runs")
 }
 
 // Guarantee 1. After a restore, the sequence can return the id of another job. That conflict must not count as a taken key.

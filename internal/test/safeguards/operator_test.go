@@ -41,6 +41,7 @@ var rivalChanges = []rivalChange{
 	{"a retry of a success", "succeeded", "pending"},
 	{"a retry of a success and a claim", "succeeded", "running"},
 	{"a retry of a success and a last failure", "succeeded", "failed"},
+	{"a retry of a cancelled job and a success", "cancelled", "succeeded"},
 }
 
 // rivalSQL gives the job $1 the status $2, as if that had happened $3 ago.
@@ -62,6 +63,7 @@ func (c rivalChange) prepare(r *harness.Rig, key string) int64 {
 	r.Exec(`delete from rebase.jobs; delete from rebase.replacements`)
 	id := r.Enqueue("t", harness.Keyed(key))
 	r.Exec(rivalSQL, id, c.from, "1 year")
+	r.Exec(`update rebase.jobs set created_at = updated_at`)
 	r.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'step', 's', '1')`, id)
 	return id
 }
@@ -76,34 +78,6 @@ func (c rivalChange) begin(r *harness.Rig, id int64) (tx pgx.Tx, job string) {
 	require.NoError(r.T, err)
 	require.NoError(r.T, tx.QueryRow(r.T.Context(), operatedSQL, id).Scan(&job))
 	return tx, job
-}
-
-// untilBlockedOr waits until a session waits for a lock, which it reports, or until ready returns true.
-func untilBlockedOr(r *harness.Rig, ready func() bool) (blocked bool) {
-	const sql = `select exists (select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock')`
-	r.Until(func() bool {
-		if ready() {
-			return true
-		}
-		blocked = harness.Ask[bool](r, sql)
-		return blocked
-	}, "the action waits or continues")
-	return blocked
-}
-
-// commitDuring commits tx while the action waits for it, and returns the action's error.
-func commitDuring(r *harness.Rig, tx pgx.Tx, action func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		err := action()
-		for pg.IsLockTimeout(err) { // on a busy machine, the commit can be more than a second late
-			err = action()
-		}
-		done <- err
-	}()
-	untilBlockedOr(r, func() bool { return len(done) > 0 })
-	require.NoError(r.T, tx.Commit(r.T.Context()))
-	return harness.Await(r.T, done)
 }
 
 // Guarantees 2 and 3.
@@ -262,6 +236,7 @@ func TestAnActionOnManyJobsFollowsAChangeAfterItsSelection(t *testing.T) {
 		{"retention with Archive", retentionStepper(traced, archive).Purge, purgeLock, "succeeded", ""},
 		{"purge", func() error { return purgeByHand(traced, time.Hour, "failed") }, purgeLock, "failed", ""},
 		{"purge of all successes", func() error { return purgeByHand(traced, 0, "succeeded") }, purgeLock, "succeeded", ""},
+		{"purge of all cancelled jobs", func() error { return purgeByHand(traced, 0, "cancelled") }, purgeLock, "cancelled", ""},
 	} {
 		for _, change := range rivalChanges {
 			if !slices.Contains(strings.Fields(action.selects), change.from) {
@@ -294,7 +269,7 @@ func TestAnActionOnManyJobsFollowsAChangeAfterItsSelection(t *testing.T) {
 					waited := false
 					if moment == "during" {
 						resume()
-						waited = untilBlockedOr(r, func() bool { return len(tried) > 0 })
+						waited = untilBlockedOr(r, tx, func() bool { return len(tried) > 0 })
 					}
 					require.NoError(t, tx.Commit(ctx))
 					resume()
@@ -311,6 +286,52 @@ func TestAnActionOnManyJobsFollowsAChangeAfterItsSelection(t *testing.T) {
 				})
 			}
 		}
+	}
+}
+
+// Guarantee 2.
+func TestAPurgeCountsAndDeletesOnlyJobsWithItsStatuses(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`insert into rebase.jobs (task, status, finished_at)
+		values ('t', 'succeeded', '2000-01-01'), ('t', 'cancelled', '2000-01-01')`)
+	m, err := retention.NewManual(t.Context(), queuePool(r), time.Hour, []string{"cancelled"})
+	require.NoError(t, err)
+	counts, _, err := m.Count(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, map[string]int{"cancelled": 1}, counts, "the operator confirms a wrong number")
+	require.NoError(t, m.Step(t.Context()))
+	require.Equal(t, []string{"succeeded"}, harness.List[string](r, `select status from rebase.jobs`))
+}
+
+// Guarantee 10. The application holds this lock while it inserts a row with a foreign key to the job.
+func TestADeletionOfManyJobsSkipsAJobThatTheApplicationRefersTo(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	for name, deletion := range map[string]func() error{
+		"DeleteAll": func() error {
+			_, err := r.Q.DeleteAll(t.Context(), rebase.Filter{Task: "t"})
+			return err
+		},
+		"retention": retentionStepper(r, rebase.Retention{}).Purge,
+	} {
+		rivalChange{from: "succeeded"}.prepare(r, "")
+		waited, err := commitWhenMet(r, openChange(r, `select from rebase.jobs for key share`), deletion)
+		require.NoError(t, err, name)
+		require.False(t, waited, "%s waits for one job while it holds the locks of the others", name)
+	}
+}
+
+// Guarantee 17. The job has stored a step after the failure of a Try.
+func TestAnEditThatIsRefusedForItsStepsKeepsThePayload(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := rivalChange{from: "failed"}.prepare(r, "")
+	r.Exec(`insert into rebase.steps (job, kind, name, tries, at) values ($1, 'try', 'failed', 1, '2000-01-01')`, id)
+	before := harness.Ask[string](r, operatedSQL, id)
+	for step, reason := range map[string]string{"failed": "has acted on the failure", "missing": "has no step"} {
+		require.ErrorContains(t, r.Q.Edit(t.Context(), id, rebase.Edit{Payload: 1, ForgetSteps: []string{step}}), reason)
+		require.Equal(t, before, harness.Ask[string](r, operatedSQL, id), "Edit has reported an error, and changed the job")
 	}
 }
 

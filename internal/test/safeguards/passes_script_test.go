@@ -6,7 +6,6 @@ package safeguards
 import (
 	"testing"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/harness"
@@ -52,7 +51,7 @@ const withoutTriggersSQL = `set local session_replication_role = replica; `
 
 const clearScriptSQL = withoutTriggersSQL + `
 delete from rebase.jobs; delete from rebase.nudges; delete from rebase.details; delete from rebase.conditions;
-delete from rebase.dependencies; delete from rebase.steps; delete from rebase.repairs`
+delete from rebase.dependencies; delete from rebase.steps; delete from rebase.repairs; delete from rebase.replacements`
 
 func newScriptRig(t *testing.T) *harness.Rig {
 	r := harness.NewRig(t)
@@ -72,9 +71,7 @@ func runScript(t *testing.T, shared *harness.Rig, name, given string, row func(*
 
 // openScript runs a script in a transaction, which stays open.
 func openScript(r *harness.Rig, script string) (commit func()) {
-	tx := r.Begin(pgx.TxOptions{})
-	_, err := tx.Exec(r.T.Context(), script)
-	require.NoError(r.T, err)
+	tx := openChange(r, script)
 	return func() { require.NoError(r.T, tx.Commit(r.T.Context())) }
 }
 

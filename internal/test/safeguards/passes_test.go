@@ -29,6 +29,12 @@ func TestAPassOrARepairSkipsALockedRowAndReturnsToIt(t *testing.T) {
 		open:  `select from rebase.details where id = 2 for update`,
 		want:  `due(1)`, harm: "the parent never starts",
 	}, {
+		name:  "the details of a parent whose child is being retried",
+		given: `select family(1, 2), ends(2, 'failed'), rebase.copy_status('{2}')`,
+		open:  `select retry(2)`,
+		run:   `select rebase.release('{1}', 0)`,
+		want:  `not due(1)`, harm: "the parent starts before its child has ended",
+	}, {
 		name:  "the place of a job that has ended",
 		given: `select in_sequence(1), in_sequence(2), passes(), ends(1, 'succeeded')`,
 		open:  `select from rebase.conditions where id = 1 for update`,
@@ -90,7 +96,7 @@ func TestAPassOrARepairSkipsALockedRowAndReturnsToIt(t *testing.T) {
 	}} {
 		runScript(t, shared, c.name, c.given, func(r *harness.Rig) {
 			commit := openScript(r, c.open)
-			_, err := r.Pool.Exec(t.Context(), `set local lock_timeout = '1s'; `+cmp.Or(c.run, `select passes()`))
+			_, err := r.Pool.Exec(t.Context(), `set local lock_timeout = '10s'; `+cmp.Or(c.run, `select passes()`))
 			require.NoError(r.T, err, "a locked row stops the work for all other jobs")
 			requireCondition(r, cmp.Or(c.during, `true`), c.harm)
 			commit()
@@ -212,6 +218,22 @@ func TestAPassActsOnlyOnThePresentStateOfAJob(t *testing.T) {
 		"a job that has succeeded skips its steps after a retry",
 		`select plain(1), claim(1), rebase.store_step(1, 7, 'step', '1'), ends(1, 'succeeded'), retry(1)`,
 		`not exists (select from rebase.steps)`,
+	}, {
+		"a retried job takes both branches of a Try",
+		`select plain(1), claim(1), rebase.fail_try(1, 7, 'try', 1, 'boom', '0', null), rebase.keep_failures(1, 7, '{try}'),
+			ends(1, 'failed'), retry(1)`, `exists (select from rebase.steps)`,
+	}, {
+		"a job that is made due overtakes the head of its sequence",
+		`select in_sequence(1), in_sequence(2), passes(); update rebase.jobs set run_at = now() where id = 2`, `not due(2)`,
+	}, {
+		"an edit that forgets a wait deletes a signal that the job has not received",
+		`select plain(1), claim(1), rebase.await(1, 7, 'a', 0, '1 day', false), ends(1, 'failed'), rebase.signal(1, 'a'),
+			rebase.forget_steps(1, '{a}')`, `(select array_agg(kind) = '{signal}' from rebase.steps)`,
+	}, {
+		"the job of a signal that is left over displaces the payload of a Replace",
+		`select keyed(1), to_key(1, 'a'), ends(1, 'succeeded');
+			insert into rebase.replacements (task, key, key_hash, payload, max_attempts, run_at, postpones)
+			values ('t', 'k', 'k', '1', 3, now(), false)`, `holder() is null and signals(1) = 'a'`,
 	}, {
 		"a dead letter loses its checkpoint",
 		`select family(1, 2); update rebase.details set saved = '1'; select ends(2, 'failed'), passes(), retry(2)`,

@@ -9,6 +9,16 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
+// Guarantee 12. Only the record of a slot prevents a second job after the clock or the schedule was set back.
+func TestAFiredSlotIsRememberedForSevenDays(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`insert into rebase.schedule_slots (schedule_id, slot, fired_at)
+		values ('recent', now(), now() - interval '6 days 22 hours'), ('old', now(), now() - interval '8 days')`)
+	r.Fired()
+	require.Equal(t, []string{"recent"}, harness.List[string](r, `select schedule_id from rebase.schedule_slots`))
+}
+
 // Guarantee 12. Each write is computed from a row that another session changes before the write is sent.
 func TestAWriteFromAnOlderRowDoesNotUndoAChangeOfItsSchedule(t *testing.T) {
 	t.Parallel()
@@ -36,6 +46,7 @@ func TestAWriteFromAnOlderRowDoesNotUndoAChangeOfItsSchedule(t *testing.T) {
 	}{
 		{"a schedule that was paused with SQL has fired", due, fire, "), slot as (", `paused = true`, `last_slot is null`},
 		{"a slot overlaps a running job", due + `, no_overlap = true`, fire, "), moved as (", `last_job = 1`, `last_slot is null`},
+		{"an edited schedule fires by its old expression", due, fire, "), made as (", `cron = '7 0 1 1 *', version = version + 1`, `last_slot is null or ` + isEdited},
 		{"a corrected schedule is marked as broken", due + `, cron = 'bad'`, fire, "set error = $2", edit, `error is null`},
 		{"an edited schedule has a slot of its old expression", `next_run_at = now() + interval '1 year'`, fire, "set next_slot = $2", edit, isEdited},
 		{"a newer error is lost", `error = 'old'`, fire, "set error = null", `error = 'new', version = version + 1`, `error = 'new'`},

@@ -298,25 +298,3 @@ func (d tableDump) read(t testing.TB, db dumpSource, tokens []int64) []string {
 	require.NoError(t, err)
 	return lines
 }
-
-// openChange runs statements in a transaction, which stays open.
-func openChange(r *harness.Rig, sql string) pgx.Tx {
-	tx := r.Begin(pgx.TxOptions{})
-	_, err := tx.Exec(r.T.Context(), sql)
-	require.NoError(r.T, err)
-	return tx
-}
-
-// commitWhenMet calls send, and commits tx as soon as send waits for a lock or has returned.
-func commitWhenMet(r *harness.Rig, tx pgx.Tx, send func() error) (waited bool, err error) {
-	done := make(chan error, 1)
-	go func() { done <- send() }()
-	holder := int(tx.Conn().PgConn().PID())
-	r.Until(func() bool {
-		waited = harness.Ask[bool](r, `select exists (
-			select from pg_locks l where not l.granted and $1 = any(pg_blocking_pids(l.pid)))`, holder)
-		return waited || len(done) > 0
-	}, "the statement waits or has ended")
-	require.NoError(r.T, tx.Commit(r.T.Context()))
-	return waited, harness.Await(r.T, done)
-}
