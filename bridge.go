@@ -9,7 +9,10 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/store/insert"
+	"github.com/rebasejobs/rebase/internal/store/listing"
+	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -21,6 +24,12 @@ func init() {
 	bridge.Join = func(queue any, node *bridge.Node) { queue.(*Queue).join(node) }
 	bridge.NodeOf = func(job any) string { return job.(*Job).nodeName() }
 	bridge.LimitsChanged = func(task string) pg.Statement { return pg.Statement{SQL: limitsChangedSQL, Args: []any{task}} }
+	bridge.Jobs = func(ctx context.Context, queue, filter any, v listing.View) any {
+		return queue.(*Queue).jobs(ctx, filter.(Filter), v)
+	}
+	bridge.Schedules = func(ctx context.Context, queue any, first string, limit int) (any, error) {
+		return queue.(*Queue).readSchedules(ctx, schedules.Outline, first, limit)
+	}
 	bridge.ReadJobs = readJobsWith
 	bridge.NewRun = func(ctx context.Context, worker any, once bool) *bridge.Run {
 		return newRun(ctx, worker.(*Worker), once).parts()
@@ -48,7 +57,7 @@ func readJobsWith(st pg.Statement, run func(pg.Statement) error) (any, error) {
 	if err := run(st); err != nil {
 		return []*Job(nil), err
 	}
-	return jobs, detailsOf(jobs, run)
+	return jobs, detailsOf(jobs, details.ReadSQL, run)
 }
 
 func (r *run) parts() *bridge.Run {

@@ -7,6 +7,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -58,7 +59,7 @@ func (v *view) foresee(p *confirmPage) {
 func (v *view) endedBy(ctx context.Context, a *action.Action, f rebase.Filter) (ids []int64, err error) {
 	f.Unfinished = a == action.Cancel && f.Status == ""
 	f.Limit = rebase.StatsCap
-	for j, err := range v.Queue.Jobs(ctx, f) {
+	for j, err := range selection.Jobs(ctx, v.Queue, f, listing.View{}) {
 		if err != nil {
 			return nil, err
 		}

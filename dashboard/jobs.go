@@ -16,6 +16,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // The screen "jobs" lists the jobs that the address selects, the newest first.
@@ -103,6 +104,7 @@ func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection
 // age would read all.
 func (v *view) list(ctx context.Context, s *selection.Found, f selection.Selection) error {
 	f.Newest = f.Status != rebase.StatusPending
+	f.Payloads = listing.Excerpts
 	if f.IdempotencyKey != "" && f.Status == "" && f.FinishedAfter.IsZero() && f.FinishedBefore.IsZero() {
 		// Unfinished jobs have an index by key. Ended jobs are searched only if there is no unfinished one.
 		for _, status := range []rebase.Status{rebase.StatusRunning, rebase.StatusPending} {

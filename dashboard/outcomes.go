@@ -20,10 +20,8 @@ type outcome struct {
 	Fired  time.Time
 }
 
-const (
-	maxOutcomes  = 1000   // schedules
-	examinedJobs = 50_000 // of each index, over all schedules
-)
+// examinedJobs is the number of jobs that are read from each index, over all schedules.
+const examinedJobs = 50_000
 
 // outcomesSQL finds last_job by the primary key, or else the jobs with the key hashes $4. It relies on jobs_key, jobs_dead and
 // jobs_finished_at, and reads $5 entries at most. Without a slot, fired.at is null, and it reads none.
@@ -55,12 +53,10 @@ func (v *view) readOutcomes(ctx context.Context, schedules []*rebase.ScheduleSta
 	var slots []time.Time
 	var hashes [][]byte
 	for _, s := range schedules {
-		if len(ids) < maxOutcomes {
-			ids = append(ids, s.ID)
-			tasks = append(tasks, s.Task)
-			slots = append(slots, s.LastSlot)
-			hashes = append(hashes, insert.KeyHash(selection.SlotKey(s.ID, s.LastSlot)))
-		}
+		ids = append(ids, s.ID)
+		tasks = append(tasks, s.Task)
+		slots = append(slots, s.LastSlot)
+		hashes = append(hashes, insert.KeyHash(selection.SlotKey(s.ID, s.LastSlot)))
 	}
 	if ids == nil {
 		return nil

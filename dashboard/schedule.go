@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // The screen "schedule" shows the last runs of one schedule. Ended jobs have no index by key, but the job of a slot ends after
@@ -42,21 +44,13 @@ func (r slotRun) Took() string {
 const slotsSQL = `select k.slot, k.fired_at from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 10`
 
 func (v *view) schedule(ctx context.Context) (page, error) {
-	p := &schedulePage{}
 	id := v.Query.Get("schedule")
-	for s, err := range v.Queue.Schedules(ctx) {
-		if err != nil {
-			return page{}, err
-		}
-		if s.ID == id {
-			p.ScheduleState = s
-			break
-		}
+	s, err := v.findSchedule(ctx, id)
+	if s == nil {
+		return page{}, cmp.Or(err, rebase.ErrNotFound)
 	}
-	if p.ScheduleState == nil {
-		return page{}, rebase.ErrNotFound
-	}
-	err := v.Pool.Read(ctx, pg.Statement{SQL: slotsSQL, Args: []any{id}, Rows: collect(&p.Runs, pgx.RowToStructByPos[slotRun])})
+	p := &schedulePage{ScheduleState: s}
+	err = v.Pool.Read(ctx, pg.Statement{SQL: slotsSQL, Args: []any{id}, Rows: collect(&p.Runs, pgx.RowToStructByPos[slotRun])})
 	for i := 0; i < len(p.Runs) && err == nil; i++ {
 		r := &p.Runs[i]
 		r.Key = selection.SlotKey(id, r.Slot)
@@ -74,7 +68,7 @@ func (v *view) findRun(ctx context.Context, r *slotRun, left int) error {
 	for _, f := range []rebase.Filter{{Unfinished: true}, {Status: rebase.StatusFailed, FinishedAfter: r.Fired}, {FinishedAfter: r.Fired}} {
 		f.IdempotencyKey = r.Key
 		f.Limit = 1
-		for j, err := range v.Queue.Jobs(ctx, f) {
+		for j, err := range selection.Jobs(ctx, v.Queue, f, v.View(listing.NoPayloads)) {
 			if err != nil {
 				return v.optional(ctx, "the outcomes of some runs", err)
 			}

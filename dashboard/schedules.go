@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -21,17 +22,45 @@ type schedulesPage struct {
 	Halted  []*rebase.ScheduleState
 	Delete  *rebase.ScheduleState // the schedule to delete, if the user confirms it
 	Last    map[string]outcome    // by schedule
+	First   string                // the id at which the page begins; "" on the first page
+	Next    string                // that of the next page; "" on the last page
+}
+
+// shownSchedules is the maximum number of schedules on a page.
+const shownSchedules = 200
+
+// readSchedules returns at most limit schedules without their payloads, from the id first on.
+func (v *view) readSchedules(ctx context.Context, first string, limit int) ([]*rebase.ScheduleState, error) {
+	list, err := bridge.Schedules(ctx, v.Queue, first, limit)
+	return list.([]*rebase.ScheduleState), err
+}
+
+// findSchedule returns nil if the schedule does not exist.
+func (v *view) findSchedule(ctx context.Context, id string) (*rebase.ScheduleState, error) {
+	list, err := v.readSchedules(ctx, id, 1)
+	if len(list) == 0 || list[0].ID != id {
+		return nil, err
+	}
+	return list[0], nil
 }
 
 func (v *view) schedules(ctx context.Context) (page, error) {
-	p := &schedulesPage{Last: map[string]outcome{}}
+	p := &schedulesPage{Last: map[string]outcome{}, First: v.Query.Get("first")}
+	var err error
+	p.List, err = v.readSchedules(ctx, p.First, shownSchedules+1)
+	if id := v.Query.Get("delete"); err == nil && id != "" && v.Operator != "" {
+		p.Delete, err = v.findSchedule(ctx, id)
+	}
+	if err != nil {
+		return page{}, err
+	}
+	if len(p.List) > shownSchedules {
+		p.Next = p.List[shownSchedules].ID
+		p.List = p.List[:shownSchedules]
+	}
 	var next time.Time
-	for s, err := range v.Queue.Schedules(ctx) {
-		if err != nil {
-			return page{}, err
-		}
+	for _, s := range p.List {
 		s.Zone = cmp.Or(s.Zone, "UTC")
-		p.List = append(p.List, s)
 		if s.Error != "" && !s.Paused {
 			s.Error = v.Rejection(s.Error)
 			p.Halted = append(p.Halted, s)
@@ -40,21 +69,26 @@ func (v *view) schedules(ctx context.Context) (page, error) {
 		if earliest && !s.NextRunAt.IsZero() {
 			next = s.NextRunAt
 		}
-		if s.ID == v.Query.Get("delete") && v.Operator != "" {
-			p.Delete = s
-		}
 	}
 	if err := v.optional(ctx, "the last outcomes", v.readOutcomes(ctx, p.List, p.Last)); err != nil {
 		return page{}, err
 	}
 	n := format.Plural(len(p.List), "schedule")
+	paged := p.First != "" || p.Next != ""
+	if paged {
+		n += " on this page"
+	}
 	switch {
-	case len(p.List) == 0:
-		p.Heading = "There are no schedules"
 	case p.Delete != nil:
 		p.Heading = "Delete schedule " + p.Delete.ID + "?"
+	case len(p.List) == 0 && paged:
+		p.Heading = "There are no more schedules"
+	case len(p.List) == 0:
+		p.Heading = "There are no schedules"
 	case len(p.Halted) > 0:
 		p.Heading = fmt.Sprintf("%d of %s cannot fire", len(p.Halted), n)
+	case next.IsZero() && paged:
+		p.Heading = "No schedule on this page fires: all are paused"
 	case next.IsZero():
 		p.Heading = "No schedule fires: all are paused"
 	case next.After(v.Now):
@@ -71,7 +105,11 @@ func (v *view) schedules(ctx context.Context) (page, error) {
 // changeSchedule runs an action on a schedule.
 func (v *view) changeSchedule(ctx context.Context, do string) (effect, error) {
 	id := v.Query.Get("schedule")
-	e := effect{page: redirect("schedules", nil), about: []any{"schedule", id}}
+	back := url.Values{}
+	if first := v.Query.Get("first"); first != "" {
+		back.Set("first", first)
+	}
+	e := effect{page: redirect("schedules", back), about: []any{"schedule", id}}
 	switch do {
 	case "fire":
 		return v.fire(ctx, e, id)
@@ -99,7 +137,7 @@ func (v *view) fire(ctx context.Context, e effect, schedule string) (effect, err
 	var job int64
 	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{schedule, v.Now}, Rows: pg.Scan(&job)}) // only the link would be missing
 	e.jobs = 1
-	e.page = redirect("schedules", url.Values{"did": {"fire"}, "id": {fmt.Sprint(job)}})
+	e.page = redirect("schedules", url.Values{"did": {"fire"}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
 	return e, nil
 }
 

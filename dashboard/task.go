@@ -37,6 +37,9 @@ type taskPage struct {
 // shownLimits is the maximum number of limits in the table.
 const shownLimits = 1000
 
+// ShownTopics returns the topics that the page lists.
+func (p *taskPage) ShownTopics() []string { return p.Topics[:min(len(p.Topics), 100)] }
+
 // A blocked is a sequence that a dead letter of the task has stopped.
 type blocked struct {
 	rebase.BlockedSequence

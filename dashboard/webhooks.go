@@ -18,6 +18,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -150,7 +151,8 @@ func (v *view) deliveries(ctx context.Context, p *webhooksPage) error {
 	ctx, cancel := context.WithTimeout(ctx, v.glance)
 	defer cancel()
 	s := new(selection.Found)
-	err := v.Search(ctx, s, selection.Selection{Filter: rebase.Filter{Task: webhook.Task, Newest: true, FinishedBefore: v.Now}}, 20)
+	latest := rebase.Filter{Task: webhook.Task, Newest: true, FinishedBefore: v.Now}
+	err := v.Search(ctx, s, selection.Selection{Filter: latest, Payloads: listing.WholePayloads}, 20)
 	for _, j := range s.Jobs {
 		var payload struct{ Event string }
 		_ = json.Unmarshal(j.Payload, &payload) // an unknown event is not shown

@@ -46,6 +46,8 @@ func (v *view) workers(ctx context.Context) (page, error) {
 	p := &workersPage{crew: c}
 	alive, silent := len(p.Alive), len(p.Silent)
 	switch {
+	case alive+silent == health.MaxWorkers:
+		p.Heading = "Of the first " + format.Plural(health.MaxWorkers, "worker") + ", " + format.Number(alive) + " are alive"
 	case alive == 0:
 		p.Heading = "No worker is alive"
 	case alive == 1:

@@ -12,11 +12,18 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 var (
 	// Queue returns the pool and the log of a *rebase.Queue.
 	Queue func(queue any) (pg.Pool, *slog.Logger)
+
+	// Jobs is Queue.Jobs with a view. It takes a rebase.Filter, and returns an iter.Seq2[*rebase.Job, error].
+	Jobs func(ctx context.Context, queue, filter any, v listing.View) any
+
+	// Schedules returns a []*rebase.ScheduleState without payloads. It has at most limit schedules, from the id first on.
+	Schedules func(ctx context.Context, queue any, first string, limit int) (any, error)
 
 	// LimitsChanged returns the statement that makes the workers of a task read its limits and its next jobs again.
 	LimitsChanged func(task string) pg.Statement

@@ -67,15 +67,18 @@ cross join lateral (
 ) h
 where ` + where + `
 order by w.id
-limit 500`
+limit ` + fmt.Sprint(MaxWorkers)
 }
 
-// Workers returns at most 500 workers, in the order of their ids.
+// MaxWorkers is the maximum length of a list of workers.
+const MaxWorkers = 500
+
+// Workers returns at most MaxWorkers workers, in the order of their ids.
 func Workers(ctx context.Context, pool pg.Pool) ([]Worker, error) {
 	return readWorkers(ctx, pool, `w.alive or h.n > 0`)
 }
 
-// FindWorkers returns at most 500 workers that have one of the ids or hosts, even if they are dead and hold no jobs.
+// FindWorkers returns at most MaxWorkers workers that have one of the ids or hosts, even if they are dead and hold no jobs.
 func FindWorkers(ctx context.Context, pool pg.Pool, ids, hosts []string) ([]Worker, error) {
 	return readWorkers(ctx, pool, `w.id = any($1::text[]) or w.host = any($2::text[])`, ids, hosts)
 }

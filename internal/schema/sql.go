@@ -2,14 +2,19 @@
 package schema
 
 // ClaimColumns are the columns of rebase.jobs that a claim returns, in the order in which they are read. The worker knows the others.
-const ClaimColumns = `j.id, j.task, j.lane, j.payload, j.meta, j.run_at, j.attempts, j.max_attempts, j.runs, j.crashes, j.setbacks,
- j.idempotency_key, j.last_error, j.history, j.slot, j.slot_zone, j.created_at, j.updated_at`
-
-// JobColumns are the columns that a Job contains.
-const JobColumns = beforeLease + `j.locked_until` + afterLease
+const ClaimColumns = beforePayload + `j.payload` + afterPayload
 
 const (
-	beforeLease = ClaimColumns + `, j.fence, j.status, j.locked_by, `
+	beforePayload = `j.id, j.task, j.lane, `
+	afterPayload  = `, j.meta, j.run_at, j.attempts, j.max_attempts, j.runs, j.crashes, j.setbacks,
+ j.idempotency_key, j.last_error, j.history, j.slot, j.slot_zone, j.created_at, j.updated_at`
+)
+
+// JobColumns are the columns that a Job contains.
+const JobColumns = ClaimColumns + beforeLease + `j.locked_until` + afterLease
+
+const (
+	beforeLease = `, j.fence, j.status, j.locked_by, `
 	afterLease  = `, j.started_at, j.finished_at`
 )
 
@@ -21,7 +26,12 @@ const ClaimColumnCount = 18
 const Detailed = `(select (select detailed from (select j.*) s) from (select null::boolean as detailed) none)`
 
 // JobView is JobColumns, followed by Detailed, for readers that do not claim. It reads the end of the lease from the job's claim.
-const JobView = beforeLease + `case when j.fence > 0 then coalesce((
+const JobView = ClaimColumns + viewed
+
+// JobOutline is JobView with null in place of the payload.
+const JobOutline = beforePayload + `null::jsonb` + afterPayload + viewed
+
+const viewed = beforeLease + `case when j.fence > 0 then coalesce((
     select k.locked_until from rebase.claims k where k.token = j.fence), j.locked_until) end` + afterLease + ", " + Detailed
 
 // ConditionsOf is a JSON array with the sequence and the dependencies of a job, or null if it has neither. It relies on conditions_pkey.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
@@ -42,7 +43,7 @@ func restartAll(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options
 func restartOrder(ctx context.Context, q *rebase.Queue, f rebase.Filter) ([]int64, error) {
 	var ahead, started []int64
 	f.Status = rebase.StatusRunning
-	for j, err := range q.Jobs(ctx, f) {
+	for j, err := range selection.Jobs(ctx, q, f, listing.View{}) {
 		switch {
 		case err != nil:
 			return nil, err

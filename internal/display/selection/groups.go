@@ -60,16 +60,32 @@ const (
 
 // deadSQL relies on jobs_dead, and reads the latest $1 dead letters of the task $2 or, if it is empty, of all tasks. Workers store
 // at most 4,000 characters of an error.
-const deadSQL = `
-select d.id, d.task, d.lane, coalesce(left(d.last_error, 4000), ''), d.finished_at
+const deadSQL = deadColumnsSQL + `
 from rebase.jobs d
-where d.dead and ($2::text = '' or d.task = $2::text) and d.finished_at > coalesce($3::timestamptz, '-infinity')
+where` + latestDeadSQL
+
+// deadOfTaskSQL has the same result for a task. It finds the times in the index alone, and so reads few rows of other tasks.
+const deadOfTaskSQL = deadColumnsSQL + `
+from (select distinct x.finished_at from (select d.finished_at from rebase.jobs d where` + latestDeadSQL + `) x order by 1 desc) t
+cross join lateral (select * from rebase.jobs p where p.dead and p.finished_at = t.finished_at and p.task = $2::text limit $1) d
+order by t.finished_at desc
+limit $1`
+
+const (
+	deadColumnsSQL = `
+select d.id, d.task, d.lane, coalesce(left(d.last_error, 4000), ''), d.finished_at`
+	latestDeadSQL = ` d.dead and ($2::text = '' or d.task = $2::text) and d.finished_at > coalesce($3::timestamptz, '-infinity')
 order by d.finished_at desc
 limit $1`
+)
 
 // Groups returns the groups of dead letters that failed after a time, the largest group of each task first.
 func (r *Reader) Groups(ctx context.Context, task string, since time.Time) ([]*Group, error) {
-	list, err := r.groups(ctx, pg.Statement{SQL: deadSQL, Args: []any{MaxGrouped, task, pg.Time(since)}})
+	sql := deadSQL
+	if task != "" {
+		sql = deadOfTaskSQL
+	}
+	list, err := r.groups(ctx, pg.Statement{SQL: sql, Args: []any{MaxGrouped, task, pg.Time(since)}})
 	total := 0
 	for _, g := range list {
 		total += g.Count

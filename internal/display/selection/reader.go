@@ -2,10 +2,13 @@ package selection
 
 import (
 	"context"
+	"iter"
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // A Reader reads jobs for one user.
@@ -66,18 +69,45 @@ func (r *Reader) VisibleSequence(task, sequence string) (text string, whole bool
 	return j.Sequence, j.Sequence == sequence
 }
 
-// ByID returns the jobs that exist among these, as this user may see them.
+// ByID returns the jobs that exist among these, as this user may see them, and without payloads and results.
 func (r *Reader) ByID(ctx context.Context, ids []int64) (map[int64]*rebase.Job, error) {
+	return r.byID(ctx, ids, listing.NoPayloads)
+}
+
+func (r *Reader) byID(ctx context.Context, ids []int64, payloads listing.Payloads) (map[int64]*rebase.Job, error) {
 	if len(ids) == 0 { // a filter without ids selects every job
 		return nil, nil
 	}
 	jobs := map[int64]*rebase.Job{}
-	for j, err := range r.Queue.Jobs(ctx, rebase.Filter{IDs: ids}) {
+	for j, err := range Jobs(ctx, r.Queue, rebase.Filter{IDs: ids}, r.View(payloads)) {
 		if err != nil {
 			return nil, err
 		}
 		jobs[j.ID] = j
 		r.Hide(j)
+		if payloads == listing.NoPayloads { // Redact has needed them
+			j.Payload = nil
+			j.Result = nil
+		}
 	}
 	return jobs, nil
+}
+
+// Jobs is Queue.Jobs with a view. The jobs are not redacted.
+func Jobs(ctx context.Context, q *rebase.Queue, f rebase.Filter, v listing.View) iter.Seq2[*rebase.Job, error] {
+	return bridge.Jobs(ctx, q, f, v).(iter.Seq2[*rebase.Job, error])
+}
+
+// redactedPage bounds the memory of a statement that reads whole jobs. It is one more than the jobs on a page of the dashboard.
+const redactedPage = 51
+
+// View returns the view for jobs that Hide gets. Redact needs whole jobs: it may parse the payload, or remove its values from errors.
+func (r *Reader) View(shown listing.Payloads) listing.View {
+	switch {
+	case r.Redact != nil:
+		return listing.View{Payloads: listing.WholePayloads, Page: redactedPage}
+	case !r.Texts():
+		return listing.View{Payloads: listing.NoPayloads}
+	}
+	return listing.View{Payloads: shown}
 }

@@ -1,25 +1,14 @@
 package selection
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"time"
 
 	"github.com/rebasejobs/rebase"
 )
-
-// inState reports whether a pending job is in one of States.
-func (r *Reader) inState(j *rebase.Job, state string) bool {
-	switch state {
-	case "ready":
-		return !j.RunAt.After(r.Now)
-	case "scheduled":
-		return j.RunAt.After(r.Now)
-	case "retrying":
-		return j.Attempts > 0
-	}
-	return true
-}
 
 // A Found is the result of a search.
 type Found struct {
@@ -29,20 +18,39 @@ type Found struct {
 	Last int64     // the id of that job
 }
 
-// Search appends jobs to those found, up to a total of limit. If the deadline ends the search, this is not an error.
+// matches lists the jobs of a selection as this user may see them. The caller needs at most limit jobs, or all if limit is zero. As in
+// Queue.Jobs, an error can come with the last job that was examined. That job is not redacted.
 //
 // With Redact, the database does not get the text to search in payloads. The jobs that it returned would determine how far the
 // search comes, and so reveal what Redact hides.
-func (r *Reader) Search(ctx context.Context, s *Found, f Selection, limit int) error {
+func (r *Reader) matches(ctx context.Context, f Selection, limit int) iter.Seq2[*rebase.Job, error] {
 	sent := f.Filter
-	switch {
-	case r.Redact != nil:
+	view := r.View(f.Payloads)
+	view.State = f.State
+	if r.Redact == nil {
+		sent.Limit = limit
+	} else { // jobs may be left out, so more than limit may be needed
 		sent.PayloadContains = ""
-	case f.State == "": // otherwise jobs may be left out
-		sent.Limit = limit - len(s.Jobs) + 1 // reads no more payloads than necessary
+		view.Page = min(view.Page, cmp.Or(limit, view.Page))
 	}
 	wanted := conditionsOf(&f.Filter)
-	for job, err := range r.Queue.Jobs(ctx, sent) {
+	return func(yield func(*rebase.Job, error) bool) {
+		for job, err := range Jobs(ctx, r.Queue, sent, view) {
+			if err != nil {
+				yield(job, err)
+				return
+			}
+			r.Hide(job)
+			if wanted.match(job, &f.Filter) && !yield(job, nil) {
+				return
+			}
+		}
+	}
+}
+
+// Search appends jobs to those found, up to a total of limit. If the deadline ends the search, this is not an error.
+func (r *Reader) Search(ctx context.Context, s *Found, f Selection, limit int) error {
+	for job, err := range r.matches(ctx, f, limit-len(s.Jobs)+1) {
 		if err != nil {
 			if job == nil || !TimedOut(ctx, err) {
 				return err
@@ -54,10 +62,6 @@ func (r *Reader) Search(ctx context.Context, s *Found, f Selection, limit int) e
 				s.Back = *job.FinishedAt
 			}
 			return nil
-		}
-		r.Hide(job)
-		if !wanted.match(job, &f.Filter) || !r.inState(job, f.State) {
-			continue
 		}
 		if len(s.Jobs) == limit { // one more than a page has
 			s.Next = s.Jobs[limit-1].Cursor()
@@ -92,25 +96,22 @@ func (r *Reader) ToIDs(ctx context.Context, f Selection) (_ rebase.Filter, more 
 		return f.Filter, false, nil
 	}
 	byID := rebase.Filter{IDs: []int64{}, Status: f.Status, Family: f.Family, Sequence: f.Sequence, WaitsFor: f.WaitsFor, Signal: f.Signal, Unreceived: f.Unreceived}
+	reader := *r
+	if !mayBeHidden {
+		reader.Redact = nil // it would need the payloads
+	}
 	linked := false
-	for {
-		s := new(Found)
-		err := r.Search(ctx, s, f, narrowed)
-		if err != nil && linked && TimedOut(ctx, err) {
+	for j, err := range reader.matches(ctx, f, 0) {
+		switch {
+		case err != nil && j != nil && TimedOut(ctx, err):
+			return byID, true, nil
+		case err != nil:
+			return f.Filter, false, err
+		case len(byID.IDs) == narrowed && !linked:
 			return byID, true, nil
 		}
-		if err != nil {
-			return f.Filter, false, err
-		}
-		for _, j := range s.Jobs {
-			byID.IDs = append(byID.IDs, j.ID)
-			linked = linked || Linked(j)
-		}
-		more = s.Next != ""
-		timedOut := s.Last != 0
-		if !more || !linked || timedOut {
-			return byID, more, nil
-		}
-		f.Cursor = s.Next
+		byID.IDs = append(byID.IDs, j.ID)
+		linked = linked || Linked(j)
 	}
+	return byID, false, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // Of returns the part of a query that selects jobs. Forms that lead to another screen pass this part on as one value, "of", because browsers
@@ -31,17 +32,18 @@ func Of(q url.Values) url.Values {
 	return s
 }
 
-// A Selection is a filter with a condition that only Search and ToIDs apply.
+// A Selection is a filter with options that only Search and ToIDs apply.
 type Selection struct {
 	rebase.Filter
-	State string // divides pending jobs: one of States, or "" for all
+	State    string // divides pending jobs: one of States, or "" for all
+	Payloads listing.Payloads
 }
 
 // Waits reports whether the selection has a condition on what jobs wait for.
 func (f Selection) Waits() bool { return f.WaitsFor != "" || f.Signal != "" || f.Unreceived != "" }
 
-// States divide the pending jobs as Stats does: a job that is retrying is also ready or scheduled.
-var States = []string{"ready", "retrying", "scheduled"}
+// States are the values of Selection.State.
+var States = []string{listing.Ready, listing.Retrying, listing.Scheduled}
 
 // Filter returns the selection of a query. It returns a *rebase.PayloadError for a value that is not valid.
 func (r *Reader) Filter(q url.Values) (f Selection, err error) {

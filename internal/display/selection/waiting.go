@@ -56,7 +56,7 @@ func (r *Reader) Waiting(ctx context.Context, s *rebase.Stats, task string) (*Wa
 	for _, s := range w.Sequences {
 		ids = append(ids, s.First)
 	}
-	first, err := r.ByID(ctx, ids)
+	first, err := r.byID(ctx, ids, listing.WholePayloads) // the command line prints them in JSON
 	if err != nil {
 		return nil, err
 	}

@@ -34,6 +34,8 @@ type Filter struct {
 	Newest     bool // the newest jobs first
 	Unfinished bool // only jobs that have not finished
 
+	State string // Ready, Retrying or Scheduled; it needs the Status pending
+
 	WaitsFor, Signal, Unreceived string        // see waits.go; they need the Status pending
 	Access                       schema.Access // needed only for these three
 }
@@ -95,16 +97,12 @@ from rebase.jobs j
 where j.id = any(` + ids + `) and` + filterSQL + `
 order by j.id desc limit $16`
 	}
-	where := w.where
-	if f.SelectsWaits() {
-		where += ` and j.run_at > now()` // the index skips a backlog
-	}
 	return `
 select j.matches, j.n = $17, ` + headSQL + columns + `
 from (
   select j.*, (` + f.sql() + `) as matches, row_number() over (order by ` + w.order + `) as n
   from ` + w.from + ` j
-  where ` + where + `
+  where ` + w.where + f.runTimeSQL() + `
   order by ` + w.order + `
   limit $17
 ) j

@@ -14,10 +14,10 @@ func (f *Filter) hasMembers() bool {
 	return f.IDs != nil || f.Parent != 0 || f.Family != 0 || f.Sequence != ""
 }
 
-// searchesBacklog reports whether the scan searches the payloads or the waits of unfinished jobs, newest first. A statement of that walk
-// examines all these jobs, so the scan treats them as members.
+// searchesBacklog reports whether the scan searches the payloads, waits or states of unfinished jobs, newest first. A statement of that
+// walk examines all these jobs, so the scan treats them as members.
 func (s *scan[T]) searchesBacklog() bool {
-	costly := s.filter.Payload != "" || s.filter.SelectsWaits()
+	costly := s.filter.Payload != "" || s.filter.SelectsWaits() || s.filter.State != ""
 	return costly && s.walk.name == newestUnfinished.name
 }
 

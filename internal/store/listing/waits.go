@@ -96,12 +96,12 @@ func CanReadWaits(a schema.Access) bool {
 	return a.Can("select", schema.Conditions) && a.Can("select", schema.Steps)
 }
 
-// sql returns the condition on the job j: filterSQL, and the fields that need newer tables.
+// sql returns the condition on the job j: filterSQL, the state, and the fields that need newer tables.
 func (f *Filter) sql() string {
 	if !f.SelectsWaits() {
-		return filterSQL
+		return filterSQL + f.stateSQL()
 	}
-	return filterSQL + `
+	return filterSQL + f.stateSQL() + `
   and (
     select true from ` + waitSQL(f.Access) + ` w
     where ($20::text = '' or w.kind = $20::text)

@@ -160,7 +160,14 @@ func (p *Planned) Next(t time.Time) (slot, at time.Time) {
 }
 
 // Columns are the columns that Collect reads. Attempts that are not set are read as 0, because storing a 3 again would choose that number.
-const Columns = `s.id, s.task, s.cron, s.zone, s.next_slot, s.next_run_at, s.last_slot, s.lane, s.payload, s.meta,
+const Columns = beforePayload + `s.payload` + afterPayload
+
+// Outline is Columns with JSON's null in place of the payload.
+const Outline = beforePayload + `'null'::jsonb` + afterPayload
+
+const beforePayload = `s.id, s.task, s.cron, s.zone, s.next_slot, s.next_run_at, s.last_slot, s.lane, `
+
+const afterPayload = `, s.meta,
  case when s.max_attempts = 3 and s.meta ->> '` + schema.ChosenAttemptsKey + `' is distinct from s.task then 0 else s.max_attempts end,
  s.spread, s.catch_up, s.no_overlap, s.paused, s.missed, coalesce(s.error, ''), s.declared, s.version, (extract(epoch from s.run_offset) * 1000000)::bigint`
 

@@ -3,6 +3,7 @@ package cli_test
 import (
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -101,4 +102,14 @@ func TestLookingReadsLittleOfTenMillionRows(t *testing.T) {
 		_, after := d.readings()
 		require.Less(t, after-before, 1_000_000, "%v", args)
 	}
+}
+
+// The table needs only a part of each payload, but scripts need all of it.
+func TestAListInJSONHasWholePayloads(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	long := strings.Repeat("frame ", 1000) + "end"
+	d.exec(`insert into rebase.jobs (task, payload) values ('video', to_jsonb($1::text))`, long)
+	require.Contains(t, d.run("list", "--json").out, long)
+	require.Contains(t, d.run("list", "--payload", "end").out, `frame end"`)
 }

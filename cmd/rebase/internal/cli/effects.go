@@ -9,6 +9,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -74,9 +75,8 @@ func (a *app) preview(ctx context.Context, d *database.DB, c *change, ids []int6
 func (c *change) among(ctx context.Context, d *database.DB, ids []int64) (jobs []*rebase.Job) {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	for j, err := range d.Queue.Jobs(ctx, rebase.Filter{IDs: ids}) {
+	for j, err := range selection.Jobs(ctx, d.Queue, rebase.Filter{IDs: ids}, listing.View{}) {
 		if err == nil && c.allowed(j.Status) {
-			j.Payload = nil
 			jobs = append(jobs, j)
 		}
 	}

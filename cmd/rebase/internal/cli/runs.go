@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // The command schedules runs lists the jobs of a schedule.
@@ -47,6 +48,9 @@ func (a *app) runs(ctx context.Context, d *database.DB, id string, limit int) er
 	}
 	s := &database.Search{DB: d, Filter: rebase.Filter{Task: schedule.Task, Newest: true}, Statuses: []string{""}, Waits: terminal.Waits{},
 		Skip: func(j *rebase.Job) bool { return j.IdempotencyKey != selection.SlotKey(id, j.Slot) }}
+	if a.JSON {
+		s.Payloads = listing.WholePayloads
+	}
 	t := a.RunTable(terminal.Listing{Now: now, Waits: s.Waits})
 	n := 0
 	err = s.Each(ctx, limit, func(j *rebase.Job) error {

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -14,6 +15,7 @@ import (
 type Search struct {
 	DB       *DB
 	Filter   rebase.Filter
+	Payloads listing.Payloads
 	Statuses []string               // still to read; Filter.Cursor is a place in the jobs with the first one
 	Skip     func(*rebase.Job) bool // jobs that the filter cannot exclude; may be nil
 	Last     *rebase.Job            // the last job with the first status that was examined
@@ -68,7 +70,7 @@ func (s *Search) page(ctx context.Context, size int) (jobs []*rebase.Job, err er
 		if s.Skip != nil {
 			s.Filter.Limit = 0 // most jobs may be skipped
 		}
-		for j, err := range s.DB.Queue.Jobs(limited, s.Filter) {
+		for j, err := range selection.Jobs(limited, s.DB.Queue, s.Filter, listing.View{Payloads: s.Payloads}) {
 			if j != nil && j.Cursor() != "" {
 				s.Last = j
 				s.Filter.Cursor = j.Cursor()

@@ -1,0 +1,68 @@
+package listing
+
+import "github.com/rebasejobs/rebase/internal/schema"
+
+// The dashboard and the command line list jobs with options that the public API lacks. The statement applies these options, so
+// the process receives no job and no payload that it would discard.
+
+// A View contains the options of a listing.
+type View struct {
+	State    string // see Filter.State
+	Payloads Payloads
+	Page     int // the maximum number of jobs in a statement; if zero, the usual one
+}
+
+// The states divide the pending jobs as Stats does: a job that is retrying is also ready or scheduled.
+const (
+	Ready     = "ready"
+	Retrying  = "retrying"
+	Scheduled = "scheduled"
+)
+
+// stateSQL returns the condition of the filter's State.
+func (f *Filter) stateSQL() string {
+	if f.State == Retrying {
+		return ` and j.attempts > 0`
+	}
+	return f.runTimeSQL()
+}
+
+// runTimeSQL returns the condition on the run time that the filter implies. jobs_unfinished and jobs_reaped skip the other jobs without
+// reading their rows, so these do not count towards a stretch.
+func (f *Filter) runTimeSQL() string {
+	switch {
+	case f.State == Ready:
+		return ` and j.run_at <= now()`
+	case f.State == Scheduled, f.SelectsWaits():
+		return ` and j.run_at > now()`
+	}
+	return ""
+}
+
+// Payloads is the part of each payload that a listing reads. Only WholePayloads also reads results.
+type Payloads int
+
+const (
+	// NoPayloads reads excerpts in a search of payloads, and otherwise nothing.
+	NoPayloads Payloads = iota
+	// Excerpts reads the beginning of each payload or, in a search, the part around the text. It can cut a character.
+	Excerpts
+	WholePayloads
+)
+
+// excerptSQL begins 500 bytes before the text $18. Without a text, the planner removes the search. The result is hexadecimal, because a
+// database with the encoding SQL_ASCII would cut a text within a character, and then refuse to send it.
+const excerptSQL = `encode(substr(convert_to(j.payload::text, 'UTF8'),
+  greatest(position(convert_to(nullif($18::text, ''), 'UTF8') in convert_to(j.payload::text, 'UTF8')) - 500, 1),
+  1500 + length(convert_to($18::text, 'UTF8'))), 'hex')`
+
+// Columns returns a hexadecimal excerpt, which may be null, followed by the columns of schema.JobView.
+func (p Payloads) Columns() string {
+	switch p {
+	case WholePayloads:
+		return `null::text, ` + schema.JobView
+	case Excerpts:
+		return excerptSQL + `, ` + schema.JobOutline
+	}
+	return `case when $18::text <> '' then ` + excerptSQL + ` end, ` + schema.JobOutline
+}
