@@ -22,6 +22,7 @@ type Proxy struct {
 	ln              net.Listener
 	running         sync.WaitGroup
 	accepted, delay atomic.Int64
+	replied         atomic.Int64
 	match           atomic.Pointer[func([]byte) bool]
 	matching        sync.Mutex // held while match runs, so that it needs no lock of its own
 
@@ -83,6 +84,9 @@ func (p *Proxy) URL(dsn string) string {
 
 // Accepted counts all connections so far, including refused ones.
 func (p *Proxy) Accepted() int { return int(p.accepted.Load()) }
+
+// Replied counts the bytes that the target has sent so far.
+func (p *Proxy) Replied() int { return int(p.replied.Load()) }
 
 // Conns counts the connections open now: those of which at least one side has not ended.
 func (p *Proxy) Conns() int { p.mu.Lock(); defer p.mu.Unlock(); return len(p.links) }

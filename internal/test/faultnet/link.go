@@ -107,6 +107,9 @@ func (d *pipe) read() {
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := d.src.Read(buf)
+		if d.dst == d.client {
+			d.replied.Add(int64(n))
+		}
 		pc := piece{bytes.Clone(buf[:n]), err, time.Now().Add(time.Duration(d.delay.Load()))}
 		d.flows() // a stall also stops the reader, so that the sender blocks
 		d.queue <- pc

@@ -23,7 +23,8 @@ const (
 	PausingTask  = "pausing"     // has many paused lanes
 	FlowTask     = "workflow"    // its jobs have steps, and wait for the signal "approved"
 	SequenceTask = "ledger"      // its jobs wait in sequences, for dependencies and for children
-	LargeTask    = "video"       // its jobs are due next year, or dead, and have large payloads
+	LargeTask    = "video"       // its jobs are due tomorrow, or dead, and have large payloads
+	KeyedTask    = "welcome"     // its jobs are due next week, and have the idempotency keys user-1, user-2 and so on
 )
 
 // A Queue describes the contents.
@@ -40,7 +41,7 @@ func (q Queue) Fill(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := q.FillFuture(ctx, pool); err != nil {
 		return err
 	}
-	for _, sql := range []string{endedSQL, backlogSQL, largeSQL, flowsSQL, orderSQL, settingsSQL, schedulesSQL, workersSQL, endpointsSQL, `vacuum analyze`} {
+	for _, sql := range []string{endedSQL, backlogSQL, largeSQL, keyedSQL, flowsSQL, orderSQL, settingsSQL, schedulesSQL, workersSQL, endpointsSQL, `vacuum analyze`} {
 		if err := q.run(ctx, pool, sql); err != nil {
 			return err
 		}

@@ -45,6 +45,11 @@ insert into rebase.jobs (task, status, dead, finished_at, attempts, runs, last_e
 select '` + LargeTask + `', 'failed', true, now() - interval '25 hours', 3, 3, 'no space', to_jsonb(repeat('frame ', 17000))
 from generate_series(1, :size / 200) i`
 
+const keyedSQL = `
+insert into rebase.jobs (task, run_at, idempotency_key, key_hash)
+select '` + KeyedTask + `', now() + interval '7 days', 'user-' || i, substring(sha256(('user-' || i)::bytea) for 16)
+from generate_series(1, :size / 50) i`
+
 // flowsSQL inserts jobs that have stored five steps, and wait for a signal.
 const flowsSQL = `
 with job as (

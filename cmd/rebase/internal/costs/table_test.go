@@ -1,0 +1,367 @@
+package costs_test
+
+// The entry points. Words in capitals are the subjects of queue_test.go. The rows run in this order, on the same queues.
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/oldqueue"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
+	"github.com/rebasejobs/rebase/prom"
+	"github.com/rebasejobs/rebase/webhook"
+)
+
+const (
+	task      = "remind" // has half of the jobs, and the paused backlog
+	quietTask = "mail"   // has future jobs in many lanes, and no due ones
+	keyedTask = oldqueue.KeyedTask
+	lane      = "v-3" // a customer's lane, sequence and endpoint
+	newLane   = "n-new"
+	schedule  = "report-" + lane
+	topic     = "changed." + lane
+	hour      = time.Hour
+
+	approved = rebase.Signal[int]("approved")
+)
+
+type (
+	options = rebase.EnqueueOptions
+	filter  = rebase.Filter
+)
+
+var (
+	items    = []rebase.Item{{Task: task}, {Task: keyedTask, Options: &options{Lane: lane, IdempotencyKey: "k"}}}
+	ofLane   = filter{Task: task, Lane: newLane}
+	delivery = webhook.Delivery{Endpoint: "shop", Event: "paid", Body: []byte(`{}`)}
+	endpoint = webhook.Endpoint{URL: "https://shop.example", Secrets: []webhook.Secret{webhook.NewSecret()}, Events: []string{"paid"}}
+	now      = time.Now()
+)
+
+var table = []row{
+	// Producers.
+	enqueue("", options{}),
+	enqueue("Lane, Delay, MaxAttempts, Meta", options{Lane: lane, Delay: hour, MaxAttempts: 2, Meta: map[string]string{"a": "b"}}),
+	enqueue("RunAt, IdempotencyKey", options{RunAt: now.Add(hour), IdempotencyKey: "k"}),
+	enqueue("Replace", options{IdempotencyKey: "k", Replace: true}),
+	enqueue("Debounce, MaxWait", options{IdempotencyKey: "k", Debounce: hour, MaxWait: 2 * hour}),
+	enqueue("UniqueFor", options{IdempotencyKey: "unique", UniqueFor: hour}),
+	enqueue("Sequence", options{Sequence: lane}),
+	enqueue("Children", options{Children: []rebase.Item{{Task: task}, {Task: task}}}),
+	onJob("Enqueue Parent", "PARENT", func(q *queue, id int64) { q.Enqueue(task, &options{Parent: id}) }),
+	onJob("Enqueue After, AnyOutcome", "FUTURE", func(q *queue, id int64) { q.Enqueue(task, &options{After: []int64{id}, AnyOutcome: true}) }),
+	call("EnqueueTx", func(q *queue) { q.inTx(func(tx pgx.Tx) { q.done(q.Q.EnqueueTx(q.ctx, tx, task, 1, nil)) }) }),
+	call("EnqueueMany", func(q *queue) { q.done(q.Q.EnqueueMany(q.ctx, items)) }),
+	call("EnqueueManyTx", func(q *queue) { q.inTx(func(tx pgx.Tx) { q.done(q.Q.EnqueueManyTx(q.ctx, tx, items)) }) }),
+	call("Topic.PublishTx", func(q *queue) {
+		q.inTx(func(tx pgx.Tx) { q.done(rebase.Topic[int](topic).PublishTx(q.ctx, q.Q, tx, 1, nil)) })
+	}),
+	onJob("Signal.Send", "FUTURE", func(q *queue, id int64) { q.ok(approved.Send(q.ctx, q.Q, id, 1)) }),
+	call("Signal.SendOrStartTx", func(q *queue) {
+		q.inTx(func(tx pgx.Tx) { q.done(approved.SendOrStartTx(q.ctx, q.Q, tx, items[1], 1)) })
+	}),
+	sql(`enqueue('remind', idempotency_key => 'k')`),
+	sql(`enqueue_many('[{"task": "remind", "sequence": "v-3", "after": [FUTURE]}]')`),
+	sql(`enqueue_many('[{"task": "remind"}]')`),
+	sql(`enqueue_for('remind', 'sql', '1 hour')`),
+	sql(`replace('remind', 'k')`),
+	sql(`debounce('remind', 'k', '1 hour')`),
+	sql(`publish('changed.v-3')`),
+	sql(`signal(FUTURE, 'approved')`),
+	sql(`cancel(FUTURE)`),
+
+	// Webhooks. No worker sends them.
+	call("PGStore.Migrate", func(q *queue) { q.ok(q.endpoints.Migrate(q.ctx)) }),
+	call("PGStore.Put", func(q *queue) { q.ok(q.endpoints.Put(q.ctx, "shop", endpoint)) }),
+	onEndpoint("PGStore.Endpoint", func(q *queue) { q.done(q.endpoints.Endpoint(q.ctx, "shop")) }),
+	onEndpoint("PGStore.Disable", func(q *queue) { q.ok(q.endpoints.Disable(q.ctx, "shop", "gone")) }),
+	onEndpoint("PGStore.Enable", func(q *queue) { q.ok(q.endpoints.Enable(q.ctx, "shop")) }),
+	onEndpoint("PGStore.Delete", func(q *queue) { q.ok(q.endpoints.Delete(q.ctx, "shop")) }),
+	call("PGStore.Endpoints of an event", func(q *queue) { all(q, q.endpoints.Endpoints(q.ctx, nil, topic)) }),
+	call("PGStore.Endpoints", func(q *queue) { all(q, q.endpoints.Endpoints(q.ctx, nil, "")) }),
+	onEndpoint("Dispatcher.Send", func(q *queue) { q.inTx(func(tx pgx.Tx) { q.done(q.hooks.Send(q.ctx, tx, delivery)) }) }),
+	onEndpoint("Dispatcher.SendAll", func(q *queue) {
+		q.inTx(func(tx pgx.Tx) { q.done(q.hooks.SendAll(q.ctx, tx, []webhook.Delivery{delivery, delivery})) })
+	}),
+	onEndpoint("Dispatcher.Publish", func(q *queue) {
+		q.inTx(func(tx pgx.Tx) {
+			q.done(q.hooks.Publish(q.ctx, tx, webhook.Delivery{Event: "paid", Body: delivery.Body}))
+		})
+	}),
+	onEndpoint("Dispatcher.Redeliver", func(q *queue) {
+		var sent webhook.Sent
+		q.inTx(func(tx pgx.Tx) { sent = must(q.hooks.Send(q.ctx, tx, delivery))(q) })
+		q.Ended(sent.JobID, rebase.StatusFailed)
+		q.start()
+		q.ok(q.hooks.Redeliver(q.ctx, sent.JobID))
+	}),
+
+	// Workers.
+	claim("beside future jobs", quietTask, nil),
+	claim("beside a paused backlog", task, nil),
+	claim("with LaneConcurrency", task, &rebase.TaskOptions{LaneConcurrency: 1}),
+	claim("beside limited lanes", oldqueue.LimitedTask, nil),
+	claim("beside paused lanes", oldqueue.PausingTask, nil),
+	claim("beside parked jobs", oldqueue.SequenceTask, nil),
+	statement("skim", "skimSQL"),
+	statement("peek", "peekSQL"),
+	result("succeeded", nil),
+	result("retried", errors.New("refused")),
+	result("dead", rebase.Permanent(errors.New("refused"))),
+	result("rate limited", rebase.RateLimited(time.Millisecond, errors.New("429"))),
+	call("renewal and heartbeat", func(q *queue) {
+		s := q.stepper(nil)
+		q.hold(s, nil)
+		q.start()
+		q.ok(s.Renew())
+	}),
+	inHandler("Step", func(q *queue, j *rebase.Job) {
+		q.done(rebase.Step(q.ctx, j, "charge", func(context.Context) (int, error) { return 1, nil }))
+	}),
+	inHandler("Signal.Await", func(q *queue, j *rebase.Job) {
+		q.ok(approved.Send(q.ctx, q.Q, j.ID, 1))
+		_, _, err := approved.Await(q.ctx, j, hour)
+		q.ok(err)
+	}),
+	inHandler("Job.Save", func(q *queue, j *rebase.Job) { q.ok(j.Save(q.ctx, 1)) }),
+	inHandler("Job.CompleteTx", func(q *queue, j *rebase.Job) { q.inTx(func(tx pgx.Tx) { q.ok(j.CompleteTx(q.ctx, tx)) }) }),
+	duty("reaper.Lost", 1, func(q *queue, s *stepper.Stepper) {
+		q.Enqueue(quietTask, nil)
+		q.ok(s.LoseClaim(quietTask, 1))
+	}),
+	duty("schedules.Firer", 1, func(q *queue, _ *stepper.Stepper) {
+		q.Exec(`update rebase.schedules set next_slot = date_trunc('year', now()), next_run_at = now() where id = $1`, schedule)
+	}),
+	duty("floor.Lanes", 1, func(_ *queue, s *stepper.Stepper) { s.Floor(task, lane).Use() }),
+	duty("replace.Replacer", 1, func(q *queue, _ *stepper.Stepper) {
+		q.Enqueue(keyedTask, harness.Keyed("k"))
+		q.Offer(keyedTask, &options{IdempotencyKey: "k", Replace: true})
+	}),
+	duty("passes.Releaser", 1, func(q *queue, _ *stepper.Stepper) {
+		first := q.EnqueueMany(task, 2, &options{Sequence: "new"})[0]
+		q.ok(q.Q.Cancel(q.ctx, first, ""))
+	}),
+	duty("progress.Reporter", 1, func(q *queue, s *stepper.Stepper) { q.hold(s, nil).Job().SetProgress(1, 2, "") }),
+	duty("reaper.Unserved", 1, nil),
+	duty("reaper.Unserved without a worker", 1, func(q *queue, _ *stepper.Stepper) {
+		q.Exec(`update rebase.workers set seen_at = now() - interval '10 minutes' where seen_at > now() - interval '10 minutes'`)
+	}),
+	duty("reaper.Reaper", 1, func(q *queue, _ *stepper.Stepper) {
+		subjects["RUNNING"](q)
+		q.Exec(`update rebase.claims set locked_until = now() - interval '2 hours'`)
+	}),
+	duty("claimer.Sweep", 1, nil),
+	duty("reaper.Orphans", 1, nil),
+	duty("schema.Watch", 1, nil),
+	duty("activity.Writer", 1, func(q *queue, s *stepper.Stepper) {
+		s.Finish(q.hold(s, nil), nil)
+		q.ok(s.Record())
+	}),
+	duty("passes.Reconciler", 1, func(q *queue, _ *stepper.Stepper) {
+		q.Exec(`delete from rebase.repairs; insert into rebase.repairs (checked_at) values (now() - interval '1 hour')`)
+	}),
+	duty("reaper.Deaths", 1, nil),
+
+	// Operators' calls.
+	call("Migrate", func(q *queue) { q.ok(q.Q.Migrate(q.ctx)) }),
+	call("Check", func(q *queue) { q.ok(q.Q.Check(q.ctx)) }),
+	onJob("Job", "FLOW", func(q *queue, id int64) { q.Job(id) }),
+	onJob("Wait", "DEAD", func(q *queue, id int64) { q.done(q.Q.Wait(q.ctx, id)) }),
+	onJob("StoredStep", "FLOW", func(q *queue, id int64) {
+		_, _, err := rebase.StoredStep[string](q.ctx, q.Q, id, "step 1")
+		q.ok(err)
+	}),
+	onJob("Explain", "DUE", explain),
+	onJob("Explain", "PAUSED", explain),
+	onJob("Explain", "PARKED", explain),
+	onJob("Explain", "PARENT", explain),
+	onJob("Explain", "FLOW", explain),
+	onJob("Explain", "RUNNING", explain),
+	onJob("Explain", "DEAD", explain),
+	onJob("Explain with priorities", "DUE", func(q *queue, id int64) {
+		q.Exec(`update rebase.workers set limits = '{"mail": {"priority": 1}}' where id = 'live'`)
+		explain(q, id)
+		q.Exec(`update rebase.workers set limits = '{}' where id = 'live'`)
+	}),
+	onJob("Cancel", "PARENT", func(q *queue, id int64) { q.ok(q.Q.Cancel(q.ctx, id, "")) }),
+	onJob("CancelTx", "PARKED", func(q *queue, id int64) { q.inTx(func(tx pgx.Tx) { q.ok(q.Q.CancelTx(q.ctx, tx, id, "")) }) }),
+	onJob("Delete", "PARKED", func(q *queue, id int64) { q.ok(q.Q.Delete(q.ctx, id)) }),
+	onJob("Edit", "FUTURE", func(q *queue, id int64) {
+		q.ok(q.Q.Edit(q.ctx, id, rebase.Edit{Payload: 2, RunAt: now, Lane: new(newLane)}))
+	}),
+	onJob("MarkSucceeded", "DEAD", func(q *queue, id int64) { q.ok(q.Q.MarkSucceeded(q.ctx, id, "")) }),
+	onJob("Retry", "DEAD", func(q *queue, id int64) { q.ok(q.Q.Retry(q.ctx, id)) }),
+	onJob("Restart", "RUNNING", func(q *queue, id int64) { q.ok(q.Q.Restart(q.ctx, id, 0)) }),
+	onJob("Reclaim", "RUNNING", func(q *queue, _ int64) { q.done(q.Q.Reclaim(q.ctx, "w")) }),
+	onTen("CancelAll of a lane", "FUTURE", func(q *queue, _ []int64) (int, error) { return q.Q.CancelAll(q.ctx, ofLane, "") }),
+	onTen("RunNow of a lane", "FUTURE", func(q *queue, _ []int64) (int, error) { return q.Q.RunNow(q.ctx, ofLane) }),
+	onTen("Redrive by ids", "DEAD", func(q *queue, ids []int64) (int, error) { return q.Q.Redrive(q.ctx, filter{IDs: ids}, 0) }),
+	onTen("Redrive of a lane", "DEAD", func(q *queue, _ []int64) (int, error) { return q.Q.Redrive(q.ctx, ofLane, 0) }),
+	onTen("DeleteAll pending of a lane", "FUTURE", func(q *queue, _ []int64) (int, error) {
+		return q.Q.DeleteAll(q.ctx, filter{Task: task, Lane: newLane, Status: rebase.StatusPending})
+	}),
+	onTen("DeleteAll of a lane", "FUTURE", func(q *queue, _ []int64) (int, error) { return q.Q.DeleteAll(q.ctx, ofLane) }),
+	call("Count unfinished of a lane", func(q *queue) { q.done(q.Q.Count(q.ctx, filter{Task: task, Lane: lane, Unfinished: true})) }),
+	call("Count", func(q *queue) { q.done(q.Q.Count(q.ctx, filter{})) }),
+	call("PauseTask", func(q *queue) { q.ok(q.Q.PauseTask(q.ctx, task)) }),
+	call("ResumeTask", func(q *queue) { q.ok(q.Q.ResumeTask(q.ctx, task)) }),
+	call("SetLimits", func(q *queue) {
+		q.ok(q.Q.SetLimits(q.ctx, rebase.Limits{Task: oldqueue.LimitedTask, Lane: lane, Slots: 3}))
+	}),
+	call("SetSchedule", func(q *queue) { q.ok(q.Q.SetSchedule(q.ctx, rebase.Schedule{ID: "new", Cron: "@yearly", Task: task})) }),
+	call("PauseSchedule", func(q *queue) { q.ok(q.Q.PauseSchedule(q.ctx, schedule)) }),
+	call("ResumeSchedule", func(q *queue) { q.ok(q.Q.ResumeSchedule(q.ctx, schedule)) }),
+	call("FireSchedule", func(q *queue) { q.ok(q.Q.FireSchedule(q.ctx, schedule)) }),
+	call("DeleteSchedule", func(q *queue) { q.ok(q.Q.DeleteSchedule(q.ctx, "report-"+oldqueue.Lane(4))) }),
+	call("Schedules", func(q *queue) { all(q, q.Q.Schedules(q.ctx)) }),
+	call("Unsubscribe", func(q *queue) { q.ok(q.Q.Unsubscribe(q.ctx, "changed.h-1", task)) }),
+	call("Stats", func(q *queue) { q.Stats() }),
+	call("scrape", func(q *queue) {
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(prom.NewCollector(q.Q, &prom.CollectorOptions{Timeout: time.Minute}))
+		q.done(registry.Gather())
+	}),
+
+	// Listings.
+	jobs("", filter{}),
+	jobs("Newest", filter{Newest: true}),
+	jobs("IDs", filter{IDs: []int64{1, 2, 3}}),
+	jobs("Status pending", filter{Status: rebase.StatusPending}),
+	jobs("Status running", filter{Status: rebase.StatusRunning}),
+	jobs("Status failed", filter{Status: rebase.StatusFailed}),
+	jobs("Status succeeded", filter{Status: rebase.StatusSucceeded}),
+	jobs("Status cancelled", filter{Status: rebase.StatusCancelled}),
+	jobs("Task", filter{Task: oldqueue.FlowTask}),
+	jobs("Task, Unfinished", filter{Task: oldqueue.FlowTask, Unfinished: true}),
+	jobs("Task, Lane", filter{Task: task, Lane: lane}),
+	jobs("Task, Lane, Unfinished", filter{Task: task, Lane: lane, Unfinished: true}),
+	jobs("Lane, Unfinished", filter{Lane: lane, Unfinished: true}),
+	jobs("Task, IdempotencyKey", filter{Task: keyedTask, IdempotencyKey: "user-7"}),
+	jobs("Task, IdempotencyKey, Unfinished", filter{Task: keyedTask, IdempotencyKey: "user-7", Unfinished: true}),
+	jobs("EventKey", filter{EventKey: "none"}),
+	jobs("ErrorContains, failed", filter{ErrorContains: "status 501", Status: rebase.StatusFailed}),
+	jobs("PayloadContains", filter{PayloadContains: "none", Task: quietTask, Unfinished: true}),
+	jobs("Meta", filter{Meta: map[string]string{"a": "none"}}),
+	jobs("Sequence", filter{Sequence: lane}),
+	onJob("Jobs Parent", "PARENT", func(q *queue, id int64) { q.Listed(filter{Parent: id}) }),
+	onJob("Jobs Family", "PARENT", func(q *queue, id int64) { q.Listed(filter{Family: id}) }),
+	jobs("WaitsFor", filter{WaitsFor: "children"}),
+	jobs("Signal", filter{Signal: "approved"}),
+	jobs("Unreceived", filter{Unreceived: "approved"}),
+	jobs("CreatedAfter", filter{CreatedAfter: now.Add(-hour)}),
+	jobs("CreatedBefore", filter{CreatedBefore: now.Add(-72 * hour)}),
+	jobs("FinishedAfter", filter{FinishedAfter: now.Add(-30 * hour)}),
+	jobs("FinishedBefore", filter{FinishedBefore: now.Add(-30 * hour)}),
+
+	// The command line.
+	command("migrate"),
+	command("check"),
+	command("health"),
+	command("stats"),
+	command("watch --count 1"),
+	command("list"),
+	command("list --status failed"),
+	command("list --status running"),
+	command("list --status pending --task video"),
+	command("list --task welcome --key user-7"),
+	command("waiting"),
+	command("show FLOW"),
+	command("show PARENT"),
+	command("enqueue remind 1"),
+	command("signal FUTURE approved 1"),
+	command("retry DEAD"),
+	command("redrive --limit 10 --dry-run"),
+	command("redrive --id DEAD --yes"),
+	command("edit FUTURE 2"),
+	command("mark-succeeded DEAD"),
+	command("restart RUNNING"),
+	command("restart --task remind --dry-run"),
+	command("reclaim past-1 --yes"),
+	command("cancel PARENT"),
+	command("cancel --task remind --lane v-3 --dry-run"),
+	command("run-now FUTURE"),
+	command("delete DEAD"),
+	command("purge --older-than 7d --yes"),
+	command("pause remind"),
+	command("resume remind"),
+	command("limit limited"),
+	command("limit limited --lane v-3 --slots 4 --yes"),
+	command("schedules"),
+	command("schedules runs report-v-3"),
+	command("schedules pause report-v-3"),
+	command("schedules resume report-v-3"),
+	command("schedules fire report-v-3"),
+	command("schedules delete report-j-5"),
+	command("unsubscribe changed.o-2 remind --yes"),
+
+	// The dashboard.
+	page("/"),
+	page("/verdict.json"),
+	page("/task?task=remind"),
+	page("/task?task=limited"),
+	page("/task?task=pausing"),
+	page("/workers"),
+	page("/webhooks"),
+	page("/jobs"),
+	page("/jobs?status=pending"),
+	page("/jobs?status=pending&state=ready"),
+	page("/jobs?status=pending&state=retrying"),
+	page("/jobs?status=pending&state=scheduled"),
+	page("/jobs?status=running"),
+	page("/jobs?status=failed"),
+	page("/jobs?status=succeeded"),
+	page("/jobs?status=cancelled"),
+	page("/jobs?status=pending&task=video"),
+	page("/jobs?status=pending&state=retrying&task=video"),
+	page("/jobs?lane=v-3"),
+	page("/jobs?find=user-7"),
+	page("/job?id=FLOW"),
+	page("/job?id=PARKED"),
+	page("/job?id=PARENT"),
+	page("/job?id=DEAD"),
+	page("/waiting"),
+	page("/dead"),
+	page("/dead?task=video"),
+	page("/schedules"),
+	page("/schedule?schedule=report-v-3"),
+	page("/copy?id=DEAD"),
+	page("/edit?id=FUTURE"),
+	page("/confirm?do=cancel&id=PARENT"),
+	page("/confirm?do=redrive&of=status%3Dfailed"),
+	page("/confirm?do=cancel&of=task%3Dremind"),
+	page("/confirm?do=reclaim&worker=past-2"),
+	button("/job?do=cancel&id=FUTURE"),
+	button("/task?do=pause-lane&task=limited&lane=v-3"),
+
+	// These come last, because they delete the past workers.
+	duty("retention.Sweep", 4, nil),
+	call("Worker.RunOnce", func(q *queue) {
+		q.Enqueue(quietTask, nil)
+		q.start()
+		q.done(q.worker(nil).RunOnce(q.ctx))
+	}),
+}
+
+func explain(q *queue, id int64) { q.done(q.Q.Explain(q.ctx, id)) }
+
+// onEndpoint calls f after it has stored the endpoint "shop".
+func onEndpoint(name string, f func(*queue)) row {
+	return call(name, func(q *queue) {
+		q.ok(q.endpoints.Put(q.ctx, "shop", endpoint))
+		q.start()
+		f(q)
+	})
+}
+
+func all[T any](q *queue, list iter.Seq2[T, error]) {
+	for _, err := range list {
+		q.ok(err)
+	}
+}
