@@ -23,7 +23,7 @@ and s.id not in (select jsonb_array_elements_text(` + declaredSQL + `) from reba
 //   - A schedule with NoOverlap has missed slots, and its job shows no sign of life for the time $1. next_run_at - ahead is the time of the
 //     latest slot that a worker has fired or missed. It reads the jobs of the 200 schedules for which that time is furthest from the last slot.
 //   - The job of the last slot is among the latest $2 dead letters, and the next slot is more than an hour later. It reads jobs_dead, and at
-//     most 500 of its times from the table.
+//     most 500 of its times from the table. Without "offset 0", the planner may read them again for each schedule of the task.
 func missedSQL(a schema.Access) string {
 	return `
 with active as materialized (
@@ -45,15 +45,20 @@ from (
   union all
   select s.task, s.id, x.slot, x.id
   from (
-    select distinct d.task, d.finished_at
-    from (select p.task, p.finished_at from rebase.jobs p where p.dead and exists (select from active) order by p.finished_at desc limit $2) d
-    join (select p.task, min(p.last_slot) as slot from active p group by p.task) f on f.task = d.task and f.slot <= d.finished_at
-    order by d.finished_at desc
-    limit 500
-  ) d
-  cross join lateral (
-    select p.id, p.slot, p.idempotency_key from rebase.jobs p where p.dead and p.finished_at = d.finished_at and p.task = d.task limit 100) x
-  join active s on s.task = d.task and s.last_slot = x.slot and starts_with(x.idempotency_key, s.id || '@')
+    select d.task, x.*
+    from (
+      select distinct d.task, d.finished_at
+      from (select p.task, p.finished_at from rebase.jobs p where p.dead and exists (select from active) order by p.finished_at desc limit $2) d
+      join (select p.task, min(p.last_slot) as slot from active p group by p.task) f on f.task = d.task and f.slot <= d.finished_at
+      order by d.finished_at desc
+      limit 500
+    ) d
+    cross join lateral (
+      select p.id, p.slot, p.idempotency_key from rebase.jobs p where p.dead and p.finished_at = d.finished_at and p.task = d.task limit 100) x
+    where x.slot is not null
+    offset 0
+  ) x
+  join active s on s.task = x.task and s.last_slot = x.slot and starts_with(x.idempotency_key, s.id || '@')
   where s.next_slot > s.last_slot + interval '1 hour'
 ) m
 order by m.task, m.since, m.id`
