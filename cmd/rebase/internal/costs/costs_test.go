@@ -31,7 +31,8 @@ type row struct {
 	growth []growth
 }
 
-// A growth is a reason why a cost may more than double. The caps of a row's growths add up. A figure without a cap must not double.
+// A growth is a reason why a cost may more than double. Its cap is the most that it may add to the cost on the small queue. A figure for
+// which no growth of the row has a cap must not double.
 type growth struct {
 	reason string
 	cap    cost
@@ -55,7 +56,7 @@ func (r row) allowed(small cost, size int) cost {
 	}
 	limit := func(cap, small, noise int) int {
 		if cap > 0 {
-			return cap + noise
+			return small + cap + noise
 		}
 		return 2*small + noise
 	}

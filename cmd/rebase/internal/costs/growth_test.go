@@ -1,0 +1,47 @@
+package costs_test
+
+// The reasons for which a cost may grow with the queue. The manual states those that users can notice.
+
+import "slices"
+
+// capped is a cost that stops growing, although perhaps not on the small queue.
+func capped(reason string, cap cost) growth { return growth{reason: reason, cap: cap} }
+
+// linear is a cost that keeps growing. The cap is for each 1,000 of the size, which are 2,250 jobs.
+func linear(reason string, cap cost) growth { return growth{reason: reason, cap: cap, linear: true} }
+
+// workers is the cost of statements that read rebase.workers so many times. The fixture has 1,000 dead workers for 100,000 future jobs. A
+// queue with a live worker has only those of the last two hours, whatever its age.
+func workers(scans int) growth {
+	return linear("reads dead workers until the sweep deletes them", cost{buffers: 1 + scans*5/4, rows: 10 * scans})
+}
+
+var (
+	// The work that was requested grows.
+	everyJob      = linear("counts every job", cost{140, 2300, 220_000})
+	everySchedule = linear("lists every schedule", cost{15, 20, 2200})
+	everyEndpoint = linear("lists every endpoint", cost{1, 25, 1900})
+
+	// No index has the condition, so a search for few jobs reads all candidates. Each statement reads at most 5,000.
+	history     = linear("searches all jobs", cost{180, 2300, 300})
+	unfinished  = linear("searches the unfinished jobs", cost{1400, 1200, 500})
+	deadLetters = linear("searches the dead letters", cost{13, 115, 50})
+	laneIndex   = linear("searches the index of unfinished jobs, which begins with the task", cost{buffers: 10})
+	conditions  = linear("searches all conditions, because their index lacks ended jobs", cost{buffers: 1, rows: 50})
+
+	schedules = linear("checks each schedule once a minute", cost{buffers: 1, rows: 11})
+	backlog   = linear("reads 256 due jobs, and one more for each page of jobs_due, to tell a backlog from due lanes", cost{buffers: 7, rows: 8})
+
+	// Stats, and the verdict that most of its callers add.
+	stats = []growth{
+		capped("samples StatsCap jobs, lanes and dead letters", cost{30_000, 40_000, 150_000}),
+		linear("returns every limit and subscription", cost{30, 400, 4500}),
+		workers(120),
+	}
+	verdict = with(stats, linear("the verdict reads the paused lanes", cost{100, 300, 3000}), workers(15))
+
+	// The head of each page.
+	head = []growth{capped("counts StatsCap dead letters", cost{buffers: 30, rows: 5000}), workers(1)}
+)
+
+func with(some []growth, more ...growth) []growth { return slices.Concat(some, more) }
