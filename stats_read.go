@@ -236,6 +236,7 @@ func ratesSQL(a schema.Access) string {
 }
 
 // Stats returns the state of the queue. Finished jobs do not make it slower, unless a transaction holds an old snapshot.
+// [StatsCap] limits the jobs that it counts, but it reads all limits, subscriptions and schedules.
 func (q *Queue) Stats(ctx context.Context) (*Stats, error) {
 	access, err := q.readable(ctx)
 	if err != nil {

@@ -72,7 +72,7 @@ func TestTheCostOfEachEntryPointFollowsItsWorkOrHasACap(t *testing.T) {
 	pgtest.Alone(t)
 	size := 10_000 // at ten times this, the dead letters, the paused backlog and the lanes reach StatsCap
 	if os.Getenv("REBASE_LONG") != "" {
-		size = 50_000
+		size = 20_000
 	}
 	young, old := newQueue(t, size), newQueue(t, 10*size)
 

@@ -16,6 +16,11 @@ func workers(scans int) growth {
 	return linear("reads dead workers until the sweep deletes them", cost{buffers: 1 + scans*5/4, rows: 10 * scans})
 }
 
+// endedJobs is the cost of so many searches of a page, which end with its time.
+func endedJobs(searches int) growth {
+	return linear("searches the ended jobs until the page's time is over", cost{70 * searches, 1150 * searches, 150 * searches})
+}
+
 var (
 	// The work that was requested grows.
 	everyJob      = linear("counts every job", cost{140, 2300, 220_000})
@@ -42,6 +47,9 @@ var (
 
 	// The head of each page.
 	head = []growth{capped("counts StatsCap dead letters", cost{buffers: 30, rows: 5000}), workers(1)}
+
+	groups  = capped("groups the latest 2,000 dead letters of the task", cost{1500, 20_000, 150_000})
+	preview = capped("counts 5,000 selected jobs, and checks them for effects", cost{130_000, 80_000, 500_000})
 )
 
 func with(some []growth, more ...growth) []growth { return slices.Concat(some, more) }

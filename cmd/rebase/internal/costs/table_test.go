@@ -307,8 +307,8 @@ var table = []row{
 	page("/task?task=remind").grows(with(head, stats...)...),
 	page("/task?task=limited").grows(with(head, stats...)...),
 	page("/task?task=pausing").grows(with(head, stats...)...),
-	page("/workers").grows(head...),
-	page("/webhooks").grows(head...),
+	page("/workers").grows(with(head, workers(12))...),
+	page("/webhooks").grows(with(head, everyEndpoint, endedJobs(1))...),
 	page("/jobs").grows(with(head, stats...)...),
 	page("/jobs?status=pending").grows(with(head, stats...)...),
 	page("/jobs?status=pending&state=ready").grows(with(head, stats...)...),
@@ -327,15 +327,15 @@ var table = []row{
 	page("/job?id=PARENT").grows(with(head, workers(6))...),
 	page("/job?id=DEAD").grows(with(head, workers(6))...),
 	page("/waiting").grows(with(head, stats...)...),
-	page("/dead").grows(head...),
-	page("/dead?task=video").grows(head...),
-	page("/schedules").grows(head...),
-	page("/schedule?schedule=report-v-3").grows(head...),
+	page("/dead").grows(with(head, groups)...),
+	page("/dead?task=video").grows(with(head, groups, deadLetters)...),
+	page("/schedules").grows(with(head, capped("shows 200 schedules, and searches 100,000 jobs for their outcomes", cost{20_000, 101_000, 30_000}))...),
+	page("/schedule?schedule=report-v-3").grows(with(head, endedJobs(5))...),
 	page("/copy?id=DEAD").grows(head...),
 	page("/edit?id=FUTURE").grows(with(head, workers(6))...),
 	page("/confirm?do=cancel&id=PARENT").grows(head...),
-	page("/confirm?do=redrive&of=status%3Dfailed").grows(head...),
-	page("/confirm?do=cancel&of=task%3Dremind").grows(head...),
+	page("/confirm?do=redrive&of=status%3Dfailed").grows(with(head, preview)...),
+	page("/confirm?do=cancel&of=task%3Dremind").grows(with(head, preview)...),
 	page("/confirm?do=restart&id=RUNNING").grows(head...),
 	button("/job?do=cancel&id=FUTURE").grows(head...),
 	button("/task?do=pause-lane&task=limited&lane=v-3").grows(with(head, stats...)...),
@@ -344,9 +344,10 @@ var table = []row{
 	duty("retention.Sweep", 4, nil).grows(linear("deletes the dead workers", cost{buffers: 22, rows: 10})),
 	call("Worker.RunOnce", func(q *queue) {
 		q.Enqueue(quietTask, nil)
+		q.Exec(`update rebase.repairs set checked_at = now()`) // otherwise the speed of the test decides whether the reconciler runs
 		q.start()
 		q.done(q.worker(nil).RunOnce(q.ctx))
-	}).grows(schedules, backlog),
+	}).grows(schedules, backlog, workers(len(tasks))),
 }
 
 func explain(q *queue, id int64) { q.done(q.Q.Explain(q.ctx, id)) }
