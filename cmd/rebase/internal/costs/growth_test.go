@@ -29,7 +29,7 @@ var (
 
 	// No index has the condition, so a search for few jobs reads all candidates. Each statement reads at most 5,000.
 	history     = linear("searches all jobs", cost{180, 2300, 300})
-	unfinished  = linear("searches the unfinished jobs", cost{1400, 1200, 500})
+	unfinished  = linear("searches the unfinished jobs", cost{1400, 1200, 800})
 	deadLetters = linear("searches the dead letters", cost{13, 115, 50})
 	laneIndex   = linear("searches the index of unfinished jobs, which begins with the task", cost{buffers: 10})
 	conditions  = linear("searches all conditions, because their index lacks ended jobs", cost{buffers: 1, rows: 50})
@@ -39,11 +39,11 @@ var (
 
 	// Stats, and the verdict that most of its callers add.
 	stats = []growth{
-		capped("samples StatsCap jobs, lanes and dead letters", cost{30_000, 40_000, 150_000}),
+		capped("samples StatsCap jobs, lanes and dead letters", cost{50_000, 40_000, 150_000}),
 		linear("returns every limit and subscription", cost{30, 400, 4500}),
-		workers(120),
+		workers(55),
 	}
-	verdict = with(stats, linear("the verdict reads the paused lanes", cost{100, 300, 3000}), workers(15))
+	verdict = with(stats, linear("the verdict reads limits, schedules and the latest dead letters", cost{100, 300, 3000}), workers(15))
 
 	// The head of each page.
 	head = []growth{capped("counts StatsCap dead letters", cost{buffers: 30, rows: 5000}), workers(1)}

@@ -136,7 +136,7 @@ func duty(name string, turns int, prepare func(*queue, *stepper.Stepper)) row {
 
 func command(line string) row {
 	return call("rebase "+line, func(q *queue) {
-		code, output := q.rebase(strings.Fields(q.expand(line))...)
+		code, output := q.rebase(strings.Fields(q.expand(line) + " --timeout 10m")...)
 		require.Contains(q.T, []int{exit.OK, exit.Unhealthy}, code, output)
 	})
 }

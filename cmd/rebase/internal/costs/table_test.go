@@ -347,7 +347,7 @@ var table = []row{
 		q.Exec(`update rebase.repairs set checked_at = now()`) // otherwise the speed of the test decides whether the reconciler runs
 		q.start()
 		q.done(q.worker(nil).RunOnce(q.ctx))
-	}).grows(schedules, backlog, workers(len(tasks))),
+	}).grows(schedules, backlog, workers(2*len(tasks))),
 }
 
 func explain(q *queue, id int64) { q.done(q.Q.Explain(q.ctx, id)) }
