@@ -110,8 +110,8 @@ with k as materialized (
     locked_until = null,
     last_error = case
       when j.started_at is null then j.last_error
-      else format('the worker %s stopped renewing its lease while it held the job (%s %s in a row): the process was killed, crashed or cut off, or an operator has reclaimed its jobs, possibly before the handler began',
-        j.locked_by, u.times, case when u.times = 1 then 'time' else 'times' end)
+      else format('the job lost its worker %s %s in a row, possibly before its handler began: the worker %s stopped renewing its lease while it held the job; the process was killed, crashed or cut off, or an operator has reclaimed its jobs',
+        u.times, case when u.times = 1 then 'time' else 'times' end, j.locked_by)
     end,
     history = ` + schema.History + ` ||
       jsonb_build_object('attempt', j.attempts, 'run', j.runs, 'started_at', coalesce(j.started_at, '0001-01-01 00:00Z'), 'ended_at', now(),

@@ -30,6 +30,7 @@ func TestTheJobsOfADeadWorkerComeBack(t *testing.T) {
 	require.Zero(t, j.Attempts, "the first death costs no attempt")
 	require.Equal(t, j.CreatedAt, j.RunAt, "it keeps its place")
 	require.Contains(t, j.LastError, "stopped renewing its lease")
+	require.Regexp(t, "^the job lost its worker 1 time in a row", j.LastError, "lists and findings cut a long error")
 	require.Equal(t, "crashed", j.History[0].Outcome)
 	r.Exec("update rebase.jobs set run_at = now()")
 	require.Equal(t, 1, r.Once("x", nil, harness.Succeed))
