@@ -120,7 +120,11 @@ func (x *Explanation) String() string {
 		}
 		return s + fmt.Sprintf("succeeded at %s, in attempt %d, run by %s", clock(j.FinishedAt), max(j.Attempts, 1), j.LockedBy)
 	case ReasonFailed:
-		return s + fmt.Sprintf("failed for good at %s, after %s%s: %s", clock(j.FinishedAt), plural(j.Attempts, "attempt"), j.inStep(), firstLine(j.LastError))
+		s += fmt.Sprintf("failed for good at %s, after %s%s", clock(j.FinishedAt), plural(j.Attempts, "attempt"), j.inStep())
+		if x.blocks {
+			s += ", and blocks its sequence"
+		}
+		return s + ": " + firstLine(j.LastError)
 	case ReasonCancelled:
 		return s + "was cancelled at " + clock(j.FinishedAt) + because(j.cancelReason())
 	case ReasonRunning:

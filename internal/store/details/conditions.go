@@ -46,9 +46,19 @@ select c.sequence, c.id, j.task, j.finished_at, w.n
 from (select p.id, p.sequence, p.place from rebase.conditions p where p.failed order by p.sequence offset 0) c
 cross join lateral (select x.task, x.dead, x.finished_at from rebase.jobs x where x.id = c.id limit 1) j
 cross join lateral (select count(*)::int as n from (` + followersSQL + ` limit $2) f) w
-where j.dead and w.n > 0 and not (
-  select ` + anyOutcomeSQL + ` from rebase.conditions p where p.sequence = c.sequence and p.place > c.place order by p.place limit 1)
+where j.dead and w.n > 0 and ` + nextWaitsSQL + `
 limit $1`
+
+// nextWaitsSQL reports whether the job after the row c of rebase.conditions needs its success. It relies on conditions_place.
+const nextWaitsSQL = `not (
+  select ` + anyOutcomeSQL + ` from rebase.conditions p where p.sequence = c.sequence and p.place > c.place order by p.place limit 1)`
+
+// BlocksSQL returns true if jobs wait behind the dead letter $1, and otherwise no row. It relies on the primary key.
+const BlocksSQL = `
+select true
+from (select p.sequence, p.place from rebase.conditions p where p.id = $1 limit 1) c
+cross join lateral (` + followersSQL + ` limit 1) f
+where ` + nextWaitsSQL
 
 // Awaited returns a condition that is true if deleting the finished job j would change the course of another job. That applies to a dead
 // letter with jobs behind it, and to a job of After until the waiting job has succeeded. A waiting job x for which the condition "expired"
