@@ -121,7 +121,7 @@ var troubles = []struct {
 		s.EnqueueMany("report", 2, &rebase.EnqueueOptions{Delay: time.Hour})
 		s.Exec(`delete from rebase.workers`)
 	}},
-	{"many unserved tasks", "Act now: no worker serves zzz-billing; 4 more things can wait", "the oldest for 3 h", func(s *site) {
+	{"many unserved tasks", "Act now: no worker serves zzz-billing, and 4 more things", "the oldest for 3 h", func(s *site) {
 		for i := range 5 {
 			s.Enqueue(fmt.Sprintf("a%d", i), nil)
 		}

@@ -193,7 +193,7 @@ func TestWorkersThatKeepDyingPageAndALostMachineDoesNot(t *testing.T) {
 	s.Exec(died, "fifth", "3 min", 1)
 	report := s.finds(health.KindWorkersDied)
 	require.Equal(t, "Act now: workers keep dying", report.Heading)
-	require.Equal(t, "5 workers have started and died in the last 30 min.", report.Findings[0].Sentence)
+	require.Equal(t, "5 workers have started and died in the last 30 min. The last one was seen 2 min ago.", report.Findings[0].Sentence)
 
 	s.Exec(`update rebase.workers set started_at = now() - interval '20 min', seen_at = now() - interval '16 min' where id <> 'w'`)
 	require.Equal(t, health.OK, s.verdict().Level, "the loop has ended")

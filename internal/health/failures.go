@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/symptom"
+	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -123,7 +124,8 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 	f := Finding{
 		Kind: KindRetries, Short: "jobs of " + t.Task + " fail and run again", Task: t.Task, Status: rebase.StatusPending, Action: PauseTask, cause: failuresOf(t.Task),
 		Text: t.Task + ": ", Strong: "jobs have failed", Rest: " and will run again.",
-		Next: "If a service does not answer, pause these jobs until it does: a paused job uses no attempt. " +
+		Next: "Read the history of a few jobs. If only one worker fails, stop it. If runs time out, look for a lock or a slow query. " +
+			"If a service does not answer, pause these jobs until it does: a paused job uses no attempt. " +
 			"After the fix, resume them, and run the jobs that wait for a retry now. Otherwise they wait for their backoff.",
 	}
 	if t.Failing > 1 {
@@ -133,17 +135,37 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 		f.Short = "jobs of " + t.Task + " have been failing for " + format.Age(t.FailingFor)
 		f.Rest += " For " + format.Age(t.FailingFor) + ", hardly any run has succeeded."
 	}
-	if len(groups) == 0 {
-		return f
+	if len(groups) > 0 {
+		if text := errorsOf(groups); text != "" {
+			f.Rest += " They failed" + text + "."
+		}
+		st.blame(&f, t, groups)
 	}
-	if text := errorsOf(groups); text != "" {
-		f.Rest += " They failed" + text + "."
-	}
-	st.blame(&f, t, groups)
 	if f.Lane != "" {
 		f.Action = PauseLane
 	}
+	if recovery := st.recovery(t); recovery != "" {
+		f.Short = "jobs of " + t.Task + " wait for a retry"
+		f.Rest += recovery
+		f.Next = "The cause may be gone. Run one of these jobs now. If it succeeds, also run the others that wait for a retry, or let their backoff end."
+		f.Action = ""
+		f.ended = true
+	}
 	return f
+}
+
+// recovery returns a sentence if the failures of a task have ended, or else "".
+func (st *state) recovery(t rebase.TaskStats) string {
+	if t.Shortfall == symptom.Failing || !activity.Readable(st.access) {
+		return ""
+	}
+	past := map[string]activity.Past{}
+	st.read(activity.ReadPast([]string{t.Task}, past))
+	lasted, successes := symptom.Recovery(past[t.Task], st.At)
+	if lasted == 0 {
+		return ""
+	}
+	return " No run has returned an error for " + format.Age(lasted) + ", and " + format.Plural(successes, "job") + " succeeded in that time."
 }
 
 // ofEndpoint names the endpoint if the finding is about webhooks. All customers share that task, so it must not be paused for some of them.
@@ -158,6 +180,7 @@ func (f Finding) ofEndpoint(t rebase.TaskStats) Finding {
 	}
 	ours := t.TroubledLanes > 1 && !othersFault(t)
 	switch {
+	case f.ended:
 	case ours && f.cause == failuresOf(t.Task):
 		f.Rest += fmt.Sprintf(" At least %d endpoints are affected, which is most of those with deliveries.", t.TroubledLanes)
 		f.Next = "Check your own network, DNS, proxy and secrets first. " + f.Next

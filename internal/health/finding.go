@@ -18,7 +18,7 @@ type Level string
 // The levels, from the least to the most urgent.
 const (
 	OK      Level = "ok"      // no check has fired; a finding with this level is only a fact
-	Watch   Level = "watch"   // it can wait until the morning
+	Watch   Level = "watch"   // some jobs suffer, but no rule requires an operator
 	Unknown Level = "unknown" // not everything could be checked
 	Act     Level = "act"     // jobs do not run, do not end, or have failed
 )
@@ -122,6 +122,7 @@ type Finding struct {
 	cause string // findings with the same one are one finding; "" if it is unique
 	fault string // the error of the jobs; tasks that fail with the same one have one outage
 	also  string // the sentence that this finding adds to another one with its cause
+	ended bool   // the failures have ended
 	added int    // the number of findings that have added a sentence
 }
 
@@ -201,13 +202,13 @@ func heading(list []Finding) (heading, title string) {
 	case bad == 1 && list[1].Level == Unknown:
 		return "Act now: " + list[0].Short + "; " + list[1].Short, "1 problem"
 	case bad == 1:
-		return fmt.Sprintf("Act now: %s; %s can wait", list[0].Short, format.Plural(rest, "more thing")), "1 problem"
+		return fmt.Sprintf("Act now: %s, and %s", list[0].Short, format.Plural(rest, "more thing")), "1 problem"
 	case bad > 1:
 		return fmt.Sprintf("Act now: %s, and %s", list[0].Short, format.Plural(bad-1, "more problem")), fmt.Sprint(bad, " problems")
 	case rest > 0 && list[0].Level == Unknown:
 		heading = "Not everything could be checked, because " + list[0].cause
 		if rest > 1 {
-			heading += "; " + format.Plural(rest-1, "more thing") + " can wait"
+			heading += "; " + format.Plural(rest-1, "more thing") + " to watch"
 		}
 		return heading, "Not checked"
 	case rest == 1:

@@ -21,14 +21,14 @@ func TestTheOverviewNamesTroubleOutsideTheQueue(t *testing.T) {
 		heading, text string
 	}{
 		{rebase.Stats{Horizon: &rebase.Horizon{Kind: "session", Holder: "pgbouncer", PID: 28114, Since: now.Add(-time.Hour)}},
-			"Watch: a session holds an old snapshot", "The session pgbouncer has held a snapshot for 60 min. Jobs continue to run, but PostgreSQL cannot remove the rows of jobs that have ended since. select pid, application_name, state, xact_start, query from pg_stat_activity where pid = 28114;"},
+			"Watch: a session holds an old snapshot", "The session pgbouncer has held a snapshot for 60 min. PostgreSQL cannot remove the rows of jobs that have ended since. select pid, application_name, state, xact_start, query from pg_stat_activity where pid = 28114;"},
 		{rebase.Stats{Horizon: &rebase.Horizon{Kind: "session", Holder: "report", PID: 7, Since: now.Add(-time.Minute)}}, "All is well: you do not have to act", ""},
 		{rebase.Stats{Horizon: &rebase.Horizon{Kind: "replication slot", Holder: "it's", XIDs: 2_000_000}},
 			"Watch: a replication slot holds an old snapshot", "from pg_replication_slots;"},
 		{rebase.Stats{NotificationQueue: 0.8}, "Act now: the notification queue is filling up", "80 % full. When it is full, enqueues fail."},
 		{rebase.Stats{LeaseExpirations: 3}, "Watch: workers have died", "3 jobs ran again"},
 		{rebase.Stats{AbandonedHandlers: 1}, "Watch: handlers do not stop", "1 handler"},
-		{rebase.Stats{Tasks: []rebase.TaskStats{{Task: "a", Blocked: true}}, Workers: make([]rebase.WorkerStats, 1), SetAside: []rebase.SetAsideJob{{ID: 7, Task: "a", Error: "secret"}}, LeaseExpirations: 1}, "Act now: the database rejects jobs of a; 1 more thing can wait", "does not let job 7 of a start"},
+		{rebase.Stats{Tasks: []rebase.TaskStats{{Task: "a", Blocked: true}}, Workers: make([]rebase.WorkerStats, 1), SetAside: []rebase.SetAsideJob{{ID: 7, Task: "a", Error: "secret"}}, LeaseExpirations: 1}, "Act now: the database rejects jobs of a, and 1 more thing", "does not let job 7 of a start"},
 	} {
 		c.stats.At = now
 		heading, problems := health.Verdict(&c.stats)

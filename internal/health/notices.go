@@ -72,7 +72,7 @@ func (st *state) silent(w Worker) Finding {
 
 // shortLivedSQL counts the workers that have started and died within 30 minutes, unless none has died for 15. A worker that shuts down deletes its row.
 const shortLivedSQL = `
-select count(*)::int
+select count(*)::int, max(w.seen_at)
 from rebase.workers w
 where w.started_at > now() - interval '30 min' and not (` + schema.Alive + `)
 having max(w.seen_at) > now() - interval '15 min'`
@@ -83,11 +83,13 @@ const crashLoop = 5
 // died reports workers that stopped without giving back their jobs, and handlers that do not stop.
 func (st *state) died() (list []Finding) {
 	var deaths int
-	st.read(pg.Statement{SQL: shortLivedSQL, Rows: pg.Scan(&deaths)})
-	const killed = "Check whether processes were killed, for example because they used too much memory."
+	var last time.Time
+	st.read(pg.Statement{SQL: shortLivedSQL, Rows: pg.Scan(&deaths, &last)})
+	const killed = "Check whether processes were killed, for example because they used too much memory. " +
+		"If one job has lost its worker several times in a row, it may be the cause."
 	if deaths >= crashLoop {
 		list = append(list, Finding{Kind: KindWorkersDied, Level: Act, Short: "workers keep dying", Next: killed,
-			Strong: format.Plural(deaths, "worker") + " have started and died", Rest: " in the last 30 min."})
+			Strong: format.Plural(deaths, "worker") + " have started and died", Rest: " in the last 30 min. The last one was seen " + st.age(last) + " ago."})
 	} else if n := int(st.LeaseExpirations); n > 0 {
 		list = append(list, Finding{Kind: KindWorkersDied, Short: "workers have died", Next: killed,
 			Text: "Workers stopped renewing their leases. ", Strong: format.Plural(n, "job") + " ran again", Rest: " or will, in this hour and the one before."})

@@ -59,7 +59,7 @@ func (st *state) snapshot() []Finding {
 	f := Finding{
 		Kind: KindSnapshot, Short: "a " + h.Kind + " holds an old snapshot",
 		Text: fmt.Sprintf("The %s %s has held a snapshot for %s.", h.Kind, h.Holder, length),
-		Rest: " Jobs continue to run, but PostgreSQL cannot remove the rows of jobs that have ended since.",
+		Rest: " PostgreSQL cannot remove the rows of jobs that have ended since.",
 		Next: "End the " + h.Kind + " if it is not needed.",
 	}
 	switch h.Kind {
@@ -71,7 +71,7 @@ func (st *state) snapshot() []Finding {
 		f.Next += " Its consumer cannot continue afterwards."
 	default:
 		f.Command = showSession(h.PID)
-		f.Next = "If it is a backup, let it finish. " + f.Next + rollsBack
+		f.Next = "It may also hold locks for which handlers wait. If it is a backup, let it finish. " + f.Next + rollsBack
 	}
 	return []Finding{f}
 }

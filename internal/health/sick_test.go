@@ -282,7 +282,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.has(1, started)
 		id := s.due("pdf", "a", 4)[0]
 		return sickness{
-			want:   health.Finding{Kind: health.KindBehind, Level: health.Watch, Task: "pdf", Job: id, Status: pending, Sentence: "4 jobs wait, the oldest for 16 min. No slot is free. Its jobs have 1 of 1.", Next: "more workers"},
+			want:   health.Finding{Kind: health.KindBehind, Level: health.Watch, Task: "pdf", Job: id, Status: pending, Sentence: "4 jobs wait, the oldest for 16 min. No slot is free. Its jobs have 1 of 1.", Next: "more workers can make that worse"},
 			repair: func() { s.serve(5, "pdf", harness.Succeed, nil) },
 		}
 	},

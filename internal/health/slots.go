@@ -49,14 +49,17 @@ func (st *state) holder(task string) holder {
 	return holder{}
 }
 
+// unlessSlow begins each advice to add slots. Full slots look the same whether more jobs arrive or each job takes longer.
+const unlessSlow = "If the running jobs take longer than usual, look for a lock or a slow query: more workers can make that worse. Otherwise "
+
 // noSlot names the holder of the slots, and sets the next step.
 func (st *state) noSlot(f *Finding, h holder, slots int) {
 	if h.Group == "" {
 		f.Rest += "No slot is free."
-		f.Next = "Start more workers, or raise their Concurrency."
+		f.Next = unlessSlow + "start more workers, or raise their Concurrency."
 	} else {
 		f.Rest += "No slot of the group “" + h.Group + "” is free."
-		f.Next = "Start more workers, or raise the Concurrency of all tasks in this group."
+		f.Next = unlessSlow + "start more workers, or raise the Concurrency of all tasks in this group."
 	}
 	if h.Task == "" {
 		return

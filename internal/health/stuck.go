@@ -44,7 +44,7 @@ func (st *state) stuck(t rebase.TaskStats) Finding {
 		f.Lane = st.lane(t.Task, x.Job.Lane).whole
 		f.Short = "a job of " + t.Task + " keeps failing"
 		f.Strong = fmt.Sprintf("job %d has been failing for %s", t.StuckJob, age)
-		f.Rest = with(x.Job.LastError) + "."
+		f.Rest = with(x.Job.LastError) + "." + st.recovery(t)
 		f.Next = "Fix the cause. If its payload is wrong, edit the job."
 		f.cause = failuresOf(t.Task)
 	case x.Reason == rebase.ReasonSignal && x.Awaits != nil:
@@ -99,6 +99,7 @@ func (st *state) missed(t rebase.TaskStats) Finding {
 		f.Rest = fmt.Sprintf("%s. That was job %d, for the slot of %s ago.", with(j.LastError), j.ID, age)
 		f.cause = failuresOf(t.Task)
 		st.adviseRetry(&f, x)
+		f.Next += " The schedule's earlier runs may also have failed, so check them."
 	default:
 		f.Kind = KindScheduleBlocked
 		f.Short = "schedule " + name + " misses its slots"

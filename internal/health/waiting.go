@@ -170,7 +170,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	case higherRuns && higherHolds:
 		f.Short = t.Task + " waits for higher priorities"
 		f.Rest += st.higher(x) + " has a higher priority, and its jobs take the slots."
-		f.Next = "If these jobs must not wait, start more workers, or limit the jobs that have the higher priority."
+		f.Next = unlessSlow + "start more workers, or limit the jobs that have the higher priority, if these jobs must not wait."
 		f.cause = st.slotsOf(t.Task, h.Group)
 	case full:
 		st.noSlot(f, h, x.Slots)

@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
 // Compares a task's harmed jobs with its successes. A job is harmed if it has ended without success, or should have ended long ago.
@@ -109,8 +111,34 @@ func (e *examination) setLingering(t *Task) (snoozes bool) {
 	return e.excess(t, snoozing, manyWaits) != nil
 }
 
+// Recovery returns the time for which no run has returned an error, and the successes of that time. Both are zero unless a run
+// has failed, that time is long enough, and it has successes.
+func Recovery(past activity.Past, now time.Time) (lasted time.Duration, successes int) {
+	i := slices.IndexFunc(past, func(p activity.Period) bool { return p.Retried+p.Dead > 0 })
+	if i < 0 {
+		return 0, 0
+	}
+	lasted, successes = now.Sub(past[i].End), past[:i].Total().Succeeded
+	if lasted < recently || successes == 0 {
+		return 0, 0
+	}
+	return lasted, successes
+}
+
+// recovered reports whether the failures have ended, so that failed jobs only wait for their backoff.
+func (e *examination) recovered(t *Task) bool {
+	justFailed := func(j returnedJob) bool { // the figures lack crashes
+		return j.failures > 0 && j.runAt.After(e.At) && e.ago(j.updated) < recently
+	}
+	lasted, _ := Recovery(e.past[t.Name], e.At)
+	return lasted > 0 && !slices.ContainsFunc(e.of(t.Name).sample, justFailed)
+}
+
 // keepsFailing reports whether many jobs have failed again and again. One or two failures of a job are ordinary.
 func (e *examination) keepsFailing(t *Task) bool {
+	if e.recovered(t) {
+		return false
+	}
 	var list harms
 	for _, j := range e.of(t.Name).sample {
 		if since := j.failingSince(e.At); j.failures >= 3 && e.ago(since) >= quietFor {

@@ -55,6 +55,9 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 	case f.Schedule != "":
 		commands = append(commands, "schedules")
 	}
+	if f.Kind == health.KindScheduleFailed {
+		commands = append(commands, Line("schedules runs", f.Schedule))
+	}
 	if action := actionOf(f); action != "" {
 		commands = append(commands, action)
 	}
