@@ -62,6 +62,8 @@ var (
 	overdue    = sql(`update rebase.schedules set next_run_at = now() - interval '5 hours'`)
 	fires      = aim(`count(*) = 1 from rebase.schedules where not paused and next_run_at > now()`)
 	ofSchedule = sql(`update rebase.schedules set task = 'TASK', no_overlap = true, missed = 1, last_job = ID`)
+	// lastRun makes the invoice the job of the schedule's last slot.
+	lastRun = sql(`update rebase.schedules set task = 'TASK', last_job = ID, last_slot = now() - interval '7 hours', next_slot = now() + interval '1 day'; update rebase.jobs set slot = now() - interval '7 hours', slot_zone = 'UTC', idempotency_key = 'SCHEDULE@1' where id = ID`)
 	// foresees reads the effects of a cancellation. A command for one job asks no question, so only a dry run shows them in time.
 	foresees = reads("rebase cancel ID --dry-run", "cancels")
 	// unawaited lets the other jobs go on without the dead letter.
@@ -117,6 +119,8 @@ var cases = map[string]advice{
 	"a schedule of a user is late": after(declared, overdue, sql(`update rebase.schedules set declared = false`), verdict("schedule-late", ""), works, fires),
 	"a schedule is paused":         after(declared, sh("rebase schedules pause SCHEDULE"), verdict("schedule-paused", "resume-schedule"), fires),
 	"a schedule is blocked":        after(snoozes, declared, ofSchedule, aged, advised("cancel it"), verdict("schedule-blocked", "cancel-job")).announces(cancelled...),
+	"a schedule has failed": after(dead, unawaited, declared, lastRun, advised("earlier runs"), advised("rebase schedules runs SCHEDULE"),
+		verdict("schedule-failed", "retry-job")).only("parent"),
 	"a row is locked": after(sh("rebase pause TASK"), sql(`delete from rebase.paused`), aged, session(`select from rebase.jobs where id = ID for update`),
 		advised("rolls back"), verdict("locked", ""), endsSession),
 	"the passes are locked": after(aged, session(`select pg_advisory_xact_lock(`+schema.PassLock+`, 0)`), advised("rolls back"), verdict("not-released", ""), endsSession),
@@ -129,6 +133,9 @@ var cases = map[string]advice{
 		session(`select`), server("select pid", "rolls back", func(_ *shop, s *rebase.Stats) { s.NotificationQueue = 0.6 }), prints(`\b(PID)\b`)).only("sequence").onItsOwnServer(),
 
 	// Explain.
+	"explain: blocks": after(dead, reads("rebase show ID", "and blocks its sequence"), sh("rebase retry ID")).only("sequence"),
+	"explain: blocks nothing": after(dead, sql(`update rebase.conditions set any_outcome = true where id = NEXT`), sh("rebase show ID"),
+		prints(`after 1 attempt:`), sh("rebase retry ID")).only("sequence"),
 	"explain: retry":  after(dead, reads("rebase show STATEMENT", "retry it"), sh("rebase retry ID")),
 	"explain: cancel": after(dead, reads("rebase show STATEMENT", "cancel this job"), sh("rebase cancel STATEMENT\nrebase retry ID")).announces(afterLost),
 	"explain: delete": after(dead, reads("rebase show NEXT", "delete that job"), prints(`deletion\s+cancels`),
@@ -159,12 +166,20 @@ var cases = map[string]advice{
 	"the first job":    after(recipe("dashboard", "rebase enqueue"), aim(`count(*) = 1 from rebase.jobs where task = 'send-welcome'`)),
 
 	// The runbooks.
-	"runbook: hanging":       after(hangs, recipe("runbooks.md", "restart --task"), waits, recipe("runbooks.md", "rebase resume TASK")),
-	"runbook: failing":       after(retries, recipe("runbooks.md", "--status failed"), aim(`count(*) = 1 from rebase.paused`), recipe("runbooks.md", "run-now --task")),
-	"runbook: webhooks":      after(retries, recipe("runbooks.md", "webhook-delivery"), prints("connection refused"), recipe("runbooks.md", "run-now --task")),
-	"runbook: snoozing":      after(snoozes, recipe("runbooks.md", "rebase run-now ID")),
-	"runbook: signals":       after(awaits, sh("rebase signal ID aproved"), recipe("runbooks.md", "rebase waiting"), prints("approved.*aproved"), recipe("runbooks.md", "rebase signal")),
-	"runbook: workers":       after(recipe("runbooks.md", "rebase pause TASK"), waits, sh("rebase resume TASK")),
+	"runbook: hanging":    after(hangs, recipe("runbooks.md", "restart --task"), waits, recipe("runbooks.md", "rebase resume TASK")),
+	"runbook: failing":    after(retries, recipe("runbooks.md", "--status failed"), recipe("runbooks.md", "rebase pause TASK"), aim(`count(*) = 1 from rebase.paused`), recipe("runbooks.md", "run-now --task")),
+	"runbook: webhooks":   after(retries, recipe("runbooks.md", "webhook-delivery"), prints("connection refused"), recipe("runbooks.md", "run-now --task")),
+	"runbook: snoozing":   after(snoozes, recipe("runbooks.md", "rebase run-now ID")),
+	"runbook: signals":    after(awaits, sh("rebase signal ID aproved"), recipe("runbooks.md", "rebase waiting"), prints("approved.*aproved"), recipe("runbooks.md", "rebase signal")),
+	"runbook: workers":    after(recipe("runbooks.md", "rebase pause TASK"), waits, sh("rebase resume TASK")),
+	"runbook: a bad host": after(retries, recipe("runbooks.md", "rebase show ID"), namesTheWorker, recipe("runbooks.md", "run-now --task")),
+	"runbook: a deadly job": after(snoozes, sql(`update rebase.jobs set history = '[{"outcome": "crashed"}]' where id = ID`), crashes,
+		recipe("runbooks.md", "times in a row"), invoiceHas(`run_at > now() + interval '23 hours'`), reads("rebase list --error 'times in a row'", "2 times"),
+		sh(edit), recipe("runbooks.md", "rebase run-now ID"), edited),
+	"runbook: a lock after the pause": after(sql(`create table accounts as select 1 as id`), session(`select from accounts for update`), sh("rebase pause TASK"),
+		recipe("runbooks.md", "pg_locks"), prints(`\b(PID)\b`), recipe("runbooks.md", "pg_terminate_backend"), sessionEnded, sh("rebase resume TASK")),
+	"runbook: the size of a named schema": after(sh("rebase migrate --schema billing"), recipe("runbooks.md", "pg_total_relation_size"),
+		prints(`billing\.jobs`)).only("sequence"),
 	"runbook: a lost worker": after(lost, recipe("runbooks.md", "reclaim WORKER"), recovers),
 	"runbook: a lost host":   after(lost, recipe("runbooks.md", "reclaim --host"), recovers),
 	"runbook: schedules": after(declared, recipe("runbooks.md", "schedules delete"), none(`rebase.schedules`), declared,

@@ -262,6 +262,20 @@ var lost = step{run: func(s *shop) {
 		insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at) values ('w', 'pod', '{}', 5, '1 hour', now() - interval '2 min')`)
 }}
 
+// crashes lets a worker take the invoice back from a process that has died.
+var crashes = step{run: func(s *shop) {
+	s.Claimed(s.ids["ID"])
+	s.Exec(`update rebase.jobs set started_at = now(), attempts = 2, max_attempts = 9 where status = 'running'`)
+	s.Exec(`update rebase.claims set locked_until = now() - interval '1 hour', lease = '0'`)
+	s.Until(func() bool {
+		s.settle()
+		return s.Status(s.ids["ID"]) == rebase.StatusPending
+	}, "the invoice is taken back")
+}}
+
+// namesTheWorker requires that the latest output has the worker of the invoice's failed run.
+var namesTheWorker = step{run: func(s *shop) { require.Contains(s.t, s.printed, s.Job(s.ids["ID"]).History[0].Worker) }}
+
 // recovers waits for the backoff that follows a crash.
 var recovers = step{run: func(s *shop) {
 	s.Until(func() bool {
