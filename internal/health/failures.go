@@ -144,28 +144,26 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 	if f.Lane != "" {
 		f.Action = PauseLane
 	}
-	if recovery := st.recovery(t); recovery != "" {
-		f.Short = "jobs of " + t.Task + " wait for a retry"
-		f.Rest += recovery
-		f.Next = "The cause may be gone. Run one of these jobs now. If it succeeds, also run the others that wait for a retry, or let their backoff end."
-		f.Action = ""
-		f.ended = true
-	}
+	st.noteRecovery(&f, t)
 	return f
 }
 
-// recovery returns a sentence if the failures of a task have ended, or else "".
-func (st *state) recovery(t rebase.TaskStats) string {
+// noteRecovery changes a finding about failed jobs if the failures of their task have ended.
+func (st *state) noteRecovery(f *Finding, t rebase.TaskStats) {
 	if t.Shortfall == symptom.Failing || !activity.Readable(st.access) {
-		return ""
+		return
 	}
 	past := map[string]activity.Past{}
 	st.read(activity.ReadPast([]string{t.Task}, past))
 	lasted, successes := symptom.Recovery(past[t.Task], st.At)
 	if lasted == 0 {
-		return ""
+		return
 	}
-	return " No run has returned an error for " + format.Age(lasted) + ", and " + format.Plural(successes, "job") + " succeeded in that time."
+	f.Short = "jobs of " + t.Task + " wait for a retry"
+	f.Rest += " No run has returned an error for " + format.Age(lasted) + ", and " + format.Plural(successes, "job") + " succeeded in that time."
+	f.Next = "The cause may be gone. Run one of the failed jobs now. If it succeeds, also run the others that wait for a retry, or let their backoff end."
+	f.Action = ""
+	f.ended = true
 }
 
 // ofEndpoint names the endpoint if the finding is about webhooks. All customers share that task, so it must not be paused for some of them.

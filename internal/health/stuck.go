@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -44,9 +45,13 @@ func (st *state) stuck(t rebase.TaskStats) Finding {
 		f.Lane = st.lane(t.Task, x.Job.Lane).whole
 		f.Short = "a job of " + t.Task + " keeps failing"
 		f.Strong = fmt.Sprintf("job %d has been failing for %s", t.StuckJob, age)
-		f.Rest = with(x.Job.LastError) + "." + st.recovery(t)
+		f.Rest = with(x.Job.LastError) + "."
 		f.Next = "Fix the cause. If its payload is wrong, edit the job."
 		f.cause = failuresOf(t.Task)
+		crashed := slices.ContainsFunc(x.Job.History, func(a rebase.Attempt) bool { return a.Outcome == "crashed" })
+		if !crashed { // the figures lack crashes
+			st.noteRecovery(&f, t)
+		}
 	case x.Reason == rebase.ReasonSignal && x.Awaits != nil:
 		f.Rest = ", and awaits the signal “" + format.Short(60, x.Awaits.Name) + "”."
 		f.Next = "Check the service that sends this signal, and let it send the missing ones."
