@@ -150,7 +150,7 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 
 // noteRecovery changes a finding about failed jobs if the failures of their task have ended.
 func (st *state) noteRecovery(f *Finding, t rebase.TaskStats) {
-	if t.Shortfall == symptom.Failing || !activity.Readable(st.access) {
+	if t.Succeeded == 0 || t.Shortfall == symptom.Failing || !activity.Readable(st.access) {
 		return
 	}
 	past := map[string]activity.Past{}
