@@ -17,7 +17,7 @@ import (
 const verdictAge = 30 * time.Second
 
 var (
-	verdictDesc  = prometheus.NewDesc("rebase_verdict", "0 if all is well, 1 if something can wait, 2 if not everything could be checked, and 3 if an operator has to act now.", nil, nil)
+	verdictDesc  = prometheus.NewDesc("rebase_verdict", "0 if all is well, 1 if there is something to watch, 2 if not everything could be checked, and 3 if an operator has to act now.", nil, nil)
 	findingsDesc = prometheus.NewDesc("rebase_findings", "Findings of the verdict, at most 5 of a kind. The task is empty if the finding is not about one.", []string{"kind", "level", "task"}, nil)
 )
 

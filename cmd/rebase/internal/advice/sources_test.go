@@ -117,6 +117,9 @@ func recipesOf(page, text string) (list []piece) {
 	return list
 }
 
+// placeholders fills the templates of the dashboard and of the alerts, for the default schema.
+var placeholders = strings.NewReplacer("{{.ID}}", "ID", "{{ with $labels.queue }} --schema {{ . }}{{ end }}", "")
+
 func allAdvice(t *testing.T) (list []piece) {
 	for page, text := range files(t, pages) {
 		list = append(list, recipesOf(page, text)...)
@@ -127,7 +130,7 @@ func allAdvice(t *testing.T) (list []piece) {
 		pattern := regexp.MustCompile(in.pattern)
 		for _, text := range files(t, in.files) {
 			for _, m := range pattern.FindAllStringSubmatch(comment.ReplaceAllString(text, ""), -1) {
-				code := strings.ReplaceAll(strings.TrimSpace(m[1]), "{{.ID}}", "ID")
+				code := placeholders.Replace(strings.TrimSpace(m[1]))
 				list = append(list, piece{source: in.source, kind: in.kind, code: code})
 			}
 		}

@@ -18,7 +18,7 @@ import (
 const healthLong = `Shows whether you have to act now, what is wrong, and the next step with its command. It is the verdict
 of the dashboard's first page.
 
-The exit code is 0 if all is well or the findings can wait, and 7 if you have to act now. It is 1 if the
+The exit code is 0 if all is well or the verdict is "watch", and 7 if you have to act now. It is 1 if the
 database cannot be reached, or was too slow to check everything.`
 
 func (a *app) healthCommand() *cobra.Command {
