@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/details"
+	"github.com/rebasejobs/rebase/internal/store/symptom"
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
@@ -41,8 +42,12 @@ func statsTasksSQL(name, index string) string {
 }
 
 // statsOldestSQL finds the oldest ready job of a capped task, lane by lane. It starts at lane and runAt, so that it does not read
-// the entries of ended jobs again.
-func statsOldestSQL(index, lane, runAt string) string {
+// the entries of ended jobs again. With jobs_due, it needs only the first lane, because that index lacks only the jobs without one.
+func statsOldestSQL(a schema.Access, index, lane, runAt string) string {
+	most := `(select share.n from share)`
+	if a.Allows(schema.ForDueIndex) {
+		most = `1`
+	}
 	return `
   with recursive lanes (lane) as (
     (select p.lane from rebase.jobs p
@@ -58,7 +63,7 @@ func statsOldestSQL(index, lane, runAt string) string {
     where l.lane is not null
   )
   select min(h.run_at) as oldest
-  from (select lanes.lane from lanes where lanes.lane is not null limit (select share.n from share)) l
+  from (select lanes.lane from lanes where lanes.lane is not null limit ` + most + `) l
   cross join lateral (
     select p.run_at
     from rebase.jobs p
@@ -69,10 +74,24 @@ func statsOldestSQL(index, lane, runAt string) string {
   ) h`
 }
 
+// statsDueSQL reads the oldest ready jobs in the lanes of a capped task, by jobs_due. They are enough for the verdict on a pause.
+func statsDueSQL(a schema.Access) string {
+	return `
+  select min(x.run_at) as oldest, count(*)::int as ready
+  from (
+    select p.run_at from rebase.jobs p
+    where ` + strconv.FormatBool(a.Allows(schema.ForDueIndex)) + ` and c.n > (select share.n from share) and p.finished_at is null
+    and octet_length(p.lane) > 0 and p.task = live.task and p.status = 'pending' and p.run_at <= statement_timestamp()
+    order by p.run_at
+    limit ` + strconv.Itoa(symptom.ManyJobs) + `
+  ) x`
+}
+
 // taskStatsSQL finds the tasks by loose scans of jobs_unfinished and jobs_reaped, and counts the first jobs of each task, $1 in
 // all. Jobs whose worker died come first. If a task has more jobs, the counted ones may all be of one lane and due later.
-// Therefore the statement then also reads the oldest job of each lane, by the same indexes, and the running jobs by their claims.
-var taskStatsSQL = `
+// Therefore the statement then also reads the oldest ready jobs, and the running jobs by their claims.
+func taskStatsSQL(a schema.Access) string {
+	return `
 with recursive ` + statsTasksSQL("found", inUnfinished) + `, ` + statsTasksSQL("reaped", inReaped) + `, held as materialized (
   select x.task, count(x.started_at)::int as running, (count(*) - count(x.started_at))::int as ahead
   from ` + schema.Held + `
@@ -90,8 +109,9 @@ with recursive ` + statsTasksSQL("found", inUnfinished) + `, ` + statsTasksSQL("
 ), share as materialized (
   select greatest($1::int / greatest(count(*), 1), 100)::int as n from live
 )
-select live.task, c.ready, c.scheduled, c.parked, greatest(c.running, h.running), greatest(c.ahead, h.ahead), c.retrying, c.n > (select share.n from share),
-  coalesce((extract(epoch from statement_timestamp() - least(c.oldest, o.oldest, r.oldest)) * 1000000)::bigint, 0), coalesce(a.attempts, '{}'::jsonb),
+select live.task, greatest(c.ready, d.ready, (least(o.oldest, r.oldest) is not null)::int),
+  c.scheduled, c.parked, greatest(c.running, h.running), greatest(c.ahead, h.ahead), c.retrying, c.n > (select share.n from share),
+  coalesce((extract(epoch from statement_timestamp() - least(c.oldest, o.oldest, r.oldest, d.oldest)) * 1000000)::bigint, 0), coalesce(a.attempts, '{}'::jsonb),
   coalesce(dead.n, 0), coalesce(s.workers, 0), coalesce(s.slots, 0), exists (select from rebase.paused z where z.task = live.task), c.returned
 from live
 left join dead on dead.task = live.task
@@ -126,16 +146,19 @@ cross join lateral (
   ) x
 ) c
 left join lateral (select * from held where c.n > (select share.n from share) and held.task = live.task limit 1) h on true
-cross join lateral (` + statsOldestSQL(inUnfinished, `c.lane`, `c.run_at`) + `
+cross join lateral (` + statsOldestSQL(a, inUnfinished, `c.lane`, `c.run_at`) + `
 ) o
-cross join lateral (` + statsOldestSQL(inReaped, `''`, `'-infinity'::timestamptz`) + `
+cross join lateral (` + statsOldestSQL(a, inReaped, `''`, `'-infinity'::timestamptz`) + `
 ) r
+cross join lateral (` + statsDueSQL(a) + `
+) d
 left join lateral (
   select jsonb_object_agg(g.attempts, g.n) as attempts
   from (select u.attempts, count(*) as n from unnest(c.attempts) u (attempts) group by u.attempts) g
 ) a on true
 ` + taskWorkersSQL("live.task") + `
 order by live.task`
+}
 
 // taskWorkersSQL counts the live workers of a task, and their slots.
 func taskWorkersSQL(task string) string {
@@ -245,7 +268,7 @@ func (q *Queue) Stats(ctx context.Context) (*Stats, error) {
 	s := &Stats{Totals: map[string]int64{}}
 	e := &examination{Stats: s, within: map[string]time.Duration{}, returned: map[string][]int64{}}
 	all := []pg.Statement{
-		{SQL: taskStatsSQL, Args: []any{StatsCap}, Rows: e.readTasks},
+		{SQL: taskStatsSQL(access), Args: []any{StatsCap}, Rows: e.readTasks},
 		{SQL: workerStatsSQL, Rows: s.readWorkers},
 		{SQL: totalsSQL, Rows: s.readTotals},
 		{SQL: setAsideSQL, Rows: s.readSetAside},

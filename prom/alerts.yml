@@ -255,7 +255,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Not everything in the queue can be checked.'
-          description: 'The database is too slow for the Timeout of the Collector, or a statement fails. Alerts that use the verdict may not fire.'
+          description: 'The database is too slow for the Timeout of the Collector, a statement fails, or too many lanes are due. Alerts that use the verdict may not fire.'
 
       - alert: RebaseReplacementsWait
         # While a job is running, one enqueue with its key waits for its end. Workers take over the

@@ -554,7 +554,7 @@ tests:
           - exp_labels: {severity: warning, job: shop}
             exp_annotations:
               summary: 'Not everything in the queue can be checked.'
-              description: 'The database is too slow for the Timeout of the Collector, or a statement fails. Alerts that use the verdict may not fire.'
+              description: 'The database is too slow for the Timeout of the Collector, a statement fails, or too many lanes are due. Alerts that use the verdict may not fire.'
       - {eval_time: 51m, alertname: RebaseVerdictIncomplete, exp_alerts: []}
 
   - name: nodes that are down, that one process cannot reach, that were removed with jobs, and whose Stats fail

@@ -43,7 +43,7 @@ type Report struct {
 var notices = []func(*state) []Finding{
 	(*state).unserved, (*state).rejected, (*state).unreleased, (*state).haltedSchedules, (*state).notifications, (*state).holds,
 	(*state).silentWorkers, (*state).died, (*state).ceased, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks, (*state).pausedSchedules,
-	(*state).orphanedSchedules,
+	(*state).orphanedSchedules, (*state).unseenLanes,
 }
 
 // A rule gives a symptom a level, a size that orders the tasks, and an explanation.

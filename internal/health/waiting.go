@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
@@ -44,6 +45,21 @@ func (st *state) late(t rebase.TaskStats) Finding {
 		f.Next += " If the task may wait this long, set its StartWithin."
 	}
 	return f
+}
+
+// unseenLanes returns the tasks in which Stats may have missed a late lane.
+func (st *state) unseenLanes() (list []Finding) {
+	for _, task := range bridge.UnseenLanes(st.Stats) {
+		if t := st.task(task); t.OldestReady > allowed(t) {
+			list = append(list, Finding{
+				Kind: KindUnchecked, Level: Unknown, Short: "not all lanes of " + task + " could be checked", Task: task,
+				Text: "Too many lanes of " + task + " have due jobs: ", Strong: "not all of them could be checked",
+				Rest: ". Its oldest backlog can hide late jobs in other lanes.", Next: "List the ready jobs of the task, or check again when fewer are due.",
+				cause: "too many lanes of " + task + " have due jobs",
+			})
+		}
+	}
+	return list
 }
 
 func trend(t rebase.TaskStats) string {

@@ -121,6 +121,7 @@ left join lateral (select k.awaits from ` + a.Rows(schema.Conditions) + ` k wher
 cross join lateral ` + failedSinceSQL(`j.runs - (j.status = 'running')::int`) + ` f`
 }
 
+// readReturned chooses among the jobs that Stats has counted. In a capped task, those belong to the first lanes by name.
 func (e *examination) readReturned() []pg.Statement {
 	tasks := e.tasksWith(func(t *Task) bool { return len(t.Returned) > 0 })
 	if tasks == nil {

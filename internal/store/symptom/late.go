@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -74,6 +75,40 @@ func LanesSQL(task, most string, fromEnd bool) string {
   )`
 }
 
+// dueLanesSQL finds the lanes of the task t.task that can have due jobs, and whether it may have missed one of the $3 oldest.
+//
+// A loose scan of jobs_unfinished finds 32 lanes. If there are more, the oldest jobs in jobs_due show the due ones. If
+// those jobs fill their sample, a backlog can hide other lanes. The scan then continues for $2 lanes, but stops only at
+// due jobs. It reads a page for each hundred future jobs that it passes.
+func dueLanesSQL(a schema.Access) string {
+	const lanes = `select p.lane from rebase.jobs p where p.finished_at is null and p.crashes = 0 and p.task = t.task`
+	const few, oldJobs = `32`, `least($2::int, 250)`
+	indexed := strconv.FormatBool(a.Allows(schema.ForDueIndex))
+	return `
+  with recursive oldest as materialized (
+    select p.lane from rebase.jobs p
+    where ` + indexed + ` and p.finished_at is null and octet_length(p.lane) > 0 and p.task = t.task and p.run_at <= now()
+    order by p.run_at
+    limit ` + oldJobs + `
+  ), scan (lane, n) as (
+    select (` + lanes + ` order by p.lane desc limit 1), 1
+    union all
+    select (` + lanes + ` and p.lane < l.lane and p.run_at <= case when l.n < ` + few + ` then 'infinity' else now() end
+      order by p.lane desc limit 1), l.n + 1
+    from scan l
+    where l.lane is not null and l.n <= $2 + ` + few + `
+    and (l.n < ` + few + ` or not ` + indexed + ` or (select count(*) from oldest) = ` + oldJobs + `)
+  ), lanes as (
+    select l.lane from scan l
+    union
+    select o.lane from (select lane from oldest union all select '') o where (select max(l.n) from scan l) >= ` + few + `
+  ), unseen as (
+    select from scan l
+    where case when l.n > $2 + ` + few + ` and l.lane is not null then
+      (select count(*) from (select distinct lane from oldest) x where not ` + pausedSQL(a, "t.task", "x.lane") + `) < $3 end
+  )`
+}
+
 // arrivalsSQL counts the jobs of the backlog h. tail returns the times at which its newest jobs became due. The backlogs share the limit $2.
 func arrivalsSQL(tail string) string {
 	return `
@@ -93,15 +128,15 @@ func pausedSQL(a schema.Access, task, lane string) string {
 }
 
 // lanesSQL returns the $3 oldest lanes of each of the tasks $1. It reads the first due job of each lane by jobs_unfinished, and the first
-// jobs of jobs_reaped.
+// $2 due jobs of jobs_reaped, in the order of their lanes. A further row with the id 0 reports unseen lanes.
 func lanesSQL(a schema.Access) string {
 	return `
 select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds, c.newest,
   exists (select from ` + a.Rows(schema.Buckets) + ` b where b.task = t.task and b.full_at > now() - interval '1 min' offset 0)
   or exists (select from ` + a.Rows(schema.LaneBuckets) + ` b where b.task = t.task and b.lane = h.lane and b.full_at > now() - interval '1 min' offset 0)
 from unnest($1::text[]) t (task)
-cross join lateral (` + LanesSQL("t.task", "$2", true) + `
-  select x.id, x.lane, x.run_at as since, x.created_at, greatest(count(*) filter (where x.run_at < now() - interval '1 min') over (), 1)::int as backlogs
+cross join lateral (` + dueLanesSQL(a) + `
+  (select x.id, x.lane, x.run_at as since, x.created_at, greatest(count(*) filter (where x.run_at < now() - interval '1 min') over (), 1)::int as backlogs
   from (
     select f.*
     from lanes l
@@ -117,16 +152,18 @@ cross join lateral (` + LanesSQL("t.task", "$2", true) + `
     from (
       select p.id, p.lane, p.run_at, p.created_at, p.status
       from rebase.jobs p
-      where p.finished_at is null and p.crashes <> 0 and p.task = t.task
+      where p.finished_at is null and p.crashes <> 0 and p.task = t.task and p.run_at <= now()
       order by p.task, p.lane, p.run_at, p.id
       limit $2
     ) r
-    where r.status = 'pending' and r.run_at <= now()
+    where r.status = 'pending'
     order by r.lane, r.run_at, r.id)
   ) x
   where not ` + pausedSQL(a, "t.task", "x.lane") + `
   order by x.run_at, x.id
-  limit $3
+  limit $3)
+  union all
+  select 0, '', now(), now(), 1 from unseen
 ) h` + arrivalsSQL(`
     select p.run_at from rebase.jobs p
     where p.finished_at is null and p.crashes = 0 and p.task = t.task and p.lane = h.lane and p.run_at between h.since and now()
@@ -171,6 +208,8 @@ const plannedSQL = `(
 // parkedSQL returns the $3 oldest backlogs of parked jobs of each of the tasks $1, with the job j for which each waits. It reads the first
 // parked jobs of each lane by jobs_unfinished, 500 at most, and sequences by conditions_place. Parents count only in the tasks $4, which have
 // StartWithin; their children are in details_open. Without such tasks, it reads nothing if no job has conditions.
+//
+// It sees only the last $2 lanes by name, including those with only future jobs: no index has the parked jobs by task.
 func parkedSQL(a schema.Access) string {
 	nudged := `false`
 	if a.Can("select", schema.Nudges) {
@@ -269,6 +308,9 @@ type trend struct {
 // setLate sets the symptoms of waiting jobs. Its trend is that of the oldest jobs that stand still, or else of the oldest jobs.
 func (e *examination) setLate(t *Task) {
 	s := e.of(t.Name)
+	isUnseen := func(l backlog) bool { return l.id == 0 }
+	t.HasUnseenLanes = slices.ContainsFunc(s.lanes, isUnseen)
+	s.lanes = slices.DeleteFunc(s.lanes, isUnseen)
 	if !t.Paused && !e.hasOldJobs(t) {
 		t.Late = t.OldestReady
 		t.Behind = t.OldestReady
