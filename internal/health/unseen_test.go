@@ -55,3 +55,16 @@ func TestFutureJobsHideNoLateJobWhoseWorkerHasDied(t *testing.T) {
 	require.InDelta(t, time.Hour, task.Behind, float64(time.Minute))
 	require.Equal(t, health.Act, s.verdict().Level)
 }
+
+func TestAHeldOrLimitedBacklogHidesNoLateLane(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.Exec(lanesSQL, "a", 1000, time.Hour)
+	s.Exec(lanesSQL, "z", rebase.StatsCap, time.Hour)
+	s.Exec(lateJobsSQL, "backlog", 1000, 2*time.Hour)
+	s.Exec(lateJobsSQL, "m", 1, time.Hour)
+	s.Exec(`insert into rebase.limits (task, lane, held_until) values ('t', 'backlog', now() + interval '1 hour')`)
+	require.Equal(t, 2, s.Stats().Tasks[0].TroubledLanes)
+	s.Exec(`update rebase.limits set held_until = null, slots = 1`)
+	require.Equal(t, 2, s.Stats().Tasks[0].TroubledLanes)
+}
