@@ -109,7 +109,10 @@ func (r *rig) finds(h hiding, first int64) {
 
 	report, err := health.Check(t.Context(), health.Operator(r.q), s)
 	require.NoError(t, err)
-	i := slices.IndexFunc(report.Findings, func(f health.Finding) bool { return f.Task == h.task && f.Level == health.Act })
+	i := slices.IndexFunc(report.Findings, func(f health.Finding) bool {
+		oneCustomer := h.served && f.Job == first // which is only watch, if other lanes work
+		return f.Task == h.task && (f.Level == health.Act || oneCustomer)
+	})
 	require.GreaterOrEqual(t, i, 0, "%+v", report.Findings)
 	require.Equal(t, !h.served, report.Findings[i].Kind == health.KindUnserved)
 
@@ -123,5 +126,5 @@ func (r *rig) finds(h hiding, first int64) {
 	require.InDelta(t, task.OldestReady.Seconds(), value("rebase_jobs_oldest_ready_age_seconds", h.task), 60)
 	require.GreaterOrEqual(t, value("rebase_task_late_seconds", h.task), h.age.Seconds())
 	require.Positive(t, value("rebase_jobs_ready", h.task))
-	require.EqualValues(t, 3, value("rebase_verdict", ""))
+	require.Equal(t, report.Level == health.Act, value("rebase_verdict", "") == 3)
 }
