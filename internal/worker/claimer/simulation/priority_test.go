@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -18,7 +19,10 @@ type race struct {
 	lowLanes, highLanes []string
 }
 
-const backlog = 150
+const (
+	backlog     = 150
+	highArrives = time.Second + 50*ms
+)
 
 // newRace makes up workers and two backlogs: of two tasks, or of lanes of one task. limits contains the limits of the high task.
 func (w *world) newRace(limits dispatch.Task, oneTask bool) race {
@@ -57,7 +61,7 @@ func (w *world) newRace(limits dispatch.Task, oneTask bool) race {
 	w.plan(1)
 	w.enqueue([]*job{{task: r.high, lane: r.highLanes[len(r.highLanes)-1]}}, 2*time.Second, ms, nil)
 	enqueue(time.Second, r.low, r.lowLanes, 3*backlog)
-	enqueue(time.Second+50*ms, r.high, r.highLanes, backlog)
+	enqueue(highArrives, r.high, r.highLanes, backlog)
 	return r
 }
 
@@ -87,7 +91,9 @@ func TestNoLowJobIsClaimedDuringABacklogOfHighOnes(t *testing.T) {
 			w.verbose = seed == *oneSeed && seed != 0
 			r := w.newRace([]dispatch.Task{{}, {Group: "g", Limit: 3}}[seed%2], w.oneIn(2))
 			w.run()
-			require.Zero(t, r.lowAmongHigh(w.claimed, backlog/2, backlog*2/3), "seed %d", seed)
+			noticed := w.began.Add(highArrives + ms + planner.Beat) // guarantee 18; a backlog of quick jobs is half done by then
+			claimed := slices.DeleteFunc(w.claimed, func(s claimedJob) bool { return !r.isHigh(s) && s.at.Before(noticed) })
+			require.Zero(t, r.lowAmongHigh(claimed, backlog/2, backlog*2/3), "seed %d", seed)
 		})
 	}
 }
