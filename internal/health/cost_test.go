@@ -37,7 +37,7 @@ func TestTheVerdictReadsALimitedNumberOfJobs(t *testing.T) {
 	s.Exec(fillSQL, jobs, webhook.Task)
 	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease)
 		select 'w', 'h', array_agg('t' || i) || $1::text, 5, '5 min' from generate_series(1, 199) i`, webhook.Task)
-	s.Exec(`insert into rebase.limits (task, lane, held_until) select 't' || i, 'lane 0', now() + interval '1 hour' from generate_series(2, 199) i`) // t1 is behind without a hold
+	s.Exec(`insert into rebase.limits (task, lane, held_until) select 't' || i, 'lane 0', now() + interval '1 hour' from generate_series(2, 199) i`) // t1 is late without a hold
 	s.Exec(`analyze rebase.jobs`)
 	s.Exec(`update rebase.workers set seen_at = now()`)
 	stats, r := s.Stats(), health.Operator(s.Q)
@@ -51,7 +51,7 @@ func TestTheVerdictReadsALimitedNumberOfJobs(t *testing.T) {
 	ctx := r.Pool.ReadWith(s.ctx, readIn(t, tx, &rounds))
 	report, err := health.Check(ctx, r, stats)
 	require.NoError(t, err)
-	require.Subset(t, kinds(report), []health.Kind{health.KindDeadLetters, health.KindBehind, health.KindHold})
+	require.Subset(t, kinds(report), []health.Kind{health.KindDeadLetters, health.KindStalled, health.KindHold})
 	t.Logf("%d jobs: %d rounds read %d in %v", jobs, rounds, read()-before, time.Since(began))
 	require.Less(t, read()-before, jobsRead)
 	require.Less(t, rounds, 80)
