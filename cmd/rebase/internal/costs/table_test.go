@@ -347,7 +347,8 @@ var table = []row{
 		q.Exec(`update rebase.repairs set checked_at = now()`) // otherwise the speed of the test decides whether the reconciler runs
 		q.start()
 		q.done(q.worker(nil).RunOnce(q.ctx))
-	}).grows(schedules, backlog, workers(2*len(tasks))),
+	}).grows(schedules, backlog, workers(2*len(tasks)),
+		linear("claims again while it delays a slow poll, so the machine's speed sets the number of rounds", cost{buffers: 500, rows: 200, bytes: 2000})),
 }
 
 func explain(q *queue, id int64) { q.done(q.Q.Explain(q.ctx, id)) }
