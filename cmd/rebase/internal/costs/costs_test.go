@@ -5,6 +5,7 @@ package costs_test
 import (
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -99,9 +100,10 @@ func (r row) remark(small, large cost) string {
 	if large.within(row{}.allowed(small, 0)) {
 		return ""
 	}
-	remark := "  grows"
+	var remark strings.Builder
+	remark.WriteString("  grows")
 	for _, g := range r.growth {
-		remark += "; " + g.reason
+		remark.WriteString("; " + g.reason)
 	}
-	return remark
+	return remark.String()
 }
