@@ -180,20 +180,20 @@ func defaultFailure(a *dispatch.Attempt, err error, text string) dispatch.Outcom
 func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text string) (o dispatch.Outcome) {
 	defer r.guard("a handler's error", func() { o = defaultFailure(a, err, text) })
 	o = dispatch.Outcome{Err: text, Cause: err}
-	snooze, isSnooze := errors.AsType[*snoozeError](err)
-	limited, isLimited := errors.AsType[*rateLimitedError](err)
-	_, isPermanent := errors.AsType[*permanentError](err)
+	snooze, isSnooze := errors.AsType[*SnoozeError](err)
+	limited, isLimited := errors.AsType[*RateLimitedError](err)
+	_, isPermanent := errors.AsType[*PermanentError](err)
 	switch {
 	case isPermanent:
 		o.Kind = dispatch.Dead
 	case isLimited:
 		o.Kind = dispatch.Snoozed
-		o.Delay = min(max(limited.d, minRetry), maxDelay)
+		o.Delay = min(max(limited.Delay, minRetry), maxDelay)
 		o.Hold = o.Delay
 	case isSnooze:
 		o.Kind = dispatch.Snoozed
 		o.Err = ""
-		o.Delay = min(max(snooze.d, minRetry), maxDelay)
+		o.Delay = min(max(snooze.Delay, minRetry), maxDelay)
 	case errors.Is(err, ErrCancelled):
 		o.Kind = dispatch.Cancelled
 	case cause == ErrShutdown || cause == ErrLeaseLost:
@@ -220,8 +220,8 @@ func (r *run) delay(a *dispatch.Attempt, n int, err error) time.Duration {
 func (r *run) delayBy(backoff Backoff, n int, err error) (d time.Duration) {
 	defer func() {
 		eachError(err, func(err error) {
-			if after, ok := err.(*retryAfterError); ok {
-				d = min(max(d, after.d), maxDelay)
+			if after, ok := err.(*RetryAfterError); ok {
+				d = min(max(d, after.Delay), maxDelay)
 			}
 		})
 	}()

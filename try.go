@@ -165,13 +165,13 @@ func (c *stepCall[T]) checkTry(ctx context.Context, o TryOptions) error {
 
 // isFailure reports whether the error of a step's function means that the step did not work, and not that the run must end.
 func isFailure(ctx context.Context, err error) bool {
-	_, snoozed := errors.AsType[*snoozeError](err)
-	_, limited := errors.AsType[*rateLimitedError](err)
+	_, snoozed := errors.AsType[*SnoozeError](err)
+	_, limited := errors.AsType[*RateLimitedError](err)
 	return ctx.Err() == nil && !snoozed && !limited && !errors.Is(err, ErrCancelled) && !errors.Is(err, ErrLeaseLost)
 }
 
 func isPermanent(err error) bool {
-	_, is := errors.AsType[*permanentError](err)
+	_, is := errors.AsType[*PermanentError](err)
 	return is
 }
 
