@@ -5,13 +5,15 @@
 package rebaseotel
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"reflect"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/rebasejobs/rebase"
 )
@@ -39,9 +41,9 @@ func judge(cause, err error, returned bool, panicked any) outcome {
 		return outcome{"panicked", errGoexit, "goexit"}
 	case err == nil:
 		return outcome{name: "succeeded"}
-	case is(err, permanent):
+	case is[*rebase.PermanentError](err):
 		return outcome{"failed", err, errorType(err)}
-	case is(err, snooze), is(err, rateLimited):
+	case is[*rebase.SnoozeError](err), is[*rebase.RateLimitedError](err):
 		return outcome{name: "snoozed", err: err}
 	case errors.Is(err, rebase.ErrCancelled):
 		return outcome{name: "cancelled"}
@@ -53,15 +55,44 @@ func judge(cause, err error, returned bool, panicked any) outcome {
 	return outcome{"failed", err, errorType(err)}
 }
 
-// rebase.Snooze, rebase.RateLimited and rebase.Permanent return unexported types.
-var (
-	snooze      = reflect.TypeOf(rebase.Snooze(0))
-	rateLimited = reflect.TypeOf(rebase.RateLimited(0, nil))
-	permanent   = reflect.TypeOf(rebase.Permanent(nil))
-)
+// is reports whether the tree of err contains an error of the type E.
+func is[E error](err error) bool {
+	_, found := errors.AsType[E](err)
+	return found
+}
 
-// is reports whether the tree of err contains an error of the type t.
-func is(err error, t reflect.Type) bool { return errors.As(err, reflect.New(t).Interface()) }
+// releasedName returns the name that spans give to an error of a handler's outcome, or "" for other errors. It is not
+// the name of the Go type, but users' queries and error trackers depend on it.
+func releasedName(err error) string {
+	switch err.(type) {
+	case *rebase.PermanentError:
+		return "*rebase.permanentError"
+	case *rebase.RetryAfterError:
+		return "*rebase.retryAfterError"
+	case *rebase.RateLimitedError:
+		return "*rebase.rateLimitedError"
+	case *rebase.SnoozeError:
+		return "*rebase.snoozeError"
+	}
+	return ""
+}
+
+// recordError adds the event of err to the span, and marks the span as failed.
+func recordError(span trace.Span, err error, withStack bool) {
+	if name := releasedName(err); name != "" {
+		exception := trace.WithAttributes(semconv.ExceptionType(name), semconv.ExceptionMessage(err.Error()))
+		span.AddEvent(semconv.ExceptionEventName, exception)
+	} else {
+		span.RecordError(err, trace.WithStackTrace(withStack))
+	}
+	span.SetStatus(codes.Error, err.Error())
+}
+
+// A namedError has its own name for the attribute error.type.
+type namedError interface {
+	error
+	ErrorType() string
+}
 
 // errorType returns a short name for the kind of an error: its SQLSTATE, the result of its method ErrorType, or the type of
 // the innermost error. The outer errors describe where it occurred, not its kind.
@@ -69,15 +100,13 @@ func errorType(err error) string {
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pgErr.Code
 	}
-	if _, ok := errors.AsType[interface {
-		error
-		ErrorType() string
-	}](err); !ok {
-		for inner := errors.Unwrap(err); inner != nil; inner = errors.Unwrap(err) {
-			err = inner
-		}
+	if is[namedError](err) {
+		return semconv.ErrorType(err).Value.AsString()
 	}
-	return semconv.ErrorType(err).Value.AsString()
+	for inner := errors.Unwrap(err); inner != nil; inner = errors.Unwrap(err) {
+		err = inner
+	}
+	return cmp.Or(releasedName(err), semconv.ErrorType(err).Value.AsString())
 }
 
 // sendErrorType returns the attribute for the kind of an error of an enqueue.
@@ -93,6 +122,5 @@ func sendErrorType(err error) attribute.KeyValue {
 
 // wasSent reports whether an enqueue may have reached the database. Invalid jobs are rejected before.
 func wasSent(err error) bool {
-	_, invalid := errors.AsType[*rebase.PayloadError](err)
-	return !invalid
+	return !is[*rebase.PayloadError](err)
 }

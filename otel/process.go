@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"time"
 
-	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
@@ -81,15 +80,14 @@ func (t *Telemetry) endProcess(ctx context.Context, span trace.Span, job *rebase
 	defer span.End()
 	attrs := append(operation("process", semconv.MessagingOperationTypeProcess, job.Schema()), semconv.MessagingDestinationName(job.Task))
 	span.SetAttributes(outcomeKey.String(o.name))
-	if o.name == "snoozed" && is(o.err, rateLimited) {
+	if o.name == "snoozed" && is[*rebase.RateLimitedError](o.err) {
 		span.SetAttributes(rateLimitedKey.Bool(true))
 	}
 	if o.errorType != "" {
 		failure := semconv.ErrorTypeKey.String(o.errorType)
 		attrs = append(attrs, failure)
 		span.SetAttributes(failure)
-		span.RecordError(o.err, trace.WithStackTrace(o.name == "panicked"))
-		span.SetStatus(codes.Error, o.err.Error())
+		recordError(span, o.err, o.name == "panicked")
 	}
 	of := metric.WithAttributes(attrs...)
 	t.processing.Record(ctx, seconds(began), of)

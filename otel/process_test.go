@@ -102,6 +102,32 @@ func TestTheSpanSaysHowTheAttemptEnded(t *testing.T) {
 	}
 }
 
+// Users' queries and error trackers depend on these names, which are not those of the Go types.
+func TestTheExceptionsOfOutcomesKeepTheirReleasedTypes(t *testing.T) {
+	t.Parallel()
+	for want, err := range map[string]error{
+		"*rebase.permanentError":   rebase.Permanent(errBoom),
+		"*rebase.retryAfterError":  rebase.RetryAfter(time.Hour, errBoom),
+		"*rebase.rateLimitedError": rebase.RateLimited(time.Hour, rebase.Permanent(errBoom)),
+	} {
+		r := newRig(t, rebaseotel.Options{})
+		r.enqueue(rebase.Item{Task: "x", Options: &rebase.EnqueueOptions{MaxAttempts: 1}})
+		r.once("x", rebase.WorkerOptions{}, func(ctx context.Context, job *rebase.Job) error {
+			_, err := rebase.Step(ctx, job, "charge", func(context.Context) (int, error) { return 0, err })
+			return err
+		})
+		for _, name := range []string{"step", "process x"} {
+			span := r.only(name)
+			require.Equal(t, "*errors.errorString", attrs(span.Attributes)["error.type"])
+			require.Equal(t, codes.Error, span.Status.Code)
+			require.Len(t, span.Events, 1)
+			require.Equal(t, "exception", span.Events[0].Name)
+			require.Equal(t, want, attrs(span.Events[0].Attributes)["exception.type"])
+			require.Equal(t, errBoom.Error(), attrs(span.Events[0].Attributes)["exception.message"])
+		}
+	}
+}
+
 // The worker must see the value and the original stack of the panic.
 func TestAPanicReachesTheWorkerWithItsStack(t *testing.T) {
 	t.Parallel()

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 
-	"go.opentelemetry.io/otel/codes"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 )
@@ -25,8 +24,7 @@ func (t *Telemetry) step(ctx context.Context, name string, step func(context.Con
 		}
 		if o.errorType != "" {
 			span.SetAttributes(semconv.ErrorTypeKey.String(o.errorType))
-			span.RecordError(err)
-			span.SetStatus(codes.Error, err.Error())
+			recordError(span, err, false)
 		}
 		span.End()
 	}()
