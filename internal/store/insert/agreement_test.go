@@ -55,6 +55,7 @@ func TestGoAndSQLCheckOptionsAlike(t *testing.T) {
 		{rebase.Item{Task: "t", Payload: x(1<<20 - 1)}, members{"payload": x(1<<20 - 1)}, "payload", "payload"},
 		{item(options{Lane: x(255)}), members{"lane": x(255)}, "", ""},
 		{item(options{Lane: x(256)}), members{"lane": x(256)}, "lane", "lane"},
+		{item(options{Delay: -hour}), members{"delay": "-1 h"}, "", ""},
 		{item(options{MaxAttempts: -1}), members{"max_attempts": -1}, "max_attempts", "max_attempts"},
 		{item(options{Meta: map[string]string{"a": x(16 << 10)}}), members{"meta": members{"a": x(16 << 10)}}, "meta", "meta"},
 		{item(options{RunAt: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)}), members{"run_at": "10000-01-01 00:00Z"}, "run_at", "run_at"},
@@ -72,7 +73,6 @@ func TestGoAndSQLCheckOptionsAlike(t *testing.T) {
 		{keyed(options{UniqueFor: endless}), key(members{"unique_for": "1000000 years"}), "unique_for", "unique_for"},
 
 		// Released SQL functions accept these, and the jobs work. docs/reference/sql.md lists them.
-		{item(options{Delay: -hour}), members{"delay": "-1 h"}, "delay", ""},
 		{item(options{Delay: years20}), members{"delay": "20 years"}, "delay", ""},
 		{item(options{Delay: hour, RunAt: time.Unix(0, 0)}), members{"delay": "1 h", "run_at": "epoch"}, "run_at", ""},
 		{keyed(options{UniqueFor: years20}), key(members{"unique_for": "20 years"}), "unique_for", ""},

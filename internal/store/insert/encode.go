@@ -157,8 +157,6 @@ func (j *Job) encodeTimes(s *Spec) (field, reason string) {
 	switch {
 	case s.Delay != 0 && !s.RunAt.IsZero():
 		return "run_at", "both a delay and a run time are given"
-	case s.Delay < 0:
-		return "delay", s.Delay.String() + " is negative"
 	case s.Delay > pg.MaxDelay:
 		return "delay", s.Delay.String() + " is longer than ten years"
 	}

@@ -69,7 +69,6 @@ var badOptions = map[string]rebase.Item{
 	"meta: invalid UTF-8":             {Options: &rebase.EnqueueOptions{Meta: map[string]string{"\xff": ""}}},
 	"meta: empty key":                 {Options: &rebase.EnqueueOptions{Meta: map[string]string{"": "a"}}},
 	"meta: 16 KiB":                    {Options: &rebase.EnqueueOptions{Meta: map[string]string{"a": strings.Repeat("x", 16<<10)}}},
-	"delay: negative":                 {Options: &rebase.EnqueueOptions{Delay: -1}},
 	"delay: longest":                  {Options: &rebase.EnqueueOptions{Delay: math.MaxInt64}},
 	"run_at: beside a delay":          {Options: &rebase.EnqueueOptions{Delay: 1, RunAt: time.Now()}},
 	"run_at: year 10000":              {Options: &rebase.EnqueueOptions{RunAt: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)}},

@@ -290,3 +290,16 @@ func TestEnqueueInATransactionOfDatabaseSQL(t *testing.T) {
 	require.True(t, harness.Ask[bool](d, `select payload = '{"a": 9007199254740993}' and lane = 'l' and meta = '{"a": "b"}' and max_attempts = 9
 		and run_at - created_at = interval '1 h' and idempotency_key = 'k' from rebase.jobs where id = $1`, made.ID))
 }
+
+// A Delay from time.Until is negative when its time has passed.
+func TestAJobWithANegativeDelayIsDueNowAndOvertakesNoOtherJob(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	first := r.Enqueue("t", nil)
+	for _, opts := range []rebase.EnqueueOptions{{}, {IdempotencyKey: "k", Replace: true}, {Sequence: "s"}} {
+		opts.Delay = -time.Hour
+		job := r.Job(r.Enqueue("t", &opts))
+		require.False(t, job.RunAt.Before(r.Job(first).RunAt))
+	}
+	require.Equal(t, 4, r.Once("t", nil, harness.Succeed))
+}

@@ -342,7 +342,7 @@ func TestSendOrStartTxRefusesWithTypedErrorsAndKeepsTheTransaction(t *testing.T)
 	tx := m.Begin(pgx.TxOptions{})
 	for want, opts := range map[string]rebase.EnqueueOptions{
 		"replace": {Replace: true}, "debounce": {Debounce: time.Second}, "unique_for": {UniqueFor: time.Second}, "parent": {Parent: id},
-		"children": {Children: []rebase.Item{{Task: "c"}}}, "sequence": {Sequence: "s"}, "after": {After: []int64{id}}, "delay": {Delay: -1},
+		"children": {Children: []rebase.Item{{Task: "c"}}}, "sequence": {Sequence: "s"}, "after": {After: []int64{id}}, "delay": {Delay: 1 << 62},
 		"signals": {},
 	} {
 		opts.IdempotencyKey = "a"
