@@ -45,9 +45,9 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 	return l, from, now, nil
 }
 
-// Redrive makes dead letters pending again, as Retry does with a single job, and returns their number. It takes the
-// oldest dead letters that the filter selects, at most limit. If limit is zero or negative, there is no limit. An
-// empty filter selects all dead letters.
+// Redrive makes dead letters pending again, as Retry does with a single job, and returns their number. An empty filter
+// selects all dead letters, unlike in CancelAll; so does a filter whose IDs are nil. Redrive takes the oldest ones, at
+// most limit or f.Limit, whichever is smaller. A limit that is zero or negative does not apply.
 //
 // If the filter's Status is StatusCancelled, Redrive takes cancelled jobs instead. Any Status other than these two is a
 // *PayloadError.

@@ -113,6 +113,17 @@ func (m riverMove) mustMove(id int64, key string) {
 	}
 }
 
+func TestAJobMovedFromTheQueueOfACustomerGetsItsLane(t *testing.T) {
+	t.Parallel()
+	m := newRiverMove(t)
+	id := m.insert(riverArgs{kind: "mail"}, river.InsertOpts{Queue: "customer-ada"})
+	m.mustMove(id, "")
+	job := m.moved[fmt.Sprint(id)]
+	job.Lane = "ada"
+	m.moved[fmt.Sprint(id)] = job
+	m.check()
+}
+
 // runRebase runs the jobs of the task until all have ended.
 func (m riverMove) runRebase(task string, h func(riverArgs) error) {
 	w := rebase.NewWorker(rebase.New(m.pool, &rebase.Options{Logger: slog.New(slog.DiscardHandler)}),

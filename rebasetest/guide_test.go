@@ -64,6 +64,35 @@ func GreetHandler(db DB, mailer *Mailer) func(context.Context, *rebase.Job, stri
 	}
 }
 
+func TestRecipeWithoutADatabase(t *testing.T) {
+	t.Parallel()
+	ctx, mailer := t.Context(), &Mailer{}
+
+	mailer.Err = rebase.Snooze(time.Minute)
+	err := GreetHandler(nil, mailer)(ctx, &rebase.Job{ID: 1, Attempts: 1}, "ada@example.org")
+	snooze, ok := errors.AsType[*rebase.SnoozeError](err) // or PermanentError, RetryAfterError, RateLimitedError
+	require.True(t, ok)
+	require.Equal(t, time.Minute, snooze.Delay)
+}
+
+func TestWorkJobRunsTheTestsOwnJobAlthoughAnOlderOneIsCommitted(t *testing.T) {
+	t.Parallel()
+	ctx, pool := t.Context(), pgtest.New(t)
+	queue := rebase.New(pool, &rebase.Options{Logger: pgtest.Logger(t)})
+	require.NoError(t, Register(ctx, pool, queue, "fixture@example.org"))
+	tx, err := pool.Begin(ctx)
+	require.NoError(t, err)
+	defer tx.Rollback(ctx)
+	require.NoError(t, Register(ctx, tx, queue, "ada@example.org"))
+	worker := rebase.NewWorker(queue, nil)
+	Greet.Handle(worker, GreetHandler(tx, &Mailer{}), nil)
+
+	match := func(email string) bool { return email == "ada@example.org" }
+	own := rebasetest.WorkJob(t, tx, worker, rebasetest.RequireEnqueued(t, tx, Greet, match))
+	require.JSONEq(t, `"ada@example.org"`, string(own.Job.Payload))
+	require.JSONEq(t, `"fixture@example.org"`, string(rebasetest.WorkOne(t, tx, worker, Greet).Job.Payload))
+}
+
 func TestRecipeForATransaction(t *testing.T) {
 	t.Parallel()
 	ctx, pool, mailer := t.Context(), pgtest.New(t), &Mailer{}

@@ -1,4 +1,4 @@
--- This statement moves the waiting jobs of River into rebase. Stop River's clients first, and adapt the two marked
+-- This statement moves the waiting jobs of River into rebase. Stop River's clients first, and adapt the three marked
 -- places.
 --
 -- River stores only a hash of each unique key, so the statement must build the same keys as your new enqueues. Here,
@@ -6,9 +6,9 @@
 -- UTC, and not the day of the enqueue.
 --
 -- A moved job keeps its arguments, its time and its remaining attempts. It gets a new id, and its backoff starts
--- again. Priorities, tags, metadata and errors are not moved. For enqueues with UniqueFor, its key stays taken until
--- 24 hours after the job is due, and the key of a completed job until 24 hours after its end ("key copied"). Other
--- enqueues ignore these times.
+-- again. Queues, priorities, tags, metadata and errors are not moved. For enqueues with UniqueFor, its key stays taken
+-- until 24 hours after the job is due, and the key of a completed job until 24 hours after its end ("key copied").
+-- Other enqueues ignore these times.
 --
 -- All other jobs stay in River. The result lists their ids, except for completed and cancelled jobs. You can run the
 -- statement again. These are the outcomes:
@@ -29,6 +29,7 @@ with jobs as materialized (
   select *, greatest(max_attempts - attempt, 1) as attempts_left,
     greatest(coalesce(finalized_at, greatest(scheduled_at, now())) + '24 hours' - now(), '0') as unique_for,
     kind in ('mail', 'sync-order', 'digest') as ported, -- adapt: the kinds that have a handler in rebase
+    coalesce(substring(queue from '^customer-(.+)'), '') as lane, -- adapt: the lanes of your new enqueues, or ''
     case -- adapt: the keys
       when kind = 'sync-order' then 'order-' || (args ->> 'id')
       when kind = 'digest' and errors[1] is null and metadata -> 'snoozes' is null -- retries and snoozes overwrite scheduled_at
@@ -49,8 +50,9 @@ with jobs as materialized (
     when octet_length(args::text) > 1048576 then 'too large'
     when unique_key is not null and key is null then 'key unknown'
     when case when unique_key is null
-      then rebase.enqueue(kind, args, run_at => scheduled_at, max_attempts => attempts_left)
-      else rebase.enqueue_for(kind, key, unique_for, args, run_at => scheduled_at, max_attempts => attempts_left)
+      then rebase.enqueue(kind, args, lane => lane, run_at => scheduled_at, max_attempts => attempts_left)
+      else rebase.enqueue_for(kind, key, unique_for, args, lane => lane, run_at => scheduled_at,
+        max_attempts => attempts_left)
     end is null then 'key taken'
     else 'moved'
   end as outcome
