@@ -100,7 +100,7 @@ func (p *Planner) claimOrPoll(now time.Time) Step {
 	if p.alarm.ClaimDue(now) {
 		return p.planClaim(now)
 	}
-	slow := p.pollsAreSlow() || p.lastPollWasSlow()
+	slow := p.pollsAreSlow() || p.backlogSlowsPolls()
 	if p.alarm.PollDue(now) && slow {
 		p.delayPoll(now)
 	}

@@ -15,6 +15,8 @@ import (
 const (
 	// slowPollGap is the shortest time between slow polls.
 	slowPollGap = 5 * time.Millisecond
+	// slowStreak is the number of slow polls in a row that prove a backlog. A new connection or a busy machine causes fewer.
+	slowStreak = 3
 	// manyThrottled is the number of throttled lanes from which polls are slow, because each poll reads all of these lanes.
 	manyThrottled = 100
 	// lateReply is the time after which a reply may have waited for a process that was stopped. Its times do not count from its arrival.
@@ -27,6 +29,7 @@ const (
 type polls struct {
 	began      time.Time
 	took       time.Duration
+	slowRun    int       // the number of polls in a row that were slow, and have met due jobs
 	nextJob    time.Time // when the next job is due, or loop.Never
 	conclusive bool      // it began when the worker held no job, and no claim has begun since
 	blocked    bool      // it has found due jobs that the claim after it could not take
@@ -45,9 +48,9 @@ func (p *Planner) pollsAreSlow() bool {
 	return p.Worker.UsesFloors() || p.throttledLanes() >= manyThrottled
 }
 
-// lastPollWasSlow reports whether the server needed long for the last poll. Beside a large backlog, a poll passes the future
+// backlogSlowsPolls reports whether the server needed long for the last polls. Beside a large backlog, a poll passes the future
 // jobs of all lanes. Skims do not, so they continue.
-func (p *Planner) lastPollWasSlow() bool { return p.polls.took-p.Worker.RTT() > slowPollGap }
+func (p *Planner) backlogSlowsPolls() bool { return p.polls.slowRun >= slowStreak }
 
 // delayPoll gives slow polls a small part of the time. No job is claimed during a poll, so a poll also waits until claims have found
 // nothing for as long as it takes. Measured: under an old snapshot, a job otherwise starts after 17 ms instead of 2.
@@ -116,12 +119,17 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 		p.polls.nextPage = poll.nextPage()
 		return
 	}
-	p.learn(poll.asked, found, now)
+	metDueJobs := slices.ContainsFunc(poll.asked, func(t TaskPoll) bool { return found.Held[t.Task] || len(found.Lanes[t.Task]) > 0 })
+	p.learn(poll.asked, found, now) // it removes the throttled lanes from found
 	if poll.Early {
 		p.polls.justEnded = true
 		return
 	}
 	p.polls.took = now.Sub(found.Sent)
+	p.polls.slowRun++
+	if wasQuick := p.polls.took-p.Worker.RTT() <= slowPollGap; wasQuick || !metDueJobs {
+		p.polls.slowRun = 0
+	}
 	p.polls.nextJob = loop.Never
 	for _, asked := range poll.asked {
 		p.polls.nextJob = loop.Min(p.polls.nextJob, p.planNextJob(p.byName[asked.Task], found, now))

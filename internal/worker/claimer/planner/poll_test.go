@@ -35,20 +35,29 @@ func TestASlowPollWaitsUntilNoJobHasComeForAsLongAsItTakes(t *testing.T) {
 	f.poll()
 }
 
-// Beside a large backlog, a poll passes all future jobs. With LaneConcurrency, one would follow each job.
-func TestAPollThatWasSlowForAnyReasonIsNotRepeatedImmediately(t *testing.T) {
+// Beside a large backlog, a poll passes all future jobs. With LaneConcurrency, one would follow each job. Other slow polls
+// have met a new connection or a busy machine, and a pause after them would only delay jobs whose time is in the past.
+func TestOnlySlowPollsThatKeepMeetingDueJobsAreDelayed(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t)
-	f.claimsNothing()
-	p := f.poll()
-	f.pass(40 * ms)
-	f.Polled(p, f.now)
-	f.d.Wake("")
-	f.claimsNothing()
-	require.Positive(t, f.waits())
-	f.pass(800 * ms)
-	f.claimsNothing()
-	f.poll()
+	for _, backlog := range []bool{false, true} {
+		f := newFixture(t)
+		for range 3 {
+			f.d.Wake("")
+			f.claimsNothing()
+			p := f.poll()
+			f.pass(40 * ms)
+			p.Found.Held[p.Polls[0].Task] = backlog
+			f.Polled(p, f.now)
+		}
+		f.d.Wake("")
+		f.claimsNothing()
+		if backlog {
+			require.Positive(t, f.waits())
+			f.pass(800 * ms)
+			f.claimsNothing()
+		}
+		f.poll()
+	}
 }
 
 // A claim that becomes due during a poll makes the claimer drop the poll's result. If that happened to each slow poll, the
