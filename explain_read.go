@@ -101,7 +101,7 @@ func (q *Queue) Explain(ctx context.Context, id int64) (*Explanation, error) {
 		err = x.readPredecessors(ctx, q.pool)
 	}
 	if err == nil && x.Job.Status == StatusFailed && x.Job.Sequence != "" {
-		err = q.pool.Read(ctx, pg.Statement{SQL: details.BlocksSQL, Args: []any{id}, Rows: pg.Scan(&x.blocks)})
+		err = q.pool.Read(ctx, pg.Statement{SQL: details.BlocksSQL, Args: []any{id, 1}, Rows: pg.Scan(&x.blocks)})
 	}
 	if err == nil {
 		err = x.readSubscribers(ctx, q.pool, access)

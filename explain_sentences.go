@@ -121,7 +121,7 @@ func (x *Explanation) String() string {
 		return s + fmt.Sprintf("succeeded at %s, in attempt %d, run by %s", clock(j.FinishedAt), max(j.Attempts, 1), j.LockedBy)
 	case ReasonFailed:
 		s += fmt.Sprintf("failed for good at %s, after %s%s", clock(j.FinishedAt), plural(j.Attempts, "attempt"), j.inStep())
-		if x.blocks {
+		if x.blocks > 0 {
 			s += ", and blocks its sequence"
 		}
 		return s + ": " + firstLine(j.LastError)

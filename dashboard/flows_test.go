@@ -90,6 +90,15 @@ func TestTheJobThatBlocksASequenceIsNamedWithItsRepair(t *testing.T) {
 	s.Ends(ids[2], rebase.StatusSucceeded)
 }
 
+func TestADeadLetterDoesNotBlockANextJobWithAnyOutcome(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := s.Enqueue("post", &rebase.EnqueueOptions{Sequence: "account-7"})
+	s.Enqueue("post", &rebase.EnqueueOptions{Sequence: "account-7", AnyOutcome: true})
+	s.Exec(`update rebase.jobs set status = 'failed', dead = true, finished_at = now() where id = $1`, id)
+	require.NotContains(t, s.get(jobPath(id)).text(), "has stopped its sequence")
+}
+
 func TestThePictureLinksTheFamilyAndTheDependencies(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())

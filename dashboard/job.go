@@ -13,6 +13,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -148,11 +150,7 @@ func (v *view) countBehind(ctx context.Context, p *jobPage, sequence string) err
 	if sequence == "" || p.Status != rebase.StatusFailed {
 		return nil
 	}
-	n, err := v.Queue.Count(ctx, rebase.Filter{Sequence: sequence, Status: rebase.StatusPending, Limit: rebase.BlockedCap})
-	if err == nil {
-		p.Behind = n[rebase.StatusPending]
-	}
-	return err
+	return v.Pool.Read(ctx, pg.Statement{SQL: details.BlocksSQL, Args: []any{p.ID, rebase.BlockedCap}, Rows: pg.Scan(&p.Behind)})
 }
 
 // Needs reports whether the job waits for the success of another one, which must therefore not be deleted.

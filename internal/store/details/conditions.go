@@ -53,11 +53,11 @@ limit $1`
 const nextWaitsSQL = `not (
   select ` + anyOutcomeSQL + ` from rebase.conditions p where p.sequence = c.sequence and p.place > c.place order by p.place limit 1)`
 
-// BlocksSQL returns true if jobs wait behind the dead letter $1, and otherwise no row. It relies on the primary key.
+// BlocksSQL counts at most $2 jobs that wait behind the dead letter $1. It relies on the primary key.
 const BlocksSQL = `
-select true
+select count(*)::int
 from (select p.sequence, p.place from rebase.conditions p where p.id = $1 limit 1) c
-cross join lateral (` + followersSQL + ` limit 1) f
+cross join lateral (` + followersSQL + ` limit $2) f
 where ` + nextWaitsSQL
 
 // Awaited returns a condition that is true if deleting the finished job j would change the course of another job. That applies to a dead
