@@ -20,7 +20,6 @@ import (
 
 func init() {
 	bridge.Queue = func(queue any) (pg.Pool, *slog.Logger) { return queue.(*Queue).pool, queue.(*Queue).log }
-	bridge.UnseenLanes = func(s any) []string { return s.(*Stats).unseenLanes }
 	bridge.QueueOf = func(worker any) any { return worker.(*Worker).q }
 	bridge.Join = func(queue any, node *bridge.Node) { queue.(*Queue).join(node) }
 	bridge.NodeOf = func(job any) string { return job.(*Job).nodeName() }

@@ -36,9 +36,6 @@ func (e *examination) examine(ctx context.Context, pool pg.Pool, access schema.A
 	for _, examined := range q.Tasks {
 		t := e.task(examined.Name)
 		t.setSymptoms(examined.Symptoms)
-		if examined.HasUnseenLanes {
-			e.unseenLanes = append(e.unseenLanes, t.Task)
-		}
 		t.StartWithin = e.within[t.Task]
 		rejected := slices.ContainsFunc(e.SetAside, func(j SetAsideJob) bool { return j.Task == t.Task })
 		t.Blocked = rejected || t.BlockedSequences > 0 || t.AwaitedDeadLetter != 0

@@ -28,9 +28,6 @@ var (
 	// LimitsChanged returns the statement that makes the workers of a task read its limits and its next jobs again.
 	LimitsChanged func(task string) pg.Statement
 
-	// UnseenLanes returns the tasks of a *rebase.Stats in which a backlog can hide late lanes.
-	UnseenLanes func(stats any) []string
-
 	// Store returns the webhook.Store of a *webhook.Dispatcher.
 	Store func(dispatcher any) any
 

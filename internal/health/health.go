@@ -43,7 +43,7 @@ type Report struct {
 var notices = []func(*state) []Finding{
 	(*state).unserved, (*state).rejected, (*state).unreleased, (*state).haltedSchedules, (*state).notifications, (*state).holds,
 	(*state).silentWorkers, (*state).died, (*state).ceased, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks, (*state).pausedSchedules,
-	(*state).orphanedSchedules, (*state).unseenLanes,
+	(*state).orphanedSchedules,
 }
 
 // A rule gives a symptom a level, a size that orders the tasks, and an explanation.
@@ -86,7 +86,7 @@ func Check(ctx context.Context, r *selection.Reader, s *rebase.Stats) (*Report, 
 	st.complete()
 	st.read(st.access.Read())
 	st.readResumed()
-	list := st.find()
+	list := append(st.find(), st.unseenLanes(s.Tasks)...)
 	if st.err != nil && !selection.TimedOut(ctx, st.err) {
 		return nil, st.err
 	}

@@ -68,3 +68,19 @@ func TestAHeldOrLimitedBacklogHidesNoLateLane(t *testing.T) {
 	s.Exec(`update rebase.limits set held_until = null, slots = 1`)
 	require.Equal(t, 2, s.Stats().Tasks[0].TroubledLanes)
 }
+
+func TestTheVerdictSaysWhenAPausedBacklogOfReapedJobsCanHideLateLanes(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', '{t}', 5, '5 min')`)
+	s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "t", Lane: "paused", Paused: true}))
+	s.Exec(lateJobsSQL, "paused", rebase.StatsCap+100, 2*time.Hour)
+	s.Exec(`update rebase.jobs set crashes = 1`)
+	require.Equal(t, health.Watch, s.verdict().Level, "no other lane has a job")
+
+	s.Exec(lateJobsSQL, "z", 1, time.Hour)
+	require.Equal(t, health.Act, s.verdict().Level, "the late job is in another index")
+
+	s.Exec(`update rebase.jobs set crashes = 1 where lane = 'z'`)
+	require.Equal(t, []health.Kind{health.KindUnchecked, health.KindLanePaused}, kinds(s.verdict()))
+}

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/store/symptom"
 )
 
 // The explanation of late jobs. It follows a late job to the job that keeps it waiting. If another finding describes the reason, the
@@ -47,17 +47,32 @@ func (st *state) late(t rebase.TaskStats) Finding {
 	return f
 }
 
-// unseenLanes returns the tasks in which Stats may have missed a late lane.
-func (st *state) unseenLanes() (list []Finding) {
-	for _, task := range bridge.UnseenLanes(st.Stats) {
-		if t := st.task(task); t.OldestReady > allowed(t) {
-			list = append(list, Finding{
-				Kind: KindUnchecked, Level: Unknown, Short: "not all lanes of " + task + " could be checked", Task: task,
-				Text: "Too many lanes of " + task + " have due jobs: ", Strong: "not all of them could be checked",
-				Rest: ". Its oldest backlog can hide late jobs in other lanes.", Next: "List the ready jobs of the task, or check again when fewer are due.",
-				cause: "too many lanes of " + task + " have due jobs",
-			})
+// unseenLanes returns the tasks in which Stats may have missed a late lane. It needs the counts from before recount.
+func (st *state) unseenLanes(counted []rebase.TaskStats) (list []Finding) {
+	var tasks []string
+	sharing := 0
+	for _, t := range counted {
+		examined := symptom.Task{Paused: t.Paused, OldestReady: t.OldestReady,
+			HasPausedLane: slices.ContainsFunc(t.Limits, func(l rebase.Limits) bool { return l.Paused })}
+		if !examined.HasOldJobs(t.StartWithin) {
+			continue
 		}
+		sharing++
+		if t.Capped && t.OldestReady > allowed(t) {
+			tasks = append(tasks, t.Task)
+		}
+	}
+	if tasks == nil {
+		return nil
+	}
+	sql, args := symptom.UnseenLanes(st.access, tasks, rebase.StatsCap, sharing)
+	for _, t := range rows[struct{ Task string }](st, sql, args...) {
+		list = append(list, Finding{
+			Kind: KindUnchecked, Level: Unknown, Short: "not all lanes of " + t.Task + " could be checked", Task: t.Task,
+			Text: "Too many jobs of " + t.Task + " are due: ", Strong: "not all of its lanes could be checked",
+			Rest: ". A backlog can hide late jobs in other lanes.", Next: "List the ready jobs of the task, or check again when fewer are due.",
+			cause: "too many jobs of " + t.Task + " are due",
+		})
 	}
 	return list
 }

@@ -75,14 +75,16 @@ func LanesSQL(task, most string, fromEnd bool) string {
   )`
 }
 
-// dueLanesSQL finds the lanes of the task t.task that can have due jobs, and whether it may have missed one of the $3 oldest.
+const fewLanes = `32`
+
+// dueLanesSQL finds the lanes of the task t.task that can have due jobs.
 //
 // A loose scan of jobs_unfinished finds 32 lanes. If there are more, the oldest jobs in jobs_due show the due ones. If
 // those jobs fill their sample, a backlog can hide other lanes. The scan then continues for $2 lanes, but stops only at
 // due jobs. It reads a page for each hundred future jobs that it passes.
 func dueLanesSQL(a schema.Access) string {
 	const lanes = `select p.lane from rebase.jobs p where p.finished_at is null and p.crashes = 0 and p.task = t.task`
-	const few, oldJobs = `32`, `least($2::int, 250)`
+	const oldJobs = `least($2::int, 250)`
 	indexed := strconv.FormatBool(a.Allows(schema.ForDueIndex))
 	return `
   with recursive oldest as materialized (
@@ -93,20 +95,38 @@ func dueLanesSQL(a schema.Access) string {
   ), scan (lane, n) as (
     select (` + lanes + ` order by p.lane desc limit 1), 1
     union all
-    select (` + lanes + ` and p.lane < l.lane and p.run_at <= case when l.n < ` + few + ` then 'infinity' else now() end
+    select (` + lanes + ` and p.lane < l.lane and p.run_at <= case when l.n < ` + fewLanes + ` then 'infinity' else now() end
       order by p.lane desc limit 1), l.n + 1
     from scan l
-    where l.lane is not null and l.n <= $2 + ` + few + `
-    and (l.n < ` + few + ` or not ` + indexed + ` or (select count(*) from oldest) = ` + oldJobs + `)
+    where l.lane is not null and l.n <= $2 + ` + fewLanes + `
+    and (l.n < ` + fewLanes + ` or not ` + indexed + ` or (select count(*) from oldest) = ` + oldJobs + `)
   ), lanes as (
     select l.lane from scan l
     union
-    select o.lane from (select lane from oldest union all select '') o where (select max(l.n) from scan l) >= ` + few + `
-  ), unseen as (
-    select from scan l
-    where case when l.n > $2 + ` + few + ` and l.lane is not null then
-      (select count(*) from (select distinct lane from oldest) x where not ` + pausedSQL(a, "t.task", "x.lane") + `) < $3 end
+    select o.lane from (select lane from oldest union all select '') o where (select max(l.n) from scan l) >= ` + fewLanes + `
   )`
+}
+
+// unseenSQL returns the tasks $1 in which lanesSQL may miss one of the $3 oldest lanes. Either the scan has not ended,
+// and the oldest jobs are in fewer lanes, or the sample of jobs_reaped ends before the last lane that is due.
+func unseenSQL(a schema.Access) string {
+	const reaped = `
+    select p.lane from rebase.jobs p
+    where p.finished_at is null and p.crashes <> 0 and p.task = t.task and p.run_at <= now()
+    order by p.lane`
+	return `
+select t.task
+from unnest($1::text[]) t (task)
+where (` + dueLanesSQL(a) + `
+  select case when exists (select from scan l where l.n > $2 + ` + fewLanes + ` and l.lane is not null) then
+    (select count(*) from (select distinct lane from oldest) x where not ` + pausedSQL(a, "t.task", "x.lane") + `) < $3 end
+) or (` + reaped + ` offset $2 - 1 limit 1) < (` + reaped + ` desc limit 1)`
+}
+
+// UnseenLanes returns a statement that selects those of the tasks in which a backlog can hide late lanes from Examine.
+// The sharing tasks are all those for which HasOldJobs is true.
+func UnseenLanes(a schema.Access, tasks []string, limit, sharing int) (sql string, args []any) {
+	return unseenSQL(a), backlogArgs(tasks, limit, sharing)
 }
 
 // arrivalsSQL counts the jobs of the backlog h. tail returns the times at which its newest jobs became due. The backlogs share the limit $2.
@@ -128,7 +148,7 @@ func pausedSQL(a schema.Access, task, lane string) string {
 }
 
 // lanesSQL returns the $3 oldest lanes of each of the tasks $1. It reads the first due job of each lane by jobs_unfinished, and the first
-// $2 due jobs of jobs_reaped, in the order of their lanes. A further row with the id 0 reports unseen lanes.
+// $2 due jobs of jobs_reaped, in the order of their lanes.
 func lanesSQL(a schema.Access) string {
 	return `
 select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds, c.newest,
@@ -136,7 +156,7 @@ select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arr
   or exists (select from ` + a.Rows(schema.LaneBuckets) + ` b where b.task = t.task and b.lane = h.lane and b.full_at > now() - interval '1 min' offset 0)
 from unnest($1::text[]) t (task)
 cross join lateral (` + dueLanesSQL(a) + `
-  (select x.id, x.lane, x.run_at as since, x.created_at, greatest(count(*) filter (where x.run_at < now() - interval '1 min') over (), 1)::int as backlogs
+  select x.id, x.lane, x.run_at as since, x.created_at, greatest(count(*) filter (where x.run_at < now() - interval '1 min') over (), 1)::int as backlogs
   from (
     select f.*
     from lanes l
@@ -161,26 +181,26 @@ cross join lateral (` + dueLanesSQL(a) + `
   ) x
   where not ` + pausedSQL(a, "t.task", "x.lane") + `
   order by x.run_at, x.id
-  limit $3)
-  union all
-  select 0, '', now(), now(), 1 from unseen
+  limit $3
 ) h` + arrivalsSQL(`
     select p.run_at from rebase.jobs p
     where p.finished_at is null and p.crashes = 0 and p.task = t.task and p.lane = h.lane and p.run_at between h.since and now()
     order by p.run_at desc, p.id desc`)
 }
 
-// hasOldJobs reports whether the due jobs of a task are worth a search. Otherwise OldestReady describes them.
-func (e *examination) hasOldJobs(t *Task) bool {
+// HasOldJobs reports whether the due jobs of a task are worth a search. Otherwise OldestReady describes them.
+func (t *Task) HasOldJobs(startWithin time.Duration) bool {
 	if t.Paused || t.OldestReady == 0 {
 		return false
 	}
-	return t.HasPausedLane || t.OldestReady > min(cmp.Or(e.StartWithin[t.Name], time.Minute), time.Minute)
+	return t.HasPausedLane || t.OldestReady > min(cmp.Or(startWithin, time.Minute), time.Minute)
 }
 
+func (e *examination) hasOldJobs(t *Task) bool { return t.HasOldJobs(e.StartWithin[t.Name]) }
+
 // backlogArgs returns the arguments of lanesSQL and parkedSQL. Many tasks share the limits.
-func (e *examination) backlogArgs(tasks []string) []any {
-	return []any{tasks, max(e.Cap/len(tasks), 100), min(max(10*sampledBacklogs/len(tasks), 2), sampledBacklogs)}
+func backlogArgs(tasks []string, limit, sharing int) []any {
+	return []any{tasks, max(limit/sharing, 100), min(max(10*sampledBacklogs/sharing, 2), sampledBacklogs)}
 }
 
 func (e *examination) readLanes() []pg.Statement {
@@ -188,7 +208,7 @@ func (e *examination) readLanes() []pg.Statement {
 	if tasks == nil {
 		return nil
 	}
-	return collect(e, func(s *signs) *[]backlog { return &s.lanes }, func(l *backlog) []any { return append(l.fields(), &l.rated) }, lanesSQL(e.access), e.backlogArgs(tasks)...)
+	return collect(e, func(s *signs) *[]backlog { return &s.lanes }, func(l *backlog) []any { return append(l.fields(), &l.rated) }, lanesSQL(e.access), backlogArgs(tasks, e.Cap, len(tasks))...)
 }
 
 // plannedSQL returns the time for which the job h was planned: the latest run time that a caller has chosen for a job of its After, or of
@@ -273,7 +293,7 @@ func (e *examination) readParked() []pg.Statement {
 	return collect(e, func(s *signs) *[]backlog { return &s.parked }, func(l *backlog) []any {
 		j := &l.ahead
 		return append(l.fields(), &j.id, &j.task, &j.dead, &j.pending, &j.failed, &j.runs, &j.failingSince, &j.runAt, &j.awaitsSignal, &l.planned, &l.passing)
-	}, parkedSQL(e.access), append(e.backlogArgs(tasks), limited)...)
+	}, parkedSQL(e.access), append(backlogArgs(tasks, e.Cap, len(tasks)), limited)...)
 }
 
 // awaitedSQL returns the oldest dead letter of each task for which a job with After waits. It examines the latest 2,000 dead letters by
@@ -308,9 +328,6 @@ type trend struct {
 // setLate sets the symptoms of waiting jobs. Its trend is that of the oldest jobs that stand still, or else of the oldest jobs.
 func (e *examination) setLate(t *Task) {
 	s := e.of(t.Name)
-	isUnseen := func(l backlog) bool { return l.id == 0 }
-	t.HasUnseenLanes = slices.ContainsFunc(s.lanes, isUnseen)
-	s.lanes = slices.DeleteFunc(s.lanes, isUnseen)
 	if !t.Paused && !e.hasOldJobs(t) {
 		t.Late = t.OldestReady
 		t.Behind = t.OldestReady

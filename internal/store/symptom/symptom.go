@@ -47,7 +47,6 @@ type Task struct {
 	Returned              []int64 // unfinished jobs that have run or may have been postponed, those with the most attempts first
 
 	Symptoms
-	HasUnseenLanes bool // a backlog fills the sample of the oldest jobs, and the due lanes do not fit theirs
 }
 
 // Symptoms has the fields of the same names in rebase.TaskStats, which describes them.

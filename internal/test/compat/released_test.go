@@ -3,6 +3,7 @@ package compat
 import (
 	"io/fs"
 	"os"
+	"regexp"
 	"slices"
 	"testing"
 
@@ -45,5 +46,25 @@ func TestNoLineOfTheReleasedAPIIsLost(t *testing.T) {
 				require.True(t, slices.Contains(today, line), "%s has lost: %s", name, line)
 			}
 		})
+	})
+}
+
+var structType = regexp.MustCompile(`(?m)^(type .* struct \{\n)((?:\t.*\n|\n)*)\}`)
+
+// An unexported field breaks cmp.Diff and literals without keys. A slice, a map or a function breaks the operator ==.
+func TestReleasedStructsStayOpenAndComparable(t *testing.T) {
+	t.Parallel()
+	eachFile(t, releases[len(releases)-1], "api/*.txt", func(name, then, now string) {
+		today := map[string]string{}
+		for _, m := range structType.FindAllStringSubmatch(now, -1) {
+			today[m[1]] = m[2]
+		}
+		for _, m := range structType.FindAllStringSubmatch(then, -1) {
+			for _, fields := range []string{`unexported fields`, `\t(\[\]|map\[|func\()`} {
+				if !regexp.MustCompile(fields).MatchString(m[2]) {
+					require.NotRegexp(t, fields, today[m[1]], "%s: %s", name, m[1])
+				}
+			}
+		}
 	})
 }
