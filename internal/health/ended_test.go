@@ -35,6 +35,9 @@ func TestJobsThatOnlyWaitForTheirBackoffAfterAnOutageDoNotPage(t *testing.T) {
 			require.Equal(t, health.Act, during.Level)
 			require.Equal(t, health.PauseTask, during.Findings[0].Action)
 
+			s.play(c, c.now+time.Minute)
+			require.Contains(t, s.verdict().Findings[0].Next, "Pause these jobs only if new runs still fail", "a recovery is not yet known")
+
 			s.play(c, c.now+20*time.Minute)
 			after := s.verdict()
 			require.Equal(t, health.Watch, after.Level, after.Heading)

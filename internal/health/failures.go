@@ -19,6 +19,10 @@ import (
 
 func failuresOf(task string) string { return "failures " + task }
 
+// compareWorkers begins the advice on failures. One bad host looks like an outage, but a pause would stop the good ones.
+const compareWorkers = "Compare the workers of the failed runs, which “rebase show” lists for a job. " +
+	"If one worker fails while others succeed, stop it. "
+
 // failed reports whether the latest run of an unfinished job has failed.
 func failed(j *rebase.Job) bool {
 	for _, a := range slices.Backward(j.History) {
@@ -63,7 +67,10 @@ func (st *state) deadLetters(t rebase.TaskStats) Finding {
 		return f
 	}
 	f.Action = Redrive
-	f.Next = "If they should have succeeded, fix the cause and redrive them, a few first." + redriveEffects
+	f.Next = "If the jobs should have succeeded, fix the cause and redrive them, a few first." + redriveEffects
+	if all.Count > 1 {
+		f.Next = compareWorkers + f.Next
+	}
 	return f
 }
 
@@ -124,8 +131,8 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 	f := Finding{
 		Kind: KindRetries, Short: "jobs of " + t.Task + " fail and run again", Task: t.Task, Status: rebase.StatusPending, Action: PauseTask, cause: failuresOf(t.Task),
 		Text: t.Task + ": ", Strong: "jobs have failed", Rest: " and will run again.",
-		Next: "Read the history of a few jobs. If only one worker fails, stop it. If runs time out, look for a lock or a slow query. " +
-			"If a service does not answer, pause these jobs until it does: a paused job uses no attempt. " +
+		Next: compareWorkers + "If runs time out, look for a lock or a slow query. " +
+			"Pause these jobs only if new runs still fail on all workers, which the times of the runs show: a paused job uses no attempt. " +
 			"After the fix, resume them, and run the jobs that wait for a retry now. Otherwise they wait for their backoff.",
 	}
 	if t.Failing > 1 {
@@ -183,7 +190,8 @@ func (f Finding) ofEndpoint(t rebase.TaskStats) Finding {
 		f.Rest += fmt.Sprintf(" At least %d endpoints are affected, which is most of those with deliveries.", t.TroubledLanes)
 		f.Next = "Check your own network, DNS, proxy and secrets first. " + f.Next
 	case f.Kind == KindEndpoint:
-		f.Next = "Inform the owner of each endpoint that fails. Pause its lane until it is repaired: paused deliveries use no attempt, and other endpoints continue."
+		f.Next = "Inform the owner of each endpoint that fails. If new deliveries still fail, pause its lane until it is repaired: " +
+			"paused deliveries use no attempt, and other endpoints continue."
 		f.Action = ""
 		if f.Lane != "" {
 			f.Short = "endpoint " + format.Short(40, f.Lane) + " does not accept deliveries"

@@ -88,7 +88,8 @@ func (st *state) died() (list []Finding) {
 	const killed = "Check whether processes were killed, for example because they used too much memory. " +
 		"If one job has lost its worker several times in a row, it may be the cause."
 	if deaths >= crashLoop {
-		list = append(list, Finding{Kind: KindWorkersDied, Level: Act, Short: "workers keep dying", Next: killed,
+		list = append(list, Finding{Kind: KindWorkersDied, Level: Act, Short: "workers keep dying",
+			Next:   killed + " This finding lasts until 15 min after the last death.",
 			Strong: format.Plural(deaths, "worker") + " have started and died", Rest: " in the last 30 min. The last one was seen " + st.age(last) + " ago."})
 	} else if n := int(st.LeaseExpirations); n > 0 {
 		list = append(list, Finding{Kind: KindWorkersDied, Short: "workers have died", Next: killed,

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -109,6 +110,14 @@ var cases = map[string]advice{
 		advised("edit the job"), sh(edit), sh("rebase run-now ID"), edited),
 	"a task fails": after(retries, outage(""), advised("run the jobs that wait for a retry now"), verdict("retries", "pause-task"),
 		sh("rebase run-now --waits-for retry"), waits, verdict("task-paused", "resume-task")),
+	"a bad host loses jobs": after(works, badHost(0), comparesWorkers("dead-letters", "act", 3), sh("rebase redrive --task other"),
+		none(`rebase.jobs where task = 'other' and status <> 'succeeded'`)).only("sequence"),
+	"a bad host delays jobs": after(works, badHost(time.Hour), comparesWorkers("retries", "watch", 1),
+		sh("rebase run-now --waits-for retry"), none(`rebase.jobs where task = 'other' and status <> 'succeeded'`)).only("sequence"),
+	"a job kills workers": after(snoozes, sql(`update rebase.jobs set history = '[{"outcome": "crashed"}]' where id = ID`), crashes,
+		sql(`insert into rebase.workers (id, host, tasks, concurrency, lease, started_at, seen_at)
+			select i, 'h', '{}', 5, '1 s', now() - interval '9 min', now() - interval '5 min' from generate_series(1, 5) i`),
+		advised("lasts until 15 min after the last death"), findsTheDeadlyJob, sh("rebase run-now ID")).only("sequence"),
 	"a lane fails":       after(retries, outage(lane), verdict("retries", "pause-lane"), sh("rebase run-now --waits-for retry"), waits, verdict("lane-paused", "resume-lane")),
 	"a lane is on hold":  after(held, verdict("hold", "remove-hold")),
 	"a task is mistyped": after(sql(`update rebase.workers set tasks = '{send-invoices}'`), aged, advised("register the handler under both names"), verdict("unserved", "")),
@@ -166,13 +175,14 @@ var cases = map[string]advice{
 	"the first job":    after(recipe("dashboard", "rebase enqueue"), aim(`count(*) = 1 from rebase.jobs where task = 'send-welcome'`)),
 
 	// The runbooks.
-	"runbook: hanging":    after(hangs, recipe("runbooks.md", "restart --task"), waits, recipe("runbooks.md", "rebase resume TASK")),
-	"runbook: failing":    after(retries, recipe("runbooks.md", "--status failed"), recipe("runbooks.md", "rebase pause TASK"), aim(`count(*) = 1 from rebase.paused`), recipe("runbooks.md", "run-now --task")),
-	"runbook: webhooks":   after(retries, recipe("runbooks.md", "webhook-delivery"), prints("connection refused"), recipe("runbooks.md", "run-now --task")),
-	"runbook: snoozing":   after(snoozes, recipe("runbooks.md", "rebase run-now ID")),
-	"runbook: signals":    after(awaits, sh("rebase signal ID aproved"), recipe("runbooks.md", "rebase waiting"), prints("approved.*aproved"), recipe("runbooks.md", "rebase signal")),
-	"runbook: workers":    after(recipe("runbooks.md", "rebase pause TASK"), waits, sh("rebase resume TASK")),
-	"runbook: a bad host": after(retries, recipe("runbooks.md", "rebase show ID"), namesTheWorker, recipe("runbooks.md", "run-now --task")),
+	"runbook: hanging":  after(hangs, recipe("runbooks.md", "restart --task"), waits, recipe("runbooks.md", "rebase resume TASK")),
+	"runbook: failing":  after(retries, recipe("runbooks.md", "--status failed"), recipe("runbooks.md", "rebase pause TASK"), aim(`count(*) = 1 from rebase.paused`), recipe("runbooks.md", "run-now --task")),
+	"runbook: webhooks": after(retries, recipe("runbooks.md", "webhook-delivery"), prints("connection refused"), recipe("runbooks.md", "run-now --task")),
+	"runbook: snoozing": after(snoozes, recipe("runbooks.md", "rebase run-now ID")),
+	"runbook: signals":  after(awaits, sh("rebase signal ID aproved"), recipe("runbooks.md", "rebase waiting"), prints("approved.*aproved"), recipe("runbooks.md", "rebase signal")),
+	"runbook: workers":  after(recipe("runbooks.md", "rebase pause TASK"), waits, sh("rebase resume TASK")),
+	"runbook: a bad host": after(retries, entry("runbooks.md", "Jobs keep failing"), wasTold("Stop that worker"),
+		recipe("runbooks.md", "rebase show ID"), namesTheWorker, recipe("runbooks.md", "run-now --task")),
 	"runbook: a deadly job": after(snoozes, sql(`update rebase.jobs set history = '[{"outcome": "crashed"}]' where id = ID`), crashes,
 		recipe("runbooks.md", "times in a row"), invoiceHas(`run_at > now() + interval '23 hours'`), reads("rebase list --error 'times in a row'", "2 times"),
 		sh(edit), recipe("runbooks.md", "rebase run-now ID"), edited),

@@ -160,10 +160,15 @@ func entry(page, heading string) step {
 	return step{run: func(s *shop) { s.said += s.match(files(s.t, pages)[page], "\n## "+heading+"\n(.*?)\n## ") }}
 }
 
+// wasTold requires that the operator has read the words.
+func wasTold(words string) step {
+	return step{run: func(s *shop) { require.Contains(s.t, s.said, words) }}
+}
+
 type finding struct {
-	Kind, Sentence, Next, Action, SQL string
-	Job                               int64
-	Commands                          []string
+	Kind, Level, Sentence, Next, Action, SQL string
+	Job                                      int64
+	Commands                                 []string
 }
 
 // findings returns the findings as the command line prints them.
@@ -337,3 +342,22 @@ func none(rows string) step            { return aim("not exists (select from " +
 func prints(pattern string) step {
 	return step{run: func(s *shop) { require.Regexp(s.t, s.fill(pattern), s.printed) }}
 }
+
+// comparesWorkers follows the first finding to a job that it lists. The job's failed runs must name their worker.
+func comparesWorkers(kind, level string, runs int) step {
+	return step{run: func(s *shop) {
+		f := s.findings()[0]
+		require.Equal(s.t, []string{kind, level}, []string{f.Kind, f.Level})
+		require.Regexp(s.t, `^Compare the workers .*rebase show.* stop it\.`, f.Next)
+		s.command(f.Commands[0])
+		id := s.match(s.printed, `\n *(\d+) +\w+ +other `)
+		s.command("rebase show " + id)
+		worker := harness.Ask[string](s.Rig, `select history -> 0 ->> 'worker' from rebase.jobs where id = `+id)
+		require.GreaterOrEqual(s.t, strings.Count(s.printed, worker), runs, s.printed)
+	}}
+}
+
+var findsTheDeadlyJob = step{asks: true, run: func(s *shop) {
+	s.shell(strings.Join(s.finding("workers-died").Commands, "\n"))
+	prints(`\b(ID) +pending +TASK .*2 times`).run(s)
+}}

@@ -273,6 +273,23 @@ var crashes = step{run: func(s *shop) {
 	}, "the invoice is taken back")
 }}
 
+// badHost lets each of three workers take twelve jobs with the default attempts. The last worker fails each run immediately.
+func badHost(backoff time.Duration) step {
+	return step{run: func(s *shop) {
+		diskFull := func(context.Context, *rebase.Job) error { return errors.New("no space left on device") }
+		for _, handler := range []rebase.Handler{harness.Succeed, harness.Succeed, diskFull} {
+			s.EnqueueMany("other", 12, nil)
+			w := s.Worker(&rebase.WorkerOptions{Backoff: harness.At(backoff)})
+			w.Register("other", handler, nil)
+			s.Until(func() bool {
+				_, err := w.RunOnce(s.t.Context())
+				s.must(err)
+				return s.Count(`task = 'other' and finished_at is null and run_at < now() + interval '1 min'`) == 0
+			}, "the worker has run its jobs")
+		}
+	}}
+}
+
 // namesTheWorker requires that the latest output has the worker of the invoice's failed run.
 var namesTheWorker = step{run: func(s *shop) { require.Contains(s.t, s.printed, s.Job(s.ids["ID"]).History[0].Worker) }}
 

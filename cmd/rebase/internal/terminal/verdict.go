@@ -54,6 +54,8 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 		commands = append(commands, list)
 	case f.Schedule != "":
 		commands = append(commands, "schedules")
+	case f.Kind == health.KindWorkersDied:
+		commands = append(commands, "list"+option("error", "times in a row"))
 	}
 	if f.Kind == health.KindScheduleFailed {
 		commands = append(commands, Line("schedules runs", f.Schedule))
