@@ -60,7 +60,7 @@ func TestAHeldOrLimitedBacklogHidesNoLateLane(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	s.Exec(lanesSQL, "a", 1000, time.Hour)
-	s.Exec(lanesSQL, "z", rebase.StatsCap, time.Hour)
+	s.Exec(lanesSQL, "z", rebase.StatsCap+100, time.Hour)
 	s.Exec(lateJobsSQL, "backlog", 1000, 2*time.Hour)
 	s.Exec(lateJobsSQL, "m", 1, time.Hour)
 	s.Exec(`insert into rebase.limits (task, lane, held_until) values ('t', 'backlog', now() + interval '1 hour')`)

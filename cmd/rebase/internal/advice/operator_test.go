@@ -358,6 +358,8 @@ func comparesWorkers(kind, level string, runs int) step {
 }
 
 var findsTheDeadlyJob = step{asks: true, run: func(s *shop) {
-	s.shell(strings.Join(s.finding("workers-died").Commands, "\n"))
+	commands := s.finding("workers-died").Commands
+	require.Len(s.t, commands, 1)
+	s.shell(commands[0])
 	prints(`\b(ID) +pending +TASK .*2 times`).run(s)
 }}
