@@ -345,15 +345,15 @@ var PlanWants = map[string]PlanWant{
 		Args:    func(f *PlanTable) string { return f.Running + ", " + f.Tokens + ", '{}', '5 minutes'" },
 		Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 2500,
 	},
-	"strayedSQL":     {Args: func(f *PlanTable) string { return f.Running + ", " + f.Tokens }, Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 500},
+	"mismatchesSQL":  {Args: func(f *PlanTable) string { return f.Running + ", " + f.Tokens }, Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 500},
 	"clampSQL":       {Args: FixedArgs(""), Buffers: 200, Small: true},
 	"renewClaimsSQL": {Args: func(f *PlanTable) string { return f.Tokens + ", '5 minutes'" }, Buffers: 300},
 	"heartbeatSQL": {
 		Args: FixedArgs(`'w7', 'h', '{plain}', 5, '5 minutes', '{}', '{}'`), Buffers: 300, Small: true,
 	},
-	"unservedSQL":  {Args: FixedArgs(""), Indexes: []string{"jobs_unfinished"}, Cond: "", Buffers: 2000, Head: true},
-	"witnessedSQL": {Args: FixedArgs("'1 s'"), Buffers: 300, Small: true},
-	"expiredSQL":   {Args: FixedArgs("'1 hour'"), Buffers: 200, Small: true},
+	"unservedSQL": {Args: FixedArgs(""), Indexes: []string{"jobs_unfinished"}, Cond: "", Buffers: 2000, Head: true},
+	"uptimeSQL":   {Args: FixedArgs("'1 s'"), Buffers: 300, Small: true},
+	"expiredSQL":  {Args: FixedArgs("'1 hour'"), Buffers: 200, Small: true},
 	"reapSQL": {
 		Args: func(f *PlanTable) string {
 			return f.Dying + ", " + f.DyingIDs + ", 0"

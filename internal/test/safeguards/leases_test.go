@@ -113,7 +113,7 @@ func TestTheStatementsOfWorkersChangeOnlyWhatIsTheirs(t *testing.T) {
 			begin(r, `delete from rebase.workers;
 				insert into rebase.workers (id, host, tasks, concurrency, lease, limits)
 				values ('v', 'h', '{}', 1, '1 minute', jsonb_build_object(`+schema.DefaultsKeySQL+`, '{"witnessed": 3600}'::jsonb));`+given)
-			wait := `select x.wait from (` + queuePool(r).Schema.SQL(statements["witnessedSQL"]) + `) x (token, ids, wait)`
+			wait := `select x.wait from (` + queuePool(r).Schema.SQL(statements["uptimeSQL"]) + `) x (token, ids, wait)`
 			require.EqualValues(r.T, 31_500_000, harness.Ask[int64](r, wait, "0 s"), "microseconds until the reaper may act")
 		})
 	}

@@ -38,14 +38,14 @@ where k.ctid = any(array(select c.ctid from rebase.claims c where c.locked_until
 // job its place. A lease that expires by itself has already taken longer.
 const FirstBackoff = `interval '1 s'`
 
-// expired lists the claims whose lease has ended, and the time until their jobs may be taken back. trusted is the time for which
+// expired lists the claims whose lease has ended, and the time until their jobs may be taken back. renewingFor is the time for which
 // renewals have been possible. After an outage, a live worker needs a renewal period, which is at most 30 s in every release, and before
 // that the time of an attempt to connect that hangs, and the pause after it. The lease 0 marks a worker that is known to be dead.
-func expired(trusted string) string {
+func expired(renewingFor string) string {
 	return `
 select k.token, k.ids, (extract(epoch from case
     when k.lease = '0' then k.locked_until + ` + FirstBackoff + ` - now()
-    else least(k.lease / 3, interval '30 s') + least(k.lease / 3, interval '10 s') + interval '1.5 s' - ` + trusted + `
+    else least(k.lease / 3, interval '30 s') + least(k.lease / 3, interval '10 s') + interval '1.5 s' - ` + renewingFor + `
   end) * 1000000)::bigint
 from rebase.claims k
 where k.locked_until < now()
@@ -56,9 +56,9 @@ var (
 	// expiredSQL relies on the renewals of this process, which have succeeded for the time $1.
 	expiredSQL = expired(`$1::interval`)
 
-	// witnessedSQL is for crash loops, in which no process lives for long enough. It adds up the times that workers have witnessed since
+	// uptimeSQL is for crash loops, in which no process lives for long enough. It adds up the uptimes that workers have recorded since
 	// the end of the lease and the start of the server; see Recorder.RecordUptime. Times that overlap count once.
-	witnessedSQL = expired(`greatest($1::interval, (
+	uptimeSQL = expired(`greatest($1::interval, (
       select sum(upper(s.span) - lower(s.span))
       from unnest(tstzmultirange(tstzrange(greatest(k.locked_until, pg_postmaster_start_time()), null)) * (
         select range_agg(tstzrange(w.seen_at - x.seconds * interval '1 s', w.seen_at))
@@ -185,12 +185,12 @@ type Reaper struct {
 	// Dead is called for each job that has failed because its worker died during its last attempt.
 	Dead func(Job)
 
-	found    found
-	witness  bool           // leases have ended, and this process is too young to take their jobs back
-	unreaped map[int64]bool // jobs that cannot be taken back, and which are in the log
+	found         found
+	recordsUptime bool           // leases have ended, and this process is too young to take their jobs back
+	unreaped      map[int64]bool // jobs that cannot be taken back, and which are in the log
 
-	mu   sync.Mutex
-	owed time.Time // RunOnce waits for the reaper until then; zero: it does not wait
+	mu           sync.Mutex
+	awaitedUntil time.Time // RunOnce waits for the reaper until then; zero: it does not wait
 }
 
 // found is what the reaper has found, and what the database has rejected of it.
@@ -217,7 +217,7 @@ type keptJob struct {
 func NewReaper(c Config) *Reaper {
 	r := &Reaper{Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), Config: c, unreaped: map[int64]bool{}}
 	if c.Once {
-		r.owed = loop.Never
+		r.awaitedUntil = loop.Never
 	}
 	return r
 }
@@ -233,27 +233,27 @@ func (r *Reaper) NextExpiry(at time.Time) {
 func (r *Reaper) Owes() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !r.owed.IsZero()
+	return !r.awaitedUntil.IsZero()
 }
 
 // Do takes back jobs for one slice.
 func (r *Reaper) Do(ctx context.Context, now time.Time) error {
-	trusted, ok := r.RenewingFor(now)
+	renewingFor, ok := r.RenewingFor(now)
 	if !ok {
 		r.found.parts = nil
-		trusted = 0 // the workers of these jobs may renew them before this one may take them back
+		renewingFor = 0 // the workers of these jobs may renew them before this one may take them back
 	}
-	err := r.Reap(ctx, trusted)
-	// The heartbeats of a witness begin quickly, because its process may live for less than a second.
-	heartbeat := now.Add(min(100*time.Millisecond+trusted/4, 2*time.Second))
-	r.witness = err == nil && r.found.wait > 0 && r.RecordUptime(heartbeat)
+	err := r.Reap(ctx, renewingFor)
+	// The heartbeats with the uptime begin quickly, because the process may live for less than a second.
+	heartbeat := now.Add(min(100*time.Millisecond+renewingFor/4, 2*time.Second))
+	r.recordsUptime = err == nil && r.found.wait > 0 && r.RecordUptime(heartbeat)
 	next := loop.Never
 	switch {
 	case err != nil:
 		next = now.Add(r.Lease.Round())
 	case len(r.found.parts) > 0:
 		next = time.Now().Add(sliceCooldown)
-	case r.witness:
+	case r.recordsUptime:
 		next = loop.Min(heartbeat, now.Add(r.found.wait))
 	case r.found.wait > 0:
 		next = now.Add(r.found.wait)
@@ -268,28 +268,28 @@ func (r *Reaper) Do(ctx context.Context, now time.Time) error {
 // stay determines how long RunOnce must wait for the reaper. RunOnce has only just started, so it has not been able to renew
 // leases for long enough to take jobs back. If there are expired leases, it stays for that time.
 func (r *Reaper) stay(now, next time.Time) {
-	owed := r.owed // only this goroutine writes it
+	awaitedUntil := r.awaitedUntil // only this goroutine writes it
 	switch {
-	case next == loop.Never || owed.IsZero():
-		owed = time.Time{}
-	case owed == loop.Never && r.found.wait > 0:
-		owed = now.Add(3 * max(r.found.longest, time.Second))
+	case next == loop.Never || awaitedUntil.IsZero():
+		awaitedUntil = time.Time{}
+	case awaitedUntil == loop.Never && r.found.wait > 0:
+		awaitedUntil = now.Add(3 * max(r.found.longest, time.Second))
 		r.Log.Info("rebase: RunOnce found leases that have expired; it gives their workers time to renew them, and takes back the rest",
 			"count", r.found.waiting, "wait", r.found.wait, "worker", r.Worker)
-	case now.After(owed):
-		owed = time.Time{}
+	case now.After(awaitedUntil):
+		awaitedUntil = time.Time{}
 		r.Log.Warn("rebase: RunOnce leaves leases that have expired to others: it could not renew for long enough without a break", "worker", r.Worker)
 	}
 	r.mu.Lock()
-	r.owed = owed
+	r.awaitedUntil = awaitedUntil
 	r.mu.Unlock()
 	r.Dispatcher.Changed.Set()
 }
 
-// Reap takes back jobs for one slice. Renewals have succeeded for the time trusted.
-func (r *Reaper) Reap(ctx context.Context, trusted time.Duration) error {
+// Reap takes back jobs for one slice. Renewals have succeeded for the time renewingFor.
+func (r *Reaper) Reap(ctx context.Context, renewingFor time.Duration) error {
 	if len(r.found.parts) == 0 {
-		if err := r.Find(ctx, trusted); err != nil {
+		if err := r.Find(ctx, renewingFor); err != nil {
 			return err
 		}
 	}
@@ -300,17 +300,17 @@ func (r *Reaper) Reap(ctx context.Context, trusted time.Duration) error {
 func (r *Reaper) Left() bool { return len(r.found.parts) > 0 }
 
 // Find lists the jobs of the claims whose lease has ended.
-func (r *Reaper) Find(ctx context.Context, trusted time.Duration) error {
+func (r *Reaper) Find(ctx context.Context, renewingFor time.Duration) error {
 	f := found{}
 	var jobs []held
 	sql := expiredSQL
-	if r.witness {
-		sql = witnessedSQL
+	if r.recordsUptime {
+		sql = uptimeSQL
 	}
 	var token, us int64
 	var ids []int64
 	err := r.Session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: clampSQL},
-		pg.Statement{SQL: sql, Args: []any{pg.Interval(trusted)}, Rows: pg.Each(func() {
+		pg.Statement{SQL: sql, Args: []any{pg.Interval(renewingFor)}, Rows: pg.Each(func() {
 			if wait := time.Duration(us) * time.Microsecond; wait > 0 {
 				f.waiting++
 				f.longest = max(f.longest, wait)

@@ -11,5 +11,5 @@ func (r *Reaper) Take(ctx context.Context) error { return r.takeBack(ctx) }
 // Statements are the statements of this package, by their names, for tests of their plans.
 var Statements = map[string]string{
 	"clampSQL": clampSQL, "expiredSQL": expiredSQL, "reapSQL": reapSQL, "emptyClaimsSQL": emptyClaimsSQL, "claimedSQL": claimedSQL, "mineSQL": mineSQL,
-	"unservedSQL": unservedSQL, "witnessedSQL": witnessedSQL, "adoptSQL": adoptSQL,
+	"unservedSQL": unservedSQL, "uptimeSQL": uptimeSQL, "adoptSQL": adoptSQL,
 }

@@ -16,17 +16,17 @@ import (
 
 // declaring is the state of this work.
 type declaring struct {
-	since   time.Time // when this worker started, by the database's clock
-	tended  time.Time // when all schedules were last written
-	apart   pg.Bound  // the maximum number of declarations in a round, after one was rejected
-	left    []string  // schedules that the code declares and the database rejected
-	retryAt time.Time // the earliest time to try them again
+	since     time.Time // when this worker started, by the database's clock
+	writtenAt time.Time // when all schedules were last written
+	apart     pg.Bound  // the maximum number of declarations in a round, after one was rejected
+	left      []string  // schedules that the code declares and the database rejected
+	retryAt   time.Time // the earliest time to try them again
 }
 
-// tend does this work if it is due, and reports whether all of it is done. Schedules that were rejected or locked are
+// maintain does this work if it is due, and reports whether all of it is done. Schedules that were rejected or locked are
 // tried again soon.
-func (f *Firer) tend(ctx context.Context, now time.Time) (done bool, err error) {
-	all := now.Sub(f.tended) >= firePeriod
+func (f *Firer) maintain(ctx context.Context, now time.Time) (done bool, err error) {
+	all := now.Sub(f.writtenAt) >= firePeriod
 	switch {
 	case !all && len(f.left) == 0:
 		return true, nil
@@ -49,7 +49,7 @@ func (f *Firer) tend(ctx context.Context, now time.Time) (done bool, err error) 
 	}
 	f.left = left
 	if all {
-		f.tended = now
+		f.writtenAt = now
 	}
 	if pg.IsLockTimeout(err) {
 		err = nil // another session is writing it
@@ -139,9 +139,9 @@ func (f *Firer) runApart(ctx context.Context, statements []pg.Statement) (left [
 	return append(slices.Concat(todo...), bad...), cmp.Or(err, rejection)
 }
 
-// astraySQL finds the schedules that could not be fired, and those whose next firing is much further away than when it was
+// unfiredSQL finds the schedules that could not be fired, and those whose next firing is much further away than when it was
 // computed, because the server's clock was set back. It reads the whole table.
-const astraySQL = `
+const unfiredSQL = `
 select ` + Columns + `
 from rebase.schedules s
 where not s.paused
@@ -169,7 +169,7 @@ func (f *Firer) bringBack(ctx context.Context) error {
 	var now time.Time
 	var rows []*Row
 	err := f.Session.Round(ctx, f.Lease.Round(), pg.Statement{SQL: nowSQL, Rows: pg.Scan(&now)},
-		pg.Statement{SQL: astraySQL, Args: []any{f.IDs}, Rows: Collect(&rows)})
+		pg.Statement{SQL: unfiredSQL, Args: []any{f.IDs}, Rows: Collect(&rows)})
 	if err != nil {
 		return err
 	}

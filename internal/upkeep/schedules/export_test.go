@@ -10,12 +10,12 @@ import (
 // A Step is a query for due schedules, and what follows from it.
 type Step struct {
 	f *Firer
-	l *look
+	l *findings
 }
 
-// Look queries the due schedules, and returns their number.
-func (f *Firer) Look(ctx context.Context) (s *Step, due int, err error) {
-	l, err := f.look(ctx)
+// Query reads the due schedules, and returns their number.
+func (f *Firer) Query(ctx context.Context) (s *Step, due int, err error) {
+	l, err := f.query(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -27,9 +27,9 @@ func (s *Step) Fire(ctx context.Context) (all bool, err error) { return s.f.fire
 
 // Tend writes the declarations and repairs schedules, as once a minute.
 func (f *Firer) Tend(ctx context.Context) error {
-	f.tended = time.Time{}
+	f.writtenAt = time.Time{}
 	f.retryAt = time.Time{}
-	_, err := f.tend(ctx, time.Now())
+	_, err := f.maintain(ctx, time.Now())
 	return err
 }
 
@@ -45,7 +45,7 @@ func (f *Firer) HeardAfter(queried time.Time) time.Duration {
 }
 
 // RunningSince sets the time of the first query for due schedules.
-func (f *Firer) RunningSince(at time.Time) { f.firstLook = at }
+func (f *Firer) RunningSince(at time.Time) { f.firstQuery = at }
 
 // SlotsAt returns what happens at now to a schedule whose next slot was from.
 func (p *Planned) SlotsAt(from, now time.Time) (fire []time.Time, missed int, next time.Time) {

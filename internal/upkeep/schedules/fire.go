@@ -27,9 +27,9 @@ const (
 	firePeriod = time.Minute     // the same if they do not arrive
 	fireRetry  = 2 * time.Second // after a failure, or if due schedules were locked
 	fireBatch  = 100             // schedules in a round
-	// fireBreath is the shortest time between two queries that notifications cause. Every user who can connect can
+	// fireGap is the shortest time between two queries that notifications cause. Every user who can connect can
 	// send any number of notifications.
-	fireBreath = 100 * time.Millisecond
+	fireGap = 100 * time.Millisecond
 	// fireGrace is the delay after which a single slot counts as missed.
 	fireGrace = time.Minute
 	// stallGrace is the same for several slots that came while the worker was running. It covers a slow round of another duty, or a
@@ -148,7 +148,7 @@ type Firer struct {
 	Alone           bool      // nothing else waits for the connection
 	most            pg.Bound  // the maximum number of schedules in a round, after the database rejected one
 	rejectionLogged time.Time // when the rejection of a schedule was last logged
-	firstLook       time.Time // the first query for due schedules, by the database's clock
+	firstQuery      time.Time // the first query for due schedules, by the database's clock
 	unstarted       []string  // the schedules with RunOnStart that this worker has yet to fire
 	declaring
 
@@ -162,8 +162,8 @@ func NewFirer(c Config) *Firer {
 	return &Firer{Config: c, Timer: loop.NewTimer(c.Dispatcher.Record, time.Time{}), unstarted: onStart}
 }
 
-// A look is the result of a query for due schedules.
-type look struct {
+// findings are the result of a query for due schedules.
+type findings struct {
 	due  []*Row
 	next time.Duration // the time until the next schedule is due; negative if there is none
 	more bool          // some slots of these are left for the next time
@@ -171,12 +171,12 @@ type look struct {
 }
 
 // expect records that a schedule is due at a time of the database's clock. The zero time means never.
-func (l *look) expect(at time.Time) {
+func (found *findings) expect(at time.Time) {
 	if at.IsZero() {
 		return
 	}
-	if d := max(at.Sub(l.now), 0); l.next < 0 || d < l.next {
-		l.next = d
+	if d := max(at.Sub(found.now), 0); found.next < 0 || d < found.next {
+		found.next = d
 	}
 }
 
@@ -208,19 +208,19 @@ func (f *Firer) FireAll(ctx context.Context) error {
 // run returns the time until the next run.
 func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err error) {
 	began := time.Now()
-	tended, err := f.tend(ctx, now)
+	maintained, err := f.maintain(ctx, now)
 	if err = f.unlessRejected(err, now); err != nil {
 		return fireRetry, err
 	}
 	if time.Since(began) > f.limit() {
 		return 0, nil // a renewal may be due
 	}
-	l, err := f.look(ctx)
+	found, err := f.query(ctx)
 	if err != nil {
 		return fireRetry, err
 	}
-	looked := time.Now()
-	all, err := f.fire(ctx, l)
+	queried := time.Now()
+	all, err := f.fire(ctx, found)
 	if err = f.unlessRejected(err, now); err != nil {
 		return fireRetry, err
 	}
@@ -231,15 +231,15 @@ func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err
 	if f.Listening() {
 		wait = Period
 	}
-	if l.next >= 0 {
-		wait = min(wait, max(l.next-time.Since(looked), 0)+time.Millisecond)
+	if found.next >= 0 {
+		wait = min(wait, max(found.next-time.Since(queried), 0)+time.Millisecond)
 	}
 	switch {
 	case !all:
 		wait = min(wait, fireRetry)
-	case len(l.due) == f.lookRows() || l.more:
+	case len(found.due) == f.queryRows() || found.more:
 		wait = 0
-	case !tended || len(f.unstarted) > 0:
+	case !maintained || len(f.unstarted) > 0:
 		wait = min(wait, fireRetry)
 	}
 	return wait, nil
@@ -267,29 +267,29 @@ func (f *Firer) unlessRejected(err error, now time.Time) error {
 	return nil
 }
 
-// lookRows returns the maximum number of due schedules that one query reads. Each query sends all declared ids, so the
+// queryRows returns the maximum number of due schedules that one query reads. Each query sends all declared ids, so the
 // number grows with them, and the cost of a firing does not.
-func (f *Firer) lookRows() int { return max(fireBatch, len(f.IDs)/10) }
+func (f *Firer) queryRows() int { return max(fireBatch, len(f.IDs)/10) }
 
-func (f *Firer) look(ctx context.Context) (*look, error) {
-	l := &look{next: -1}
+func (f *Firer) query(ctx context.Context) (*findings, error) {
+	found := &findings{next: -1}
 	us := int64(-1)
 	err := f.Session.Round(ctx, f.Lease.Round(),
-		pg.Statement{SQL: nowSQL, Rows: pg.Scan(&l.now)},
-		pg.Statement{SQL: dueSQL, Args: []any{f.IDs, f.lookRows()}, Rows: Collect(&l.due)},
-		pg.Statement{SQL: nextFireSQL, Args: []any{f.IDs}, Rows: pg.Each(func() { l.next = pg.Microseconds(&us) }, &us, &l.now)},
+		pg.Statement{SQL: nowSQL, Rows: pg.Scan(&found.now)},
+		pg.Statement{SQL: dueSQL, Args: []any{f.IDs, f.queryRows()}, Rows: Collect(&found.due)},
+		pg.Statement{SQL: nextFireSQL, Args: []any{f.IDs}, Rows: pg.Each(func() { found.next = pg.Microseconds(&us) }, &us, &found.now)},
 		pg.Statement{SQL: pruneSlotsSQL})
-	if f.firstLook.IsZero() {
-		f.firstLook = l.now
+	if f.firstQuery.IsZero() {
+		f.firstQuery = found.now
 	}
-	return l, err
+	return found, err
 }
 
-// fire makes the jobs of the due schedules, and reports whether it could move all schedules on. l.more reports whether
+// fire makes the jobs of the due schedules, and reports whether it could move all schedules on. found.more reports whether
 // some of them are due again. After a rejection, fewer schedules are fired in a round, down to one, until no round is
 // rejected. If there is no time for all of them, the next run continues.
-func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
-	good, all, err := f.plan(ctx, l)
+func (f *Firer) fire(ctx context.Context, found *findings) (all bool, err error) {
+	good, all, err := f.plan(ctx, found)
 	if err != nil {
 		return false, err
 	}
@@ -306,14 +306,14 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 			round.bytes /= 10
 		}
 		for _, s := range good[:n] {
-			round.add(s, s.planned, f.firstLook, l.now.UTC())
+			round.add(s, s.planned, f.firstQuery, found.now.UTC())
 		}
 		moved, err := f.write(ctx, round)
 		switch {
 		case err == nil:
 			good = good[n:]
 			all = all && moved
-			l.more = l.more || round.more
+			found.more = found.more || round.more
 		case !pg.IsRejected(err):
 			return false, err
 		case n > 1 || f.most == 0:
@@ -324,7 +324,7 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 			all = false
 		}
 		if len(good) > 0 && time.Since(began) > f.limit() {
-			l.more = true
+			found.more = true
 			return all && f.most == 0, rejection
 		}
 	}
@@ -334,19 +334,19 @@ func (f *Firer) fire(ctx context.Context, l *look) (all bool, err error) {
 	return all, rejection
 }
 
-// plan returns the due schedules that can be fired, and includes their next slots in l.next. It marks the others, and reports
+// plan returns the due schedules that can be fired, and includes their next slots in found.next. It marks the others, and reports
 // whether it could mark all of them.
-func (f *Firer) plan(ctx context.Context, l *look) (good []*Row, all bool, err error) {
+func (f *Firer) plan(ctx context.Context, found *findings) (good []*Row, all bool, err error) {
 	var broken []pg.Statement
-	for _, s := range l.due {
+	for _, s := range found.due {
 		s.planned, err = s.Plan()
 		if err == nil {
 			good = append(good, s)
 			// The next slot counts whichever worker fires this one, because that worker may stop. RunOnce does not plan
 			// it: with jobs that take longer than the interval, it would never return.
 			if !f.Once {
-				_, at := s.planned.Next(l.now.UTC().Add(-s.offset))
-				l.expect(at)
+				_, at := s.planned.Next(found.now.UTC().Add(-s.offset))
+				found.expect(at)
 			}
 			continue
 		}
@@ -393,7 +393,7 @@ func (f *Firer) Sent(bool) {}
 // Notified is Changed for notifications.
 func (f *Firer) Notified() {
 	f.mu.Lock()
-	at := f.firedAt.Add(fireBreath)
+	at := f.firedAt.Add(fireGap)
 	f.mu.Unlock()
 	f.By(at)
 }

@@ -35,13 +35,13 @@ func (f *Firer) Appear(ctx context.Context) error {
 	return f.Session.Round(ctx, 5*time.Second, f.run.Recorder.Heartbeat())
 }
 
-// Look queries the due schedules, and returns their number.
-func (f *Firer) Look(ctx context.Context) (due int, err error) {
-	f.step, due, err = f.Firer.Look(ctx)
+// Query reads the due schedules, and returns their number.
+func (f *Firer) Query(ctx context.Context) (due int, err error) {
+	f.step, due, err = f.Firer.Query(ctx)
 	return due, err
 }
 
-// Fire makes the jobs of the schedules that the last Look has found. It reports whether it could move all of them on.
+// Fire makes the jobs of the schedules that the last Query has found. It reports whether it could move all of them on.
 func (f *Firer) Fire(ctx context.Context) (all bool, err error) { return f.step.Fire(ctx) }
 
 // Duty is everything that a worker does for its schedules at a time of the host's clock. It returns the time from its end until

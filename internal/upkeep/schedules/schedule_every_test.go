@@ -75,7 +75,7 @@ func TestAWorkerThatIsLateMissesNoSlot(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	f := firer(r)
-	_, err := f.Look(t.Context())
+	_, err := f.Query(t.Context())
 	require.NoError(t, err)
 	set(r, rebase.Schedule{ID: "one", Every: time.Second, Task: "one"})
 	set(r, rebase.Schedule{ID: "skip", Every: time.Second, Task: "skip", CatchUp: rebase.CatchUpSkip})

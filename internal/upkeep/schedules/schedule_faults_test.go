@@ -165,7 +165,7 @@ func TestFiringComputedFromAnOlderRowDoesNothing(t *testing.T) {
 		set(r, minutely("a"))
 		r.Due("a", 0)
 		f := firer(r)
-		due, err := f.Look(t.Context())
+		due, err := f.Query(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, 1, due)
 		require.NoError(t, change())

@@ -86,7 +86,7 @@ func TestOneSlotSeenByTwentyInstancesIsOneJob(t *testing.T) {
 	firers := make([]*Firer, 20)
 	for i := range firers {
 		firers[i] = firer(r)
-		due, err := firers[i].Look(t.Context())
+		due, err := firers[i].Query(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, 1, due)
 	}

@@ -19,7 +19,7 @@ func TestAStaleFiringLosesNoSlot(t *testing.T) {
 	set(r, s)
 	r.Due("a", 0)
 	stale := firer(r)
-	due, err := stale.Look(t.Context())
+	due, err := stale.Query(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, 1, due)
 	r.Due("a", 5)

@@ -33,7 +33,7 @@ select rebase.wake(made.task, $2::int) from made`
 
 // start fires the schedules of f.unstarted. Those that are not written yet, locked or rejected remain there.
 func (f *Firer) start(ctx context.Context) error {
-	if len(f.unstarted) == 0 || f.tended.IsZero() {
+	if len(f.unstarted) == 0 || f.writtenAt.IsZero() {
 		return nil
 	}
 	var sent, left []string

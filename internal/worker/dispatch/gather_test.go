@@ -31,7 +31,7 @@ func TestOnlyAPlainSuccessThatNothingNeedsWaitsForOthers(t *testing.T) {
 		now := time.Now()
 		written := func(at time.Time) int {
 			r := d.TakeRound(at, 100, 10_000)
-			return len(r.Quick) + len(r.Others)
+			return len(r.Plain) + len(r.Others)
 		}
 		second, _ := d.Finish(first, success, now)
 		require.Equal(t, 1, written(now), "the first result after a pause does not wait")

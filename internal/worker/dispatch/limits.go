@@ -82,7 +82,7 @@ func (t *Task) TakeFreedLocked() (lanes []string) {
 // offers returns the tasks in which the round frees a slot of a limit that this worker may not use: it is stopping, or other jobs
 // compete for its own slots.
 func (d *Dispatcher) offers(r *Round) (tasks []string) {
-	for _, list := range [][]*Attempt{r.Quick, r.Others} {
+	for _, list := range [][]*Attempt{r.Plain, r.Others} {
 		for _, a := range list {
 			t := a.task
 			groupFull := t.Group != "" && t.RoomLocked() <= 0

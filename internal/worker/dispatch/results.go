@@ -93,7 +93,7 @@ func (d *Dispatcher) settle(a *Attempt) {
 
 // A Round contains results that are written together, and the server's answers to them.
 type Round struct {
-	Quick  []*Attempt // plain successes
+	Plain  []*Attempt // plain successes
 	Others []*Attempt
 	Over   []*Claim // whose jobs are all settled
 	Offers []string // tasks whose freed slots other workers must learn of
@@ -170,7 +170,7 @@ func (d *Dispatcher) TakeRound(now time.Time, limit, bytes int) *Round {
 		}
 		r.Detailed = r.Detailed || a.hasDetails()
 		if a.quick() {
-			r.Quick = append(r.Quick, a)
+			r.Plain = append(r.Plain, a)
 		} else {
 			r.Others = append(r.Others, a)
 		}
@@ -226,17 +226,17 @@ func (d *Dispatcher) NextResult() (next time.Time) {
 	return next
 }
 
-// Confirm settles the results that the server has confirmed. A result that is neither written nor a stray met a locked row,
+// Confirm settles the results that the server has confirmed. A result that is neither written nor a mismatch met a locked row,
 // and is sent again.
 func (d *Dispatcher) Confirm(r *Round) {
 	now := time.Now()
 	d.Lock()
 	defer d.Unlock()
 	b := &d.outbox
-	for _, a := range r.Quick {
+	for _, a := range r.Plain {
 		switch {
 		case a.state != finished: // settled by a renewal in the meantime
-		case r.Succeeded == int64(len(r.Quick)):
+		case r.Succeeded == int64(len(r.Plain)):
 			d.conclude(r, a, Succeeded, now)
 		default: // some rows were locked, or their jobs were lost: the next round reports each result
 			a.missed = true
@@ -322,7 +322,7 @@ func (d *Dispatcher) PutBack(r *Round, lost bool) (rejected *Attempt) {
 	defer d.Unlock()
 	b := &d.outbox
 	d.sent()
-	all := append(r.Quick, r.Others...)
+	all := append(r.Plain, r.Others...)
 	switch {
 	case lost:
 		b.over = append(b.over, r.Over...)

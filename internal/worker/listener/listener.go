@@ -47,11 +47,11 @@ const (
 	// Alive is the time after which a statement keeps an idle connection open. It is below idle_session_timeout.
 	Alive = 60 * time.Second
 
-	parting      = 200 * time.Millisecond // for each statement with which a worker leaves
-	pingPatience = 10 * time.Second       // until an unanswered ping ends the connection
-	proofTime    = 5 * time.Second
-	unprovenWait = time.Minute     // before a connection that proved useless is tried again; it doubles up to 1 h
-	deafPatience = 5 * time.Second // before a LISTEN that fails is logged
+	parting         = 200 * time.Millisecond // for each statement with which a worker leaves
+	pingPatience    = 10 * time.Second       // until an unanswered ping ends the connection
+	proofTime       = 5 * time.Second
+	unprovenWait    = time.Minute     // before a connection that proved useless is tried again; it doubles up to 1 h
+	failurePatience = 5 * time.Second // before a LISTEN that fails is logged
 )
 
 // An unprovenError means that LISTEN succeeded, but this address cannot wake a worker.
@@ -107,7 +107,7 @@ type Listener struct {
 	listening     bool               // notifications arrive on the latest connection
 	failureLogged bool               // the absence of notifications has been logged
 	doubted       time.Time          // the last request to read the crew
-	deafSince     time.Time
+	failingSince  time.Time
 	ping          ping
 }
 
@@ -122,7 +122,7 @@ func (l *Listener) Run() {
 		if l.quitting() {
 			return
 		}
-		if l.deaf(err) {
+		if l.noteFailure(err) {
 			again.Reset()
 			useless = 0
 		}
@@ -348,18 +348,18 @@ func (l *Listener) hears() {
 	}
 }
 
-// deaf records that notifications do not arrive. Each change is logged once. deaf reports whether notifications had arrived
+// noteFailure records that notifications do not arrive. Each change is logged once. It reports whether notifications had arrived
 // until now.
-func (l *Listener) deaf(err error) (heard bool) {
+func (l *Listener) noteFailure(err error) (heard bool) {
 	_, useless := errors.AsType[unprovenError](err)
 	away := l.Connectivity.Results.Away()
 	l.mu.Lock()
 	heard = l.listening
-	if l.listening || l.deafSince.IsZero() {
-		l.deafSince = time.Now()
+	if l.listening || l.failingSince.IsZero() {
+		l.failingSince = time.Now()
 	}
 	// A connection that broke is usually replaced within a moment, and an outage of the database has its own message.
-	lasting := useless || time.Since(l.deafSince) > deafPatience
+	lasting := useless || time.Since(l.failingSince) > failurePatience
 	say := lasting && !l.failureLogged && !away
 	l.listening = false
 	l.failureLogged = l.failureLogged || say

@@ -10,7 +10,7 @@ func (l *Listener) PingOpen() bool {
 
 // Reconnect makes it look as if the connection had broken, and as if another one had already proved itself.
 func (l *Listener) Reconnect() {
-	l.deaf(errSilent)
+	l.noteFailure(errSilent)
 	l.hears()
 }
 

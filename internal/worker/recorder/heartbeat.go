@@ -116,7 +116,7 @@ func (r *Recorder) limitsLocked() string {
 		LanePriorities map[string]int `json:"lane_priorities,omitempty"`
 	}
 	defaults := map[string]any{"timeout": max(r.Timeout, 0).Seconds()}
-	if d := r.witnessed(time.Now()); d > 0 {
+	if d := r.uptime(time.Now()); d > 0 {
 		defaults["witnessed"] = d.Seconds()
 	}
 	if len(r.Schedules) <= reportedSchedules {
@@ -139,8 +139,8 @@ func (r *Recorder) limitsLocked() string {
 			all[t.Name] = l
 		}
 	}
-	if aside := r.Aside(); aside != nil {
-		all[schema.RejectedKey] = json.RawMessage(aside)
+	if rejected := r.RejectedJSON(); rejected != nil {
+		all[schema.RejectedKey] = json.RawMessage(rejected)
 	}
 	raw, _ := json.Marshal(all) // strings and integers
 	return string(raw)

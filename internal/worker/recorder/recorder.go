@@ -45,14 +45,14 @@ type Config struct {
 	HeartbeatHooks []HeartbeatHook
 	Upkeep         pg.Upkeep
 
-	Aside      func() []byte                                 // the jobs that are set aside, for the worker's row; called with the dispatcher's lock
-	Publish    func(ids []int64) []pg.Statement              // publishes those of the jobs that have become dead letters
-	Ended      func(list []*dispatch.Attempt) []pg.Statement // returns the statements that follow the results of jobs with details
-	Written    func(list []*dispatch.Attempt)                // called when the results of the attempts were written, or must be sent again
-	Limits     func() bool                                   // reports whether the schema has limits that change at run time
-	NextExpiry func(time.Time)                               // receives the time at which the next lease ends
-	Rejected   func(int64, error)                            // called when the database rejects the result of a job
-	Lost       func(error)                                   // called when the connection has broken
+	RejectedJSON func() []byte                                 // the jobs that are set aside, for the worker's row; called with the dispatcher's lock
+	Publish      func(ids []int64) []pg.Statement              // publishes those of the jobs that have become dead letters
+	Ended        func(list []*dispatch.Attempt) []pg.Statement // returns the statements that follow the results of jobs with details
+	Written      func(list []*dispatch.Attempt)                // called when the results of the attempts were written, or must be sent again
+	Limits       func() bool                                   // reports whether the schema has limits that change at run time
+	NextExpiry   func(time.Time)                               // receives the time at which the next lease ends
+	Rejected     func(int64, error)                            // called when the database rejects the result of a job
+	Lost         func(error)                                   // called when the connection has broken
 }
 
 // A Recorder belongs to the goroutine that calls Run.
@@ -72,13 +72,13 @@ type Recorder struct {
 	free      fallback
 	restarted []*dispatch.Attempt // ended attempts whose jobs still wait for the lease
 
-	mu       sync.Mutex // guards the following fields
-	iterated time.Time  // the last iteration of the loop; zero: none yet
-	wall     time.Time  // the same time by the wall clock
-	renewed  time.Time  // when the last renewal that succeeded began
-	trusted  time.Time  // the start of the unbroken series of successful renewals; zero if the last one failed
-	first    time.Time  // the start of the first such series
-	witness  bool       // heartbeats report the length of the first series
+	mu            sync.Mutex // guards the following fields
+	iterated      time.Time  // the last iteration of the loop; zero: none yet
+	wall          time.Time  // the same time by the wall clock
+	renewed       time.Time  // when the last renewal that succeeded began
+	renewingSince time.Time  // the start of the unbroken series of successful renewals; zero if the last one failed
+	first         time.Time  // the start of the first such series
+	recordsUptime bool       // heartbeats report the length of the first series
 }
 
 // A workKind is a kind of work of the recorder.
@@ -208,11 +208,11 @@ func (r *Recorder) distrust() {
 func (r *Recorder) trust(began time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now := time.Now(); r.trusted.IsZero() || r.stoppedLocked(began) || now.Sub(began) > time.Second {
-		r.trusted = now
+	if now := time.Now(); r.renewingSince.IsZero() || r.stoppedLocked(began) || now.Sub(began) > time.Second {
+		r.renewingSince = now
 	}
 	if r.first.IsZero() {
-		r.first = r.trusted
+		r.first = r.renewingSince
 	}
 	r.renewed = began
 }
@@ -226,20 +226,20 @@ func (r *Recorder) stoppedLocked(now time.Time) bool {
 // if renewals have ever been interrupted: the pauses of an outage that comes and goes must not add up.
 func (r *Recorder) RecordUptime(at time.Time) bool {
 	r.mu.Lock()
-	r.witness = true
+	r.recordsUptime = true
 	r.mu.Unlock()
-	if r.witnessed(time.Now()) == 0 {
+	if r.uptime(time.Now()) == 0 {
 		return false
 	}
 	r.Renew.By(at)
 	return true
 }
 
-// witnessed returns the time that a heartbeat reports, or 0.
-func (r *Recorder) witnessed(now time.Time) time.Duration {
+// uptime returns the time that a heartbeat reports, or 0.
+func (r *Recorder) uptime(now time.Time) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.witness || !r.trusted.Equal(r.first) || r.stoppedLocked(now) {
+	if !r.recordsUptime || !r.renewingSince.Equal(r.first) || r.stoppedLocked(now) {
 		return 0
 	}
 	return now.Sub(r.first)
@@ -249,13 +249,13 @@ func (r *Recorder) witnessed(now time.Time) time.Duration {
 func (r *Recorder) RenewingFor(now time.Time) (d time.Duration, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return now.Sub(r.trusted), !r.trusted.IsZero()
+	return now.Sub(r.renewingSince), !r.renewingSince.IsZero()
 }
 
 func (r *Recorder) setTrusted(since time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.trusted = since
+	r.renewingSince = since
 }
 
 // LastIteration returns the time of the last iteration of the loop. It returns the zero time if there was none.

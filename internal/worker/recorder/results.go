@@ -82,8 +82,8 @@ where k.ctid = any(array(
 // offerSQL wakes the workers that may wait for a slot of the tasks $1.
 const offerSQL = `select rebase.wake(t.task, $2::int) from unnest($1::text[]) t (task)`
 
-// strayedSQL returns those of the jobs $1 that no longer have the tokens $2. Only Restart writes a token into the history.
-const strayedSQL = `
+// mismatchesSQL returns those of the jobs $1 that no longer have the tokens $2. Only Restart writes a token into the history.
+const mismatchesSQL = `
 select u.ord::int, coalesce(j.fence, 0), coalesce(j.status, ''),
   coalesce(j.history @> jsonb_build_array(jsonb_build_object('fence', u.fence)), false)
 from rows from (unnest($1::bigint[]), unnest($2::bigint[])) with ordinality u (id, fence, ord)
@@ -129,7 +129,7 @@ func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, e
 		bytes *= 1 + far
 	}
 	round := r.d.TakeRound(now, r.most.Of(limit), bytes)
-	n := len(round.Quick) + len(round.Others)
+	n := len(round.Plain) + len(round.Others)
 	if n+len(round.Over) == 0 {
 		return false, nil
 	}
@@ -148,7 +148,7 @@ func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, e
 		}
 		r.d.Confirm(round)
 		r.report(round.Reports)
-		r.Written(round.Quick)
+		r.Written(round.Plain)
 		r.Written(round.Others)
 		if len(round.Mismatches) == 0 {
 			return true, nil
@@ -183,7 +183,7 @@ func (r *Recorder) unwritten(round *dispatch.Round, n int, err error) error {
 // statements returns the statements that write a round, and read the server's answers into it.
 func (r *Recorder) statements(round *dispatch.Round) []pg.Statement {
 	all := make([]pg.Statement, 0, 3)
-	if len(round.Quick) > 0 {
+	if len(round.Plain) > 0 {
 		all = append(all, r.succeed(round)...)
 	}
 	if len(round.Others) > 0 {
@@ -193,10 +193,10 @@ func (r *Recorder) statements(round *dispatch.Round) []pg.Statement {
 		}
 	}
 	if round.Detailed {
-		all = append(all, r.Ended(slices.Concat(round.Quick, round.Others))...)
+		all = append(all, r.Ended(slices.Concat(round.Plain, round.Others))...)
 	}
 	keyed := func(a *dispatch.Attempt) bool { return a.Keyed }
-	if slices.ContainsFunc(round.Quick, keyed) || slices.ContainsFunc(round.Others, keyed) {
+	if slices.ContainsFunc(round.Plain, keyed) || slices.ContainsFunc(round.Others, keyed) {
 		all = append(all, r.Upkeep.Find(&round.Replaced)...)
 	}
 	if len(round.Offers) > 0 {
@@ -261,7 +261,7 @@ func FindMismatches(list []*dispatch.Attempt, mismatches *[]dispatch.FenceMismat
 	ids, fences := fencesOf(list)
 	var ord int
 	var s dispatch.FenceMismatch
-	return pg.Statement{SQL: strayedSQL, Args: []any{ids, fences}, Rows: pg.Each(func() {
+	return pg.Statement{SQL: mismatchesSQL, Args: []any{ids, fences}, Rows: pg.Each(func() {
 		s.Attempt = list[ord-1]
 		*mismatches = append(*mismatches, s)
 	}, &ord, &s.Fence, &s.Status, &s.Restarted)}

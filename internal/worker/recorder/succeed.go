@@ -61,11 +61,11 @@ const fewJobs = 50
 
 // succeed returns the statements that write the plain successes of a round.
 func (r *Recorder) succeed(round *dispatch.Round) []pg.Statement {
-	ids, fences := make([]int64, len(round.Quick)), make([]int64, len(round.Quick))
+	ids, fences := make([]int64, len(round.Plain)), make([]int64, len(round.Plain))
 	byClaim := map[int64][]int64{}
 	now := time.Now()
 	oldest := now
-	for i, a := range round.Quick {
+	for i, a := range round.Plain {
 		ids[i] = a.ID
 		fences[i] = a.Claim.Token
 		byClaim[a.Claim.Token] = append(byClaim[a.Claim.Token], a.ID)
@@ -121,7 +121,7 @@ func splitRanges(ids []int64) (ranges [][2]int64, rest []int64) {
 // rowIsLocked returns the results of a round to the outbox if succeedSQL has met a locked row. It reports false if the round did not
 // contain that statement.
 func (r *Recorder) rowIsLocked(round *dispatch.Round) bool {
-	if round.Free || len(round.Quick) == 0 {
+	if round.Free || len(round.Plain) == 0 {
 		return false
 	}
 	r.free.begin(time.Now())

@@ -23,7 +23,7 @@ func (r *Recorder) WriteLate(ctx context.Context, meanwhile func(), lost error) 
 	err := r.session.Round(ctx, r.Lease.Round(), r.statements(round)...)
 	meanwhile()
 	if lost != nil {
-		_ = r.unwritten(round, len(round.Quick)+len(round.Others), pg.Lost(lost)) // it returns lost
+		_ = r.unwritten(round, len(round.Plain)+len(round.Others), pg.Lost(lost)) // it returns lost
 		return err
 	}
 	r.d.Confirm(round)
@@ -53,13 +53,13 @@ func (r *Recorder) Trust() bool {
 	if r.renewed.IsZero() {
 		return false
 	}
-	r.trusted = time.Now().Add(-24 * time.Hour)
+	r.renewingSince = time.Now().Add(-24 * time.Hour)
 	return true
 }
 
 // Statements are the statements of this package, by their names, for tests of their plans.
 var Statements = map[string]string{
 	"succeedSQL": succeedSQL, "succeedRangeSQL": succeedRangeSQL, "succeedFreeSQL": succeedFreeSQL,
-	"recordSQL": recordSQL, "overSQL": overSQL, "strayedSQL": strayedSQL, "renewJobsSQL": renewJobsSQL,
+	"recordSQL": recordSQL, "overSQL": overSQL, "mismatchesSQL": mismatchesSQL, "renewJobsSQL": renewJobsSQL,
 	"renewClaimsSQL": renewClaimsSQL, "heartbeatSQL": heartbeatSQL, "holdLaneSQL": holdSQL, "unheldSQL": unheldSQL, "completeTxSQL": CompleteTxSQL,
 }

@@ -358,7 +358,7 @@ func (k *worker) start(a *dispatch.Attempt) {
 func (k *worker) record() {
 	w := k.w
 	r := k.d.TakeRound(w.now, unlimited, unlimited)
-	if len(r.Quick)+len(r.Others) == 0 {
+	if len(r.Plain)+len(r.Others) == 0 {
 		if at := k.d.NextResult(); at.Before(w.now.Add(time.Second)) {
 			k.after(at.Sub(w.now), k.d.Record.Set)
 		}
@@ -370,7 +370,7 @@ func (k *worker) record() {
 	k.recording = true
 	k.round("result", func() {
 		wake := slices.Clone(r.Offers)
-		for _, a := range r.Quick {
+		for _, a := range r.Plain {
 			w.end(a)
 			r.Succeeded++
 		}
