@@ -2,6 +2,17 @@
 //
 // Statements run in rounds. A round is one pipelined transaction, which first makes itself independent of the user's settings,
 // and then runs its statements. No result of a round counts before the reply to its COMMIT.
+//
+//   - A round is begin, one select of set_config calls, the statements, and commit. It overrides the user's isolation
+//     level, encoding, JIT, search_path and planner settings. The planner is restricted so that only one good plan
+//     remains, because a generic plan may be cached while the table is empty. A worker's direct connection keeps the
+//     settings in its session (settings.go), and each round only checks the server's process id.
+//   - New statements go in two batches. pgx describes the new statements of a batch before its begin, under the user's
+//     search_path. So the first batch begins the transaction, and the second one describes all statements inside it.
+//   - Readers do not begin with "read only". Some poolers would send such a transaction to a replica, which can lack
+//     the newest jobs.
+//   - A rejection is an ERROR after the round has begun, whatever its SQLSTATE, because a trigger that queries another
+//     server can raise the code of an outage. All other errors end the connection.
 package pg
 
 import (

@@ -10,8 +10,8 @@ import (
 // Each statement, except for the fast paths, reads its jobs from a relation u. One list of columns gives both the text of u and the
 // arguments, for one job or for many, so the two cannot disagree.
 //
-// A new column of rebase.jobs goes into jobColumns, and Job.isPlain must exclude it. These statements also
-// run on old schemas, so an option that needs a migration gets a list of its own, like linkColumns.
+// Never extend jobColumns: old schemas, rebase.replacements and the producers' grants on single columns depend on it. A
+// new option gets a list of its own, like linkColumns, and Job.isPlain must exclude it.
 
 // A column is a value that each job sends.
 type column struct {

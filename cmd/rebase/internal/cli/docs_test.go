@@ -13,16 +13,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/cli"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/test/termpic"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
-// This test creates docs/reference/cli.md and its pictures from the output of the commands on a queue with running workers. `go test
+// This test creates the pictures of docs/reference/cli.md from the output of the commands on a queue with running workers. `go test
 // -run Documents -update ./internal/cli` writes the files. Without -update, the test compares them with the output, without
 // numbers and times.
 
@@ -136,31 +134,10 @@ func (s *shop) pictures() map[string]string {
 	return files
 }
 
-// manual executes the template, in which {{commands}} is the table of the commands.
-func manual(t *testing.T) string {
-	text, err := os.ReadFile("testdata/cli.md.tmpl")
-	require.NoError(t, err)
-	return strings.Replace(string(text), "{{commands}}\n", "| command | purpose |\n|---|---|\n"+commandRows(cli.Root()), 1)
-}
-
-// commandRows returns a row for each command below cmd.
-func commandRows(cmd *cobra.Command) string {
-	var rows strings.Builder
-	for _, sub := range cmd.Commands() {
-		if sub.Name() == "help" || sub.Name() == "completion" {
-			continue
-		}
-		fmt.Fprintf(&rows, "| `%s` | %s |\n", strings.TrimPrefix(sub.CommandPath(), "rebase "), sub.Short)
-		rows.WriteString(commandRows(sub))
-	}
-	return rows.String()
-}
-
 func TestDocumentsShowWhatTheCommandsPrint(t *testing.T) {
 	t.Parallel()
 	s := openShop(t)
 	files := s.pictures()
-	files["reference/cli.md"] = manual(t)
 	for name, made := range files {
 		path := filepath.Join(docs, name)
 		if *harness.Update {
@@ -169,11 +146,7 @@ func TestDocumentsShowWhatTheCommandsPrint(t *testing.T) {
 		}
 		kept, err := os.ReadFile(path)
 		require.NoError(t, err, "make it with -update")
-		if filepath.Ext(name) == ".svg" {
-			require.Equal(t, wordsOf(string(kept)), wordsOf(made), "%s is not what the command prints: make it with -update", name)
-			continue
-		}
-		require.Equal(t, string(kept), made, "%s is out of date: make it with -update", name)
+		require.Equal(t, wordsOf(string(kept)), wordsOf(made), "%s is not what the command prints: make it with -update", name)
 	}
 }
 
@@ -222,6 +195,9 @@ func TestManualNamesEveryExitCodeAndField(t *testing.T) {
 	for _, code := range []int{0, 1, 2, 3, 4, 5, 6, 7, 130} {
 		require.Regexp(t, fmt.Sprintf(`(?m)^\| %d \|`, code), text)
 	}
+	raw, err = os.ReadFile("../../README.md")
+	require.NoError(t, err)
+	text = string(raw)
 	d := newDesk(t)
 	d.enqueue("t", nil)
 	require.NoError(t, d.q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: "@daily", Task: "t"}))
