@@ -11,6 +11,19 @@
 //	mux.Handle("/admin/jobs/", staffOnly(http.StripPrefix("/admin/jobs", jobs)))
 //
 // [NewCluster] returns the same pages for each node of a cluster.
+//
+// # Limits
+//
+//   - Counts are capped at 5,000, which is shown as "5,000+". Only the latest 2,000 dead letters are grouped.
+//   - A page queries the database for at most 2 s, on one connection. It then names the parts that it could not load,
+//     or links to the rest of a search. "Try again" allows 20 s. No index serves the tabs "retrying" and "cancelled",
+//     or a search of ended jobs by lane or key.
+//   - Lists load only the part of a payload that they show. With Redact, they load whole jobs, about 50 at a time.
+//   - An action takes at most 20 s. If you select ready, retrying or scheduled jobs, or search text with Redact, it
+//     usually stops after 1,000 jobs. If jobs remain, repeat it.
+//   - The preview of an action checks the first 5,000 selected jobs for effects on others.
+//   - The charts lag by about 15 s, and lack attempts that a crash or an operator ended.
+//   - Times are in UTC.
 package dashboard
 
 import (

@@ -215,7 +215,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} fail and wait for retries.'
-          description: 'A service or an endpoint of webhooks does not accept calls. The verdict names the error, and the lane or task to pause.'
+          description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error, and how to tell them apart.'
 
       - alert: RebaseLimitTooLow
         expr: max by (job, queue, node, task) (last_over_time(rebase_findings{kind=~"lane-full|task-full"}[3m]))

@@ -8,6 +8,9 @@
 -- poll has found a nudge, and continues until no nudge is left. Any other session that inserts a nudge wakes the task of a waiting job.
 -- order.sql follows the end of a job in a sequence step by step. reconcile.sql finds the changes whose nudges are missing.
 --
+-- Because a trigger inserts the nudge, children do not compete for their parent's row. A pass deletes its nudges before
+-- it checks their jobs, so the pass that takes the last nudge of a family sees all its commits.
+--
 -- A pass waits for no row. It skips a locked job, and inserts a new nudge for it. The functions without settings run under those of
 -- rebase.pass or rebase.changed. Each subquery can use only one index, so a plan that was made for small tables also fits large ones.
 

@@ -5,6 +5,10 @@
 --   The job with the key is waiting:  it gets the fields of the newest row.
 --   The job is running:               the newest row stays until the attempt has ended.
 --   The job has ended:                the rows become a new job.
+--
+-- Updating the job directly would make such enqueues wait for each other, and would miss a job that has just been
+-- claimed. A claim skips a job that has replacements. That rule alone would starve a key that is enqueued steadily. So
+-- the claimer applies them immediately before its claim, and this claim ignores those that arrive in between.
 
 -- The ids come from the sequence of the jobs, so a row can be compared with a job: the greater id is newer.
 create table rebase.replacements (
