@@ -373,12 +373,13 @@ func (s *Stats) readHorizon(rows pgx.Rows) error {
 }
 
 // setAsideSQL returns the jobs that the live workers have set aside. See package internal/worker/claimer/rejected.
+// It relies on jobs_pkey. Without "offset 0", PostgreSQL 18 may read the whole table into a hash.
 const setAsideSQL = `
 select distinct on (s.task, s.id) s.id, s.task, s.error
 from rebase.workers w
 cross join lateral jsonb_to_recordset(w.limits -> ` + schema.RejectedKeySQL + `) s (id bigint, task text, error text)
 where ` + schema.Alive + `
-and (s.id = 0 or exists (select from rebase.jobs p where p.id = s.id and p.status = 'pending'))
+and (s.id = 0 or exists (select from rebase.jobs p where p.id = s.id and p.status = 'pending' offset 0))
 order by s.task, s.id`
 
 func (s *Stats) readSetAside(rows pgx.Rows) (err error) {

@@ -74,6 +74,7 @@ limit 1`
 // before makes no job. With NoOverlap, a slot also makes no job while the last job has not ended, and counts as missed.
 // The statement skips locked schedules, so that they delay no others. With NoOverlap, the job gets its id here, so that the
 // schedule's row can contain it. The comparison with now() repeats dueSQL, in case the clock was set back since.
+// "offset 0" keeps the planner from reading a whole table into a hash, instead of using its primary key.
 const fireSQL = `
 with u as (
   select *
@@ -81,7 +82,7 @@ with u as (
     as u (id, version, seen, next_slot, missed, last_slot)
 ), free as materialized (
   select s.id, u.next_slot, u.missed, u.last_slot,
-    s.no_overlap and exists (select from rebase.jobs j where j.id = s.last_job and j.finished_at is null) as overlaps
+    s.no_overlap and exists (select from rebase.jobs j where j.id = s.last_job and j.finished_at is null offset 0) as overlaps
   from u
   join rebase.schedules s on s.id = u.id and s.version = u.version and s.next_run_at = u.seen
   where s.next_run_at <= now() and not s.paused
@@ -95,7 +96,7 @@ with u as (
     last_slot = case when u.overlaps then s.last_slot else greatest(s.last_slot, u.last_slot) end,
     last_job = case
       when s.no_overlap and not u.overlaps and u.last_slot is not null
-        and not exists (select from rebase.schedule_slots k where k.schedule_id = s.id and k.slot = u.last_slot)
+        and not exists (select from rebase.schedule_slots k where k.schedule_id = s.id and k.slot = u.last_slot offset 0)
       then nextval('rebase.jobs_id_seq'::regclass)
       else s.last_job
     end
