@@ -223,6 +223,8 @@ func (p *Planner) Drained(soon time.Duration, now time.Time) bool {
 		return false
 	case p.polls.blocked || p.agenda.limitEnded || slices.ContainsFunc(p.tasks, (*task).throttled) || p.throttledLanes() > 0:
 		return false // jobs are due, and another claim is planned
+	case !p.polls.conclusive && p.polls.underWay:
+		return false
 	case !p.polls.conclusive:
 		p.alarm.PollNow()
 		return false

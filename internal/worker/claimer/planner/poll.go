@@ -31,6 +31,7 @@ type polls struct {
 	took       time.Duration
 	slowRun    int       // the number of polls in a row that were slow, and have met due jobs
 	nextJob    time.Time // when the next job is due, or loop.Never
+	underWay   bool      // it has begun, and its result has not arrived
 	conclusive bool      // it began when the worker held no job, and no claim has begun since
 	blocked    bool      // it has found due jobs that the claim after it could not take
 	justEnded  bool      // an early poll has ended, and the worker has neither claimed nor waited since
@@ -38,6 +39,7 @@ type polls struct {
 }
 
 func (s *polls) claimBegins() {
+	s.underWay = false // after a failure
 	s.conclusive = false
 	s.blocked = false
 	s.justEnded = false
@@ -105,6 +107,7 @@ func (p *Planner) pollOf(tasks []*task, now time.Time) *Poll {
 	poll.asked = poll.Polls
 	p.order.Pause()
 	p.polls.began = now
+	p.polls.underWay = true
 	p.rescues.pollBegins(timed && !p.agenda.limitEnded && !p.alarm.ClaimDue(now))
 	p.alarm.PollBegins()
 	return poll
@@ -125,6 +128,7 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 		p.polls.justEnded = true
 		return
 	}
+	p.polls.underWay = false
 	p.polls.took = now.Sub(found.Sent)
 	p.polls.slowRun++
 	if wasQuick := p.polls.took-p.Worker.RTT() <= slowPollGap; wasQuick || !metDueJobs {

@@ -138,3 +138,15 @@ func TestRunOnceEndsOnlyAfterAPollThatBeganWithoutJobs(t *testing.T) {
 	f.pollsNothing()
 	require.True(t, f.Drained(sec, f.now))
 }
+
+// The second poll would be delayed if the first one was slow, and the claims in the meantime would make RunOnce wait for it.
+func TestRunOnceRequestsNoPollWhileOneIsUnderWay(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.claimsNothing()
+	p := f.poll()
+	require.False(t, f.Drained(sec, f.now))
+	f.Polled(p, f.now)
+	require.True(t, f.Drained(sec, f.now))
+	require.Positive(t, f.waits())
+}
