@@ -163,15 +163,15 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 		searches = []string{string(f.Status)} // "" reads all statuses in one search
 	}
 	for _, status := range searches {
+		if p.N == rebase.StatsCap {
+			break
+		}
 		one := f
 		one.Status = rebase.Status(status)
 		if err := v.Search(ctx, s, selection.Selection{Filter: one}, 10); err != nil {
 			return err
 		}
 		one.Limit = rebase.StatsCap - p.N
-		if one.Limit == 0 {
-			break
-		}
 		counts, err := v.Queue.Count(ctx, one)
 		for found, n := range counts {
 			if p.does.Changes(found) {
