@@ -4,6 +4,7 @@ package dashboard_test
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
@@ -87,6 +88,33 @@ func TestRedactHidesLanesOnEveryPage(t *testing.T) {
 	}
 	require.Contains(t, s.get("").text(), "A lane of lanes is paused")
 	require.Contains(t, s.get("task?task=lanes").text(), "lane hidden paused")
+}
+
+// Pending jobs are in the order of their lanes, so the position in their list has a lane.
+func TestTheLinkToTheNextPageContainsNoHiddenLane(t *testing.T) {
+	t.Parallel()
+	s := redacting(t, func(j *rebase.Job) { j.Lane = "" })
+	s.EnqueueMany("mail", 5, &rebase.EnqueueOptions{Lane: "eve@example.org"})
+	bobs := s.EnqueueMany("mail", 30, &rebase.EnqueueOptions{Lane: "bob@example.org"})
+	s.EnqueueMany("mail", 30, &rebase.EnqueueOptions{Lane: "ann@example.org"})
+	first := s.get("jobs?status=pending")
+	next := first.links("cursor=")[0]
+	address, err := url.Parse(next)
+	require.NoError(t, err)
+	cursor, err := base64.RawURLEncoding.DecodeString(address.Query().Get("cursor"))
+	require.NoError(t, err)
+	require.NotContains(t, string(cursor), "bob@")
+
+	rest := s.get(next).links("job?")
+	require.Len(t, rest, 15)
+	require.NotContains(t, first.links("job?"), rest[0])
+
+	withLane := strings.Replace(string(cursor), "{", `{"l":"c",`, 1)
+	guess := "jobs?status=pending&cursor=" + base64.RawURLEncoding.EncodeToString([]byte(withLane))
+	require.Equal(t, rest, s.get(guess).links("job?"), "a lane in the address would show which hidden lanes follow it")
+
+	require.NoError(t, s.Q.Delete(t.Context(), bobs[19]))
+	require.Equal(t, first.links("job?")[0], s.get(next).links("job?")[0], "without the last job of the page, the task begins again")
 }
 
 // The page of a job contains its error three times: below the heading, in the last error and in the history.

@@ -105,7 +105,7 @@ const redactedPage = 51
 func (r *Reader) View(shown listing.Payloads) listing.View {
 	switch {
 	case r.Redact != nil:
-		return listing.View{Payloads: listing.WholePayloads, Page: redactedPage}
+		return listing.View{Payloads: listing.WholePayloads, Page: redactedPage, HideLanes: true}
 	case !r.Texts():
 		return listing.View{Payloads: listing.NoPayloads}
 	}

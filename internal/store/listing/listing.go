@@ -22,6 +22,7 @@ type Filter struct {
 	Status, Task, Lane, Error     string
 	Payload                       string // a part of the payload's text
 	EventKey                      string // the end of the idempotency key, after a colon
+	KeyPrefix                     string // the beginning of the idempotency key
 	IDs                           []int64
 	KeyHash                       []byte
 	Meta                          *string // a JSON object that the job's metadata must contain
@@ -41,9 +42,9 @@ type Filter struct {
 }
 
 // The parameters $1 to $10 are the fields of the filter. Ids ($11), the place after which the page begins ($12 to $15), the size of the
-// page ($16), the length of a stretch ($17), Payload ($18), EventKey ($19) and the fields for waits ($20 to $22) follow. The planner
-// knows the values, so a field that is not set costs nothing. The last line mentions the other parameters, so that each has a
-// type in every statement.
+// page ($16), the length of a stretch ($17), Payload ($18), EventKey ($19), the fields for waits ($20 to $22) and
+// KeyPrefix ($23) follow. The planner knows the values, so a field that is not set costs nothing. The last line
+// mentions the other parameters, so that each has a type in every statement.
 const filterSQL = `
   ($1::text = '' or j.status = $1::text)
   and ($2::text = '' or j.task = $2::text)
@@ -56,6 +57,7 @@ const filterSQL = `
   and ($9::timestamptz is null or j.finished_at >= $9::timestamptz)
   and ($10::timestamptz is null or j.finished_at < $10::timestamptz)
   and ($19::text = '' or right(j.idempotency_key, length($19::text) + 1) = ':' || $19::text)
+  and ($23::text = '' or starts_with(j.idempotency_key, $23::text))
   and ($18::text = '' or position($18::text in j.payload::text) > 0)
   and (true or num_nulls($11::bigint[], $12::timestamptz, $13::bigint, $14::text, $15::text, $16::bigint, $17::bigint, $20::text, $21::text, $22::text) = 0)`
 
@@ -66,7 +68,7 @@ func (f *Filter) args(ids []int64, after Place, size int) []any {
 	}
 	return []any{f.Status, f.Task, f.Lane, f.KeyHash, f.Error, f.Meta,
 		pg.Time(f.CreatedAfter), pg.Time(f.CreatedBefore), pg.Time(f.FinishedAfter), pg.Time(f.FinishedBefore),
-		ids, after.At, after.ID, after.Task, after.Lane, size, examined, f.Payload, f.EventKey, f.WaitsFor, f.Signal, f.Unreceived}
+		ids, after.At, after.ID, after.Task, after.Lane, size, examined, f.Payload, f.EventKey, f.WaitsFor, f.Signal, f.Unreceived, f.KeyPrefix}
 }
 
 // stretch is the maximum number of rows that a statement examines.

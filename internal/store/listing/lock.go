@@ -22,12 +22,12 @@ func (f *Filter) Lock(ids, waiters, stale []int64, condition string, deletes boo
 	selected := `select true from rebase.jobs j where j.id = i.id and (` + condition + ` and` + f.sql() + `) is true`
 	return pg.Statement{SQL: `
 with tried as materialized (
-  select i.id, i.ord, case when (i.id = any($24::bigint[])) is not true then (` + selected + ` for ` + strength + ` skip locked) end as locked
+  select i.id, i.ord, case when (i.id = any($25::bigint[])) is not true then (` + selected + ` for ` + strength + ` skip locked) end as locked
   from unnest($11::bigint[]) with ordinality i (id, ord)
 ), skipped as materialized (
   select array(select i.id from tried i where i.locked is null and (` + selected + `) order by i.ord) as ids
 )
-select set_config('rebase.locked', array(select i.id from tried i where i.locked and (s.ids && $23::bigint[]) is not true order by i.ord)::text, true), s.ids
+select set_config('rebase.locked', array(select i.id from tried i where i.locked and (s.ids && $24::bigint[]) is not true order by i.ord)::text, true), s.ids
 from skipped s`,
 		Args: append(f.args(ids, Place{}, 0), waiters, stale), Rows: pg.Scan(nil, skipped)}
 }

@@ -1,15 +1,30 @@
 package listing
 
-import "github.com/rebasejobs/rebase/internal/schema"
+import (
+	"context"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
 
 // The dashboard and the command line list jobs with options that the public API lacks. The statement applies these options, so
 // the process receives no job and no payload that it would discard.
 
 // A View contains the options of a listing.
 type View struct {
-	State    string // see Filter.State
-	Payloads Payloads
-	Page     int // the maximum number of jobs in a statement; if zero, the usual one
+	State     string // see Filter.State
+	KeyPrefix string // see Filter.KeyPrefix
+	Payloads  Payloads
+	Page      int  // the maximum number of jobs in a statement; if zero, the usual one
+	HideLanes bool // cursors contain no lanes; see Place.ReadLane
+}
+
+// laneSQL relies on the primary key.
+const laneSQL = `select coalesce((select j.lane from rebase.jobs j where j.id = $1::bigint), '')`
+
+// ReadLane sets the lane of the place to that of its job. If the job was deleted, the listing continues in the task's first lane.
+func (p *Place) ReadLane(ctx context.Context, pool pg.Pool) error {
+	return pool.Read(ctx, pg.Statement{SQL: laneSQL, Args: []any{p.ID}, Rows: pg.Scan(&p.Lane)})
 }
 
 // The states divide the pending jobs as Stats does: a job that is retrying is also ready or scheduled.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
@@ -48,6 +50,7 @@ func (a *app) runs(ctx context.Context, d *database.DB, id string, limit int) er
 	}
 	s := &database.Search{DB: d, Filter: rebase.Filter{Task: schedule.Task, Newest: true}, Statuses: []string{""}, Waits: terminal.Waits{},
 		Skip: func(j *rebase.Job) bool { return j.IdempotencyKey != selection.SlotKey(id, j.Slot) }}
+	s.KeyPrefix = id + "@"
 	if a.JSON {
 		s.Payloads = listing.WholePayloads
 	}
@@ -67,15 +70,15 @@ func (a *app) runs(ctx context.Context, d *database.DB, id string, limit int) er
 	return err
 }
 
-func scheduleOf(ctx context.Context, d *database.DB, id string) (found *rebase.ScheduleState, err error) {
-	err = d.Schedules(ctx, func(s *rebase.ScheduleState) error {
-		if s.ID == id {
-			found = s
-		}
-		return nil
-	})
-	if err == nil && found == nil {
-		err = noSchedule(rebase.ErrNotFound, "runs", id)
+func scheduleOf(ctx context.Context, d *database.DB, id string) (*rebase.ScheduleState, error) {
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	list, err := bridge.Schedules(ctx, d.Queue, id, 1)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	return found, err
+	if found := list.([]*rebase.ScheduleState); len(found) == 1 && found[0].ID == id {
+		return found[0], nil
+	}
+	return nil, noSchedule(rebase.ErrNotFound, "runs", id)
 }

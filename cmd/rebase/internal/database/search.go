@@ -13,9 +13,9 @@ import (
 // history to fill a page. Each page therefore has --timeout. A search that takes longer ends, and the command prints how far it
 // came and a command that continues it.
 type Search struct {
-	DB       *DB
-	Filter   rebase.Filter
-	Payloads listing.Payloads
+	DB     *DB
+	Filter rebase.Filter
+	listing.View
 	Statuses []string               // still to read; Filter.Cursor is a place in the jobs with the first one
 	Skip     func(*rebase.Job) bool // jobs that the filter cannot exclude; may be nil
 	Last     *rebase.Job            // the last job with the first status that was examined
@@ -70,7 +70,7 @@ func (s *Search) page(ctx context.Context, size int) (jobs []*rebase.Job, err er
 		if s.Skip != nil {
 			s.Filter.Limit = 0 // most jobs may be skipped
 		}
-		for j, err := range selection.Jobs(limited, s.DB.Queue, s.Filter, listing.View{Payloads: s.Payloads}) {
+		for j, err := range selection.Jobs(limited, s.DB.Queue, s.Filter, s.View) {
 			if j != nil && j.Cursor() != "" {
 				s.Last = j
 				s.Filter.Cursor = j.Cursor()
