@@ -49,7 +49,7 @@ var (
 	head = []growth{capped("counts StatsCap dead letters", cost{buffers: 30, rows: 5000}), workers(1)}
 
 	groups  = capped("groups the latest 2,000 dead letters of the task", cost{1500, 20_000, 150_000})
-	preview = capped("counts 5,000 selected jobs, and checks them for effects", cost{130_000, 80_000, 500_000})
+	preview = capped("counts 5,000 selected jobs, and checks them for effects", cost{60_000, 20_000, 500_000})
 )
 
 func with(some []growth, more ...growth) []growth { return slices.Concat(some, more) }

@@ -194,7 +194,7 @@ func (q *queue) request(method, address string) {
 
 // worker returns a worker of all tasks whose handlers succeed.
 func (q *queue) worker(opts *rebase.TaskOptions) *rebase.Worker {
-	w := q.Worker(&rebase.WorkerOptions{NoLockFile: true})
+	w := q.Worker(&rebase.WorkerOptions{NoLockFile: true, PollInterval: hour})
 	for _, name := range tasks {
 		w.Register(name, harness.Succeed, opts)
 	}

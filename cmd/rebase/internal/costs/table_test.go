@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
@@ -268,7 +269,8 @@ var table = []row{
 	command("watch --count 1").grows(stats...),
 	command("list"),
 	command("list --status failed"),
-	command("list --status running").grows(unfinished),
+	command("list --status running").grows(unfinished), // it also finds the jobs that no claim lists
+	command("list --status running --newest"),
 	command("list --status pending --task video"),
 	command("list --task welcome --key user-7").grows(deadLetters),
 	command("waiting").grows(stats...),
@@ -294,7 +296,15 @@ var table = []row{
 	command("limit limited").grows(stats...),
 	command("limit limited --lane v-3 --slots 4 --yes").grows(with(stats, stats...)...),
 	command("schedules").grows(everySchedule),
-	command("schedules runs report-v-3").grows(everySchedule, history, linear("receives all jobs of the task", cost{bytes: 350_000})),
+	command("schedules runs report-v-3").grows(history, linear("receives the last job of each statement", cost{bytes: 600})),
+	call("rebase schedules runs with ten recent runs", func(q *queue) {
+		q.Exec(`insert into rebase.jobs (task, status, finished_at, slot, idempotency_key, key_hash)
+			select s.task, 'succeeded', now(), t, k, substring(sha256(k::bytea) for 16)
+			from rebase.schedules s, generate_series('2026-01-01Z'::timestamptz, '2026-01-10Z', '24 hours') t,
+				concat(s.id, '@', to_char(t at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"')) k
+			where s.id = $1`, schedule)
+		command("schedules runs " + schedule).run(q)
+	}),
 	command("schedules pause report-v-3"),
 	command("schedules resume report-v-3"),
 	command("schedules fire report-v-3"),
@@ -342,13 +352,14 @@ var table = []row{
 
 	// These come last, because they delete the past workers.
 	duty("retention.Sweep", 4, nil).grows(linear("deletes the dead workers", cost{buffers: 22, rows: 10})),
-	call("Worker.RunOnce", func(q *queue) {
-		q.Enqueue(quietTask, nil)
+	// With a due job, the worker would claim again and again while it delays its second poll, as often as the machine's speed
+	// demands. Without one, it polls once. Claims and results have their own rows.
+	call("Worker.RunOnce without a due job", func(q *queue) {
 		q.Exec(`update rebase.repairs set checked_at = now()`) // otherwise the speed of the test decides whether the reconciler runs
 		q.start()
-		q.done(q.worker(nil).RunOnce(q.ctx))
-	}).grows(schedules, backlog, workers(2*len(tasks)),
-		linear("claims again while it delays a slow poll, so the machine's speed sets the number of rounds", cost{buffers: 500, rows: 200, bytes: 2000})),
+		require.Zero(q.T, must(q.worker(nil).RunOnce(q.ctx))(q))
+	}).grows(schedules, backlog, backlog, // an early poll precedes the first claim
+		linear("passes the pages of the workers that the sweep has deleted, for each task", cost{buffers: len(tasks)})),
 }
 
 func explain(q *queue, id int64) { q.done(q.Q.Explain(q.ctx, id)) }
