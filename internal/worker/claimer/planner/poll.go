@@ -122,13 +122,13 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 		p.polls.nextPage = poll.nextPage()
 		return
 	}
+	p.polls.underWay = false
 	metDueJobs := slices.ContainsFunc(poll.asked, func(t TaskPoll) bool { return found.Held[t.Task] || len(found.Lanes[t.Task]) > 0 })
 	p.learn(poll.asked, found, now) // it removes the throttled lanes from found
 	if poll.Early {
 		p.polls.justEnded = true
 		return
 	}
-	p.polls.underWay = false
 	p.polls.took = now.Sub(found.Sent)
 	p.polls.slowRun++
 	if wasQuick := p.polls.took-p.Worker.RTT() <= slowPollGap; wasQuick || !metDueJobs {
