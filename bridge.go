@@ -16,7 +16,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// This file sets the variables of package bridge, through which cluster, dashboard and rebasetest reach unexported parts.
+// This file sets the variables of package bridge, through which cluster, dashboard and rebasetest reach unexported
+// parts.
 
 func init() {
 	bridge.Queue = func(queue any) (pg.Pool, *slog.Logger) { return queue.(*Queue).pool, queue.(*Queue).log }
@@ -93,7 +94,8 @@ func (r *run) parts() *bridge.Run {
 
 type underTestKey struct{}
 
-// underTest returns the run if ctx is that of a handler that package rebasetest runs for this queue. Otherwise it returns nil.
+// underTest returns the run if ctx is that of a handler that package rebasetest runs for this queue. Otherwise it
+// returns nil.
 func (q *Queue) underTest(ctx context.Context) *run {
 	if r, ok := ctx.Value(underTestKey{}).(*run); ok && r.w.q.pool.Same(q.pool) {
 		return r
@@ -103,8 +105,8 @@ func (q *Queue) underTest(ctx context.Context) *run {
 
 const sessionSQL = `select pg_catalog.pg_backend_pid()`
 
-// lostIn returns the error for a call that has not found the claim in the handler's transaction. Package rebasetest does not commit
-// its claims, so no other session finds them. The bare ErrLeaseLost would hide that cause.
+// lostIn returns the error for a call that has not found the claim in the handler's transaction. Package rebasetest
+// does not commit its claims, so no other session finds them. The bare ErrLeaseLost would hide that cause.
 func (r *run) lostIn(ctx context.Context, tx pgx.Tx, call string) error {
 	if r.tx == nil {
 		return ErrLeaseLost
@@ -118,7 +120,8 @@ func (r *run) lostIn(ctx context.Context, tx pgx.Tx, call string) error {
 		ErrLeaseLost, call)
 }
 
-// subscribeTx implements bridge.Run.Subscribe. Tests that write the same row wait for each other, so they write as few as possible.
+// subscribeTx implements bridge.Run.Subscribe. Tests that write the same row wait for each other, so they write as few
+// as possible.
 func (r *run) subscribeTx(ctx context.Context, tx pg.Tx, topic string) error {
 	var topics, tasks []string
 	for i, t := range r.w.topics {

@@ -20,8 +20,9 @@ func (q *Queue) bulk(limit int, afterCommit func()) bulk.Config {
 	return bulk.Config{Pool: q.pool, Log: q.log, Notify: int32(q.notify), Replace: q.replacements().Selected, Limit: limit, AfterCommit: afterCommit}
 }
 
-// selected checks the filter of an operation that can change every job of the queue, and returns the jobs that exist now: an
-// operation must end although new jobs arrive. The filter's status must be one of those given. If there is one, it is the default.
+// selected checks the filter of an operation that can change every job of the queue, and returns the jobs that exist
+// now: an operation must end although new jobs arrive. The filter's status must be one of those given. If there is one,
+// it is the default.
 func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ...Status) (l *listing.Filter, from *listing.Place, now time.Time, err error) {
 	if f.Status != "" && !slices.Contains(statuses, f.Status) {
 		reason := fmt.Sprintf("%s jobs cannot be changed in this way", f.Status)
@@ -52,14 +53,15 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 // If the filter's Status is StatusCancelled, Redrive takes cancelled jobs instead. Any Status other than these two is a
 // *PayloadError.
 //
-// Parents follow the other jobs, so that they wait for their children again. Cancelled jobs with Sequence or After, and dead
-// letters that have left their sequences, come last, in the order of their ids. A limit takes the first jobs of this order.
+// Parents follow the other jobs, so that they wait for their children again. Cancelled jobs with Sequence or After, and
+// dead letters that have left their sequences, come last, in the order of their ids. A limit takes the first jobs of
+// this order.
 //
 // Redrive takes only jobs that had ended before it began, and each of them once. It skips a job if an unfinished job
 // has its idempotency key, or if another transaction keeps the row or the key locked; see CancelAll. If the database
 // rejects the change of a job, the others are still redriven, and the error names the job. A locked or rejected job
-// also holds back the selected jobs that would wait for it. Redrive logs a warning with the reason for each of the first
-// 100 jobs that it leaves. If ctx ends, committed changes remain.
+// also holds back the selected jobs that would wait for it. Redrive logs a warning with the reason for each of the
+// first 100 jobs that it leaves. If ctx ends, committed changes remain.
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
 	f.Status = cmp.Or(f.Status, StatusFailed)
 	if f.Status != StatusFailed && f.Status != StatusCancelled {
@@ -93,18 +95,19 @@ func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err er
 // number. It cancels at most f.Limit jobs, or all of them if f.Limit is zero. Count returns a preview. An empty filter
 // is a *PayloadError.
 //
-// The filter applies to the fields that a job has after all enqueues with Replace. If such an enqueue waits for a running
-// job, CancelAll cancels both, provided that the filter selects the enqueue's Lane and Meta. A filter by status, error,
-// payload, family, sequence or wait, or by ids alone, selects only the running job, unless it also has an IdempotencyKey.
+// The filter applies to the fields that a job has after all enqueues with Replace. If such an enqueue waits for a
+// running job, CancelAll cancels both, provided that the filter selects the enqueue's Lane and Meta. A filter by
+// status, error, payload, family, sequence or wait, or by ids alone, selects only the running job, unless it also has
+// an IdempotencyKey.
 //
-// CancelAll ends each job before the jobs that it waits for, so it starts none of the selected jobs: a sequence ends from its last
-// job, and a parent ends before its children. Such jobs follow all others, and change only after CancelAll has listed all
-// jobs. A Limit takes the first jobs of this order.
+// CancelAll ends each job before the jobs that it waits for, so it starts none of the selected jobs: a sequence ends
+// from its last job, and a parent ends before its children. Such jobs follow all others, and change only after
+// CancelAll has listed all jobs. A Limit takes the first jobs of this order.
 //
-// CancelAll takes only jobs that existed when it began. It returns to jobs that another transaction has locked, and logs
-// a warning if some stay locked for a second. If the database rejects the change of a job, CancelAll continues, and the
-// error names the job. In both cases, the jobs that such a job waits for also stay. Each commit covers at most 500 jobs.
-// If ctx ends, committed changes remain.
+// CancelAll takes only jobs that existed when it began. It returns to jobs that another transaction has locked, and
+// logs a warning if some stay locked for a second. If the database rejects the change of a job, CancelAll continues,
+// and the error names the job. In both cases, the jobs that such a job waits for also stay. Each commit covers at most
+// 500 jobs. If ctx ends, committed changes remain.
 func (q *Queue) CancelAll(ctx context.Context, f Filter, reason string) (int, error) {
 	l, from, _, err := q.selected(ctx, "cancel", f, StatusPending, StatusRunning)
 	if err != nil {

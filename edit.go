@@ -14,11 +14,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// MarkSucceeded and Edit correct a job in its place, so the jobs that wait for it keep their order. Both change only a pending job or
-// a dead letter, under the lock of its row, and add an entry to its history. The triggers on rebase.jobs do the rest.
+// MarkSucceeded and Edit correct a job in its place, so the jobs that wait for it keep their order. Both change only a
+// pending job or a dead letter, under the lock of its row, and add an entry to its history. The triggers on rebase.jobs
+// do the rest.
 
-// repair runs a statement that fills result. It first applies the replacements of the job's key, so that an earlier enqueue cannot
-// undo the repair.
+// repair runs a statement that fills result. It first applies the replacements of the job's key, so that an earlier
+// enqueue cannot undo the repair.
 func (q *Queue) repair(ctx context.Context, id int64, moves bool, s pg.Statement, result *stateResult) error {
 	access, running, err := q.replacements().Job(ctx, id)
 	if err != nil {
@@ -65,17 +66,17 @@ from old left join w on true`
 // job's work by hand, or when the work is no longer needed and the jobs that wait for it should run. The History gets
 // an entry with the Outcome "marked" and the first 500 characters of the reason.
 //
-// Other jobs continue as after any success: the next job of its Sequence, the jobs that have it in After, and its Parent.
-// This also applies if the job itself was still waiting. Its Children continue. Retention counts from the call.
+// Other jobs continue as after any success: the next job of its Sequence, the jobs that have it in After, and its
+// Parent. This also applies if the job itself was still waiting. Its Children continue. Retention counts from the call.
 // No event is reported, and the counts of the workers do not include the job.
 //
 // The job stands for all enqueues with Replace that were committed before the call. Later ones make a new job.
 //
-// To mark a running job, first call Restart with a delay. An enqueue with Replace or Debounce between the two calls can start
-// the job again; PauseTask prevents that.
+// To mark a running job, first call Restart with a delay. An enqueue with Replace or Debounce between the two calls can
+// start the job again; PauseTask prevents that.
 //
-// Marking a job that has succeeded is not an error, and changes nothing. MarkSucceeded returns a *StateError if the job is
-// running or cancelled, ErrNotFound if it does not exist, and a *SchemaError if the schema is not migrated.
+// Marking a job that has succeeded is not an error, and changes nothing. MarkSucceeded returns a *StateError if the job
+// is running or cancelled, ErrNotFound if it does not exist, and a *SchemaError if the schema is not migrated.
 func (q *Queue) MarkSucceeded(ctx context.Context, id int64, reason string) error {
 	result := new(stateResult)
 	mark := pg.Statement{SQL: markSQL, Args: []any{id, payload.Storable(reason, 500)}, Rows: result.read}
@@ -103,11 +104,13 @@ type Edit struct {
 	// name all steps and waits that the job has stored since.
 	ForgetSteps []string
 
-	// RunAt is the job's new earliest start. A job that waits for other jobs keeps waiting, and then starts at RunAt at the
-	// earliest. A dead letter gets this time at its Retry. RunAt does not shorten a Sleep or an Await. If zero, the job keeps its time.
+	// RunAt is the job's new earliest start. A job that waits for other jobs keeps waiting, and then starts at RunAt at
+	// the earliest. A dead letter gets this time at its Retry. RunAt does not shorten a Sleep or an Await. If zero, the
+	// job keeps its time.
 	RunAt time.Time
 
-	// Lane moves the job to another lane, whose limits and priority then apply. "" means no lane. If nil, the job keeps its lane.
+	// Lane moves the job to another lane, whose limits and priority then apply. "" means no lane. If nil, the job keeps
+	// its lane.
 	Lane *string
 }
 
@@ -148,7 +151,8 @@ func (e Edit) encode(maxPayload int) (text *string, field, reason string) {
 	return nil, "", ""
 }
 
-// describe returns the text for the history. It contains no payload and no value, because Redact could not find them there.
+// describe returns the text for the history. It contains no payload and no value, because Redact could not find them
+// there.
 func (e Edit) describe() string {
 	var parts []string
 	if e.hasPayload() {
@@ -166,8 +170,8 @@ func (e Edit) describe() string {
 	return payload.Storable(strings.Join(parts, "; "), 500)
 }
 
-// editSQL selects by id; see retrySQL. It wakes the workers of a pending job, because a claim may have skipped the locked row.
-// Only an edit that moves the job calls rebase.set_due, which older schemas lack.
+// editSQL selects by id; see retrySQL. It wakes the workers of a pending job, because a claim may have skipped the
+// locked row. Only an edit that moves the job calls rebase.set_due, which older schemas lack.
 func editSQL(moves bool) string {
 	parked := `false`
 	if moves {
@@ -213,9 +217,9 @@ left join w on true`
 // and its MaxWait counts from the edit.
 //
 // Edit returns a *PayloadError, and changes nothing, if a value cannot be stored, if the job has no step with one of
-// the names, or if it would forget the failure of a Try and keep a step that has followed it. It returns a *StateError if
-// the job is running, has succeeded or is cancelled, ErrNotFound if it does not exist, and a *SchemaError if the schema is
-// not migrated.
+// the names, or if it would forget the failure of a Try and keep a step that has followed it. It returns a *StateError
+// if the job is running, has succeeded or is cancelled, ErrNotFound if it does not exist, and a *SchemaError if the
+// schema is not migrated.
 func (q *Queue) Edit(ctx context.Context, id int64, edit Edit) error {
 	call := fmt.Sprintf("edit: job %d", id)
 	text, field, reason := edit.encode(q.maxPayload)

@@ -28,15 +28,16 @@ left join ` + a.Rows(schema.LaneBuckets) + ` lb on lb.task = j.task and lb.lane 
 left join ` + schema.DeclaredLaneRates + ` lr on lr.task = j.task`
 }
 
-// These conditions on the rows of joinLimitsSQL report whether a rate has no token left. They are null if there is no rate.
-// A bucket far below zero was written with a slower rate, and the next claim corrects it.
+// These conditions on the rows of joinLimitsSQL report whether a rate has no token left. They are null if there is no
+// rate. A bucket far below zero was written with a slower rate, and the next claim corrects it.
 const (
 	rateSpentSQL     = `coalesce(t.burst, r.burst) - coalesce(t.jobs / extract(epoch from t.per), r.rate) * extract(epoch from b.full_at - statement_timestamp()) between -1 and 0.999`
 	laneRateSpentSQL = `coalesce(l.burst, lr.burst) - coalesce(l.jobs / extract(epoch from l.per), lr.rate) * extract(epoch from lb.full_at - statement_timestamp()) between -1 and 0.999`
 )
 
-// explainSQL reads the job $1 by its primary key, and its children by details_open. The column ended is behind until a worker has
-// updated it, so the statement also reads their jobs. It reads no index of unfinished jobs, so old snapshots do not make it slower.
+// explainSQL reads the job $1 by its primary key, and its children by details_open. The column ended is behind until a
+// worker has updated it, so the statement also reads their jobs. It reads no index of unfinished jobs, so old snapshots
+// do not make it slower.
 func explainSQL(a schema.Access) string {
 	blockers := `'{}'::int[]`
 	if a.Sees("pg_locks") {
@@ -285,13 +286,15 @@ func (x *Explanation) takeTries(e *StepInfo) {
 	}
 }
 
-// Explain decides whether a due job waits for higher priorities. The command line, the dashboard and the verdict use this one rule.
+// Explain decides whether a due job waits for higher priorities. The command line, the dashboard and the verdict use
+// this one rule.
 //
-// A job is outranked if each live worker of its task also serves a due job that has a higher priority there, and that could use the
-// worker's next free slot. The number of busy slots does not matter, because slots are free for a moment between two claims.
+// A job is outranked if each live worker of its task also serves a due job that has a higher priority there, and that
+// could use the worker's next free slot. The number of busy slots does not matter, because slots are free for a moment
+// between two claims.
 
-// rivalLanes is the number of lanes in which Explain searches for a higher priority, in addition to those of LanePriorities. The higher
-// tasks share this number, but each gets at least five.
+// rivalLanes is the number of lanes in which Explain searches for a higher priority, in addition to those of
+// LanePriorities. The higher tasks share this number, but each gets at least five.
 const rivalLanes = 500
 
 // hasPrioritiesSQL reports whether a live worker of the job j has declared a priority.
@@ -299,9 +302,9 @@ var hasPrioritiesSQL = `exists (
     select from rebase.workers w
     where ` + schema.Serving("j.task") + ` and (w.limits @? '$.*.priority' or w.limits @? '$.*.lane_priorities'))`
 
-// rivalLanesSQL finds the lanes that can outrank the lane $2 of the task $1: about $3 lanes of the tasks with a higher Priority, by a
-// loose scan of jobs_unfinished, and the higher lanes of LanePriorities. The concatenation decompresses a worker's limits once, and
-// not for each lane.
+// rivalLanesSQL finds the lanes that can outrank the lane $2 of the task $1: about $3 lanes of the tasks with a higher
+// Priority, by a loose scan of jobs_unfinished, and the higher lanes of LanePriorities. The concatenation decompresses
+// a worker's limits once, and not for each lane.
 var rivalLanesSQL = `
 serving as materialized (
   select w.id, w.tasks, w.concurrency, w.limits || '{}' as limits, ` + schema.Priority("$1::text", "$2::text") + ` as own,
@@ -338,7 +341,8 @@ serving as materialized (
   where ` + schema.Priority("n.task", "k.lane") + ` > w.own
 )`
 
-// rivalsSQL reads the first due job of each of these lanes by jobs_unfinished. It omits lanes that wait for a pause, a hold or a rate.
+// rivalsSQL reads the first due job of each of these lanes by jobs_unfinished. It omits lanes that wait for a pause, a
+// hold or a rate.
 func rivalsSQL(a schema.Access) string {
 	return `
 rivals as materialized (
@@ -359,10 +363,12 @@ rivals as materialized (
 )`
 }
 
-// outrankedSQL returns a row if the lane $2 of the task $1 is outranked on all its workers. The row has the highest of the rivals.
+// outrankedSQL returns a row if the lane $2 of the task $1 is outranked on all its workers. The row has the highest of
+// the rivals.
 //
-// A rival that is at a limit of running jobs leaves the other slots to lower priorities. It still counts if there are no other slots:
-// if its jobs fill the worker, or if the task $1 shares that limit. If the group of the task $1 is full, only rivals in that group count.
+// A rival that is at a limit of running jobs leaves the other slots to lower priorities. It still counts if there are
+// no other slots: if its jobs fill the worker, or if the task $1 shares that limit. If the group of the task $1 is
+// full, only rivals in that group count.
 func outrankedSQL(a schema.Access) string {
 	hasRoom := func(task string) string {
 		return `(` + schema.Slots(task) + ` = w.concurrency

@@ -60,7 +60,8 @@ func (x *Explanation) decidePending() {
 		x.Reason = ReasonRetry
 	case x.In > 0 && j.lastEntry().Outcome == dispatch.Snoozed:
 		x.Reason = ReasonScheduled
-	case x.In > 0 && j.setbacks > 0 && j.crashes == 0 && j.lastEntry().Outcome != dispatch.Failed: // failures and crashes keep the count
+	case x.In > 0 && j.setbacks > 0 && j.crashes == 0 && j.lastEntry().Outcome != dispatch.Failed:
+		// failures and crashes keep the count
 		x.Reason = ReasonSetback
 	case x.In > 0 && hasFailed:
 		x.Reason = ReasonRetry

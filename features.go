@@ -11,9 +11,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
 
-// An older schema lacks the tables of newer features, and a role may lack privileges on them. Everything else continues to work.
-// This file reports what does not: a warning for an option without effect or an incomplete answer, and a *SchemaError for a call
-// that cannot store its arguments.
+// An older schema lacks the tables of newer features, and a role may lack privileges on them. Everything else continues
+// to work. This file reports what does not: a warning for an option without effect or an incomplete answer, and a
+// *SchemaError for a call that cannot store its arguments.
 
 // warnOfFeatures logs the options that have no effect in this run.
 func (r *run) warnOfFeatures() {

@@ -21,8 +21,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
 
-// This file runs handlers and judges their errors. A handler runs on a goroutine that takes its next job itself, so no job has to
-// be passed between goroutines. The worker has no transaction open and holds no lock while a handler runs.
+// This file runs handlers and judges their errors. A handler runs on a goroutine that takes its next job itself, so no
+// job has to be passed between goroutines. The worker has no transaction open and holds no lock while a handler runs.
 
 // slot runs a and then the next jobs, until there is none.
 func (r *run) slot(a *dispatch.Attempt) {
@@ -124,8 +124,8 @@ func (r *run) judgeTimeout(a *dispatch.Attempt) dispatch.Outcome {
 // maxSetbacks is the number of setbacks that use no attempt, until the job succeeds or is snoozed.
 const maxSetbacks = 25
 
-// judge returns the outcome for a handler's error. cause is the cause of the context's end, or nil. judge calls methods of
-// the error and other functions of the user. If they panic or call runtime.Goexit, the attempt has failed.
+// judge returns the outcome for a handler's error. cause is the cause of the context's end, or nil. judge calls methods
+// of the error and other functions of the user. If they panic or call runtime.Goexit, the attempt has failed.
 func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Outcome) {
 	completing, wait, steps := a.Ending()
 	s := journal.Of(steps)
@@ -144,7 +144,8 @@ func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Out
 	return r.judgeFailure(cause, a, err)
 }
 
-// judgeWait returns the outcome of a run that has begun to wait. failure is the error of a step that ran alongside the wait, or nil.
+// judgeWait returns the outcome of a run that has begun to wait. failure is the error of a step that ran alongside the
+// wait, or nil.
 func (r *run) judgeWait(cause error, a *dispatch.Attempt, failure error, wait *dispatch.Wait) dispatch.Outcome {
 	waits := dispatch.Outcome{Kind: dispatch.Snoozed, Delay: max(time.Until(wait.Until), minRetry), Cause: wait.Snooze, Wait: wait}
 	if failure == nil {
@@ -236,7 +237,8 @@ func (r *run) guard(name string, instead func()) {
 	}
 }
 
-// The rest of this file determines which errors of handlers are outages of the database. An outage does not use up an attempt.
+// The rest of this file determines which errors of handlers are outages of the database. An outage does not use up an
+// attempt.
 //
 // An outage of the database is not a failure of the job. The text of an error rarely shows which of the two it
 // was: "conn closed" also follows a query that exceeded the handler's own time limit. Therefore the worker compares
@@ -249,8 +251,8 @@ func (r *run) infrastructure(err error) (is bool) {
 	return r.w.opts.IsInfrastructure(err)
 }
 
-// suspect marks a failure that may be the result of an outage: an error of a connection, or a commit of CompleteTx that a
-// failover has lost. Most jobs that use CompleteTx have succeeded, so these results must not wait.
+// suspect marks a failure that may be the result of an outage: an error of a connection, or a commit of CompleteTx that
+// a failover has lost. Most jobs that use CompleteTx have succeeded, so these results must not wait.
 func (r *run) suspect(a *dispatch.Attempt, o *dispatch.Outcome, err error) {
 	if a.UsedSetbacks() >= maxSetbacks || !r.w.opts.defaultInfrastructure {
 		return
@@ -297,8 +299,8 @@ func isCut(err error) bool {
 	return code != "26000" && pg.IsOutage(code)
 }
 
-// isClosedPool reports whether err contains puddle.ErrClosedPool, which pgxpool returns but does not export. It compares
-// the text. An error whose methods panic is not a closed pool.
+// isClosedPool reports whether err contains puddle.ErrClosedPool, which pgxpool returns but does not export. It
+// compares the text. An error whose methods panic is not a closed pool.
 func isClosedPool(err error) (is bool) {
 	defer func() { _ = recover() }()
 	eachError(err, func(err error) { is = is || err.Error() == "closed pool" })

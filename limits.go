@@ -11,8 +11,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Limits that hold over all processes: the rates of tasks and lanes, and the limits that operators set at run time. Package
-// claimer enforces them.
+// Limits that hold over all processes: the rates of tasks and lanes, and the limits that operators set at run time.
+// Package claimer enforces them.
 
 // A Rate is a number of jobs that can start in a period. The zero Rate is no limit.
 type Rate struct {
@@ -106,12 +106,12 @@ set slots = excluded.slots, jobs = excluded.jobs, per = excluded.per, burst = ex
 const emptyLimitsSQL = `delete from rebase.limits o where o.task = $1 and o.lane = $2 and not coalesce(` + schema.Limiting + `, false)`
 
 // SetLimits replaces the limits of l.Task or, if l.Lane is not "", of that lane. They apply to all processes, and to
-// all jobs that are claimed after the call. Workers give back the jobs that they have claimed ahead when the notification
-// arrives, and after one second at the latest.
+// all jobs that are claimed after the call. Workers give back the jobs that they have claimed ahead when the
+// notification arrives, and after one second at the latest.
 //
-// To return to the limits that the code declares, set Slots, Rate and Paused to
-// zero. This also ends the time for which jobs wait after [RateLimited]. SetLimits returns a *PayloadError for a name
-// that cannot be stored, a negative number, or a pause for a task. It returns a *SchemaError if the schema is too old for the limits.
+// To return to the limits that the code declares, set Slots, Rate and Paused to zero. This also ends the time for which
+// jobs wait after [RateLimited]. SetLimits returns a *PayloadError for a name that cannot be stored, a negative number,
+// or a pause for a task. It returns a *SchemaError if the schema is too old for the limits.
 func (q *Queue) SetLimits(ctx context.Context, l Limits) error {
 	if err := l.check(); err != nil {
 		return err

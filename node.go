@@ -12,9 +12,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A queue can be that of a node in a cluster. With Citus, a transaction that writes to the queue's local tables and to rows on
-// another node is atomic only with an anchor (package cluster). Each function that writes to the queue in a transaction in
-// which the user also writes must therefore call anchor.
+// A queue can be that of a node in a cluster. With Citus, a transaction that writes to the queue's local tables and to
+// rows on another node is atomic only with an anchor (package cluster). Each function that writes to the queue in a
+// transaction in which the user also writes must therefore call anchor.
 
 func (q *Queue) join(node *bridge.Node) {
 	q.node.Store(node)
@@ -34,8 +34,8 @@ func (j *Job) nodeName() string {
 	return ""
 }
 
-// isNodeDown reports whether err shows that a node of the queue's cluster cannot be reached: from this process, or from the
-// server of Citus that has returned the error.
+// isNodeDown reports whether err shows that a node of the queue's cluster cannot be reached: from this process, or from
+// the server of Citus that has returned the error.
 func (q *Queue) isNodeDown(err error) bool {
 	node := q.node.Load()
 	if node == nil {
@@ -46,7 +46,8 @@ func (q *Queue) isNodeDown(err error) bool {
 	}
 	code := pg.SQLState(err)
 	isCitus := node.Anchor != nil
-	return isCitus && strings.HasPrefix(code, "08") && code != "08P01" // connection exceptions, except protocol_violation
+	// connection exceptions, except protocol_violation
+	return isCitus && strings.HasPrefix(code, "08") && code != "08P01"
 }
 
 // anchor sends the anchor if the queue is that of a node of Citus.

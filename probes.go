@@ -12,8 +12,8 @@ import (
 )
 
 // Health checks for orchestrators and alerts. Live reports whether the worker's own loops continue. An unreachable
-// database does not change it, because a restart does not help. Ready reports whether the worker can do its work. A worker
-// whose slots are all busy is ready. Neither needs a connection, so handlers cannot block the checks.
+// database does not change it, because a restart does not help. Ready reports whether the worker can do its work. A
+// worker whose slots are all busy is ready. Neither needs a connection, so handlers cannot block the checks.
 
 // errNotRunning is the result before and after Run.
 var errNotRunning = errors.New("rebase: worker is not running")
@@ -32,8 +32,8 @@ func (w *Worker) Live() error {
 }
 
 // Ready returns nil while the worker can take jobs and finish them, even if all its slots are busy. It returns an error
-// if the worker is not running or is shutting down, if the database cannot be reached or rejects the worker's statements,
-// and if its handlers hang: as many handlers as there are slots are still running after their timeouts.
+// if the worker is not running or is shutting down, if the database cannot be reached or rejects the worker's
+// statements, and if its handlers hang: as many handlers as there are slots are still running after their timeouts.
 func (w *Worker) Ready(ctx context.Context) error {
 	r := w.current()
 	if r == nil {
@@ -42,7 +42,8 @@ func (w *Worker) Ready(ctx context.Context) error {
 	if err := w.Live(); err != nil {
 		return err
 	}
-	rejection := cmp.Or(r.connectivity.Results.Rejection(), r.connectivity.Claims.Rejection()) // while results cannot be written, no job is claimed
+	// while results cannot be written, no job is claimed
+	rejection := cmp.Or(r.connectivity.Results.Rejection(), r.connectivity.Claims.Rejection())
 	d := r.dispatcher
 	d.Lock()
 	defer d.Unlock()
@@ -71,8 +72,8 @@ func (w *Worker) current() *run {
 	return w.run
 }
 
-// Health returns a handler for GET /live and GET /ready. All other paths are the same as /ready. It responds with 200 and
-// "ok", or with 503 and the reason.
+// Health returns a handler for GET /live and GET /ready. All other paths are the same as /ready. It responds with 200
+// and "ok", or with 503 and the reason.
 func (w *Worker) Health() http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		var err error

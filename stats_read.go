@@ -26,8 +26,8 @@ const (
 	inReaped     = `p.crashes <> 0`
 )
 
-// statsTasksSQL returns a common table expression that finds the tasks by a loose scan, from the end of each task: while a
-// transaction holds an old snapshot, the entries at its head belong to ended jobs.
+// statsTasksSQL returns a common table expression that finds the tasks by a loose scan, from the end of each task:
+// while a transaction holds an old snapshot, the entries at its head belong to ended jobs.
 func statsTasksSQL(name, index string) string {
 	return name + ` (task) as (
   (select p.task from rebase.jobs p where p.finished_at is null and ` + index + ` order by p.task desc limit 1)
@@ -41,8 +41,9 @@ func statsTasksSQL(name, index string) string {
 )`
 }
 
-// statsOldestSQL finds the oldest ready job of a capped task, lane by lane. It starts at lane and runAt, so that it does not read
-// the entries of ended jobs again. With jobs_due, it needs only the first lane, because that index lacks only the jobs without one.
+// statsOldestSQL finds the oldest ready job of a capped task, lane by lane. It starts at lane and runAt, so that it
+// does not read the entries of ended jobs again. With jobs_due, it needs only the first lane, because that index lacks
+// only the jobs without one.
 func statsOldestSQL(a schema.Access, index, lane, runAt string) string {
 	most := `(select share.n from share)`
 	if a.Allows(schema.ForDueIndex) {
@@ -74,7 +75,8 @@ func statsOldestSQL(a schema.Access, index, lane, runAt string) string {
   ) h`
 }
 
-// statsDueSQL reads the oldest ready jobs in the lanes of a capped task, by jobs_due. They are enough for the verdict on a pause.
+// statsDueSQL reads the oldest ready jobs in the lanes of a capped task, by jobs_due. They are enough for the verdict
+// on a pause.
 func statsDueSQL(a schema.Access) string {
 	return `
   select min(x.run_at) as oldest, count(*)::int as ready
@@ -87,9 +89,9 @@ func statsDueSQL(a schema.Access) string {
   ) x`
 }
 
-// taskStatsSQL finds the tasks by loose scans of jobs_unfinished and jobs_reaped, and counts the first jobs of each task, $1 in
-// all. Jobs whose worker died come first. If a task has more jobs, the counted ones may all be of one lane and due later.
-// Therefore the statement then also reads the oldest ready jobs, and the running jobs by their claims.
+// taskStatsSQL finds the tasks by loose scans of jobs_unfinished and jobs_reaped, and counts the first jobs of each
+// task, $1 in all. Jobs whose worker died come first. If a task has more jobs, the counted ones may all be of one lane
+// and due later. Therefore the statement then also reads the oldest ready jobs, and the running jobs by their claims.
 func taskStatsSQL(a schema.Access) string {
 	return `
 with recursive ` + statsTasksSQL("found", inUnfinished) + `, ` + statsTasksSQL("reaped", inReaped) + `, held as materialized (
@@ -176,9 +178,9 @@ from rebase.workers w
 where ` + schema.Alive + `
 order by w.id`
 
-// totalsSQL adds the counters in the rows of workers to the counters of workers that have stopped. The row of a dead worker
-// stays for an hour or longer, so all rows count. A single statement has one snapshot, so a worker that stops in the meantime
-// is counted once.
+// totalsSQL adds the counters in the rows of workers to the counters of workers that have stopped. The row of a dead
+// worker stays for an hour or longer, so all rows count. A single statement has one snapshot, so a worker that stops in
+// the meantime is counted once.
 const totalsSQL = `
 select c.name, sum(c.value)::bigint, coalesce(sum(c.value) filter (where c.hour >= date_trunc('hour', statement_timestamp(), 'UTC') - interval '1 hour'), 0)::bigint
 from (
@@ -206,9 +208,10 @@ join pg_stat_activity a on a.pid = l.pid
 where a.wait_event_type = 'Lock' and l.database = ` + schema.DatabaseID + `
 and l.relation in (select c.oid from pg_class c where c.relnamespace = 'rebase'::regnamespace)`
 
-// horizonSQL finds the holder of the oldest snapshot among the sessions that vacuum considers: sessions of this database,
-// walsenders, replication slots and prepared transactions. An idle session whose transaction has written has no snapshot, but
-// also counts. Sessions that run vacuum do not count, and neither does the catalog_xmin of logical slots.
+// horizonSQL finds the holder of the oldest snapshot among the sessions that vacuum considers: sessions of this
+// database, walsenders, replication slots and prepared transactions. An idle session whose transaction has written has
+// no snapshot, but also counts. Sessions that run vacuum do not count, and neither does the catalog_xmin of logical
+// slots.
 const horizonSQL = `
 select h.kind, h.holder, h.pid, h.since, h.age
 from (
@@ -250,7 +253,8 @@ from (
 ) t` + taskWorkersSQL("t.task")
 }
 
-// ratesSQL returns the declared rates that are in force, and whether they are for each lane. Without buckets, workers ignore them.
+// ratesSQL returns the declared rates that are in force, and whether they are for each lane. Without buckets, workers
+// ignore them.
 func ratesSQL(a schema.Access) string {
 	return `(
   select d.*, false as lanes from ` + schema.DeclaredRates + ` d where ` + strconv.FormatBool(a.Has(schema.Buckets)) + `
@@ -258,8 +262,8 @@ func ratesSQL(a schema.Access) string {
   select d.*, true from ` + schema.DeclaredLaneRates + ` d where ` + strconv.FormatBool(a.Has(schema.LaneBuckets)) + `)`
 }
 
-// Stats returns the state of the queue. Finished jobs do not make it slower, unless a transaction holds an old snapshot.
-// [StatsCap] limits the jobs that it counts, but it reads all limits, subscriptions and schedules.
+// Stats returns the state of the queue. Finished jobs do not make it slower, unless a transaction holds an old
+// snapshot. [StatsCap] limits the jobs that it counts, but it reads all limits, subscriptions and schedules.
 func (q *Queue) Stats(ctx context.Context) (*Stats, error) {
 	access, err := q.readable(ctx)
 	if err != nil {
@@ -450,8 +454,8 @@ func (s *Stats) blockedSequences() pg.Statement {
 
 // Stats cannot read a locked table, which is when an operator needs it most. Its error therefore names the session.
 
-// lockHolderSQL returns the session that has the exclusive lock of a table, or for which such a lock waits: readers queue behind the
-// request. It prefers a session that does not wait itself, and reads no table of the queue.
+// lockHolderSQL returns the session that has the exclusive lock of a table, or for which such a lock waits: readers
+// queue behind the request. It prefers a session that does not wait itself, and reads no table of the queue.
 const lockHolderSQL = `
 select a.pid, a.application_name, c.relname::text
 from pg_locks l

@@ -17,36 +17,38 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
 
-// Each run of a job starts at the top of its handler. A step or a wait whose outcome is stored returns that outcome, so the handler
-// quickly reaches the place at which the last run ended. Steps are matched by their names, and not by their order. Package
-// internal/worker/journal has the state of a run, try.go the steps whose failures are stored, and signal.go the waits.
+// Each run of a job starts at the top of its handler. A step or a wait whose outcome is stored returns that outcome, so
+// the handler quickly reaches the place at which the last run ended. Steps are matched by their names, and not by their
+// order. Package internal/worker/journal has the state of a run, try.go the steps whose failures are stored, and
+// signal.go the waits.
 
-// Step calls f and stores its value. Later runs of the job get the value without a call. If f returns an error, Step stores
-// nothing and returns that error. Do not undo other steps because of it; use [Try] for that. If the process dies before the
-// value is stored, f runs again, so it must be idempotent. Code outside of steps runs in every run.
+// Step calls f and stores its value. Later runs of the job get the value without a call. If f returns an error, Step
+// stores nothing and returns that error. Do not undo other steps because of it; use [Try] for that. If the process dies
+// before the value is stored, f runs again, so it must be idempotent. Code outside of steps runs in every run.
 //
-// The value is encoded as JSON, at most 1 MiB. Step returns the decoded value also in the first run, so that all runs see
-// the same. The worker logs a warning if JSON drops a field or rounds a number. The name has 1 to 255 bytes, and must occur
-// only once in a run, unless f has failed. A job begins no further step or wait when it has 1,000 of them, or 64 MiB of
-// values. If one of these rules is broken, Step returns a *PayloadError that is also Permanent.
+// The value is encoded as JSON, at most 1 MiB. Step returns the decoded value also in the first run, so that all runs
+// see the same. The worker logs a warning if JSON drops a field or rounds a number. The name has 1 to 255 bytes, and
+// must occur only once in a run, unless f has failed. A job begins no further step or wait when it has 1,000 of them,
+// or 64 MiB of values. If one of these rules is broken, Step returns a *PayloadError that is also Permanent.
 //
-// JSON also replaces invalid UTF-8, and keeps the offset of a time but not the name of its zone. Each later run reads the values
-// of up to 8 KiB in one round trip, and each larger one in another. That time counts towards the Timeout of its first new step.
-// Steps may be nested: later runs skip the steps inside a stored one, and do not read their large values.
+// JSON also replaces invalid UTF-8, and keeps the offset of a time but not the name of its zone. Each later run reads
+// the values of up to 8 KiB in one round trip, and each larger one in another. That time counts towards the Timeout of
+// its first new step. Steps may be nested: later runs skip the steps inside a stored one, and do not read their large
+// values.
 //
-// Steps may run at the same time. If f panics on another goroutine than the handler's, Step returns a *PanicError, and the
-// attempt fails with it, whatever the handler returns. If f fails while the job waits, the attempt also fails.
+// Steps may run at the same time. If f panics on another goroutine than the handler's, Step returns a *PanicError, and
+// the attempt fails with it, whatever the handler returns. If f fails while the job waits, the attempt also fails.
 //
-// A step that finishes during a shutdown is stored. If ctx has ended, Step does not call f. It returns ErrLeaseLost if the
-// attempt no longer holds the job, and a *SchemaError without the table for steps or its privileges. If no worker has given
-// the job to a handler, as in a unit test, Step calls f, and encodes and decodes its value.
+// A step that finishes during a shutdown is stored. If ctx has ended, Step does not call f. It returns ErrLeaseLost if
+// the attempt no longer holds the job, and a *SchemaError without the table for steps or its privileges. If no worker
+// has given the job to a handler, as in a unit test, Step calls f, and encodes and decodes its value.
 func Step[T any](ctx context.Context, job *Job, name string, f func(context.Context) (T, error)) (v T, err error) {
 	return plainCall(job, name, f).step(ctx)
 }
 
 // StepTx is [Step] in a transaction that also stores the value, so the changes of f are committed exactly once. The
-// transaction is READ COMMITTED, on the queue's pool. f must neither commit it nor roll it back, and may call CompleteTx.
-// Without a worker, StepTx returns an error; use package rebasetest.
+// transaction is READ COMMITTED, on the queue's pool. f must neither commit it nor roll it back, and may call
+// CompleteTx. Without a worker, StepTx returns an error; use package rebasetest.
 func StepTx[T any](ctx context.Context, job *Job, name string, f func(context.Context, pgx.Tx) (T, error)) (v T, err error) {
 	c := txCall(job, name, f)
 	if c.journal == nil {
@@ -55,9 +57,9 @@ func StepTx[T any](ctx context.Context, job *Job, name string, f func(context.Co
 	return c.step(ctx)
 }
 
-// WrapSteps is for Middleware that observes steps. For each step of this run whose value is not stored yet, the job calls
-// wrap. wrap must call step once, with ctx or a context that is derived from it. step runs the step and stores its value.
-// The function of the first call of WrapSteps is the outermost.
+// WrapSteps is for Middleware that observes steps. For each step of this run whose value is not stored yet, the job
+// calls wrap. wrap must call step once, with ctx or a context that is derived from it. step runs the step and stores
+// its value. The function of the first call of WrapSteps is the outermost.
 func (j *Job) WrapSteps(wrap func(ctx context.Context, name string, step func(context.Context) error)) {
 	if s := j.journal(); s != nil {
 		s.Wrap(wrap)
@@ -172,8 +174,8 @@ func (c *stepCall[T]) refuse(field, reason string) error {
 	return Permanent(invalidStep(c.task(), c.key, field, reason))
 }
 
-// The value of a step is encoded after the step has had its effect, so a refusal is expensive. A step therefore accepts all that JSON can
-// express, and warns if the value changes on the way.
+// The value of a step is encoded after the step has had its effect, so a refusal is expensive. A step therefore accepts
+// all that JSON can express, and warns if the value changes on the way.
 
 const maxValue = 1 << 20
 
@@ -225,8 +227,8 @@ func (c *stepCall[T]) warnOfLoss(loss string) {
 	log.Warn("rebase: JSON does not preserve the value of a step", about...)
 }
 
-// A job that has failed for good or was cancelled is the source of its subscribers' jobs. They read its steps to clean up after it.
-// schema/topics.sql describes how the two are linked.
+// A job that has failed for good or was cancelled is the source of its subscribers' jobs. They read its steps to clean
+// up after it. schema/topics.sql describes how the two are linked.
 
 // storedStepSQL returns a row if the job $1 exists, with the value of its step $2. It relies on the primary keys.
 const storedStepSQL = `
@@ -234,12 +236,14 @@ select true, (select e.value::text from rebase.steps e where e.job = j.id and e.
 from rebase.jobs j
 where j.id = $1::bigint`
 
-// StoredStep returns the value that the job with the id has stored for a step. ok is false if the job has not stored one: the step has not
-// begun, is running, or has failed. Its function may have had an effect nevertheless. Any process can call StoredStep, for example a
-// subscriber of [Task.Cancelled] with [Job].Source, or an HTTP handler that reports how far a job has come.
+// StoredStep returns the value that the job with the id has stored for a step. ok is false if the job has not stored
+// one: the step has not begun, is running, or has failed. Its function may have had an effect nevertheless. Any process
+// can call StoredStep, for example a subscriber of [Task.Cancelled] with [Job].Source, or an HTTP handler that reports
+// how far a job has come.
 //
-// StoredStep returns ErrNotFound if the job does not exist, and a *PayloadError if the name is invalid or the value cannot be decoded as T.
-// On a schema without steps, it returns a *SchemaError. The role must be able to read rebase.jobs and rebase.steps.
+// StoredStep returns ErrNotFound if the job does not exist, and a *PayloadError if the name is invalid or the value
+// cannot be decoded as T. On a schema without steps, it returns a *SchemaError. The role must be able to read
+// rebase.jobs and rebase.steps.
 func StoredStep[T any](ctx context.Context, q *Queue, id int64, name string) (v T, ok bool, err error) {
 	key := details.Key{Name: name}
 	call := fmt.Sprintf("stored %s of job %d", journal.CallOf(key), id)

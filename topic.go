@@ -13,21 +13,22 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
 
-// A Topic combines the name of an event with the type of its payload. Publishing inserts one job for each task that subscribes.
+// A Topic combines the name of an event with the type of its payload. Publishing inserts one job for each task that
+// subscribes.
 
 // Failed returns the topic of the task's dead letters: "failed:" and the task's name. When a job has failed for good,
-// each subscribed task gets a job with the same payload, lane and Meta. Its IdempotencyKey contains the topic, the id of
-// the failed job and the number of its runs, for example "failed:charge:17:3".
-// The transaction that records the failure also creates these jobs, so none is lost. During a rolling deploy, workers
-// of a version without topics record failures without creating such jobs.
+// each subscribed task gets a job with the same payload, lane and Meta. Its IdempotencyKey contains the topic, the id
+// of the failed job and the number of its runs, for example "failed:charge:17:3". The transaction that records the
+// failure also creates these jobs, so none is lost. During a rolling deploy, workers of a version without topics record
+// failures without creating such jobs.
 //
 // [Job].Source is the id of the failed job, which retention keeps until the subscribers have succeeded. The job of a
 // subscriber can also fail and be published. Such a chain ends after ten events, with a log message.
 func (t Task[T]) Failed() Topic[T] { return Topic[T](insert.FailedTopic + string(t)) }
 
-// Cancelled returns the topic of the task's cancellations: "cancelled:" and the task's name. The transaction that cancels
-// a job also creates a job for each subscribed task, as described at [Task.Failed]. This applies to every way of
-// cancelling, including SQL, After and a handler's ErrCancelled. Delete publishes nothing.
+// Cancelled returns the topic of the task's cancellations: "cancelled:" and the task's name. The transaction that
+// cancels a job also creates a job for each subscribed task, as described at [Task.Failed]. This applies to every way
+// of cancelling, including SQL, After and a handler's ErrCancelled. Delete publishes nothing.
 //
 // The subscriber can read the steps of the cancelled job with [StoredStep] and [Job].Source. The cancelled handler may
 // still be inside a [Step], whose value is then not stored, so undo an effect by its idempotency key. A Retry of the
@@ -38,7 +39,8 @@ func isCancelledTopic(topic string) bool {
 	return strings.HasPrefix(topic, insert.CancelledTopic) && topic != insert.CancelledTopic
 }
 
-// checkedName returns the part of a topic that must be a valid name. The prefix before the name of a task does not count.
+// checkedName returns the part of a topic that must be a valid name. The prefix before the name of a task does not
+// count.
 func checkedName(topic string) string {
 	if isCancelledTopic(topic) {
 		return strings.TrimPrefix(topic, insert.CancelledTopic)
@@ -61,9 +63,9 @@ type Topic[T any] string
 // and the event's key, so the topic "a" with the key "b:c" collides with the topic "a:b" with the key "c". An event
 // cannot have the options Replace, Debounce, UniqueFor, Children and Parent.
 //
-// With a Sequence, each subscribed task receives the events of that sequence in order, also those of different topics. The
-// Sequence of its jobs is the task's name, a colon and the event's Sequence, so a subscriber that fails stops no other.
-// With AnyOutcome, a subscriber also receives the event if an earlier one has become a dead letter.
+// With a Sequence, each subscribed task receives the events of that sequence in order, also those of different topics.
+// The Sequence of its jobs is the task's name, a colon and the event's Sequence, so a subscriber that fails stops no
+// other. With AnyOutcome, a subscriber also receives the event if an earlier one has become a dead letter.
 //
 // In REPEATABLE READ and SERIALIZABLE, only the subscriptions in the transaction's snapshot get a job.
 //

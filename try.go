@@ -17,9 +17,10 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
 
-// A Try is a step whose failure is stored, so that all runs take the same branch. The handler learns of a failure only after it is stored.
-// Only an error that the function itself has returned uses a try. If anything else ends the function, its outcome is unknown, and the
-// job's attempts apply as for any step. schema/tries.sql describes what a Retry does.
+// A Try is a step whose failure is stored, so that all runs take the same branch. The handler learns of a failure only
+// after it is stored. Only an error that the function itself has returned uses a try. If anything else ends the
+// function, its outcome is unknown, and the job's attempts apply as for any step. schema/tries.sql describes what a
+// Retry does.
 
 // TryOptions are the options of Try and TryTx. A nil pointer and zero fields select the defaults.
 type TryOptions struct {
@@ -33,8 +34,8 @@ type TryOptions struct {
 	Timeout time.Duration
 }
 
-// StepError is the stored failure of a [Try]. All runs get the same one, so it contains only the text of the function's error.
-// It is Permanent: if the handler returns it, the job becomes a dead letter.
+// StepError is the stored failure of a [Try]. All runs get the same one, so it contains only the text of the function's
+// error. It is Permanent: if the handler returns it, the job becomes a dead letter.
 type StepError struct {
 	Step    string // the name of the step
 	Tries   int    // the number of tries, all of which have failed
@@ -51,31 +52,33 @@ func (e *StepError) Error() string {
 // Unwrap returns a Permanent error with the Message.
 func (e *StepError) Unwrap() error { return Permanent(errors.New(cmp.Or(e, new(StepError)).Message)) }
 
-// Try is a [Step] with retries of its own, whose final failure is stored. Use it if the handler reacts to the failure, for
-// example by undoing other steps. The handler must return err if it is not nil. Otherwise either v is the value, or
+// Try is a [Step] with retries of its own, whose final failure is stored. Use it if the handler reacts to the failure,
+// for example by undoing other steps. The handler must return err if it is not nil. Otherwise either v is the value, or
 // failed is the failure, and later runs get the same outcome.
 //
-// If f returns an error and a try is left, err makes the job wait, as with [Signal.Await]. The job then holds no slot and uses
-// no attempt. Each failed try is in the job's History. Permanent ends the tries, and RetryAfter lengthens the delay.
+// If f returns an error and a try is left, err makes the job wait, as with [Signal.Await]. The job then holds no slot
+// and uses no attempt. Each failed try is in the job's History. Permanent ends the tries, and RetryAfter lengthens the
+// delay.
 //
-// No try is used if ctx has ended, if an outage of the database is the cause, or if f returns Snooze, RateLimited or ErrCancelled.
-// err is then the error of f. A panic, a crash and the task's Timeout fail the job's attempt, and also use no try. So f can run
-// more often than MaxAttempts, and must be idempotent.
+// No try is used if ctx has ended, if an outage of the database is the cause, or if f returns Snooze, RateLimited or
+// ErrCancelled. err is then the error of f. A panic, a crash and the task's Timeout fail the job's attempt, and also
+// use no try. So f can run more often than MaxAttempts, and must be idempotent.
 //
-// [Queue.Retry] gives a failed step new tries, unless the job has begun or stored another step or wait after the failure. So put
-// each reaction to a failure into a step. [Queue.RunNow] starts the next try early, unless the job is also in a Sleep or an Await.
+// [Queue.Retry] gives a failed step new tries, unless the job has begun or stored another step or wait after the
+// failure. So put each reaction to a failure into a step. [Queue.RunNow] starts the next try early, unless the job is
+// also in a Sleep or an Await.
 //
-// Tries may run at the same time, but not inside a step. Do not let the err of one try cancel the context of the others.
-// The job waits until the earliest try is due, and begins no new step in that run.
+// Tries may run at the same time, but not inside a step. Do not let the err of one try cancel the context of the
+// others. The job waits until the earliest try is due, and begins no new step in that run.
 //
-// If an option is invalid, err is a *PayloadError that is also Permanent. The other errors are those of Step. Without a worker,
-// Try makes its tries without delays.
+// If an option is invalid, err is a *PayloadError that is also Permanent. The other errors are those of Step. Without a
+// worker, Try makes its tries without delays.
 func Try[T any](ctx context.Context, job *Job, name string, f func(context.Context) (T, error), opts *TryOptions) (v T, failed *StepError, err error) {
 	return plainCall(job, name, f).try(ctx, opts)
 }
 
-// TryTx is [Try] in a transaction, like [StepTx]. The transaction of a failed try is rolled back. If the database rejects the
-// commit because of a constraint or a conflict, the try has also failed.
+// TryTx is [Try] in a transaction, like [StepTx]. The transaction of a failed try is rolled back. If the database
+// rejects the commit because of a constraint or a conflict, the try has also failed.
 func TryTx[T any](ctx context.Context, job *Job, name string, f func(context.Context, pgx.Tx) (T, error), opts *TryOptions) (v T, failed *StepError, err error) {
 	c := txCall(job, name, f)
 	if c.journal == nil {
@@ -163,7 +166,8 @@ func (c *stepCall[T]) checkTry(ctx context.Context, o TryOptions) error {
 	return nil
 }
 
-// isFailure reports whether the error of a step's function means that the step did not work, and not that the run must end.
+// isFailure reports whether the error of a step's function means that the step did not work, and not that the run must
+// end.
 func isFailure(ctx context.Context, err error) bool {
 	_, snoozed := errors.AsType[*SnoozeError](err)
 	_, limited := errors.AsType[*RateLimitedError](err)
@@ -175,7 +179,8 @@ func isPermanent(err error) bool {
 	return is
 }
 
-// usesTry reports whether the function's error uses a try. It does not if the worker will record it as a setback; see run.suspect.
+// usesTry reports whether the function's error uses a try. It does not if the worker will record it as a setback; see
+// run.suspect.
 func (c *stepCall[T]) usesTry(ctx context.Context, err error) bool {
 	r, a := c.job.run, c.job.attempt
 	switch {
@@ -188,13 +193,15 @@ func (c *stepCall[T]) usesTry(ctx context.Context, err error) bool {
 	case !r.w.opts.defaultInfrastructure || !isCut(err) || r.tx != nil:
 		return true
 	}
-	if !a.WasCut() && !errors.Is(err, context.DeadlineExceeded) { // the worker's own session may be the last that a crashing server ends
+	if !a.WasCut() && !errors.Is(err, context.DeadlineExceeded) {
+		// the worker's own session may be the last that a crashing server ends
 		loop.Sleep(r.dispatcher.FailureDelay, ctx.Done())
 	}
 	return !a.WasCut() && ctx.Err() == nil
 }
 
-// failTry stores that the nth try has failed with cause. It returns the failure after the last try, and otherwise the error of the wait.
+// failTry stores that the nth try has failed with cause. It returns the failure after the last try, and otherwise the
+// error of the wait.
 func (c *stepCall[T]) failTry(ctx context.Context, n int, o TryOptions, cause error, took time.Duration) (*StepError, error) {
 	r, a := c.job.run, c.job.attempt
 	most := cmp.Or(o.MaxAttempts, a.MaxAttempts)
@@ -227,8 +234,8 @@ func (c *stepCall[T]) failure(e details.Entry) *StepError {
 // triedOutcome is the Outcome of a failed try in a job's history.
 const triedOutcome = "tried"
 
-// waitedIn reports whether the run with this number, which must be the latest one that has ended, has ended with a wait. Any other end
-// adds an entry to the history.
+// waitedIn reports whether the run with this number, which must be the latest one that has ended, has ended with a
+// wait. Any other end adds an entry to the history.
 func (j *Job) waitedIn(run int) bool {
 	last := j.lastEntry()
 	return last.Outcome == triedOutcome || last.Run < run

@@ -16,8 +16,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// Wait blocks until a job has ended. Workers of this process signal the end, and polls find the ends in other processes. One
-// of the waiting calls polls for all of them, so a Queue needs no goroutine. When that call returns, another one polls.
+// Wait blocks until a job has ended. Workers of this process signal the end, and polls find the ends in other
+// processes. One of the waiting calls polls for all of them, so a Queue needs no goroutine. When that call returns,
+// another one polls.
 
 const (
 	firstWait   = 20 * time.Millisecond // between two polls, after a new call
@@ -39,8 +40,8 @@ const (
 //
 // In a handler, Wait returns an error for a job of the handler's own task, because such jobs could occupy all slots and
 // wait for each other. It also returns an error for a job that waits for such a job through its Children, at any depth,
-// for example for the parent of the handler's job, and for a job that waits for other jobs by Sequence or After, because
-// the handler's job may be among them. These rules do not apply to a queue in another schema.
+// for example for the parent of the handler's job, and for a job that waits for other jobs by Sequence or After,
+// because the handler's job may be among them. These rules do not apply to a queue in another schema.
 //
 // A handler keeps its slot while it waits. If all slots of a worker wait, only other processes can run the awaited
 // jobs, and the worker logs a warning. A job with Children waits without a slot.
@@ -65,7 +66,8 @@ func (q *Queue) Wait(ctx context.Context, id int64) (*Job, error) {
 	}
 }
 
-// isTransient reports whether a statement that only reads may succeed later without a repair. A wrong password is not transient.
+// isTransient reports whether a statement that only reads may succeed later without a repair. A wrong password is not
+// transient.
 func isTransient(err error) bool {
 	if code := pg.SQLState(err); code != "" {
 		outage := pg.IsOutage(code) && !pg.IsPooler(err)
@@ -78,8 +80,8 @@ func isTransient(err error) bool {
 // endedSQL relies on the primary key.
 const endedSQL = `select task, finished_at is not null, run_at = ` + schema.Parked + ` from rebase.jobs where id = $1`
 
-// checkAwaited returns the job if it has ended, and an error if the caller must not wait for it. If recheck is true, such an
-// error can arise later.
+// checkAwaited returns the job if it has ended, and an error if the caller must not wait for it. If recheck is true,
+// such an error can arise later.
 func (q *Queue) checkAwaited(ctx context.Context, id int64) (job *Job, recheck bool, err error) {
 	var own string
 	var inHandler bool
@@ -148,7 +150,8 @@ type handlerWaits struct {
 	warned  time.Time
 }
 
-// enterWait counts a handler's call of Wait, and warns if the worker or the task's group has no slot left for the awaited jobs.
+// enterWait counts a handler's call of Wait, and warns if the worker or the task's group has no slot left for the
+// awaited jobs.
 func (r *run) enterWait(ctx context.Context) (leave func()) {
 	d := r.dispatcher
 	name, _ := ctx.Value(dispatch.TaskKey{}).(string)
@@ -184,12 +187,13 @@ type waiters struct {
 	by    map[int64][]loop.Signal // the signals of the calls that wait for each job
 	pause time.Duration           // the pause after the next poll
 
-	// nextPoll contains the time of the next poll, unless a call has taken it in order to poll. The time passes from call to call, so
-	// calls that return early do not postpone the poll.
+	// nextPoll contains the time of the next poll, unless a call has taken it in order to poll. The time passes from
+	// call to call, so calls that return early do not postpone the poll.
 	nextPoll chan time.Time
 }
 
-// block returns when ended is set, when ctx ends or, if recheck is true, after recheckWait. It polls if no other call does.
+// block returns when ended is set, when ctx ends or, if recheck is true, after recheckWait. It polls if no other call
+// does.
 func (w *waiters) block(ctx context.Context, pool pg.Pool, ended loop.Signal, recheck bool) {
 	var again, due <-chan time.Time
 	if recheck {

@@ -12,9 +12,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
-// Adopting a copy deletes the jobs and schedules that it has from its original, and gives it an identity of its own, in one
-// transaction. Producers may already have enqueued into the copy, so only rows up to a *cut* are deleted: a time that is known to be
-// before the copy was made. If work after the cut remains, the operator must state that time.
+// Adopting a copy deletes the jobs and schedules that it has from its original, and gives it an identity of its own, in
+// one transaction. Producers may already have enqueued into the copy, so only rows up to a *cut* are deleted: a time
+// that is known to be before the copy was made. If work after the cut remains, the operator must state that time.
 
 func init() {
 	bridge.Adopt = func(ctx context.Context, c any, a bridge.Adoption) (bridge.Adopted, error) {
@@ -146,7 +146,8 @@ join ` + table + ` t on t.id = c.id::` + idType + ` and t.created_at = c.created
 	return since, err
 }
 
-// divideSQL counts the work on both sides of the cut. Declared schedules do not count, because workers declare them again.
+// divideSQL counts the work on both sides of the cut. Declared schedules do not count, because workers declare them
+// again.
 const divideSQL = `
 select pg_catalog.count(*) filter (where job and created_at <= $1), pg_catalog.count(*) filter (where not job and created_at <= $1),
   pg_catalog.count(*) filter (where created_at > $1), pg_catalog.min(created_at) filter (where created_at > $1)
@@ -157,7 +158,8 @@ from (
   union all
   select true, created_at from rebase.replacements) work (job, created_at)`
 
-// erase also deletes finished jobs, which Retention.Archive would otherwise get twice. The next pass deletes the jobs' details.
+// erase also deletes finished jobs, which Retention.Archive would otherwise get twice. The next pass deletes the jobs'
+// details.
 func erase(ctx context.Context, tx pgx.Tx, name string, cut time.Time) error {
 	var b pgx.Batch
 	b.Queue(`delete from rebase.replacements where created_at <= $1`, cut)

@@ -23,8 +23,9 @@ import (
 // A citus is the source for Citus. Each node of Citus accepts queries for all distributed tables, and never prepares a
 // transaction that has begun on it. Its queue is therefore an ordinary one, in local tables.
 //
-// The source reads the catalog from the coordinator at most every five seconds, when it is asked. An old catalog is safe: a
-// transaction on another node than that of its rows is slower, but its anchor keeps it atomic (citus_anchor.go).
+// The source reads the catalog from the coordinator at most every five seconds, when it is asked. An old catalog is
+// safe: a transaction on another node than that of its rows is slower, but its anchor keeps it atomic
+// (citus_anchor.go).
 type citus struct {
 	coordinator *server
 	table       string
@@ -38,8 +39,9 @@ type citus struct {
 	expired atomic.Bool
 	reader  chan struct{} // holds one value while a goroutine reads the catalog
 
-	mu      sync.Mutex        // guards the following fields
-	servers map[int32]*server // the servers by their group; removed ones stay, because callers may still have their Node
+	mu sync.Mutex // guards the following fields
+	// servers are the servers by their group; removed ones stay, because callers may still have their Node.
+	servers map[int32]*server
 	closed  bool
 }
 
@@ -51,16 +53,16 @@ type reading struct {
 	at       time.Time
 }
 
-// Citus returns the cluster of the nodes of Citus. It does no I/O. The pool must lead to the coordinator, which is the home
-// node. table is the name of a table that is distributed by hash, for example "orders" or "shop.orders". Node finds keys in
-// its distribution column. Each node's queue gets the options. If they name another schema than "rebase", the
-// cluster's calls return a *rebase.SchemaError.
+// Citus returns the cluster of the nodes of Citus. It does no I/O. The pool must lead to the coordinator, which is the
+// home node. table is the name of a table that is distributed by hash, for example "orders" or "shop.orders". Node
+// finds keys in its distribution column. Each node's queue gets the options. If they name another schema than "rebase",
+// the cluster's calls return a *rebase.SchemaError.
 //
 // The pools of the other nodes have the configuration of this pool, with the host and port from pg_dist_node. If the
 // application reaches the nodes under other addresses, change them in the pool's BeforeConnect.
 //
-// Each call of a node's queue that takes a transaction is atomic with the transaction's distributed rows, on whichever nodes
-// they are. That does not apply to the SQL functions, and to queues that you create with rebase.New.
+// Each call of a node's queue that takes a transaction is atomic with the transaction's distributed rows, on whichever
+// nodes they are. That does not apply to the SQL functions, and to queues that you create with rebase.New.
 func Citus(pool *pgxpool.Pool, table string, opts *rebase.Options) *Cluster {
 	if pool == nil {
 		panic("rebase: cluster.Citus: nil pool")
@@ -111,8 +113,8 @@ func (s *citus) members(ctx context.Context) ([]member, error) {
 
 func (s *citus) expire() { s.expired.Store(true) }
 
-// read returns a recent reading. If the previous one is usable, one caller waits for the coordinator, at most for the limit, and
-// the others use the previous one.
+// read returns a recent reading. If the previous one is usable, one caller waits for the coordinator, at most for the
+// limit, and the others use the previous one.
 func (s *citus) read(ctx context.Context, limit time.Duration) *reading {
 	old := s.last.Load()
 	switch {
@@ -158,7 +160,8 @@ func (s *citus) refresh(ctx context.Context, limit time.Duration) *reading {
 			r.members = members
 		}
 	}
-	if err == nil || ctx.Err() == nil || r.catalog == nil { // the end of the caller's context is no fault of the coordinator
+	if err == nil || ctx.Err() == nil || r.catalog == nil {
+		// the end of the caller's context is no fault of the coordinator
 		r.err = err
 	}
 	r.at = time.Now()
@@ -166,7 +169,8 @@ func (s *citus) refresh(ctx context.Context, limit time.Duration) *reading {
 	return r
 }
 
-// idBits is the number of bits of a job's id below the group of its node. Ids stay below 2^53 while groups are below 512.
+// idBits is the number of bits of a job's id below the group of its node. Ids stay below 2^53 while groups are
+// below 512.
 const idBits = 44
 
 // connect returns the members of a catalog, and opens the pools of new ones.
@@ -199,8 +203,8 @@ func (s *citus) connect(c *catalog) ([]member, error) {
 }
 
 // askAny calls ask until a member answers: first the one that answered last, then the others in random order, and the
-// coordinator last. A node that hangs therefore delays only the calls of the first three seconds. Unmigrated nodes are not
-// asked, because the application may be unable to reach them.
+// coordinator last. A node that hangs therefore delays only the calls of the first three seconds. Unmigrated nodes are
+// not asked, because the application may be unable to reach them.
 func (s *citus) askAny(ctx context.Context, members []member, ask func(context.Context, member) error) (err error) {
 	order := slices.DeleteFunc(slices.Clone(members), func(m member) bool { return m.state == Unmigrated && m.Node != s.coordinator.node })
 	rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })

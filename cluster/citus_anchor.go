@@ -12,20 +12,20 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Citus does not count writes to local tables when it chooses a two-phase commit. If a transaction writes to the queue and to
-// one other node, Citus commits on that node first, and a failure of the local commit leaves the rows without their job. A
-// statement that writes to two shards forces a two-phase commit. That statement is the anchor.
+// Citus does not count writes to local tables when it chooses a two-phase commit. If a transaction writes to the queue
+// and to one other node, Citus commits on that node first, and a failure of the local commit leaves the rows without
+// their job. A statement that writes to two shards forces a two-phase commit. That statement is the anchor.
 //
-// The anchor inserts two rows that exist already, so it changes nothing and waits for no other anchor. If both shards are on the
-// transaction's own node, and so are its other rows, Citus contacts no other server and prepares nothing.
+// The anchor inserts two rows that exist already, so it changes nothing and waits for no other anchor. If both shards
+// are on the transaction's own node, and so are its other rows, Citus contacts no other server and prepares nothing.
 
 const anchorTable = "rebase_cluster.anchors"
 
 // anchorRows is the number of rows in the table. It is enough for two shards of each node.
 const anchorRows = 1024
 
-// An anchors contains the statements for one layout of the table. It uses the table's own shards, so it stays correct if the
-// table is no longer colocated with the user's table.
+// An anchors contains the statements for one layout of the table. It uses the table's own shards, so it stays correct
+// if the table is no longer colocated with the user's table.
 type anchors struct {
 	keyType  string
 	hashes   []int32           // the hashes of the rows, which have the numbers 0, 1, 2 and so on
@@ -54,7 +54,8 @@ func allAnchorsSQL(expression string) string {
 	return fmt.Sprintf(`select %s from pg_catalog.generate_series(0, %d) n order by n`, expression, anchorRows-1)
 }
 
-// unmarkSQL stops Citus from copying the domain and the functions to new nodes. It marked them if an older Migrate has created them.
+// unmarkSQL stops Citus from copying the domain and the functions to new nodes. It marked them if an older Migrate has
+// created them.
 const unmarkSQL = `
 select pg_catalog.citus_unmark_object_distributed(o.classid, o.objid, o.objsubid, false)
 from pg_catalog.pg_dist_object o
@@ -70,7 +71,8 @@ func (s *citus) prepare(ctx context.Context) error {
 	if len(r.tenants.shards) < 2 {
 		return schemaError(fmt.Sprintf("table %q must have at least two shards", s.table))
 	}
-	if _, err := s.coordinator.node.Pool.Exec(ctx, unmarkSQL); err != nil && sqlState(err) != "42501" { // insufficient_privilege
+	if _, err := s.coordinator.node.Pool.Exec(ctx, unmarkSQL); err != nil && sqlState(err) != "42501" {
+		// insufficient_privilege
 		return fmt.Errorf("keep the functions of rebase local to the coordinator: %w", err)
 	}
 	keyType := r.tenants.keyType
@@ -97,7 +99,8 @@ func readAnchors(ctx context.Context, pool *pgxpool.Pool, old *anchors) (*anchor
 	if old != nil && old.keyType == l.keyType {
 		a.hashes = old.hashes
 	} else {
-		rows, _ := pool.Query(ctx, allAnchorsSQL(`pg_catalog.worker_hash(`+anchorID("n", l.keyType)+`)`)) // CollectRows returns the error
+		// CollectRows returns the error
+		rows, _ := pool.Query(ctx, allAnchorsSQL(`pg_catalog.worker_hash(`+anchorID("n", l.keyType)+`)`))
 		a.hashes, err = pgx.CollectRows(rows, pgx.RowTo[int32])
 		if err != nil {
 			return nil, err
@@ -143,8 +146,9 @@ func (s *citus) anchor(ctx context.Context, tx pgx.Tx, node *Node) (err error) {
 	return err
 }
 
-// borrow returns an anchor for a node without two shards, such as the coordinator. It is that of a node that has just answered,
-// because the transaction would fail with a node that is down. If none answers the application, Citus may still reach them.
+// borrow returns an anchor for a node without two shards, such as the coordinator. It is that of a node that has just
+// answered, because the transaction would fail with a node that is down. If none answers the application, Citus may
+// still reach them.
 func (s *citus) borrow(ctx context.Context, r *reading) string {
 	sql := r.anchors.anywhere
 	if at := s.unanswered.Load(); at != nil && time.Since(*at) < time.Minute {

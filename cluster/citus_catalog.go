@@ -11,7 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// A catalog is what the coordinator of Citus knows at one time: the nodes, and the shards of two tables. It never changes.
+// A catalog is what the coordinator of Citus knows at one time: the nodes, and the shards of two tables. It never
+// changes.
 type catalog struct {
 	primaries []primary // without the coordinator
 	roster    []entry
@@ -56,7 +57,8 @@ func (c *catalog) stateOf(p primary) State {
 // groupSQL fails with undefined_table without Citus.
 const groupSQL = `select groupid from pg_catalog.pg_dist_local_group`
 
-// primariesSQL omits nodes that have never been active. Reference tables are on all nodes, and do not count as their shards.
+// primariesSQL omits nodes that have never been active. Reference tables are on all nodes, and do not count as their
+// shards.
 const primariesSQL = `
 select n.groupid, n.nodename, n.nodeport, n.hasmetadata, not n.shouldhaveshards and not exists (
   select from pg_catalog.pg_dist_placement p

@@ -11,8 +11,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
-// The cluster moves transactions from the coordinator of Citus to its nodes, where some SQL fails that works on the coordinator.
-// This file finds the known causes. They are only warnings, because the application may never use the table or the column on a node.
+// The cluster moves transactions from the coordinator of Citus to its nodes, where some SQL fails that works on the
+// coordinator. This file finds the known causes. They are only warnings, because the application may never use the
+// table or the column on a node.
 
 func init() {
 	bridge.Preconditions = func(ctx context.Context, c any, node string) ([]string, error) {
@@ -41,7 +42,8 @@ where a.atttypid in ('integer'::regtype, 'smallint'::regtype)
   and (a.attidentity <> '' or pg_catalog.pg_get_expr(d.adbin, d.adrelid) like '%nextval(%')
 order by 1`
 
-// localSQL finds the application's tables that exist only on the coordinator. It omits shards, partitions and the tables of extensions.
+// localSQL finds the application's tables that exist only on the coordinator. It omits shards, partitions and the
+// tables of extensions.
 const localSQL = `
 select c.oid::regclass::text
 from pg_catalog.pg_class c
@@ -83,7 +85,8 @@ from pg_catalog.run_command_on_all_nodes('select 1') r
 join pg_catalog.pg_dist_node n using (nodeid)
 where not r.success`
 
-// checkReach reads the table through a node. Until the first shard move, an application may never need a node to reach another one.
+// checkReach reads the table through a node. Until the first shard move, an application may never need a node to reach
+// another one.
 func checkReach(ctx context.Context, node *pgxpool.Pool, table string) ([]string, error) {
 	var quoted, unreached *string
 	err := node.QueryRow(ctx, `select pg_catalog.to_regclass($1)::text`, table).Scan(&quoted)

@@ -14,8 +14,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/payload"
 )
 
-// The node of a key follows from its hash and the catalog. Citus computes the hash, once for each key. Any node can do that, so
-// new keys cost the coordinator nothing, and find their nodes while it is down.
+// The node of a key follows from its hash and the catalog. Citus computes the hash, once for each key. Any node can do
+// that, so new keys cost the coordinator nothing, and find their nodes while it is down.
 
 // A hashes caches the hashes of keys, which never change.
 type hashes struct {

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// A server is the pool of one group of Citus. When the catalog names another primary for the group, the pool's new connections
-// go there. The Node, its queue and its worker stay the same, as after the failover of a single server.
+// A server is the pool of one group of Citus. When the catalog names another primary for the group, the pool's new
+// connections go there. The Node, its queue and its worker stay the same, as after the failover of a single server.
 type server struct {
 	node *Node
 	at   atomic.Pointer[primary] // nil for the coordinator
@@ -46,8 +46,8 @@ func (s *server) moveTo(p primary) {
 	}
 }
 
-// leaveSocket gives a configuration for a Unix socket the TLS settings of its address, which pgx has dropped. It parses the address
-// again with the node's host.
+// leaveSocket gives a configuration for a Unix socket the TLS settings of its address, which pgx has dropped. It parses
+// the address again with the node's host.
 func leaveSocket(c *pgx.ConnConfig, p primary) error {
 	if network, _ := pgconn.NetworkAddress(c.Host, c.Port); network != "unix" || c.TLSConfig != nil {
 		return nil
@@ -74,7 +74,8 @@ func leaveSocket(c *pgx.ConnConfig, p primary) error {
 	return nil
 }
 
-// redirect replaces the hosts of a configuration. It keeps the fallbacks of the first host, such as that of sslmode=prefer.
+// redirect replaces the hosts of a configuration. It keeps the fallbacks of the first host, such as that of
+// sslmode=prefer.
 func redirect(c *pgconn.Config, p primary) {
 	var fallbacks []*pgconn.FallbackConfig
 	for _, f := range c.Fallbacks {

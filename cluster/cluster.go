@@ -17,14 +17,15 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
-// A Cluster has the rules that are the same for all kinds of nodes. Its source knows the nodes and the routes: plain.go for a
-// list of databases, and citus.go for Citus. The first node is the home node. It stores the roster (roster.go), and fires the
-// schedules of the cluster.
+// A Cluster has the rules that are the same for all kinds of nodes. Its source knows the nodes and the routes: plain.go
+// for a list of databases, and citus.go for Citus. The first node is the home node. It stores the roster (roster.go),
+// and fires the schedules of the cluster.
 
 // A Node is a database and its queue.
 type Node struct {
 	// Name identifies the node in logs, metrics and the command line. It has 1 to 63 letters, digits, dots, hyphens and
-	// underscores, and begins with a letter or a digit. Citus has the nodes "coordinator", "group-1", "group-2" and so on.
+	// underscores, and begins with a letter or a digit. Citus has the nodes "coordinator", "group-1", "group-2" and so
+	// on.
 	Name string
 	// Pool leads to the node. Begin transactions on it, also in the node's handlers.
 	Pool *pgxpool.Pool
@@ -106,8 +107,8 @@ func (c *Cluster) Node(ctx context.Context, key any) (*Node, error) {
 	return c.Named(ctx, name)
 }
 
-// Named returns the node with the name, or a *NodeError that matches rebase.ErrNotFound. To find a job after its tenant has
-// moved, store the name of its node with its id.
+// Named returns the node with the name, or a *NodeError that matches rebase.ErrNotFound. To find a job after its tenant
+// has moved, store the name of its node with its id.
 func (c *Cluster) Named(ctx context.Context, name string) (*Node, error) {
 	nodes, err := c.Nodes(ctx)
 	if err != nil {
@@ -119,8 +120,9 @@ func (c *Cluster) Named(ctx context.Context, name string) (*Node, error) {
 	return nil, &NodeError{Node: name, Err: errNoSuchNode{}}
 }
 
-// Nodes returns the nodes that have a queue, including those that are down or drained. The first one is the home node. While
-// the coordinator of Citus is down, Nodes returns the last list that it has read, and an error only if there is none.
+// Nodes returns the nodes that have a queue, including those that are down or drained. The first one is the home node.
+// While the coordinator of Citus is down, Nodes returns the last list that it has read, and an error only if there is
+// none.
 func (c *Cluster) Nodes(ctx context.Context) ([]*Node, error) {
 	members, err := c.source.members(ctx)
 	var nodes []*Node
@@ -135,7 +137,8 @@ func (c *Cluster) Nodes(ctx context.Context) ([]*Node, error) {
 	return nodes, nil
 }
 
-// Close closes the pools that Citus has opened. It does not close the pools that you have passed. Call it after Run has returned.
+// Close closes the pools that Citus has opened. It does not close the pools that you have passed. Call it after Run has
+// returned.
 func (c *Cluster) Close() { c.source.close() }
 
 // each calls f for all elements at the same time, so that a node that hangs delays no other.

@@ -1,5 +1,5 @@
-// Package cluster runs one ordinary queue on each of several servers, and keeps the transactional enqueue. [New] is for an
-// application that has several plain databases. [Citus] finds the nodes in the catalog of Citus.
+// Package cluster runs one ordinary queue on each of several servers, and keeps the transactional enqueue. [New] is for
+// an application that has several plain databases. [Citus] finds the nodes in the catalog of Citus.
 //
 // Begin each transaction on the node of its tenant, and enqueue into the queue of that node:
 //
@@ -13,6 +13,6 @@
 //
 // [Cluster.Run] runs a worker for each node. A node that is down stops no other node.
 //
-// A job stays on the node on which it was enqueued. Keys, sequences, families, rates, limits and pauses apply to one node.
-// The package moves no data. docs/scaling.md describes how to add and remove nodes.
+// A job stays on the node on which it was enqueued. Keys, sequences, families, rates, limits and pauses apply to one
+// node. The package moves no data. docs/scaling.md describes how to add and remove nodes.
 package cluster

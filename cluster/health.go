@@ -12,8 +12,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
-// A run reports on its nodes in the log and through Health. Health uses the last survey and the state of the workers, so it
-// needs no connection, and a node that hangs cannot delay it.
+// A run reports on its nodes in the log and through Health. Health uses the last survey and the state of the workers,
+// so it needs no connection, and a node that hangs cannot delay it.
 
 // watch surveys the nodes, and stores the counts of drained nodes in the roster.
 func (r *run) watch(ctx context.Context) {
@@ -44,7 +44,8 @@ func (r *run) countRemoved(ctx context.Context, m member) {
 	short, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if left, err := countLeft(short, m.Pool); err == nil { // else the last count stays
-		_ = storeLeft(ctx, r.c.home.Pool, entry{Name: m.Name, Address: m.address, Left: left}) // watch reports the home node's errors
+		// watch reports the home node's errors
+		_ = storeLeft(ctx, r.c.home.Pool, entry{Name: m.Name, Address: m.address, Left: left})
 	}
 }
 
@@ -103,13 +104,13 @@ func (r *run) report(ctx context.Context) {
 	}
 }
 
-// Health returns a handler that responds with one line for each node: its name, and "ok" or its problem. The status is 200
-// or 503:
+// Health returns a handler that responds with one line for each node: its name, and "ok" or its problem. The status is
+// 200 or 503:
 //
 //   - GET /live is 200 while Run is running and the loops of its workers continue.
 //   - GET /nodes is 200 if no node has a problem. Use it for alerts.
-//   - All other paths, such as /ready, are 200 while at least one worker is ready. A node that is down therefore does not
-//     take the process away from the tenants of the other nodes.
+//   - All other paths, such as /ready, are 200 while at least one worker is ready. A node that is down therefore does
+//     not take the process away from the tenants of the other nodes.
 func (c *Cluster) Health() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		c.mu.Lock()

@@ -10,9 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Each database stores its name and a random id in rebase.node, and a copy of the database has both. A database that is listed
-// under its stored name is that node, even at a new address. Under another name, it is a copy if another listed database has the same
-// id, and otherwise it was renamed. A copy gets no worker and no entry in the roster until it is adopted (adopt.go).
+// Each database stores its name and a random id in rebase.node, and a copy of the database has both. A database that is
+// listed under its stored name is that node, even at a new address. Under another name, it is a copy if another listed
+// database has the same id, and otherwise it was renamed. A copy gets no worker and no entry in the roster until it is
+// adopted (adopt.go).
 
 // An identity is the row of rebase.node. It is zero if the database has none.
 type identity struct {
@@ -36,7 +37,8 @@ func readIdentity(ctx context.Context, db rowQuerier) (i identity, err error) {
 	return i, err
 }
 
-// isUnusable recognises a missing table, a missing privilege and a standby. The node's worker reports those that matter to it.
+// isUnusable recognises a missing table, a missing privilege and a standby. The node's worker reports those that matter
+// to it.
 func isUnusable(err error) bool {
 	_, unconnected := errors.AsType[*pgconn.ConnectError](err)
 	return !unconnected && slices.Contains([]string{"42P01", "42501", "25006"}, sqlState(err))
@@ -94,8 +96,8 @@ const (
 	markSQL   = `update rebase.node set copy_as = $1 where id = $2::text::uuid`
 )
 
-// identify returns a *copyError if the member is a copy. If the role may, it stores the member's name, or that it is a copy. The
-// mark lets a copy stay a copy after its original has been removed.
+// identify returns a *copyError if the member is a copy. If the role may, it stores the member's name, or that it is a
+// copy. The mark lets a copy stay a copy after its original has been removed.
 func (m member) identify(ctx context.Context, members []member) error {
 	own, err := readIdentity(ctx, m.Pool)
 	if err != nil {

@@ -17,12 +17,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
 
-// Migrate gives each node its queue, and then admits the node. The entry in the roster is the last step, so Citus routes
-// transactions only to nodes that have their ids and their subscriptions. Each step can be repeated.
+// Migrate gives each node its queue, and then admits the node. The entry in the roster is the last step, so Citus
+// routes transactions only to nodes that have their ids and their subscriptions. Each step can be repeated.
 
-// Migrate calls Queue.Migrate on all nodes, and creates the schema rebase_cluster. A new node gets the subscriptions of the
-// home node, so that it loses no event before its first worker starts. If a node fails, Migrate continues with the others,
-// and returns a *NodeError for each one that failed or is [Copied]. It is safe to call from several processes at the same time.
+// Migrate calls Queue.Migrate on all nodes, and creates the schema rebase_cluster. A new node gets the subscriptions of
+// the home node, so that it loses no event before its first worker starts. If a node fails, Migrate continues with the
+// others, and returns a *NodeError for each one that failed or is [Copied]. It is safe to call from several processes
+// at the same time.
 //
 // After Migrate was called, Run also migrates the nodes that are added to Citus later.
 func (c *Cluster) Migrate(ctx context.Context) error {
@@ -89,8 +90,8 @@ func (c *Cluster) migrateHome(ctx context.Context) ([]entry, error) {
 	return readRoster(ctx, c.home.Pool)
 }
 
-// lockSQL takes the lock with the ASCII bytes of "cluster". With the settings, Citus leaves the roster a local table. Other
-// servers ignore them.
+// lockSQL takes the lock with the ASCII bytes of "cluster". With the settings, Citus leaves the roster a local table.
+// Other servers ignore them.
 const lockSQL = `
 select pg_catalog.pg_advisory_xact_lock(x'636c7573746572'::bigint),
   pg_catalog.set_config('citus.enable_schema_based_sharding', 'off', true),

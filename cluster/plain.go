@@ -16,20 +16,21 @@ import (
 	"github.com/rebasejobs/rebase/internal/payload"
 )
 
-// A plain is a fixed list of databases that do not know each other. Finding a node needs no database, so it works while any
-// node is down.
+// A plain is a fixed list of databases that do not know each other. Finding a node needs no database, so it works while
+// any node is down.
 type plain struct {
 	list   []member
 	placer func(context.Context, any) (string, error)
 	first  atomic.Pointer[[]entry] // the first roster that was read
 }
 
-// New returns a cluster of plain databases. It does no I/O. place returns the name of the node that has the rows of a key.
-// If place is nil, Node returns an error.
+// New returns a cluster of plain databases. It does no I/O. place returns the name of the node that has the rows of a
+// key. If place is nil, Node returns an error.
 //
-// The first node is the home node, and must be the same in all processes. It stores the names of the nodes, and fires the
-// schedules of [Cluster.Schedule]. New panics if there is no node, if a name is invalid or repeated, or if a node has no pool
-// or the queue of another pool. If a queue has another schema than "rebase", the cluster's calls return a *rebase.SchemaError.
+// The first node is the home node, and must be the same in all processes. It stores the names of the nodes, and fires
+// the schedules of [Cluster.Schedule]. New panics if there is no node, if a name is invalid or repeated, or if a node
+// has no pool or the queue of another pool. If a queue has another schema than "rebase", the cluster's calls return a
+// *rebase.SchemaError.
 func New(nodes []*Node, place func(ctx context.Context, key any) (string, error)) *Cluster {
 	if len(nodes) == 0 {
 		panic("rebase: cluster.New: no nodes")
@@ -90,8 +91,8 @@ func (p *plain) place(ctx context.Context, key any) (string, error) {
 	return p.placer(ctx, key)
 }
 
-// firstRoster returns the first roster that it was called with. A node that was entered later belongs to a newer list, which is
-// being deployed.
+// firstRoster returns the first roster that it was called with. A node that was entered later belongs to a newer list,
+// which is being deployed.
 func (p *plain) firstRoster(roster []entry) []entry {
 	p.first.CompareAndSwap(nil, &roster)
 	return *p.first.Load()

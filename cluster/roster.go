@@ -7,9 +7,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// The roster is a table on the home node with a row for each node that Migrate has admitted. A source forgets a node that is
-// removed, but the roster does not. A removed node is reported unless its last count was 0, so that its jobs are never left
-// behind silently.
+// The roster is a table on the home node with a row for each node that Migrate has admitted. A source forgets a node
+// that is removed, but the roster does not. A removed node is reported unless its last count was 0, so that its jobs
+// are never left behind silently.
 
 // An entry is a row of the roster.
 type entry struct {

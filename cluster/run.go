@@ -13,8 +13,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
-// A run is one call of Cluster.Run. It keeps one worker running for each node. The workers share nothing, so a node that is
-// down or rejects its worker stops no other. The run itself only follows the list of nodes and reports on them.
+// A run is one call of Cluster.Run. It keeps one worker running for each node. The workers share nothing, so a node
+// that is down or rejects its worker stops no other. The run itself only follows the list of nodes and reports on them.
 type run struct {
 	c         *Cluster
 	newWorker func(*Node) *rebase.Worker
@@ -38,9 +38,9 @@ type post struct {
 	rejection error // why the last Worker.Run has returned early; run.mu guards it
 }
 
-// Schedule declares a schedule that fires once in the whole cluster, on the home node. A schedule that the function of Run
-// declares with Task.Schedule or Worker.Schedule fires on each node. Schedule panics if the schedule is not valid, if its id is declared
-// already, or if Run has begun.
+// Schedule declares a schedule that fires once in the whole cluster, on the home node. A schedule that the function of
+// Run declares with Task.Schedule or Worker.Schedule fires on each node. Schedule panics if the schedule is not valid,
+// if its id is declared already, or if Run has begun.
 func (c *Cluster) Schedule(s rebase.Schedule) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -54,12 +54,13 @@ func (c *Cluster) Schedule(s rebase.Schedule) {
 	c.schedules = append(c.schedules, s)
 }
 
-// Run runs a worker for each node until ctx ends, and then shuts all workers down at the same time. It calls worker once for
-// each node, also for nodes that are added later. worker must return a new worker on the node's Queue, and its handlers must
-// use the node's Pool. The Concurrency of a worker, a task or a group applies to each node.
+// Run runs a worker for each node until ctx ends, and then shuts all workers down at the same time. It calls worker
+// once for each node, also for nodes that are added later. worker must return a new worker on the node's Queue, and its
+// handlers must use the node's Pool. The Concurrency of a worker, a task or a group applies to each node.
 //
-// If a node is down or [Copied], or its schema does not fit, Run logs the problem and tries again, and the other workers continue. Run
-// returns nil after a clean shutdown, and otherwise a *NodeError for each worker that has left jobs.
+// If a node is down or [Copied], or its schema does not fit, Run logs the problem and tries again, and the other
+// workers continue. Run returns nil after a clean shutdown, and otherwise a *NodeError for each worker that has left
+// jobs.
 func (c *Cluster) Run(ctx context.Context, worker func(*Node) *rebase.Worker) error {
 	if s, ok := c.source.(refused); ok {
 		return s.err
@@ -105,8 +106,8 @@ func pause(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// follow starts the workers of new nodes, and stops those of removed ones. After an error, the list is the last one that was
-// read, and watch reports the error.
+// follow starts the workers of new nodes, and stops those of removed ones. After an error, the list is the last one
+// that was read, and watch reports the error.
 func (r *run) follow(ctx context.Context) {
 	members, _ := r.c.source.members(ctx)
 	r.staff(ctx, members)
@@ -185,8 +186,8 @@ func (r *run) open(ctx context.Context, m member) *post {
 	return p
 }
 
-// work runs the worker until ctx ends, once the node is known not to be a copy. Worker.Run returns earlier only if the schema does
-// not fit.
+// work runs the worker until ctx ends, once the node is known not to be a copy. Worker.Run returns earlier only if the
+// schema does not fit.
 func (r *run) work(ctx context.Context, m member, p *post) {
 	for again := true; again; again = pause(ctx, r.c.every) {
 		if !r.cleared(ctx, m, p) {

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// The status of a node is the same for the log, Health, the metrics, the dashboard and the command line. Problem is the only
-// place that decides whether an operator must act.
+// The status of a node is the same for the log, Health, the metrics, the dashboard and the command line. Problem is the
+// only place that decides whether an operator must act.
 
 // A State is the stage of a node's life.
 type State string
@@ -24,8 +24,8 @@ const (
 	Drained State = "drained"
 	// Removed is a node that has left the cluster, and that was not seen without jobs. No worker serves it.
 	Removed State = "removed"
-	// Copied is a node whose database is a copy of another node's, for example a promoted standby. No worker serves it until
-	// `rebase adopt` has discarded the copied jobs. With Citus, its transactions go to the coordinator.
+	// Copied is a node whose database is a copy of another node's, for example a promoted standby. No worker serves it
+	// until `rebase adopt` has discarded the copied jobs. With Citus, its transactions go to the coordinator.
 	Copied State = "copied"
 )
 
@@ -36,8 +36,8 @@ type Status struct {
 	State   State
 	Node    *Node // nil if the node is Unmigrated or Removed, or is a Copied node of Citus
 	Err     error // why the node does not answer; nil if it answers or was not asked
-	// Left is the number of unfinished jobs, dead letters and schedules of Queue.SetSchedule on a node that is Drained or
-	// Removed. It is -1 if that number is unknown, and 0 in the other states.
+	// Left is the number of unfinished jobs, dead letters and schedules of Queue.SetSchedule on a node that is Drained
+	// or Removed. It is -1 if that number is unknown, and 0 in the other states.
 	Left int64
 
 	original string // of a Copied node
@@ -73,7 +73,8 @@ func (s Status) Problem() string {
 // cannot be read, Status returns its *NodeError together with the nodes that it knows.
 func (c *Cluster) Status(ctx context.Context) ([]Status, error) {
 	all, roster, err := c.survey(ctx, true)
-	if _, listed := c.source.(*plain); listed { // only the application knows Node.Drained; tools see the counts that it stores
+	if _, listed := c.source.(*plain); listed {
+		// only the application knows Node.Drained; tools see the counts that it stores
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 		each(all, func(i int, s Status) {
@@ -86,8 +87,8 @@ func (c *Cluster) Status(ctx context.Context) ([]Status, error) {
 	return all, err
 }
 
-// survey returns the status of all nodes, and the roster. It always counts the jobs of drained nodes, and asks the other
-// nodes only if ping is true.
+// survey returns the status of all nodes, and the roster. It always counts the jobs of drained nodes, and asks the
+// other nodes only if ping is true.
 func (c *Cluster) survey(ctx context.Context, ping bool) (all []Status, roster []entry, err error) {
 	members, err := c.source.members(ctx)
 	ctx, cancel := context.WithTimeout(ctx, patience)

@@ -128,10 +128,12 @@ func (v *view) do(ctx context.Context, do string) (effect, error) {
 	return v.changeJobs(ctx, do, q, f)
 }
 
-// formMemory is the size up to which the files of a multipart form stay in memory. The dashboard's own forms have no files.
+// formMemory is the size up to which the files of a multipart form stay in memory. The dashboard's own forms have no
+// files.
 const formMemory = 32 << 20
 
-// readForm parses the body of the request. PostFormValue ignores errors, so an action would take a lost field for an empty one.
+// readForm parses the body of the request. PostFormValue ignores errors, so an action would take a lost field for an
+// empty one.
 func (v *view) readForm() error {
 	err := v.r.ParseForm()
 	if err == nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
-// The charts of the overview and of a task. A page is still useful without them, so it leaves them out if the schema is older, if
-// the role cannot read their table, or if the time is over.
+// The charts of the overview and of a task. A page is still useful without them, so it leaves them out if the schema is
+// older, if the role cannot read their table, or if the time is over.
 
 // sparks are the small charts of the overview, by task. Nil means that there are no charts.
 type sparks map[string]*activity.Outline
@@ -29,7 +29,8 @@ func (v *view) sparks(ctx context.Context) (sparks, error) {
 	return all, nil
 }
 
-// charts returns the charts of a task, for the last hour unless the address selects the day. Nil means that there are none.
+// charts returns the charts of a task, for the last hour unless the address selects the day. Nil means that there are
+// none.
 func (v *view) charts(ctx context.Context, task string) (*chart.Set, error) {
 	access, err := schema.AccessOf(ctx, v.Pool)
 	if err != nil || !activity.Readable(access) {

@@ -14,8 +14,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The screen "confirm" is the preview of an action that cancels, deletes or concerns many jobs. It is a GET and changes nothing. Its
-// button sends the same address as a POST, with the time of the preview, so that later jobs are not affected.
+// The screen "confirm" is the preview of an action that cancels, deletes or concerns many jobs. It is a GET and changes
+// nothing. Its button sends the same address as a POST, with the time of the preview, so that later jobs are not
+// affected.
 
 // A verb is an action on selected jobs, with the words of its pages.
 type verb struct {
@@ -144,7 +145,8 @@ func (v *view) offerFamily(ctx context.Context, p *confirmPage, id int64) error 
 	return err
 }
 
-// preview counts the jobs that the action can change, and lists the first ten. Counting uses the rest of the page's time.
+// preview counts the jobs that the action can change, and lists the first ten. Counting uses the rest of the page's
+// time.
 func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.Selection) error {
 	f, more, err := v.ToIDs(ctx, selected)
 	if err != nil {
@@ -152,7 +154,8 @@ func (v *view) preview(ctx context.Context, p *confirmPage, selected selection.S
 	}
 	p.Least = more
 	p.filter = f
-	if selected.State != "" || v.Redact != nil { // the search may have used the time of the page, and f is then a short list of ids
+	if selected.State != "" || v.Redact != nil {
+		// the search may have used the time of the page, and f is then a short list of ids
 		var cancel func()
 		ctx, cancel = context.WithTimeout(v.r.Context(), v.patience)
 		defer cancel()

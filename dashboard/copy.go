@@ -17,8 +17,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// The screen "copy" enqueues a new job like an existing one, with a payload that the operator can edit. The copy gets nothing
-// that Redact changes, because its own page, or its effect, could reveal that data.
+// The screen "copy" enqueues a new job like an existing one, with a payload that the operator can edit. The copy gets
+// nothing that Redact changes, because its own page, or its effect, could reveal that data.
 
 type copyPage struct {
 	ID      int64

@@ -78,7 +78,8 @@ type board struct {
 	reader  selection.Reader // without a user and a time
 	log     *slog.Logger
 	origins *http.CrossOriginProtection
-	last    atomic.Pointer[rebase.Stats] // the latest state that the overview has read, for the time when the database does not answer
+	// last is the latest state that the overview has read, for the time when the database does not answer.
+	last atomic.Pointer[rebase.Stats]
 
 	patience, glance time.Duration // the constants, except in tests
 }
@@ -110,7 +111,8 @@ func boardWith(opts *Options) *board {
 	return b
 }
 
-// policy allows the stylesheet and the site's icon. Without scripts and inline styles, markup that got into a page could do nothing.
+// policy allows the stylesheet and the site's icon. Without scripts and inline styles, markup that got into a page
+// could do nothing.
 const policy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 // guarded sets the headers of every response.
@@ -120,8 +122,8 @@ func guarded(next http.Handler) http.Handler {
 		h.Set("Content-Security-Policy", policy)
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cache-Control", "no-store")
-		// Addresses contain keys and errors. With "no-referrer", browsers would send "Origin: null" with each action, and the
-		// protection against other sites would refuse the action if the site has no TLS.
+		// Addresses contain keys and errors. With "no-referrer", browsers would send "Origin: null" with each action,
+		// and the protection against other sites would refuse the action if the site has no TLS.
 		h.Set("Referrer-Policy", "same-origin")
 		next.ServeHTTP(w, r)
 	})

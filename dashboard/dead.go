@@ -12,8 +12,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
-// The screen "dead" groups the dead letters by their errors. An operator fixes a cause, redrives ten jobs, sees how they did, and then
-// redrives the rest. The ids of the ten are in the address, so nothing is stored.
+// The screen "dead" groups the dead letters by their errors. An operator fixes a cause, redrives ten jobs, sees how
+// they did, and then redrives the rest. The ids of the ten are in the address, so nothing is stored.
 
 type deadPage struct {
 	Heading string

@@ -24,8 +24,8 @@ import (
 
 // The screen "edit" changes the payload, the time, the lane and the steps of a job.
 //
-// An operator can edit only a payload or a lane that Redact does not change. The form would otherwise store the masks in place of the
-// data, and an edit of the visible part could send the hidden part elsewhere.
+// An operator can edit only a payload or a lane that Redact does not change. The form would otherwise store the masks
+// in place of the data, and an edit of the visible part could send the hidden part elsewhere.
 
 type editPage struct {
 	ID      int64
@@ -38,10 +38,11 @@ type editPage struct {
 	Steps   []stepChoice
 	Fault   string // why the edit was rejected
 
-	Start       string    // the typed time; "" keeps the job's time
-	Due         time.Time // zero if the job does not wait for a time
-	Lane        string
-	LaneVersion string // identifies the lane from which the operator has started; "" if the form cannot contain the lane
+	Start string    // the typed time; "" keeps the job's time
+	Due   time.Time // zero if the job does not wait for a time
+	Lane  string
+	// LaneVersion identifies the lane from which the operator has started; "" if the form cannot contain the lane.
+	LaneVersion string
 
 	job *rebase.Job // not redacted
 }
@@ -183,7 +184,8 @@ func (v *view) checkedSteps(p *editPage) (names []string) {
 	return names
 }
 
-// newPayload returns the payload of the form, or nil if the operator has not changed it. It keeps the typed text in the page.
+// newPayload returns the payload of the form, or nil if the operator has not changed it. It keeps the typed text in the
+// page.
 func (v *view) newPayload(p *editPage) (json.RawMessage, error) {
 	refuse := func(reason string) error { return &rebase.PayloadError{Field: "payload", Reason: reason} }
 	text := v.typed("payload")
@@ -225,7 +227,8 @@ func (v *view) newLane(p *editPage) (*string, error) {
 	return &lane, nil
 }
 
-// changesRedaction reports whether Redact treats the other fields of the job differently with the new payload and lane. Each can be nil.
+// changesRedaction reports whether Redact treats the other fields of the job differently with the new payload and lane.
+// Each can be nil.
 func (v *view) changesRedaction(j *rebase.Job, payload json.RawMessage, lane *string) bool {
 	edited := *j
 	if payload != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// Each question before the end of jobs names the other jobs that the action will start or cancel. If these cannot be read, the question
-// warns of that, and the action is still possible.
+// Each question before the end of jobs names the other jobs that the action will start or cancel. If these cannot be
+// read, the question warns of that, and the action is still possible.
 
 // effects returns clauses that complete the sentence "This …".
 func (v *view) effects(ctx context.Context, how listing.Action, ids ...int64) []string {
@@ -28,7 +28,8 @@ func (v *view) unknownEffects(ctx context.Context, err error) []string {
 	return []string{format.UnknownEffects}
 }
 
-// foresee adds the effects of both buttons to a preview. The end of only the first jobs can start the other selected ones.
+// foresee adds the effects of both buttons to a preview. The end of only the first jobs can start the other selected
+// ones.
 func (v *view) foresee(p *confirmPage) {
 	how := p.does.Ends
 	if how == "" || p.N == 0 {

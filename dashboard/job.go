@@ -174,8 +174,8 @@ func bodyOf(j *rebase.Job) []format.Piece {
 	return list
 }
 
-// explain returns the sentence of an explanation without the name of the task, which the page shows above it. It redacts the job first,
-// because the sentence contains errors.
+// explain returns the sentence of an explanation without the name of the task, which the page shows above it. It
+// redacts the job first, because the sentence contains errors.
 func (v *view) explain(x *rebase.Explanation) string {
 	if x.Rejection != "" { // it may contain values of the row
 		rejected := *x.Job

@@ -23,8 +23,8 @@ import (
 
 const (
 	pageSize = 50
-	// glance is the time after which a search stops if it has found a job. Most searches are for one job, and most of these jobs are
-	// young. Without it, such a search would always take the whole time of a page, to find a second job.
+	// glance is the time after which a search stops if it has found a job. Most searches are for one job, and most of
+	// these jobs are young. Without it, such a search would always take the whole time of a page, to find a second job.
 	glance = 200 * time.Millisecond
 )
 

@@ -10,7 +10,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The page that follows an action on many jobs lists those that stayed, and why. They are in its address, so nothing is stored.
+// The page that follows an action on many jobs lists those that stayed, and why. They are in its address, so nothing is
+// stored.
 
 // shownLeft is the maximum number of such jobs in an address.
 const shownLeft = 20

@@ -18,7 +18,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// The limits on the screen "task", which operators change at run time. A new limit replaces the one of the same task or lane.
+// The limits on the screen "task", which operators change at run time. A new limit replaces the one of the same task or
+// lane.
 
 // periods are the choices for a rate in the form.
 var periods = []struct {
@@ -63,7 +64,8 @@ type limitForm struct {
 	Kept    string // the current rate with its burst, which has no field
 }
 
-// limits returns the limits of a task as this user may see them, and the form for those of a lane or, if it is "", of the task.
+// limits returns the limits of a task as this user may see them, and the form for those of a lane or, if it is "", of
+// the task.
 func (v *view) limits(task, lane string, all []rebase.Limits) (list []limit, form limitForm) {
 	form = limitForm{Limits: rebase.Limits{Task: task, Lane: lane}, Per: "minute"}
 	for _, p := range periods {
@@ -110,7 +112,8 @@ func (v *view) changeLimits(ctx context.Context) (effect, error) {
 			if l.Rate.Per == 0 {
 				return e, &rebase.PayloadError{Field: "per", Reason: "want second, minute, hour, day or a duration such as 10s"}
 			}
-			if burst, same := strings.CutPrefix(v.r.PostFormValue("kept"), kept(l.Rate)+" "); same { // another rate has another default
+			if burst, same := strings.CutPrefix(v.r.PostFormValue("kept"), kept(l.Rate)+" "); same {
+				// another rate has another default
 				l.Rate.Burst, _ = strconv.Atoi(burst)
 			}
 		}
@@ -123,7 +126,8 @@ func (v *view) changeLimits(ctx context.Context) (effect, error) {
 	return e, err
 }
 
-// rateLimitedSQL returns the jobs that have caused the current hold of a lane, and so wait until its end. It relies on jobs_unfinished.
+// rateLimitedSQL returns the jobs that have caused the current hold of a lane, and so wait until its end. It relies on
+// jobs_unfinished.
 var rateLimitedSQL = `
 select x.id
 from rebase.limits l

@@ -15,8 +15,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
-// The dashboard of a cluster: one page with a row for each node, and the ordinary dashboard of each node under nodes/NAME/. The
-// page reads all nodes at the same time, and has no actions.
+// The dashboard of a cluster: one page with a row for each node, and the ordinary dashboard of each node under
+// nodes/NAME/. The page reads all nodes at the same time, and has no actions.
 
 // A clusterBoard is the handler that NewCluster returns.
 type clusterBoard struct {
@@ -27,9 +27,9 @@ type clusterBoard struct {
 	boards map[string]*board // the board of each node, by its name
 }
 
-// NewCluster returns the dashboard of a cluster. Its first page has a row for each node, which leads to the dashboard that
-// [New] returns for this node. It follows nodes that are added or removed. Paths, safety and panics are those of New. The
-// options apply to every node, so each node shows the endpoints of the same Webhooks, with its own deliveries.
+// NewCluster returns the dashboard of a cluster. Its first page has a row for each node, which leads to the dashboard
+// that [New] returns for this node. It follows nodes that are added or removed. Paths, safety and panics are those of
+// New. The options apply to every node, so each node shows the endpoints of the same Webhooks, with its own deliveries.
 func NewCluster(c *cluster.Cluster, opts *Options) http.Handler {
 	return guarded(newClusterBoard(c, opts))
 }
@@ -74,7 +74,8 @@ func (c *clusterBoard) serveNode(w http.ResponseWriter, r *http.Request, name st
 	}
 }
 
-// find returns the board of a node, or nil if there is no such node. If the list of nodes cannot be read, known nodes still work.
+// find returns the board of a node, or nil if there is no such node. If the list of nodes cannot be read, known nodes
+// still work.
 func (c *clusterBoard) find(ctx context.Context, name string) (*board, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.top.patience)
 	defer cancel()

@@ -10,10 +10,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
 
-// The last outcome of each schedule in a list. Ended jobs have no index by key, so one statement examines a limited number of the jobs
-// that ended after each slot fired. An outcome that it does not find is unknown.
+// The last outcome of each schedule in a list. Ended jobs have no index by key, so one statement examines a limited
+// number of the jobs that ended after each slot fired. An outcome that it does not find is unknown.
 
-// An outcome is the job of a schedule's last slot, or the job of RunOnStart if that is newer. It is zero if it is unknown.
+// An outcome is the job of a schedule's last slot, or the job of RunOnStart if that is newer. It is zero if it is
+// unknown.
 type outcome struct {
 	ID     int64
 	Status rebase.Status
@@ -23,8 +24,8 @@ type outcome struct {
 // examinedJobs is the number of jobs that are read from each index, over all schedules.
 const examinedJobs = 50_000
 
-// outcomesSQL finds last_job by the primary key, or else the jobs with the key hashes $4. It relies on jobs_key, jobs_dead and
-// jobs_finished_at, and reads $5 entries at most. Without a slot, fired.at is null, and it reads none.
+// outcomesSQL finds last_job by the primary key, or else the jobs with the key hashes $4. It relies on jobs_key,
+// jobs_dead and jobs_finished_at, and reads $5 entries at most. Without a slot, fired.at is null, and it reads none.
 var outcomesSQL = `
 select s.id, j.id, j.status, j.created_at
 from rows from (unnest($1::text[]), unnest($2::text[]), unnest($3::timestamptz[]), unnest($4::bytea[])) s (id, task, slot, hash)

@@ -45,7 +45,8 @@ func (v *view) check(ctx context.Context) (*health.Report, error) {
 	return health.Check(ctx, &v.Reader, s)
 }
 
-// writeVerdict writes the verdict of the overview as JSON. The status is 200 whatever the verdict is, and 503 if there is none.
+// writeVerdict writes the verdict of the overview as JSON. The status is 200 whatever the verdict is, and 503 if there
+// is none.
 func (v *view) writeVerdict(w http.ResponseWriter) {
 	ctx, cancel := context.WithTimeout(v.r.Context(), v.timeLimit())
 	defer cancel()

@@ -12,8 +12,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// The picture on the screen "job". Jobs run from left to right: a job waits for its children, for the jobs of After, and for the
-// first job of its sequence. The picture follows these links two steps in each direction, and has at most columnSize jobs in a column.
+// The picture on the screen "job". Jobs run from left to right: a job waits for its children, for the jobs of After,
+// and for the first job of its sequence. The picture follows these links two steps in each direction, and has at most
+// columnSize jobs in a column.
 
 const (
 	columnSize = 6
@@ -40,8 +41,8 @@ type box struct {
 // An edge leads from a job to one that waits for it.
 type edge struct{ from, to int64 }
 
-// These statements return edges of the jobs $1. They rely on details_parent, dependencies_awaited and the primary keys. A dependency with
-// the n 0 links a subscriber to its source, for which it does not wait.
+// These statements return edges of the jobs $1. They rely on details_parent, dependencies_awaited and the primary keys.
+// A dependency with the n 0 links a subscriber to its source, for which it does not wait.
 const (
 	childrenSQL   = `select d.id, p.id from unnest($1::bigint[]) p (id) cross join lateral (select x.id from rebase.details x where x.parent = p.id order by x.id limit 200) d`
 	afterSQL      = `select a.id, c.id from rebase.conditions c cross join lateral unnest(c.after) a (id) where c.id = any($1::bigint[])`
@@ -115,7 +116,8 @@ func (v *view) edgeStatements(ctx context.Context) (earlier, later []string, err
 	return earlier, later, nil
 }
 
-// extend appends a column with the jobs for which those of the last column wait or, unless back is set, that wait for them.
+// extend appends a column with the jobs for which those of the last column wait or, unless back is set, that wait for
+// them.
 func (v *view) extend(ctx context.Context, g *graph, statements []string, back bool) error {
 	last := g.columns[len(g.columns)-1]
 	shown := slices.Concat(g.columns...)

@@ -30,7 +30,8 @@ select d.id, coalesce(d.progress ->> 'at', ''), coalesce(left(d.saved::text, 500
 from rebase.details d
 where d.id = any($1::bigint[])`
 
-// deadlinesSQL returns the times at which the attempts of the jobs $1 time out. With PerStep, the time begins at the latest progress.
+// deadlinesSQL returns the times at which the attempts of the jobs $1 time out. With PerStep, the time begins at the
+// latest progress.
 func deadlinesSQL(a schema.Access) string {
 	return `
 select j.id, greatest(j.started_at, (

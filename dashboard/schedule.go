@@ -15,8 +15,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The screen "schedule" shows the last runs of one schedule. Ended jobs have no index by key, but the job of a slot ends after
-// the slot has fired, and usually soon after it. So each search begins at that time.
+// The screen "schedule" shows the last runs of one schedule. Ended jobs have no index by key, but the job of a slot
+// ends after the slot has fired, and usually soon after it. So each search begins at that time.
 
 type schedulePage struct {
 	*rebase.ScheduleState

@@ -121,7 +121,8 @@ func (v *view) changeSchedule(ctx context.Context, do string) (effect, error) {
 	return e, v.Queue.DeleteSchedule(ctx, id)
 }
 
-// firedSQL finds the job that FireSchedule has made, which returns no id. It relies on the primary key, and reads the latest jobs.
+// firedSQL finds the job that FireSchedule has made, which returns no id. It relies on the primary key, and reads the
+// latest jobs.
 const firedSQL = `
 select j.id
 from (select * from rebase.jobs p order by p.id desc limit 1000) j
@@ -135,7 +136,8 @@ func (v *view) fire(ctx context.Context, e effect, schedule string) (effect, err
 		return e, err
 	}
 	var job int64
-	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{schedule, v.Now}, Rows: pg.Scan(&job)}) // only the link would be missing
+	// only the link would be missing
+	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{schedule, v.Now}, Rows: pg.Scan(&job)})
 	e.jobs = 1
 	e.page = redirect("schedules", url.Values{"did": {"fire"}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
 	return e, nil

@@ -12,8 +12,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
-// The timeline of a job's steps, waits and signals, and the form that sends a signal. Their values and errors are not a part of the job,
-// so Redact cannot remove anything from them. Only a user who may see everything sees them.
+// The timeline of a job's steps, waits and signals, and the form that sends a signal. Their values and errors are not a
+// part of the job, so Redact cannot remove anything from them. Only a user who may see everything sees them.
 
 type journal struct {
 	Lines  []line
@@ -104,13 +104,15 @@ func describeStep(s rebase.StepInfo, x *rebase.Explanation) (mark, text string) 
 	return "later", "is awaited until " + until
 }
 
-// signal sends a signal. The name of an awaited one is in the address, because a browser may change the values of a form.
+// signal sends a signal. The name of an awaited one is in the address, because a browser may change the values of a
+// form.
 func (v *view) signal(ctx context.Context) (effect, error) {
 	id, err := v.jobID()
 	if err != nil {
 		return effect{}, err
 	}
-	if v.r.ContentLength > 0 && len(v.r.PostForm) == 0 { // the body is not a form, or a middleware has failed to parse it
+	if v.r.ContentLength > 0 && len(v.r.PostForm) == 0 {
+		// the body is not a form, or a middleware has failed to parse it
 		return effect{}, errBadForm
 	}
 	name := cmp.Or(v.Query.Get("signal"), v.r.PostFormValue("signal"))

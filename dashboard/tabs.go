@@ -40,7 +40,8 @@ func (v *view) tabs() (list []tab) {
 	return list
 }
 
-// total returns the numbers of the jobs of a task or, if it is "", of all tasks. Running includes the jobs that were claimed ahead.
+// total returns the numbers of the jobs of a task or, if it is "", of all tasks. Running includes the jobs that were
+// claimed ahead.
 func total(tasks []rebase.TaskStats, task string) (sum rebase.TaskStats) {
 	for _, t := range tasks {
 		if task == "" || t.Task == task {

@@ -74,7 +74,8 @@ func (v *view) exhausted(err error) bool {
 	return selection.TimedOut(v.r.Context(), err) && pool.AcquiredConns() >= pool.MaxConns()
 }
 
-// A failedPage is the page after an action that the database did not carry out. A link cannot repeat an action, so it leads back.
+// A failedPage is the page after an action that the database did not carry out. A link cannot repeat an action, so it
+// leads back.
 type failedPage struct{ Heading, Reason, Next, Back string }
 
 func (v *view) rejection(err error) page {
@@ -97,7 +98,8 @@ func (v *view) rejection(err error) page {
 	case slices.Contains(undefined, code):
 		p.Heading = "Nothing was changed: the schema is older than this service"
 		p.Next = "Run “" + v.Pool.Schema.Command("migrate") + "”, and repeat the action."
-	case code != "" && !strings.HasPrefix(code, "57") && !strings.HasPrefix(code, "08"): // these end the session or the statement
+	case code != "" && !strings.HasPrefix(code, "57") && !strings.HasPrefix(code, "08"):
+		// these end the session or the statement
 		p.Heading = "Nothing was changed: the database has rejected the action"
 		p.Next = "A constraint, a trigger or a setting of the database is the cause. Correct it, and repeat the action."
 	}

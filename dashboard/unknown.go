@@ -8,10 +8,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
-// A page whose time is over is still useful without some of its parts. It then names them at its top, because an operator would read a
-// missing part as "there is none". A screen must drop an error only through optional.
+// A page whose time is over is still useful without some of its parts. It then names them at its top, because an
+// operator would read a missing part as "there is none". A screen must drop an error only through optional.
 
-// optional returns the error of reading a part of the page. If the time is over, it instead records that the part is unknown.
+// optional returns the error of reading a part of the page. If the time is over, it instead records that the part is
+// unknown.
 func (v *view) optional(ctx context.Context, part string, err error) error {
 	if err == nil || !selection.TimedOut(ctx, err) {
 		return err

@@ -58,7 +58,8 @@ type page struct {
 	next   string
 }
 
-// redirect leads to another screen. The address is relative: http.Redirect would lead out of a prefix that http.StripPrefix removed.
+// redirect leads to another screen. The address is relative: http.Redirect would lead out of a prefix that
+// http.StripPrefix removed.
 func redirect(screen string, query url.Values) page {
 	return page{next: selection.Link(screen, query)}
 }
@@ -220,7 +221,8 @@ func (v *view) Section() string {
 	return v.Screen
 }
 
-// Self returns the relative address of the page, with the given values instead of its own. An empty value removes a parameter.
+// Self returns the relative address of the page, with the given values instead of its own. An empty value removes a
+// parameter.
 func (v *view) Self(changes ...string) string {
 	q := url.Values{}
 	maps.Copy(q, v.Query)

@@ -14,8 +14,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The screen "waiting" shows what the jobs that are not due wait for: their number by kind and by signal, and the longest sequences. Each
-// number leads to its jobs. The screen "task" has the same tables for one task.
+// The screen "waiting" shows what the jobs that are not due wait for: their number by kind and by signal, and the
+// longest sequences. Each number leads to its jobs. The screen "task" has the same tables for one task.
 
 type waitingPage struct {
 	Heading string

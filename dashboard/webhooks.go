@@ -22,7 +22,8 @@ import (
 	"github.com/rebasejobs/rebase/webhook"
 )
 
-// The screen "webhooks" shows which endpoints fail, and the latest deliveries. The lane of a delivery is the id of its endpoint.
+// The screen "webhooks" shows which endpoints fail, and the latest deliveries. The lane of a delivery is the id of its
+// endpoint.
 
 type webhooksPage struct {
 	Heading          string
@@ -168,8 +169,8 @@ func (*webhooksPage) Task() string { return webhook.Task }
 // Shown returns the endpoints whose trouble the page describes.
 func (p *webhooksPage) Shown() []endpoint { return p.Failing[:min(len(p.Failing), 10)] }
 
-// failedDeliveriesSQL returns a failed delivery of each of the endpoints $2: the one that is due last, by jobs_unfinished, or else the newest
-// among the latest $3 dead letters, by jobs_dead.
+// failedDeliveriesSQL returns a failed delivery of each of the endpoints $2: the one that is due last, by
+// jobs_unfinished, or else the newest among the latest $3 dead letters, by jobs_dead.
 const failedDeliveriesSQL = `
 select coalesce(
   (select u.id

@@ -15,8 +15,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
-// The screen "workers" shows how busy the workers are, which job has run longest, and when the jobs of a silent worker run again.
-// An operator who knows that a silent worker is dead can reclaim them.
+// The screen "workers" shows how busy the workers are, which job has run longest, and when the jobs of a silent worker
+// run again. An operator who knows that a silent worker is dead can reclaim them.
 
 type workersPage struct {
 	Heading string

@@ -1,5 +1,5 @@
-// The producer: a span for each enqueue, and its trace context in the Meta of the jobs. The caller's options and maps are
-// never changed. If the caller has put a trace context into Meta, it stays there, and the span is linked to it.
+// The producer: a span for each enqueue, and its trace context in the Meta of the jobs. The caller's options and maps
+// are never changed. If the caller has put a trace context into Meta, it stays there, and the span is linked to it.
 
 package rebaseotel
 
@@ -30,8 +30,8 @@ func (t *Telemetry) Enqueue(ctx context.Context, q *rebase.Queue, item rebase.It
 	})
 }
 
-// EnqueueTx calls [rebase.Queue.EnqueueTx] in a span. The span reports the result of the statement, because it ends before
-// the transaction does.
+// EnqueueTx calls [rebase.Queue.EnqueueTx] in a span. The span reports the result of the statement, because it ends
+// before the transaction does.
 func (t *Telemetry) EnqueueTx(ctx context.Context, q *rebase.Queue, tx pgx.Tx, item rebase.Item) (rebase.Enqueued, error) {
 	return t.one(ctx, q, item, func(ctx context.Context, i rebase.Item) (rebase.Enqueued, error) {
 		return q.EnqueueTx(ctx, tx, i.Task, i.Payload, i.Options)
@@ -106,8 +106,8 @@ func (t *Telemetry) one(ctx context.Context, q *rebase.Queue, item rebase.Item, 
 	return done[0], err
 }
 
-// send calls enqueue in a span. batch is set by the function that was called and not by the number of items, because the
-// conventions define a batch in this way.
+// send calls enqueue in a span. batch is set by the function that was called and not by the number of items, because
+// the conventions define a batch in this way.
 func (t *Telemetry) send(ctx context.Context, q *rebase.Queue, items []rebase.Item, batch bool, enqueue func(context.Context, []rebase.Item) ([]rebase.Enqueued, error)) ([]rebase.Enqueued, error) {
 	if len(items) == 0 {
 		return enqueue(ctx, items)
@@ -142,8 +142,8 @@ func (t *Telemetry) send(ctx context.Context, q *rebase.Queue, items []rebase.It
 	return done, err
 }
 
-// injectAll returns copies of the items and of their children with the trace context. It adds the children to the numbers
-// of jobs by task. An enqueue does not report which children were duplicates, so all of them count.
+// injectAll returns copies of the items and of their children with the trace context. It adds the children to the
+// numbers of jobs by task. An enqueue does not report which children were duplicates, so all of them count.
 func (t *Telemetry) injectAll(ctx context.Context, items []rebase.Item, tasks map[string]int) []rebase.Item {
 	with := slices.Clone(items)
 	for i := range with {
@@ -160,8 +160,9 @@ func (t *Telemetry) injectAll(ctx context.Context, items []rebase.Item, tasks ma
 	return with
 }
 
-// startSend starts the span. Its kind is producer if a job will contain its context. If the caller has set the contexts of
-// all jobs, the span only represents the call to the database. Its kind is then client, and it has links to those contexts.
+// startSend starts the span. Its kind is producer if a job will contain its context. If the caller has set the contexts
+// of all jobs, the span only represents the call to the database. Its kind is then client, and it has links to those
+// contexts.
 func (t *Telemetry) startSend(ctx context.Context, name string, attrs []attribute.KeyValue, items []rebase.Item, batch bool) (context.Context, trace.Span) {
 	opts := []trace.SpanStartOption{trace.WithAttributes(attrs...)}
 	kind := trace.SpanKindClient

@@ -1,6 +1,7 @@
-// The outcome of an attempt, by the same rules as in the worker: a job that is snoozed or cancelled is not an error, and an
-// attempt that has timed out has failed even if its handler returns nil. There are two differences: if CompleteTx has ended
-// the job before its handler fails, the outcome here is "failed", and a wait whose error the handler ignores is not seen.
+// The outcome of an attempt, by the same rules as in the worker: a job that is snoozed or cancelled is not an error,
+// and an attempt that has timed out has failed even if its handler returns nil. There are two differences: if
+// CompleteTx has ended the job before its handler fails, the outcome here is "failed", and a wait whose error the
+// handler ignores is not seen.
 
 package rebaseotel
 
@@ -94,8 +95,8 @@ type namedError interface {
 	ErrorType() string
 }
 
-// errorType returns a short name for the kind of an error: its SQLSTATE, the result of its method ErrorType, or the type of
-// the innermost error. The outer errors describe where it occurred, not its kind.
+// errorType returns a short name for the kind of an error: its SQLSTATE, the result of its method ErrorType, or the
+// type of the innermost error. The outer errors describe where it occurred, not its kind.
 func errorType(err error) string {
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pgErr.Code

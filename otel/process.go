@@ -17,11 +17,11 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
-// Middleware creates a span for each attempt and each of its steps, and calls the handler with the attempt's span. Add it as the
-// first element of rebase.WorkerOptions.Middleware.
+// Middleware creates a span for each attempt and each of its steps, and calls the handler with the attempt's span. Add
+// it as the first element of rebase.WorkerOptions.Middleware.
 //
-// Call Run with a context that has no span. Otherwise all attempts are children of that span or, with Options.Parent, have
-// a link to it.
+// Call Run with a context that has no span. Otherwise all attempts are children of that span or, with Options.Parent,
+// have a link to it.
 func (t *Telemetry) Middleware(next rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) (err error) {
 		began := time.Now()
@@ -75,8 +75,8 @@ func (t *Telemetry) startProcess(ctx context.Context, job *rebase.Job) (context.
 }
 
 func (t *Telemetry) endProcess(ctx context.Context, span trace.Span, job *rebase.Job, began time.Time, o outcome) {
-	// End is called here, where the handler's panic has been recovered. If Middleware deferred it, End would find the panic
-	// and record it a second time.
+	// End is called here, where the handler's panic has been recovered. If Middleware deferred it, End would find the
+	// panic and record it a second time.
 	defer span.End()
 	attrs := append(operation("process", semconv.MessagingOperationTypeProcess, job.Schema()), semconv.MessagingDestinationName(job.Task))
 	span.SetAttributes(outcomeKey.String(o.name))

@@ -1,5 +1,5 @@
-// The parts that enqueueing and processing share. Telemetry must never prevent an enqueue or fail a job: an instrument that
-// cannot be created does nothing, and a trace context that does not fit into Meta is omitted.
+// The parts that enqueueing and processing share. Telemetry must never prevent an enqueue or fail a job: an instrument
+// that cannot be created does nothing, and a trace context that does not fit into Meta is omitted.
 
 package rebaseotel
 
@@ -62,8 +62,8 @@ const (
 // bounds are the bucket boundaries that the conventions recommend, in seconds.
 var bounds = metric.WithExplicitBucketBoundaries(.005, .01, .025, .05, .075, .1, .25, .5, .75, 1, 2.5, 5, 7.5, 10)
 
-// New returns a Telemetry. If a metric cannot be created, New reports the error to OpenTelemetry's error handler, and the
-// metric is not recorded.
+// New returns a Telemetry. If a metric cannot be created, New reports the error to OpenTelemetry's error handler, and
+// the metric is not recorded.
 func New(opts *Options) *Telemetry {
 	if opts == nil {
 		opts = new(Options)
@@ -106,7 +106,8 @@ func handle(err error) {
 	}
 }
 
-// operation returns the attributes of every span and metric. The default schema has none, so its series keep their identity.
+// operation returns the attributes of every span and metric. The default schema has none, so its series keep their
+// identity.
 func operation(name string, kind attribute.KeyValue, schema string) []attribute.KeyValue {
 	attrs := []attribute.KeyValue{semconv.MessagingSystemKey.String(system), semconv.MessagingOperationName(name), kind}
 	if schema != "" && schema != "rebase" {

@@ -1,5 +1,5 @@
-// ClusterCollector: a Collector for each node, with the label node, and the state of the nodes. A scrape reads the list of nodes
-// and the queues of the known nodes at the same time, so a node that hangs takes no time from the others.
+// ClusterCollector: a Collector for each node, with the label node, and the state of the nodes. A scrape reads the list
+// of nodes and the queues of the known nodes at the same time, so a node that hangs takes no time from the others.
 
 package prom
 
@@ -21,9 +21,9 @@ var (
 	leftDesc      = prometheus.NewDesc("rebase_node_jobs_left", "Unfinished jobs, dead letters and schedules on a drained or removed node. Missing if the number is unknown.", []string{"node"}, nil)
 )
 
-// A ClusterCollector exports the metrics of a [Collector] for each node of a cluster, with the label node, and the state of each
-// node. It follows nodes that are added or removed. It is a prometheus.Collector, which you must register. It is safe for
-// concurrent use.
+// A ClusterCollector exports the metrics of a [Collector] for each node of a cluster, with the label node, and the
+// state of each node. It follows nodes that are added or removed. It is a prometheus.Collector, which you must
+// register. It is safe for concurrent use.
 type ClusterCollector struct {
 	cluster *cluster.Cluster
 	opts    CollectorOptions // the options, with the defaults applied
@@ -42,9 +42,9 @@ type node struct {
 	metrics   []prometheus.Metric
 }
 
-// NewClusterCollector returns a ClusterCollector. The options apply to each node and to the list of nodes. The scrape that first
-// finds a node can take twice the timeout. NewClusterCollector does no I/O. It panics if the cluster is nil or the timeout is
-// negative.
+// NewClusterCollector returns a ClusterCollector. The options apply to each node and to the list of nodes. The scrape
+// that first finds a node can take twice the timeout. NewClusterCollector does no I/O. It panics if the cluster is nil
+// or the timeout is negative.
 func NewClusterCollector(c *cluster.Cluster, opts *CollectorOptions) *ClusterCollector {
 	if c == nil {
 		panic("prom: NewClusterCollector: nil cluster")
@@ -122,11 +122,13 @@ func (c *ClusterCollector) askLocked() {
 func newNode(of *cluster.Node, opts CollectorOptions) *node {
 	opts.Logger = opts.Logger.With("node", of.Name)
 	var r receiver
-	_ = prometheus.WrapRegistererWith(prometheus.Labels{"node": of.Name}, &r).Register(NewCollector(of.Queue, &opts)) // a receiver returns no error
+	// a receiver returns no error
+	_ = prometheus.WrapRegistererWith(prometheus.Labels{"node": of.Name}, &r).Register(NewCollector(of.Queue, &opts))
 	return &node{queue: of.Queue, collector: r.collector}
 }
 
-// A receiver keeps the collector that is registered with it. Before version 1.23, client_golang adds labels only to registerers.
+// A receiver keeps the collector that is registered with it. Before version 1.23, client_golang adds labels only to
+// registerers.
 type receiver struct {
 	prometheus.Registerer
 	collector prometheus.Collector

@@ -1,7 +1,7 @@
-// Collector: the results of Queue.Stats as metrics. A scrape never fails and never takes longer than the timeout. If Stats
-// fails, rebase_up is 0 and the other metrics of the queue are missing, so that old values are not mistaken for current
-// ones. All scrapes within a few seconds share one result, even a failed one, so that scrapes do not add load to a database
-// in trouble.
+// Collector: the results of Queue.Stats as metrics. A scrape never fails and never takes longer than the timeout. If
+// Stats fails, rebase_up is 0 and the other metrics of the queue are missing, so that old values are not mistaken for
+// current ones. All scrapes within a few seconds share one result, even a failed one, so that scrapes do not add load
+// to a database in trouble.
 
 package prom
 
@@ -27,7 +27,8 @@ type Source interface {
 	Stats(ctx context.Context) (*rebase.Stats, error)
 }
 
-// CollectorOptions are the options of NewCollector and NewClusterCollector. A nil pointer and zero fields select the defaults.
+// CollectorOptions are the options of NewCollector and NewClusterCollector. A nil pointer and zero fields select the
+// defaults.
 type CollectorOptions struct {
 	// Timeout is the maximum duration of a call of Stats together with the verdict. It must be shorter
 	// than Prometheus's scrape_timeout. If zero, 5 s.
@@ -200,8 +201,8 @@ func (t *taskState) failureRatio() float64 {
 	return float64(failures) / float64(max(failures+t.Succeeded, 1))
 }
 
-// limits returns the number of limits that can keep due jobs waiting. The rates that the workers declare also count, unless a limit
-// overrides them for the whole task.
+// limits returns the number of limits that can keep due jobs waiting. The rates that the workers declare also count,
+// unless a limit overrides them for the whole task.
 func (t *taskState) limits() int {
 	n := len(t.Limits)
 	if t.Rate.Jobs > 0 && !slices.ContainsFunc(t.Limits, func(l rebase.Limits) bool { return l.Lane == "" && l.Rate.Jobs > 0 }) {
@@ -238,7 +239,8 @@ func (t *taskState) stopped() (n int) {
 	return n
 }
 
-// jobless reports whether Stats contains the task only because of its limits, topics or replacements. Its other fields are then zero.
+// jobless reports whether Stats contains the task only because of its limits, topics or replacements. Its other fields
+// are then zero.
 func jobless(t *rebase.TaskStats) bool {
 	return t.Ready+t.Scheduled+t.Running+t.ClaimedAhead+t.DeadLetters == 0 && t.OldestReady == 0
 }

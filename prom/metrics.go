@@ -1,5 +1,5 @@
-// Metrics: counters of events, and histograms of handlers. A Metrics must exist before the queue, because rebase.New needs
-// its OnEvent. It has no reference to a queue, so several queues can share it.
+// Metrics: counters of events, and histograms of handlers. A Metrics must exist before the queue, because rebase.New
+// needs its OnEvent. It has no reference to a queue, so several queues can share it.
 //
 // All counters of a task start together, at 0, when the first event of the task arrives. If a counter started with the
 // first failure, rate and increase would not include that failure.
@@ -34,8 +34,8 @@ type Options struct {
 // attempt. Attempts without a timeout may take longer.
 var defaultBuckets = []float64{.001, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 15, 60, 900, 3600}
 
-// Metrics counts events and measures the duration of handlers. It is a prometheus.Collector, which you must register. It is
-// safe for concurrent use.
+// Metrics counts events and measures the duration of handlers. It is a prometheus.Collector, which you must register.
+// It is safe for concurrent use.
 type Metrics struct {
 	counters map[rebase.EventKind]*prometheus.CounterVec
 	limited  *prometheus.CounterVec // no event distinguishes RateLimited from Snooze, so Middleware counts it
@@ -133,11 +133,11 @@ func (m *Metrics) begin(task, node string) []string {
 	return labels
 }
 
-// Middleware measures the duration of handlers. Add it as the first element of rebase.WorkerOptions.Middleware, so that the
-// duration includes the other middleware.
+// Middleware measures the duration of handlers. Add it as the first element of rebase.WorkerOptions.Middleware, so that
+// the duration includes the other middleware.
 //
-// It also measures how long jobs wait until they are claimed. A job that was claimed ahead may wait in the worker for up to
-// another second. And it counts the handlers that return RateLimited.
+// It also measures how long jobs wait until they are claimed. A job that was claimed ahead may wait in the worker for
+// up to another second. And it counts the handlers that return RateLimited.
 func (m *Metrics) Middleware(next rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
 		labels := m.begin(job.Task, bridge.NodeOf(job))
@@ -155,14 +155,15 @@ func (m *Metrics) Middleware(next rebase.Handler) rebase.Handler {
 	}
 }
 
-// rebase.RateLimited and rebase.Permanent return unexported types. If an error contains both, the worker obeys Permanent.
+// rebase.RateLimited and rebase.Permanent return unexported types. If an error contains both, the worker obeys
+// Permanent.
 var (
 	rateLimited = reflect.TypeOf(rebase.RateLimited(0, nil))
 	permanent   = reflect.TypeOf(rebase.Permanent(nil))
 )
 
-// is reports whether the tree of err contains an error of the type t. The methods of a user's error can panic, for example if it is a
-// nil pointer. The worker reports that.
+// is reports whether the tree of err contains an error of the type t. The methods of a user's error can panic, for
+// example if it is a nil pointer. The worker reports that.
 func is(err error, t reflect.Type) bool {
 	defer func() { _ = recover() }()
 	return err != nil && errors.As(err, reflect.New(t).Interface())

@@ -1,5 +1,6 @@
-// The verdict of the dashboard and the command line, as metrics. Alerts use it for everything that counts cannot show: jobs that
-// hang, and a backlog that no rate, pause or hold explains. It reads more than Stats, so scrapes share it for longer.
+// The verdict of the dashboard and the command line, as metrics. Alerts use it for everything that counts cannot show:
+// jobs that hang, and a backlog that no rate, pause or hold explains. It reads more than Stats, so scrapes share it for
+// longer.
 
 package prom
 

@@ -11,22 +11,26 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A test cannot set the database's clock, so Advance moves the stored times back. A job that becomes due is due now, and not in the
-// past: no worker could have run it earlier, so it is not late, and it does not appear below the floor of a worker's claims.
-// TestEachStoredTimeMovesOrStays lists the columns. In the statements, $1 is the time that passes, and $2 are the locked jobs.
+// A test cannot set the database's clock, so Advance moves the stored times back. A job that becomes due is due now,
+// and not in the past: no worker could have run it earlier, so it is not late, and it does not appear below the floor
+// of a worker's claims. TestEachStoredTimeMovesOrStays lists the columns. In the statements, $1 is the time that
+// passes, and $2 are the locked jobs.
 
-// Advance lets the time d pass for all jobs that db sees. db is the test's transaction, or the pool of a database that the test has to
-// itself. If the queue has another schema than "rebase", pass the result of [In]. In a cluster,
-// call Advance for each node. If d is negative or longer than ten years, Advance fails the test.
+// Advance lets the time d pass for all jobs that db sees. db is the test's transaction, or the pool of a database that
+// the test has to itself. If the queue has another schema than "rebase", pass the result of [In]. In a cluster, call
+// Advance for each node. If d is negative or longer than ten years, Advance fails the test.
 //
-// The time passes for delays, backoffs, snoozes, Sleep, the timeout of Await, the next try of a Try, Debounce, UniqueFor, rates and
-// RateLimited. Job.CreatedAt moves back by d. Jobs become due in the order of their times, and jobs that wait for other jobs keep
-// waiting. Schedules, retention, time.Now, and the leases and timeouts of running jobs follow the real clock.
+// The time passes for delays, backoffs, snoozes, Sleep, the timeout of Await, the next try of a Try, Debounce,
+// UniqueFor, rates and RateLimited. Job.CreatedAt moves back by d. Jobs become due in the order of their times, and
+// jobs that wait for other jobs keep waiting. Schedules, retention, time.Now, and the leases and timeouts of running
+// jobs follow the real clock.
 //
-// Advance runs no job. Call [WorkOne] or Worker.RunOnce, or let a running worker start the jobs. That worker is notified; if it has PollOnly,
-// call Queue.Wake. A wait that begins later has its full length, so call Advance only when the job is pending again.
+// Advance runs no job. Call [WorkOne] or Worker.RunOnce, or let a running worker start the jobs. That worker is
+// notified; if it has PollOnly, call Queue.Wake. A wait that begins later has its full length, so call Advance only
+// when the job is pending again.
 //
-// The role must be allowed to change all tables of the schema. A transaction keeps the committed jobs and keys locked until it ends.
+// The role must be allowed to change all tables of the schema. A transaction keeps the committed jobs and keys locked
+// until it ends.
 func Advance(t TB, db interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, d time.Duration) {
@@ -63,8 +67,8 @@ func Advance(t TB, db interface {
 	}
 }
 
-// excludeUpkeep keeps workers from copying a time from one table to another while only one of them has moved. In a test's transaction,
-// these locks would make parallel tests wait for each other.
+// excludeUpkeep keeps workers from copying a time from one table to another while only one of them has moved. In a
+// test's transaction, these locks would make parallel tests wait for each other.
 func excludeUpkeep(ctx context.Context, tx pg.Tx) error {
 	return execAll(ctx, tx,
 		pg.Statement{SQL: `set transaction isolation level read committed`},
@@ -84,7 +88,8 @@ with old as (
 insert into rebase.keys (task, key_hash, until, job)
 select old.task, old.key_hash, old.until - $1::interval, old.job from old`
 
-// createdSQL includes running and ended jobs, because lists rely on the order of created_at. It does not wait for a handler's transaction.
+// createdSQL includes running and ended jobs, because lists rely on the order of created_at. It does not wait for a
+// handler's transaction.
 const createdSQL = `
 update rebase.jobs
 set created_at = created_at - $1::interval
@@ -113,8 +118,9 @@ update rebase.steps e
 set item = e.item || jsonb_build_object('run_at', (e.item ->> 'run_at')::timestamptz - $1::interval)
 where (e.item ->> 'run_at')::timestamptz > statement_timestamp()`
 
-// startsSQL puts the jobs that become due a microsecond apart, which keeps their order. A restarted job still waits for its old attempt,
-// and a job that a schedule has made in advance waits for its slot. A job awaits a signal only while conditions.due equals its run_at.
+// startsSQL puts the jobs that become due a microsecond apart, which keeps their order. A restarted job still waits for
+// its old attempt, and a job that a schedule has made in advance waits for its slot. A job awaits a signal only while
+// conditions.due equals its run_at.
 const startsSQL = `
 with later as (
   select j.id, j.run_at as was, greatest(j.run_at - $1::interval, j.locked_until,
@@ -151,7 +157,8 @@ func advance(ctx context.Context, tx pg.Tx, d string) error {
 		locked(historySQL),
 		locked(stepsSQL),
 		locked(`update rebase.conditions set `+sooner(`due`)+` where id = any($2::bigint[]) and awaits is null and due is not null`),
-		pg.Statement{SQL: `set local rebase.releasing = 'true'`}, // the trigger of schema/moves.sql would move a try a second time
+		// the trigger of schema/moves.sql would move a try a second time
+		pg.Statement{SQL: `set local rebase.releasing = 'true'`},
 		locked(startsSQL),
 		pg.Statement{SQL: `set local rebase.releasing = ''`})
 	if err != nil {

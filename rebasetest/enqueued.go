@@ -11,8 +11,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// These functions find enqueued jobs in the test's transaction. If a payload cannot be decoded, the test fails. If no job
-// matches, the failure lists the jobs that exist.
+// These functions find enqueued jobs in the test's transaction. If a payload cannot be decoded, the test fails. If no
+// job matches, the failure lists the jobs that exist.
 
 // TB contains the methods of *testing.T, *testing.B and *testing.F that the functions of this package use.
 type TB interface {
@@ -64,7 +64,8 @@ func RequireEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(
 // RequireNotEnqueued fails the test if the task has a job for whose payload all match functions
 // return true. Without match functions, it fails if the task has any job.
 //
-// Without [In], it reads the schema "rebase". It logs a warning if that queue has never been used, and the database has another.
+// Without [In], it reads the schema "rebase". It logs a warning if that queue has never been used, and the database has
+// another.
 func RequireNotEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(payload T) bool) {
 	t.Helper()
 	db := own(tx)

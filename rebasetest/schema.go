@@ -12,8 +12,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// In returns the transaction for the functions of this package, if the queue has another schema than "rebase". The functions that
-// take a worker do not need it. The result is still tx, and does not change your own statements.
+// In returns the transaction for the functions of this package, if the queue has another schema than "rebase". The
+// functions that take a worker do not need it. The result is still tx, and does not change your own statements.
 //
 //	tx = rebasetest.In(queue, tx)
 //	rebasetest.RequireEnqueued(t, tx, SendWelcome)
@@ -58,7 +58,8 @@ func ownOf(tx pgx.Tx, w *rebase.Worker) pg.Tx {
 const means = "Options.Schema and rebasetest.In"
 
 func survey(t TB, db schema.Beginner, s pg.Schema) schema.Survey {
-	return schema.TakeSurvey(context.WithoutCancel(t.Context()), db, s) // an interrupted statement would end the connection
+	// an interrupted statement would end the connection
+	return schema.TakeSurvey(context.WithoutCancel(t.Context()), db, s)
 }
 
 // whichQueue returns the last line for a failure that the wrong queue can cause, or "" if that is unlikely.
@@ -70,8 +71,8 @@ func whichQueue(t TB, db schema.Beginner, chosen pg.Schema) string {
 	return "\n\t" + s.Sentence(means)
 }
 
-// warnWithoutIn logs a warning if a call that succeeds has probably used the wrong queue. It does not fail the test, which
-// may assert that the default queue stays empty.
+// warnWithoutIn logs a warning if a call that succeeds has probably used the wrong queue. It does not fail the test,
+// which may assert that the default queue stays empty.
 func warnWithoutIn(t TB, db schema.Beginner) {
 	t.Helper()
 	if _, chosen := db.(inQueue); chosen {

@@ -17,14 +17,15 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/recorder"
 )
 
-// This file runs one attempt in the test's transaction. The code and the statements of a worker claim, run and record the job, but
-// they commit nothing, and no worker runs.
+// This file runs one attempt in the test's transaction. The code and the statements of a worker claim, run and record
+// the job, but they commit nothing, and no worker runs.
 //
-// There are two differences from a worker. The transaction began before its jobs were enqueued, so a statement that runs in it must
-// use statement_timestamp(), and not now(). And the handler uses the same transaction as the bookkeeping, so the bookkeeping waits
-// until the handler returns, even after a timeout.
+// There are two differences from a worker. The transaction began before its jobs were enqueued, so a statement that
+// runs in it must use statement_timestamp(), and not now(). And the handler uses the same transaction as the
+// bookkeeping, so the bookkeeping waits until the handler returns, even after a timeout.
 
-// jobsTx returns the task's jobs as the transaction sees them, in the order of their ids, with the fields of their replacements.
+// jobsTx returns the task's jobs as the transaction sees them, in the order of their ids, with the fields of their
+// replacements.
 func jobsTx(ctx context.Context, tx pg.Tx, task string) (jobs []*rebase.Job, err error) {
 	err = withRollback(ctx, tx, func() (err error) {
 		if err = applyReplacements(ctx, tx, task); err == nil {
@@ -58,8 +59,8 @@ func exec(ctx context.Context, tx pg.Tx, st pg.Statement) error {
 	return tx.Schema.AdviseCaller(rows.Err())
 }
 
-// workTx runs one pending job of the task: the one with the id, due or not, or, if id is 0, the next that is due. The result is
-// nil if there is no job to run.
+// workTx runs one pending job of the task: the one with the id, due or not, or, if id is 0, the next that is due. The
+// result is nil if there is no job to run.
 func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int64) (*Result, error) {
 	run := bridge.NewRun(ctx, w, true)
 	defer run.Close()
@@ -119,7 +120,8 @@ func checkNotParked(ctx context.Context, tx pg.Tx, id int64) error {
 	return err
 }
 
-// hastenSQL makes a job with a failed try due, as RunNow does. The trigger of schema/moves.sql then also makes the next try due.
+// hastenSQL makes a job with a failed try due, as RunNow does. The trigger of schema/moves.sql then also makes the next
+// try due.
 const hastenSQL = `
 update rebase.jobs j
 set run_at = statement_timestamp()
@@ -142,8 +144,8 @@ func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string, id int
 	return a, nil
 }
 
-// runTx runs the handler on this goroutine, so that it can end a test, and judges its result. After a failed statement of
-// the handler, a savepoint keeps the transaction usable.
+// runTx runs the handler on this goroutine, so that it can end a test, and judges its result. After a failed statement
+// of the handler, a savepoint keeps the transaction usable.
 func runTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt) (o dispatch.Outcome, err error) {
 	before, err := tx.Raw.Begin(ctx)
 	if err != nil {
@@ -177,7 +179,8 @@ func recordTx(ctx context.Context, tx pg.Tx, a *dispatch.Attempt, notify int32) 
 	if !recorded {
 		return answerTx(ctx, tx, a)
 	}
-	r := &Result{Outcome: rebase.EventKind(a.Outcome.Kind), Err: a.Outcome.Cause} // outcomes and events have the same names
+	// outcomes and events have the same names
+	r := &Result{Outcome: rebase.EventKind(a.Outcome.Kind), Err: a.Outcome.Cause}
 	switch rebase.Status(status) {
 	case rebase.StatusPending:
 		r.Delay = a.Outcome.Delay
@@ -190,7 +193,8 @@ func recordTx(ctx context.Context, tx pg.Tx, a *dispatch.Attempt, notify int32) 
 	return r, nil
 }
 
-// followTx stores the result that the handler has set, publishes a dead letter, and makes the parent due if no child is left.
+// followTx stores the result that the handler has set, publishes a dead letter, and makes the parent due if no child is
+// left.
 func followTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt, result *Result) error {
 	if result.Outcome == rebase.EventDead {
 		if err := run.Subscribe(ctx, tx, insert.FailedTopic+a.Task); err != nil {

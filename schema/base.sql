@@ -10,7 +10,8 @@ create table rebase.migrations (
   applied_at timestamptz not null default statement_timestamp()
 );
 
--- Gives each role the privileges on a new table that it has on an older one, so that roles need no new grants. Only migrations call it.
+-- Gives each role the privileges on a new table that it has on an older one, so that roles need no new grants. Only
+-- migrations call it.
 create or replace function rebase.copy_grants(source regclass, target regclass) returns void
   language plpgsql
   set search_path = pg_catalog, pg_temp

@@ -1,12 +1,13 @@
--- Cancelling one job. Two statements cancel many jobs in the same way: cancelAllSQL in package bulk, and rebase.cancel_dependents in order.sql.
--- TestAllWaysToCancelLeaveTheSameRow compares the three. A trigger in topics.sql publishes each cancellation.
+-- Cancelling one job. Two statements cancel many jobs in the same way: cancelAllSQL in package bulk, and
+-- rebase.cancel_dependents in order.sql. TestAllWaysToCancelLeaveTheSameRow compares the three. A trigger in topics.sql
+-- publishes each cancellation.
 
--- Ends a job that has not ended. It returns the status that it found, and whether it changed the job. It returns no row if the job does not
--- exist. It has the privileges of its caller.
+-- Ends a job that has not ended. It returns the status that it found, and whether it changed the job. It returns no row
+-- if the job does not exist. It has the privileges of its caller.
 --
--- The worker of a running job is notified unless mode is 2, even if it is awake. A waiting job loses its replacements. Those of a running
--- job stay, and become the next job. mode is as in rebase.wake. The triggers on rebase.jobs get it through the setting rebase.notify,
--- unless the transaction has set one.
+-- The worker of a running job is notified unless mode is 2, even if it is awake. A waiting job loses its replacements.
+-- Those of a running job stay, and become the next job. mode is as in rebase.wake. The triggers on rebase.jobs get it
+-- through the setting rebase.notify, unless the transaction has set one.
 --
 -- The update sets every column of the constraint jobs_status. PostgreSQL first checks it on the row of the snapshot,
 -- which can be a dead letter whose retry committed while the statement waited.

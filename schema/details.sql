@@ -1,8 +1,8 @@
--- Children, results, checkpoints and progress. Few jobs have them, so they are in a table of their own: other jobs pay nothing, and a
--- checkpoint does not write the job's row again.
+-- Children, results, checkpoints and progress. Few jobs have them, so they are in a table of their own: other jobs pay
+-- nothing, and a checkpoint does not write the job's row again.
 --
--- A parent that waits for its children is parked. Only a pass calls the functions of this file, except that rebase.wake_waiters also calls
--- rebase.waiters; see passes.sql.
+-- A parent that waits for its children is parked. Only a pass calls the functions of this file, except that
+-- rebase.wake_waiters also calls rebase.waiters; see passes.sql.
 
 create table rebase.details (
   id       bigint primary key, -- of the job
@@ -19,8 +19,9 @@ create index details_parent on rebase.details (parent, id) where parent is not n
 create index details_open on rebase.details (parent, id) where parent is not null and not ended;
 create index details_waits on rebase.details (id) where waits;
 
--- Copies the status of the jobs into their details, and deletes the details of deleted jobs and the checkpoints of those that have
--- succeeded. It returns the jobs whose details are locked. It reads the status again under the lock, which rebase.reopen also takes.
+-- Copies the status of the jobs into their details, and deletes the details of deleted jobs and the checkpoints of
+-- those that have succeeded. It returns the jobs whose details are locked. It reads the status again under the lock,
+-- which rebase.reopen also takes.
 create or replace function rebase.copy_status(ids bigint[]) returns bigint[]
   language plpgsql
 as $$

@@ -1,13 +1,15 @@
--- The part of Queue.Edit for which an operator has no privileges. The statements of Edit and MarkSucceeded are in edit.go.
+-- The part of Queue.Edit for which an operator has no privileges. The statements of Edit and MarkSucceeded are in
+-- edit.go.
 
--- Deletes the steps and waits with these names from a pending job or a dead letter. Signals that the job has not received stay. If the job
--- has nothing with one of the names, the function deletes nothing and returns that name.
+-- Deletes the steps and waits with these names from a pending job or a dead letter. Signals that the job has not
+-- received stay. If the job has nothing with one of the names, the function deletes nothing and returns that name.
 --
--- A job that has acted on the failure of a step, as tries.sql defines it, must not take the other branch and also keep the steps of this one.
--- If it would, the function deletes nothing, and returns the failed step as "acted_on" and the steps that would stay as "later". A wait for
--- children does not count, because it has no name by which to forget it.
+-- A job that has acted on the failure of a step, as tries.sql defines it, must not take the other branch and also keep
+-- the steps of this one. If it would, the function deletes nothing, and returns the failed step as "acted_on" and the
+-- steps that would stay as "later". A wait for children does not count, because it has no name by which to forget it.
 --
--- "waited" means that the job was in one of the waits. The caller must then make the job due, so that it begins the wait again.
+-- "waited" means that the job was in one of the waits. The caller must then make the job due, so that it begins the
+-- wait again.
 create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out acted_on text, out later text[], out waited boolean)
   language plpgsql strict security definer
   set search_path = pg_catalog, pg_temp
@@ -17,7 +19,8 @@ declare
   its_run_at timestamptz;
 begin
   perform rebase.require_operator();
-  -- An attempt writes steps under this lock, and reads them only once. Edit already holds it, but a direct caller may not.
+  -- An attempt writes steps under this lock, and reads them only once. Edit already holds it, but a direct caller may
+  -- not.
   select j.run_at from rebase.jobs j where j.id = job and j.status in ('pending', 'failed') for no key update into its_run_at;
   if not found then
     return;

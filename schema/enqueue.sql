@@ -1,12 +1,14 @@
--- Enqueues from SQL: from triggers and from other languages. Go has its own statements in internal/store/insert, with the same rules.
+-- Enqueues from SQL: from triggers and from other languages. Go has its own statements in internal/store/insert, with
+-- the same rules.
 --
--- rebase.enqueue and rebase.enqueue_many have the privileges of their owner, so that a role can be allowed to enqueue and nothing else.
--- They need a grant. Their helpers have the privileges of the caller, and are public, because the calling function can have another owner.
+-- rebase.enqueue and rebase.enqueue_many have the privileges of their owner, so that a role can be allowed to enqueue
+-- and nothing else. They need a grant. Their helpers have the privileges of the caller, and are public, because the
+-- calling function can have another owner.
 --
 -- A max_attempts of 3 also stands for "not set", so each insert marks a chosen 3 with the slot_zone ''.
 
--- Returns the payload, or raises an error if Queue.Enqueue would reject the job. The limits are Go's defaults. They apply to the printed
--- form, because jsonb stores 1e131071 in ten bytes and prints it as 131,072.
+-- Returns the payload, or raises an error if Queue.Enqueue would reject the job. The limits are Go's defaults. They
+-- apply to the printed form, because jsonb stores 1e131071 in ten bytes and prints it as 131,072.
 create or replace function rebase.checked(task text, lane text, max_attempts integer, payload jsonb, meta jsonb) returns jsonb
   language plpgsql immutable
   set search_path = pg_catalog, pg_temp
@@ -48,8 +50,8 @@ begin
 end
 $$;
 
--- Checks a time span of an enqueue. Workers add a stored span to later times, so it must leave room before the last timestamp. Go
--- rejects more than ten years. The SQL functions were released without that limit, so they only warn.
+-- Checks a time span of an enqueue. Workers add a stored span to later times, so it must leave room before the last
+-- timestamp. Go rejects more than ten years. The SQL functions were released without that limit, so they only warn.
 create or replace function rebase.check_span(field text, span interval) returns void
   language plpgsql
   set search_path = pg_catalog, pg_temp
@@ -70,8 +72,9 @@ end
 $$;
 grant execute on function rebase.check_span to public;
 
--- Inserts a job and returns its id, or null if an unfinished job of the task has the key. It is in PL/pgSQL, which plans its statement
--- once for each session. An SQL function is planned for each call, which halves the rate of enqueues.
+-- Inserts a job and returns its id, or null if an unfinished job of the task has the key. It is in PL/pgSQL, which
+-- plans its statement once for each session. An SQL function is planned for each call, which halves the rate of
+-- enqueues.
 create or replace function rebase.enqueue(
   task            text,
   payload         jsonb default 'null',
@@ -101,8 +104,9 @@ end
 $$;
 revoke all on function rebase.enqueue from public;
 
--- Inserts a job with a sequence or with dependencies, and returns its id, or null if its key is taken. The job is parked, and due is its
--- earliest start. The insert into rebase.conditions causes a nudge, and the woken worker runs the pass; see order.sql.
+-- Inserts a job with a sequence or with dependencies, and returns its id, or null if its key is taken. The job is
+-- parked, and due is its earliest start. The insert into rebase.conditions causes a nudge, and the woken worker runs
+-- the pass; see order.sql.
 create or replace function rebase.enqueue_waiting(
   id bigint, task text, payload jsonb, due timestamptz, max_attempts integer, idempotency_key text, lane text, meta jsonb, sequence text, after bigint[],
   any_outcome boolean
@@ -157,12 +161,13 @@ end
 $$;
 grant execute on function rebase.enqueue_parked to public;
 
--- Enqueues a JSON array of objects, and returns a row for each of them, in their order: its id, or null for a duplicate. The members are
--- the parameters of rebase.enqueue, and replace, debounce, max_wait, unique_for, sequence and after, which can have any_outcome.
+-- Enqueues a JSON array of objects, and returns a row for each of them, in their order: its id, or null for a
+-- duplicate. The members are the parameters of rebase.enqueue, and replace, debounce, max_wait, unique_for, sequence
+-- and after, which can have any_outcome.
 --
--- A batch without these six members is one insert. Any other batch is enqueued job by job. Both go in the order of the keys, and keys with
--- unique_for come first, as in Go, so that batches cannot deadlock. The ids are collected in an array, because each change of a jsonb
--- copies it.
+-- A batch without these six members is one insert. Any other batch is enqueued job by job. Both go in the order of the
+-- keys, and keys with unique_for come first, as in Go, so that batches cannot deadlock. The ids are collected in an
+-- array, because each change of a jsonb copies it.
 create or replace function rebase.enqueue_many(jobs jsonb) returns table (ord bigint, id bigint)
   language plpgsql volatile security definer
   set search_path = pg_catalog, pg_temp

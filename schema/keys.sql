@@ -1,4 +1,5 @@
--- UniqueFor: idempotency keys that stay taken after their job has ended. The index jobs_key protects the keys of unfinished jobs.
+-- UniqueFor: idempotency keys that stay taken after their job has ended. The index jobs_key protects the keys of
+-- unfinished jobs.
 
 -- Retention deletes the keys that have expired.
 create table rebase.keys (
@@ -28,8 +29,9 @@ end
 $$;
 revoke all on function rebase.record_job from public;
 
--- The trigger fires at the end of the statement, because a deferred one would keep the caller's transaction from truncating the table. An
--- enqueue that inserts the job with a later statement fires it again: it sets "until" to itself.
+-- The trigger fires at the end of the statement, because a deferred one would keep the caller's transaction from
+-- truncating the table. An enqueue that inserts the job with a later statement fires it again: it sets "until" to
+-- itself.
 create or replace trigger record_job after insert or update of until on rebase.keys for each row execute function rebase.record_job();
 
 -- Fires record_job for a key that this transaction has taken. It has the privileges of its caller.
@@ -69,8 +71,9 @@ end
 $$;
 grant execute on function rebase.take_key to public;
 
--- Like rebase.enqueue, but the key stays taken for the given time, even if the job has ended. The key is taken before the job is
--- inserted. In the other order, a caller that waits for its first key could make a second job for another key.
+-- Like rebase.enqueue, but the key stays taken for the given time, even if the job has ended. The key is taken before
+-- the job is inserted. In the other order, a caller that waits for its first key could make a second job for another
+-- key.
 create or replace function rebase.enqueue_for(
   task            text,
   idempotency_key text,
@@ -101,8 +104,9 @@ end
 $$;
 revoke all on function rebase.enqueue_for from public;
 
--- Frees the key of a deleted job that was waiting and never ran. Delete cancels such a job first, in the same transaction. The key of a
--- job that ended earlier stays taken, because it may belong to a later job. An expired key is left to the enqueue that may have locked it.
+-- Frees the key of a deleted job that was waiting and never ran. Delete cancels such a job first, in the same
+-- transaction. The key of a job that ended earlier stays taken, because it may belong to a later job. An expired key is
+-- left to the enqueue that may have locked it.
 create or replace function rebase.free_key() returns trigger
   language plpgsql volatile security definer
   set search_path = pg_catalog, pg_temp

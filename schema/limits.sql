@@ -6,8 +6,8 @@ create table rebase.paused (
   paused_at timestamptz not null default now()
 );
 
--- Limits that change at run time. The lane '' is the task itself. Claims only read this table, so an operator's open transaction stops
--- no claim.
+-- Limits that change at run time. The lane '' is the task itself. Claims only read this table, so an operator's open
+-- transaction stops no claim.
 create table rebase.limits (
   task       text collate "C",
   lane       text collate "C" default '',
@@ -29,8 +29,8 @@ create index limits_counted on rebase.limits (task) where slots is not null or j
 -- One probe shows whether a handler of the task has returned RateLimited lately.
 create index limits_held on rebase.limits (task, held_until) where held_until is not null;
 
--- How much of their rates the tasks have used. Only claims write this table. A bucket is the time at which it is full again. A bucket
--- without a row is full.
+-- How much of their rates the tasks have used. Only claims write this table. A bucket is the time at which it is full
+-- again. A bucket without a row is full.
 create table rebase.buckets (
   task    text collate "C" primary key,
   full_at timestamptz not null

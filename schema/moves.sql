@@ -1,14 +1,14 @@
--- Changing the run_at of a pending job. RunNow, Replace and Edit do that, in any release, and so can a user's own statement. One trigger
--- keeps three rules for all of them:
+-- Changing the run_at of a pending job. RunNow, Replace and Edit do that, in any release, and so can a user's own
+-- statement. One trigger keeps three rules for all of them:
 --
 --   A job that is parked for Sequence or After stays parked.
 --   A restarted job does not start before its old attempt has ended.
 --   A job that waits only for the next try of a step makes that try at its new time.
 --
--- Restart makes a running job pending while its handler still runs. The job keeps a locked_until, by which the handler's context has
--- certainly ended, and its run_at is at least that time. The wanted start is the last member "due" in its history. When the worker has
--- ended the attempt, it clears locked_until and moves the job to that start, at least a second ahead; see
--- internal/worker/recorder/restarted.go.
+-- Restart makes a running job pending while its handler still runs. The job keeps a locked_until, by which the
+-- handler's context has certainly ended, and its run_at is at least that time. The wanted start is the last member
+-- "due" in its history. When the worker has ended the attempt, it clears locked_until and moves the job to that start,
+-- at least a second ahead; see internal/worker/recorder/restarted.go.
 
 create or replace function rebase.moved() returns trigger
   language plpgsql security definer
@@ -35,15 +35,15 @@ end
 $$;
 revoke all on function rebase.moved from public;
 
--- Results, and the worker that has ended a restarted attempt, clear locked_until. rebase.release sets rebase.releasing. The name is late
--- for the same reason as that of z_rebase_changed.
+-- Results, and the worker that has ended a restarted attempt, clear locked_until. rebase.release sets rebase.releasing.
+-- The name is late for the same reason as that of z_rebase_changed.
 create or replace trigger z_rebase_unparked after update of run_at on rebase.jobs
   for each row when ((new.locked_until is not null or new.detailed and old.locked_until is null) and old.finished_at is null
     and new.run_at <> old.run_at and current_setting('rebase.releasing', true) is distinct from 'true')
   execute function rebase.moved();
 
--- Stores the earliest start of a job that waits for other jobs, and reports whether the job is parked. Edit calls it under the job's lock.
--- A dead letter with children also gets the row, because a retry can park it; see rebase.reopen.
+-- Stores the earliest start of a job that waits for other jobs, and reports whether the job is parked. Edit calls it
+-- under the job's lock. A dead letter with children also gets the row, because a retry can park it; see rebase.reopen.
 create or replace function rebase.set_due(job bigint, due timestamptz) returns boolean
   language plpgsql strict security definer
   set search_path = pg_catalog, pg_temp

@@ -1,6 +1,7 @@
 -- The name of this database in a cluster. Only package cluster uses it; see cluster/identity.go.
 
--- No row, or one. A standby, a dump and a snapshot carry the row with them, so a copy has the id and the name of its original.
+-- No row, or one. A standby, a dump and a snapshot carry the row with them, so a copy has the id and the name of its
+-- original.
 create table rebase.node (
   single  boolean primary key default true check (single),
   id      uuid not null default gen_random_uuid(),

@@ -1,35 +1,42 @@
--- Sequence and After: jobs that wait for the earlier jobs of their sequence, or for other jobs. Read passes.sql first. It defines parked
--- jobs, nudges and passes.
+-- Sequence and After: jobs that wait for the earlier jobs of their sequence, or for other jobs. Read passes.sql first.
+-- It defines parked jobs, nudges and passes.
 --
--- Each such job is inserted parked, even into an empty sequence, with a row in rebase.conditions. Only a pass makes it due. The head of a
--- sequence is its job with the smallest place. The head has the turn from its release until it leaves the sequence.
+-- Each such job is inserted parked, even into an empty sequence, with a row in rebase.conditions. Only a pass makes it
+-- due. The head of a sequence is its job with the smallest place. The head has the turn from its release until it
+-- leaves the sequence.
 --
 -- When a job of a sequence ends:
---   1. Trigger. The statement that sets finished_at fires z_rebase_changed. A failed attempt that will be retried does not set it, so the
---      job keeps the turn.
---   2. Nudge. rebase.changed inserts the job's id into rebase.nudges, in the same transaction. The next job is still parked at the commit.
---   3. Wake. If the attempt has recorded its own result, or a reaper has made the job a dead letter, that worker runs a pass next. If it
---      dies before, the next claim or poll of any worker finds the nudge, within 30 s. After any other end, such as a cancellation or a
---      deletion, rebase.wake_waiters wakes the task of the next job, and the claim of the woken worker finds the nudge.
---   4. Pass. rebase.pass deletes the nudge, and calls rebase.advance_sequences. A job that has succeeded, is cancelled or is deleted leaves
---      its sequence: its place becomes null. A dead letter keeps its place, and blocks the sequence until it is retried or deleted.
---      If the next job has any_outcome, that job counts as the head, and the dead letter leaves when that job gets the turn.
---   5. Turn. If the head is now a parked job, rebase.release locks it, and rebase.ready checks that its dependencies have succeeded. The
---      head gets the turn: its place becomes minus its id.
---   6. Release. The same statement sets run_at to the present, or to the job's own start if that is later. rebase.wake notifies the
---      sleeping workers of its task. The worker that has run the pass claims the job immediately, if it serves that task.
+--   1. Trigger. The statement that sets finished_at fires z_rebase_changed. A failed attempt that will be retried does
+--      not set it, so the job keeps the turn.
+--   2. Nudge. rebase.changed inserts the job's id into rebase.nudges, in the same transaction. The next job is still
+--      parked at the commit.
+--   3. Wake. If the attempt has recorded its own result, or a reaper has made the job a dead letter, that worker runs a
+--      pass next. If it dies before, the next claim or poll of any worker finds the nudge, within 30 s. After any other
+--      end, such as a cancellation or a deletion, rebase.wake_waiters wakes the task of the next job, and the claim of
+--      the woken worker finds the nudge.
+--   4. Pass. rebase.pass deletes the nudge, and calls rebase.advance_sequences. A job that has succeeded, is cancelled
+--      or is deleted leaves its sequence: its place becomes null. A dead letter keeps its place, and blocks the
+--      sequence until it is retried or deleted. If the next job has any_outcome, that job counts as the head, and the
+--      dead letter leaves when that job gets the turn.
+--   5. Turn. If the head is now a parked job, rebase.release locks it, and rebase.ready checks that its dependencies
+--      have succeeded. The head gets the turn: its place becomes minus its id.
+--   6. Release. The same statement sets run_at to the present, or to the job's own start if that is later. rebase.wake
+--      notifies the sleeping workers of its task. The worker that has run the pass claims the job immediately, if it
+--      serves that task.
 --
 -- No step waits for a handler. The handler of a cancelled job can still be running when the next job starts.
 --
--- A retried dead letter is parked again, keeps its place, and is released by the next pass. A retried job that had left its sequence gets
--- its id as its place, and waits for the job that has the turn.
+-- A retried dead letter is parked again, keeps its place, and is released by the next pass. A retried job that had left
+-- its sequence gets its id as its place, and waits for the job that has the turn.
 
--- One row for each job that has a sequence or dependencies, or has waited for a signal. Older releases do not know this table, so deleting
--- a job leaves its row to the next pass. A pass therefore still finds the sequence of a deleted job.
+-- One row for each job that has a sequence or dependencies, or has waited for a signal. Older releases do not know this
+-- table, so deleting a job leaves its row to the next pass. A pass therefore still finds the sequence of a deleted job.
 create table rebase.conditions (
   id       bigint primary key, -- of the job, which is marked as detailed
-  place    bigint,             -- in the sequence: the job's id, negative while it has the turn, and null when it has left
-  due      timestamptz,        -- while parked: the earliest start; with awaits: the run_at with which the job began to wait
+  -- place: in the sequence: the job's id, negative while it has the turn, and null when it has left
+  place    bigint,
+  -- due: while parked: the earliest start; with awaits: the run_at with which the job began to wait
+  due      timestamptz,
   parked   boolean not null default false, -- the job has a sequence or dependencies, and only a pass may make it due
   failed   boolean not null default false, -- the job has a place and is a dead letter
   sequence text collate "C",
@@ -38,31 +45,35 @@ create table rebase.conditions (
   any_outcome boolean not null default false -- the jobs before it and those of "after" need only end
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 
--- The first entry of a sequence is its head. A job that commits late can have a smaller id than the job with the turn, so the turn
--- is stored. Only passes give it, one at a time. With one value for the turn and a unique index, each turn would read the entries of all
--- earlier ones while a snapshot is held.
+-- The first entry of a sequence is its head. A job that commits late can have a smaller id than the job with the turn,
+-- so the turn is stored. Only passes give it, one at a time. With one value for the turn and a unique index, each turn
+-- would read the entries of all earlier ones while a snapshot is held.
 create index conditions_place on rebase.conditions (sequence, place) where place is not null;
 -- The dead letters that block their sequences.
 create index conditions_failed on rebase.conditions (sequence) where failed;
 
--- One row for each element of conditions.after. A trigger inserts these rows, and passes change them. The two indexes have no column in common, so each lookup
--- can use only one of them. The table contains only ids, so every role may read it.
+-- One row for each element of conditions.after. A trigger inserts these rows, and passes change them. The two indexes
+-- have no column in common, so each lookup can use only one of them. The table contains only ids, so every role may
+-- read it.
 create table rebase.dependencies (
   job     bigint,
   awaited bigint not null,
   n       integer,
-  wakes   boolean not null default false, -- the worker of the awaited job may not know that the end of that job needs a pass
-  -- Of the awaited job: succeeded, cancelled or deleted; null while it can still succeed. If the waiting job has any_outcome, the value
-  -- is 'any' until the awaited job has ended, and then 'succeeded'.
+  -- wakes: the worker of the awaited job may not know that the end of that job needs a pass
+  wakes   boolean not null default false,
+  -- Of the awaited job: succeeded, cancelled or deleted; null while it can still succeed. If the waiting job has
+  -- any_outcome, the value is 'any' until the awaited job has ended, and then 'succeeded'.
   outcome text collate "C",
   primary key (job, n)
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 grant select on rebase.dependencies to public;
 
--- A scan marks a deduplicated entry as dead only if all its rows are. Each pass of a fan-out would read hundreds of settled rows again.
+-- A scan marks a deduplicated entry as dead only if all its rows are. Each pass of a fan-out would read hundreds of
+-- settled rows again.
 create index dependencies_awaited on rebase.dependencies (awaited, outcome) with (deduplicate_items = off);
 
--- Returns the dependencies on a job that have no outcome yet. If "dead", it returns only those that a dead letter fulfils.
+-- Returns the dependencies on a job that have no outcome yet. If "dead", it returns only those that a dead letter
+-- fulfils.
 create or replace function rebase.open_dependencies(awaited bigint, dead boolean) returns table (job bigint, wakes boolean)
   language sql stable
 begin atomic
@@ -72,7 +83,8 @@ begin atomic
 end;
 revoke all on function rebase.open_dependencies from public;
 
--- Returns the next value of dependencies.outcome, from its present value and the status of the awaited job. That is null if it is deleted.
+-- Returns the next value of dependencies.outcome, from its present value and the status of the awaited job. That is
+-- null if it is deleted.
 create or replace function rebase.outcome(copied text, status text) returns text
   language sql immutable
 begin atomic
@@ -96,10 +108,11 @@ end
 $$;
 revoke all on function rebase.insert_dependencies from public;
 
--- Inserts the dependencies of a new job, and a nudge for a job that begins to wait. The statement that writes the row wakes a worker,
--- or is that of a worker.
+-- Inserts the dependencies of a new job, and a nudge for a job that begins to wait. The statement that writes the row
+-- wakes a worker, or is that of a worker.
 --
--- A pass acts on these rows as the owner. So a role that cannot change jobs may only describe a job that its statement has inserted parked.
+-- A pass acts on these rows as the owner. So a role that cannot change jobs may only describe a job that its statement
+-- has inserted parked.
 create or replace function rebase.condition_set() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
@@ -136,8 +149,8 @@ create or replace trigger rebase_inserted after insert on rebase.conditions for 
 create or replace trigger rebase_awaits after update of awaits on rebase.conditions
   for each row when (new.awaits is not null) execute function rebase.condition_set();
 
--- Returns the job of a sequence that has the turn, or gets it next. That is its first job, or the first one after dead letters if it has
--- any_outcome. It returns no row if a dead letter blocks the sequence. It relies on conditions_place.
+-- Returns the job of a sequence that has the turn, or gets it next. That is its first job, or the first one after dead
+-- letters if it has any_outcome. It returns no row if a dead letter blocks the sequence. It relies on conditions_place.
 create or replace function rebase.head(name text) returns table (id bigint, parked boolean)
   language sql stable
 begin atomic
@@ -152,8 +165,9 @@ begin atomic
 end;
 revoke all on function rebase.head from public;
 
--- Removes the dead letters before those of the ready jobs that have any_outcome from their sequences. It returns the jobs that must wait
--- for another pass, because a job before them is locked or is no longer a dead letter. rebase.reopen takes the same lock.
+-- Removes the dead letters before those of the ready jobs that have any_outcome from their sequences. It returns the
+-- jobs that must wait for another pass, because a job before them is locked or is no longer a dead letter.
+-- rebase.reopen takes the same lock.
 create or replace function rebase.pass_dead_letters(ids bigint[]) returns bigint[]
   language plpgsql
 as $$
@@ -177,8 +191,8 @@ end
 $$;
 revoke all on function rebase.pass_dead_letters from public;
 
--- Copies the status of the jobs into their places. It returns the parked heads of their sequences, and the jobs whose rows are locked. It
--- reads the status again under the lock, which rebase.reopen also takes.
+-- Copies the status of the jobs into their places. It returns the parked heads of their sequences, and the jobs whose
+-- rows are locked. It reads the status again under the lock, which rebase.reopen also takes.
 create or replace function rebase.advance_sequences(ids bigint[], out heads bigint[], out locked bigint[])
   language plpgsql
 as $$
@@ -229,11 +243,12 @@ end
 $$;
 revoke all on function rebase.mark from public;
 
--- Copies the outcomes of the jobs for which these jobs wait. Success is final; the other outcomes follow a Retry. It returns the waiting
--- jobs that need another pass. A dead letter has no outcome, so its dependents continue to wait, unless they have any_outcome.
+-- Copies the outcomes of the jobs for which these jobs wait. Success is final; the other outcomes follow a Retry. It
+-- returns the waiting jobs that need another pass. A dead letter has no outcome, so its dependents continue to wait,
+-- unless they have any_outcome.
 --
--- A job that is not marked as detailed ends without a nudge. So the mark comes first, and a later statement reads the status: either that
--- statement sees the end, or the end fires the trigger.
+-- A job that is not marked as detailed ends without a nudge. So the mark comes first, and a later statement reads the
+-- status: either that statement sees the end, or the end fires the trigger.
 create or replace function rebase.copy_outcomes(waiting bigint[], mode integer) returns bigint[]
   language plpgsql
 as $$
@@ -269,9 +284,9 @@ end
 $$;
 revoke all on function rebase.copy_outcomes from public;
 
--- Cancels those of the jobs that wait for a cancelled or deleted job, and returns those that are locked. Unlike rebase.cancel, it needs
--- one statement for all jobs, and an enqueue with Replace that waits for such a job survives it. Each cancellation inserts a nudge, so the
--- next pass continues with the dependents of these jobs.
+-- Cancels those of the jobs that wait for a cancelled or deleted job, and returns those that are locked. Unlike
+-- rebase.cancel, it needs one statement for all jobs, and an enqueue with Replace that waits for such a job survives
+-- it. Each cancellation inserts a nudge, so the next pass continues with the dependents of these jobs.
 create or replace function rebase.cancel_dependents(waiting bigint[]) returns bigint[]
   language plpgsql
 as $$
@@ -301,12 +316,13 @@ end
 $$;
 revoke all on function rebase.cancel_dependents from public;
 
--- Chooses the jobs whose dependencies a pass settles: among the pending jobs, and the dependents of the jobs that are over. It also returns
--- the pending jobs that must wait for another pass.
+-- Chooses the jobs whose dependencies a pass settles: among the pending jobs, and the dependents of the jobs that are
+-- over. It also returns the pending jobs that must wait for another pass.
 --
--- A job costs about 3 units, and one more for each of its dependencies. A pass spends 4 units for each nudge that it may take, and
--- settles at least one job. The nudged jobs share the units equally: a job's turn is the sum of the costs up to it, among the jobs that the
--- same nudge has brought. Jobs that ended together often have the same dependents, so the search reads more of them than fit.
+-- A job costs about 3 units, and one more for each of its dependencies. A pass spends 4 units for each nudge that it
+-- may take, and settles at least one job. The nudged jobs share the units equally: a job's turn is the sum of the costs
+-- up to it, among the jobs that the same nudge has brought. Jobs that ended together often have the same dependents, so
+-- the search reads more of them than fit.
 create or replace function rebase.choose_waiting(pending bigint[], over bigint[], most integer, out waiting bigint[], out postponed bigint[])
   language plpgsql stable
 as $$
@@ -336,8 +352,9 @@ end
 $$;
 revoke all on function rebase.choose_waiting from public;
 
--- Settles dependencies of the pending jobs, and those on the jobs that are over: they have ended or are deleted. It returns the waiting
--- jobs, and those that need another pass because of a lock. New nudges cover the work that does not fit into a pass of "most" nudges.
+-- Settles dependencies of the pending jobs, and those on the jobs that are over: they have ended or are deleted. It
+-- returns the waiting jobs, and those that need another pass because of a lock. New nudges cover the work that does not
+-- fit into a pass of "most" nudges.
 create or replace function rebase.settle_dependencies(pending bigint[], over bigint[], most integer, mode integer, out waiting bigint[], out locked bigint[])
   language plpgsql
 as $$

@@ -1,18 +1,22 @@
--- How a waiting job becomes due. One mechanism serves children, sequences, dependencies and signals, for every role and every release.
+-- How a waiting job becomes due. One mechanism serves children, sequences, dependencies and signals, for every role and
+-- every release.
 --
 --   parked  A parked job is pending, and its run_at is '9999-12-31 00:00Z', so no claim takes it.
---   nudge   A nudge means: check this job, and the jobs that wait for it. A trigger inserts it in the transaction that changes the job.
+--   nudge   A nudge means: check this job, and the jobs that wait for it. A trigger inserts it in the transaction that
+--           changes the job.
 --   pass    A pass deletes nudges, and releases the waiting jobs whose conditions hold: it makes them due.
 --
--- Workers run the passes; see Releaser in internal/upkeep/passes. A worker begins when it has ended a job that is marked as detailed, or when its
--- poll has found a nudge, and continues until no nudge is left. Any other session that inserts a nudge wakes the task of a waiting job.
--- order.sql follows the end of a job in a sequence step by step. reconcile.sql finds the changes whose nudges are missing.
+-- Workers run the passes; see Releaser in internal/upkeep/passes. A worker begins when it has ended a job that is
+-- marked as detailed, or when its poll has found a nudge, and continues until no nudge is left. Any other session that
+-- inserts a nudge wakes the task of a waiting job. order.sql follows the end of a job in a sequence step by step.
+-- reconcile.sql finds the changes whose nudges are missing.
 --
 -- Because a trigger inserts the nudge, children do not compete for their parent's row. A pass deletes its nudges before
 -- it checks their jobs, so the pass that takes the last nudge of a family sees all its commits.
 --
--- A pass waits for no row. It skips a locked job, and inserts a new nudge for it. The functions without settings run under those of
--- rebase.pass or rebase.changed. Each subquery can use only one index, so a plan that was made for small tables also fits large ones.
+-- A pass waits for no row. It skips a locked job, and inserts a new nudge for it. The functions without settings run
+-- under those of rebase.pass or rebase.changed. Each subquery can use only one index, so a plan that was made for small
+-- tables also fits large ones.
 
 -- The table contains only ids, so every role may read it.
 create table rebase.nudges (
@@ -25,8 +29,8 @@ grant select on rebase.nudges to public;
 
 create index nudges_made on rebase.nudges (made, id);
 
--- Returns the smallest "made" of the nudges, or null if there is no nudge. It relies on nudges_made. Workers call it with most claims, so
--- it runs under their settings.
+-- Returns the smallest "made" of the nudges, or null if there is no nudge. It relies on nudges_made. Workers call it
+-- with most claims, so it runs under their settings.
 create or replace function rebase.first_nudge() returns xid8
   language plpgsql stable
 as $$
@@ -48,8 +52,8 @@ begin atomic
 end;
 revoke all on function rebase.notify_mode from public;
 
--- Inserts a nudge when a job that is marked as detailed ends, gets another outcome, is retried or is deleted, and makes sure that a worker
--- runs a pass.
+-- Inserts a nudge when a job that is marked as detailed ends, gets another outcome, is retried or is deleted, and makes
+-- sure that a worker runs a pass.
 create or replace function rebase.changed() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
@@ -74,8 +78,8 @@ begin
   elsif new.finished_at is null then -- a retry
     perform rebase.reopen(new.id, old.status = 'succeeded', new.run_at = '9999-12-31 00:00Z');
   elsif new.fence < 0 and new.fence = -old.fence then
-    -- An attempt has ended its job, and its worker runs the pass. So CompleteTx does not notify, and its transaction can be prepared. The
-    -- exception is a job that got a dependent job while it was running.
+    -- An attempt has ended its job, and its worker runs the pass. So CompleteTx does not notify, and its transaction
+    -- can be prepared. The exception is a job that got a dependent job while it was running.
     perform rebase.wake((select j.task from rebase.jobs j where j.id = e.job), 0)
     from (select p.job, p.wakes from rebase.open_dependencies(old.id, false) p limit 20) e
     where e.wakes;
@@ -83,7 +87,8 @@ begin
   end if;
   perform rebase.wake_waiters(old.id);
   if old.finished_at is null or old.dead then
-    -- A job can begin to wait for this one before the commit, and this transaction cannot see it. Any worker's poll finds the nudge.
+    -- A job can begin to wait for this one before the commit, and this transaction cannot see it. Any worker's poll
+    -- finds the nudge.
     perform rebase.wake(old.task, rebase.notify_mode());
   end if;
   return null;
@@ -91,11 +96,12 @@ end
 $$;
 revoke all on function rebase.changed from public;
 
--- Claims and renewals set neither column, but they do set status. A dead letter cannot get another status without a change of dead. A
--- change between succeeded and cancelled affects no waiting job. A BEFORE trigger would lock each updated row before it checks the condition.
+-- Claims and renewals set neither column, but they do set status. A dead letter cannot get another status without a
+-- change of dead. A change between succeeded and cancelled affects no waiting job. A BEFORE trigger would lock each
+-- updated row before it checks the condition.
 --
--- This trigger can update its row again, and triggers fire in the order of their names. Its name is late, so that a trigger that copies
--- changes, such as that of pg_repack, sees the two versions in the right order.
+-- This trigger can update its row again, and triggers fire in the order of their names. Its name is late, so that a
+-- trigger that copies changes, such as that of pg_repack, sees the two versions in the right order.
 create or replace trigger z_rebase_changed after update of finished_at, dead on rebase.jobs
   for each row when (new.detailed and ((new.finished_at is null) <> (old.finished_at is null) or new.dead <> old.dead and new.finished_at is not null))
   execute function rebase.changed();
@@ -105,8 +111,9 @@ create or replace trigger rebase_deleted after delete on rebase.jobs
 
 create or replace trigger rebase_truncated after truncate on rebase.jobs execute function rebase.changed();
 
--- Wakes the tasks of the jobs that wait for this job: its parent, the next job in its sequence, and at most 20 dependents. It also wakes
--- the job's own task if the job waits for children. One worker is enough, because its poll finds all nudges.
+-- Wakes the tasks of the jobs that wait for this job: its parent, the next job in its sequence, and at most 20
+-- dependents. It also wakes the job's own task if the job waits for children. One worker is enough, because its poll
+-- finds all nudges.
 create or replace function rebase.wake_waiters(job bigint) returns void
   language plpgsql
 as $$
@@ -130,11 +137,12 @@ end
 $$;
 revoke all on function rebase.wake_waiters from public;
 
--- Resets a job that is pending again after its end. A pass could do this too late, because a claim or another pass may come first.
+-- Resets a job that is pending again after its end. A pass could do this too late, because a claim or another pass may
+-- come first.
 --
--- The job loses its result and its progress. If it had succeeded, it also loses its checkpoint and its steps. Otherwise its steps get new
--- tries. It is parked if it has a
--- sequence, dependencies or unfinished children, and keeps the turn if it has it. "parked" means that its run_at is already that of a parked job.
+-- The job loses its result and its progress. If it had succeeded, it also loses its checkpoint and its steps. Otherwise
+-- its steps get new tries. It is parked if it has a sequence, dependencies or unfinished children, and keeps the turn
+-- if it has it. "parked" means that its run_at is already that of a parked job.
 create or replace function rebase.reopen(job bigint, succeeded boolean, parked boolean) returns void
   language plpgsql
 as $$
@@ -147,7 +155,8 @@ declare
 begin
   update rebase.conditions c
   set parked = c.sequence is not null or c.after is not null, failed = false, awaits = null,
-    due = (select j.run_at from rebase.jobs j where j.id = job and j.run_at > statement_timestamp() and not reopen.parked), -- see Edit.RunAt
+    -- see Edit.RunAt
+    due = (select j.run_at from rebase.jobs j where j.id = job and j.run_at > statement_timestamp() and not reopen.parked),
     place = case when c.sequence is not null then coalesce(c.place, c.id) end
   where c.id = job
   returning c.parked into parks;
@@ -168,11 +177,13 @@ end
 $$;
 revoke all on function rebase.reopen from public;
 
--- Locks at most "most" nudges, except those of the jobs "omitted", and returns their ctids. All its statements rely on nudges_made.
+-- Locks at most "most" nudges, except those of the jobs "omitted", and returns their ctids. All its statements rely on
+-- nudges_made.
 --
--- A large piece of work must not delay the others. If there are more nudges than fit, the oldest transactions share a quarter of the pass
--- equally, and the newest nudges get another quarter. The oldest nudges get the rest, so none waits indefinitely. A pass of fewer than 100
--- takes only the oldest ones: its worker is searching for a nudge that the database rejects.
+-- A large piece of work must not delay the others. If there are more nudges than fit, the oldest transactions share a
+-- quarter of the pass equally, and the newest nudges get another quarter. The oldest nudges get the rest, so none waits
+-- indefinitely. A pass of fewer than 100 takes only the oldest ones: its worker is searching for a nudge that the
+-- database rejects.
 create or replace function rebase.choose_nudges(most integer, omitted bigint[]) returns tid[]
   language plpgsql
 as $$
@@ -195,7 +206,8 @@ begin
       from transactions t
       cross join lateral (
         select n.ctid from rebase.nudges n
-        where n.made between t.made and t.made and n.job <> all(omitted) -- with an equality, the primary key would also provide the order
+        -- with an equality, the primary key would also provide the order
+        where n.made between t.made and t.made and n.job <> all(omitted)
         order by n.made, n.id limit quarter / (select count(*) from transactions) for update skip locked) share
       union
       select newest.ctid
@@ -212,11 +224,12 @@ end
 $$;
 revoke all on function rebase.choose_nudges from public;
 
--- One pass over at most "most" nudges, except those of the jobs "omitted". It needs READ COMMITTED. mode is as in rebase.wake.
--- It returns the numbers of the nudges that it has taken, of the jobs that it has released, and of the jobs that it has put off with a new nudge.
+-- One pass over at most "most" nudges, except those of the jobs "omitted". It needs READ COMMITTED. mode is as in
+-- rebase.wake. It returns the numbers of the nudges that it has taken, of the jobs that it has released, and of the
+-- jobs that it has put off with a new nudge.
 --
--- Two passes that mark the last two children do not see each other's marks, so a pass runs alone; taken is -1 if another one is running.
--- Only a transaction whose jobs no other session can see may pass false for "alone".
+-- Two passes that mark the last two children do not see each other's marks, so a pass runs alone; taken is -1 if
+-- another one is running. Only a transaction whose jobs no other session can see may pass false for "alone".
 create or replace function rebase.pass(most integer, omitted bigint[], mode integer, alone boolean, out taken integer, out released integer, out put_off integer)
   language plpgsql strict security definer
   set search_path = pg_catalog, pg_temp
@@ -253,8 +266,8 @@ begin
     return;
   end if;
 
-  -- Copy the present status of the nudged jobs into the sequences, the details and the dependencies. "later" collects the locked jobs.
-  -- A row that is committed after the test for "linked" comes with a nudge of its own.
+  -- Copy the present status of the nudged jobs into the sequences, the details and the dependencies. "later" collects
+  -- the locked jobs. A row that is committed after the test for "linked" comes with a nudge of its own.
   linked := exists (
     select from unnest(ids) i (id)
     where (select true from rebase.details p where p.id = i.id)
@@ -283,7 +296,8 @@ begin
     delete from rebase.steps e where e.job = any(deleted) and e.item is null; -- see signals.sql
   end if;
 
-  -- Release the heads of the sequences, and the ready jobs among the dependents, the parents and the jobs that await a signal.
+  -- Release the heads of the sequences, and the ready jobs among the dependents, the parents and the jobs that await a
+  -- signal.
   if linked then
     candidates := array(
       select unnest(candidates || rebase.waiters(ids))
@@ -308,7 +322,8 @@ grant execute on function rebase.pass to public;
 --   dependencies  each id of "after" has a row, and all of them have succeeded
 --   children      all of them have ended, in any way
 --   signal        a signal with the awaited name is stored
--- A job that waits for a signal is not parked. It is waiting while its run_at is still the deadline that conditions.due records.
+-- A job that waits for a signal is not parked. It is waiting while its run_at is still the deadline that conditions.due
+-- records.
 create or replace function rebase.ready(ids bigint[]) returns bigint[]
   language plpgsql stable
 as $$
@@ -326,8 +341,8 @@ begin
       when c.parked and c.sequence is not null and i.id is distinct from (select h.id from rebase.head(c.sequence) h) then false
       when c.parked and c.after is not null and cardinality(c.after) > (
         select count(*) filter (where e.outcome = 'succeeded') from rebase.dependencies e where e.job = i.id) then false
-      -- Children mostly end in order, so details_open has its dead entries at the front. With an equality, the primary key would also
-      -- provide the order.
+      -- Children mostly end in order, so details_open has its dead entries at the front. With an equality, the primary
+      -- key would also provide the order.
       when w.parent or w.awaits = '' then (
         select k.id from rebase.details k
         where k.parent between i.id and i.id and not k.ended
@@ -340,11 +355,11 @@ end
 $$;
 revoke all on function rebase.ready from public;
 
--- Makes those of the jobs due that are ready, gives each its turn, and wakes their tasks. It returns their number, and the jobs that are
--- locked. It locks all the jobs, so most of them should be ready.
+-- Makes those of the jobs due that are ready, gives each its turn, and wakes their tasks. It returns their number, and
+-- the jobs that are locked. It locks all the jobs, so most of them should be ready.
 --
--- It checks the conditions under the locks. A statement that changes a condition holds the lock of its job, and a retry of a child holds
--- that of its parent's details. So such a change is either seen, or follows the release.
+-- It checks the conditions under the locks. A statement that changes a condition holds the lock of its job, and a retry
+-- of a child holds that of its parent's details. So such a change is either seen, or follows the release.
 create or replace function rebase.release(ids bigint[], mode integer, out released integer, out locked bigint[])
   language plpgsql
 as $$

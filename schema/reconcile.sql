@@ -1,8 +1,10 @@
--- Repairs. A nudge is missing if a job was changed while triggers were off, or if the nudge was deleted. A slow walk therefore compares
--- the rows of waiting jobs with the jobs themselves. It inserts the missing nudges, and a pass does the rest; see passes.sql.
+-- Repairs. A nudge is missing if a job was changed while triggers were off, or if the nudge was deleted. A slow walk
+-- therefore compares the rows of waiting jobs with the jobs themselves. It inserts the missing nudges, and a pass does
+-- the rest; see passes.sql.
 --
--- A change commits together with its nudge, and a pass deletes a nudge together with its effects. So in any one snapshot, a row that is
--- behind has a nudge. The walk reports only rows without one, and never finds anything after calls of the library.
+-- A change commits together with its nudge, and a pass deletes a nudge together with its effects. So in any one
+-- snapshot, a row that is behind has a nudge. The walk reports only rows without one, and never finds anything after
+-- calls of the library.
 
 -- The position of the walk, which all workers share. It has at most one row.
 create table rebase.repairs (
@@ -60,10 +62,12 @@ end
 $$;
 revoke all on function rebase.faults from public;
 
--- Returns the jobs of the next slice of the walk, and the id at which the slice ends. That is null if it is the last one.
+-- Returns the jobs of the next slice of the walk, and the id at which the slice ends. That is null if it is the last
+-- one.
 --
--- It selects the jobs that wait, hold a place or are open children, and the rows whose ids are outside those of the jobs. Each costs one
--- of "most" units, and one more for each dependency. Any other row costs a twentieth. It merges the primary keys.
+-- It selects the jobs that wait, hold a place or are open children, and the rows whose ids are outside those of the
+-- jobs. Each costs one of "most" units, and one more for each dependency. Any other row costs a twentieth. It merges
+-- the primary keys.
 create or replace function rebase.choose_slice(start bigint, most integer, out ids bigint[], out last bigint)
   language plpgsql stable
   set enable_sort = off
@@ -126,10 +130,11 @@ end
 $$;
 revoke all on function rebase.repair_job from public;
 
--- Checks and repairs one slice of about "most" jobs, and returns the repaired jobs with their faults. The caller must then run a pass.
+-- Checks and repairs one slice of about "most" jobs, and returns the repaired jobs with their faults. The caller must
+-- then run a pass.
 --
--- One worker walks at a time. It passes the "next" of its last call as "resume", until that is null. With a null "resume", a caller takes
--- over only if no slice has run for 50 s. The first call of all only starts that time.
+-- One worker walks at a time. It passes the "next" of its last call as "resume", until that is null. With a null
+-- "resume", a caller takes over only if no slice has run for 50 s. The first call of all only starts that time.
 create or replace function rebase.repair(resume bigint, most integer, out next bigint, out jobs bigint[], out faults text[])
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp

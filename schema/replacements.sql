@@ -1,7 +1,7 @@
 -- Replace and Debounce: enqueues that find their idempotency key taken and must not be dropped.
 --
--- Such an enqueue only inserts a row, so it waits for no other session and delays none. Workers and operators apply the rows later, key
--- by key; see internal/upkeep/replace:
+-- Such an enqueue only inserts a row, so it waits for no other session and delays none. Workers and operators apply the
+-- rows later, key by key; see internal/upkeep/replace:
 --   The job with the key is waiting:  it gets the fields of the newest row.
 --   The job is running:               the newest row stays until the attempt has ended.
 --   The job has ended:                the rows become a new job.
@@ -29,8 +29,8 @@ create table rebase.replacements (
   primary key (task, key_hash, id)
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 500, autovacuum_vacuum_cost_delay = 0);
 
--- Like rebase.enqueue, but the payload is guaranteed to run after this commit, even if the key is taken. It returns the id of the
--- job that has the key, or null if that job has just ended.
+-- Like rebase.enqueue, but the payload is guaranteed to run after this commit, even if the key is taken. It returns the
+-- id of the job that has the key, or null if that job has just ended.
 create or replace function rebase.replace(
   task            text,
   idempotency_key text,
@@ -67,7 +67,8 @@ end
 $$;
 revoke all on function rebase.replace from public;
 
--- Like rebase.replace, but the job is due when no call has come for the given time, at the latest max_wait after the first call.
+-- Like rebase.replace, but the job is due when no call has come for the given time, at the latest max_wait after the
+-- first call.
 create or replace function rebase.debounce(
   task            text,
   idempotency_key text,
@@ -105,10 +106,11 @@ end
 $$;
 revoke all on function rebase.debounce from public;
 
--- Raises an error unless the role of the session may change jobs. current_user would be the owner of the calling function.
+-- Raises an error unless the role of the session may change jobs. current_user would be the owner of the calling
+-- function.
 --
--- The next functions call it in place of a grant. They have the privileges of their owner, because an operator may change jobs, but not
--- rebase.replacements or rebase.details.
+-- The next functions call it in place of a grant. They have the privileges of their owner, because an operator may
+-- change jobs, but not rebase.replacements or rebase.details.
 create or replace function rebase.require_operator() returns void
   language plpgsql stable
   set search_path = pg_catalog, pg_temp
@@ -129,8 +131,9 @@ begin atomic
 end;
 revoke all on function rebase.restarted_at from public;
 
--- Takes one step for the given keys: it makes their jobs or, without make, changes their waiting jobs. It does nothing unless it gets
--- the lock. behind lists the positions of the keys that need another step, and jobs the ids of the jobs. Both are JSON.
+-- Takes one step for the given keys: it makes their jobs or, without make, changes their waiting jobs. It does nothing
+-- unless it gets the lock. behind lists the positions of the keys that need another step, and jobs the ids of the jobs.
+-- Both are JSON.
 --
 -- Only a transaction whose jobs no other session can see may pass false for "alone", and so skip the lock.
 create or replace function rebase.apply_keys(tasks text[], hashes bytea[], mode integer, make boolean, alone boolean, out locked boolean, out behind text, out jobs text)
@@ -144,13 +147,15 @@ declare
 begin
   perform rebase.require_operator();
 
-  -- The statements pass their results on in settings of the transaction: rebase.replace, rebase.behind, rebase.parked and rebase.replaced.
-  -- The lock needs a statement of its own. With an older snapshot, an older payload could overwrite a newer one.
+  -- The statements pass their results on in settings of the transaction: rebase.replace, rebase.behind, rebase.parked
+  -- and rebase.replaced. The lock needs a statement of its own. With an older snapshot, an older payload could
+  -- overwrite a newer one.
   select set_config('rebase.replace', (case when alone is false then true else pg_try_advisory_xact_lock(7238, 0) end)::text, true)::boolean
   into locked;
 
-  -- The oldest rows of each key become one: the newest of them, with the earliest times and the last lane that was named.
-  -- If some rows have followed a Restart of the job, only their times count. All keys together delete at most 5,000 rows.
+  -- The oldest rows of each key become one: the newest of them, with the earliest times and the last lane that was
+  -- named. If some rows have followed a Restart of the job, only their times count. All keys together delete at most
+  -- 5,000 rows.
   with oldest as materialized (
     select u.ord, x.*
     from rows from (unnest($1::text[]), unnest($2::bytea[])) with ordinality as u (task, hash, ord)
@@ -184,11 +189,11 @@ begin
   select set_config('rebase.behind', to_jsonb(array(select o.ord from oldest o where cardinality(o.places) > 5000 / cardinality($1::text[])))::text, true)
   into behind;
 
-  -- The following statements take the oldest row of a key. Rows that have arrived since the fold belong to the next step.
-  -- max_wait is converted to seconds and limited, because a stored interval can exceed the range of times.
+  -- The following statements take the oldest row of a key. Rows that have arrived since the fold belong to the next
+  -- step. max_wait is converted to seconds and limited, because a stored interval can exceed the range of times.
   if make then
-    -- The insert waits for transactions that are making a job with the same key. The job gets the id of the row, so that rows which
-    -- are committed later can be compared with it.
+    -- The insert waits for transactions that are making a job with the same key. The job gets the id of the row, so
+    -- that rows which are committed later can be compared with it.
     with made as (
       insert into rebase.jobs as j (id, task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash, created_at, updated_at)
       select l.id, l.task, l.lane, l.payload, l.meta,
@@ -227,10 +232,11 @@ begin
     where j.detailed and j.run_at = '9999-12-31 00:00Z' and (select d.waits from rebase.details d where d.id = j.id))::text, true)
   into unused;
 
-  -- A row that is older than the job, which was made directly in the meantime, can only bring the job forward. A parked job keeps
-  -- its time. Two kinds of jobs keep their attempts, because they would otherwise fail indefinitely: a job whose worker died, which
-  -- also keeps its backoff of at most an hour, and a job that was enqueued during its last attempt for a time after its retry.
-  -- A row that is older than a Restart can only postpone the job. The time of a restarted job is its wanted start; see moves.sql.
+  -- A row that is older than the job, which was made directly in the meantime, can only bring the job forward. A parked
+  -- job keeps its time. Two kinds of jobs keep their attempts, because they would otherwise fail indefinitely: a job
+  -- whose worker died, which also keeps its backoff of at most an hour, and a job that was enqueued during its last
+  -- attempt for a time after its retry. A row that is older than a Restart can only postpone the job. The time of a
+  -- restarted job is its wanted start; see moves.sql.
   with waiting as materialized (
     select l.*, j.ctid as job, l.id > j.id as newer,
       case
@@ -287,8 +293,8 @@ end
 $$;
 grant execute on function rebase.apply_keys to public;
 
--- rebase.apply_keys with the lock. Workers and operators call it. A further parameter would need a second function with this name, and
--- released binaries would then find neither.
+-- rebase.apply_keys with the lock. Workers and operators call it. A further parameter would need a second function with
+-- this name, and released binaries would then find neither.
 create or replace function rebase.apply_replacements(tasks text[], hashes bytea[], mode integer, make boolean, out locked boolean, out behind text, out jobs text)
   language plpgsql volatile security definer
   set search_path = pg_catalog, pg_temp
@@ -299,8 +305,8 @@ end
 $$;
 grant execute on function rebase.apply_replacements to public;
 
--- Deletes replacements of jobs that this transaction is about to cancel: those with the lane and the meta by which the jobs were
--- selected. The others survive the cancellation. Running jobs count only if running is true.
+-- Deletes replacements of jobs that this transaction is about to cancel: those with the lane and the meta by which the
+-- jobs were selected. The others survive the cancellation. Running jobs count only if running is true.
 create or replace function rebase.cancel_replacements(ids bigint[], lane text, meta jsonb, running boolean) returns void
   language plpgsql volatile security definer
   set search_path = pg_catalog, pg_temp
@@ -319,8 +325,9 @@ end
 $$;
 grant execute on function rebase.cancel_replacements to public;
 
--- Deletes the replacements of a job that this statement has just cancelled. Otherwise they would become a new job. It deletes nothing after
--- rebase.cancel_replacements, which has already chosen the rows. It is public, because rebase.cancel has the privileges of its caller.
+-- Deletes the replacements of a job that this statement has just cancelled. Otherwise they would become a new job. It
+-- deletes nothing after rebase.cancel_replacements, which has already chosen the rows. It is public, because
+-- rebase.cancel has the privileges of its caller.
 create or replace function rebase.drop_replacements(job bigint) returns boolean
   language plpgsql volatile security definer
   set search_path = pg_catalog, pg_temp

@@ -39,8 +39,8 @@ create table rebase.schedules (
 
 create index schedules_next on rebase.schedules (next_run_at) where not paused and error is null;
 
--- The slots that have fired. They are stored apart from the jobs, so that no slot fires twice, even if its job is deleted or the clock is
--- set back.
+-- The slots that have fired. They are stored apart from the jobs, so that no slot fires twice, even if its job is
+-- deleted or the clock is set back.
 create table rebase.schedule_slots (
   schedule_id text collate "C",
   slot        timestamptz,

@@ -1,21 +1,26 @@
--- Signals to a key. Such a signal is an ordinary row of rebase.steps, which also has a key_hash and an item: the job to make if the key has
--- none. It is left over if its job has succeeded or no longer exists, and then moves to the job that has the key.
+-- Signals to a key. Such a signal is an ordinary row of rebase.steps, which also has a key_hash and an item: the job to
+-- make if the key has none. It is left over if its job has succeeded or no longer exists, and then moves to the job
+-- that has the key.
 --
--- It is received at most once. It is one row, which only moves; rebase.await deletes it in the transaction that stores the outcome of the
--- wait, and both changes need the lock of that row.
+-- It is received at most once. It is one row, which only moves; rebase.await deletes it in the transaction that stores
+-- the outcome of the wait, and both changes need the lock of that row.
 --
--- It is not lost. Its sender commits a nudge with it, and the pass for that nudge reads the job's status after that commit:
+-- It is not lost. Its sender commits a nudge with it, and the pass for that nudge reads the job's status after that
+-- commit:
 --   The job has succeeded, or is missing:  this pass moves the signal, or puts it off with a new nudge.
 --   The job is marked as detailed:         its end inserts a nudge, so a later pass finds it in the first case.
---   The job is not marked:                 the pass marks it under its lock, and reads the status again; one of the above applies.
--- The job to which it moves gets a nudge or is new and marked, so the same holds there. No other statement deletes a signal that has a key_hash.
+--   The job is not marked:                 the pass marks it under its lock, and reads the status again; one of the
+--                                          above applies.
+-- The job to which it moves gets a nudge or is new and marked, so the same holds there. No other statement deletes a
+-- signal that has a key_hash.
 --
--- It keeps its order, which is n. Senders and passes move all signals that are left over for a key in one transaction, and a sender does so
--- before it adds its own. So a job that has not ended never has a signal without the earlier ones.
+-- It keeps its order, which is n. Senders and passes move all signals that are left over for a key in one transaction,
+-- and a sender does so before it adds its own. So a job that has not ended never has a signal without the earlier ones.
 --
--- There are three exceptions. A signal stays with a job that is cancelled or is a dead letter. It is deleted with a job that has not
--- succeeded. And the oldest signal loses its key when a pass makes a job for it: otherwise a handler that never receives it would run
--- indefinitely. Its n becomes negative, so that no signal of a slower transaction goes before it.
+-- There are three exceptions. A signal stays with a job that is cancelled or is a dead letter. It is deleted with a job
+-- that has not succeeded. And the oldest signal loses its key when a pass makes a job for it: otherwise a handler that
+-- never receives it would run indefinitely. Its n becomes negative, so that no signal of a slower transaction goes
+-- before it.
 
 -- Returns the jobs with which signals of the key are left over.
 create or replace function rebase.left_over(task text, hash bytea) returns bigint[]
@@ -30,9 +35,10 @@ end
 $$;
 revoke all on function rebase.left_over from public;
 
--- Moves the signals that are left over for a key to the job "holder". If another transaction is moving a signal, the lock waits for it.
--- That transaction's job may also have ended, so the function repeats until no signal is left over. The update alone would also wait, and
--- skip a signal that has moved; the explicit lock makes its order independent of the plan.
+-- Moves the signals that are left over for a key to the job "holder". If another transaction is moving a signal, the
+-- lock waits for it. That transaction's job may also have ended, so the function repeats until no signal is left over.
+-- The update alone would also wait, and skip a signal that has moved; the explicit lock makes its order independent of
+-- the plan.
 create or replace function rebase.move_signals(task text, hash bytea, holder bigint) returns void
   language plpgsql
 as $$
@@ -53,8 +59,9 @@ end
 $$;
 revoke all on function rebase.move_signals from public;
 
--- Sends a signal to the key of an item that the caller has just enqueued. holder is the job that had the key then, or 0 if it had already
--- ended. The result is false if 1,000 signals are waiting. mode is as in rebase.wake, and the other parameters are columns of the item.
+-- Sends a signal to the key of an item that the caller has just enqueued. holder is the job that had the key then, or 0
+-- if it had already ended. The result is false if 1,000 signals are waiting. mode is as in rebase.wake, and the other
+-- parameters are columns of the item.
 --
 -- It needs no grant of its own: the role must be able to send signals and to insert jobs.
 create or replace function rebase.signal_key(
@@ -87,9 +94,10 @@ end
 $$;
 grant execute on function rebase.signal_key to public;
 
--- Moves the signals that are left over for a key to its job, which it makes from the item of the oldest signal if necessary. It reports
--- false if another pass must try again: an enqueue with Replace is about to become the key's job, or another transaction has inserted that
--- job or locked a signal. An insert cannot skip a lock, so the function waits, but only briefly.
+-- Moves the signals that are left over for a key to its job, which it makes from the item of the oldest signal if
+-- necessary. It reports false if another pass must try again: an enqueue with Replace is about to become the key's job,
+-- or another transaction has inserted that job or locked a signal. An insert cannot skip a lock, so the function waits,
+-- but only briefly.
 create or replace function rebase.forward_key(its_task text, hash bytea, mode integer) returns boolean
   language plpgsql
   set lock_timeout = '5ms'
@@ -132,12 +140,12 @@ end
 $$;
 revoke all on function rebase.forward_key from public;
 
--- Handles the signals that those of the jobs have left that have succeeded or are missing. It returns the number of the keys whose signals
--- it has moved, and the jobs that need another pass. For the worker's log, the setting rebase.unreceived lists the other signals of the
--- jobs that have succeeded.
+-- Handles the signals that those of the jobs have left that have succeeded or are missing. It returns the number of the
+-- keys whose signals it has moved, and the jobs that need another pass. For the worker's log, the setting
+-- rebase.unreceived lists the other signals of the jobs that have succeeded.
 --
--- A pass tries 32 keys, because each is a subtransaction and can wait. It takes them at random, so that locked keys do not starve the
--- others. A new nudge covers the rest.
+-- A pass tries 32 keys, because each is a subtransaction and can wait. It takes them at random, so that locked keys do
+-- not starve the others. A new nudge covers the rest.
 create or replace function rebase.forward_signals(ids bigint[], mode integer, out moved integer, out locked bigint[])
   language plpgsql
 as $$
@@ -178,8 +186,8 @@ end
 $$;
 revoke all on function rebase.forward_signals from public;
 
--- Takes the key from the signals of a deleted job that had not succeeded, so that the pass deletes them. A signal that is committed later
--- counts as sent after the deletion, and starts a job.
+-- Takes the key from the signals of a deleted job that had not succeeded, so that the pass deletes them. A signal that
+-- is committed later counts as sent after the deletion, and starts a job.
 create or replace function rebase.unkey_signals() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp

@@ -1,22 +1,27 @@
 -- The steps, waits and signals of jobs.
 --
--- Only the attempt that holds the job writes steps and waits, under the lock of the job's row. The functions have their own settings,
--- because they run on the application's connections. All but rebase.signal have the privileges of their caller.
+-- Only the attempt that holds the job writes steps and waits, under the lock of the job's row. The functions have their
+-- own settings, because they run on the application's connections. All but rebase.signal have the privileges of their
+-- caller.
 --
--- A job that must wait is snoozed until its deadline. Its worker stores the name in conditions.awaits, which inserts a nudge, and each
--- signal also inserts one. The transaction that commits last makes a pass see both, and the pass makes the job due; see passes.sql.
+-- A job that must wait is snoozed until its deadline. Its worker stores the name in conditions.awaits, which inserts a
+-- nudge, and each signal also inserts one. The transaction that commits last makes a pass see both, and the pass makes
+-- the job due; see passes.sql.
 
 -- The kinds of rows are:
 --   step    the value of a step
 --   signal  a signal that the job has not received yet; n orders the signals, so senders never conflict
---   try     the failed tries of a step; see tries.sql. If the step has succeeded since, it also has a row of the kind step
+--   try     the failed tries of a step; see tries.sql. If the step has succeeded since, it also has a row of the kind
+--           step
 --   wait    the nth wait of a name; value is null while it is open, [v] after a signal, and [] after the timeout
--- The condition kind > 'signal' selects all but signals. The table has one index for jobs, so a plan for a small table also fits a large one.
+-- The condition kind > 'signal' selects all but signals. The table has one index for jobs, so a plan for a small table
+-- also fits a large one.
 create table rebase.steps (
   job      bigint,
   n        bigint default 0,
   at       timestamptz not null default statement_timestamp(),
-  deadline timestamptz,                    -- of a wait, null for children; or the time of the next try, null after the last one
+  -- deadline: of a wait, null for children; or the time of the next try, null after the last one
+  deadline timestamptz,
   sleeps   boolean not null default false, -- the wait is a Sleep
   kind     text collate "C",
   name     text collate "C",               -- '' in a wait for children
@@ -24,7 +29,8 @@ create table rebase.steps (
   key_task text collate "C",               -- these three are null except in a signal to a key; see signals.sql
   key_hash bytea,
   item     jsonb,
-  size     integer,                        -- of a step's value in bytes, so that no reader has to decompress it; null before version 23
+  -- size: of a step's value in bytes, so that no reader has to decompress it; null before version 23
+  size     integer,
   tries    integer,                        -- the number of failed tries
   error    text,                           -- of the latest try
   kept     boolean,                        -- true if a retry of the job must not delete the failure; otherwise null
@@ -34,8 +40,9 @@ create table rebase.steps (
 -- The signals of a key. Only the statements of signals.sql have the predicate.
 create index steps_keyed on rebase.steps (key_hash) where key_hash is not null;
 
--- Locks the job, and marks it as detailed, so that its rows are deleted with it. If the attempt with the token has lost the job, the
--- error RB001 also prevents a commit that was sent in the same batch. With "completed", the attempt may have called CompleteTx.
+-- Locks the job, and marks it as detailed, so that its rows are deleted with it. If the attempt with the token has lost
+-- the job, the error RB001 also prevents a commit that was sent in the same batch. With "completed", the attempt may
+-- have called CompleteTx.
 create or replace function rebase.hold_job(job bigint, token bigint, completed boolean) returns void
   language plpgsql
 as $$
@@ -68,8 +75,8 @@ end
 $$;
 grant execute on function rebase.store_step to public;
 
--- Makes the attempt with the token the first one of its job, for TaskOptions.PerStep. The statement that stores the progress calls it, so
--- the reaper finds the same count after a crash. It returns true.
+-- Makes the attempt with the token the first one of its job, for TaskOptions.PerStep. The statement that stores the
+-- progress calls it, so the reaper finds the same count after a crash. It returns true.
 create or replace function rebase.renew_attempts(job bigint, token bigint) returns boolean
   language plpgsql
   set search_path = pg_catalog, pg_temp
@@ -82,8 +89,8 @@ end
 $$;
 grant execute on function rebase.renew_attempts to public;
 
--- Returns the steps, tries and waits of a job. A value of more than "largest" bytes is null. size is null if there is no value, and
--- "remaining" is the number of microseconds until the next try.
+-- Returns the steps, tries and waits of a job. A value of more than "largest" bytes is null. size is null if there is
+-- no value, and "remaining" is the number of microseconds until the next try.
 create or replace function rebase.journal(of_job bigint, largest integer)
   returns table (waits boolean, name text, n bigint, value text, size integer, tries integer, error text, kept boolean, remaining bigint)
   language plpgsql stable
@@ -115,8 +122,8 @@ end
 $$;
 grant execute on function rebase.stored_value to public;
 
--- Returns the steps and waits of a job to released workers, which know no tries. A step that has failed gets a value that is not JSON, so
--- such a worker neither takes it for a success nor runs it again.
+-- Returns the steps and waits of a job to released workers, which know no tries. A step that has failed gets a value
+-- that is not JSON, so such a worker neither takes it for a success nor runs it again.
 create or replace function rebase.stored_steps(of_job bigint) returns table (waits boolean, name text, n bigint, value text)
   language plpgsql stable
   set search_path = pg_catalog, pg_temp
@@ -131,8 +138,9 @@ end
 $$;
 grant execute on function rebase.stored_steps to public;
 
--- Begins or continues the nth wait for the signal "name", or for the children if the name is ''. It returns the outcome, or the
--- microseconds for which the job must wait. A signal that was sent after the deadline stays for the next wait.
+-- Begins or continues the nth wait for the signal "name", or for the children if the name is ''. It returns the
+-- outcome, or the microseconds for which the job must wait. A signal that was sent after the deadline stays for the
+-- next wait.
 create or replace function rebase.await(job bigint, token bigint, name text, nth bigint, timeout interval, sleeps boolean, out outcome text, out remaining bigint)
   language plpgsql
   set search_path = pg_catalog, pg_temp
@@ -186,8 +194,9 @@ end
 $$;
 grant execute on function rebase.reopen_wait to public;
 
--- Sends a signal, and returns the job's status. The signal is stored if that is pending, running or failed. The result is null if the job
--- does not exist, and 'full' if 1,000 signals are waiting, which is as many as a job can receive. mode is as in rebase.wake.
+-- Sends a signal, and returns the job's status. The signal is stored if that is pending, running or failed. The result
+-- is null if the job does not exist, and 'full' if 1,000 signals are waiting, which is as many as a job can receive.
+-- mode is as in rebase.wake.
 --
 -- It locks no row. If the job is deleted at the same time, the nudge makes a pass delete the signal.
 create or replace function rebase.signal(job bigint, name text, value jsonb default 'null', mode integer default 0) returns text

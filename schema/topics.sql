@@ -7,8 +7,9 @@ create table rebase.subscriptions (
   primary key (topic, task)
 );
 
--- Inserts a job for each task that subscribes to the topic, and returns their number. The other parameters are those of rebase.enqueue.
--- The key of each job begins with the topic, so a task that subscribes to two topics gets the events of both.
+-- Inserts a job for each task that subscribes to the topic, and returns their number. The other parameters are those of
+-- rebase.enqueue. The key of each job begins with the topic, so a task that subscribes to two topics gets the events of
+-- both.
 create or replace function rebase.publish(
   topic           text,
   payload         jsonb default 'null',
@@ -45,12 +46,14 @@ end
 $$;
 revoke all on function rebase.publish from public;
 
--- The end of a job is an event of the topic "failed:" or "cancelled:" and its task. That job is the source of the subscribers' jobs. Their
--- keys contain the topic, the id of the source and a further number, so no column is needed. Workers publish dead letters; see
--- internal/store/insert/publish.go. A trigger publishes cancellations, because any role and any release can cancel a job.
+-- The end of a job is an event of the topic "failed:" or "cancelled:" and its task. That job is the source of the
+-- subscribers' jobs. Their keys contain the topic, the id of the source and a further number, so no column is needed.
+-- Workers publish dead letters; see internal/store/insert/publish.go. A trigger publishes cancellations, because any
+-- role and any release can cancel a job.
 
--- Makes retention keep the source until the job has succeeded. The row is that of a dependency that is already met, so passes ignore it,
--- and the retention of every release respects it. The job must be marked as detailed, so that the row is deleted with it.
+-- Makes retention keep the source until the job has succeeded. The row is that of a dependency that is already met, so
+-- passes ignore it, and the retention of every release respects it. The job must be marked as detailed, so that the row
+-- is deleted with it.
 create or replace function rebase.keep_source(job bigint, source bigint) returns boolean
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
@@ -63,8 +66,8 @@ end
 $$;
 grant execute on function rebase.keep_source to public;
 
--- Inserts a job for each task that subscribes to the cancellation. A job can be cancelled twice without a run in between, so each key ends
--- with the id of its own job. A chain of events ends after ten, as in hopsSQL.
+-- Inserts a job for each task that subscribes to the cancellation. A job can be cancelled twice without a run in
+-- between, so each key ends with the id of its own job. A chain of events ends after ten, as in hopsSQL.
 --
 -- In the session of a worker, the mode of rebase.wake is 2. The worker or its pass wakes the subscribers.
 --
@@ -99,7 +102,8 @@ begin
     values (made, subscriber, new.lane, new.payload, new.meta, key, substring(sha256(convert_to(key, 'UTF8')) from 1 for 16), true)
     on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing;
     if found then
-      insert into rebase.dependencies (job, awaited, n, outcome) values (made, new.id, 0, 'succeeded'); -- see rebase.keep_source
+      -- see rebase.keep_source
+      insert into rebase.dependencies (job, awaited, n, outcome) values (made, new.id, 0, 'succeeded');
     end if;
     perform rebase.wake(subscriber, rebase.notify_mode());
   end loop;
@@ -111,8 +115,9 @@ revoke all on function rebase.publish_cancellation from public;
 create or replace trigger rebase_cancelled after update of finished_at on rebase.jobs
   for each row when (new.status = 'cancelled' and old.finished_at is null) execute function rebase.publish_cancellation();
 
--- Takes back the event of a job that this transaction has cancelled and then deleted. Delete, in every release, first cancels a waiting
--- job that has a key. xmin excludes the event of another transaction, which has cancelled the job after this one began.
+-- Takes back the event of a job that this transaction has cancelled and then deleted. Delete, in every release, first
+-- cancels a waiting job that has a key. xmin excludes the event of another transaction, which has cancelled the job
+-- after this one began.
 create or replace function rebase.withdraw_cancellation() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
@@ -129,8 +134,8 @@ revoke all on function rebase.withdraw_cancellation from public;
 create or replace trigger rebase_withdrawn after delete on rebase.jobs
   for each row when (old.status = 'cancelled' and old.finished_at >= now()) execute function rebase.withdraw_cancellation();
 
--- Wakes the subscribers of those of the jobs that are cancelled, and returns the number of their tasks. A pass calls it for the jobs that
--- it may have cancelled.
+-- Wakes the subscribers of those of the jobs that are cancelled, and returns the number of their tasks. A pass calls it
+-- for the jobs that it may have cancelled.
 create or replace function rebase.wake_subscribers(ids bigint[], mode integer) returns integer
   language plpgsql
 as $$

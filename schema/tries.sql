@@ -1,11 +1,11 @@
 -- The failures of steps that have tries of their own. steps.sql has the table, and the rules for these functions.
 --
--- After its last try, a step has failed, and all runs take the branch for that failure. A retry of the job deletes the failure, unless that
--- branch may have had an effect. The effect of a step comes before its value is stored, so the attempt marks the failure as kept before it
--- begins the next step.
+-- After its last try, a step has failed, and all runs take the branch for that failure. A retry of the job deletes the
+-- failure, unless that branch may have had an effect. The effect of a step comes before its value is stored, so the
+-- attempt marks the failure as kept before it begins the next step.
 
--- Stores that the nth try of a step has failed, and adds it to the job's history. The next try is due after the delay. If the delay is
--- null, the step has failed.
+-- Stores that the nth try of a step has failed, and adds it to the job's history. The next try is due after the delay.
+-- If the delay is null, the step has failed.
 create or replace function rebase.fail_try(job bigint, token bigint, name text, nth integer, error text, took interval, delay interval) returns void
   language plpgsql
   set search_path = pg_catalog, pg_temp
@@ -46,8 +46,8 @@ end
 $$;
 grant execute on function rebase.keep_failures to public;
 
--- Gives new tries to the steps of a job that is retried; see rebase.reopen. A failure stays if it is kept, or if a step or a wait is newer:
--- released workers mark no failure. A step that has succeeded keeps the record of its tries.
+-- Gives new tries to the steps of a job that is retried; see rebase.reopen. A failure stays if it is kept, or if a step
+-- or a wait is newer: released workers mark no failure. A step that has succeeded keeps the record of its tries.
 create or replace function rebase.reset_tries(of_job bigint) returns void
   language plpgsql
 as $$

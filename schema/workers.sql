@@ -1,7 +1,7 @@
 -- The workers, their claims, and the counts of their work. The statements that claim jobs and record results are in Go.
 
--- One row for each claim statement. The row is deleted when the last of its jobs has ended. The reaper reads this small table, so
--- rebase.jobs needs no index of running jobs.
+-- One row for each claim statement. The row is deleted when the last of its jobs has ended. The reaper reads this small
+-- table, so rebase.jobs needs no index of running jobs.
 create table rebase.claims (
   token        bigint primary key,
   locked_until timestamptz not null,
@@ -18,9 +18,9 @@ alter table rebase.claims alter column ids set storage external;
 
 create index claims_made on rebase.claims (made);
 
--- Returns the ctids of the claims that may have jobs of the task in one of the lanes, or in any lane if "lanes" is null. Each task has its
--- own floor, so that the long jobs of other tasks do not hold it down. New rows fill the gaps of the table, so only a bitmap scan of
--- claims_made reads each page once.
+-- Returns the ctids of the claims that may have jobs of the task in one of the lanes, or in any lane if "lanes" is
+-- null. Each task has its own floor, so that the long jobs of other tasks do not hold it down. New rows fill the gaps
+-- of the table, so only a bitmap scan of claims_made reads each page once.
 create or replace function rebase.claims_of(task text, lanes text[]) returns tid[]
   language plpgsql stable
   set search_path = pg_catalog, pg_temp
@@ -56,9 +56,9 @@ create table rebase.workers (
   counters    jsonb not null default '{}'
 ) with (fillfactor = 50);
 
--- Ends the leases of a dead worker, and returns the number of its jobs. Reapers of all releases derive their patience from the column
--- lease, so with 0 they wait for no renewal. The worker's row then also counts as dead. A restarted job no longer waits for its old
--- attempt; see moves.sql. mode is the NotifyMode.
+-- Ends the leases of a dead worker, and returns the number of its jobs. Reapers of all releases derive their patience
+-- from the column lease, so with 0 they wait for no renewal. The worker's row then also counts as dead. A restarted job
+-- no longer waits for its old attempt; see moves.sql. mode is the NotifyMode.
 create or replace function rebase.reclaim(worker text, ended timestamptz, mode integer) returns integer
   language plpgsql strict security definer
   set search_path = pg_catalog, pg_temp
@@ -105,8 +105,8 @@ create table rebase.counters (
   primary key (hour, name)
 );
 
--- Moves the counts of hours that began more than two days ago into one row for each name, whose hour is the year 1970. It is a trigger, so
--- that workers of all releases cause it.
+-- Moves the counts of hours that began more than two days ago into one row for each name, whose hour is the year 1970.
+-- It is a trigger, so that workers of all releases cause it.
 create or replace function rebase.fold_counters() returns trigger
   language plpgsql
   set search_path = pg_catalog, pg_temp
@@ -135,8 +135,8 @@ $$;
 create or replace trigger fold after insert on rebase.counters
   for each statement when (pg_trigger_depth() = 0) execute function rebase.fold_counters();
 
--- The work on each task, for charts. The rows of a task are two rings, of 60 minutes and of 48 half hours: a new period replaces the
--- old one in its slot. No index contains a column that changes, so updates stay within their pages.
+-- The work on each task, for charts. The rows of a task are two rings, of 60 minutes and of 48 half hours: a new period
+-- replaces the old one in its slot. No index contains a column that changes, so updates stay within their pages.
 create table rebase.activity (
   span         integer,     -- the length of the period, in seconds
   task         text collate "C",

@@ -1,8 +1,8 @@
 package webhook
 
 // All deliveries share this client. The invariant: no endpoint can make a request exceed its deadline, use more than a
-// fixed amount of memory, or reach an address that the guard did not allow. The connection pool belongs to the client and
-// is keyed by host, so the limits on connections hold only if the client is shared.
+// fixed amount of memory, or reach an address that the guard did not allow. The connection pool belongs to the client
+// and is keyed by host, so the limits on connections hold only if the client is shared.
 
 import (
 	"cmp"
@@ -66,14 +66,14 @@ type ClientOptions struct {
 	Logger *slog.Logger
 }
 
-// NewClient returns a client for deliveries. The client connects only to public addresses, over http or https. It uses no
-// proxy, requests no compression and uses HTTP/1.1. It does not follow redirects: it returns the 3xx response, without its
-// Location. It reads at most 64 KiB of headers and 64 KiB of body. A longer body ends there without an error. Share one
-// client between all deliveries, and call CloseIdleConnections when you no longer need it.
+// NewClient returns a client for deliveries. The client connects only to public addresses, over http or https. It uses
+// no proxy, requests no compression and uses HTTP/1.1. It does not follow redirects: it returns the 3xx response,
+// without its Location. It reads at most 64 KiB of headers and 64 KiB of body. A longer body ends there without an
+// error. Share one client between all deliveries, and call CloseIdleConnections when you no longer need it.
 //
 // The client returns the errors of net/http, which contain the URL. Pass them to [Outcome] before you log them. If an
-// endpoint sends bytes after its response, net/http writes the first of them, quoted, to the standard logger. This message
-// cannot be switched off.
+// endpoint sends bytes after its response, net/http writes the first of them, quoted, to the standard logger. This
+// message cannot be switched off.
 func NewClient(opts *ClientOptions) *http.Client {
 	o := ClientOptions{}
 	if opts != nil {

@@ -1,8 +1,8 @@
 package webhook
 
-// An Endpoint is the input of a customer, so it is validated completely each time it is used. Validate checks the text, and
-// the client checks the resolved addresses. Errors and printed forms contain at most the scheme and the host of a URL, and
-// no value of a header, because paths, queries and headers may contain tokens.
+// An Endpoint is the input of a customer, so it is validated completely each time it is used. Validate checks the text,
+// and the client checks the resolved addresses. Errors and printed forms contain at most the scheme and the host of a
+// URL, and no value of a header, because paths, queries and headers may contain tokens.
 
 import (
 	"fmt"
@@ -33,7 +33,8 @@ type Endpoint struct {
 	Events []string
 }
 
-// EndpointError reports which field of an [Endpoint] is invalid, and why. Reason contains no path, query or header value.
+// EndpointError reports which field of an [Endpoint] is invalid, and why. Reason contains no path, query or header
+// value.
 type EndpointError struct {
 	Field  string // "URL", "Secrets", "Header" or "Events"; PGStore.Put also returns "ID"
 	Reason string
@@ -41,8 +42,8 @@ type EndpointError struct {
 
 func (e *EndpointError) Error() string { return "webhook: endpoint: " + e.Field + ": " + e.Reason }
 
-// Validate returns a [*EndpointError] for the first invalid field, or nil. It does no I/O: the client checks whether the
-// host is public when it connects.
+// Validate returns a [*EndpointError] for the first invalid field, or nil. It does no I/O: the client checks whether
+// the host is public when it connects.
 func (e Endpoint) Validate() error {
 	if _, err := e.validURL(); err != nil {
 		return err
@@ -87,8 +88,8 @@ var reserved = func() map[string]bool {
 	return set
 }()
 
-// String returns the scheme and the host. It omits the path and the query, because they may contain tokens. fmt does not
-// call String for unexported fields, so do not print a struct that has an Endpoint in such a field.
+// String returns the scheme and the host. It omits the path and the query, because they may contain tokens. fmt does
+// not call String for unexported fields, so do not print a struct that has an Endpoint in such a field.
 func (e Endpoint) String() string {
 	u, err := url.Parse(e.URL)
 	if err != nil || u.Host == "" {
@@ -106,9 +107,9 @@ func (e Endpoint) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, e.Strin
 // LogValue returns the text of [Endpoint.String].
 func (e Endpoint) LogValue() slog.Value { return slog.StringValue(e.String()) }
 
-// MarshalText returns the text of [Endpoint.String], for encoding/json and other encoders. A log handler for JSON does not
-// call LogValue for an Endpoint inside a slice, a map or a struct. To store an endpoint, store its fields, as [PGStore]
-// does.
+// MarshalText returns the text of [Endpoint.String], for encoding/json and other encoders. A log handler for JSON does
+// not call LogValue for an Endpoint inside a slice, a map or a struct. To store an endpoint, store its fields, as
+// [PGStore] does.
 func (e Endpoint) MarshalText() ([]byte, error) { return []byte(e.String()), nil }
 
 // clone returns a copy that shares no secrets, headers and events with e.

@@ -1,8 +1,8 @@
 package webhook
 
-// The result of an attempt as text that can be stored. The invariant: a DeliveryError consists of fixed phrases, numbers
-// and this package's own errors, and never contains the text of a third-party error. Errors of net/http quote the URL, and
-// errors of the HTTP parser quote the response. Both may contain a token, a NUL or invalid UTF-8.
+// The result of an attempt as text that can be stored. The invariant: a DeliveryError consists of fixed phrases,
+// numbers and this package's own errors, and never contains the text of a third-party error. Errors of net/http quote
+// the URL, and errors of the HTTP parser quote the response. Both may contain a token, a NUL or invalid UTF-8.
 // Options.ResponseBytes is the only exception, and its text is quoted.
 
 import (
@@ -61,14 +61,14 @@ func (e *DeliveryError) Error() string {
 	return "webhook: " + e.Code
 }
 
-// Unwrap returns the [*BlockedError], the [*EndpointError] or the cause of the context that ended the attempt. Otherwise it
-// returns nil. It never returns errors of net/http, because they contain the URL. It also omits a cause that matches
-// context.DeadlineExceeded, such as [rebase.ErrTimeout]: Code already reports the timeout, and a worker would mistake the
-// cause for a timeout of its database.
+// Unwrap returns the [*BlockedError], the [*EndpointError] or the cause of the context that ended the attempt.
+// Otherwise it returns nil. It never returns errors of net/http, because they contain the URL. It also omits a cause
+// that matches context.DeadlineExceeded, such as [rebase.ErrTimeout]: Code already reports the timeout, and a worker
+// would mistake the cause for a timeout of its database.
 func (e *DeliveryError) Unwrap() error { return e.cause }
 
-// Outcome converts the result of http.Client.Do, or an error that occurred while the body was read. It returns nil for a
-// 2xx, and otherwise a [*DeliveryError]. ctx must be the request's context. Outcome does not close the body.
+// Outcome converts the result of http.Client.Do, or an error that occurred while the body was read. It returns nil for
+// a 2xx, and otherwise a [*DeliveryError]. ctx must be the request's context. Outcome does not close the body.
 func Outcome(ctx context.Context, resp *http.Response, err error) error {
 	if err != nil {
 		return failure(ctx, err)

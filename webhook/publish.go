@@ -1,7 +1,7 @@
 package webhook
 
-// Publish sends an event to all endpoints that subscribe to it. Faults in the delivery are found before any SQL, so that the
-// caller's transaction can continue.
+// Publish sends an event to all endpoints that subscribe to it. Faults in the delivery are found before any SQL, so
+// that the caller's transaction can continue.
 
 import (
 	"context"

@@ -1,8 +1,8 @@
 package webhook
 
-// Verification of an http.Request. The body is read once, up to a limit, and restored, so that the next handler reads the
-// verified bytes. The invariant: whatever the result is, r.Body still returns all bytes that the client sent, and closing
-// it closes the original body. The headers are checked before the body is read.
+// Verification of an http.Request. The body is read once, up to a limit, and restored, so that the next handler reads
+// the verified bytes. The invariant: whatever the result is, r.Body still returns all bytes that the client sent, and
+// closing it closes the original body. The headers are checked before the body is read.
 
 import (
 	"bytes"
@@ -16,8 +16,8 @@ import (
 
 const defaultMaxBody = 1 << 20
 
-// VerifyRequest verifies a request like [Verifier.Verify]. It reads up to MaxBody bytes of the body, and restores it. The
-// error is a [*VerifyError].
+// VerifyRequest verifies a request like [Verifier.Verify]. It reads up to MaxBody bytes of the body, and restores it.
+// The error is a [*VerifyError].
 func (v *Verifier) VerifyRequest(r *http.Request) (Verified, error) {
 	e, err := v.envelope(r.Header)
 	if err != nil {
@@ -46,8 +46,8 @@ func (v *Verifier) readBody(r *http.Request) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(original, limit+1))
 	if err != nil {
 		r.Body = restored{io.MultiReader(bytes.NewReader(body), failed{err}), original}
-		// The error comes from the body's reader, for example because the client disconnected, or from a MaxBytesReader.
-		// Only its kind is returned, because its text may contain anything.
+		// The error comes from the body's reader, for example because the client disconnected, or from a
+		// MaxBytesReader. Only its kind is returned, because its text may contain anything.
 		if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
 			return nil, &VerifyError{Field: "body", Err: ErrBodyTooLarge}
 		}
@@ -74,18 +74,18 @@ func (f failed) Read([]byte) (int, error) { return 0, f.err }
 
 type verifiedKey struct{}
 
-// FromContext returns the delivery that [Verifier.Middleware] has verified for this request, and reports whether there is
-// one. Do not change the Body, because r.Body reads the same bytes.
+// FromContext returns the delivery that [Verifier.Middleware] has verified for this request, and reports whether there
+// is one. Do not change the Body, because r.Body reads the same bytes.
 func FromContext(ctx context.Context) (Verified, bool) {
 	got, ok := ctx.Value(verifiedKey{}).(Verified)
 	return got, ok
 }
 
-// Middleware returns a handler that passes only verified deliveries to next. next can read the body as usual, and can get
-// the [Verified] from the request's context with [FromContext]. Other requests get the status 401 (no signature matches, or
-// the timestamp is too old or too new), 413 (the body is too large) or 400 (headers are missing or malformed, or the body
-// cannot be read). The response contains only the text of the status. Middleware panics if the Verifier has no usable
-// secret.
+// Middleware returns a handler that passes only verified deliveries to next. next can read the body as usual, and can
+// get the [Verified] from the request's context with [FromContext]. Other requests get the status 401 (no signature
+// matches, or the timestamp is too old or too new), 413 (the body is too large) or 400 (headers are missing or
+// malformed, or the body cannot be read). The response contains only the text of the status. Middleware panics if the
+// Verifier has no usable secret.
 func (v *Verifier) Middleware(next http.Handler) http.Handler {
 	if err := v.checkSecrets(); err != nil {
 		panic(err)

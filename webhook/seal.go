@@ -1,9 +1,9 @@
 package webhook
 
-// Sealing of the data that a PGStore writes, so that a dump of the database contains no secret. The invariant: sealed data
-// can be opened only with its key and only for the row for which it was sealed. In another row, it is treated as damaged.
-// The format of AESGCM is: one byte for the version, four bytes that identify the key, the nonce, and the cipher text with
-// its tag.
+// Sealing of the data that a PGStore writes, so that a dump of the database contains no secret. The invariant: sealed
+// data can be opened only with its key and only for the row for which it was sealed. In another row, it is treated as
+// damaged. The format of AESGCM is: one byte for the version, four bytes that identify the key, the nonce, and the
+// cipher text with its tag.
 
 import (
 	"bytes"
@@ -16,9 +16,9 @@ import (
 	"log/slog"
 )
 
-// A Sealer encrypts and authenticates data. bind is not part of the result, but Open must fail unless it receives the same
-// bind as Seal. A Sealer must be safe for concurrent use, and must not keep its arguments. [AESGCM] returns one. Another
-// implementation may call a key management service.
+// A Sealer encrypts and authenticates data. bind is not part of the result, but Open must fail unless it receives the
+// same bind as Seal. A Sealer must be safe for concurrent use, and must not keep its arguments. [AESGCM] returns one.
+// Another implementation may call a key management service.
 type Sealer interface {
 	Seal(ctx context.Context, plain, bind []byte) (sealed []byte, err error)
 	Open(ctx context.Context, sealed, bind []byte) (plain []byte, err error)
@@ -38,8 +38,8 @@ const (
 )
 
 // AESGCM returns a Sealer that seals data with the key, which must consist of 32 random bytes. It opens data that was
-// sealed with this key or with one of the former keys. To change the key, first add the new key to the former keys of every
-// process. The error is a [*SealError]. Do not use a key for more than 2³² seals.
+// sealed with this key or with one of the former keys. To change the key, first add the new key to the former keys of
+// every process. The error is a [*SealError]. Do not use a key for more than 2³² seals.
 func AESGCM(key []byte, former ...[]byte) (Sealer, error) {
 	s := &aesGCM{}
 	for _, k := range append([][]byte{key}, former...) {

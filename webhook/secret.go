@@ -1,9 +1,9 @@
 package webhook
 
-// A Secret is the key that signs an endpoint's deliveries. The invariant: only Reveal returns the key. Printing, logging
-// and encoding a Secret produce ***. The bytes are behind two pointers, because fmt does not call methods of unexported
-// fields: it follows one pointer, but not a second one. A Secret inside a struct's unexported field is therefore printed as
-// an address. The zero Secret has no key. It never signs and never verifies.
+// A Secret is the key that signs an endpoint's deliveries. The invariant: only Reveal returns the key. Printing,
+// logging and encoding a Secret produce ***. The bytes are behind two pointers, because fmt does not call methods of
+// unexported fields: it follows one pointer, but not a second one. A Secret inside a struct's unexported field is
+// therefore printed as an address. The zero Secret has no key. It never signs and never verifies.
 
 import (
 	"crypto/hmac"
@@ -19,16 +19,16 @@ import (
 
 const (
 	secretPrefix = "whsec_"
-	// These are the limits of the Standard Webhooks scheme. A key of less than 192 bits could be guessed, and HMAC-SHA256
-	// replaces a key of more than 64 bytes by its hash.
+	// These are the limits of the Standard Webhooks scheme. A key of less than 192 bits could be guessed, and
+	// HMAC-SHA256 replaces a key of more than 64 bytes by its hash.
 	minSecret = 24
 	maxSecret = 64
 	masked    = "***"
 )
 
 // Secret is a signing key of 24 to 64 bytes. Its text is "whsec_", followed by the key in base64. [ParseSecret] and
-// [NewSecret] return one. Every way to print a Secret writes ***. [Secret.Reveal] returns the text. Compare secrets with
-// [Secret.Equal], because == does not compile.
+// [NewSecret] return one. Every way to print a Secret writes ***. [Secret.Reveal] returns the text. Compare secrets
+// with [Secret.Equal], because == does not compile.
 type Secret struct {
 	_   [0]func() // forbids ==, which would compare pointers and leak timing
 	key **secretKey
@@ -73,7 +73,8 @@ func ParseSecret(text string) (Secret, error) {
 	return secretFrom(key), nil
 }
 
-// NewSecret returns a random secret of 32 bytes. Show the text that [Secret.Reveal] returns to the receiver, and store it.
+// NewSecret returns a random secret of 32 bytes. Show the text that [Secret.Reveal] returns to the receiver, and store
+// it.
 func NewSecret() Secret {
 	key := make([]byte, 32)
 	// Read always fills the slice, or ends the process.
@@ -116,8 +117,8 @@ func (s Secret) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, masked) }
 // LogValue returns ***.
 func (s Secret) LogValue() slog.Value { return slog.StringValue(masked) }
 
-// MarshalText returns ***, for encoding/json and other encoders, so that a Secret is not stored by accident. To store it,
-// use [Secret.Reveal].
+// MarshalText returns ***, for encoding/json and other encoders, so that a Secret is not stored by accident. To store
+// it, use [Secret.Reveal].
 func (s Secret) MarshalText() ([]byte, error) { return []byte(masked), nil }
 
 // UnmarshalText parses text like [ParseSecret], for configuration files.

@@ -1,7 +1,7 @@
 package webhook
 
-// Enqueues deliveries, and retries finished ones. A fault in a delivery itself is found here, before any SQL. A fault in
-// its endpoint is found at each attempt. The delivery's id is created once and is part of the job.
+// Enqueues deliveries, and retries finished ones. A fault in a delivery itself is found here, before any SQL. A fault
+// in its endpoint is found at each attempt. The delivery's id is created once and is part of the job.
 
 import (
 	"context"
@@ -49,8 +49,8 @@ type Sent struct {
 	Duplicate bool
 }
 
-// payload is the job's payload. The body is a []byte, which JSON encodes in base64, because jsonb would change the order of
-// the keys in a body.
+// payload is the job's payload. The body is a []byte, which JSON encodes in base64, because jsonb would change the
+// order of the keys in a body.
 type payload struct {
 	ID          string `json:"id"`
 	Endpoint    string `json:"endpoint"`
@@ -70,8 +70,8 @@ func (d *Dispatcher) Send(ctx context.Context, tx pgx.Tx, delivery Delivery) (Se
 	return sent[0], nil
 }
 
-// SendAll enqueues deliveries with one statement in the transaction tx. If tx is nil, SendAll uses its own transaction. The
-// results are in the order of the deliveries. If a delivery is invalid, SendAll enqueues none and returns a
+// SendAll enqueues deliveries with one statement in the transaction tx. If tx is nil, SendAll uses its own transaction.
+// The results are in the order of the deliveries. If a delivery is invalid, SendAll enqueues none and returns a
 // *rebase.PayloadError for the first invalid one.
 func (d *Dispatcher) SendAll(ctx context.Context, tx pgx.Tx, deliveries []Delivery) ([]Sent, error) {
 	items, sent := make([]rebase.Item, len(deliveries)), make([]Sent, len(deliveries))
@@ -144,9 +144,9 @@ func (d *Dispatcher) enqueue(ctx context.Context, tx pgx.Tx, items []rebase.Item
 func newDeliveryID() string { return "msg_" + rand.Text() }
 
 // Redeliver sends a finished delivery again, whether it succeeded or failed. The id and the body stay the same, so a
-// receiver that has already handled the delivery can ignore it. X-Webhook-Attempt continues to count, and the delivery gets
-// its full number of attempts again. The errors are those of [rebase.Queue.Retry]. If the job is not a delivery, Redeliver
-// returns rebase.ErrNotFound.
+// receiver that has already handled the delivery can ignore it. X-Webhook-Attempt continues to count, and the delivery
+// gets its full number of attempts again. The errors are those of [rebase.Queue.Retry]. If the job is not a delivery,
+// Redeliver returns rebase.ErrNotFound.
 func (d *Dispatcher) Redeliver(ctx context.Context, jobID int64) error {
 	job, err := d.queue.Job(ctx, jobID)
 	if err == nil && job.Task != Task {

@@ -1,8 +1,8 @@
 package webhook
 
 // Signatures of the Standard Webhooks scheme: HMAC-SHA256 of "id.timestamp.body". An id must not contain a dot, because
-// dots separate the parts: with an id such as "a.5", an attacker could move bytes from the body into the timestamp, and the
-// signature would still match. The signature covers the bytes that are sent. This file does not encode JSON.
+// dots separate the parts: with an id such as "a.5", an attacker could move bytes from the body into the timestamp, and
+// the signature would still match. The signature covers the bytes that are sent. This file does not encode JSON.
 
 import (
 	"encoding/base64"
@@ -45,8 +45,8 @@ func (e *SignError) Error() string {
 	return "webhook: sign: " + e.Field + " " + e.Value + ": " + e.Reason
 }
 
-// Sign sets webhook-id, webhook-timestamp and webhook-signature in h, and replaces existing values. Pass the newest secret
-// first. [Signature] describes the arguments. The error is a [*SignError], and h is then unchanged.
+// Sign sets webhook-id, webhook-timestamp and webhook-signature in h, and replaces existing values. Pass the newest
+// secret first. [Signature] describes the arguments. The error is a [*SignError], and h is then unchanged.
 func Sign(h http.Header, id string, at time.Time, body []byte, secrets ...Secret) error {
 	signature, err := Signature(id, at, body, secrets...)
 	if err != nil {
@@ -58,10 +58,10 @@ func Sign(h http.Header, id string, at time.Time, body []byte, secrets ...Secret
 	return nil
 }
 
-// Signature returns the value of the webhook-signature header. For each secret it contains "v1," and the HMAC in base64.
-// These entries are in the order of the secrets, and separated by spaces. The id must consist of 1 to 255 visible ASCII
-// characters without a dot. at must be after 1970, and is truncated to whole seconds. There must be 1 to 10 secrets, and
-// none of them may be the zero Secret. Otherwise Signature returns a [*SignError].
+// Signature returns the value of the webhook-signature header. For each secret it contains "v1," and the HMAC in
+// base64. These entries are in the order of the secrets, and separated by spaces. The id must consist of 1 to 255
+// visible ASCII characters without a dot. at must be after 1970, and is truncated to whole seconds. There must be 1 to
+// 10 secrets, and none of them may be the zero Secret. Otherwise Signature returns a [*SignError].
 func Signature(id string, at time.Time, body []byte, secrets ...Secret) (string, error) {
 	if reason := syntax.BadDeliveryID(id); reason != "" {
 		return "", &SignError{Field: "id", Value: syntax.Quote(id), Reason: reason}

@@ -16,7 +16,8 @@ import (
 	"github.com/rebasejobs/rebase/webhook/internal/syntax"
 )
 
-// A [Store] returns these errors, wrapped or not, for an endpoint that must not be used. Deliveries to it end as cancelled.
+// A [Store] returns these errors, wrapped or not, for an endpoint that must not be used. Deliveries to it end as
+// cancelled.
 var (
 	ErrNotFound = errors.New("webhook: no such endpoint")
 	ErrDisabled = errors.New("webhook: endpoint is disabled")
@@ -36,8 +37,8 @@ type Disabler interface {
 	Disable(ctx context.Context, id, reason string) error
 }
 
-// An Enabler is a [Store] that can enable an endpoint again after Disable. Enable returns [ErrNotFound], wrapped or not, if
-// the endpoint does not exist, and nil if it is already enabled.
+// An Enabler is a [Store] that can enable an endpoint again after Disable. Enable returns [ErrNotFound], wrapped or
+// not, if the endpoint does not exist, and nil if it is already enabled.
 type Enabler interface {
 	Enable(ctx context.Context, id string) error
 }
@@ -58,9 +59,9 @@ type EndpointState struct {
 	Disabled string // the reason; "" if the endpoint is enabled
 }
 
-// Static returns a Store with a copy of the endpoints. It does not validate them. As with any Store, an invalid endpoint is
-// rejected when it is used. The store is also a [Lister]. If the Events of any endpoint are invalid, [Dispatcher.Publish]
-// returns an error that contains a [*EndpointError].
+// Static returns a Store with a copy of the endpoints. It does not validate them. As with any Store, an invalid
+// endpoint is rejected when it is used. The store is also a [Lister]. If the Events of any endpoint are invalid,
+// [Dispatcher.Publish] returns an error that contains a [*EndpointError].
 func Static(endpoints map[string]Endpoint) Store {
 	fixed := make(static, len(endpoints))
 	for id, e := range endpoints {
@@ -101,8 +102,8 @@ func (s static) Endpoints(_ context.Context, _ pgx.Tx, event string) iter.Seq2[E
 	}
 }
 
-// patterns returns the patterns that match the event, or an error if an endpoint has an invalid one. Without the error, the
-// endpoint would miss events, and there would be no delivery that could contain the reason.
+// patterns returns the patterns that match the event, or an error if an endpoint has an invalid one. Without the error,
+// the endpoint would miss events, and there would be no delivery that could contain the reason.
 func (s static) patterns(event string) ([]string, error) {
 	for _, id := range slices.Sorted(maps.Keys(s)) {
 		if err := checkEvents(s[id].Events); err != nil {

@@ -29,8 +29,8 @@ func parseURL(text string) (*url.URL, error) {
 	return requestURL(u)
 }
 
-// requestURL returns a copy of u that can be requested, or a *EndpointError. The client calls it again, because a request
-// may contain a URL that was never validated.
+// requestURL returns a copy of u that can be requested, or a *EndpointError. The client calls it again, because a
+// request may contain a URL that was never validated.
 func requestURL(u *url.URL) (*url.URL, error) {
 	requested, reason := guard.RequestURL(u)
 	if reason != "" {

@@ -2,7 +2,8 @@ package webhook
 
 // Verification of a delivery. Headers are checked first, because they are small and the body may be large, then the
 // timestamp, then the signatures. Each signature is compared with each secret without an early exit, so that the timing
-// does not reveal which of them matched. The comparison uses the encoded text, so a signature has only one valid spelling.
+// does not reveal which of them matched. The comparison uses the encoded text, so a signature has only one valid
+// spelling.
 
 import (
 	"cmp"
@@ -17,8 +18,8 @@ import (
 	"github.com/rebasejobs/rebase/webhook/internal/syntax"
 )
 
-// These are the reasons for which a [Verifier] rejects a delivery. Compare them with errors.Is. [*VerifyError] contains the
-// details.
+// These are the reasons for which a [Verifier] rejects a delivery. Compare them with errors.Is. [*VerifyError] contains
+// the details.
 var (
 	ErrMissingHeader = errors.New("missing")
 	ErrBadHeader     = errors.New("malformed")
@@ -27,8 +28,8 @@ var (
 	ErrSignature     = errors.New("no signature matches")
 	ErrBodyTooLarge  = errors.New("too large")
 	ErrBodyRead      = errors.New("can't be read")
-	// ErrNoSecret reports a mistake in the receiver's configuration. A Verifier without secrets, or with a zero Secret in
-	// its list, rejects all deliveries.
+	// ErrNoSecret reports a mistake in the receiver's configuration. A Verifier without secrets, or with a zero Secret
+	// in its list, rejects all deliveries.
 	ErrNoSecret = errors.New("verifier has no usable secret")
 )
 
@@ -56,16 +57,16 @@ func (e *VerifyError) Error() string {
 
 func (e *VerifyError) Unwrap() error { return e.Err }
 
-// Verified contains the signed parts of a delivery. X-Webhook-Attempt and X-Webhook-Delivery are missing because they are
-// not signed.
+// Verified contains the signed parts of a delivery. X-Webhook-Attempt and X-Webhook-Delivery are missing because they
+// are not signed.
 type Verified struct {
 	ID        string    // the same in every attempt; handle each id only once
 	Timestamp time.Time // the time of the attempt, in whole seconds
 	Body      []byte    // the raw bytes
 }
 
-// A Verifier checks that the sender of a delivery knows a secret, and that the delivery is recent. Set the fields before
-// you use it. Then it is safe for concurrent use.
+// A Verifier checks that the sender of a delivery knows a secret, and that the delivery is recent. Set the fields
+// before you use it. Then it is safe for concurrent use.
 type Verifier struct {
 	// Secrets are the accepted secrets, in any order. During a rotation, they are the old and the new
 	// one. There must be at least one.
@@ -80,8 +81,8 @@ type Verifier struct {
 	MaxBody int64
 }
 
-// Verify checks a delivery with the given headers and body. The body must contain the bytes as received, not JSON that was
-// decoded and encoded again. The error is a [*VerifyError].
+// Verify checks a delivery with the given headers and body. The body must contain the bytes as received, not JSON that
+// was decoded and encoded again. The error is a [*VerifyError].
 func (v *Verifier) Verify(header http.Header, body []byte) (Verified, error) {
 	e, err := v.envelope(header)
 	if err != nil {
@@ -122,8 +123,8 @@ func (v *Verifier) envelope(header http.Header) (envelope, error) {
 	return e, err
 }
 
-// match checks the signatures. It compares every secret with every signature, even after a match. The cost is one HMAC of
-// the body for each secret.
+// match checks the signatures. It compares every secret with every signature, even after a match. The cost is one HMAC
+// of the body for each secret.
 func (v *Verifier) match(e envelope, body []byte) (Verified, error) {
 	if err := v.checkSecrets(); err != nil {
 		return Verified{}, err
@@ -175,8 +176,8 @@ func (v *Verifier) checkTime(at time.Time) error {
 	return nil
 }
 
-// single returns a header that must occur exactly once. If there were two ids or timestamps, the Verifier could check one,
-// and a later handler could read the other.
+// single returns a header that must occur exactly once. If there were two ids or timestamps, the Verifier could check
+// one, and a later handler could read the other.
 func single(header http.Header, name string) (string, error) {
 	values := header.Values(name)
 	switch {

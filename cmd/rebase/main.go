@@ -1,5 +1,5 @@
-// Command rebase operates a queue from a terminal or a script. The package internal/cli contains the commands, so that tests
-// can run them in their own process. This file handles signals and the exit code.
+// Command rebase operates a queue from a terminal or a script. The package internal/cli contains the commands, so that
+// tests can run them in their own process. This file handles signals and the exit code.
 package main
 
 import (

@@ -1,7 +1,8 @@
 package main
 
-// Each job's handler joins a batch in memory, and waits until the batch has run. The handler of the first job runs it. So each job keeps
-// its own lease, attempts, timeout and events, and a crash loses nothing: the jobs are still running in the database.
+// Each job's handler joins a batch in memory, and waits until the batch has run. The handler of the first job runs it.
+// So each job keeps its own lease, attempts, timeout and events, and a crash loses nothing: the jobs are still running
+// in the database.
 
 import (
 	"context"
@@ -24,8 +25,9 @@ type Member[T any] struct {
 	ctx context.Context // of the job's handler
 }
 
-// Batched returns a handler that collects at most size jobs of one lane, for at most wait, and passes them to f. Each job keeps its
-// slot until f has returned, so the task needs at least size slots. The context of f ends when those of all members have ended.
+// Batched returns a handler that collects at most size jobs of one lane, for at most wait, and passes them to f. Each
+// job keeps its slot until f has returned, so the task needs at least size slots. The context of f ends when those of
+// all members have ended.
 func Batched[T any](size int, wait time.Duration, f func(context.Context, []*Member[T]) error) func(context.Context, *rebase.Job, T) error {
 	c := &collector[T]{size: size, open: map[string]*batch[T]{}}
 	return func(ctx context.Context, job *rebase.Job, payload T) error {

@@ -65,8 +65,8 @@ func run(ctx context.Context, url string, out io.Writer, logger *slog.Logger) er
 	return nil
 }
 
-// index ends the jobs and writes their texts in one transaction, so that no text is written twice. It calls CompleteTx first, because
-// it must leave out a job that was cancelled in the meantime.
+// index ends the jobs and writes their texts in one transaction, so that no text is written twice. It calls CompleteTx
+// first, because it must leave out a job that was cancelled in the meantime.
 func index(ctx context.Context, tx pgx.Tx, members []*Member[string]) error {
 	var texts []string
 	for _, m := range members {

@@ -1,5 +1,5 @@
-// Cluster shows a shop whose customers are on two servers. Each order and its job are committed together on the customer's
-// server, and the job runs there. A schedule fires once for the whole cluster. shop.go is the code to copy.
+// Cluster shows a shop whose customers are on two servers. Each order and its job are committed together on the
+// customer's server, and the job runs there. A schedule fires once for the whole cluster. shop.go is the code to copy.
 //
 //	go run ./examples/cluster                             starts two private servers
 //	go run ./examples/cluster -citus postgres://...       uses the coordinator of a Citus; see compose.yaml

@@ -41,8 +41,8 @@ func run(ctx context.Context, url string, out io.Writer, logger *slog.Logger) er
 	worker := newWorker(queue)
 	hooks.Register(worker)
 
-	// There is no login, so the dashboard listens only on loopback. With the host in the pattern, it also does not answer
-	// a site that has pointed its own name to this machine.
+	// There is no login, so the dashboard listens only on loopback. With the host in the pattern, it also does not
+	// answer a site that has pointed its own name to this machine.
 	mux := http.NewServeMux()
 	mux.Handle("127.0.0.1/", dashboard.New(queue, &dashboard.Options{Operator: func(*http.Request) string { return "you" }, Webhooks: hooks}))
 	mux.Handle("POST 127.0.0.1/partners/{id}", partners(time.Now()))

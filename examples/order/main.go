@@ -1,8 +1,8 @@
 // Order runs a job with steps, a signal and a sleep, and shows that it survives a kill at each stage.
 //
-// The program enqueues one order for each stage, and starts a worker in another process. When each order has reached its
-// stage, the program kills that worker with SIGKILL. A second worker then finishes the orders. Each one is reserved,
-// paid and shipped once. Only the order that was killed inside its charge calls the payment service again.
+// The program enqueues one order for each stage, and starts a worker in another process. When each order has reached
+// its stage, the program kills that worker with SIGKILL. A second worker then finishes the orders. Each one is
+// reserved, paid and shipped once. Only the order that was killed inside its charge calls the payment service again.
 //
 // order.go has the handler.
 //

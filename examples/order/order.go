@@ -25,7 +25,8 @@ const (
 	Hurry    rebase.Signal[any]    = "cool-off" // ends the Sleep of this name
 )
 
-// effects has no unique index, because an index could hide a second entry. payments represents another company's service.
+// effects has no unique index, because an index could hide a second entry. payments represents another company's
+// service.
 const schema = `
 create schema if not exists rebase_order;
 create table if not exists rebase_order.effects (job_id bigint not null, what text not null);
@@ -43,7 +44,8 @@ func (s shop) fulfil(ctx context.Context, job *rebase.Job, o Order) error {
 	}
 	payment, err := rebase.Step(ctx, job, "charge", func(ctx context.Context) (string, error) {
 		defer s.reached(o, "in charge")
-		return s.charge(ctx, fmt.Sprint("order-", job.ID)) // a step can run twice, so the service gets an idempotency key
+		// a step can run twice, so the service gets an idempotency key
+		return s.charge(ctx, fmt.Sprint("order-", job.ID))
 	})
 	if err != nil {
 		return err

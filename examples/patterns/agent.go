@@ -1,7 +1,7 @@
 package patterns
 
-// An agent asks a model and calls tools until it has an answer. No crash repeats a stored call. Register the handler with PerStep, so that
-// the attempts and the timeout apply to each call, and not to the whole conversation.
+// An agent asks a model and calls tools until it has an answer. No crash repeats a stored call. Register the handler
+// with PerStep, so that the attempts and the timeout apply to each call, and not to the whole conversation.
 
 import (
 	"context"

@@ -15,7 +15,8 @@ const (
 )
 
 type Expenses struct {
-	Ask func(ctx context.Context, expense string, job int64) (any, error) // the answer calls Approved.Send with this job
+	// Ask: the answer calls Approved.Send with this job.
+	Ask func(ctx context.Context, expense string, job int64) (any, error)
 	Pay func(ctx context.Context, expense string) (any, error)
 }
 

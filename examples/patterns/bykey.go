@@ -1,7 +1,7 @@
 package patterns
 
-// A user gets one mail for a burst of comments. Senders know only the user. The first comment starts the job, and the job ends when none has
-// come for ten minutes. A comment that arrives while it ends goes to the next job.
+// A user gets one mail for a burst of comments. Senders know only the user. The first comment starts the job, and the
+// job ends when none has come for ten minutes. A comment that arrives while it ends goes to the next job.
 
 import (
 	"context"
@@ -42,8 +42,8 @@ func (d Digests) Handle(ctx context.Context, job *rebase.Job, user string) error
 	return d.Mail(ctx, user, comments)
 }
 
-// SendKeyTx sends a signal to the unfinished job of a key, and starts none. It returns ErrNotFound if there is no such job. As with SendTx,
-// the job can succeed without receiving the signal.
+// SendKeyTx sends a signal to the unfinished job of a key, and starts none. It returns ErrNotFound if there is no such
+// job. As with SendTx, the job can succeed without receiving the signal.
 func SendKeyTx[T any](ctx context.Context, q *rebase.Queue, tx pgx.Tx, task, key string, signal rebase.Signal[T], v T) error {
 	for job, err := range q.Jobs(ctx, rebase.Filter{Task: task, IdempotencyKey: key, Unfinished: true}) {
 		if err != nil {

@@ -1,7 +1,8 @@
 package patterns
 
-// A checkout reserves stock and waits for the payment. If it is cancelled or fails, a subscriber releases the stock and voids the invoice.
-// The shipment and the release both delete the reservation, so only one of them happens, even after an operator's Retry.
+// A checkout reserves stock and waits for the payment. If it is cancelled or fails, a subscriber releases the stock and
+// voids the invoice. The shipment and the release both delete the reservation, so only one of them happens, even after
+// an operator's Retry.
 
 import (
 	"context"
@@ -51,8 +52,8 @@ func (s Shop) checkout(ctx context.Context, job *rebase.Job, order int) error {
 	return err
 }
 
-// release runs after each cancellation and each failure. A retried checkout can create its invoice after the first release, so the
-// invoice is voided even if the reservation is already gone.
+// release runs after each cancellation and each failure. A retried checkout can create its invoice after the first
+// release, so the invoice is voided even if the reservation is already gone.
 func (s Shop) release(ctx context.Context, job *rebase.Job, order int) error {
 	// Read first: if there is an invoice, a retried checkout cannot reserve again after the deletion.
 	invoice, invoiced, readErr := rebase.StoredStep[string](ctx, s.Queue, job.Source, "invoice")

@@ -1,6 +1,7 @@
 package patterns
 
-// An offer ends with the first of several events. A job waits for one name at a time, so all events are one signal whose value has a kind.
+// An offer ends with the first of several events. A job waits for one name at a time, so all events are one signal
+// whose value has a kind.
 
 import (
 	"context"

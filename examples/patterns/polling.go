@@ -1,7 +1,7 @@
 package patterns
 
-// A job asks a service until an export is ready. The step returns Snooze, which stores nothing and uses no attempt. A loop with Sleep would
-// reach the limit of 1,000 steps and waits.
+// A job asks a service until an export is ready. The step returns Snooze, which stores nothing and uses no attempt. A
+// loop with Sleep would reach the limit of 1,000 steps and waits.
 
 import (
 	"context"

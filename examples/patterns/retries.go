@@ -1,7 +1,7 @@
 package patterns
 
-// One step has its own tries, backoff and timeout, and the job continues with a fallback if they are used up. The tries use no attempt of
-// the job, and it holds no slot between them.
+// One step has its own tries, backoff and timeout, and the job continues with a fallback if they are used up. The tries
+// use no attempt of the job, and it holds no slot between them.
 
 import (
 	"context"

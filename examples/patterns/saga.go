@@ -1,7 +1,7 @@
 package patterns
 
-// A transfer is either delivered or refunded. Try stores the final failure of the deposit, so no later run, not even after an operator's
-// Retry, makes the deposit after the refund.
+// A transfer is either delivered or refunded. Try stores the final failure of the deposit, so no later run, not even
+// after an operator's Retry, makes the deposit after the refund.
 
 import (
 	"context"

@@ -1,6 +1,7 @@
 package patterns
 
-// A purchase creates a payment page and waits for the payment. Meanwhile, an HTTP handler reads the page's address from the stored step.
+// A purchase creates a payment page and waits for the payment. Meanwhile, an HTTP handler reads the page's address from
+// the stored step.
 
 import (
 	"context"
@@ -33,7 +34,8 @@ func (p Purchases) Handle(ctx context.Context, job *rebase.Job, _ string) error 
 	return job.SetResult(paid)
 }
 
-// ServeHTTP sends the buyer to the payment page as soon as it exists. Ids can be guessed, so first check that the job is the buyer's.
+// ServeHTTP sends the buyer to the payment page as soon as it exists. Ids can be guessed, so first check that the job
+// is the buyer's.
 func (p Purchases) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	id, _ := strconv.ParseInt(r.FormValue("job"), 10, 64) // no job has the id 0
 	address, ok, err := rebase.StoredStep[string](r.Context(), p.Queue, id, "payment page")

@@ -1,7 +1,7 @@
 package patterns
 
-// A reminder rings at a time that a signal can move. Each wait stores its deadline and its outcome, so later runs repeat the loop quickly.
-// A job has at most 1,000 waits; for more moves, see endless.go.
+// A reminder rings at a time that a signal can move. Each wait stores its deadline and its outcome, so later runs
+// repeat the loop quickly. A job has at most 1,000 waits; for more moves, see endless.go.
 
 import (
 	"context"

@@ -1,7 +1,8 @@
 package main
 
-// A sealed value is stored as the JSON string "sealed:KEY:BASE64". It is a string and not an object, because encoding/json ignores
-// unknown fields: a handler that expects the plain struct would get empty values, and could succeed. With a string, its attempt fails.
+// A sealed value is stored as the JSON string "sealed:KEY:BASE64". It is a string and not an object, because
+// encoding/json ignores unknown fields: a handler that expects the plain struct would get empty values, and could
+// succeed. With a string, its attempt fails.
 
 import (
 	"crypto/aes"
@@ -21,7 +22,8 @@ type Keys struct {
 	Current string            // the name of the key that seals new values
 	ByName  map[string][]byte // 32 bytes each; keep an old key until no job needs it
 
-	// These switches introduce sealing into a running service, or remove it. examples/sealed/README.md has the order of the deploys.
+	// These switches introduce sealing into a running service, or remove it. examples/sealed/README.md has the order of
+	// the deploys.
 	ReadPlain  bool // accept values that are not sealed
 	WritePlain bool // do not seal new values, because some workers cannot open them
 }
@@ -63,8 +65,8 @@ func (s Sealed[T]) MarshalJSON() ([]byte, error) {
 	return json.Marshal(prefix + keys.Current + ":" + base64.StdEncoding.EncodeToString(data))
 }
 
-// UnmarshalJSON opens the value with the key that has sealed it. A value that looks sealed and cannot be opened is an error, even
-// with ReadPlain.
+// UnmarshalJSON opens the value with the key that has sealed it. A value that looks sealed and cannot be opened is an
+// error, even with ReadPlain.
 func (s *Sealed[T]) UnmarshalJSON(raw []byte) error {
 	e, err := envelopeOf(raw)
 	switch {
@@ -104,8 +106,8 @@ func envelopeOf(raw []byte) (*envelope, error) {
 	return &envelope{Key: rest[:colon], Data: data}, err
 }
 
-// objectEnvelopeOf reads {"key": …, "data": …}, which an earlier version of this file stored. If you have no such values, delete
-// this function: it also matches a plain value that has exactly these two fields.
+// objectEnvelopeOf reads {"key": …, "data": …}, which an earlier version of this file stored. If you have no such
+// values, delete this function: it also matches a plain value that has exactly these two fields.
 func objectEnvelopeOf(raw []byte) (*envelope, error) {
 	var fields map[string]json.RawMessage
 	isObject := json.Unmarshal(raw, &fields) == nil

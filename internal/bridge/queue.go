@@ -1,6 +1,6 @@
-// Package bridge gives cluster, dashboard, rebasetest and the tests of this module access to parts that packages rebase and webhook do not
-// export. Those packages set the variables when they are initialised. Parameters of their own types are of type any, because this
-// package cannot import them.
+// Package bridge gives cluster, dashboard, rebasetest and the tests of this module access to parts that packages rebase
+// and webhook do not export. Those packages set the variables when they are initialised. Parameters of their own types
+// are of type any, because this package cannot import them.
 package bridge
 
 import (
@@ -22,7 +22,8 @@ var (
 	// Jobs is Queue.Jobs with a view. It takes a rebase.Filter, and returns an iter.Seq2[*rebase.Job, error].
 	Jobs func(ctx context.Context, queue, filter any, v listing.View) any
 
-	// Schedules returns a []*rebase.ScheduleState without payloads. It has at most limit schedules, from the id first on.
+	// Schedules returns a []*rebase.ScheduleState without payloads. It has at most limit schedules, from the id first
+	// on.
 	Schedules func(ctx context.Context, queue any, first string, limit int) (any, error)
 
 	// LimitsChanged returns the statement that makes the workers of a task read its limits and its next jobs again.
@@ -49,6 +50,7 @@ type Node struct {
 	Name string
 	// IsMember reports whether a connection goes to a node of the same cluster. It may be nil.
 	IsMember func(*pgconn.Config) bool
-	// Anchor makes the queue's writes in tx atomic with the transaction's writes to other nodes. It is nil for plain databases.
+	// Anchor makes the queue's writes in tx atomic with the transaction's writes to other nodes. It is nil for plain
+	// databases.
 	Anchor func(ctx context.Context, tx pgx.Tx) error
 }

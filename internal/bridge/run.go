@@ -22,7 +22,8 @@ var (
 	// CurrentRun returns the current run of a *rebase.Worker, or nil.
 	CurrentRun func(worker any) *Run
 
-	// ReadJobs returns the []*rebase.Job that a statement selects with schema.JobView, with their details. run sends the statements.
+	// ReadJobs returns the []*rebase.Job that a statement selects with schema.JobView, with their details. run sends
+	// the statements.
 	ReadJobs func(st pg.Statement, run func(pg.Statement) error) (jobs any, err error)
 )
 
@@ -42,15 +43,16 @@ type Run struct {
 	// Job returns the *rebase.Job that the handler of an attempt gets.
 	Job func(a *dispatch.Attempt) any
 
-	// Call runs the handler of an attempt, and Judge returns the outcome for its error. cause is the cause of the end of the
-	// handler's context, or nil.
+	// Call runs the handler of an attempt, and Judge returns the outcome for its error. cause is the cause of the end
+	// of the handler's context, or nil.
 	Call  func(ctx context.Context, a *dispatch.Attempt) error
 	Judge func(cause error, a *dispatch.Attempt, err error) dispatch.Outcome
 
 	// Use lets the handlers' checkpoints use the transaction in place of the queue's pool.
 	Use func(ctx context.Context, tx pgx.Tx) error
 
-	// UnderTest returns a handler's context with which the queue reads through read, and adds siblings in the transaction of Use.
+	// UnderTest returns a handler's context with which the queue reads through read, and adds siblings in the
+	// transaction of Use.
 	UnderTest func(ctx context.Context, read pg.Reader) context.Context
 
 	// Subscribe writes the worker's subscriptions of a topic, or all of them if topic is "".

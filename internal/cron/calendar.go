@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// The search on the wall clock, without time zones. A wall time is the number of minutes since 1970, as if the wall clock
-// showed UTC, where each day has 1,440 minutes. The search checks whole months first. Then it finds the day, the hour and
-// the minute with bit masks. It does not iterate over days or minutes, so a rare expression costs only the check of the
-// months without a match.
+// The search on the wall clock, without time zones. A wall time is the number of minutes since 1970, as if the wall
+// clock showed UTC, where each day has 1,440 minutes. The search checks whole months first. Then it finds the day, the
+// hour and the minute with bit masks. It does not iterate over days or minutes, so a rare expression costs only the
+// check of the months without a match.
 
-// wallFrom returns the first matching wall minute at or after w. ok is false if there is none within 400 years, after which
-// the calendar repeats, including the weekdays.
+// wallFrom returns the first matching wall minute at or after w. ok is false if there is none within 400 years, after
+// which the calendar repeats, including the weekdays.
 func (e *Expr) wallFrom(w int64) (int64, bool) {
 	today := floorDiv(w, day)
 	y, m, d := time.Unix(w*60, 0).UTC().Date()
@@ -65,15 +65,15 @@ func (e *Expr) wallTo(w int64) (int64, bool) {
 	return 0, false
 }
 
-// days returns the day number of a month's first day, and the mask of the matching days: bit d is day d. If the month does
-// not match, first is 0.
+// days returns the day number of a month's first day, and the mask of the matching days: bit d is day d. If the month
+// does not match, first is 0.
 func (e *Expr) days(y int, m time.Month) (first int64, mask uint64) {
 	if e.month>>m&1 == 0 {
 		return 0, 0
 	}
 	first = dayNumber(y, m)
-	// Rotate the mask of the week so that its lowest bit is the weekday of the first day, then repeat it five times. Day 0,
-	// in 1970, was a Thursday.
+	// Rotate the mask of the week so that its lowest bit is the weekday of the first day, then repeat it five times.
+	// Day 0, in 1970, was a Thursday.
 	const fiveTimes = 1 | 1<<7 | 1<<14 | 1<<21 | 1<<28
 	shift := first + 4 - 7*floorDiv(first+4, 7)
 	rotated := (e.dow>>shift | e.dow<<(7-shift)) & 0x7f
@@ -87,7 +87,8 @@ func (e *Expr) days(y int, m time.Month) (first int64, mask uint64) {
 	return first, mask & (1<<(length+1) - 1)
 }
 
-// dayNumber returns the number of days from 1970-01-01 to the first day of a month. Month 13 is January of the next year.
+// dayNumber returns the number of days from 1970-01-01 to the first day of a month. Month 13 is January of the next
+// year.
 func dayNumber(y int, m time.Month) int64 {
 	return floorDiv(time.Date(y, m, 1, 0, 0, 0, 0, time.UTC).Unix(), 86_400)
 }

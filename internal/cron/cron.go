@@ -12,22 +12,22 @@
 //   - If the day of month or the day of week begins with *, both must match. Otherwise, one of them is
 //     sufficient.
 //
-// The package has no clock, no state and no goroutines. Next and Prev do not allocate. They stop searching after 400 years,
-// when the calendar repeats.
+// The package has no clock, no state and no goroutines. Next and Prev do not allocate. They stop searching after 400
+// years, when the calendar repeats.
 package cron
 
 import "time"
 
-// The package counts in minutes. An instant is the number of minutes of UTC since 1970, and a wall time is counted as if
-// the wall clock showed UTC. Within a period of constant offset, the wall time is the instant plus the offset. Therefore
-// the package never has to convert a wall time that may not exist.
+// The package counts in minutes. An instant is the number of minutes of UTC since 1970, and a wall time is counted as
+// if the wall clock showed UTC. Within a period of constant offset, the wall time is the instant plus the offset.
+// Therefore the package never has to convert a wall time that may not exist.
 const (
 	day  = 24 * 60
 	week = 7 * day
 	span = 146_097 * day // 400 years
 
-	// Slots are in the years 1 to 9999, which RFC 3339 can represent. The first minute of the year 1 is not a slot, because
-	// it is the zero time.
+	// Slots are in the years 1 to 9999, which RFC 3339 can represent. The first minute of the year 1 is not a slot,
+	// because it is the zero time.
 	minMinute = -719_162*day + 1
 	maxMinute = 2_932_897*day - 1
 )
@@ -46,8 +46,8 @@ type Expr struct {
 // String returns the expression that was passed to Parse.
 func (e *Expr) String() string { return e.source }
 
-// Next returns the first slot after the given instant, in UTC. It returns the zero time if there is none within 400 years,
-// or none before the year 10000.
+// Next returns the first slot after the given instant, in UTC. It returns the zero time if there is none within 400
+// years, or none before the year 10000.
 //
 // Next panics if loc is nil, like time.Time.In. If a zone could not be loaded, the schedule must not silently use UTC.
 func (e *Expr) Next(after time.Time, loc *time.Location) time.Time {
@@ -62,7 +62,8 @@ func (e *Expr) Next(after time.Time, loc *time.Location) time.Time {
 			break
 		}
 		// Skip the time without slots. No offset reaches a week, so the wall times of all later slots are after p.to -
-		// week. The search must begin there and not where first ended, because the clock may be set back at the end of p.
+		// week. The search must begin there and not where first ended, because the clock may be set back at the end of
+		// p.
 		w, ok := e.wallFrom(p.to - week)
 		if !ok {
 			break
@@ -72,8 +73,8 @@ func (e *Expr) Next(after time.Time, loc *time.Location) time.Time {
 	return time.Time{}
 }
 
-// Prev returns the last slot at or before the given instant, in UTC. It returns the zero time if there is none within 400
-// years, or none after the year 0. It panics if loc is nil.
+// Prev returns the last slot at or before the given instant, in UTC. It returns the zero time if there is none within
+// 400 years, or none after the year 0. It panics if loc is nil.
 func (e *Expr) Prev(until time.Time, loc *time.Location) time.Time {
 	m := min(floorDiv(until.Unix(), 60), maxMinute)
 	first := max(m-span, minMinute)
@@ -93,9 +94,9 @@ func (e *Expr) Prev(until time.Time, loc *time.Location) time.Time {
 	return time.Time{}
 }
 
-// Count returns the number of slots after the first instant and not after the second, up to limit. last is the latest of
-// these slots, even if the count has reached the limit, or the zero time if there is none. The cost is one call of Prev and
-// at most limit calls of Next.
+// Count returns the number of slots after the first instant and not after the second, up to limit. last is the latest
+// of these slots, even if the count has reached the limit, or the zero time if there is none. The cost is one call of
+// Prev and at most limit calls of Next.
 func (e *Expr) Count(after, until time.Time, loc *time.Location, limit int) (n int, last time.Time) {
 	last = e.Prev(until, loc)
 	if !last.After(after) {
@@ -141,8 +142,8 @@ func (e *Expr) last(p period, m int64) (at int64, ok bool) {
 // instant converts minutes of UTC since 1970 to a time.
 func instant(minute int64) time.Time { return time.Unix(minute*60, 0).UTC() }
 
-// floorDiv divides and rounds down, even below zero, where Go rounds up. An instant before 1970 must belong to the minute
-// that contains it. b must be positive.
+// floorDiv divides and rounds down, even below zero, where Go rounds up. An instant before 1970 must belong to the
+// minute that contains it. b must be positive.
 func floorDiv(a, b int64) int64 {
 	q := a / b
 	if a%b < 0 {

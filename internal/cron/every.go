@@ -18,7 +18,8 @@ func (e Every) Prev(until time.Time, _ *time.Location) time.Time {
 	return time.Unix(floorDiv(until.Unix(), e.seconds())*e.seconds(), 0).UTC()
 }
 
-// Count returns the number of slots after the first instant and not after the second, up to limit, and the latest of them.
+// Count returns the number of slots after the first instant and not after the second, up to limit, and the latest of
+// them.
 func (e Every) Count(after, until time.Time, _ *time.Location, limit int) (n int, last time.Time) {
 	last = e.Prev(until, nil)
 	if !last.After(after) {

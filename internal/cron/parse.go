@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// The parser converts text to bit masks. It accepts only the syntax that Parse documents. For anything else, it returns an
-// error with the field and the value. Whether a field begins with * depends on its text, as in Debian's cron: "*,5" does,
-// and "5,*" does not.
+// The parser converts text to bit masks. It accepts only the syntax that Parse documents. For anything else, it returns
+// an error with the field and the value. Whether a field begins with * depends on its text, as in Debian's cron: "*,5"
+// does, and "5,*" does not.
 
 const maxLength = 256 // bytes
 
@@ -35,8 +35,8 @@ func quote(s string) string {
 	return strconv.Quote(s)
 }
 
-// A field describes one of the five fields. step is the maximum step, which is the number of the field's values: */60 is
-// minute 0. names contains the three-letter names of min, min+1 and so on.
+// A field describes one of the five fields. step is the maximum step, which is the number of the field's values: */60
+// is minute 0. names contains the three-letter names of min, min+1 and so on.
 type field struct {
 	name           string
 	min, max, step int
@@ -69,10 +69,10 @@ func shorthand(word string) string {
 	return ""
 }
 
-// Parse parses an expression of at most 256 bytes. It has five fields, separated by spaces or tabs: minute, hour, day of
-// month, month and day of week. Each field is a list of *, a, a-b, */n, a-b/n or a/n, which means from a to the maximum.
-// Months and weekdays can be written with three letters, in any case. Weekdays are 0 to 7, and both 0 and 7 are Sunday. The
-// expression can also be @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually.
+// Parse parses an expression of at most 256 bytes. It has five fields, separated by spaces or tabs: minute, hour, day
+// of month, month and day of week. Each field is a list of *, a, a-b, */n, a-b/n or a/n, which means from a to the
+// maximum. Months and weekdays can be written with three letters, in any case. Weekdays are 0 to 7, and both 0 and 7
+// are Sunday. The expression can also be @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually.
 //
 // The error is a *ParseError. Parse also rejects an expression that never matches, such as one for 30 February.
 func Parse(expr string) (*Expr, error) {

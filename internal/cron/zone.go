@@ -5,9 +5,10 @@ import (
 	"time"
 )
 
-// Time zones: periods of constant offset, and the loading of a zone by its name. periodAt finds a period by iterating from
-// a few days earlier, and uses only the ends that ZoneBounds returns. The start that ZoneBounds returns can be too early
-// directly after the last transition in a zone's file. The ends are correct, with the exception that zoneAt handles.
+// Time zones: periods of constant offset, and the loading of a zone by its name. periodAt finds a period by iterating
+// from a few days earlier, and uses only the ends that ZoneBounds returns. The start that ZoneBounds returns can be too
+// early directly after the last transition in a zone's file. The ends are correct, with the exception that zoneAt
+// handles.
 
 // A period is a range of minutes with a constant offset. periodAt cuts off all but the last days
 // before the requested minute.
@@ -15,23 +16,23 @@ type period struct {
 	from, to int64 // minutes of UTC: from is included, to is not
 	off      int64 // wall minute = minute of UTC + off
 
-	// high is the first wall minute that the clock had not shown before the period. If from+off is lower, the clock was set
-	// back, and the wall minutes up to high are repeated. If from+off is higher, the clock skipped the wall minutes from
-	// high on.
+	// high is the first wall minute that the clock had not shown before the period. If from+off is lower, the clock was
+	// set back, and the wall minutes up to high are repeated. If from+off is higher, the clock skipped the wall minutes
+	// from high on.
 	high int64
 }
 
 // madeUp reports whether skipped fixed times fire at the beginning of the period. They do if the clock skipped at most
-// three hours. A longer skip means that the zone has moved. For example, Apia skipped a whole day, and the times of that
-// day do not fire.
+// three hours. A longer skip means that the zone has moved. For example, Apia skipped a whole day, and the times of
+// that day do not fire.
 func (p period) madeUp() bool {
 	missed := p.from + p.off - p.high
 	return 0 < missed && missed <= 3*60
 }
 
-// periodAt returns the period that contains minute m. It begins at the latest clock change of the last eight
-// days or, if there was none, a week before m. The additional day is for a clock change whose repeated time reaches into
-// that week. The longest known repeated time is 23 hours.
+// periodAt returns the period that contains minute m. It begins at the latest clock change of the last eight days or,
+// if there was none, a week before m. The additional day is for a clock change whose repeated time reaches into that
+// week. The longest known repeated time is 23 hours.
 func periodAt(loc *time.Location, m int64) period {
 	p := period{from: m - week}
 	p.off, p.to = zoneAt(loc, m-week-day)
@@ -77,9 +78,9 @@ func (e *ZoneError) Error() string {
 	return "cron: time zone " + quote(e.Name) + ": " + e.Reason
 }
 
-// LoadZone returns the time zone with an IANA name, such as Europe/Paris. The name "" means UTC. For other names, the error
-// is a *ZoneError: names that this host does not know, paths, and names such as Local, because a row must have the same
-// meaning on every host. Each call reads a file, so keep the result.
+// LoadZone returns the time zone with an IANA name, such as Europe/Paris. The name "" means UTC. For other names, the
+// error is a *ZoneError: names that this host does not know, paths, and names such as Local, because a row must have
+// the same meaning on every host. Each call reads a file, so keep the result.
 func LoadZone(name string) (*time.Location, error) {
 	if name == "" {
 		return time.UTC, nil
@@ -94,8 +95,8 @@ func LoadZone(name string) (*time.Location, error) {
 	return loc, nil
 }
 
-// checkZoneName returns why a name is not accepted, or "". It must run before time.LoadLocation, which opens any file below
-// its directories. These include the host's own zone, and copies that count leap seconds.
+// checkZoneName returns why a name is not accepted, or "". It must run before time.LoadLocation, which opens any file
+// below its directories. These include the host's own zone, and copies that count leap seconds.
 func checkZoneName(name string) string {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	if len(name) > 64 || strings.Trim(name, letters+"0123456789+-_/") != "" {

@@ -9,8 +9,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
-// Jobs that wait for a dead letter. The advice is checked against the jobs: a retry that the queue would refuse, or that would do the
-// work a second time, is not recommended.
+// Jobs that wait for a dead letter. The advice is checked against the jobs: a retry that the queue would refuse, or
+// that would do the work a second time, is not recommended.
 
 // blocked describes all jobs that wait for dead letters of a task, by the oldest dead letter.
 func (st *state) blocked(t rebase.TaskStats) Finding {
@@ -49,7 +49,8 @@ func (st *state) blocked(t rebase.TaskStats) Finding {
 	return f
 }
 
-// sequence names the sequence of a job that this user may see, for the start of a sentence. It adds a whole name to the finding.
+// sequence names the sequence of a job that this user may see, for the start of a sentence. It adds a whole name to the
+// finding.
 func (st *state) sequence(f *Finding, j *rebase.Job) string {
 	if j.Sequence == "" {
 		return "A sequence"
@@ -66,8 +67,9 @@ type twin struct {
 	Status rebase.Status
 }
 
-// twinSQL returns the unfinished twin of the dead letter $1 by jobs_key. If there is none, it searches for one that has succeeded. No
-// index has the keys of those, so it reads the 1,000 jobs after the dead letter, and the newest 1,000 jobs, by the primary key.
+// twinSQL returns the unfinished twin of the dead letter $1 by jobs_key. If there is none, it searches for one that has
+// succeeded. No index has the keys of those, so it reads the 1,000 jobs after the dead letter, and the newest 1,000
+// jobs, by the primary key.
 const twinSQL = `
 select x.id, x.status
 from (select p.id, p.task, p.key_hash from rebase.jobs p where p.id = $1 and p.key_hash is not null limit 1) d

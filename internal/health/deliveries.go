@@ -11,8 +11,8 @@ import (
 	"github.com/rebasejobs/rebase/webhook"
 )
 
-// The deliveries of webhooks, counted for each endpoint. The lane of a delivery is the id of its endpoint. Each statement reads a
-// limited number of jobs, so a count can be a lower bound.
+// The deliveries of webhooks, counted for each endpoint. The lane of a delivery is the id of its endpoint. Each
+// statement reads a limited number of jobs, so a count can be a lower bound.
 
 // Deliveries are the counts of the deliveries to an endpoint.
 type Deliveries struct {
@@ -66,7 +66,8 @@ from (
 group by x.lane`
 )
 
-// CountDeliveries returns the endpoints that have unfinished deliveries or dead letters, by id. more means that there are others.
+// CountDeliveries returns the endpoints that have unfinished deliveries or dead letters, by id. more means that there
+// are others.
 func CountDeliveries(ctx context.Context, pool pg.Pool) (byID map[string]Deliveries, more bool, err error) {
 	byID = map[string]Deliveries{}
 	var lane string

@@ -19,7 +19,8 @@ import (
 
 func failuresOf(task string) string { return "failures " + task }
 
-// compareWorkers begins the advice on failures. One bad host looks like an outage, but a pause would stop the good ones.
+// compareWorkers begins the advice on failures. One bad host looks like an outage, but a pause would stop the good
+// ones.
 const compareWorkers = "Compare the workers of the failed runs, which “rebase show” lists for a job. " +
 	"If one worker fails while others succeed, stop it. "
 
@@ -33,7 +34,8 @@ func failed(j *rebase.Job) bool {
 	return j.Attempts > 0 && j.Status == rebase.StatusPending
 }
 
-// deadLetters describes the dead letters of the last hour or, if there are none, of the last day. Many count at any age.
+// deadLetters describes the dead letters of the last hour or, if there are none, of the last day. Many count at any
+// age.
 func (st *state) deadLetters(t rebase.TaskStats) Finding {
 	since := st.At.Add(-time.Hour)
 	if t.Failed == 0 {
@@ -81,7 +83,8 @@ func (st *state) cancelled(t rebase.TaskStats) Finding {
 		Next: "If you do not expect this, read their reasons, and find out why the handler or a caller cancels them."}
 }
 
-// blame adds the lane of the failures. If they are many, it also adds their error, by which they join those of other tasks.
+// blame adds the lane of the failures. If they are many, it also adds their error, by which they join those of other
+// tasks.
 func (st *state) blame(f *Finding, t rebase.TaskStats, groups []*selection.Group) {
 	all := sum(groups)
 	f.Lane = all.Lane
@@ -173,7 +176,8 @@ func (st *state) noteRecovery(f *Finding, t rebase.TaskStats) {
 	f.ended = true
 }
 
-// ofEndpoint names the endpoint if the finding is about webhooks. All customers share that task, so it must not be paused for some of them.
+// ofEndpoint names the endpoint if the finding is about webhooks. All customers share that task, so it must not be
+// paused for some of them.
 func (f Finding) ofEndpoint(t rebase.TaskStats) Finding {
 	if f.Task != webhook.Task {
 		return f

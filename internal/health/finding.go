@@ -10,7 +10,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
-// The result of a check. Scripts and alerts use the values of Level, Kind and Action and the names in JSON, so these do not change.
+// The result of a check. Scripts and alerts use the values of Level, Kind and Action and the names in JSON, so these do
+// not change.
 
 // A Level is the urgency of a finding or of a whole report.
 type Level string
@@ -68,17 +69,18 @@ type Action string
 
 // The actions.
 const (
-	RetryJob       Action = "retry-job"
-	RetryInstead   Action = "retry-instead" // delete Twin, then retry the job
-	MarkSucceeded  Action = "mark-succeeded"
-	CancelJob      Action = "cancel-job"
-	RestartJob     Action = "restart-job"
-	Redrive        Action = "redrive" // the dead letters of the task
-	PauseTask      Action = "pause-task"
-	ResumeTask     Action = "resume-task"
-	PauseLane      Action = "pause-lane"
-	ResumeLane     Action = "resume-lane"
-	RemoveHold     Action = "remove-hold" // RunNow for the job, SetLimits without limits, and then with the earlier ones
+	RetryJob      Action = "retry-job"
+	RetryInstead  Action = "retry-instead" // delete Twin, then retry the job
+	MarkSucceeded Action = "mark-succeeded"
+	CancelJob     Action = "cancel-job"
+	RestartJob    Action = "restart-job"
+	Redrive       Action = "redrive" // the dead letters of the task
+	PauseTask     Action = "pause-task"
+	ResumeTask    Action = "resume-task"
+	PauseLane     Action = "pause-lane"
+	ResumeLane    Action = "resume-lane"
+	// RemoveHold is RunNow for the job, SetLimits without limits, and then with the earlier ones.
+	RemoveHold     Action = "remove-hold"
 	Unsubscribe    Action = "unsubscribe"
 	DeleteSchedule Action = "delete-schedule"
 	ResumeSchedule Action = "resume-schedule"

@@ -1,15 +1,16 @@
-// Package health gives the verdict on a queue: whether an operator has to act now, what is wrong, and the next step. The dashboard, the
-// command line and the metrics all show this one verdict.
+// Package health gives the verdict on a queue: whether an operator has to act now, what is wrong, and the next step.
+// The dashboard, the command line and the metrics all show this one verdict.
 //
-// The level follows from the symptoms in Stats, whatever their cause: level.go has the rules. The other files explain a symptom, and can
-// fail to do so. Notices describe states that are worth watching before a job suffers, such as a pause or a silent worker. Findings with
-// the same cause become one, with the highest of their levels. Only five states of the whole queue are urgent by themselves: no worker
-// runs passes, no worker takes back jobs, workers keep dying, a schedule cannot fire, and PostgreSQL's notification queue fills up.
-// A pause becomes urgent after a day.
+// The level follows from the symptoms in Stats, whatever their cause: level.go has the rules. The other files explain a
+// symptom, and can fail to do so. Notices describe states that are worth watching before a job suffers, such as a pause
+// or a silent worker. Findings with the same cause become one, with the highest of their levels. Only five states of
+// the whole queue are urgent by themselves: no worker runs passes, no worker takes back jobs, workers keep dying, a
+// schedule cannot fire, and PostgreSQL's notification queue fills up. A pause becomes urgent after a day.
 //
 // Each read covers small tables, the running jobs, or a limited number of entries of an index.
 //
-// The module prom can be older than this one. The names that it uses are in api/internal_health.txt, and must not change.
+// The module prom can be older than this one. The names that it uses are in api/internal_health.txt, and must not
+// change.
 //
 // [Workers] and [CountDeliveries] read the state of each worker and of each endpoint of webhooks.
 package health
@@ -53,7 +54,8 @@ type rule struct {
 	describe func(*state, rebase.TaskStats) Finding
 }
 
-// symptoms are in the order of their findings within a level. Late jobs come last, because the others are often their cause.
+// symptoms are in the order of their findings within a level. Late jobs come last, because the others are often their
+// cause.
 var symptoms = []rule{
 	{(*state).blockedLevel, func(t rebase.TaskStats) int64 { return int64(t.BlockedSequences) }, (*state).blocked},
 	{(*state).missedLevel, func(t rebase.TaskStats) int64 { return int64(t.Missed) }, (*state).missed},
@@ -101,7 +103,8 @@ func Check(ctx context.Context, r *selection.Reader, s *rebase.Stats) (*Report, 
 // isEmptySQL relies on the primary key.
 const isEmptySQL = `select not exists (select from rebase.jobs) and not exists (select from rebase.schedules) and not exists (select from rebase.workers)`
 
-// find returns the notices, and each symptom of the tasks in which it is worst. It continues after an error, because Stats alone gives no level that is too low.
+// find returns the notices, and each symptom of the tasks in which it is worst. It continues after an error, because
+// Stats alone gives no level that is too low.
 func (st *state) find() (list []Finding) {
 	for _, notice := range notices {
 		for _, f := range notice(st) {

@@ -10,9 +10,10 @@ import (
 	"github.com/rebasejobs/rebase/webhook"
 )
 
-// The level of each symptom of a task. These functions see no cause, so an unknown cause cannot hide a symptom.
-// Watch means that some jobs suffer. Act means that they will continue to suffer unless an operator acts. Act follows from a fixed
-// number or from a limit that the user has declared, and never from a trend. docs/operations/monitoring.md lists the rules.
+// The level of each symptom of a task. These functions see no cause, so an unknown cause cannot hide a symptom. Watch
+// means that some jobs suffer. Act means that they will continue to suffer unless an operator acts. Act follows from a
+// fixed number or from a limit that the user has declared, and never from a trend. docs/operations/monitoring.md lists
+// the rules.
 
 const (
 	// behind is the time after which waiting jobs are late. A deploy may leave a task without workers for this long.
@@ -29,8 +30,9 @@ func allowed(t rebase.TaskStats) time.Duration { return cmp.Or(t.StartWithin, be
 // tooLong returns the wait from which an operator must act, even if the jobs move.
 func tooLong(t rebase.TaskStats) time.Duration { return cmp.Or(t.StartWithin, symptom.TooLong) }
 
-// othersFault reports whether only a few customers suffer, whatever the symptom is. An endpoint is a customer's own server, so only
-// several of them can show a fault of ours. Other lanes can also be shards or priorities, so they must be a small minority.
+// othersFault reports whether only a few customers suffer, whatever the symptom is. An endpoint is a customer's own
+// server, so only several of them can show a fault of ours. Other lanes can also be shards or priorities, so they must
+// be a small minority.
 func othersFault(t rebase.TaskStats) bool {
 	if t.Task == webhook.Task {
 		return t.TroubledLanes <= max(t.WorkingLanes, 1)
@@ -56,7 +58,8 @@ func (st *state) lateLevel(t rebase.TaskStats) Level {
 	return harmLevel(t, standsStill || t.Behind >= tooLong(t))
 }
 
-// throttled reports whether a lane's rate starts no job within StartWithin. These limits contradict each other, which is no customer's fault.
+// throttled reports whether a lane's rate starts no job within StartWithin. These limits contradict each other, which
+// is no customer's fault.
 func throttled(t rebase.TaskStats) bool {
 	tooSlow := func(l rebase.Limits) bool {
 		return l.Rate.Jobs > 0 && l.Rate.Per/time.Duration(l.Rate.Jobs) > t.StartWithin
@@ -64,7 +67,8 @@ func throttled(t rebase.TaskStats) bool {
 	return t.StartWithin > 0 && t.Task != webhook.Task && slices.ContainsFunc(t.Limits, tooSlow)
 }
 
-// blockedLevel is the level of jobs whose wait never ends by itself. They need not become late first, unless an endpoint is the cause.
+// blockedLevel is the level of jobs whose wait never ends by itself. They need not become late first, unless an
+// endpoint is the cause.
 func (*state) blockedLevel(t rebase.TaskStats) Level {
 	if !t.Blocked {
 		return OK

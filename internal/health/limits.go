@@ -77,9 +77,9 @@ type hold struct {
 	Job        int64 // the job that returned RateLimited; 0 if it is not found
 }
 
-// holdsSQL returns the holds that last for more than a minute. Short holds are normal, and show as symptoms if they follow each other. It
-// finds the rate-limited job by jobs_unfinished, at the front of its lane. The holds of the webhooks, $2, are always short, and a failed
-// attempt causes them.
+// holdsSQL returns the holds that last for more than a minute. Short holds are normal, and show as symptoms if they
+// follow each other. It finds the rate-limited job by jobs_unfinished, at the front of its lane. The holds of the
+// webhooks, $2, are always short, and a failed attempt causes them.
 func holdsSQL(a schema.Access) string {
 	return `
 select l.task, l.lane, l.held_until, coalesce((

@@ -13,9 +13,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/symptom"
 )
 
-// Notices about workers. A notice is worth watching before any job suffers. A symptom with the same cause raises its level.
+// Notices about workers. A notice is worth watching before any job suffers. A symptom with the same cause raises its
+// level.
 
-// rejected returns due jobs whose claims the database rejects, one for each task. The entry for a whole task is its first.
+// rejected returns due jobs whose claims the database rejects, one for each task. The entry for a whole task is its
+// first.
 func (st *state) rejected() (list []Finding) {
 	for _, s := range slices.CompactFunc(slices.Clone(st.SetAside), func(x, y rebase.SetAsideJob) bool { return x.Task == y.Task }) {
 		f := Finding{Kind: KindRejected, Short: "the database rejects jobs of " + s.Task, Task: s.Task, Job: s.ID, Status: rebase.StatusPending,
@@ -44,7 +46,8 @@ func (st *state) silentWorkers() (list []Finding) {
 	return list
 }
 
-// probation is the longest time for which a worker of any release must run before it takes back jobs whose default lease has ended.
+// probation is the longest time for which a worker of any release must run before it takes back jobs whose default
+// lease has ended.
 const probation = 2 * time.Minute
 
 func (st *state) silent(w Worker) Finding {
@@ -70,7 +73,8 @@ func (st *state) silent(w Worker) Finding {
 	return f
 }
 
-// shortLivedSQL counts the workers that have started and died within 30 minutes, unless none has died for 15. A worker that shuts down deletes its row.
+// shortLivedSQL counts the workers that have started and died within 30 minutes, unless none has died for 15. A worker
+// that shuts down deletes its row.
 const shortLivedSQL = `
 select count(*)::int, max(w.seen_at)
 from rebase.workers w
@@ -106,8 +110,9 @@ func (st *state) died() (list []Finding) {
 	return list
 }
 
-// nudgeSQL returns the oldest of the first 100 nudges, by the primary key, and the session that holds the lock of passes. A nudge has no
-// time, so its age is that of the last change or signal of its job. Unless $1 is true, the job itself must wait.
+// nudgeSQL returns the oldest of the first 100 nudges, by the primary key, and the session that holds the lock of
+// passes. A nudge has no time, so its age is that of the last change or signal of its job. Unless $1 is true, the job
+// itself must wait.
 func nudgeSQL(a schema.Access) string {
 	holder := `null::int`
 	if a.Sees("pg_locks") {
@@ -131,8 +136,9 @@ limit 1`
 // stillNudgedSQL relies on the primary key.
 const stillNudgedSQL = `select exists (select from rebase.nudges n where n.id = $1)`
 
-// unreleased reports nudges that no worker reads. The waits of all tasks then never end. A pass also inserts nudges for old jobs, and the
-// next pass deletes them within milliseconds. Therefore a nudge counts only if it is still there a moment later.
+// unreleased reports nudges that no worker reads. The waits of all tasks then never end. A pass also inserts nudges for
+// old jobs, and the next pass deletes them within milliseconds. Therefore a nudge counts only if it is still there a
+// moment later.
 func (st *state) unreleased() []Finding {
 	if !st.access.Can("select", schema.Nudges) {
 		return nil

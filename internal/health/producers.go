@@ -8,8 +8,9 @@ import (
 
 // A task whose jobs no longer arrive. This fact does not change the verdict, because a weekend looks the same.
 
-// ceasedSQL finds those of the tasks $1 that have had runs in each half hour from this time yesterday on, for at least twelve hours, and
-// then none for an hour. A task that rests at night or runs by the hour has gaps. The statement relies on the primary key.
+// ceasedSQL finds those of the tasks $1 that have had runs in each half hour from this time yesterday on, for at least
+// twelve hours, and then none for an hour. A task that rests at night or runs by the hour has gaps. The statement
+// relies on the primary key.
 const ceasedSQL = `
 select a.task, max(a.start) + interval '30 min'
 from rebase.activity a
@@ -19,7 +20,8 @@ having count(*) >= 24 and max(a.start) < now() - interval '90 min'
 and (count(*) + 1) * interval '30 min' >= max(a.start) - (now() - interval '1 day')
 order by a.task`
 
-// ceased reports the tasks whose steady stream of jobs has ended. Their workers wait, so the cause is outside the queue.
+// ceased reports the tasks whose steady stream of jobs has ended. Their workers wait, so the cause is outside the
+// queue.
 func (st *state) ceased() (list []Finding) {
 	var idle []string
 	for name := range st.served {

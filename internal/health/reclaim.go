@@ -11,8 +11,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
-// The database cannot distinguish a dead worker from one that is cut off, so an operator decides. The command line and the dashboard
-// show the same facts before that decision, and refuse it if a later heartbeat has disproved it.
+// The database cannot distinguish a dead worker from one that is cut off, so an operator decides. The command line and
+// the dashboard show the same facts before that decision, and refuse it if a later heartbeat has disproved it.
 
 // ReclaimEffect is the effect of Queue.Reclaim on the jobs.
 const ReclaimEffect = "The jobs run again as after a crash, so a job in its last attempt becomes a dead letter."

@@ -8,11 +8,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
-// Tasks that catch up after a pause or an outage. Neither leaves a record when it ends, but the figures of the charts have a gap.
-// If the figures are missing, the whole wait counts.
+// Tasks that catch up after a pause or an outage. Neither leaves a record when it ends, but the figures of the charts
+// have a gap. If the figures are missing, the whole wait counts.
 
-// runsSinceSQL returns the start of each task's oldest run that the figures may still lack. It reads running jobs by the ids in
-// rebase.claims, and those that have just ended by jobs_finished_at.
+// runsSinceSQL returns the start of each task's oldest run that the figures may still lack. It reads running jobs by
+// the ids in rebase.claims, and those that have just ended by jobs_finished_at.
 const runsSinceSQL = `
 select r.task, min(coalesce(r.started_at, r.updated_at))
 from (
@@ -27,7 +27,8 @@ from (
 where r.task = any($1::text[]) and r.status <> 'cancelled'
 group by r.task`
 
-// readResumed finds the late tasks that ran no job for half of their wait, and have since been running for less than their jobs may wait.
+// readResumed finds the late tasks that ran no job for half of their wait, and have since been running for less than
+// their jobs may wait.
 func (st *state) readResumed() {
 	var tasks []string
 	for _, t := range st.Tasks {

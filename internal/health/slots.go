@@ -8,7 +8,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// If no slot is free, a finding names the task that holds the slots. If its jobs hang or fail, they have a finding of their own, which comes first.
+// If no slot is free, a finding names the task that holds the slots. If its jobs hang or fail, they have a finding of
+// their own, which comes first.
 
 // A holder is the task that has the most jobs in the slots that a task waits for. It is zero if they hold none.
 type holder struct {
@@ -18,8 +19,8 @@ type holder struct {
 	Started   time.Time // the median of the starts
 }
 
-// holderSQL reads at most 500 held jobs of the workers of the task $1, by the ids in rebase.claims. If the task or its group is at
-// its own limit in a worker, the other jobs of that worker do not count.
+// holderSQL reads at most 500 held jobs of the workers of the task $1, by the ids in rebase.claims. If the task or its
+// group is at its own limit in a worker, the other jobs of that worker do not count.
 var holderSQL = `
 select h.task, coalesce(min(h.group_name) filter (where h.at_limit), ''), count(*)::int, (sum(count(*)) over ())::int,
   coalesce(percentile_disc(0.5) within group (order by h.started_at), now())
@@ -49,7 +50,8 @@ func (st *state) holder(task string) holder {
 	return holder{}
 }
 
-// unlessSlow begins each advice to add slots. Full slots look the same whether more jobs arrive or each job takes longer.
+// unlessSlow begins each advice to add slots. Full slots look the same whether more jobs arrive or each job takes
+// longer.
 const unlessSlow = "The dashboard shows each task's run time. " +
 	"If the running jobs take longer than usual, look for a lock or a slow query: more workers can make that worse. Otherwise "
 

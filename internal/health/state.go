@@ -18,8 +18,8 @@ import (
 
 // The data and the helpers that several checks use.
 
-// A state is Stats with the data that it lacks. It belongs to one call. After a read has failed, all reads return nothing, so a finding
-// keeps its level and loses only its explanation.
+// A state is Stats with the data that it lacks. It belongs to one call. After a read has failed, all reads return
+// nothing, so a finding keeps its level and loses only its explanation.
 type state struct {
 	*rebase.Stats
 	ctx       context.Context
@@ -85,7 +85,8 @@ cross join lateral (
 ) x
 group by t.task`
 
-// recount counts the jobs of the first tasks again that Stats has not counted to the end. Stats divides its limit among the tasks.
+// recount counts the jobs of the first tasks again that Stats has not counted to the end. Stats divides its limit among
+// the tasks.
 func (st *state) recount() {
 	tasks := map[string]*rebase.TaskStats{}
 	var names []string

@@ -126,7 +126,8 @@ const declareOrDelete = "Only workers whose code declares a schedule fire it. St
 
 var orphanedSQL = `select s.id, s.task from rebase.schedules s where not s.paused and ` + symptom.Orphaned + ` order by s.id limit 100`
 
-// orphanedSchedules returns the schedules that will miss their next slot. A task with StartWithin needs no worker until then.
+// orphanedSchedules returns the schedules that will miss their next slot. A task with StartWithin needs no worker until
+// then.
 func (st *state) orphanedSchedules() (list []Finding) {
 	orphans := rows[struct{ ID, Task string }](st, orphanedSQL)
 	within := map[string]time.Duration{}
@@ -147,7 +148,8 @@ func (st *state) orphanedSchedules() (list []Finding) {
 
 const declaredSQL = `select s.declared from rebase.schedules s where s.id = $1`
 
-// declared reports whether a schedule comes from code. Any other schedule exists only in its row, so a deletion would lose it.
+// declared reports whether a schedule comes from code. Any other schedule exists only in its row, so a deletion would
+// lose it.
 func (st *state) declared(id string) (declared bool) {
 	st.read(pg.Statement{SQL: declaredSQL, Args: []any{id}, Rows: pg.Scan(&declared)})
 	return declared

@@ -50,7 +50,8 @@ func (st *state) unserved() (list []Finding) {
 	return list
 }
 
-// deserted names the most urgent work that waits while no worker is alive. Jobs that a dead worker holds also wait, until a worker takes them back.
+// deserted names the most urgent work that waits while no worker is alive. Jobs that a dead worker holds also wait,
+// until a worker takes them back.
 func (st *state) deserted(due []rebase.TaskStats) []Finding {
 	f := Finding{Kind: KindNoWorker, Short: "no worker is alive", Text: "No worker is alive: ", Rest: ".", cause: string(KindNoWorker),
 		Next: "Check the processes that run workers: have they ended, or can they not reach the database? If a timer starts them, set StartWithin."}

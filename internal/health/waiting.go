@@ -10,8 +10,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/symptom"
 )
 
-// The explanation of late jobs. It follows a late job to the job that keeps it waiting. If another finding describes the reason, the
-// late jobs get its cause, and become a part of it.
+// The explanation of late jobs. It follows a late job to the job that keeps it waiting. If another finding describes
+// the reason, the late jobs get its cause, and become a part of it.
 
 // late describes the late jobs of a task.
 func (st *state) late(t rebase.TaskStats) Finding {
@@ -147,7 +147,8 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	if t.Hanging > 0 {
 		hanging = t.Task
 	}
-	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited for long.
+	// A worker holds no job for a moment between two claims, so it is idle only if the higher priority has also waited
+	// for long.
 	higherRuns := x.HigherTask != "" && (x.Busy > 0 || st.At.Sub(x.HigherSince) < stalled)
 	higherHolds := h.Task == "" || h.Task == x.HigherTask
 	hasLeft := x.Job.Status != rebase.StatusPending // since Stats has read it

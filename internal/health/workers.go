@@ -36,8 +36,8 @@ func (w Worker) Jobs() string {
 	return selection.Link("jobs", url.Values{"id": {strings.Trim(fmt.Sprint(w.IDs), "[]")}})
 }
 
-// knownSQL returns the rows of rebase.workers, and the workers that only have claims, because a shutdown deletes the row. A new worker
-// can claim before its first heartbeat, so such claims count only after a few seconds.
+// knownSQL returns the rows of rebase.workers, and the workers that only have claims, because a shutdown deletes the
+// row. A new worker can claim before its first heartbeat, so such claims count only after a few seconds.
 const knownSQL = `(
   select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, ` + schema.Alive + ` as alive
   from rebase.workers w
@@ -49,8 +49,8 @@ const knownSQL = `(
   having max(c.locked_until - c.lease) < now() - interval '5 s'
 )`
 
-// workersSQL returns the workers w that satisfy a condition. It reads running jobs by the ids in rebase.claims. A silent worker also
-// holds the restarted jobs that wait for its leases, because Reclaim also frees them.
+// workersSQL returns the workers w that satisfy a condition. It reads running jobs by the ids in rebase.claims. A
+// silent worker also holds the restarted jobs that wait for its leases, because Reclaim also frees them.
 func workersSQL(where string) string {
 	return `
 select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.alive, h.n, h.ids, h.since, h.until
@@ -78,7 +78,8 @@ func Workers(ctx context.Context, pool pg.Pool) ([]Worker, error) {
 	return readWorkers(ctx, pool, `w.alive or h.n > 0`)
 }
 
-// FindWorkers returns at most MaxWorkers workers that have one of the ids or hosts, even if they are dead and hold no jobs.
+// FindWorkers returns at most MaxWorkers workers that have one of the ids or hosts, even if they are dead and hold no
+// jobs.
 func FindWorkers(ctx context.Context, pool pg.Pool, ids, hosts []string) ([]Worker, error) {
 	return readWorkers(ctx, pool, `w.id = any($1::text[]) or w.host = any($2::text[])`, ids, hosts)
 }

@@ -3,8 +3,8 @@ package lease
 
 import "time"
 
-// A Lease is the VisibilityTimeout: the time after which other workers may take back the jobs of a worker that no longer
-// renews its claims.
+// A Lease is the VisibilityTimeout: the time after which other workers may take back the jobs of a worker that no
+// longer renews its claims.
 type Lease time.Duration
 
 // MaxPeriod is the longest time between two heartbeats of a worker.
@@ -19,8 +19,8 @@ func (l Lease) Period() time.Duration { return min(time.Duration(l)/3, MaxPeriod
 // Retry is the time after which a renewal that failed is repeated.
 func (l Lease) Retry() time.Duration { return min(time.Duration(l)/15, time.Second) }
 
-// Trust is the time for which a worker relies on a claim after it has sent the request. It is a tenth shorter than the lease,
-// so that the worker ends the handler's context before the lease can have ended.
+// Trust is the time for which a worker relies on a claim after it has sent the request. It is a tenth shorter than the
+// lease, so that the worker ends the handler's context before the lease can have ended.
 func (l Lease) Trust() time.Duration { return time.Duration(l) * 9 / 10 }
 
 // Isolation is the time for which a job whose worker died must run before other such jobs may start.

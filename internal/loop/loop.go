@@ -1,5 +1,5 @@
-// Package loop contains the parts of which the worker's loops consist: a signal that wakes one goroutine, and a timer for
-// something that is due at a time, which any goroutine may bring forward.
+// Package loop contains the parts of which the worker's loops consist: a signal that wakes one goroutine, and a timer
+// for something that is due at a time, which any goroutine may bring forward.
 package loop
 
 import (
@@ -11,8 +11,8 @@ import (
 // Never is a time that no timer reaches.
 var Never = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 
-// A Signal wakes one goroutine. Setting a signal that is already set has no effect. A goroutine that changes state must change
-// it first and set the signal afterwards. Then the goroutine that waits cannot miss the change.
+// A Signal wakes one goroutine. Setting a signal that is already set has no effect. A goroutine that changes state must
+// change it first and set the signal afterwards. Then the goroutine that waits cannot miss the change.
 type Signal chan struct{}
 
 // NewSignal returns a signal that is not set.
@@ -34,7 +34,8 @@ func (s Signal) Clear() {
 	}
 }
 
-// Wait returns when the signal is set, when d has passed, or when done is closed. If d is negative, there is no time limit.
+// Wait returns when the signal is set, when d has passed, or when done is closed. If d is negative, there is no time
+// limit.
 func (s Signal) Wait(d time.Duration, done <-chan struct{}) {
 	var timeout <-chan time.Time
 	if d >= 0 {
@@ -75,8 +76,8 @@ func Max(a, b time.Time) time.Time {
 	return a
 }
 
-// A Timer is the time at which a loop must do something. The zero time means now. The loop's signal is set when the time
-// moves forward, so that the loop does not sleep past it.
+// A Timer is the time at which a loop must do something. The zero time means now. The loop's signal is set when the
+// time moves forward, so that the loop does not sleep past it.
 type Timer struct {
 	signal Signal
 
@@ -123,7 +124,8 @@ func (t *Timer) Now() {
 	t.signal.Set()
 }
 
-// Replace changes the time if it is still the old one. Otherwise another goroutine has changed it, and that time remains.
+// Replace changes the time if it is still the old one. Otherwise another goroutine has changed it, and that time
+// remains.
 func (t *Timer) Replace(old, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -135,18 +137,21 @@ func (t *Timer) Replace(old, at time.Time) {
 // Backoff returns the pause before something is tried again that was rejected n times before: 1 s, doubling to 1 min.
 func Backoff(n int) time.Duration { return min(time.Second<<min(n, 10), time.Minute) }
 
-// Pause returns the time between two searches for jobs, if one takes the given time. Quick searches use a twentieth of their loop's
-// time. Slow ones use up to a third, because jobs wait for them, and a busy machine makes every statement slow.
+// Pause returns the time between two searches for jobs, if one takes the given time. Quick searches use a twentieth of
+// their loop's time. Slow ones use up to a third, because jobs wait for them, and a busy machine makes every statement
+// slow.
 func Pause(took time.Duration) time.Duration { return min(20*took, time.Second+2*took) }
 
-// Cooldown returns the time at which maintenance that began at a given time may continue. Maintenance uses at most a tenth of its
-// loop's time, even while other work is always waiting. The cooldown has no upper limit, so use Pause if jobs wait for its end.
+// Cooldown returns the time at which maintenance that began at a given time may continue. Maintenance uses at most a
+// tenth of its loop's time, even while other work is always waiting. The cooldown has no upper limit, so use Pause if
+// jobs wait for its end.
 func Cooldown(began time.Time) time.Time {
 	took := time.Since(began)
 	return began.Add(took + max(20*time.Millisecond, 9*took))
 }
 
-// Guarded calls a function of the user in a goroutine of its own. It returns false if the function called runtime.Goexit.
+// Guarded calls a function of the user in a goroutine of its own. It returns false if the function called
+// runtime.Goexit.
 func Guarded(f func()) (returned bool) {
 	done := make(chan struct{})
 	go func() {

@@ -1,9 +1,9 @@
 package payload
 
-// The text of an error or a panic is changed as little as possible, so that it can be stored. PostgreSQL rejects NUL and
-// invalid UTF-8, and one rejected row would delay a whole batch of results. The invariant: the returned text can be stored,
-// has at most the given number of characters, and ends with a mark if it was cut. These functions never panic, whatever
-// the methods of the value do.
+// The text of an error or a panic is changed as little as possible, so that it can be stored. PostgreSQL rejects NUL
+// and invalid UTF-8, and one rejected row would delay a whole batch of results. The invariant: the returned text can be
+// stored, has at most the given number of characters, and ends with a mark if it was cut. These functions never panic,
+// whatever the methods of the value do.
 
 import (
 	"fmt"

@@ -1,6 +1,7 @@
 package payload
 
-// The values of steps are stored as json, and not as jsonb. They need only be valid JSON in UTF-8, and are decoded into their own type.
+// The values of steps are stored as json, and not as jsonb. They need only be valid JSON in UTF-8, and are decoded into
+// their own type.
 
 import (
 	"bytes"
@@ -40,8 +41,8 @@ func EncodeValue[T any](p *T, limit int) (raw []byte, reason string) {
 	return raw, ""
 }
 
-// Loss returns the place and the kind of the first change that encoding and decoding make to *p, or "". EncodeValue must have accepted
-// the value. Loss trusts types that encode themselves, and fields with the tag "-".
+// Loss returns the place and the kind of the first change that encoding and decoding make to *p, or "". EncodeValue
+// must have accepted the value. Loss trusts types that encode themselves, and fields with the tag "-".
 func Loss[T any](p *T) string {
 	if why := loss(reflect.ValueOf(p).Elem(), false, 0); why != "" {
 		return Storable("$"+why, maxReason)
@@ -52,7 +53,8 @@ func Loss[T any](p *T) string {
 // largestExact is the largest integer up to which a float64 holds all integers.
 const largestExact = 1 << 53
 
-// loss returns the rest of the path and the change. untyped reports that v is inside an interface, where numbers become float64.
+// loss returns the rest of the path and the change. untyped reports that v is inside an interface, where numbers become
+// float64.
 func loss(v reflect.Value, untyped bool, depth int) string {
 	if !v.IsValid() || depth > maxNesting || encodesItself(v) {
 		return ""

@@ -1,9 +1,9 @@
 package payload
 
-// json.Marshal replaces each byte that is not UTF-8 with U+FFFD and returns no error. If its output contains U+FFFD, the
-// walk visits the Go value as encoding/json does, to distinguish a lost byte from a real U+FFFD and from an escape in a
-// RawMessage. The invariant: the walk checks every string that was encoded. It may check others as well, so it can only
-// be too strict.
+// json.Marshal replaces each byte that is not UTF-8 with U+FFFD and returns no error. If its output contains U+FFFD,
+// the walk visits the Go value as encoding/json does, to distinguish a lost byte from a real U+FFFD and from an escape
+// in a RawMessage. The invariant: the walk checks every string that was encoded. It may check others as well, so it can
+// only be too strict.
 
 import (
 	"bytes"
@@ -18,11 +18,11 @@ import (
 )
 
 // hiddenFault searches v for faults that json.Marshal does not report, or reports without their place: strings with
-// invalid UTF-8, NaN, and channels. Marshal writes the U+FFFD of a bad byte as the escape \ufffd or, if it was built with
-// GOEXPERIMENT=jsonv2, as itself. A json.RawMessage can contain the same escape, so only the value can decide.
-// hiddenFault also visits fields that are shadowed by another field of the same name. The output of a MarshalJSON method
-// cannot be checked: an escaped \ufffd in it is rejected, unless the value is a byte slice and returns its own bytes, as
-// RawMessage does.
+// invalid UTF-8, NaN, and channels. Marshal writes the U+FFFD of a bad byte as the escape \ufffd or, if it was built
+// with GOEXPERIMENT=jsonv2, as itself. A json.RawMessage can contain the same escape, so only the value can decide.
+// hiddenFault also visits fields that are shadowed by another field of the same name. The output of a MarshalJSON
+// method cannot be checked: an escaped \ufffd in it is rejected, unless the value is a byte slice and returns its own
+// bytes, as RawMessage does.
 func hiddenFault(v any) (reason string) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -50,8 +50,8 @@ type walkVisit struct {
 	t   reflect.Type
 }
 
-// value checks one value in the order of encoding/json: first its methods, then its kind. It also reports the faults that
-// json.Marshal finds itself, because the walk knows their place.
+// value checks one value in the order of encoding/json: first its methods, then its kind. It also reports the faults
+// that json.Marshal finds itself, because the walk knows their place.
 func (w *valueWalk) value(v reflect.Value, depth int) string {
 	if !v.IsValid() {
 		return ""
@@ -119,8 +119,8 @@ func (w *valueWalk) contents(v reflect.Value, depth int) string {
 	return ""
 }
 
-// fields visits the fields that can be encoded. The fields of an embedded struct without a name in its tag belong to the
-// outer struct, whatever methods the embedded one has, and even if its type is not exported.
+// fields visits the fields that can be encoded. The fields of an embedded struct without a name in its tag belong to
+// the outer struct, whatever methods the embedded one has, and even if its type is not exported.
 func (w *valueWalk) fields(v reflect.Value, depth int) string {
 	for f, fv := range v.Fields() {
 		tag := f.Tag.Get("json")

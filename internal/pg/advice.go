@@ -42,7 +42,8 @@ func (s Schema) Advise(err error) error {
 	return &advised{err, more}
 }
 
-// failedFunction returns the function in an error's context. The context's other lines contain SQL, and so perhaps values.
+// failedFunction returns the function in an error's context. The context's other lines contain SQL, and so perhaps
+// values.
 func failedFunction(where string) string {
 	for line := range strings.Lines(where) {
 		if line = strings.TrimSpace(line); strings.HasPrefix(line, "PL/pgSQL") {
@@ -56,11 +57,13 @@ func failedFunction(where string) string {
 const PoolerAdvice = "the pooler does not keep prepared statements: set max_prepared_statements in the pooler, " +
 	"or add default_query_exec_mode=cache_describe to the database's address"
 
-// primaryAdvice names the parameter with which pgx refuses a standby. Without it, a pool keeps its connections to a former primary.
+// primaryAdvice names the parameter with which pgx refuses a standby. Without it, a pool keeps its connections to a
+// former primary.
 const primaryAdvice = "use the address of the primary, with target_session_attrs=read-write"
 
-// IsPooler reports whether err comes from a pooler that does not keep prepared statements: the statement is unknown
-// on this connection of the server, or another client has prepared it. The same error of a trigger's function is not meant.
+// IsPooler reports whether err comes from a pooler that does not keep prepared statements: the statement is unknown on
+// this connection of the server, or another client has prepared it. The same error of a trigger's function is not
+// meant.
 func IsPooler(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok || pgErr.Where != "" {
@@ -103,8 +106,8 @@ func (s Schema) nextStep(code string, inFunction bool) string {
 // that the user has chosen the wrong schema.
 const ChooseOr = "set Options.Schema if the queue is in another schema, or "
 
-// AdviseCaller returns the error of a call that the user made, with the next step if the schema is missing, a lock was not
-// available, the server is read-only, or a pooler does not keep prepared statements.
+// AdviseCaller returns the error of a call that the user made, with the next step if the schema is missing, a lock was
+// not available, the server is read-only, or a pooler does not keep prepared statements.
 func (s Schema) AdviseCaller(err error) error {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A Bound is the maximum number of rows in a round. A round that takes too long sets it to half of that round's size. Later
-// rounds that finish early raise it. Zero means no limit.
+// A Bound is the maximum number of rows in a round. A round that takes too long sets it to half of that round's size.
+// Later rounds that finish early raise it. Zero means no limit.
 type Bound int
 
 // Of returns how many of n rows the next round may have.
@@ -20,7 +20,8 @@ func (b Bound) Of(n int) int {
 // Shrink lowers the bound after a round of n rows that took too long or was rejected.
 func (b *Bound) Shrink(n int) { *b = Bound(max(n/2, 1)) }
 
-// Grow raises the bound after a round of n rows that succeeded, unless n was far below it. Above most, it removes the bound.
+// Grow raises the bound after a round of n rows that succeeded, unless n was far below it. Above most, it removes the
+// bound.
 func (b *Bound) Grow(n int, took, limit time.Duration, most int) {
 	switch {
 	case *b == 0 || n < int(*b)/2:
@@ -40,8 +41,8 @@ func (b *Bound) Grow(n int, took, limit time.Duration, most int) {
 // first.
 type Parts[T any] [][]T
 
-// InParts calls send with the rows, or with parts of them if the database rejects some. It calls rejected for each row that is rejected
-// alone. It returns the first other error.
+// InParts calls send with the rows, or with parts of them if the database rejects some. It calls rejected for each row
+// that is rejected alone. It returns the first other error.
 func InParts[T any](rows []T, send func([]T) error, rejected func(T, error)) error {
 	if len(rows) == 0 {
 		return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// A Connectivity records whether the two connections of a worker reach the database. It logs each change once, and spaces out the
-// attempts to connect.
+// A Connectivity records whether the two connections of a worker reach the database. It logs each change once, and
+// spaces out the attempts to connect.
 type Connectivity struct {
 	Claims, Results ConnState
 	Schema          Schema // for the advice in errors
@@ -37,7 +37,8 @@ type ConnState struct {
 	stale        bool  // the last round failed, but did not count
 }
 
-// NewConnectivity returns a Connectivity for connections that have not been used. It calls back when a connection works again.
+// NewConnectivity returns a Connectivity for connections that have not been used. It calls back when a connection works
+// again.
 func NewConnectivity(log *slog.Logger, worker string, back func()) *Connectivity {
 	r := &Connectivity{log: log, worker: worker, back: back, returned: make(chan struct{})}
 	r.Claims.connectivity = r
@@ -52,8 +53,8 @@ func (l *ConnState) Away() bool {
 	return l.away
 }
 
-// Rejection returns the database's own error, with the next step. It returns nil if the connection works, or if the database
-// did not answer.
+// Rejection returns the database's own error, with the next step. It returns nil if the connection works, or if the
+// database did not answer.
 func (l *ConnState) Rejection() error {
 	l.connectivity.mu.Lock()
 	defer l.connectivity.mu.Unlock()
@@ -70,9 +71,10 @@ func (r *Connectivity) Cut() time.Time {
 	return r.cut
 }
 
-// Report records the result of a round that began at a given time. A round that failed on an open connection is not an outage
-// yet, because that connection may have been broken for long: the next round must fail as well. A round that began before the
-// other connection's last success may only have waited for the end of an outage. One such round does not count.
+// Report records the result of a round that began at a given time. A round that failed on an open connection is not an
+// outage yet, because that connection may have been broken for long: the next round must fail as well. A round that
+// began before the other connection's last success may only have waited for the end of an outage. One such round does
+// not count.
 func (l *ConnState) Report(began time.Time, err error) {
 	r := l.connectivity
 	r.mu.Lock()
@@ -134,11 +136,12 @@ func (r *Connectivity) logChange(away bool, err error) {
 	}
 }
 
-// longestRedial is the longest pause between two attempts to connect of a loop that does not share its attempts with the others.
+// longestRedial is the longest pause between two attempts to connect of a loop that does not share its attempts with
+// the others.
 const longestRedial = 750 * time.Millisecond
 
-// A Redial spaces out attempts to connect: 50 ms doubling to 500 ms. Jitter keeps many processes from connecting at the same
-// moment. Its zero value is ready.
+// A Redial spaces out attempts to connect: 50 ms doubling to 500 ms. Jitter keeps many processes from connecting at the
+// same moment. Its zero value is ready.
 type Redial struct{ failures int }
 
 // Next returns the time until the next attempt.
@@ -151,9 +154,9 @@ func (r *Redial) Next() time.Duration {
 // Reset begins again with the shortest pause, after a success.
 func (r *Redial) Reset() { r.failures = 0 }
 
-// WaitToRedial waits before a loop tries the database again. The first attempt after a broken connection follows immediately.
-// After that, only one loop tries at a time, so that a process connects about twice a second during an outage, and work resumes
-// within a second after it. When one loop has succeeded, the others follow immediately.
+// WaitToRedial waits before a loop tries the database again. The first attempt after a broken connection follows
+// immediately. After that, only one loop tries at a time, so that a process connects about twice a second during an
+// outage, and work resumes within a second after it. When one loop has succeeded, the others follow immediately.
 func (r *Connectivity) WaitToRedial(again *Redial, done <-chan struct{}) {
 	r.mu.Lock()
 	returned := r.returned
@@ -161,7 +164,8 @@ func (r *Connectivity) WaitToRedial(again *Redial, done <-chan struct{}) {
 	if again.failures > 1 {
 		now := time.Now()
 		wait = max(wait, r.nextTry.Sub(now))
-		r.nextTry = now.Add(wait + 350*time.Millisecond + rand.N(300*time.Millisecond)) // many processes must not fall into step
+		// many processes must not fall into step
+		r.nextTry = now.Add(wait + 350*time.Millisecond + rand.N(300*time.Millisecond))
 	}
 	r.mu.Unlock()
 	t := time.NewTimer(wait)

@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// The worker must know three things about an error: whether the connection is unusable, whether the transaction may have been
-// committed, and whether the database rejected a statement. The errors of a Session have a mark for the cases that the error
-// of pgx does not show.
+// The worker must know three things about an error: whether the connection is unusable, whether the transaction may
+// have been committed, and whether the database rejected a statement. The errors of a Session have a mark for the cases
+// that the error of pgx does not show.
 
 // A connectError marks a failure before anything was sent.
 type connectError struct{ err error }
@@ -28,12 +28,13 @@ func (e *lostError) Unwrap() error { return e.err }
 // Lost returns an error that IsLost recognises.
 func Lost(err error) error { return &lostError{err} }
 
-// ErrGivenUp matches the errors of code that makes the worker give up a connection, although the database can be reached.
+// ErrGivenUp matches the errors of code that makes the worker give up a connection, although the database can be
+// reached.
 var ErrGivenUp = errors.New("connection given up")
 
-// A rejectedError marks an error of a statement whose SQLSTATE belongs to outages, although the round had begun. A trigger that
-// queries another server can raise such an error. So can a plan that no longer fits the table; the next connection makes a
-// new plan.
+// A rejectedError marks an error of a statement whose SQLSTATE belongs to outages, although the round had begun. A
+// trigger that queries another server can raise such an error. So can a plan that no longer fits the table; the next
+// connection makes a new plan.
 type rejectedError struct{ err error }
 
 func (e *rejectedError) Error() string { return e.err.Error() }
@@ -52,8 +53,8 @@ func IsLost(err error) bool {
 		return false
 	}
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
-		// 0A000 is a standby's reply to "begin read write". It is also the error of a statement whose plan no longer fits
-		// its table. A new connection helps in both cases.
+		// 0A000 is a standby's reply to "begin read write". It is also the error of a statement whose plan no longer
+		// fits its table. A new connection helps in both cases.
 		return IsOutage(pgErr.Code) || pgErr.Code == "0A000" || IsPooler(err)
 	}
 	_, isNet := errors.AsType[net.Error](err)
@@ -99,8 +100,8 @@ func isAnswer(err error) bool {
 	return ok && cmp.Or(pgErr.SeverityUnlocalized, pgErr.Severity) == "ERROR"
 }
 
-// TookTooLong reports whether a round failed because it had too many rows: the payloads took too long on the network, or the
-// statement on the server. limit is the time limit of the round.
+// TookTooLong reports whether a round failed because it had too many rows: the payloads took too long on the network,
+// or the statement on the server. limit is the time limit of the round.
 func TookTooLong(err error, took, limit time.Duration) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	canceled := ok && pgErr.Code == "57014" // query_canceled

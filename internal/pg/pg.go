@@ -1,7 +1,7 @@
 // Package pg runs the statements of a worker and of an operator.
 //
-// Statements run in rounds. A round is one pipelined transaction, which first makes itself independent of the user's settings,
-// and then runs its statements. No result of a round counts before the reply to its COMMIT.
+// Statements run in rounds. A round is one pipelined transaction, which first makes itself independent of the user's
+// settings, and then runs its statements. No result of a round counts before the reply to its COMMIT.
 //
 //   - A round is begin, one select of set_config calls, the statements, and commit. It overrides the user's isolation
 //     level, encoding, JIT, search_path and planner settings. The planner is restricted so that only one good plan
@@ -29,7 +29,8 @@ type Statement struct {
 	Rows func(pgx.Rows) error
 }
 
-// Scan returns a function for Statement.Rows that reads the only row into dest. If there is no row, dest does not change.
+// Scan returns a function for Statement.Rows that reads the only row into dest. If there is no row, dest does not
+// change.
 func Scan(dest ...any) func(pgx.Rows) error { return Each(func() {}, dest...) }
 
 // Column returns a function for Statement.Rows that reads the only column of all rows.
@@ -51,9 +52,9 @@ func Each(f func(), dest ...any) func(pgx.Rows) error {
 	}
 }
 
-// Channel is the channel of all notifications. They are "t:task" (a job became pending), "y:task" (the worker on shift has no room),
-// "m:crew:members" (a crew changed), "l:task" (a pause or a limit changed), "c:id" (a running job was cancelled or restarted), "s:" (a
-// schedule changed) and "p:nonce" (a ping).
+// Channel is the channel of all notifications. They are "t:task" (a job became pending), "y:task" (the worker on shift
+// has no room), "m:crew:members" (a crew changed), "l:task" (a pause or a limit changed), "c:id" (a running job was
+// cancelled or restarted), "s:" (a schedule changed) and "p:nonce" (a ping).
 const Channel = "rebase_jobs"
 
 // NotifyNever is the value of rebase.Never in SQL. With this NotifyMode, a statement sends no notification.
@@ -67,8 +68,8 @@ func Interval(d time.Duration) string {
 	return strconv.FormatInt(d.Microseconds(), 10) + " microseconds"
 }
 
-// Microseconds returns a time span from the database, or a negative one for null. It limits the span to MaxDelay, because a
-// job can be due in thousands of years, which a Duration cannot hold.
+// Microseconds returns a time span from the database, or a negative one for null. It limits the span to MaxDelay,
+// because a job can be due in thousands of years, which a Duration cannot hold.
 func Microseconds(us *int64) time.Duration {
 	if us == nil {
 		return -1

@@ -9,11 +9,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// A Pool runs the statements of operators on the user's pool. The settings make a round independent of the user's settings,
-// but leave the choice of the plan to the planner.
+// A Pool runs the statements of operators on the user's pool. The settings make a round independent of the user's
+// settings, but leave the choice of the plan to the planner.
 //
-// A round waits 200 ms for the lock of a row. This is shorter than deadlock_timeout, so a round never makes another transaction
-// the victim of a deadlock. Round and Read try this five times.
+// A round waits 200 ms for the lock of a row. This is shorter than deadlock_timeout, so a round never makes another
+// transaction the victim of a deadlock. Round and Read try this five times.
 type Pool struct {
 	Pool    *pgxpool.Pool // for its configuration; statements go through the methods
 	Schema  Schema

@@ -10,11 +10,12 @@ import (
 	"strings"
 )
 
-// All statements and migrations are written for the schema "rebase". For a queue in another schema, Schema.SQL translates them where
-// they are sent: in a Pool, a Session, a Tx and the listener. No other code replaces text in SQL. A statement must therefore contain no
-// value of a user, and no argument may contain the schema's name.
+// All statements and migrations are written for the schema "rebase". For a queue in another schema, Schema.SQL
+// translates them where they are sent: in a Pool, a Session, a Tx and the listener. No other code replaces text in SQL.
+// A statement must therefore contain no value of a user, and no argument may contain the schema's name.
 
-// A Schema is the schema of a queue, with a channel, advisory locks and settings of its own. The zero value is "rebase".
+// A Schema is the schema of a queue, with a channel, advisory locks and settings of its own. The zero value is
+// "rebase".
 type Schema struct {
 	name     string
 	replacer *strings.Replacer

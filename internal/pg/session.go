@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// A Session is one of a worker's own connections. It belongs to one goroutine. It connects when a round needs a connection,
-// and drops the connection after the first error that may have broken it. The caller then does not know whether the round was
-// committed.
+// A Session is one of a worker's own connections. It belongs to one goroutine. It connects when a round needs a
+// connection, and drops the connection after the first error that may have broken it. The caller then does not know
+// whether the round was committed.
 type Session struct {
 	schema  Schema
 	connect func(context.Context) (*pgx.Conn, error)
@@ -28,7 +28,8 @@ type Session struct {
 	mode      pgx.QueryExecMode // the mode in which conn sends statements
 }
 
-// NewSession returns a session without a connection. It calls moved when a round meets another server than the one before.
+// NewSession returns a session without a connection. It calls moved when a round meets another server than the one
+// before.
 func NewSession(schema Schema, connect func(context.Context) (*pgx.Conn, error), moved func()) *Session {
 	return &Session{schema: schema, connect: connect, moved: moved}
 }
@@ -50,9 +51,9 @@ const (
 	commitSQL = `commit`
 )
 
-// Round runs the statements in one transaction, within limit. If there is no connection, it connects first, again within
-// limit. After an error that IsLost recognises, the transaction may have been committed. After any other error, it was
-// rolled back.
+// Round runs the statements in one transaction, within limit. If there is no connection, it connects first, again
+// within limit. After an error that IsLost recognises, the transaction may have been committed. After any other error,
+// it was rolled back.
 func (s *Session) Round(ctx context.Context, limit time.Duration, statements ...Statement) error {
 	if err := s.open(ctx, limit); err != nil {
 		return err
@@ -79,8 +80,8 @@ func (s *Session) Round(ctx context.Context, limit time.Duration, statements ...
 	return nil
 }
 
-// batch is roundBatch for a worker. It also records the server's start time. A server that has restarted, or another one
-// after a failover, may have lost the last commits, and a pooler hides the change.
+// batch is roundBatch for a worker. It also records the server's start time. A server that has restarted, or another
+// one after a failover, may have lost the last commits, and a pooler hides the change.
 func (s *Session) batch(limit time.Duration, statements []Statement) *pgx.Batch {
 	s.begun = false
 	settings, argument := s.settings(limit)
@@ -111,15 +112,15 @@ func (s Schema) roundBatch(settings, argument string, statements []Statement) *p
 	return b
 }
 
-// describes reports whether pgx lets the server describe statements before they run. For a batch, this happens before its
-// begin, under the search_path of the session. A name can then refer to another role's type or operator, and the prepared
-// statement keeps that meaning.
+// describes reports whether pgx lets the server describe statements before they run. For a batch, this happens before
+// its begin, under the search_path of the session. A name can then refer to another role's type or operator, and the
+// prepared statement keeps that meaning.
 func describes(mode pgx.QueryExecMode) bool {
 	return mode != pgx.QueryExecModeExec && mode != pgx.QueryExecModeSimpleProtocol
 }
 
-// roundInSteps sends a batch of roundBatch in two parts, so that the statements are described inside the transaction, under
-// its settings. After an error, no transaction is open.
+// roundInSteps sends a batch of roundBatch in two parts, so that the statements are described inside the transaction,
+// under its settings. After an error, no transaction is open.
 func roundInSteps(ctx context.Context, conn *pgx.Conn, whole *pgx.Batch) error {
 	const first = 2 // begin and the settings, which write every name with its schema
 	for _, part := range [][]*pgx.QueuedQuery{whole.QueuedQueries[:first], whole.QueuedQueries[first:]} {
@@ -247,14 +248,14 @@ func (s *Session) Transaction(ctx context.Context, limit time.Duration, f func(c
 	return nil
 }
 
-// milliseconds returns the statement_timeout of a round. It is shorter than the client's limit, so that a slow statement
-// ends with an error and not with a lost connection.
+// milliseconds returns the statement_timeout of a round. It is shorter than the client's limit, so that a slow
+// statement ends with an error and not with a lost connection.
 func milliseconds(limit time.Duration) string {
 	return strconv.FormatInt(max(limit*3/4, 100*time.Millisecond).Milliseconds(), 10)
 }
 
-// Lend passes the connection to a new session, for another goroutine that may not return in time. When that goroutine is done,
-// call Return. Otherwise call abort, and the session opens another connection.
+// Lend passes the connection to a new session, for another goroutine that may not return in time. When that goroutine
+// is done, call Return. Otherwise call abort, and the session opens another connection.
 func (s *Session) Lend(ctx context.Context, limit time.Duration) (lent *Session, abort func(), err error) {
 	if err := s.open(ctx, limit); err != nil {
 		return nil, nil, err
@@ -264,7 +265,8 @@ func (s *Session) Lend(ctx context.Context, limit time.Duration) (lent *Session,
 	s.described = nil
 	beneath := lent.conn.PgConn().Conn()
 	return lent, func() {
-		// This sends nothing: with TLS, a message would wait for the other goroutine. The server then ends the transaction.
+		// This sends nothing: with TLS, a message would wait for the other goroutine. The server then ends the
+		// transaction.
 		if t, ok := beneath.(*tls.Conn); ok {
 			beneath = t.NetConn()
 		}

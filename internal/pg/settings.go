@@ -13,15 +13,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Each round overrides the user's settings. They usually end with the transaction, so a pooler does not pass them on to other clients.
-// That costs a worker's small rounds a sixth of their time, so a direct connection keeps them in its session.
+// Each round overrides the user's settings. They usually end with the transaction, so a pooler does not pass them on to
+// other clients. That costs a worker's small rounds a sixth of their time, so a direct connection keeps them in its
+// session.
 //
-// A connection is direct if the server's process is that of the handshake, and if the server sees the client's own port. Each later round
-// checks the process before it runs a statement.
+// A connection is direct if the server's process is that of the handshake, and if the server sees the client's own
+// port. Each later round checks the process before it runs a statement.
 
-// anySettings apply to each round. The search_path excludes functions and types that another role has created under the same names. Go's
-// strings are UTF8. The styles and the time zone make times readable, also in a history. Even without statistics, the planner must not read
-// the whole table. JIT costs more than it saves.
+// anySettings apply to each round. The search_path excludes functions and types that another role has created under the
+// same names. Go's strings are UTF8. The styles and the time zone make times readable, also in a history. Even without
+// statistics, the planner must not read the whole table. JIT costs more than it saves.
 var anySettings = []string{
 	`'search_path', 'pg_catalog, pg_temp'`, `'client_encoding', 'UTF8'`,
 	`'datestyle', 'ISO'`, `'timezone', 'UTC'`, `'intervalstyle', 'postgres'`,
@@ -29,8 +30,8 @@ var anySettings = []string{
 	lockTimeout, `'statement_timeout', $1::pg_catalog.text`,
 }
 
-// workerSettings leave only one plan for each statement, the good one. A generic plan saves the time to plan each claim again. The
-// trigger on rebase.jobs need not notify, because a worker runs the pass for its own nudges.
+// workerSettings leave only one plan for each statement, the good one. A generic plan saves the time to plan each claim
+// again. The trigger on rebase.jobs need not notify, because a worker runs the pass for its own nudges.
 var workerSettings = []string{
 	`'enable_hashjoin', 'off'`, `'enable_mergejoin', 'off'`, `'enable_indexscan', 'on'`, `'enable_tidscan', 'on'`, `'enable_nestloop', 'on'`,
 	`'plan_cache_mode', 'force_generic_plan'`, `'rebase.notify', '2'`, `'idle_in_transaction_session_timeout', $1::pg_catalog.text`,
@@ -73,7 +74,8 @@ type kept struct {
 	application string        // the result of ApplicationSQL from before the settings were kept
 }
 
-// keepSQL sets the settings of the session, and returns a row, if the session has the process $2 and the client's port $3.
+// keepSQL sets the settings of the session, and returns a row, if the session has the process $2 and the client's port
+// $3.
 var keepSQL = setSQL(false, workerSettings...) + `
 where pg_catalog.pg_backend_pid()::pg_catalog.int8 operator(pg_catalog.=) $2::pg_catalog.int8
 and coalesce(pg_catalog.inet_client_port(), 0) operator(pg_catalog.=) $3::pg_catalog.int4`

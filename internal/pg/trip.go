@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// A trip is a transaction in one batch. Unlike a round, it keeps the settings of the session, so its statements must write the schema
-// of each name.
+// A trip is a transaction in one batch. Unlike a round, it keeps the settings of the session, so its statements must
+// write the schema of each name.
 
 // Trip runs the statements in one transaction and one round trip. It waits for locks as long as the session allows.
 func (p Pool) Trip(ctx context.Context, statements ...Statement) error {
@@ -17,8 +17,8 @@ func (p Pool) Trip(ctx context.Context, statements ...Statement) error {
 	})
 }
 
-// Transact calls f in a transaction, and sends the statement that f returns together with the commit. f must not commit. When Transact
-// has returned, tx must not be used, because pgx does not know that it has ended.
+// Transact calls f in a transaction, and sends the statement that f returns together with the commit. f must not
+// commit. When Transact has returned, tx must not be used, because pgx does not know that it has ended.
 func (p Pool) Transact(ctx, commitCtx context.Context, f func(tx pgx.Tx) (last Statement, err error)) error {
 	return p.Pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { // after a panic, the pool closes the connection
 		tx, err := conn.Conn().BeginTx(ctx, pgx.TxOptions{BeginQuery: beginSQL})

@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// A Tx sends a queue's statements in a transaction. It is not a pgx.Tx, so the compiler keeps apart the statements that are translated
-// for the schema and those of the user.
+// A Tx sends a queue's statements in a transaction. It is not a pgx.Tx, so the compiler keeps apart the statements that
+// are translated for the schema and those of the user.
 type Tx struct {
 	Raw    pgx.Tx // for the user's functions
 	Schema Schema

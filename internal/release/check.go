@@ -1,5 +1,6 @@
-// The check builds each nested module as go install and go get do: without the workspace, and with the required version of the
-// root module. That version comes from git's history. A copy of the repository without the history passes, with a notice.
+// The check builds each nested module as go install and go get do: without the workspace, and with the required version
+// of the root module. That version comes from git's history. A copy of the repository without the history passes, with
+// a notice.
 
 package main
 
@@ -115,8 +116,8 @@ func historyIsCut() bool {
 	return shallow == "true" || noParent != nil
 }
 
-// checkMigrations fails if main has a migration that the command line would not apply. Before the first tag, users get the
-// library from main, so rebase migrate must not be older. Afterwards, they get both from the same release.
+// checkMigrations fails if main has a migration that the command line would not apply. Before the first tag, users get
+// the library from main, so rebase migrate must not be older. Afterwards, they get both from the same release.
 func checkMigrations(version, commit string) error {
 	if !strings.HasPrefix(version, "v0.0.0-") {
 		return nil

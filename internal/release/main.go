@@ -4,8 +4,8 @@
 //	go run ./internal/release check     # build each module with the version that it requires
 //	go run ./internal/release v1.2.3    # tag the root module, require this version, and tag the other modules
 //
-// go.work hides these requirements in the repository, but users get exactly the required version, or a newer one. The program
-// reads the root module from git and never from the network. It pushes nothing.
+// go.work hides these requirements in the repository, but users get exactly the required version, or a newer one. The
+// program reads the root module from git and never from the network. It pushes nothing.
 package main
 
 import (

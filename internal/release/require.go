@@ -1,5 +1,5 @@
-// Between releases, the nested modules require a commit. It must be a commit of main, because a commit of another branch gets a
-// new hash when the branch is rebased or squashed, and users could then not download it.
+// Between releases, the nested modules require a commit. It must be a commit of main, because a commit of another
+// branch gets a new hash when the branch is rebased or squashed, and users could then not download it.
 
 package main
 
@@ -15,7 +15,8 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// example imports prom. Outside the workspace, it builds only if it requires the same version of the root module as prom.
+// example imports prom. Outside the workspace, it builds only if it requires the same version of the root module as
+// prom.
 const example = "examples/service"
 
 // requireMain makes the nested modules require the newest commit of main that HEAD contains. It commits nothing.
@@ -73,7 +74,8 @@ func mainCommit() (string, error) {
 	return git(append([]string{"merge-base", "HEAD"}, strings.Fields(branches)...)...)
 }
 
-// versionOf returns the version that the go command gives a commit: its tag, or a pseudo-version after the highest earlier tag.
+// versionOf returns the version that the go command gives a commit: its tag, or a pseudo-version after the highest
+// earlier tag.
 func versionOf(commit string) (string, error) {
 	tag, err := highestTag("--points-at", commit)
 	if tag != "" || err != nil {

@@ -1,6 +1,6 @@
-// A module is built with a version of the root module by a temporary go.mod, which replaces the root module with a directory.
-// The version therefore never enters the module cache. Go assumes that a cached version never changes, but the content of a
-// version changes between a trial of a release and the release.
+// A module is built with a version of the root module by a temporary go.mod, which replaces the root module with a
+// directory. The version therefore never enters the module cache. Go assumes that a cached version never changes, but
+// the content of a version changes between a trial of a release and the release.
 
 package main
 
@@ -118,7 +118,8 @@ func (s *snapshot) save(name string) error {
 	return copyFile(filepath.Join(name, "go.mod"), s.modFile())
 }
 
-// goIn runs the go command in a nested module, with the temporary go.mod. It cannot download any module of this repository.
+// goIn runs the go command in a nested module, with the temporary go.mod. It cannot download any module of this
+// repository.
 func (s *snapshot) goIn(name string, args ...string) error {
 	cmd := exec.Command("go", args...)
 	cmd.Dir = name

@@ -1,5 +1,5 @@
-// A release has two commits. The go.sum of a nested module contains the hash of the root module's content, so the root module is
-// tagged first. The next commit requires that version, and gets the tags of the nested modules.
+// A release has two commits. The go.sum of a nested module contains the hash of the root module's content, so the root
+// module is tagged first. The next commit requires that version, and gets the tags of the nested modules.
 
 package main
 

@@ -10,8 +10,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// Older schemas lack some tables and functions, and a role may lack privileges on them. This file has the list of these objects, and
-// the one query that reads them from the catalog. Workers and operators' calls read an Access first, and choose their statements from it.
+// Older schemas lack some tables and functions, and a role may lack privileges on them. This file has the list of these
+// objects, and the one query that reads them from the catalog. Workers and operators' calls read an Access first, and
+// choose their statements from it.
 
 // A Table is a table that not every supported schema has, or that not every role can use.
 type Table string
@@ -83,13 +84,15 @@ func functionNames() []Function {
 	return slices.DeleteFunc(names, func(name Function) bool { return name == "" })
 }
 
-// An Access describes the objects that exist, and the privileges that the role has on them. In the zero value, none exists.
+// An Access describes the objects that exist, and the privileges that the role has on them. In the zero value, none
+// exists.
 type Access struct {
 	granted map[string]string // the role's privileges on each object that exists, separated by spaces
 }
 
-// accessSQL returns the name of each object that exists, and the privileges of the role on it. An index that is still being built does
-// not exist. The statement may run in a caller's transaction, so it works under any search_path, and with database/sql.
+// accessSQL returns the name of each object that exists, and the privileges of the role on it. An index that is still
+// being built does not exist. The statement may run in a caller's transaction, so it works under any search_path, and
+// with database/sql.
 var accessSQL = sync.OnceValue(func() string {
 	return `
 select t.name, pg_catalog.array_to_string(array(
@@ -201,8 +204,8 @@ func (a Access) CanCall(f Function) bool { return a.granted[string(f)] == "execu
 // CanChangeJobs reports whether the role may update a column of rebase.jobs.
 func (a Access) CanChangeJobs() bool { return a.granted["jobs"] == "update" }
 
-// Rows returns the table for a from clause, which must give it an alias. If the table is missing or the role cannot read it,
-// Rows returns an empty relation, so that one statement serves all schemas.
+// Rows returns the table for a from clause, which must give it an alias. If the table is missing or the role cannot
+// read it, Rows returns an empty relation, so that one statement serves all schemas.
 func (a Access) Rows(t Table) string {
 	if a.Can("select", t) {
 		return "rebase." + string(t)
@@ -222,7 +225,8 @@ func (a Access) Unreadable() (names []string) {
 	return names
 }
 
-// KnownTables remembers the tables that were found, because no migration drops a table. The zero value is ready for use.
+// KnownTables remembers the tables that were found, because no migration drops a table. The zero value is ready for
+// use.
 type KnownTables struct{ latest atomic.Pointer[Access] }
 
 // Migrated is Access.Migrated. It queries db unless an earlier call has found the feature.

@@ -13,9 +13,9 @@ import (
 
 // Check only reads. Each of its errors names the next step.
 
-// Check reports whether this binary can work with the database: the schema exists in a version that fits, the role has the
-// privileges that a worker needs, the encodings of the database and of the session are UTF8, and the server accepts writes. If
-// not, it returns an *Error that contains the next step, or the error of the connection.
+// Check reports whether this binary can work with the database: the schema exists in a version that fits, the role has
+// the privileges that a worker needs, the encodings of the database and of the session are UTF8, and the server accepts
+// writes. If not, it returns an *Error that contains the next step, or the error of the connection.
 func Check(ctx context.Context, db pg.Querier) error {
 	if err := probeServer(ctx, db); err != nil {
 		return err
@@ -62,7 +62,8 @@ func probeServer(ctx context.Context, db pg.Querier) error {
 	return err
 }
 
-// An Error means that the database can be reached, but the queue cannot work on it. The fields are those of SchemaError.
+// An Error means that the database can be reached, but the queue cannot work on it. The fields are those of
+// SchemaError.
 type Error struct {
 	Version  int
 	Supports int
@@ -108,8 +109,8 @@ select pg_catalog.current_setting('server_encoding'),
       and (r.id operator(pg_catalog.=) 0::pg_catalog.oid or pg_catalog.pg_has_role(r.id, 'usage'))
     )), '')`
 
-// CheckEncoding checks the client_encoding that the server has reported for a worker's connection. Check cannot do that, because
-// a worker's rounds set their own encoding. A pooler may not report it: then it is "".
+// CheckEncoding checks the client_encoding that the server has reported for a worker's connection. Check cannot do
+// that, because a worker's rounds set their own encoding. A pooler may not report it: then it is "".
 func CheckEncoding(encoding string) error {
 	if encoding == "" || isUTF8(encoding) {
 		return nil
@@ -117,8 +118,8 @@ func CheckEncoding(encoding string) error {
 	return encodingError(NewestVersion(), encoding)
 }
 
-// isUTF8 reports whether PostgreSQL reads the name as UTF8. PostgreSQL ignores case and punctuation, and PgBouncer passes on
-// the name as the client wrote it.
+// isUTF8 reports whether PostgreSQL reads the name as UTF8. PostgreSQL ignores case and punctuation, and PgBouncer
+// passes on the name as the client wrote it.
 func isUTF8(name string) bool {
 	name = strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {

@@ -7,16 +7,17 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// Citus does not count writes to local tables when it decides on a two-phase commit. Without the trigger of docs/scaling.md, a
-// transaction can commit its rows on a node and lose its job on the coordinator. Package cluster needs no trigger, because it
-// writes to its anchors.
+// Citus does not count writes to local tables when it decides on a two-phase commit. Without the trigger of
+// docs/scaling.md, a transaction can commit its rows on a node and lose its job on the coordinator. Package cluster
+// needs no trigger, because it writes to its anchors.
 
 const unanchoredSQL = `
 select exists (select from pg_extension e where e.extname = 'citus')
   and not exists (select from pg_namespace n join pg_class c on c.relnamespace = n.oid where n.nspname = 'rebase_cluster' and c.relname = 'anchors')
   and not exists (select from pg_trigger t where t.tgrelid = 'rebase.jobs'::regclass and t.tgname = 'two_phase' and t.tgenabled in ('O', 'A'))`
 
-// CitusWarning returns a warning if the database has Citus and neither that trigger nor anchors. Otherwise it returns "".
+// CitusWarning returns a warning if the database has Citus and neither that trigger nor anchors. Otherwise it returns
+// "".
 func CitusWarning(ctx context.Context, pool pg.Pool) (string, error) {
 	var unanchored bool
 	if err := pool.Read(ctx, pg.Statement{SQL: unanchoredSQL, Rows: pg.Scan(&unanchored)}); err != nil || !unanchored {
@@ -26,8 +27,8 @@ func CitusWarning(ctx context.Context, pool pg.Pool) (string, error) {
 		`can commit without its job. See "One queue on Citus" in docs/scaling.md`, nil
 }
 
-// leftoversSQL returns the statements that drop the objects that Citus may have copied from migrations 1 to 10. Released binaries ran
-// those on the coordinator with propagation on.
+// leftoversSQL returns the statements that drop the objects that Citus may have copied from migrations 1 to 10.
+// Released binaries ran those on the coordinator with propagation on.
 const leftoversSQL = `
 select coalesce(pg_catalog.string_agg(s.sql, '' order by s.step), '')
 from (
@@ -39,7 +40,8 @@ from (
   select 2, 'drop domain rebase.run_time;'
   where pg_catalog.to_regtype('rebase.run_time') is not null) s (step, sql)`
 
-// dropLeftovers prepares a database without rebase.jobs for the first migration. It fails if another object depends on a leftover.
+// dropLeftovers prepares a database without rebase.jobs for the first migration. It fails if another object depends on
+// a leftover.
 func dropLeftovers(ctx context.Context, tx pg.Tx) error {
 	var sql string
 	err := tx.QueryRow(ctx, leftoversSQL).Scan(&sql)

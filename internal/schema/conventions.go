@@ -13,22 +13,24 @@ var (
 	LastTime  = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 )
 
-// Parked is the run_at of a job that waits for other jobs, as an SQL literal. It equals LastTime. A caller can set the same time,
-// so only the job's details prove that it is parked.
+// Parked is the run_at of a job that waits for other jobs, as an SQL literal. It equals LastTime. A caller can set the
+// same time, so only the job's details prove that it is parked.
 const Parked = `'9999-12-31 00:00Z'`
 
 // DefaultMaxAttempts is the max_attempts of a job whose enqueue set none. The options of a worker override it.
 const DefaultMaxAttempts = 3
 
-// ChosenAttempts is the slot_zone of a job whose enqueue set MaxAttempts to DefaultMaxAttempts, so that no worker overrides it. The
-// column means nothing without a slot, and every version of the schema has it. ChosenAttemptsSQL is the SQL literal.
+// ChosenAttempts is the slot_zone of a job whose enqueue set MaxAttempts to DefaultMaxAttempts, so that no worker
+// overrides it. The column means nothing without a slot, and every version of the schema has it. ChosenAttemptsSQL is
+// the SQL literal.
 const (
 	ChosenAttempts    = ""
 	ChosenAttemptsSQL = `'` + ChosenAttempts + `'`
 )
 
-// ChosenAttemptsKey does the same for a schedule, whose jobs need their slot_zone. It is a key of the schedule's meta, which every
-// release copies into the jobs. Its value is the task, because the subscribers of a job inherit its meta. Readers hide it.
+// ChosenAttemptsKey does the same for a schedule, whose jobs need their slot_zone. It is a key of the schedule's meta,
+// which every release copies into the jobs. Its value is the task, because the subscribers of a job inherit its meta.
+// Readers hide it.
 const ChosenAttemptsKey = "rebase:three_attempts"
 
 // DecodeMeta decodes the column meta without ChosenAttemptsKey.
@@ -49,15 +51,15 @@ const (
 	Restarted = "restarted"
 )
 
-// RejectedKey is the member of rebase.workers.limits that lists the jobs whose claims the database rejects. The other members are
-// tasks, and no task has this name. RejectedKeySQL is the SQL literal.
+// RejectedKey is the member of rebase.workers.limits that lists the jobs whose claims the database rejects. The other
+// members are tasks, and no task has this name. RejectedKeySQL is the SQL literal.
 const (
 	RejectedKey    = ""
 	RejectedKeySQL = `'` + RejectedKey + `'`
 )
 
-// DefaultsKey is the member of rebase.workers.limits with the timeout of those tasks that have no member, and with the seconds of
-// Recorder.RecordUptime. No task has this name.
+// DefaultsKey is the member of rebase.workers.limits with the timeout of those tasks that have no member, and with the
+// seconds of Recorder.RecordUptime. No task has this name.
 const (
 	DefaultsKey    = "\t"
 	DefaultsKeySQL = `chr(9)`

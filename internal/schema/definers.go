@@ -1,7 +1,8 @@
 package schema
 
-// A function with "security definer" has the privileges of its owner, and so do the functions that it calls. If a migration has left an
-// object with another role, such a function fails, whatever the grants of its caller are. This file finds these functions.
+// A function with "security definer" has the privileges of its owner, and so do the functions that it calls. If a
+// migration has left an object with another role, such a function fails, whatever the grants of its caller are. This
+// file finds these functions.
 
 import (
 	"context"
@@ -9,9 +10,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// brokenSQL selects a Problem for each privilege that a role lacks in one of our functions $1. It reads the definitions only of those
-// functions whose owner lacks a privilege on some object, so it usually reads none. A name in quotes is a setting, and an
-// update or a delete also reads.
+// brokenSQL selects a Problem for each privilege that a role lacks in one of our functions $1. It reads the definitions
+// only of those functions whose owner lacks a privilege on some object, so it usually reads none. A name in quotes is a
+// setting, and an update or a delete also reads.
 const brokenSQL = `
 with recursive object (id, name, kind, holder) as (
   select p.oid, p.proname, 'FUNCTION', p.proowner

@@ -56,8 +56,8 @@ func (a Access) Features() Features {
 	}
 }
 
-// A Watch is a duty of the recorder. While the role cannot use all features, it reads them again each minute: another process may migrate
-// the schema, or the role may get a grant.
+// A Watch is a duty of the recorder. While the role cannot use all features, it reads them again each minute: another
+// process may migrate the schema, or the role may get a grant.
 type Watch struct {
 	*loop.Timer
 	Session *pg.Session

@@ -1,7 +1,8 @@
 package schema
 
-// The objects of a queue have one owner, that of rebase.jobs. PostgreSQL gives a new object to the role that creates it, and the owner's
-// functions could then not use it. So each migration hands its new objects over to the owner, in its own transaction.
+// The objects of a queue have one owner, that of rebase.jobs. PostgreSQL gives a new object to the role that creates
+// it, and the owner's functions could then not use it. So each migration hands its new objects over to the owner, in
+// its own transaction.
 
 import (
 	"fmt"
@@ -10,8 +11,8 @@ import (
 	"strings"
 )
 
-// handOverSQL gives the objects %[2]s to the owner of the table %[1]s. It takes them only from a superuser or a member of that owner, who
-// lose no privilege. A name without a dot is a schema.
+// handOverSQL gives the objects %[2]s to the owner of the table %[1]s. It takes them only from a superuser or a member
+// of that owner, who lose no privilege. A name without a dot is a schema.
 const handOverSQL = `do $$
 declare
   queue_owner constant regrole := (select c.relowner from pg_class c where c.oid = to_regclass('%[1]s'));
@@ -38,7 +39,8 @@ begin
 end $$;
 `
 
-// HandOverSQL returns the statement that gives schemas, tables and functions to the owner of a table. It has no effect without that table.
+// HandOverSQL returns the statement that gives schemas, tables and functions to the owner of a table. It has no effect
+// without that table.
 func HandOverSQL(table string, objects ...string) string {
 	if len(objects) == 0 {
 		return ""

@@ -75,8 +75,9 @@ func (m migration) apply(ctx context.Context, pool pg.Pool, log *slog.Logger) er
 // forgetSQL deletes the rows that were copied without their objects.
 const forgetSQL = `delete from rebase.migrations where version >= $1`
 
-// grantsSQL returns the statements that give those of the functions $1 that exist their present privilege for PUBLIC again. Released
-// migrations also set it for functions that they only replace, which would undo an administrator's choice.
+// grantsSQL returns the statements that give those of the functions $1 that exist their present privilege for PUBLIC
+// again. Released migrations also set it for functions that they only replace, which would undo an administrator's
+// choice.
 const grantsSQL = `
 select coalesce(string_agg(format(
   case when has_function_privilege('public', f.id, 'execute') then 'grant execute on function %s to public;' else 'revoke all on function %s from public;' end,

@@ -1,7 +1,7 @@
 package schema
 
-// The sessions that a migration waits for. Decisions use only pg_locks, because pg_stat_activity hides the details of other roles. The
-// text of a query is left out, because it can contain a payload.
+// The sessions that a migration waits for. Decisions use only pg_locks, because pg_stat_activity hides the details of
+// other roles. The text of a query is left out, because it can contain a payload.
 
 import (
 	"context"
@@ -22,7 +22,9 @@ type blocker struct {
 	Seconds           int    // the age of the transaction; 0 if it is hidden
 	Does              string // the reason to wait for it
 	Vacuums           bool   // it has the lock of a vacuum, for which a migration can wait without blocking a job
-	Waits             bool   // it has waited so long for another lock that it could check for a deadlock during a try, and abort
+	// Waits means that it has waited so long for another lock that it could check for a deadlock during a try, and
+	// abort.
+	Waits bool
 }
 
 func (b blocker) String() string {
@@ -69,8 +71,8 @@ func holders(ctx context.Context, tx pg.Tx, locks []Lock) ([]blocker, error) {
 	return blockers(ctx, tx, `'uses ' || l.relation::regclass::text`, `l.locktype = 'relation' and (`+strings.Join(conflicts, " or ")+`)`)
 }
 
-// blockers returns the transactions of other sessions that hold a lock l that meets the condition, the oldest first. It returns none if
-// the role cannot see them. The migration then makes its tries without a poll.
+// blockers returns the transactions of other sessions that hold a lock l that meets the condition, the oldest first. It
+// returns none if the role cannot see them. The migration then makes its tries without a poll.
 func blockers(ctx context.Context, tx pg.Tx, does, condition string) ([]blocker, error) {
 	access, err := AccessIn(ctx, tx)
 	if err != nil || !access.Sees("pg_locks", "pg_stat_activity") {

@@ -1,7 +1,8 @@
 package schema
 
-// The locks that migrations need on existing tables. They are taken before a migration's first statement and within one time limit, so a
-// migration never waits for a table after it has blocked another one for long. TestEachMigrationDeclaresItsLocks keeps the list complete.
+// The locks that migrations need on existing tables. They are taken before a migration's first statement and within one
+// time limit, so a migration never waits for a table after it has blocked another one for long.
+// TestEachMigrationDeclaresItsLocks keeps the list complete.
 
 import (
 	"cmp"
@@ -55,7 +56,8 @@ var migrationLocks = map[int][]Lock{
 }
 
 const (
-	// longTimeoutSQL is for locks that block no job. PostgreSQL cancels an autovacuum only for a session that has waited for deadlock_timeout.
+	// longTimeoutSQL is for locks that block no job. PostgreSQL cancels an autovacuum only for a session that has
+	// waited for deadlock_timeout.
 	longTimeoutSQL = `set_config('lock_timeout', (1000 + extract(epoch from current_setting('deadlock_timeout')::interval) * 1000)::int::text, true)`
 
 	// shortTimeoutSQL is for the statements of a migration, which should not have to wait.
@@ -72,7 +74,8 @@ func stopVacuumSQL(locks []Lock) string {
 	return b.String() + "end $$;\n"
 }
 
-// lockSQL takes all locks within the limit, or fails. A session that it blocks therefore continues before it checks for a deadlock.
+// lockSQL takes all locks within the limit, or fails. A session that it blocks therefore continues before it checks for
+// a deadlock.
 func lockSQL(locks []Lock, limit time.Duration) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `do $$

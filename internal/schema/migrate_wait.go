@@ -1,8 +1,9 @@
 package schema
 
-// How a migration waits. A request for a table's lock blocks all later statements on that table, even before it is granted. So a migration
-// polls pg_locks, and makes a *try* only when the transactions of its previous poll have ended. A try ends long before deadlock_timeout, so
-// in a deadlock the migration gives way. Failed tries take at most a fifth of the time.
+// How a migration waits. A request for a table's lock blocks all later statements on that table, even before it is
+// granted. So a migration polls pg_locks, and makes a *try* only when the transactions of its previous poll have ended.
+// A try ends long before deadlock_timeout, so in a deadlock the migration gives way. Failed tries take at most a fifth
+// of the time.
 
 import (
 	"context"
@@ -29,8 +30,8 @@ const (
 	laterWarnings = 10 * time.Second
 )
 
-// tryLimits are used in turn. Most are short, because waiting does not help against a transaction that takes the tables in another order.
-// Their number is odd, so that each is used with both orders of try.
+// tryLimits are used in turn. Most are short, because waiting does not help against a transaction that takes the tables
+// in another order. Their number is odd, so that each is used with both orders of try.
 var tryLimits = []time.Duration{shortTry, shortTry, 5 * shortTry, shortTry, shortTry, shortTry, shortTry, shortTry, longestTry}
 
 var (
@@ -46,8 +47,8 @@ type Waiter struct {
 	tries    int
 }
 
-// Change calls change in a transaction, while no other process changes the schema. If a lock is not available, it starts again until ctx
-// ends. change must call Waiter.Lock before it alters an existing table.
+// Change calls change in a transaction, while no other process changes the schema. If a lock is not available, it
+// starts again until ctx ends. change must call Waiter.Lock before it alters an existing table.
 func Change(ctx context.Context, pool pg.Pool, log *slog.Logger, change func(pg.Tx, *Waiter) error) error {
 	var w Waiter
 	warnAt := time.Now().Add(firstWarning)
@@ -104,8 +105,8 @@ func (w *Waiter) blame(err error) error {
 	return &BlockedError{w.awaited, err}
 }
 
-// changeSettingsSQL keeps Citus from copying the functions to its nodes, and from taking over the tables. Other servers ignore its settings.
-// PostgreSQL has transaction_timeout since version 17.
+// changeSettingsSQL keeps Citus from copying the functions to its nodes, and from taking over the tables. Other servers
+// ignore its settings. PostgreSQL has transaction_timeout since version 17.
 const changeSettingsSQL = `
 set local search_path = pg_catalog, pg_temp;
 select ` + longTimeoutSQL + `, set_config('statement_timeout', '0', true),
@@ -129,7 +130,8 @@ func (w *Waiter) begin(ctx context.Context, tx pg.Tx) error {
 		}
 		w.await(others)
 	}
-	// With the lock of a table, the session updates its cache of the catalog, which the previous holder may have changed.
+	// With the lock of a table, the session updates its cache of the catalog, which the previous holder may have
+	// changed.
 	_, err := tx.Exec(ctx, fmt.Sprintf(`select pg_advisory_xact_lock(%d); lock table pg_class in access share mode`, tx.Schema.Lock(migrateLock)))
 	return err
 }
@@ -149,8 +151,8 @@ func (w *Waiter) Lock(ctx context.Context, tx pg.Tx, locks ...Lock) error {
 	return err
 }
 
-// poll returns errInUse if a transaction may have used the tables since the previous poll. The age of a transaction would not do: it is
-// hidden from other roles, and a long transaction may enqueue only at its end.
+// poll returns errInUse if a transaction may have used the tables since the previous poll. The age of a transaction
+// would not do: it is hidden from other roles, and a long transaction may enqueue only at its end.
 func (w *Waiter) poll(ctx context.Context, tx pg.Tx, locks []Lock) error {
 	current, err := holders(ctx, tx, locks)
 	if err != nil {
@@ -174,7 +176,8 @@ func (w *Waiter) poll(ctx context.Context, tx pg.Tx, locks []Lock) error {
 	return nil
 }
 
-// try requests the locks once. After a failure it pauses while it holds migrateLock, so that the tries of many processes do not add up.
+// try requests the locks once. After a failure it pauses while it holds migrateLock, so that the tries of many
+// processes do not add up.
 func (w *Waiter) try(ctx context.Context, tx pg.Tx, locks []Lock) error {
 	if _, err := tx.Exec(ctx, stopVacuumSQL(locks)); err != nil {
 		return err

@@ -1,7 +1,7 @@
 package schema
 
-// A schema with the name of a role comes first in that role's default search_path, so its tables hide those of the application. Such a
-// queue is refused only if it is new and would hide a table. Otherwise it is a Problem.
+// A schema with the name of a role comes first in that role's default search_path, so its tables hide those of the
+// application. Such a queue is refused only if it is new and would hide a table. Otherwise it is a Problem.
 
 import (
 	"context"
@@ -11,8 +11,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// laterSchemasSQL selects the schemas s.oid that follow "$user" in the search_path of the role that has the queue's name. It also selects
-// that path. reset_val includes the parameters of the connection, and ignores the SET of a migration.
+// laterSchemasSQL selects the schemas s.oid that follow "$user" in the search_path of the role that has the queue's
+// name. It also selects that path. reset_val includes the parameters of the connection, and ignores the SET of a
+// migration.
 const laterSchemasSQL = `
 select s.oid, p.path
 from (
@@ -27,7 +28,8 @@ from (
 cross join string_to_table(substring(p.path from '"\$user"\s*,(.*)'), ',') n (name)
 join pg_namespace s on s.nspname = trim(n.name, ' "') and s.nspname <> 'rebase'`
 
-// namesakeSQL reports whether a role has the queue's name. Only then are the catalogs of settings read, which an administrator can hide.
+// namesakeSQL reports whether a role has the queue's name. Only then are the catalogs of settings read, which an
+// administrator can hide.
 const namesakeSQL = `select to_regrole('rebase') is not null`
 
 // hiddenSQL returns a table or a view of the application that one of the objects would hide, or "".
@@ -87,7 +89,8 @@ func CheckHiding(ctx context.Context, tx pg.Tx, tables []string) error {
 	return err
 }
 
-// firstInPathSQL selects a Problem. Its repair keeps "$user", because the application may already have tables in the queue's schema.
+// firstInPathSQL selects a Problem. Its repair keeps "$user", because the application may already have tables in the
+// queue's schema.
 const firstInPathSQL = `
 select format('the role %I searches the schema rebase first, so the queue''s tables hide those of %s, and its new tables go into that schema',
     'rebase', min(l.oid::regnamespace::text)),
@@ -97,8 +100,8 @@ from (` + laterSchemasSQL + `) l
 where to_regrole('rebase') is not null and to_regnamespace('rebase') is not null
 group by l.path`
 
-// pathProblems returns a Problem if the schema has the name of a role, and precedes another schema for that role. It ignores errors,
-// because it only warns.
+// pathProblems returns a Problem if the schema has the name of a role, and precedes another schema for that role. It
+// ignores errors, because it only warns.
 func pathProblems(ctx context.Context, pool pg.Pool) (problems []Problem) {
 	var p Problem
 	_ = pool.Read(ctx, pg.Statement{SQL: firstInPathSQL, Rows: pg.Each(func() { problems = append(problems, p) }, &p.Text, &p.Repair)})

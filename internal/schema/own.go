@@ -7,11 +7,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A queue needs a schema of its own. A table "jobs" or "steps" of the application would count as the marker of a migration.
+// A queue needs a schema of its own. A table "jobs" or "steps" of the application would count as the marker of a
+// migration.
 
-// foreignSQL returns a table, a function or a type in a schema that has neither the first migration of a queue nor that of webhooks.
-// Migration tools create their tables of versions before they run a file, so those do not count.
-// It also tries a setting, which the server rejects if an extension has reserved the prefix.
+// foreignSQL returns a table, a function or a type in a schema that has neither the first migration of a queue nor that
+// of webhooks. Migration tools create their tables of versions before they run a file, so those do not count. It also
+// tries a setting, which the server rejects if an extension has reserved the prefix.
 const foreignSQL = `
 select coalesce(min(pg_describe_object(d.classid, d.objid, 0)), ''), set_config('rebase.notify', '', true)
 from pg_depend d

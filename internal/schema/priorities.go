@@ -1,7 +1,7 @@
 package schema
 
-// The priorities that the worker w has published in its row. A worker without them, such as an older release, has priority 0 for all
-// jobs. The arguments are SQL expressions of type text.
+// The priorities that the worker w has published in its row. A worker without them, such as an older release, has
+// priority 0 for all jobs. The arguments are SQL expressions of type text.
 
 // TaskPriority is the Priority of a task in the worker w.
 func TaskPriority(task string) string {

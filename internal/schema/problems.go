@@ -10,15 +10,18 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A restore without privileges, or an administrator's change, can leave a schema on which workers start but do not work correctly. This
-// file finds these problems in the catalog. It needs no privilege, so it also serves a role that Check rejects.
+// A restore without privileges, or an administrator's change, can leave a schema on which workers start but do not work
+// correctly. This file finds these problems in the catalog. It needs no privilege, so it also serves a role that Check
+// rejects.
 
 // A Problem is a fault of the database's configuration.
 type Problem struct {
 	Text   string `json:"problem"`
 	Repair string `json:"repair"` // the statement with which the schema's owner repairs it
 
-	StopsJobs bool `json:"-"` // one of the queue's functions fails, and only a superuser or the owner of an object can repair it
+	// StopsJobs means that one of the queue's functions fails, and only a superuser or the owner of an object can
+	// repair it.
+	StopsJobs bool `json:"-"`
 }
 
 // Log warns of the problem.
@@ -38,8 +41,8 @@ var requiredTables = []tableEntry{
 	{name: "schedule_slots", worker: allPrivileges},
 }
 
-// problemsSQL gets the tables $1 with the privileges $2 that a worker needs, the functions $3 that every role may call, and the functions
-// $4 that need a grant.
+// problemsSQL gets the tables $1 with the privileges $2 that a worker needs, the functions $3 that every role may call,
+// and the functions $4 that need a grant.
 const problemsSQL = `
 with space as (
   select n.oid from pg_namespace n where n.nspname = 'rebase'
@@ -86,8 +89,9 @@ with space as (
 )
 select p.text, p.repair from problem p order by p.rank, p.repair collate "C"`
 
-// Problems returns the privileges that the queue's functions lack, those of a worker that the pool's role lacks, the functions that every
-// role can call although they need a grant, and the settings that break the order of jobs or hide the application's tables.
+// Problems returns the privileges that the queue's functions lack, those of a worker that the pool's role lacks, the
+// functions that every role can call although they need a grant, and the settings that break the order of jobs or hide
+// the application's tables.
 func Problems(ctx context.Context, pool pg.Pool) (problems []Problem, err error) {
 	public, private := functionGrants()
 	var names, privileges []string

@@ -1,6 +1,7 @@
 package schema
 
-// The migrations as one text, for another tool. The tool owns the transaction, and may run migrations of the application in it.
+// The migrations as one text, for another tool. The tool owns the transaction, and may run migrations of the
+// application in it.
 
 import (
 	"regexp"
@@ -17,7 +18,8 @@ const (
 // annotation matches a line for goose, which accepts only one set of them in a file.
 var annotation = regexp.MustCompile(`(?m)^-- \+goose .*\n`)
 
-// Script returns the migrations above a version, for a tool that runs them in a transaction. Each makes one try to get its locks.
+// Script returns the migrations above a version, for a tool that runs them in a transaction. Each makes one try to get
+// its locks.
 func Script(s pg.Schema, after int) string {
 	var b strings.Builder
 	for _, m := range allMigrations() {

@@ -1,7 +1,9 @@
-// Package schema creates and checks the schema "rebase". It also contains the SQL expressions that several packages use.
+// Package schema creates and checks the schema "rebase". It also contains the SQL expressions that several packages
+// use.
 package schema
 
-// ClaimColumns are the columns of rebase.jobs that a claim returns, in the order in which they are read. The worker knows the others.
+// ClaimColumns are the columns of rebase.jobs that a claim returns, in the order in which they are read. The worker
+// knows the others.
 const ClaimColumns = beforePayload + `j.payload` + afterPayload
 
 const (
@@ -21,11 +23,12 @@ const (
 // ClaimColumnCount is the number of ClaimColumns.
 const ClaimColumnCount = 18
 
-// Detailed is the column that shows whether a job has a row in rebase.details. It is null in a schema without that column: a name that
-// the inner query does not know is one of the outer query.
+// Detailed is the column that shows whether a job has a row in rebase.details. It is null in a schema without that
+// column: a name that the inner query does not know is one of the outer query.
 const Detailed = `(select (select detailed from (select j.*) s) from (select null::boolean as detailed) none)`
 
-// JobView is JobColumns, followed by Detailed, for readers that do not claim. It reads the end of the lease from the job's claim.
+// JobView is JobColumns, followed by Detailed, for readers that do not claim. It reads the end of the lease from the
+// job's claim.
 const JobView = ClaimColumns + viewed
 
 // JobOutline is JobView with null in place of the payload.
@@ -34,13 +37,14 @@ const JobOutline = beforePayload + `null::jsonb` + afterPayload + viewed
 const viewed = beforeLease + `case when j.fence > 0 then coalesce((
     select k.locked_until from rebase.claims k where k.token = j.fence), j.locked_until) end` + afterLease + ", " + Detailed
 
-// ConditionsOf is a JSON array with the sequence and the dependencies of a job, or null if it has neither. It relies on conditions_pkey.
+// ConditionsOf is a JSON array with the sequence and the dependencies of a job, or null if it has neither. It relies on
+// conditions_pkey.
 func ConditionsOf(id string) string {
 	return `(select jsonb_build_array(o.sequence, o.after) from rebase.conditions o where o.id = ` + id + `)`
 }
 
-// Alive selects the live workers w. A worker sends a heartbeat every 30 s, or at every third of its lease if that is shorter. It
-// counts as dead after three missing heartbeats.
+// Alive selects the live workers w. A worker sends a heartbeat every 30 s, or at every third of its lease if that is
+// shorter. It counts as dead after three missing heartbeats.
 const Alive = `w.seen_at > now() - least(w.lease, interval '90 seconds')`
 
 // Serving selects the live workers w of a task. Here and below, task is an SQL expression of type text.
@@ -54,7 +58,8 @@ func Slots(task string) string {
 // Group is the ConcurrencyGroup of a task in the worker w, or null.
 func Group(task string) string { return `(w.limits -> ` + task + ` ->> 'group')` }
 
-// SharingSlots is an array of the tasks whose jobs occupy the Slots of a task in the worker w: the task itself, and its group.
+// SharingSlots is an array of the tasks whose jobs occupy the Slots of a task in the worker w: the task itself, and its
+// group.
 func SharingSlots(task string) string {
 	return `array(
       select ` + task + `
@@ -65,13 +70,14 @@ func SharingSlots(task string) string {
 // LaneSlots is the LaneConcurrency of a task in the worker w, or null.
 func LaneSlots(task string) string { return `nullif((w.limits -> ` + task + ` ->> 'lane')::int, 0)` }
 
-// Timeout is the time limit of an attempt of a task in the worker w, in seconds. It is 0 if there is none, and null for older releases.
+// Timeout is the time limit of an attempt of a task in the worker w, in seconds. It is 0 if there is none, and null for
+// older releases.
 func Timeout(task string) string {
 	return `(coalesce(w.limits -> ` + task + `, w.limits -> ` + DefaultsKeySQL + `) ->> 'timeout')::float8`
 }
 
-// DeclaredRates is a relation with the rates of the live workers: task, rate in jobs per second, and burst. DeclaredLaneRates
-// has the rates for each lane.
+// DeclaredRates is a relation with the rates of the live workers: task, rate in jobs per second, and burst.
+// DeclaredLaneRates has the rates for each lane.
 var (
 	DeclaredRates     = declaredRates(`'rate'`, `'burst'`)
 	DeclaredLaneRates = declaredRates(`'lane_rate'`, `'lane_burst'`)
@@ -86,20 +92,21 @@ func declaredRates(rate, burst string) string {
   group by l.key)`
 }
 
-// Held joins the claims k with their running jobs x. It reads no index of unfinished jobs, so old snapshots do not make it slower.
-// The offset keeps the planner on the primary key.
+// Held joins the claims k with their running jobs x. It reads no index of unfinished jobs, so old snapshots do not make
+// it slower. The offset keeps the planner on the primary key.
 const Held = `rebase.claims k
   cross join lateral unnest(k.ids) i (id)
   cross join lateral (select p.* from rebase.jobs p where p.id = i.id and p.fence = k.token offset 0) x`
 
-// AwaitsAttempt selects the job p if Restart has taken it from the claim with the token, and it still waits for that attempt.
+// AwaitsAttempt selects the job p if Restart has taken it from the claim with the token, and it still waits for that
+// attempt.
 func AwaitsAttempt(token string) string {
 	return `p.status = 'pending' and p.locked_until > now() and p.history @> jsonb_build_array(jsonb_build_object('fence', ` + token + `, 'run', p.runs))`
 }
 
-// LetGo returns the common table expressions that end this wait; see schema/moves.sql. attempts is a relation i with the columns id and
-// token. The relation "locked" has the same columns, and contains the jobs that still wait. As after a timeout, the old handler gets a
-// second to return. The statement relies on jobs_pkey.
+// LetGo returns the common table expressions that end this wait; see schema/moves.sql. attempts is a relation i with
+// the columns id and token. The relation "locked" has the same columns, and contains the jobs that still wait. As after
+// a timeout, the old handler gets a second to return. The statement relies on jobs_pkey.
 //
 // The second check of runs and status only avoids a needless lock: the update cannot see the ctid of a changed row.
 func LetGo(attempts, notify string) string {
@@ -130,7 +137,8 @@ func LastEntry(job string) string {
 	return `(jsonb_path_query_array(` + job + `.history, '$[*] ? (@.outcome != "` + Edited + `")') -> -1)`
 }
 
-// Reopened are the assignments that make the finished job j pending again. A dead letter keeps a later time that an edit has set.
+// Reopened are the assignments that make the finished job j pending again. A dead letter keeps a later time that an
+// edit has set.
 const Reopened = `status = 'pending', dead = false, fence = 0, attempts = 0, crashes = 0, setbacks = 0, finished_at = null,
     started_at = null, locked_until = null, updated_at = now(),
     run_at = case when j.dead and j.history -> -1 ->> 'outcome' = '` + Edited + `' then greatest(j.run_at, now()) else now() end`

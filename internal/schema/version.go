@@ -6,8 +6,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// The version of a database's schema. Its rows in rebase.migrations and its objects can disagree: pg_dump --schema-only and truncated
-// tables lack rows, and logical replication and a restore of the data bring rows without their objects.
+// The version of a database's schema. Its rows in rebase.migrations and its objects can disagree: pg_dump --schema-only
+// and truncated tables lack rows, and logical replication and a restore of the data bring rows without their objects.
 
 // MinVersion is the oldest schema that this binary can work with.
 const MinVersion = 3

@@ -1,5 +1,5 @@
-// Package upkeep contains what the background duties of a worker have in common. Each subdirectory implements duties, which the
-// recorder runs between its rounds of results; see recorder.Duty.
+// Package upkeep contains what the background duties of a worker have in common. Each subdirectory implements duties,
+// which the recorder runs between its rounds of results; see recorder.Duty.
 package upkeep
 
 import (

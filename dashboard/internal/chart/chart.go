@@ -1,6 +1,7 @@
 // Package chart turns the activity of tasks into bars. The templates draw them as SVG, with classes instead of colours.
 //
-// A chart is 100 units high, and each bar is one unit wide. Every chart has its figures in words, for users who cannot see it.
+// A chart is 100 units high, and each bar is one unit wide. Every chart has its figures in words, for users who cannot
+// see it.
 package chart
 
 import (
@@ -132,7 +133,8 @@ func Seconds(s float64) string {
 	return format.Took(time.Duration(min(s, 1e9) * float64(time.Second)))
 }
 
-// A Spark is the small chart of a task's last hour. It has two paths of vertical lines, because a page can have hundreds of them.
+// A Spark is the small chart of a task's last hour. It has two paths of vertical lines, because a page can have
+// hundreds of them.
 type Spark struct {
 	Succeeded, Failed int
 	Good, Bad         string

@@ -1,5 +1,5 @@
-// Package action is the table of the changes that operators make to jobs. The command line and the dashboard take the rules of each
-// change from here, and add only their words and their way to search for the jobs.
+// Package action is the table of the changes that operators make to jobs. The command line and the dashboard take the
+// rules of each change from here, and add only their words and their way to search for the jobs.
 package action
 
 import (
@@ -19,13 +19,16 @@ type Action struct {
 	Named    []string // further statuses, which a selection includes only if it names them or their jobs
 	Repeats  string   // the status in which the action has already happened, so that One reports no error
 
-	// ByEnd means that the action leaves out the jobs that ended after it began. Other actions leave out those that were enqueued later.
+	// ByEnd means that the action leaves out the jobs that ended after it began. Other actions leave out those that
+	// were enqueued later.
 	ByEnd bool
 	// Ends is the way in which the action ends jobs, which can start or cancel other jobs. If "", it ends none.
 	Ends listing.Action
 
-	One  func(ctx context.Context, q *rebase.Queue, id int64, o Options) error               // nil if the library has no such call
-	Many func(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options) (int, error) // nil if the action takes only ids
+	// One is nil if the library has no such call.
+	One func(ctx context.Context, q *rebase.Queue, id int64, o Options) error
+	// Many is nil if the action takes only ids.
+	Many func(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options) (int, error)
 }
 
 // Options are the values that an operator adds to an action.
@@ -103,8 +106,8 @@ func (a *Action) Selected(f rebase.Filter) []string {
 	return a.Statuses
 }
 
-// IsOfJob reports whether the library has changed the other jobs of the batch although the database rejected the change of a job: by a value
-// (class 22), a constraint (class 23) or an exception of a trigger (class P0).
+// IsOfJob reports whether the library has changed the other jobs of the batch although the database rejected the change
+// of a job: by a value (class 22), a constraint (class 23) or an exception of a trigger (class P0).
 func IsOfJob(err error) bool {
 	code := pg.SQLState(err)
 	return len(code) == 5 && slices.Contains([]string{"22", "23", "P0"}, code[:2])

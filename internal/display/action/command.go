@@ -9,8 +9,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
-// Command returns the command that applies the action to the jobs of an address, or "" if there is none. statuses is the result of
-// Selected for these jobs.
+// Command returns the command that applies the action to the jobs of an address, or "" if there is none. statuses is
+// the result of Selected for these jobs.
 func (a *Action) Command(q url.Values, statuses []string) string {
 	ids := strings.Fields(strings.Join(q["id"], " "))
 	var flags strings.Builder

@@ -14,7 +14,8 @@ import (
 
 // The library restarts one job at a time, so the restart of a selection is a loop.
 
-// restartAll restarts the selected jobs that are still running, and returns their number. It adds locked jobs to the report of ctx.
+// restartAll restarts the selected jobs that are still running, and returns their number. It adds locked jobs to the
+// report of ctx.
 func restartAll(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options) (n int, rejection error) {
 	ids, err := restartOrder(ctx, q, f)
 	if err != nil {
@@ -39,7 +40,8 @@ func restartAll(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options
 	return n, rejection
 }
 
-// restartOrder returns the running jobs of the filter. Those that were claimed ahead come first, because a free slot would start them.
+// restartOrder returns the running jobs of the filter. Those that were claimed ahead come first, because a free slot
+// would start them.
 func restartOrder(ctx context.Context, q *rebase.Queue, f rebase.Filter) ([]int64, error) {
 	var ahead, started []int64
 	f.Status = rebase.StatusRunning

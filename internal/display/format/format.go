@@ -1,7 +1,7 @@
 // Package format formats numbers, times, jobs and payloads for the people who read a page or a terminal.
 //
-// Names, errors and payloads may come from third parties. html/template escapes their markup, and [Visible] then escapes the control
-// characters of the whole page, so no template can forget one.
+// Names, errors and payloads may come from third parties. html/template escapes their markup, and [Visible] then
+// escapes the control characters of the whole page, so no template can forget one.
 package format
 
 import (
@@ -102,7 +102,8 @@ func next(now, t time.Time) Moment {
 	return ago(now, t)
 }
 
-// ago formats a recent time as an age, and any other time as a date. An event can be later than now, which a page reads first.
+// ago formats a recent time as an age, and any other time as a date. An event can be later than now, which a page reads
+// first.
 func ago(now, t time.Time) Moment {
 	switch d := now.Sub(t); {
 	case t.IsZero():
@@ -142,7 +143,8 @@ func stamp(now, t time.Time) Moment {
 	return momentOf(t, t.UTC().Format("2 Jan 15:04:05"))
 }
 
-// Endless reports whether a job is in a wait without a timeout. Its RunAt is then ten years after the start of the wait.
+// Endless reports whether a job is in a wait without a timeout. Its RunAt is then ten years after the start of the
+// wait.
 func Endless(now time.Time, j *rebase.Job) bool {
 	return j.Status == rebase.StatusPending && j.RunAt.After(now.AddDate(5, 0, 0)) && j.Runs > 0
 }

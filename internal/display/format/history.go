@@ -7,7 +7,8 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
-// The history of a job in words. The row has entries only for attempts that have ended, so the last step follows from its status.
+// The history of a job in words. The row has entries only for attempts that have ended, so the last step follows from
+// its status.
 
 // A Step is a line of a job's history.
 type Step struct {
@@ -37,7 +38,8 @@ var outcomes = map[string]Step{
 	"edited":    {Mark: "pending", Text: "edited"},
 }
 
-// Cause returns the error of an attempt. A crash is stored as "lease expired", even if a lock file or Reclaim has ended the lease.
+// Cause returns the error of an attempt. A crash is stored as "lease expired", even if a lock file or Reclaim has ended
+// the lease.
 func Cause(a rebase.Attempt) string {
 	if a.Outcome == "crashed" && !a.StartedAt.IsZero() {
 		return outcomes[a.Outcome].Note

@@ -50,7 +50,8 @@ func unsafe(r rune) bool {
 // plainWord matches a word that a shell reads unchanged.
 var plainWord = regexp.MustCompile(`^[\w.,:/=+@%-]+$`)
 
-// ShellWord formats an argument so that a POSIX shell reads the same text. The result is one line, which Visible does not change.
+// ShellWord formats an argument so that a POSIX shell reads the same text. The result is one line, which Visible does
+// not change.
 func ShellWord(s string) string {
 	if plainWord.MatchString(s) {
 		return s
@@ -131,7 +132,8 @@ func VisibleJSON(text string) string {
 
 var clock = regexp.MustCompile(`(since|until|at) (\d{4}-\d\d-\d\d \d\d:\d\d:\d\dZ)`)
 
-// Relative replaces the times in a sentence of rebase.Explanation by ages. An error, which follows a colon, stays as it is.
+// Relative replaces the times in a sentence of rebase.Explanation by ages. An error, which follows a colon, stays as it
+// is.
 func Relative(now time.Time, sentence string) string {
 	own, _, _ := strings.Cut(sentence, ": ")
 	return clock.ReplaceAllStringFunc(own, func(match string) string {
@@ -153,8 +155,8 @@ func Relative(now time.Time, sentence string) string {
 // clause matches a sentence at its first semicolon or colon outside of quotes.
 var clause = regexp.MustCompile(`(?s)^((?:"(?:[^"\\]|\\.)*"|[^"])*?)([;:]) ([a-z]?)(.*)`)
 
-// Headline returns the first clause of a sentence of rebase.Explanation, and the other clauses as sentences. An error, which follows a
-// colon, stays as it is.
+// Headline returns the first clause of a sentence of rebase.Explanation, and the other clauses as sentences. An error,
+// which follows a colon, stays as it is.
 func Headline(sentence string) (first, rest string) {
 	m := clause.FindStringSubmatch(sentence)
 	if m == nil {

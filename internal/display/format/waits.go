@@ -22,12 +22,14 @@ type Style struct {
 	Name func(string) string
 }
 
-// When returns the most important time of a job, in words, or what the job waits for. If w is zero, it uses only the job.
+// When returns the most important time of a job, in words, or what the job waits for. If w is zero, it uses only the
+// job.
 func (s Style) When(now time.Time, j *rebase.Job, w listing.Wait) string {
 	switch {
 	case j.FinishedAt != nil:
 		return s.Age(max(now.Sub(*j.FinishedAt), 0)) + " ago" // the job may have ended after now was read
-	case j.Status == rebase.StatusRunning && j.StartedAt == nil && now.Sub(j.UpdatedAt) >= time.Minute: // its worker has probably died
+	case j.Status == rebase.StatusRunning && j.StartedAt == nil && now.Sub(j.UpdatedAt) >= time.Minute:
+		// its worker has probably died
 		return "claimed " + s.Age(now.Sub(j.UpdatedAt)) + " ago"
 	case j.Status == rebase.StatusRunning && j.StartedAt == nil:
 		return "claimed ahead"

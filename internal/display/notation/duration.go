@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// Durations, in Go's notation or as people write them: 90m, 1.5d, 1h 30m, 2 days. Months and years have no fixed length, and a comma in a
-// number has two meanings, so they are refused. The exceptions are the forms in which long ages are printed: 1y35d and 1,200 days.
+// Durations, in Go's notation or as people write them: 90m, 1.5d, 1h 30m, 2 days. Months and years have no fixed
+// length, and a comma in a number has two meanings, so they are refused. The exceptions are the forms in which long
+// ages are printed: 1y35d and 1,200 days.
 
 // A unit is a multiple of a unit of time.ParseDuration.
 type unit struct {

@@ -1,5 +1,5 @@
-// Package notation parses the times and durations that operators type. The command line and the dashboard have this one grammar, so
-// a value that one of them prints can be pasted into the other.
+// Package notation parses the times and durations that operators type. The command line and the dashboard have this one
+// grammar, so a value that one of them prints can be pasted into the other.
 package notation
 
 import (
@@ -30,8 +30,8 @@ func ParseTime(s string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// InUTC adds the zone to a time that lacks one, and returns other texts unchanged. It is for pages, which show all times in UTC. In a
-// terminal, such a time could also be local.
+// InUTC adds the zone to a time that lacks one, and returns other texts unchanged. It is for pages, which show all
+// times in UTC. In a terminal, such a time could also be local.
 func InUTC(s string) string {
 	if _, ok := ParseTime(s + " UTC"); ok {
 		return s + " UTC"
@@ -47,7 +47,8 @@ func ParsePast(now time.Time, s string) (time.Time, bool) {
 	return ParseTime(s)
 }
 
-// ParseStart parses a time that is not zero, "now", or a duration after now: 90m, in 90m. It reports whether s is valid.
+// ParseStart parses a time that is not zero, "now", or a duration after now: 90m, in 90m. It reports whether s is
+// valid.
 func ParseStart(now time.Time, s string) (time.Time, bool) {
 	s = plainSpaces(s)
 	if s == "now" {

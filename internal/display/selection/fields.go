@@ -10,8 +10,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The conditions by which operators select jobs. The parameters of an address, the flags of the command line and the protection of
-// redacted text all come from this list. A field counts as hidden by Redact unless its entry states otherwise.
+// The conditions by which operators select jobs. The parameters of an address, the flags of the command line and the
+// protection of redacted text all come from this list. A field counts as hidden by Redact unless its entry states
+// otherwise.
 
 // A Field is a condition of a rebase.Filter.
 type Field struct {
@@ -20,7 +21,8 @@ type Field struct {
 	Flag  string
 	Help  string // of the flag; a word in back quotes names its value
 
-	// public means that all users may learn which jobs match. For other fields, a job is found only if fits exists and reports true.
+	// public means that all users may learn which jobs match. For other fields, a job is found only if fits exists and
+	// reports true.
 	public bool
 	// fits reports whether a job has the condition after Hide.
 	fits func(j *rebase.Job, f *rebase.Filter) bool
@@ -86,7 +88,8 @@ func (list conditions) mayBeHidden() bool {
 	return slices.ContainsFunc(list, func(c Field) bool { return !c.public })
 }
 
-// match reports whether a job still fits the filter after Hide. Otherwise a search would reveal text that Hide has removed.
+// match reports whether a job still fits the filter after Hide. Otherwise a search would reveal text that Hide has
+// removed.
 func (list conditions) match(j *rebase.Job, f *rebase.Filter) bool {
 	for _, c := range list {
 		fits := c.public

@@ -17,8 +17,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Jobs that have failed, grouped by their errors. patterns.go decides which errors are the same. The selection of a group never contains
-// a job of another group.
+// Jobs that have failed, grouped by their errors. patterns.go decides which errors are the same. The selection of a
+// group never contains a job of another group.
 
 // A Group contains jobs of a task with the same error.
 type Group struct {
@@ -54,17 +54,19 @@ const (
 	MaxGrouped = 2000
 	// maxListed is the number of ids that a query can contain.
 	maxListed = 50
-	// maxAddressed is the number of groups of a task for which a selecting text is searched. Each search reads all errors of the task.
+	// maxAddressed is the number of groups of a task for which a selecting text is searched. Each search reads all
+	// errors of the task.
 	maxAddressed = 50
 )
 
-// deadSQL relies on jobs_dead, and reads the latest $1 dead letters of the task $2 or, if it is empty, of all tasks. Workers store
-// at most 4,000 characters of an error.
+// deadSQL relies on jobs_dead, and reads the latest $1 dead letters of the task $2 or, if it is empty, of all tasks.
+// Workers store at most 4,000 characters of an error.
 const deadSQL = deadColumnsSQL + `
 from rebase.jobs d
 where` + latestDeadSQL
 
-// deadOfTaskSQL has the same result for a task. It finds the times in the index alone, and so reads few rows of other tasks.
+// deadOfTaskSQL has the same result for a task. It finds the times in the index alone, and so reads few rows of other
+// tasks.
 const deadOfTaskSQL = deadColumnsSQL + `
 from (select distinct x.finished_at from (select d.finished_at from rebase.jobs d where` + latestDeadSQL + `) x order by 1 desc) t
 cross join lateral (select * from rebase.jobs p where p.dead and p.finished_at = t.finished_at and p.task = $2::text limit $1) d
@@ -97,8 +99,9 @@ func (r *Reader) Groups(ctx context.Context, task string, since time.Time) ([]*G
 	return list, err
 }
 
-// retriesSQL relies on jobs_unfinished, and examines $3 jobs of the task $2. In each lane, retries are due after the jobs that have not run.
-// It leaves out jobs that have snoozed or waited since their failure. A wait adds no entry to the history.
+// retriesSQL relies on jobs_unfinished, and examines $3 jobs of the task $2. In each lane, retries are due after the
+// jobs that have not run. It leaves out jobs that have snoozed or waited since their failure. A wait adds no entry to
+// the history.
 var retriesSQL = `
 select x.id, x.task, x.lane, coalesce(left(x.last_error, 4000), ''), x.updated_at
 from (
@@ -166,8 +169,8 @@ func (g *Group) count() {
 	}
 }
 
-// hideErrors redacts the newest job of each group. If that changes its error, the group shows the result, and keeps only the pieces
-// that are still visible.
+// hideErrors redacts the newest job of each group. If that changes its error, the group shows the result, and keeps
+// only the pieces that are still visible.
 func (r *Reader) hideErrors(ctx context.Context, list []*Group) error {
 	if r.SeesAll() {
 		return nil
@@ -207,8 +210,9 @@ func merged(list []*Group) (rest []*Group) {
 	return rest
 }
 
-// address sets the query that selects exactly the jobs of each group. If no text does that, a small group is selected by its ids, and
-// a large one only if it has all such jobs of its task. complete means that the groups contain all jobs with the status.
+// address sets the query that selects exactly the jobs of each group. If no text does that, a small group is selected
+// by its ids, and a large one only if it has all such jobs of its task. complete means that the groups contain all jobs
+// with the status.
 func address(list []*Group, status rebase.Status, complete bool) {
 	jobs := map[string][]*failure{}
 	seen := map[string]int{}
@@ -235,8 +239,8 @@ func address(list []*Group, status rebase.Status, complete bool) {
 	}
 }
 
-// distinctive returns a text that the errors of the group contain, and no other error. Jobs that were not read may have other errors.
-// Therefore it prefers the end of the first line, where errors name their cause.
+// distinctive returns a text that the errors of the group contain, and no other error. Jobs that were not read may have
+// other errors. Therefore it prefers the end of the first line, where errors name their cause.
 func (g *Group) distinctive(all []*failure) string {
 	const enough, most, tries = 12, 200, 6 // characters, characters and texts
 	var texts, later []string
@@ -272,7 +276,8 @@ func breakAtControl(r rune) rune {
 
 var firstWord = regexp.MustCompile(`^\S{0,20}\s+`)
 
-// Ends cuts an error to about n characters, between words. It removes the middle, because an error begins with its operation and ends with its cause.
+// Ends cuts an error to about n characters, between words. It removes the middle, because an error begins with its
+// operation and ends with its cause.
 func Ends(n int, text string) string {
 	runes := []rune(text)
 	if len(runes) <= n {

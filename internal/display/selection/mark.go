@@ -8,9 +8,11 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
-// Marking a running job takes two transactions. If the second one fails, the job is only delayed, and no other job has changed.
+// Marking a running job takes two transactions. If the second one fails, the job is only delayed, and no other job has
+// changed.
 
-// markDelay keeps workers from claiming the job before its mark, and gives the operator time to repeat a mark that has failed.
+// markDelay keeps workers from claiming the job before its mark, and gives the operator time to repeat a mark that has
+// failed.
 const markDelay = time.Hour
 
 // RestartedOnly completes the sentence "Job 17 …" if ForceMark has restarted the job and then failed.

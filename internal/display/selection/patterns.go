@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Two errors are the same if their whole texts differ only in ids. A word is a possible id if it contains a digit or is an address of
-// e-mail. Such a word can also be a code, as in "status 503", and codes separate errors. A place in the text contains codes if all
-// errors have a word there that looks like one, and there are few different ones. In doubt the errors stay apart, because an operator
-// deletes a group with one action.
+// Two errors are the same if their whole texts differ only in ids. A word is a possible id if it contains a digit or is
+// an address of e-mail. Such a word can also be a code, as in "status 503", and codes separate errors. A place in the
+// text contains codes if all errors have a word there that looks like one, and there are few different ones. In doubt
+// the errors stay apart, because an operator deletes a group with one action.
 
 const (
 	// mask replaces the ids in the text of a group.
@@ -59,8 +59,8 @@ func joins(s string) bool {
 	return inTime || strings.IndexByte("-_.+@", s[0]) >= 0
 }
 
-// isCode reports whether the word at the odd index i looks like a code: a status of HTTP or SMTP, a word that follows "status" or
-// a similar one, or a name such as s3 or x509.
+// isCode reports whether the word at the odd index i looks like a code: a status of HTTP or SMTP, a word that follows
+// "status" or a similar one, or a name such as s3 or x509.
 func (s shape) isCode(i int) bool {
 	word := s[i]
 	before := strings.ToLower(strings.TrimRight(s[i-1], " :=\"'(["))

@@ -38,7 +38,8 @@ func (r *Reader) Hide(j *rebase.Job) {
 	}
 }
 
-// VisibleLane returns a lane as this user may see it, and reports whether this is the whole lane. Only then can an address contain it.
+// VisibleLane returns a lane as this user may see it, and reports whether this is the whole lane. Only then can an
+// address contain it.
 func (r *Reader) VisibleLane(task, lane string) (text string, whole bool) {
 	j := &rebase.Job{Task: task, Lane: lane}
 	r.Hide(j)
@@ -48,7 +49,8 @@ func (r *Reader) VisibleLane(task, lane string) (text string, whole bool) {
 // Hidden replaces an error that a user may not see.
 const Hidden = "an error that you may not see"
 
-// Rejection returns an error of the database that belongs to no visible job, as this user may see it. Redact cannot remove data from it.
+// Rejection returns an error of the database that belongs to no visible job, as this user may see it. Redact cannot
+// remove data from it.
 func (r *Reader) Rejection(text string) string {
 	if !r.SeesAll() {
 		return Hidden
@@ -59,7 +61,8 @@ func (r *Reader) Rejection(text string) string {
 // Texts reports whether this user may search errors, payloads and Meta.
 func (r *Reader) Texts() bool { return r.Operator != "" || r.Redact != nil }
 
-// SeesAll reports whether this user may see data that is not a part of a Job, such as checkpoints. Redact cannot remove anything from it.
+// SeesAll reports whether this user may see data that is not a part of a Job, such as checkpoints. Redact cannot remove
+// anything from it.
 func (r *Reader) SeesAll() bool { return r.Operator != "" && r.Redact == nil }
 
 // VisibleSequence is VisibleLane for the name of a sequence.
@@ -98,10 +101,12 @@ func Jobs(ctx context.Context, q *rebase.Queue, f rebase.Filter, v listing.View)
 	return bridge.Jobs(ctx, q, f, v).(iter.Seq2[*rebase.Job, error])
 }
 
-// redactedPage bounds the memory of a statement that reads whole jobs. It is one more than the jobs on a page of the dashboard.
+// redactedPage bounds the memory of a statement that reads whole jobs. It is one more than the jobs on a page of the
+// dashboard.
 const redactedPage = 51
 
-// View returns the view for jobs that Hide gets. Redact needs whole jobs: it may parse the payload, or remove its values from errors.
+// View returns the view for jobs that Hide gets. Redact needs whole jobs: it may parse the payload, or remove its
+// values from errors.
 func (r *Reader) View(shown listing.Payloads) listing.View {
 	switch {
 	case r.Redact != nil:

@@ -18,11 +18,11 @@ type Found struct {
 	Last int64     // the id of that job
 }
 
-// matches lists the jobs of a selection as this user may see them. The caller needs at most limit jobs, or all if limit is zero. As in
-// Queue.Jobs, an error can come with the last job that was examined. That job is not redacted.
+// matches lists the jobs of a selection as this user may see them. The caller needs at most limit jobs, or all if limit
+// is zero. As in Queue.Jobs, an error can come with the last job that was examined. That job is not redacted.
 //
-// With Redact, the database does not get the text to search in payloads. The jobs that it returned would determine how far the
-// search comes, and so reveal what Redact hides.
+// With Redact, the database does not get the text to search in payloads. The jobs that it returned would determine how
+// far the search comes, and so reveal what Redact hides.
 func (r *Reader) matches(ctx context.Context, f Selection, limit int) iter.Seq2[*rebase.Job, error] {
 	sent := f.Filter
 	view := r.View(f.Payloads)
@@ -77,19 +77,19 @@ func TimedOut(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)
 }
 
-// Linked reports whether a job may wait for another one, or belongs to a parent. An operation must get such jobs in one call, because
-// it chooses their order.
+// Linked reports whether a job may wait for another one, or belongs to a parent. An operation must get such jobs in one
+// call, because it chooses their order.
 func Linked(j *rebase.Job) bool {
 	related := j.Sequence != "" || len(j.After) > 0 || j.Parent != 0 || j.Parked()
 	return related && j.Status != rebase.StatusSucceeded
 }
 
-// narrowed is the maximum number of jobs that an action changes if the database cannot apply the selection alone. It does not
-// apply to linked jobs.
+// narrowed is the maximum number of jobs that an action changes if the database cannot apply the selection alone. It
+// does not apply to linked jobs.
 const narrowed = 1000
 
-// ToIDs returns the filter for an action. It replaces a selection by the ids of its jobs if it has a State, or if Redact may hide
-// the text that it searches. If more is true, the ids may not be all.
+// ToIDs returns the filter for an action. It replaces a selection by the ids of its jobs if it has a State, or if
+// Redact may hide the text that it searches. If more is true, the ids may not be all.
 func (r *Reader) ToIDs(ctx context.Context, f Selection) (_ rebase.Filter, more bool, err error) {
 	mayBeHidden := r.Redact != nil && conditionsOf(&f.Filter).mayBeHidden()
 	if f.State == "" && !mayBeHidden {

@@ -1,7 +1,8 @@
-// Package selection reads the jobs that a page lists or changes. The query of an address selects them: task=sync-crm&status=failed.
+// Package selection reads the jobs that a page lists or changes. The query of an address selects them:
+// task=sync-crm&status=failed.
 //
-// A [Reader] reads jobs for one user, and removes the text that this user may not see. Neither a search nor an action selects jobs by
-// such text. For dead letters, a [Group] has the query that selects the jobs with the same error.
+// A [Reader] reads jobs for one user, and removes the text that this user may not see. Neither a search nor an action
+// selects jobs by such text. For dead letters, a [Group] has the query that selects the jobs with the same error.
 package selection
 
 import (
@@ -19,8 +20,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// Of returns the part of a query that selects jobs. Forms that lead to another screen pass this part on as one value, "of", because browsers
-// change line breaks in the values of forms.
+// Of returns the part of a query that selects jobs. Forms that lead to another screen pass this part on as one value,
+// "of", because browsers change line breaks in the values of forms.
 func Of(q url.Values) url.Values {
 	s := url.Values{}
 	for name := range q {
@@ -121,8 +122,8 @@ func Bound(at time.Time) time.Time {
 	return at
 }
 
-// FreezeTimes makes the times of a selection absolute, and ends it at the time of the preview. The action then changes no jobs that were made or
-// have failed after the preview. dead means that the action changes only dead letters.
+// FreezeTimes makes the times of a selection absolute, and ends it at the time of the preview. The action then changes
+// no jobs that were made or have failed after the preview. dead means that the action changes only dead letters.
 func (r *Reader) FreezeTimes(q url.Values, dead bool) {
 	limit := "before"
 	if dead || q.Get("status") == string(rebase.StatusFailed) {
@@ -153,7 +154,8 @@ func Link(screen string, query url.Values) string {
 	return next
 }
 
-// SlotKey returns the idempotency key of the job of a schedule's slot: ID@SLOT, which docs/guides/schedules.md promises.
+// SlotKey returns the idempotency key of the job of a schedule's slot: ID@SLOT, which docs/guides/schedules.md
+// promises.
 func SlotKey(schedule string, slot time.Time) string {
 	return schedule + "@" + slot.UTC().Format(time.RFC3339)
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// Patience is the longest time that the addresses of a connection string share. A worker opens two connections one after the
-// other before it runs a job.
+// Patience is the longest time that the addresses of a connection string share. A worker opens two connections one
+// after the other before it runs a job.
 const Patience = 6 * time.Second
 
 // Like returns a function that connects as the pool does, with BeforeConnect, which may fetch a password, and
@@ -143,8 +143,8 @@ func own(cc *pgx.ConnConfig) {
 }
 
 // Share limits the time for each address, so that one that accepts connections and never answers leaves time for the
-// others: each gets the given time divided by the number of addresses plus one, but at least 500 ms, which TLS needs over
-// long distances. A shorter ConnectTimeout remains. A single address can use the whole time.
+// others: each gets the given time divided by the number of addresses plus one, but at least 500 ms, which TLS needs
+// over long distances. A shorter ConnectTimeout remains. A single address can use the whole time.
 func Share(ctx context.Context, c *pgconn.Config, within time.Duration) {
 	end := time.Now().Add(within)
 	known := map[string][]string{}

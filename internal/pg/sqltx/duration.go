@@ -1,8 +1,8 @@
 package sqltx
 
-// The meaning of a time.Duration depends on the type of its parameter: nanoseconds for an integer, and a span for an interval. pgx
-// knows that type. Other drivers always send the nanoseconds, which an interval reads as seconds. So the adapter asks the server
-// for the types, and wraps the durations that may be intervals.
+// The meaning of a time.Duration depends on the type of its parameter: nanoseconds for an integer, and a span for an
+// interval. pgx knows that type. Other drivers always send the nanoseconds, which an interval reads as seconds. So the
+// adapter asks the server for the types, and wraps the durations that may be intervals.
 
 import (
 	"context"
@@ -16,7 +16,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// An interval is a time.Duration whose parameter is an interval or has an unknown type. pgx prefers the other methods to Value.
+// An interval is a time.Duration whose parameter is an interval or has an unknown type. pgx prefers the other methods
+// to Value.
 type interval struct{ d time.Duration }
 
 func (i interval) Value() (driver.Value, error) { return pg.Interval(i.d), nil }
@@ -45,9 +46,10 @@ func (t *Tx) wrapIntervals(ctx context.Context, query string, args []any) error 
 	return nil
 }
 
-// describeSQL replaces the statement in the setting rebase.parameters with the numbers of its parameters that are not intervals, as
-// JSON. The list is empty for a statement that cannot be prepared, such as CALL. The exception undoes any further statement in the
-// text, but not the PREPARE. Each call has its own name, because a cancellation can leave the prepared statement behind.
+// describeSQL replaces the statement in the setting rebase.parameters with the numbers of its parameters that are not
+// intervals, as JSON. The list is empty for a statement that cannot be prepared, such as CALL. The exception undoes any
+// further statement in the text, but not the PREPARE. Each call has its own name, because a cancellation can leave the
+// prepared statement behind.
 const describeSQL = `
 do $$
 declare
@@ -70,7 +72,8 @@ begin
     where t.typcategory operator(pg_catalog.<>) 'T'))::pg_catalog.text, true);
 end $$`
 
-// otherParameters returns the numbers of the statement's parameters that are not intervals. It asks once in each transaction.
+// otherParameters returns the numbers of the statement's parameters that are not intervals. It asks once in each
+// transaction.
 func (t *Tx) otherParameters(ctx context.Context, query string) (numbers []int, err error) {
 	if numbers, ok := t.types.others[query]; ok {
 		return numbers, nil

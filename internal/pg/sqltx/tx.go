@@ -1,8 +1,8 @@
 // Package sqltx adapts a transaction of database/sql to pgx.Tx.
 //
-// A Tx needs only the method QueryContext, which the transactions of database/sql, sqlx and GORM have in
-// common. Arguments that these drivers do not know, such as arrays, become text, which PostgreSQL converts. The caller commits the
-// original transaction.
+// A Tx needs only the method QueryContext, which the transactions of database/sql, sqlx and GORM have in common.
+// Arguments that these drivers do not know, such as arrays, become text, which PostgreSQL converts. The caller commits
+// the original transaction.
 package sqltx
 
 import (
@@ -26,15 +26,16 @@ type Querier interface {
 type Tx struct {
 	pgx.Tx // nil, for methods that pgx adds later
 	tx     Querier
-	refuse func(reason string) error // returns the error for a tx that is not in a transaction; nil after the check, or if it may be a pool
+	// refuse returns the error for a tx that is not in a transaction; nil after the check, or if it may be a pool.
+	refuse func(reason string) error
 	name   string
 	depth  int
 	closed bool
 	types  *types
 }
 
-// New adapts tx. If tx is not in a transaction, each statement returns the error that refuse returns for the reason. If refuse is
-// nil or returns nil, tx may be a pool.
+// New adapts tx. If tx is not in a transaction, each statement returns the error that refuse returns for the reason. If
+// refuse is nil or returns nil, tx may be a pool.
 func New(tx Querier, refuse func(reason string) error) *Tx {
 	if _, ok := tx.(interface{ Commit() error }); ok {
 		refuse = nil
@@ -46,8 +47,8 @@ func New(tx Querier, refuse func(reason string) error) *Tx {
 // every role may take.
 const inTxSQL = `lock table pg_catalog.pg_class in access share mode`
 
-// check asks the server whether tx is in a transaction, if the type does not show it: wrappers of a pool and of a transaction can
-// look the same.
+// check asks the server whether tx is in a transaction, if the type does not show it: wrappers of a pool and of a
+// transaction can look the same.
 func (t *Tx) check(ctx context.Context) error {
 	if t.refuse == nil {
 		return nil
@@ -83,8 +84,8 @@ func (t *Tx) prepare(ctx context.Context, query string, args []any) (plain []any
 	return plain, t.wrapIntervals(ctx, query, plain)
 }
 
-// advise explains the error of a wrapper that drops the arguments, as bun.Tx does. pgx counts the arguments itself. With other
-// drivers, the server reports undefined_parameter.
+// advise explains the error of a wrapper that drops the arguments, as bun.Tx does. pgx counts the arguments itself.
+// With other drivers, the server reports undefined_parameter.
 func (t *Tx) advise(err error, args []any) error {
 	v := reflect.Indirect(reflect.ValueOf(t.tx))
 	if len(args) == 0 || v.Kind() != reflect.Struct {

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// types converts between Go and PostgreSQL's text format, for one transaction. A Map remembers how to convert each type, so goroutines
-// cannot share one. Most transactions need none.
+// types converts between Go and PostgreSQL's text format, for one transaction. A Map remembers how to convert each
+// type, so goroutines cannot share one. Most transactions need none.
 type types struct {
 	m      *pgtype.Map
 	others map[string][]int // the results of otherParameters, by statement
@@ -119,7 +119,8 @@ func (r *rows) Next() bool {
 	return false
 }
 
-// Scan uses the conversions of database/sql, and those of pgx for the destinations that database/sql refuses, such as slices.
+// Scan uses the conversions of database/sql, and those of pgx for the destinations that database/sql refuses, such as
+// slices.
 func (r *rows) Scan(dest ...any) error {
 	if r.rows == nil {
 		return r.err
@@ -184,7 +185,8 @@ func (r *rows) RawValues() [][]byte {
 		case string:
 			raw[i] = []byte(v)
 		case time.Time:
-			raw[i], _ = r.types.get().Encode(pgtype.TimestamptzOID, pgtype.TextFormatCode, v, nil) // a time can be encoded
+			// a time can be encoded
+			raw[i], _ = r.types.get().Encode(pgtype.TimestamptzOID, pgtype.TextFormatCode, v, nil)
 		default:
 			raw[i] = fmt.Append(nil, v)
 		}

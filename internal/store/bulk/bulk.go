@@ -1,8 +1,8 @@
-// Package bulk changes all jobs of a filter. An operation lists ids, and changes a batch of jobs in one short transaction. No
-// statement waits for a lock: the operation returns to locked jobs at its end.
+// Package bulk changes all jobs of a filter. An operation lists ids, and changes a batch of jobs in one short
+// transaction. No statement waits for a lock: the operation returns to locked jobs at its end.
 //
-// Most jobs change while the listing continues. Jobs that wait for each other change after it, in a listing.Order, so that no
-// commit releases a selected job.
+// Most jobs change while the listing continues. Jobs that wait for each other change after it, in a listing.Order, so
+// that no commit releases a selected job.
 package bulk
 
 import (
@@ -37,8 +37,8 @@ type Config struct {
 	Limit       int   // the maximum number of jobs to change; if 0 or less, there is no limit
 	AfterCommit func()
 
-	// Replace applies the replacements of the selected jobs, and returns the statements that cancel the remaining ones. stale are the
-	// jobs that it could not change because they were locked.
+	// Replace applies the replacements of the selected jobs, and returns the statements that cancel the remaining ones.
+	// stale are the jobs that it could not change because they were locked.
 	Replace func(context.Context, *listing.Filter) (cancel []pg.Statement, stale []int64, err error)
 }
 
@@ -111,7 +111,8 @@ func (b *Operation) run(ctx context.Context, f *listing.Filter, from *listing.Pl
 	if err != nil {
 		return err
 	}
-	// A worker may have released a job during the listing. Its new run time can be in the part that the listing had already read.
+	// A worker may have released a job during the listing. Its new run time can be in the part that the listing had
+	// already read.
 	if linked && b.ends && b.room() > 0 {
 		if _, err := b.changeListed(ctx, f, from); err != nil {
 			return err
@@ -123,7 +124,8 @@ func (b *Operation) run(ctx context.Context, f *listing.Filter, from *listing.Pl
 // loggedJobs is the maximum number of jobs for which Redrive logs a line.
 const loggedJobs = 100
 
-// report reports the jobs that the operation has left. Locked jobs count only if it was complete, and has therefore returned to them.
+// report reports the jobs that the operation has left. Locked jobs count only if it was complete, and has therefore
+// returned to them.
 func (b *Operation) report(ctx context.Context, complete bool) {
 	if !complete {
 		b.skipped = nil
@@ -229,7 +231,8 @@ func (b *Operation) revisit(ctx context.Context, f *listing.Filter) error {
 	return nil
 }
 
-// sleep pauses before another try. Locked jobs are not an error, so it reports false if a deadline of ctx would make them one.
+// sleep pauses before another try. Locked jobs are not an error, so it reports false if a deadline of ctx would make
+// them one.
 func sleep(ctx context.Context, pause time.Duration) bool {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < pause+lockWait/4 {
 		return false
@@ -262,8 +265,8 @@ func (b *Operation) takeSkipped() []int64 {
 	return ids
 }
 
-// change changes a batch of jobs, and returns an error if other batches cannot be changed either. It halves a batch that the
-// database rejects.
+// change changes a batch of jobs, and returns an error if other batches cannot be changed either. It halves a batch
+// that the database rejects.
 func (b *Operation) change(ctx context.Context, f *listing.Filter, ids []int64) error {
 	ids = b.changeable(ids)
 	if len(ids) == 0 {
@@ -321,7 +324,8 @@ func (b *Operation) reject(id int64, err error) {
 	b.rejection = cmp.Or(b.rejection, fmt.Errorf("rebase: %s: job %d: %w", b.call, id, err))
 }
 
-// commit changes the jobs in one transaction, and returns those that were locked. If one of the waiters is locked, it changes no job.
+// commit changes the jobs in one transaction, and returns those that were locked. If one of the waiters is locked, it
+// changes no job.
 func (b *Operation) commit(ctx context.Context, f *listing.Filter, ids, waiters []int64) (skipped []int64, err error) {
 	var n, asked int
 	began := time.Now()
@@ -353,8 +357,8 @@ func isTaken(err error) bool {
 	return schema.IsKeyTaken(err) || slices.Contains([]string{"55P03", "40P01"}, pg.SQLState(err))
 }
 
-// isOfRow reports whether err is probably about a single row: a value (class 22), a constraint (class 23), or an exception
-// that a trigger raised (class P0, or RAISE with any code). Other errors probably concern all rows.
+// isOfRow reports whether err is probably about a single row: a value (class 22), a constraint (class 23), or an
+// exception that a trigger raised (class P0, or RAISE with any code). Other errors probably concern all rows.
 func isOfRow(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok || len(pgErr.Code) != 5 {

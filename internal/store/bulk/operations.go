@@ -12,9 +12,10 @@ import (
 // the status and on run_at mostly repeat those of the lock, as a second guard.
 
 // redriveSQL makes the locked jobs pending again. It leaves out a job whose key is taken, by an unfinished job
-// (jobs_key) or by an earlier one of them. Jobs with keys are updated in the order of the keys, as enqueues insert them, so
-// that two transactions do not wait for each other. The update selects by id; see retrySQL in package rebase. Each subquery can use only one
-// index: with old statistics, jobs_dead and jobs_key seem empty, and a join would read all their entries for each job.
+// (jobs_key) or by an earlier one of them. Jobs with keys are updated in the order of the keys, as enqueues insert
+// them, so that two transactions do not wait for each other. The update selects by id; see retrySQL in package rebase.
+// Each subquery can use only one index: with old statistics, jobs_dead and jobs_key seem empty, and a join would read
+// all their entries for each job.
 const redriveSQL = `
 with u as materialized (
   select distinct on (x.task, x.key) x.id
@@ -42,7 +43,8 @@ with u as materialized (
 )
 select count(*), (select count(asked.answer) from asked) from w`
 
-// keylessSQL returns the jobs that redriveSQL has left out, and those that have their keys. It uses the indexes in the same way.
+// keylessSQL returns the jobs that redriveSQL has left out, and those that have their keys. It uses the indexes in the
+// same way.
 const keylessSQL = `
 select i.id, coalesce((
   select k.id from rebase.jobs k
@@ -68,7 +70,8 @@ from rebase.jobs x
 where x.id = any(` + listing.Locked + `) and x.status = 'pending' and x.key_hash is not null
 offset 0`
 
-// cancelAllSQL does the same as the function rebase.cancel, and calls it for the few waiting jobs with keys, which may have replacements.
+// cancelAllSQL does the same as the function rebase.cancel, and calls it for the few waiting jobs with keys, which may
+// have replacements.
 const cancelAllSQL = `
 with keyed as materialized (
   select c.done

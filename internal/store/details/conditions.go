@@ -2,13 +2,14 @@ package details
 
 import "github.com/rebasejobs/rebase/internal/schema"
 
-// Statements that read rebase.conditions and rebase.dependencies. These tables are behind until the next pass, so the statements also read
-// the status from rebase.jobs.
+// Statements that read rebase.conditions and rebase.dependencies. These tables are behind until the next pass, so the
+// statements also read the status from rebase.jobs.
 
 // ConditionsSQL returns Sequence and After of the jobs $1.
 var ConditionsSQL = `select i.id, ` + schema.ConditionsOf(`i.id`) + ` from unnest($1::bigint[]) i (id)`
 
-// anyOutcomeSQL reports whether the row p of rebase.conditions has AnyOutcome. It also works on a schema without that column.
+// anyOutcomeSQL reports whether the row p of rebase.conditions has AnyOutcome. It also works on a schema without that
+// column.
 const anyOutcomeSQL = `(to_jsonb(p) ->> 'any_outcome')::boolean is true`
 
 // HeadSQL returns the first job in the sequence of the job $1 for which that job waits. It relies on conditions_place.
@@ -24,7 +25,8 @@ cross join lateral (
   limit 1
 ) h`
 
-// UnmetSQL returns the jobs of After for which the job $1 still waits. Those that need an operator or doom the job come first.
+// UnmetSQL returns the jobs of After for which the job $1 still waits. Those that need an operator or doom the job come
+// first.
 const UnmetSQL = `
 select e.awaited, coalesce(j.status, 'deleted')
 from rebase.dependencies e
@@ -39,8 +41,8 @@ const followersSQL = `
   from (select p.id from rebase.conditions p where p.sequence = c.sequence and p.place > c.place offset 0) f
   where (select x.finished_at is null from rebase.jobs x where x.id = f.id)`
 
-// BlockedSQL returns the dead letters behind which jobs wait, and the number of these jobs. It examines $1 dead letters by
-// conditions_failed, and counts at most $2 jobs for each. A dead letter does not block a next job with AnyOutcome.
+// BlockedSQL returns the dead letters behind which jobs wait, and the number of these jobs. It examines $1 dead letters
+// by conditions_failed, and counts at most $2 jobs for each. A dead letter does not block a next job with AnyOutcome.
 const BlockedSQL = `
 select c.sequence, c.id, j.task, j.finished_at, w.n
 from (select p.id, p.sequence, p.place from rebase.conditions p where p.failed order by p.sequence offset 0) c
@@ -49,7 +51,8 @@ cross join lateral (select count(*)::int as n from (` + followersSQL + ` limit $
 where j.dead and w.n > 0 and ` + nextWaitsSQL + `
 limit $1`
 
-// nextWaitsSQL reports whether the job after the row c of rebase.conditions needs its success. It relies on conditions_place.
+// nextWaitsSQL reports whether the job after the row c of rebase.conditions needs its success. It relies on
+// conditions_place.
 const nextWaitsSQL = `not (
   select ` + anyOutcomeSQL + ` from rebase.conditions p where p.sequence = c.sequence and p.place > c.place order by p.place limit 1)`
 
@@ -60,9 +63,9 @@ from (select p.sequence, p.place from rebase.conditions p where p.id = $1 limit 
 cross join lateral (` + followersSQL + ` limit $2) f
 where ` + nextWaitsSQL
 
-// Awaited returns a condition that is true if deleting the finished job j would change the course of another job. That applies to a dead
-// letter with jobs behind it, and to a job of After until the waiting job has succeeded. A waiting job x for which the condition "expired"
-// holds is deleted itself, and keeps no other job.
+// Awaited returns a condition that is true if deleting the finished job j would change the course of another job. That
+// applies to a dead letter with jobs behind it, and to a job of After until the waiting job has succeeded. A waiting
+// job x for which the condition "expired" holds is deleted itself, and keeps no other job.
 func Awaited(expired string) string {
 	return `((
   select true

@@ -31,8 +31,8 @@ on conflict (id) do update
 set saved = excluded.saved
 returning d.id`
 
-// ResultTxSQL stores the result $2 of the job $1 that the caller's transaction has just ended. It deletes the checkpoint,
-// because a Retry must start at the beginning even if the worker dies after the commit.
+// ResultTxSQL stores the result $2 of the job $1 that the caller's transaction has just ended. It deletes the
+// checkpoint, because a Retry must start at the beginning even if the worker dies after the commit.
 const ResultTxSQL = `
 with marked as (
   update rebase.jobs
@@ -47,8 +47,8 @@ set result = excluded.result, saved = null`
 // SavedSQL returns the checkpoint of a job.
 const SavedSQL = `select (select saved from rebase.details where id = $1)`
 
-// ReadSQL returns the details of the jobs $1, and whether the role can also run ConditionsSQL. Reading a schema.Access for this would cost
-// each page of a listing another round trip.
+// ReadSQL returns the details of the jobs $1, and whether the role can also run ConditionsSQL. Reading a schema.Access
+// for this would cost each page of a listing another round trip.
 const ReadSQL = `select d.result` + afterResult
 
 // OutlineSQL is ReadSQL with null in place of the result.

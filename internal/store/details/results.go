@@ -7,8 +7,8 @@ import (
 
 // The transaction that records an attempt also stores what its handler has set last.
 
-// resultsSQL stores the results $3 and the last progress $4 of the jobs $1 whose attempts are recorded. Their fences are minus the
-// tokens $2. A job that will run again gets no result.
+// resultsSQL stores the results $3 and the last progress $4 of the jobs $1 whose attempts are recorded. Their fences
+// are minus the tokens $2. A job that will run again gets no result.
 const resultsSQL = `
 with held as materialized (
   select p.ctid, u.id, p.detailed, case when p.status <> 'pending' then u.result end as result, u.progress
@@ -29,8 +29,8 @@ select held.id, held.result::jsonb, held.progress::jsonb from held
 on conflict (id) do update
 set result = excluded.result, progress = coalesce(excluded.progress, d.progress)`
 
-// waitsSQL stores the names $3 for which the jobs $1 wait, whose snoozes are recorded. A trigger inserts their nudges. The rows of the
-// jobs are already locked, unless the result is sent a second time.
+// waitsSQL stores the names $3 for which the jobs $1 wait, whose snoozes are recorded. A trigger inserts their nudges.
+// The rows of the jobs are already locked, unless the result is sent a second time.
 const waitsSQL = `
 insert into rebase.conditions (id, awaits, due)
 select u.id, u.name, j.run_at
@@ -62,7 +62,8 @@ func waits(list []*dispatch.Attempt) []pg.Statement {
 	return []pg.Statement{{SQL: waitsSQL, Args: []any{ids, fences, names}}}
 }
 
-// Ended returns the statements that follow the results of a round. They store the waits and what the handlers have set last.
+// Ended returns the statements that follow the results of a round. They store the waits and what the handlers have set
+// last.
 func Ended(list []*dispatch.Attempt) (all []pg.Statement) {
 	var set, fences []int64
 	var results, progress []*string

@@ -13,8 +13,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg/sqltx"
 )
 
-// A handler stores its steps and waits through the application's pool. Each call is one round trip to a function of schema/steps.sql or
-// schema/tries.sql. The statements work under any search_path.
+// A handler stores its steps and waits through the application's pool. Each call is one round trip to a function of
+// schema/steps.sql or schema/tries.sql. The statements work under any search_path.
 
 // LostState is the SQLSTATE with which these functions report that the attempt no longer holds its job.
 const LostState = "RB001"
@@ -106,7 +106,8 @@ func (s *Steps) Value(ctx context.Context, k Key) (value []byte, err error) {
 
 const renewSQL = `rebase.renew_attempts($1::pg_catalog.int8, $2::pg_catalog.int8)`
 
-// progress returns a statement that stores progress of the job $1 with the token $2. It also renews the attempts if that is needed.
+// progress returns a statement that stores progress of the job $1 with the token $2. It also renews the attempts if
+// that is needed.
 func (s *Steps) progress(sql string, args ...any) pg.Statement {
 	if s.Renews.Load() {
 		sql += ", " + renewSQL
@@ -118,7 +119,8 @@ const failSQL = `
 select rebase.fail_try($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int4, $5::pg_catalog.text,
   $6::pg_catalog.interval, $7::pg_catalog.interval)`
 
-// Fail stores that the nth try of a step has failed. The next one is due after the delay. If the delay is zero, the step has failed.
+// Fail stores that the nth try of a step has failed. The next one is due after the delay. If the delay is zero, the
+// step has failed.
 func (s *Steps) Fail(ctx context.Context, name string, nth int, text string, took, delay time.Duration) error {
 	var next *string
 	if delay > 0 {
@@ -169,7 +171,8 @@ func (s *Steps) StoreTx(ctx context.Context, name string, f func(context.Context
 	return s.Pool.Transact(ctx, commitCtx, func(tx pgx.Tx) (pg.Statement, error) { return call(ctx, tx) })
 }
 
-// lingering returns a context that ends a little later than ctx. A step that finishes during a shutdown is then still stored.
+// lingering returns a context that ends a little later than ctx. A step that finishes during a shutdown is then still
+// stored.
 func lingering(ctx context.Context) (_ context.Context, stop func()) {
 	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	unwatch := context.AfterFunc(ctx, func() { time.AfterFunc(3*time.Second, cancel) })
@@ -190,7 +193,8 @@ const awaitSQL = `
 select outcome, remaining
 from rebase.await($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8, $5::pg_catalog.interval, $6::pg_catalog.bool)`
 
-// Await begins or continues a wait. The outcome is [v] after a signal, and [] after the timeout. It is nil if the job must wait.
+// Await begins or continues a wait. The outcome is [v] after a signal, and [] after the timeout. It is nil if the job
+// must wait.
 func (s *Steps) Await(ctx context.Context, k Key, timeout time.Duration, sleeps bool) (outcome []byte, remaining time.Duration, err error) {
 	sql := awaitSQL
 	if s.Renews.Load() {
@@ -215,8 +219,8 @@ func (s *Steps) run(ctx context.Context, st pg.Statement) error {
 	return s.savepoint(ctx, func(context.Context, pgx.Tx) (pg.Statement, error) { return st, nil })
 }
 
-// savepoint calls f, and runs the statement that it returns, in a savepoint of the test's transaction. Steps of several goroutines run
-// one at a time. The context shows whether a step around this one already holds the lock.
+// savepoint calls f, and runs the statement that it returns, in a savepoint of the test's transaction. Steps of several
+// goroutines run one at a time. The context shows whether a step around this one already holds the lock.
 func (s *Steps) savepoint(ctx context.Context, f func(context.Context, pgx.Tx) (pg.Statement, error)) error {
 	if ctx.Value(s) == nil {
 		s.mu.Lock()
@@ -244,8 +248,8 @@ func (s *Steps) savepoint(ctx context.Context, f func(context.Context, pgx.Tx) (
 // SignalSQL sends the signal $2 with the value $3 to the job $1. $4 is the NotifyMode.
 const SignalSQL = `select rebase.signal($1::pg_catalog.int8, $2::pg_catalog.text, $3::pg_catalog.text::pg_catalog.jsonb, $4::pg_catalog.int4)`
 
-// ListSQL returns the steps, tries, waits and signals of the job $1 in the order of their times. A value of more than $2 bytes is null.
-// hasTries reports whether the schema has the columns of version 23.
+// ListSQL returns the steps, tries, waits and signals of the job $1 in the order of their times. A value of more than
+// $2 bytes is null. hasTries reports whether the schema has the columns of version 23.
 func ListSQL(hasTries bool) string {
 	size, tries := `null::int`, `0, ''`
 	if hasTries {
@@ -261,7 +265,8 @@ where e.job = $1
 order by e.at, e.n`
 }
 
-// AwaitedSQL returns the name for which the job $1 waits if its run_at is $2, and the number of its unfinished children, at most $3.
+// AwaitedSQL returns the name for which the job $1 waits if its run_at is $2, and the number of its unfinished
+// children, at most $3.
 const AwaitedSQL = `
 select c.awaits, (
   select count(*) from (

@@ -12,8 +12,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// All calls take their keys in one order, so they cannot deadlock: first the rows of rebase.keys in one statement, then the entries
-// of jobs_key in one statement, both in keyOrder. rebase.enqueue_many keeps the same order.
+// All calls take their keys in one order, so they cannot deadlock: first the rows of rebase.keys in one statement, then
+// the entries of jobs_key in one statement, both in keyOrder. rebase.enqueue_many keeps the same order.
 
 // A sender sends the statements of one call.
 type sender struct {
@@ -68,7 +68,8 @@ const begin = `begin isolation level read committed read write`
 
 func commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err error) {
 	if j := jobs[0]; len(jobs) == 1 && j.needsSteps() && !j.parked {
-		// Replace of a free key needs neither rebase.replacements nor a right on it, but the statement for one trip names it.
+		// Replace of a free key needs neither rebase.replacements nor a right on it, but the statement for one trip
+		// names it.
 		if err := commitOne(ctx, pool, j, notify); !hasState(err, "42P01", "42501") {
 			return err
 		}

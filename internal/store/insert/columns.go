@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Each statement, except for the fast paths, reads its jobs from a relation u. One list of columns gives both the text of u and the
-// arguments, for one job or for many, so the two cannot disagree.
+// Each statement, except for the fast paths, reads its jobs from a relation u. One list of columns gives both the text
+// of u and the arguments, for one job or for many, so the two cannot disagree.
 //
 // Never extend jobColumns: old schemas, rebase.replacements and the producers' grants on single columns depend on it. A
 // new option gets a list of its own, like linkColumns, and Job.isPlain must exclude it.
@@ -58,7 +58,8 @@ var (
 	keyedColumns = jobColumns.and(newColumn("key", "text", func(j *Job) *string { return j.key }), hashColumn)
 )
 
-// The targets of an insert, and their values in u. The task is not among them, because an event gets it from a subscription.
+// The targets of an insert, and their values in u. The task is not among them, because an event gets it from a
+// subscription.
 var (
 	jobTargets, jobValues = jobColumns.inserted()
 

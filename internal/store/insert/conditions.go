@@ -12,8 +12,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A job with Sequence or After is inserted parked, with a row in rebase.conditions. A trigger on that table asks for the pass that makes
-// the job due. The insert reads no other job of the sequence and locks none, so transactions do not wait for each other.
+// A job with Sequence or After is inserted parked, with a row in rebase.conditions. A trigger on that table asks for
+// the pass that makes the job due. The insert reads no other job of the sequence and locks none, so transactions do not
+// wait for each other.
 
 const (
 	// MaxSequence is the maximum length of the name of a sequence, in bytes.
@@ -90,7 +91,8 @@ type parking struct {
 	batchColumns, eventColumns columns
 	batchSQL                   string // familySQL for a batch that also has parked jobs
 	oneSQL                     string // for a single job, with the eventColumns
-	eventSQL                   string // gives each subscriber a sequence of its own, so that one subscriber cannot stop another
+	// eventSQL gives each subscriber a sequence of its own, so that one subscriber cannot stop another.
+	eventSQL string
 }
 
 // Older schemas have no column for AnyOutcome, so only calls with that option name it.
@@ -108,7 +110,8 @@ func parkingOf(jobs ...*Job) *parking {
 
 // newParking returns statements that also insert the values into the targets of rebase.conditions.
 func newParking(c columns, targets, values string) *parking {
-	// intoConditions returns a common table expression that inserts the conditions of the jobs made. from joins them with u.
+	// intoConditions returns a common table expression that inserts the conditions of the jobs made. from joins them
+	// with u.
 	intoConditions := func(sequence, from string) string {
 		return `, conditions as (
   insert into rebase.conditions (id, parked, sequence, place, after, due` + targets + `)

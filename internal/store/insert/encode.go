@@ -1,7 +1,7 @@
 // Package insert checks, encodes and inserts jobs.
 //
-// All faults of a job are found before any SQL is sent, so that the caller's transaction can continue. The statements run in that
-// transaction, with an unknown search_path. Therefore every function, type and operator has its schema.
+// All faults of a job are found before any SQL is sent, so that the caller's transaction can continue. The statements
+// run in that transaction, with an unknown search_path. Therefore every function, type and operator has its schema.
 package insert
 
 import (
@@ -29,10 +29,11 @@ type Spec struct {
 	After       []int64
 	AnyOutcome  bool
 
-	Parent                       int64
-	ChildOf                      *Job // the job of the same call that has this one among its children
-	HasChildren                  bool
-	NoKeyOptions                 string // the reason why Replace, Debounce and UniqueFor are not possible; "" if they are
+	Parent      int64
+	ChildOf     *Job // the job of the same call that has this one among its children
+	HasChildren bool
+	// NoKeyOptions is the reason why Replace, Debounce and UniqueFor are not possible; "" if they are.
+	NoKeyOptions                 string
 	Replace                      bool
 	Debounce, MaxWait, UniqueFor time.Duration
 }
@@ -40,15 +41,15 @@ type Spec struct {
 func (s *Spec) replaces() bool { return s.Replace || s.Debounce > 0 }
 func (s *Spec) hasTime() bool  { return s.Delay != 0 || !s.RunAt.IsZero() }
 
-// A Job is a job that has been checked and encoded. An option that is not set is a nil pointer. database/sql sends null for that,
-// but some drivers send an empty text for a nil []byte.
+// A Job is a job that has been checked and encoded. An option that is not set is a nil pointer. database/sql sends null
+// for that, but some drivers send an empty text for a nil []byte.
 type Job struct {
 	Task, Lane, Payload string
 	Meta                *string
 	MaxAttempts         int32
 
-	// The result: Duplicate reports that an unfinished job has the idempotency key, so no job was made. Then ID is the id of
-	// that job, or 0 if it is unknown. The descendants of a duplicate are also duplicates.
+	// The result: Duplicate reports that an unfinished job has the idempotency key, so no job was made. Then ID is the
+	// id of that job, or 0 if it is unknown. The descendants of a duplicate are also duplicates.
 	ID        int64
 	Duplicate bool
 

@@ -11,11 +11,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A job with children is an ordinary job that is due at the end of time, until all its children have ended (package passes).
+// A job with children is an ordinary job that is due at the end of time, until all its children have ended (package
+// passes).
 //
-// The jobs with keys are inserted first, all generations together, because their outcome decides the rest: a duplicate has no
-// descendants, and a parent whose children are all duplicates does not wait. The number of statements does not depend on the depth.
-// Inserting parents first could deadlock, because the order of keys would not hold across generations.
+// The jobs with keys are inserted first, all generations together, because their outcome decides the rest: a duplicate
+// has no descendants, and a parent whose children are all duplicates does not wait. The number of statements does not
+// depend on the depth. Inserting parents first could deadlock, because the order of keys would not hold across
+// generations.
 
 // EndOfTime is the run time of a job that is parked.
 var EndOfTime = schema.LastTime
@@ -92,7 +94,8 @@ func (s sender) sortedIDs(ctx context.Context, sql string, arg any) ([]int64, er
 
 const drawSQL = `select ` + nextID + ` from pg_catalog.generate_series(1, $1::pg_catalog.int4)`
 
-// insertFamilies is insert for jobs of which some are the children of others. Siblings get their ids in the given order.
+// insertFamilies is insert for jobs of which some are the children of others. Siblings get their ids in the given
+// order.
 func (s sender) insertFamilies(ctx context.Context, jobs []*Job) error {
 	ids, err := s.sortedIDs(ctx, drawSQL, len(jobs))
 	if err != nil {
@@ -117,8 +120,8 @@ func (s sender) insertFamilies(ctx context.Context, jobs []*Job) error {
 	return s.insert(ctx, where(jobs, func(j *Job) bool { return !j.hasKey() }))
 }
 
-// settle decides which jobs are duplicates and which parents wait, from the keys that are known to be taken. If several jobs of
-// the call have one key, the first one that is made gets it.
+// settle decides which jobs are duplicates and which parents wait, from the keys that are known to be taken. If several
+// jobs of the call have one key, the first one that is made gets it.
 func settle(jobs []*Job) {
 	used := map[taskKey]bool{}
 	for _, j := range jobs {
@@ -140,7 +143,8 @@ func settle(jobs []*Job) {
 	}
 }
 
-// insertKeys inserts the jobs with keys, and settles all jobs again. It reports whether the inserted rows agree with the result.
+// insertKeys inserts the jobs with keys, and settles all jobs again. It reports whether the inserted rows agree with
+// the result.
 func (s sender) insertKeys(ctx context.Context, jobs []*Job) (agree bool, err error) {
 	keyed := where(jobs, (*Job).hasKey)
 	sent := where(keyed, (*Job).isNew)
@@ -157,9 +161,9 @@ func (s sender) insertKeys(ctx context.Context, jobs []*Job) (agree bool, err er
 	return slices.Equal(made, where(keyed, (*Job).isNew)) && slices.Equal(waiting, where(made, waits)), nil
 }
 
-// insertDependentKeys is insertKeys for a call in which a parent's key can decide about another key. Inserting that parent first
-// would break the order of the keys, and a producer may not delete jobs. So an insert that turns out to be wrong is rolled back.
-// Each repetition knows more taken keys, and one is usually enough.
+// insertDependentKeys is insertKeys for a call in which a parent's key can decide about another key. Inserting that
+// parent first would break the order of the keys, and a producer may not delete jobs. So an insert that turns out to be
+// wrong is rolled back. Each repetition knows more taken keys, and one is usually enough.
 func (s sender) insertDependentKeys(ctx context.Context, jobs []*Job) error {
 	for sql := `savepoint rebase_keys`; ; sql = `rollback to savepoint rebase_keys` {
 		if err := s.run(ctx, pg.Statement{SQL: sql}); err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// There is a plain insert for a single job, because the general form would cost it a third of its speed, and a statement with
-// arrays for many jobs.
+// There is a plain insert for a single job, because the general form would cost it a third of its speed, and a
+// statement with arrays for many jobs.
 
 // intoJobs begins a statement that inserts the jobs of u.
 var intoJobs = `
@@ -24,15 +24,15 @@ from ` + keyedColumns.row() + `
 ` + unlessTaken + `
 returning id, ` + keyedColumns.wake("$1")
 
-// insertPlainSQL is for a job that is due immediately and has no key, as most jobs. It needs no conflict clause and half of
-// the parameters, which saves a tenth of the work of the server and of the client.
+// insertPlainSQL is for a job that is due immediately and has no key, as most jobs. It needs no conflict clause and
+// half of the parameters, which saves a tenth of the work of the server and of the client.
 const insertPlainSQL = `
 insert into rebase.jobs (task, lane, payload, meta, run_at, max_attempts)
 values ($1, $2, $3::pg_catalog.jsonb, $4::pg_catalog.jsonb, pg_catalog.statement_timestamp(), $5::pg_catalog.int4)
 returning id, rebase.wake($1, $6::pg_catalog.int4)`
 
-// insertDefaultSQL is insertPlainSQL for a job without options, in the default NotifyMode. With a constant mode, the planner
-// removes the other branches of rebase.wake.
+// insertDefaultSQL is insertPlainSQL for a job without options, in the default NotifyMode. With a constant mode, the
+// planner removes the other branches of rebase.wake.
 const insertDefaultSQL = `
 insert into rebase.jobs (task, payload)
 values ($1, $2::pg_catalog.jsonb)
@@ -48,8 +48,8 @@ type keyedBatch struct {
 	also            string // further common table expressions, which can read u and made
 }
 
-// sql returns the statement. It draws the ids first, so that the inserted rows can be matched to the jobs. It returns the id of
-// each job, or 0 for a duplicate.
+// sql returns the statement. It draws the ids first, so that the inserted rows can be matched to the jobs. It returns
+// the id of each job, or 0 for a duplicate.
 func (b keyedBatch) sql() string {
 	return `
 with u as materialized (
@@ -71,8 +71,8 @@ order by u.ord`
 var insertManySQL = keyedBatch{columns: keyedColumns, id: nextID, targets: keyedTargets, values: keyedValues}.sql()
 
 // insertPlainManySQL is for batches without keys. They have no conflicts and need no join, which makes them two fifths
-// faster. The ids are in the order of the jobs, because "insert ... select ... order by" keeps it, but the rows may return
-// in another order. Workers are notified once for each task.
+// faster. The ids are in the order of the jobs, because "insert ... select ... order by" keeps it, but the rows may
+// return in another order. Workers are notified once for each task.
 var insertPlainManySQL = `
 insert into rebase.jobs (task, ` + jobTargets + `)
 select u.task, ` + jobValues + `

@@ -8,8 +8,8 @@ import (
 
 // What happens to a job whose idempotency key is taken: without options it is a duplicate, and no row is written.
 
-// unlessTaken spells out the conflict target. A bare "do nothing" would also ignore a conflict of the primary key, which
-// is possible if a restore has set the sequence back, and the job would be lost.
+// unlessTaken spells out the conflict target. A bare "do nothing" would also ignore a conflict of the primary key,
+// which is possible if a restore has set the sequence back, and the job would be lost.
 const unlessTaken = `on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing`
 
 // keyOrder sorts by bytes, as rebase.enqueue_many does, and not by the database's collation.
@@ -22,8 +22,8 @@ func (j *Job) taskKey() taskKey { return taskKey{j.Task, *j.hash} }
 
 var keyColumns = columns{taskColumn, hashColumn}
 
-// holder selects the job that has the key of u. It relies on jobs_key. With "limit 1" instead of "offset 0", the planner could
-// expect a scan to end early.
+// holder selects the job that has the key of u. It relies on jobs_key. With "limit 1" instead of "offset 0", the
+// planner could expect a scan to end early.
 const holder = `
   select id
   from rebase.jobs
@@ -31,8 +31,8 @@ const holder = `
   and finished_at is null and key_hash is not null
   offset 0`
 
-// uniqueHolder is holder for a key with UniqueFor, whose job may have ended. It also relies on the primary keys. It reads keys.job
-// from the whole row, because older schemas lack that column.
+// uniqueHolder is holder for a key with UniqueFor, whose job may have ended. It also relies on the primary keys. It
+// reads keys.job from the whole row, because older schemas lack that column.
 const uniqueHolder = `
   select coalesce((` + holder + `), (
     select x.id
@@ -44,7 +44,8 @@ const uniqueHolder = `
     and x.task operator(pg_catalog.=) u.task and x.key_hash operator(pg_catalog.=) ` + keyHash + `
   ), 0) as id`
 
-// holdersOf returns a statement of its own, because the snapshot of the insert can be older than the commit of the other job.
+// holdersOf returns a statement of its own, because the snapshot of the insert can be older than the commit of the
+// other job.
 func holdersOf(holder string) string {
 	return `
 select u.ord, j.id
@@ -58,7 +59,8 @@ var (
 	uniqueDuplicatesSQL = holdersOf(uniqueHolder)
 )
 
-// findDuplicates returns the statements that set the ids of the duplicates that the caller gets. Only jobs with UniqueFor need rebase.keys.
+// findDuplicates returns the statements that set the ids of the duplicates that the caller gets. Only jobs with
+// UniqueFor need rebase.keys.
 func findDuplicates(jobs []*Job) (all []pg.Statement) {
 	find := func(sql string, unique bool) {
 		duplicates := where(jobs, func(j *Job) bool { return j.Duplicate && !j.isChild() && j.holdsKey() == unique })
@@ -79,8 +81,8 @@ var replacementColumns = keyedColumns.and(
 	newColumn("max_wait", "text", func(j *Job) *string { return j.maxWait }),
 )
 
-// intoReplacements stores jobs that must run although their keys are taken. Package replace applies them. The role needs only the
-// right to insert.
+// intoReplacements stores jobs that must run although their keys are taken. Package replace applies them. The role
+// needs only the right to insert.
 var intoReplacements = `
 insert into rebase.replacements (task, ` + jobTargets + `, key, key_hash, postpones, max_wait)
 select u.task, ` + keyedValues + `, u.postpones, u.max_wait::pg_catalog.interval`
@@ -119,9 +121,9 @@ var (
 	holdOneColumns  = keyedColumns.and(uniqueForColumn)
 )
 
-// takeKeys returns a statement that takes the keys of the relation u for a time, and returns those that were free. The subquery
-// relies on keys_pkey, and spares the usual duplicate the lock of the key's row. A duplicate of a job that was made without
-// UniqueFor also takes the key. rest ends the where clause.
+// takeKeys returns a statement that takes the keys of the relation u for a time, and returns those that were free. The
+// subquery relies on keys_pkey, and spares the usual duplicate the lock of the key's row. A duplicate of a job that was
+// made without UniqueFor also takes the key. rest ends the where clause.
 func takeKeys(u, rest string) string {
 	return `
 insert into rebase.keys as k (task, key_hash, until)
@@ -155,8 +157,8 @@ var (
 	holdOneTxSQL = holdOne(`and ` + pg.Replan)
 )
 
-// hold takes the keys of jobs with UniqueFor, and marks the duplicates. It precedes the insert of the jobs: with the other order, a
-// batch that waits for its first key could make a second job for another one.
+// hold takes the keys of jobs with UniqueFor, and marks the duplicates. It precedes the insert of the jobs: with the
+// other order, a batch that waits for its first key could make a second job for another one.
 func (s sender) hold(ctx context.Context, jobs []*Job) error {
 	if len(jobs) == 0 {
 		return nil
@@ -175,8 +177,8 @@ func (s sender) hold(ctx context.Context, jobs []*Job) error {
 	return s.run(ctx, pg.Statement{SQL: holdSQL, Args: holdColumns.arrays(distinct), Rows: read})
 }
 
-// touchSQL fires the trigger record_job for keys that the transaction has taken; see schema/keys.sql. Each key has a row, and a
-// conflict finds it through keys_pkey under any settings of the planner.
+// touchSQL fires the trigger record_job for keys that the transaction has taken; see schema/keys.sql. Each key has a
+// row, and a conflict finds it through keys_pkey under any settings of the planner.
 var touchSQL = `
 insert into rebase.keys as k (task, key_hash, until)
 select u.task, ` + keyHash + `, pg_catalog.statement_timestamp()

@@ -6,10 +6,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A single job with Replace, Debounce or UniqueFor needs one round trip if the transaction is the queue's own, whether its key is
-// taken or not. The queue can choose the planner's settings there, so the server can keep the plans.
+// A single job with Replace, Debounce or UniqueFor needs one round trip if the transaction is the queue's own, whether
+// its key is taken or not. The queue can choose the planner's settings there, so the server can keep the plans.
 
-// indexesSQL gives plans that stay cheap when a small table grows. A scan in a user's trigger then looks expensive enough for JIT.
+// indexesSQL gives plans that stay cheap when a small table grows. A scan in a user's trigger then looks expensive
+// enough for JIT.
 const indexesSQL = `select pg_catalog.set_config('enable_seqscan', 'off', true), pg_catalog.set_config('jit', 'off', true)`
 
 // These are duplicatesSQL and uniqueDuplicatesSQL for one job.

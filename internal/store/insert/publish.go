@@ -10,8 +10,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// An event becomes one job for each task that subscribes to its topic. The table rebase.subscriptions contains the subscribers. A
-// dead letter is an event of the topic "failed:" and the task's name, and a cancellation one of "cancelled:"; see schema/topics.sql.
+// An event becomes one job for each task that subscribes to its topic. The table rebase.subscriptions contains the
+// subscribers. A dead letter is an event of the topic "failed:" and the task's name, and a cancellation one of
+// "cancelled:"; see schema/topics.sql.
 
 // The prefixes of the topics of a task's dead letters and cancellations.
 const (
@@ -35,7 +36,8 @@ func SourceOf(key string) (id int64) {
 	return id
 }
 
-// subscribers has the order of the tasks, so that two publishers with the same key cannot deadlock. u.task is the topic.
+// subscribers has the order of the tasks, so that two publishers with the same key cannot deadlock. u.task is the
+// topic.
 const subscribers = `join rebase.subscriptions s on s.topic operator(pg_catalog.=) u.task
 order by s.task`
 
@@ -63,8 +65,8 @@ where s.topic operator(pg_catalog.=) $1
 order by s.task
 returning j.id, j.task, rebase.wake(j.task, 0)`
 
-// Publish makes a job for each task that subscribes to the topic, in the caller's transaction. event contains the topic instead of
-// a task, and what the jobs have in common.
+// Publish makes a job for each task that subscribes to the topic, in the caller's transaction. event contains the topic
+// instead of a task, and what the jobs have in common.
 func Publish(ctx context.Context, tx pg.Querier, event *Job, notify int32) (jobs []*Job, err error) {
 	j := Job{Lane: event.Lane}
 	var asked []byte
@@ -91,18 +93,18 @@ func Publish(ctx context.Context, tx pg.Querier, event *Job, notify int32) (jobs
 	return jobs, Error(tx.Translates(), err)
 }
 
-// ownRowSQL selects the rows p that this transaction has written. In a savepoint, xmin is a later id than that of the transaction.
-// If the writer of a visible row is still in progress, it is such a savepoint.
+// ownRowSQL selects the rows p that this transaction has written. In a savepoint, xmin is a later id than that of the
+// transaction. If the writer of a visible row is still in progress, it is such a savepoint.
 const ownRowSQL = `(
       select case when x.ahead < 2147483648 then pg_xact_status((t.id + x.ahead)::text::xid8) = 'in progress' end
       from (select pg_current_xact_id()::text::bigint) t (id), lateral (select (p.xmin::text::bigint - t.id) & 4294967295) x (ahead))`
 
-// maxHops is the length at which a chain of events ends, in which the job of each subscriber also fails or is cancelled. Otherwise tasks that
-// subscribe to each other would make jobs indefinitely.
+// maxHops is the length at which a chain of events ends, in which the job of each subscriber also fails or is
+// cancelled. Otherwise tasks that subscribe to each other would make jobs indefinitely.
 const maxHops = "10"
 
-// hopsSQL counts the events that have led to the job d, up to maxHops. The key of an event's job contains the id of its source,
-// so the count needs no column, and includes the events of older binaries. It relies on jobs_pkey.
+// hopsSQL counts the events that have led to the job d, up to maxHops. The key of an event's job contains the id of its
+// source, so the count needs no column, and includes the events of older binaries. It relies on jobs_pkey.
 const hopsSQL = `(
     with recursive chain (hops, id, key) as (
       select 0, d.id, d.idempotency_key
@@ -119,9 +121,10 @@ const hopsSQL = `(
     )
     select max(hops) from chain)`
 
-// endedSQL returns the statement that follows the ends of the jobs $1 in this transaction. It makes the jobs for the subscribers of dead
-// letters. A trigger has made those for cancellations, but wakes no worker from a worker's session. The statement returns the jobs at which
-// a chain ends, or one row with the id 0. With keepsSource, it needs rebase.keep_source.
+// endedSQL returns the statement that follows the ends of the jobs $1 in this transaction. It makes the jobs for the
+// subscribers of dead letters. A trigger has made those for cancellations, but wakes no worker from a worker's session.
+// The statement returns the jobs at which a chain ends, or one row with the id 0. With keepsSource, it needs
+// rebase.keep_source.
 func endedSQL(keepsSource bool) string {
 	var detailed, marked, kept string
 	if keepsSource {
@@ -162,8 +165,8 @@ var (
 	failedKeptSQL = endedSQL(true)
 )
 
-// Failed returns the statement that publishes dead letters, and wakes the subscribers of cancellations. It follows the statement that
-// records them, in the same transaction. keepsSource reports whether the schema has rebase.keep_source.
+// Failed returns the statement that publishes dead letters, and wakes the subscribers of cancellations. It follows the
+// statement that records them, in the same transaction. keepsSource reports whether the schema has rebase.keep_source.
 func Failed(ids []int64, notify int32, keepsSource bool, log *slog.Logger, worker string) pg.Statement {
 	sql := failedSQL
 	if keepsSource {

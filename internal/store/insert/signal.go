@@ -15,8 +15,8 @@ select rebase.signal_key($%d::pg_catalog.int8, $%d::pg_catalog.text, $%d::pg_cat
 	len(keyedColumns)+1, len(keyedColumns)+2, len(keyedColumns)+3, len(keyedColumns)+4) + keyedValues + `)
 from ` + keyedColumns.row()
 
-// Signal sends a signal to the key of a job that InTx has just inserted, or has found to be a duplicate. It reports false if the key's job
-// has too many signals.
+// Signal sends a signal to the key of a job that InTx has just inserted, or has found to be a duplicate. It reports
+// false if the key's job has too many signals.
 func Signal(ctx context.Context, tx pg.Querier, j *Job, name, value string, notify int32) (fits bool, err error) {
 	err = tx.QueryRow(ctx, signalKeySQL, keyedColumns.values(j, j.ID, name, value, notify)...).Scan(&fits)
 	return fits, tx.Translates().AdviseCaller(err)

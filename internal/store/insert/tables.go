@@ -7,11 +7,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Some options need tables that the oldest supported schema lacks. A statement that names a missing table aborts its transaction, so
-// the caller's transaction is first asked for the table.
+// Some options need tables that the oldest supported schema lacks. A statement that names a missing table aborts its
+// transaction, so the caller's transaction is first asked for the table.
 
-// MissingFeature returns the feature that the schema lacks according to err, or nil. It serves calls on the pool, which have no
-// transaction to protect, and so save the query of the catalog.
+// MissingFeature returns the feature that the schema lacks according to err, or nil. It serves calls on the pool, which
+// have no transaction to protect, and so save the query of the catalog.
 func MissingFeature(err error) *schema.Feature {
 	switch {
 	case !hasState(err, "42P01", "42703"): // undefined_table, undefined_column
@@ -24,7 +24,8 @@ func MissingFeature(err error) *schema.Feature {
 	return schema.FeatureOf(err)
 }
 
-// Needs returns the newest feature that the jobs need, or nil. Replace does not count, because it needs its table only if a key is taken.
+// Needs returns the newest feature that the jobs need, or nil. Replace does not count, because it needs its table only
+// if a key is taken.
 func Needs(jobs []*Job, event bool) *schema.Feature {
 	switch {
 	case slices.ContainsFunc(jobs, (*Job).takesAnyOutcome):

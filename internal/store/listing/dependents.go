@@ -7,9 +7,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A worker cancels a job if one of the jobs of its After is cancelled or deleted. Previews read the same edges, to name these jobs.
+// A worker cancels a job if one of the jobs of its After is cancelled or deleted. Previews read the same edges, to name
+// these jobs.
 
-// dependentsSQL returns at most $2 pending jobs that still need the success of the jobs $1. It relies on dependencies_awaited.
+// dependentsSQL returns at most $2 pending jobs that still need the success of the jobs $1. It relies on
+// dependencies_awaited.
 const dependentsSQL = `
 select e.job
 from unnest($1::bigint[]) i (id)
@@ -17,8 +19,8 @@ cross join lateral (select p.job from rebase.dependencies p where p.awaited = i.
 where (select j.status = 'pending' from rebase.jobs j where j.id = e.job)
 limit $2`
 
-// doomed returns the other jobs that a worker cancels, directly or indirectly, if the given jobs are cancelled or deleted. The
-// result is sorted. If capped, there may be more.
+// doomed returns the other jobs that a worker cancels, directly or indirectly, if the given jobs are cancelled or
+// deleted. The result is sorted. If capped, there may be more.
 func doomed(ctx context.Context, pool pg.Pool, ids []int64) (dependents []int64, capped bool, err error) {
 	seen := map[int64]bool{}
 	for _, id := range ids {

@@ -10,9 +10,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
 
-// The end of a job can start or cancel other jobs, and a retry does not undo that. EffectsOf names these jobs before an operator acts.
-// It takes no locks, so its result holds for the moment of the call. It reads the statuses of jobs, and not the copies that passes make,
-// because no worker may be running.
+// The end of a job can start or cancel other jobs, and a retry does not undo that. EffectsOf names these jobs before an
+// operator acts. It takes no locks, so its result holds for the moment of the call. It reads the statuses of jobs, and
+// not the copies that passes make, because no worker may be running.
 
 // An Action is a way in which an operator ends jobs.
 type Action string
@@ -50,8 +50,8 @@ const maxForeseen = 100_000
 
 var errTooMany = errors.New("too many jobs for a preview")
 
-// EffectsOf returns the effects of ending the jobs. It leaves out the relations that the schema lacks or the role cannot read. With an
-// error, the effects are incomplete.
+// EffectsOf returns the effects of ending the jobs. It leaves out the relations that the schema lacks or the role
+// cannot read. With an error, the effects are incomplete.
 func EffectsOf(ctx context.Context, pool pg.Pool, how Action, ids []int64) (e Effects, err error) {
 	access, err := schema.AccessOf(ctx, pool)
 	if err != nil {
@@ -102,10 +102,11 @@ where j.finished_at is null
 group by s.task
 order by s.task`
 
-// releasedSQL returns the jobs that wait for the jobs $1 and for no others. Its conditions are those of rebase.ready after the end of
-// these jobs. It relies on conditions_place, dependencies_awaited, details_open and the primary keys.
+// releasedSQL returns the jobs that wait for the jobs $1 and for no others. Its conditions are those of rebase.ready
+// after the end of these jobs. It relies on conditions_place, dependencies_awaited, details_open and the primary keys.
 //
-// The subquery hides the length of the list. If the planner expected it to exceed work_mem, "not in" would search it for each row.
+// The subquery hides the length of the list. If the planner expected it to exceed work_mem, "not in" would search it
+// for each row.
 func releasedSQL(a schema.Access) string {
 	conditions := a.Rows(schema.Conditions)
 	details := a.Rows(schema.Details)

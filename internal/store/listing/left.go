@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// An operation on many jobs returns only a number and an error, and a job that stays is usually not an error. So the operation logs these
-// jobs. The command line and the dashboard collect them through the context instead.
+// An operation on many jobs returns only a number and an error, and a job that stays is usually not an error. So the
+// operation logs these jobs. The command line and the dashboard collect them through the context instead.
 
 // A Cause is the reason why an operation has left a job. The command line prints these values.
 type Cause string

@@ -1,8 +1,9 @@
 // Package listing reads jobs page by page, in the order of an index.
 //
-// Each page begins after the key of the last row, so every page costs the same, and no connection is held between pages. If no
-// index serves a filter, many rows are examined for each one that is selected. Therefore a statement examines at most one stretch
-// of the index. Between two statements, the listing can end and report how far it has come.
+// Each page begins after the key of the last row, so every page costs the same, and no connection is held between
+// pages. If no index serves a filter, many rows are examined for each one that is selected. Therefore a statement
+// examines at most one stretch of the index. Between two statements, the listing can end and report how far it has
+// come.
 package listing
 
 import (
@@ -41,10 +42,10 @@ type Filter struct {
 	Access                       schema.Access // needed only for these three
 }
 
-// The parameters $1 to $10 are the fields of the filter. Ids ($11), the place after which the page begins ($12 to $15), the size of the
-// page ($16), the length of a stretch ($17), Payload ($18), EventKey ($19), the fields for waits ($20 to $22) and
-// KeyPrefix ($23) follow. The planner knows the values, so a field that is not set costs nothing. The last line
-// mentions the other parameters, so that each has a type in every statement.
+// The parameters $1 to $10 are the fields of the filter. Ids ($11), the place after which the page begins ($12 to $15),
+// the size of the page ($16), the length of a stretch ($17), Payload ($18), EventKey ($19), the fields for waits ($20
+// to $22) and KeyPrefix ($23) follow. The planner knows the values, so a field that is not set costs nothing. The last
+// line mentions the other parameters, so that each has a type in every statement.
 const filterSQL = `
   ($1::text = '' or j.status = $1::text)
   and ($2::text = '' or j.task = $2::text)
@@ -132,8 +133,8 @@ type Reader[T any] struct {
 
 // Read lists jobs, from a place on or, if from is nil, from the beginning.
 //
-// An error ends the listing. It comes with the last row that was examined, which the filter may not select. If ctx has a deadline
-// that the next statement would probably exceed, the error is context.DeadlineExceeded.
+// An error ends the listing. It comes with the last row that was examined, which the filter may not select. If ctx has
+// a deadline that the next statement would probably exceed, the error is context.DeadlineExceeded.
 func Read[T any](ctx context.Context, pool pg.Pool, f *Filter, from *Place, r Reader[T]) iter.Seq2[Row[T], error] {
 	return func(yield func(Row[T], error) bool) {
 		walks := f.walks()

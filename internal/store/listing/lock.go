@@ -7,10 +7,11 @@ import "github.com/rebasejobs/rebase/internal/pg"
 // Locked is the array of the ids that the statement of Lock has locked in this transaction.
 const Locked = `current_setting('rebase.locked')::bigint[]`
 
-// Lock returns the statement that locks those of the jobs that the filter's fields and the condition on j still select: a job may have
-// changed since it was listed. It stores the jobs that another transaction has locked in skipped. A deletion needs a stronger lock than
-// an update. If it skips one of the waiters, Locked is empty, because the change of another job could break their order. The statement keeps
-// the order of the jobs, and relies on the primary key. It treats the stale jobs as locked.
+// Lock returns the statement that locks those of the jobs that the filter's fields and the condition on j still select:
+// a job may have changed since it was listed. It stores the jobs that another transaction has locked in skipped. A
+// deletion needs a stronger lock than an update. If it skips one of the waiters, Locked is empty, because the change of
+// another job could break their order. The statement keeps the order of the jobs, and relies on the primary key. It
+// treats the stale jobs as locked.
 func (f *Filter) Lock(ids, waiters, stale []int64, condition string, deletes bool, skipped *[]int64) pg.Statement {
 	strength := `no key update`
 	if deletes {

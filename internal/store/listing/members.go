@@ -7,15 +7,15 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A filter with IDs, Parent, Family or Sequence names its jobs, the members. No index has them in the order of a walk. A listing therefore
-// sorts their ids once, and reads each page by the primary key.
+// A filter with IDs, Parent, Family or Sequence names its jobs, the members. No index has them in the order of a walk.
+// A listing therefore sorts their ids once, and reads each page by the primary key.
 
 func (f *Filter) hasMembers() bool {
 	return f.IDs != nil || f.Parent != 0 || f.Family != 0 || f.Sequence != ""
 }
 
-// searchesBacklog reports whether the scan searches the payloads, waits or states of unfinished jobs, newest first. A statement of that
-// walk examines all these jobs, so the scan treats them as members.
+// searchesBacklog reports whether the scan searches the payloads, waits or states of unfinished jobs, newest first. A
+// statement of that walk examines all these jobs, so the scan treats them as members.
 func (s *scan[T]) searchesBacklog() bool {
 	costly := s.filter.Payload != "" || s.filter.SelectsWaits() || s.filter.State != ""
 	return costly && s.walk.name == newestUnfinished.name
@@ -30,8 +30,8 @@ select d.id
 from unnest($1::bigint[]) p (id)
 cross join lateral (select d.id from rebase.details d where d.parent = p.id offset 0) d`
 
-// generation returns the children of the parents, which belong to the family of root. The result never contains root: any id is
-// accepted as a parent, so the links can form a cycle.
+// generation returns the children of the parents, which belong to the family of root. The result never contains root:
+// any id is accepted as a parent, so the links can form a cycle.
 func generation(ctx context.Context, pool pg.Pool, root int64, parents []int64) (children []int64, err error) {
 	for part := range slices.Chunk(parents, stretch) {
 		ids, err := readIDs(ctx, pool, childrenSQL, part)
@@ -49,7 +49,8 @@ select i.id
 from unnest($1::bigint[]) i (id)
 where (select d.parent from rebase.details d where d.id = i.id) = $2::bigint`
 
-// sequenceSQL reads all of rebase.conditions. With placedSQL, it relies on conditions_place, which lacks the jobs that have left.
+// sequenceSQL reads all of rebase.conditions. With placedSQL, it relies on conditions_place, which lacks the jobs that
+// have left.
 const (
 	sequenceSQL = `select c.id from rebase.conditions c where c.sequence = $1::text`
 	placedSQL   = ` and c.place is not null`
@@ -117,7 +118,8 @@ func among(ids, sorted []int64) []int64 {
 	return found
 }
 
-// These statements rely on details_parent. With an equality, the planner may choose the primary key and read other families.
+// These statements rely on details_parent. With an equality, the planner may choose the primary key and read other
+// families.
 const (
 	nextChildrenSQL = `
 select d.id from rebase.details d
@@ -140,8 +142,8 @@ where ` + w.where
 // memberPage is the minimum number of members that a statement examines.
 const memberPage = 500
 
-// sortMembers sets s.ids to the members after s.place, in the order of the walk. For the children of a job in the order of their
-// ids, it reads only the next ones. It reads no payloads or waits, because no stretch bounds its statements.
+// sortMembers sets s.ids to the members after s.place, in the order of the walk. For the children of a job in the order
+// of their ids, it reads only the next ones. It reads no payloads or waits, because no stretch bounds its statements.
 func (s *scan[T]) sortMembers(ctx context.Context) (err error) {
 	f := *s.filter
 	down := s.walk.order == byIDDown
@@ -179,8 +181,8 @@ func (s *scan[T]) sortMembers(ctx context.Context) (err error) {
 	return err
 }
 
-// nextMembers reads the next page of members. The times of s.place stay those of the beginning, because a job may have moved
-// since the members were sorted.
+// nextMembers reads the next page of members. The times of s.place stay those of the beginning, because a job may have
+// moved since the members were sorted.
 func (s *scan[T]) nextMembers(ctx context.Context) ([]Row[T], error) {
 	if len(s.ids) == 0 {
 		err := s.sortMembers(ctx)

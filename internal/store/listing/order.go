@@ -11,12 +11,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// The end of a job releases the jobs that wait for it. So an operation ends each job before the jobs that it waits for, and makes
-// jobs pending again in the reverse order.
+// The end of a job releases the jobs that wait for it. So an operation ends each job before the jobs that it waits for,
+// and makes jobs pending again in the reverse order.
 //
-// Ids give this order without a search of the graph. A follower is a job that waits for Sequence or After. It waits only for older jobs,
-// or for the head of its sequence. A parent waits only for newer jobs, and a child is never a follower. So the followers end first, from
-// the newest. The other jobs end after them, from the oldest.
+// Ids give this order without a search of the graph. A follower is a job that waits for Sequence or After. It waits
+// only for older jobs, or for the head of its sequence. A parent waits only for newer jobs, and a child is never a
+// follower. So the followers end first, from the newest. The other jobs end after them, from the oldest.
 
 // Links are the relations of a job that determine its place in an Order.
 type Links struct {
@@ -36,8 +36,8 @@ type Order struct {
 	parents map[int64]bool // the parents of the jobs in links
 }
 
-// These expressions rely on the primary keys, on dependencies_awaited and on details_parent. Only a detailed job has rows in
-// rebase.details and rebase.conditions, but a pass marks an awaited job later.
+// These expressions rely on the primary keys, on dependencies_awaited and on details_parent. Only a detailed job has
+// rows in rebase.details and rebase.conditions, but a pass marks an awaited job later.
 const (
 	placedSequenceSQL = `case when j.detailed then (select c.sequence from rebase.conditions c where c.id = j.id and c.place is not null) end`
 	openAfterSQL      = `case when j.detailed and j.finished_at is null then (select c.after from rebase.conditions c where c.id = j.id) end`
@@ -87,8 +87,8 @@ func Ending(ctx context.Context, pool pg.Pool) (*Order, error) {
 	return &Order{columns: c.sql()}, nil
 }
 
-// Reopening returns the order in which dead letters and cancelled jobs are made pending. A dead letter that still has its place in its
-// sequence does not count as a follower.
+// Reopening returns the order in which dead letters and cancelled jobs are made pending. A dead letter that still has
+// its place in its sequence does not count as a follower.
 func Reopening(ctx context.Context, pool pg.Pool) (*Order, error) {
 	access, err := schema.AccessOf(ctx, pool)
 	if err != nil {
@@ -109,7 +109,8 @@ func Reopening(ctx context.Context, pool pg.Pool) (*Order, error) {
 	return &Order{columns: c.sql(), reopens: true}, nil
 }
 
-// possibleFollower is for a role that cannot read the conditions. It selects the jobs with the status that may be followers.
+// possibleFollower is for a role that cannot read the conditions. It selects the jobs with the status that may be
+// followers.
 func possibleFollower(access schema.Access, status string) string {
 	switch {
 	case !access.Has(schema.Conditions):
@@ -137,7 +138,8 @@ func readLinks(rows pgx.Rows, first int) (Links, error) {
 	return l, r.Err
 }
 
-// Any reports whether the job has links that Add must record. A job that is not linked can still have a parent that must follow it.
+// Any reports whether the job has links that Add must record. A job that is not linked can still have a parent that
+// must follow it.
 func (l Links) Any() bool { return l.Linked || l.parent != 0 || l.after != nil }
 
 // Add records the links of a job, and reports whether the job is new.
@@ -187,7 +189,8 @@ func (o *Order) Waiters(ids []int64) (waiters []int64) {
 	return waiters
 }
 
-// SortForEnding puts the linked ones of the jobs into the order of Ending. They follow the other jobs, which keep their order.
+// SortForEnding puts the linked ones of the jobs into the order of Ending. They follow the other jobs, which keep their
+// order.
 func SortForEnding(ctx context.Context, pool pg.Pool, ids []int64) ([]int64, error) {
 	o, err := Ending(ctx, pool)
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// The summary of waiting jobs counts a limited sample of each task. Parked jobs and the others have separate samples, so that a long
-// sequence does not hide the signals. The longest sequences of the sample are then counted by their own index.
+// The summary of waiting jobs counts a limited sample of each task. Parked jobs and the others have separate samples,
+// so that a long sequence does not hide the signals. The longest sequences of the sample are then counted by their own
+// index.
 
 // A Summary describes what the jobs of some tasks wait for.
 type Summary struct {
@@ -47,7 +48,8 @@ const (
 	sampledOfTask  = 50   // the minimum for each task
 )
 
-// samplePartSQL returns at most $2 jobs of the task t.task that have no lane, by jobs_unfinished, and as many with a lane, by jobs_due.
+// samplePartSQL returns at most $2 jobs of the task t.task that have no lane, by jobs_unfinished, and as many with a
+// lane, by jobs_due.
 func samplePartSQL(runAt string) string {
 	return samplePathSQL(`p.crashes = 0 and p.lane = '' and `+runAt, `p.run_at desc, p.id desc`) + `
   union all` + samplePathSQL(`octet_length(p.lane) > 0 and `+runAt, `p.run_at desc, p.id desc`)
@@ -76,8 +78,8 @@ cross join lateral ` + waitSQL(a) + ` w
 group by 1, 2, 3, 4`
 }
 
-// sequencesSQL returns the first job of each of the sequences $1, and counts at most $2 jobs behind it. It relies on conditions_place.
-// That index is behind until the next pass, so the statement also reads the status of the first jobs.
+// sequencesSQL returns the first job of each of the sequences $1, and counts at most $2 jobs behind it. It relies on
+// conditions_place. That index is behind until the next pass, so the statement also reads the status of the first jobs.
 const sequencesSQL = `
 select s.name, h.id, (
   select count(*)::int

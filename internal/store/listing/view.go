@@ -7,8 +7,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// The dashboard and the command line list jobs with options that the public API lacks. The statement applies these options, so
-// the process receives no job and no payload that it would discard.
+// The dashboard and the command line list jobs with options that the public API lacks. The statement applies these
+// options, so the process receives no job and no payload that it would discard.
 
 // A View contains the options of a listing.
 type View struct {
@@ -22,7 +22,8 @@ type View struct {
 // laneSQL relies on the primary key.
 const laneSQL = `select coalesce((select j.lane from rebase.jobs j where j.id = $1::bigint), '')`
 
-// ReadLane sets the lane of the place to that of its job. If the job was deleted, the listing continues in the task's first lane.
+// ReadLane sets the lane of the place to that of its job. If the job was deleted, the listing continues in the task's
+// first lane.
 func (p *Place) ReadLane(ctx context.Context, pool pg.Pool) error {
 	return pool.Read(ctx, pg.Statement{SQL: laneSQL, Args: []any{p.ID}, Rows: pg.Scan(&p.Lane)})
 }
@@ -42,8 +43,8 @@ func (f *Filter) stateSQL() string {
 	return f.runTimeSQL()
 }
 
-// runTimeSQL returns the condition on the run time that the filter implies. jobs_unfinished and jobs_reaped skip the other jobs without
-// reading their rows, so these do not count towards a stretch.
+// runTimeSQL returns the condition on the run time that the filter implies. jobs_unfinished and jobs_reaped skip the
+// other jobs without reading their rows, so these do not count towards a stretch.
 func (f *Filter) runTimeSQL() string {
 	switch {
 	case f.State == Ready:
@@ -65,8 +66,9 @@ const (
 	WholePayloads
 )
 
-// excerptSQL begins 500 bytes before the text $18. Without a text, the planner removes the search. The result is hexadecimal, because a
-// database with the encoding SQL_ASCII would cut a text within a character, and then refuse to send it.
+// excerptSQL begins 500 bytes before the text $18. Without a text, the planner removes the search. The result is
+// hexadecimal, because a database with the encoding SQL_ASCII would cut a text within a character, and then refuse to
+// send it.
 const excerptSQL = `encode(substr(convert_to(j.payload::text, 'UTF8'),
   greatest(position(convert_to(nullif($18::text, ''), 'UTF8') in convert_to(j.payload::text, 'UTF8')) - 500, 1),
   1500 + length(convert_to($18::text, 'UTF8'))), 'hex')`

@@ -7,8 +7,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A pending job that is not due waits for exactly one thing. waitSQL decides for which, and serves filters, lists and the summary. Its
-// order is that of Queue.Explain. It reads other tables only for jobs that are marked as detailed, and only by their ids.
+// A pending job that is not due waits for exactly one thing. waitSQL decides for which, and serves filters, lists and
+// the summary. Its order is that of Queue.Explain. It reads other tables only for jobs that are marked as detailed, and
+// only by their ids.
 
 // The things for which a job can wait. They are the values of Filter.WaitsFor.
 const (
@@ -33,8 +34,8 @@ type Wait struct {
 	Unreceived string
 }
 
-// UnreceivedSQL returns the name and the time of the signals of a job that awaits a signal and was sent only others. job and awaits are
-// expressions for its id and the name of its wait. It relies on the primary key of rebase.steps.
+// UnreceivedSQL returns the name and the time of the signals of a job that awaits a signal and was sent only others.
+// job and awaits are expressions for its id and the name of its wait. It relies on the primary key of rebase.steps.
 func UnreceivedSQL(a schema.Access, job, awaits string) string {
 	if !a.Can("select", schema.Steps) {
 		return `(select null::text as name, null::timestamptz as at where false)`
@@ -54,8 +55,8 @@ func sleepsSQL(a schema.Access, job, name string) string {
 	return `((select e.sleeps from rebase.steps e where e.job = ` + job + ` and e.kind = 'wait' and e.name = ` + name + ` order by e.n desc limit 1) is true)`
 }
 
-// waitSQL returns a relation with the kind, the name and the sequence of the wait of the job j. It is empty if the job does not wait. It
-// relies on the primary keys and on conditions_place.
+// waitSQL returns a relation with the kind, the name and the sequence of the wait of the job j. It is empty if the job
+// does not wait. It relies on the primary keys and on conditions_place.
 func waitSQL(a schema.Access) string {
 	return `(
   select case

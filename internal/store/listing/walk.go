@@ -13,20 +13,23 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A walk is a listing that follows one order. Those with the newest jobs first have capital letters. The conditions that an
-// index serves are in where.
+// A walk is a listing that follows one order. Those with the newest jobs first have capital letters. The conditions
+// that an index serves are in where.
 type walk struct {
 	name               byte // identifies the walk in cursors
 	from, where, order string
-	ids, last          string // a query for the ids of a page, and its last clauses; they replace from if no index has the jobs in the order of their ids
-	shortcut           string // a cheaper query for the ids, whose result counts only if it fills the page
+	// ids is a query for the ids of a page, and its last clauses; they replace from if no index has the jobs in the
+	// order of their ids
+	ids, last string
+	shortcut  string // a cheaper query for the ids, whose result counts only if it fills the page
 }
 
 // The conditions of the filter that indexes serve.
 const (
+	// endedSQL allows an hour, because a clock may have been set back.
 	endedSQL = `
   and ($9::timestamptz is null or j.finished_at >= $9::timestamptz) and ($10::timestamptz is null or j.finished_at < $10::timestamptz)
-  and ($7::timestamptz is null or j.finished_at >= $7::timestamptz - interval '1 hour')` // a clock may have been set back
+  and ($7::timestamptz is null or j.finished_at >= $7::timestamptz - interval '1 hour')`
 	unfinishedSQL = `
   and ($2::text = '' or j.task = $2::text) and ($3::text = '' or j.lane = $3::text) and ($4::bytea is null or j.key_hash = $4::bytea)`
 
@@ -64,9 +67,9 @@ var (
 	unfinished = walk{name: 'u', from: `rebase.jobs`, where: `j.finished_at is null and j.crashes = 0` + afterRunTime, order: byRunTime}
 	reaped     = walk{name: 'r', from: `rebase.jobs`, where: `j.finished_at is null and j.crashes <> 0` + afterRunTime, order: byRunTime}
 
-	// newestUnfinished relies on the same indexes and sorts all unfinished jobs that the filter selects. The sum in its order keeps
-	// the planner from searching the whole history by the primary key. A large backlog usually includes the newest jobs, so
-	// the shortcut first examines seven pages of jobs by the primary key.
+	// newestUnfinished relies on the same indexes and sorts all unfinished jobs that the filter selects. The sum in its
+	// order keeps the planner from searching the whole history by the primary key. A large backlog usually includes the
+	// newest jobs, so the shortcut first examines seven pages of jobs by the primary key.
 	newestUnfinished = walk{name: 'U', where: unfinishedBefore, order: byIDDown, shortcut: `
   select j.id
   from (select * from rebase.jobs j where j.id < $13::bigint order by j.id desc limit 7 * $16::bigint) j
@@ -80,8 +83,8 @@ var (
   where j.id < $13::bigint and` + filterSQL, last: `
   order by j.id + 0 desc limit $16`}
 
-	// newestIndexed replaces newestUnfinished if these indexes serve the whole filter except the status. It sorts index entries
-	// instead of rows, and reads rows only until the page is full.
+	// newestIndexed replaces newestUnfinished if these indexes serve the whole filter except the status. It sorts index
+	// entries instead of rows, and reads rows only until the page is full.
 	newestIndexed = walk{name: 'U', shortcut: newestUnfinished.shortcut, ids: `
   select j.id
   from (
@@ -137,8 +140,8 @@ func (f *Filter) onlyTaskAndLane() bool {
 	return reflect.DeepEqual(*f, Filter{Status: f.Status, Task: f.Task, Lane: f.Lane, Newest: f.Newest, Unfinished: f.Unfinished})
 }
 
-// passed reports whether a walk by id has left the time in which the selected jobs were created. Ids are in the order of the
-// statements that made the jobs, and created_at is the start of such a statement.
+// passed reports whether a walk by id has left the time in which the selected jobs were created. Ids are in the order
+// of the statements that made the jobs, and created_at is the start of such a statement.
 func (f *Filter) passed(w *walk, created time.Time) bool {
 	switch w.name {
 	case 'a':
@@ -183,7 +186,8 @@ var (
 	ErrOtherListing = errors.New("belongs to a listing with another Status or order")
 )
 
-// ParseCursor returns the place with this cursor. It returns ErrCursor or ErrOtherListing for a text that the filter cannot use.
+// ParseCursor returns the place with this cursor. It returns ErrCursor or ErrOtherListing for a text that the filter
+// cannot use.
 func (f *Filter) ParseCursor(text string) (*Place, error) {
 	p := new(Place)
 	raw, err := base64.RawURLEncoding.DecodeString(text)

@@ -7,8 +7,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A sample of the jobs that have succeeded or were cancelled. It shows how long a task's jobs usually need, how many are
-// cancelled, and which lanes work. No index has these jobs by task, so the sample can miss a rare task in a busy queue.
+// A sample of the jobs that have succeeded or were cancelled. It shows how long a task's jobs usually need, how many
+// are cancelled, and which lanes work. No index has these jobs by task, so the sample can miss a rare task in a busy
+// queue.
 
 const fewEnded = 3 // fewer jobs do not show what is usual
 
@@ -19,8 +20,8 @@ type endedJob struct {
 	byHandler              bool
 }
 
-// endedSQL divides the past into 11 periods of growing length, and reads the first and the last 60 jobs of each by jobs_finished_at.
-// It leaves out jobs that were withdrawn before they were due.
+// endedSQL divides the past into 11 periods of growing length, and reads the first and the last 60 jobs of each by
+// jobs_finished_at. It leaves out jobs that were withdrawn before they were due.
 const endedSQL = `
 select x.task, x.lane, x.created_at, x.run_at, x.finished_at, x.status = 'cancelled', x.fence < 0
 from (
@@ -61,8 +62,9 @@ func (e *examination) usual(task string) time.Duration {
 	return max(times[len(times)*19/20], time.Second)
 }
 
-// onlyDelayed reports whether a job that has never run waits for its original time. Debounce records no time in the row. Its signs
-// are that the row was replaced, or that most jobs of the task have had at least the delay that this one has left.
+// onlyDelayed reports whether a job that has never run waits for its original time. Debounce records no time in the
+// row. Its signs are that the row was replaced, or that most jobs of the task have had at least the delay that this one
+// has left.
 func (e *examination) onlyDelayed(task string, j returnedJob) bool {
 	if j.runs+j.failures > 0 || j.replaced {
 		return false
@@ -77,7 +79,8 @@ func (e *examination) onlyDelayed(task string, j returnedJob) bool {
 	return 2*delayed <= len(ended)
 }
 
-// successes estimates the successes of a task since a time. The figures cover a day, and the days before count like that one.
+// successes estimates the successes of a task since a time. The figures cover a day, and the days before count like
+// that one.
 func (e *examination) successes(task string, since time.Time) float64 {
 	since = since.Add(-time.Minute)
 	days := max(e.ago(since).Hours()/24, 1)
@@ -90,7 +93,8 @@ func (e *examination) successes(task string, since time.Time) float64 {
 	return max(days*float64(e.past[task].Since(since).Total().Succeeded), sampled)
 }
 
-// withoutCleanUps removes the cancellations by callers if they happened on few occasions. An operator has then decided them.
+// withoutCleanUps removes the cancellations by callers if they happened on few occasions. An operator has then decided
+// them.
 func withoutCleanUps(jobs []endedJob) []endedJob {
 	byCaller := func(j endedJob) bool { return j.cancelled && !j.byHandler }
 	occasions := map[time.Time]bool{}
@@ -105,7 +109,8 @@ func withoutCleanUps(jobs []endedJob) []endedJob {
 	return slices.DeleteFunc(slices.Clone(jobs), byCaller)
 }
 
-// cancelled returns the number of cancelled jobs if they are the majority of the sample, or of its last hours. Otherwise it returns 0.
+// cancelled returns the number of cancelled jobs if they are the majority of the sample, or of its last hours.
+// Otherwise it returns 0.
 func (e *examination) cancelled(task string) int {
 	jobs := withoutCleanUps(e.of(task).ended)
 	for _, span := range []time.Duration{pg.MaxDelay, 6 * time.Hour, time.Hour} {

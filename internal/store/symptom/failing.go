@@ -9,17 +9,17 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The symptoms of jobs that have run: they fail, or they do not end. A few jobs that always fail must not look like an outage. So their
-// failures are compared with the successes since they began, even if those were hours ago.
+// The symptoms of jobs that have run: they fail, or they do not end. A few jobs that always fail must not look like an
+// outage. So their failures are compared with the successes since they began, even if those were hours ago.
 
 const (
 	sampledJobs = 1000 // over all tasks; each task has at least a hundredth of them
 	manyRuns    = 20   // a job that has run this often without progress goes round in circles
 )
 
-// failedSinceSQL returns, for the job j whose latest ended run has the number run, how many runs in a row have had an error, and when the
-// first of them started. A wait adds no entry to the history, but has a number. A run has an entry for each failed try. Users can change
-// the history, so nothing is cast.
+// failedSinceSQL returns, for the job j whose latest ended run has the number run, how many runs in a row have had an
+// error, and when the first of them started. A wait adds no entry to the history, but has a number. A run has an entry
+// for each failed try. Users can change the history, so nothing is cast.
 func failedSinceSQL(run string) string {
 	return `(
   select count(distinct h.back)::int as failures, coalesce(min(h.entry ->> 'started_at'), '') as since, coalesce(min(h.back) = 1, false) as latest,
@@ -80,7 +80,8 @@ func (j returnedJob) quietSince() time.Time {
 	return since
 }
 
-// planned reports whether the job sleeps, waits for its children, which have their own symptoms, or has one long delay instead of many short ones.
+// planned reports whether the job sleeps, waits for its children, which have their own symptoms, or has one long delay
+// instead of many short ones.
 func (j returnedJob) planned() bool {
 	if j.awaits != nil {
 		return !j.awaitsSignal
@@ -96,8 +97,8 @@ func awaitsSignalSQL(a schema.Access) string {
   select not s.sleeps and s.name <> '' from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind = 'wait' order by s.at desc limit 1), false)`
 }
 
-// returnedSQL reads the jobs $1 and their steps by the primary keys. Retry leaves the history, but resets the attempts. After its
-// last try, a step no longer fails if the handler has continued.
+// returnedSQL reads the jobs $1 and their steps by the primary keys. Retry leaves the history, but resets the attempts.
+// After its last try, a step no longer fails if the handler has continued.
 func returnedSQL(a schema.Access) string {
 	return `
 select j.task, j.id, j.lane, j.status = 'running', z.paused, j.replaced, j.runs, j.updated_at, j.run_at, c.awaits,
@@ -121,7 +122,8 @@ left join lateral (select k.awaits from ` + a.Rows(schema.Conditions) + ` k wher
 cross join lateral ` + failedSinceSQL(`j.runs - (j.status = 'running')::int`) + ` f`
 }
 
-// readReturned chooses among the jobs that Stats has counted. In a capped task, those belong to the first lanes by name.
+// readReturned chooses among the jobs that Stats has counted. In a capped task, those belong to the first lanes by
+// name.
 func (e *examination) readReturned() []pg.Statement {
 	tasks := e.tasksWith(func(t *Task) bool { return len(t.Returned) > 0 })
 	if tasks == nil {
@@ -228,7 +230,8 @@ func (e *examination) setFailing(t *Task) {
 	}
 }
 
-// A runningJob hangs or has lost its worker. If its id is 0, it stands for the other jobs that workers hold in its lane.
+// A runningJob hangs or has lost its worker. If its id is 0, it stands for the other jobs that workers hold in its
+// lane.
 type runningJob struct {
 	id   int64
 	lane string
@@ -236,8 +239,8 @@ type runningJob struct {
 	lost *time.Time // the last sign of life of its worker, if that is dead
 }
 
-// runningSQL reads running jobs by the ids in rebase.claims, and the details only of old ones. A job hangs if it has made no progress
-// for the time $1. A job with a Timeout does not hang, unless its worker has failed to end it.
+// runningSQL reads running jobs by the ids in rebase.claims, and the details only of old ones. A job hangs if it has
+// made no progress for the time $1. A job with a Timeout does not hang, unless its worker has failed to end it.
 func runningSQL(a schema.Access) string {
 	return `
 select distinct x.task, case when coalesce(s.hung, o.lost) is null then 0 else x.id end, x.lane, s.hung, o.lost

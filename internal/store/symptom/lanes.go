@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Counts the lanes that suffer from any symptom, and those that work. The verdict decides from both whose problem it is.
+// Counts the lanes that suffer from any symptom, and those that work. The verdict decides from both whose problem it
+// is.
 
 // setLanes needs the harms that all other symptoms have collected.
 func (e *examination) setLanes(t *Task) {
@@ -27,7 +28,8 @@ func (e *examination) setLanes(t *Task) {
 	began := onsets[len(onsets)/2]
 	sampled := 0
 	for lane, at := range succeeded {
-		// Successes from before the trouble prove nothing. But one lane alone is no outage, even if the others have had no jobs since.
+		// Successes from before the trouble prove nothing. But one lane alone is no outage, even if the others have had
+		// no jobs since.
 		if at.Before(began.Add(-time.Minute)) && len(troubled) > 1 {
 			continue
 		}
@@ -52,7 +54,8 @@ func (e *examination) setLanes(t *Task) {
 	}
 }
 
-// troubledLanes returns since when each lane suffers. It leaves out the lanes that have recovered from a small part of the harm.
+// troubledLanes returns since when each lane suffers. It leaves out the lanes that have recovered from a small part of
+// the harm.
 func troubledLanes(all harms, succeeded map[string]time.Time) map[string]time.Time {
 	byLane := map[string]harms{}
 	for _, h := range all {

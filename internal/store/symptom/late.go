@@ -12,16 +12,18 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
-// The symptoms of jobs that wait. They wait in backlogs: due jobs in their lane, and parked jobs in their sequence. A job with After is a backlog
-// of its own. One backlog can stand still while the task is busy, so the trend is that of the oldest backlogs, and not of the task.
+// The symptoms of jobs that wait. They wait in backlogs: due jobs in their lane, and parked jobs in their sequence. A
+// job with After is a backlog of its own. One backlog can stand still while the task is busy, so the trend is that of
+// the oldest backlogs, and not of the task.
 //
-// A backlog grows if jobs arrive at its end about as fast as they leave its front. Its newest jobs show the arrivals, and the figures of the
-// charts show the departures.
+// A backlog grows if jobs arrive at its end about as fast as they leave its front. Its newest jobs show the arrivals,
+// and the figures of the charts show the departures.
 
 const (
 	sampledBacklogs = 20 // of each task
-	longBacklog     = 10 // the number of jobs from which a backlog behind a waiting job is no longer an ordinary workflow
-	fewArrivals     = 5  // fewer arrivals prove no trend
+	// longBacklog is the number of jobs from which a backlog behind a waiting job is no longer an ordinary workflow.
+	longBacklog = 10
+	fewArrivals = 5 // fewer arrivals prove no trend
 )
 
 // A backlog is described by its oldest job.
@@ -57,7 +59,8 @@ func (l *backlog) fields() []any {
 	return []any{&l.id, &l.lane, &l.since, &l.created, &l.backlogs, &l.waiting, &l.arrived, &l.seconds, &l.newest}
 }
 
-// LanesSQL finds at most the given number of lanes of a task by a loose scan of jobs_unfinished. Its last row can be null.
+// LanesSQL finds at most the given number of lanes of a task by a loose scan of jobs_unfinished. Its last row can be
+// null.
 func LanesSQL(task, most string, fromEnd bool) string {
 	order, next := "", ">"
 	if fromEnd {
@@ -129,7 +132,8 @@ func UnseenLanes(a schema.Access, tasks []string, limit, sharing int) (sql strin
 	return unseenSQL(a), backlogArgs(tasks, limit, sharing)
 }
 
-// arrivalsSQL counts the jobs of the backlog h. tail returns the times at which its newest jobs became due. The backlogs share the limit $2.
+// arrivalsSQL counts the jobs of the backlog h. tail returns the times at which its newest jobs became due. The
+// backlogs share the limit $2.
 func arrivalsSQL(tail string) string {
 	return `
 cross join lateral (select greatest($2 / least(h.backlogs, $3), 10) as most, least((now() - h.since) / 3, interval '30 min') as span) w
@@ -147,8 +151,8 @@ func pausedSQL(a schema.Access, task, lane string) string {
 	return `exists (select from ` + a.Rows(schema.Limits) + ` o where o.task = ` + task + ` and o.lane in ('', ` + lane + `) and o.paused offset 0)`
 }
 
-// lanesSQL returns the $3 oldest lanes of each of the tasks $1. It reads the first due job of each lane by jobs_unfinished, and the first
-// $2 due jobs of jobs_reaped, in the order of their lanes.
+// lanesSQL returns the $3 oldest lanes of each of the tasks $1. It reads the first due job of each lane by
+// jobs_unfinished, and the first $2 due jobs of jobs_reaped, in the order of their lanes.
 func lanesSQL(a schema.Access) string {
 	return `
 select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds, c.newest,
@@ -211,8 +215,9 @@ func (e *examination) readLanes() []pg.Statement {
 	return collect(e, func(s *signs) *[]backlog { return &s.lanes }, func(l *backlog) []any { return append(l.fields(), &l.rated) }, lanesSQL(e.access), backlogArgs(tasks, e.Cap, len(tasks))...)
 }
 
-// plannedSQL returns the time for which the job h was planned: the latest run time that a caller has chosen for a job of its After, or of
-// theirs. It is null if that is unknown, because a wait or a retry has changed run_at. It reads at most 20 jobs by the primary keys.
+// plannedSQL returns the time for which the job h was planned: the latest run time that a caller has chosen for a job
+// of its After, or of theirs. It is null if that is unknown, because a wait or a retry has changed run_at. It reads at
+// most 20 jobs by the primary keys.
 const plannedSQL = `(
   with recursive earlier (id) as (
     select h.id
@@ -225,9 +230,10 @@ const plannedSQL = `(
   where p.runs <= (p.status <> 'pending')::int and p.run_at < ` + schema.Parked + `
   and (select k.id from rebase.conditions k where k.id = b.id) is null)`
 
-// parkedSQL returns the $3 oldest backlogs of parked jobs of each of the tasks $1, with the job j for which each waits. It reads the first
-// parked jobs of each lane by jobs_unfinished, 500 at most, and sequences by conditions_place. Parents count only in the tasks $4, which have
-// StartWithin; their children are in details_open. Without such tasks, it reads nothing if no job has conditions.
+// parkedSQL returns the $3 oldest backlogs of parked jobs of each of the tasks $1, with the job j for which each waits.
+// It reads the first parked jobs of each lane by jobs_unfinished, 500 at most, and sequences by conditions_place.
+// Parents count only in the tasks $4, which have StartWithin; their children are in details_open. Without such tasks,
+// it reads nothing if no job has conditions.
 //
 // It sees only the last $2 lanes by name, including those with only future jobs: no index has the parked jobs by task.
 func parkedSQL(a schema.Access) string {
@@ -296,8 +302,8 @@ func (e *examination) readParked() []pg.Statement {
 	}, parkedSQL(e.access), append(backlogArgs(tasks, e.Cap, len(tasks)), limited)...)
 }
 
-// awaitedSQL returns the oldest dead letter of each task for which a job with After waits. It examines the latest 2,000 dead letters by
-// jobs_dead, and the jobs after each by dependencies_awaited. It reads nothing if no job has After.
+// awaitedSQL returns the oldest dead letter of each task for which a job with After waits. It examines the latest 2,000
+// dead letters by jobs_dead, and the jobs after each by dependencies_awaited. It reads nothing if no job has After.
 const awaitedSQL = `
 select distinct on (d.task) d.task, d.id
 from (select p.id, p.task, p.finished_at, p.detailed from rebase.jobs p where p.dead order by p.finished_at desc limit 2000) d
@@ -325,7 +331,8 @@ type trend struct {
 	drain            time.Duration
 }
 
-// setLate sets the symptoms of waiting jobs. Its trend is that of the oldest jobs that stand still, or else of the oldest jobs.
+// setLate sets the symptoms of waiting jobs. Its trend is that of the oldest jobs that stand still, or else of the
+// oldest jobs.
 func (e *examination) setLate(t *Task) {
 	s := e.of(t.Name)
 	if !t.Paused && !e.hasOldJobs(t) {
@@ -400,8 +407,9 @@ func (e *examination) laneTrends(task string) (trends []trend) {
 	return append(trends, e.flow(moving, e.perSecond(left, past), math.Inf(1)))
 }
 
-// parkedTrends returns trends for the sequences whose first jobs come and go, and one for each other backlog. A few jobs behind a healthy
-// job are an ordinary workflow, unless their task has StartWithin, which counts from the planned time. No limit applies behind a job that awaits a signal.
+// parkedTrends returns trends for the sequences whose first jobs come and go, and one for each other backlog. A few
+// jobs behind a healthy job are an ordinary workflow, unless their task has StartWithin, which counts from the planned
+// time. No limit applies behind a job that awaits a signal.
 func (e *examination) parkedTrends(t *Task) (trends []trend) {
 	moving := map[bool][]backlog{} // by whether they are excused
 	for _, l := range e.of(t.Name).parked {
@@ -446,7 +454,8 @@ func (e *examination) parkedTrends(t *Task) (trends []trend) {
 	return trends
 }
 
-// perSecond returns the speed at which jobs have left since the start of the periods. It is 0, for unknown, if they have only just begun.
+// perSecond returns the speed at which jobs have left since the start of the periods. It is 0, for unknown, if they
+// have only just begun.
 func (e *examination) perSecond(jobs float64, past activity.Past) float64 {
 	if len(past) == 0 || e.ago(past.Start()) < 2*time.Minute {
 		return 0
@@ -454,7 +463,8 @@ func (e *examination) perSecond(jobs float64, past activity.Past) float64 {
 	return jobs / e.ago(past.Start()).Seconds()
 }
 
-// flow compares the arrivals of the oldest backlogs with their share of a speed, in jobs per second. No backlog is faster than the limit.
+// flow compares the arrivals of the oldest backlogs with their share of a speed, in jobs per second. No backlog is
+// faster than the limit.
 func (e *examination) flow(backlogs []backlog, speed, limit float64) trend {
 	tr := trend{backlogs: backlogs}
 	oldest := backlogs[0]

@@ -12,18 +12,22 @@ import (
 // declaredSQL is the array of the schedules that the worker w declares. It is null if the worker does not report them.
 var declaredSQL = `w.limits -> ` + schema.DefaultsKeySQL + ` -> 'schedules'`
 
-// Orphaned is the condition that the schedule s comes from code, and that all live workers report that they do not declare it.
+// Orphaned is the condition that the schedule s comes from code, and that all live workers report that they do not
+// declare it.
 var Orphaned = `s.declared
 and (select bool_and(` + declaredSQL + ` is not null) from rebase.workers w where ` + schema.Alive + `)
 and s.id not in (select jsonb_array_elements_text(` + declaredSQL + `) from rebase.workers w where ` + schema.Alive + `)`
 
-// missedSQL returns the schedule of each task that has been missing for the longest time, and the job that is the reason. The branches are:
+// missedSQL returns the schedule of each task that has been missing for the longest time, and the job that is the
+// reason. The branches are:
 //
 //   - The slot has not fired. This relies on schedules_next. Workers fire schedules within seconds.
-//   - A schedule with NoOverlap has missed slots, and its job shows no sign of life for the time $1. next_run_at - ahead is the time of the
-//     latest slot that a worker has fired or missed. It reads the jobs of the 200 schedules for which that time is furthest from the last slot.
-//   - The job of the last slot is among the latest $2 dead letters, and the next slot is more than an hour later. It reads jobs_dead, and at
-//     most 500 of its times from the table. Without "offset 0", the planner may read them again for each schedule of the task.
+//   - A schedule with NoOverlap has missed slots, and its job shows no sign of life for the time $1. next_run_at -
+//     ahead is the time of the latest slot that a worker has fired or missed. It reads the jobs of the 200 schedules
+//     for which that time is furthest from the last slot.
+//   - The job of the last slot is among the latest $2 dead letters, and the next slot is more than an hour later. It
+//     reads jobs_dead, and at most 500 of its times from the table. Without "offset 0", the planner may read them again
+//     for each schedule of the task.
 func missedSQL(a schema.Access) string {
 	return `
 with active as materialized (

@@ -8,9 +8,10 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
-// Compares a task's harmed jobs with its successes. A job is harmed if it has ended without success, or should have ended long ago.
-// A task has a shortfall if the harmed jobs are many, compared with the successes of the same time. The time counts from each harmed
-// job, so neither an old straggler nor a good yesterday hides an outage, and no harm leaves a window by ageing.
+// Compares a task's harmed jobs with its successes. A job is harmed if it has ended without success, or should have
+// ended long ago. A task has a shortfall if the harmed jobs are many, compared with the successes of the same time. The
+// time counts from each harmed job, so neither an old straggler nor a good yesterday hides an outage, and no harm
+// leaves a window by ageing.
 
 // The fates of the jobs of a shortfall.
 const (
@@ -45,7 +46,8 @@ func bySince(x, y harm) int { return x.since.Compare(y.since) }
 // began returns the time of the oldest harm. There must be one.
 func (h harms) began() time.Time { return slices.MinFunc(h, bySince).since }
 
-// manyErrors reports whether failed jobs are many, compared with the successes of the same time. More jobs need a smaller share.
+// manyErrors reports whether failed jobs are many, compared with the successes of the same time. More jobs need a
+// smaller share.
 func manyErrors(jobs, successes float64) bool {
 	half := jobs >= 3 && jobs >= successes
 	tenth := jobs >= 10 && 9*jobs >= successes
@@ -70,7 +72,8 @@ func (e *examination) excess(t *Task, list harms, many func(jobs, successes floa
 	return nil
 }
 
-// lingers reports whether a job without an error needs far longer than is usual. The time for which it has been due counts as late instead.
+// lingers reports whether a job without an error needs far longer than is usual. The time for which it has been due
+// counts as late instead.
 func (e *examination) lingers(t *Task, j returnedJob) bool {
 	if t.Usual == 0 || j.paused || j.failures > 0 || j.planned() {
 		return false
@@ -82,8 +85,9 @@ func (e *examination) lingers(t *Task, j returnedJob) bool {
 	return age/3 >= t.Usual && age >= max(quietFor, e.StartWithin[t.Name])
 }
 
-// setLingering sets the symptom of jobs that linger, if they are many. It reports whether many of them have been snoozing for too long.
-// Other waits are never a shortfall: the absence of a signal looks like a weekend, and the caller has chosen a debounce.
+// setLingering sets the symptom of jobs that linger, if they are many. It reports whether many of them have been
+// snoozing for too long. Other waits are never a shortfall: the absence of a signal looks like a weekend, and the
+// caller has chosen a debounce.
 func (e *examination) setLingering(t *Task) (snoozes bool) {
 	s := e.of(t.Name)
 	var list, snoozing harms
@@ -111,8 +115,8 @@ func (e *examination) setLingering(t *Task) (snoozes bool) {
 	return e.excess(t, snoozing, manyWaits) != nil
 }
 
-// Recovery returns the time for which no run has returned an error, and the successes of that time. Both are zero unless a run
-// has failed, that time is long enough, and it has successes.
+// Recovery returns the time for which no run has returned an error, and the successes of that time. Both are zero
+// unless a run has failed, that time is long enough, and it has successes.
 func Recovery(past activity.Past, now time.Time) (lasted time.Duration, successes int) {
 	i := slices.IndexFunc(past, func(p activity.Period) bool { return p.Retried+p.Dead > 0 })
 	if i < 0 {

@@ -1,8 +1,9 @@
-// Package symptom describes what happens to the jobs of a task, whatever the cause: they are late, fail, do not end, or are not made.
-// The verdict takes its level from the symptoms alone.
+// Package symptom describes what happens to the jobs of a task, whatever the cause: they are late, fail, do not end, or
+// are not made. The verdict takes its level from the symptoms alone.
 //
-// Stats counts the jobs first. Examine then reads a limited sample of the jobs that these counts make suspicious, and the figures of
-// the charts. Go code derives the symptoms from both. If the figures are missing, a trend is unknown and not zero.
+// Stats counts the jobs first. Examine then reads a limited sample of the jobs that these counts make suspicious, and
+// the figures of the charts. Go code derives the symptoms from both. If the figures are missing, a trend is unknown and
+// not zero.
 package symptom
 
 import (
@@ -44,7 +45,8 @@ type Task struct {
 	Paused, HasPausedLane bool
 	Held, Parked          int
 	OldestReady           time.Duration
-	Returned              []int64 // unfinished jobs that have run or may have been postponed, those with the most attempts first
+	// Returned are unfinished jobs that have run or may have been postponed, those with the most attempts first.
+	Returned []int64
 
 	Symptoms
 }
@@ -128,8 +130,8 @@ func (e *examination) tasksWith(condition func(*Task) bool) (names []string) {
 	return names
 }
 
-// Examine reads the samples in one round, and sets the symptoms of all tasks. It adds the tasks that have only a missed schedule
-// or cancelled jobs.
+// Examine reads the samples in one round, and sets the symptoms of all tasks. It adds the tasks that have only a missed
+// schedule or cancelled jobs.
 func Examine(ctx context.Context, pool pg.Pool, access schema.Access, q *Queue) error {
 	e := &examination{Queue: q, access: access, past: map[string]activity.Past{}, signs: map[string]*signs{}, represents: map[int64]float64{}}
 	var all []pg.Statement
@@ -165,8 +167,8 @@ func Examine(ctx context.Context, pool pg.Pool, access schema.Access, q *Queue) 
 	return nil
 }
 
-// readPast reads the figures of the tasks that have jobs. It is the last statement: a round that is repeated after a lock timeout has not
-// reached it before.
+// readPast reads the figures of the tasks that have jobs. It is the last statement: a round that is repeated after a
+// lock timeout has not reached it before.
 func (e *examination) readPast() []pg.Statement {
 	tasks := e.tasksWith(func(t *Task) bool { return t.HasJobs })
 	if tasks == nil || !activity.Readable(e.access) {
@@ -175,7 +177,8 @@ func (e *examination) readPast() []pg.Statement {
 	return []pg.Statement{activity.ReadPast(tasks, e.past)}
 }
 
-// collect returns a statement whose rows go into a list of each task's signs. The columns are the task and the fields of a T.
+// collect returns a statement whose rows go into a list of each task's signs. The columns are the task and the fields
+// of a T.
 func collect[T any](e *examination, list func(*signs) *[]T, fields func(*T) []any, sql string, args ...any) []pg.Statement {
 	var task string
 	var row T

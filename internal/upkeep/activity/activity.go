@@ -1,7 +1,9 @@
-// Package activity keeps the recent past of each task for charts and symptoms: how many jobs ended, how long they waited, and how long they ran.
+// Package activity keeps the recent past of each task for charts and symptoms: how many jobs ended, how long they
+// waited, and how long they ran.
 //
-// Workers add up their results in memory and add the sums to rebase.activity, so there is no write for each job. The table has at
-// most 109 rows for each task. The figures are for people, and are not exact: a worker that dies loses its last sums.
+// Workers add up their results in memory and add the sums to rebase.activity, so there is no write for each job. The
+// table has at most 109 rows for each task. The figures are for people, and are not exact: a worker that dies loses its
+// last sums.
 package activity
 
 import (
@@ -85,7 +87,8 @@ func OfTask(ctx context.Context, pool pg.Pool, r Ring, task string, now time.Tim
 // An Outline contains the successes and the failed attempts of a task for each minute of the last hour.
 type Outline struct{ Succeeded, Failed [60]int }
 
-// ofAllSQL relies on the primary key, in whose order it groups. One row for each task is much cheaper to send than one for each minute.
+// ofAllSQL relies on the primary key, in whose order it groups. One row for each task is much cheaper to send than one
+// for each minute.
 const ofAllSQL = `
 select a.task, array_agg(a.slot), array_agg(a.succeeded), array_agg(a.retried + a.dead)
 from rebase.activity a

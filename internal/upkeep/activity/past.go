@@ -6,7 +6,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// The last day of a task as one list of periods, from which Stats derives how fast jobs leave, and since when they fail.
+// The last day of a task as one list of periods, from which Stats derives how fast jobs leave, and since when they
+// fail.
 
 // A Period is a minute or half an hour in which jobs have run.
 type Period struct {
@@ -14,8 +15,8 @@ type Period struct {
 	Sum
 }
 
-// A Past contains the periods of a task, the newest first. Minutes cover the last hour, and half hours the time before it. A half hour
-// can overlap the oldest minutes.
+// A Past contains the periods of a task, the newest first. Minutes cover the last hour, and half hours the time before
+// it. A half hour can overlap the oldest minutes.
 type Past []Period
 
 // pastSQL relies on the primary key.
@@ -47,7 +48,8 @@ func (p Past) Since(t time.Time) Past {
 	return p
 }
 
-// Failing returns the newest periods in each of which nine in ten runs have failed, and the end of the period before them.
+// Failing returns the newest periods in each of which nine in ten runs have failed, and the end of the period before
+// them.
 func (p Past) Failing() (failing Past, fineUntil time.Time) {
 	for i := range p {
 		if 10*(p[i].Retried+p[i].Dead) < 9*p[i].Runs {
@@ -57,8 +59,8 @@ func (p Past) Failing() (failing Past, fineUntil time.Time) {
 	return p, time.Time{}
 }
 
-// Resumed returns about when the latest gap between two runs ended that lasted at least as long as least. It returns zero if there is none.
-// running is the start of the oldest run that the periods may lack, or zero.
+// Resumed returns about when the latest gap between two runs ended that lasted at least as long as least. It returns
+// zero if there is none. running is the start of the oldest run that the periods may lack, or zero.
 func (p Past) Resumed(running time.Time, least time.Duration) time.Time {
 	since := running
 	for i := range p {

@@ -8,10 +8,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// TaskOptions.StartWithin must also be known while no worker runs, so the worker's own row cannot hold it. A task that declares it has
-// one more row in rebase.activity, with span 0, whose longest_wait is the allowed one. No ring contains this row, and no release prunes it.
+// TaskOptions.StartWithin must also be known while no worker runs, so the worker's own row cannot hold it. A task that
+// declares it has one more row in rebase.activity, with span 0, whose longest_wait is the allowed one. No ring contains
+// this row, and no release prunes it.
 
-// declareSQL stores the times $2 of the tasks $1, and deletes those that are 0. It changes no row that is already right.
+// declareSQL stores the times $2 of the tasks $1, and deletes those that are 0. It changes no row that is already
+// right.
 const declareSQL = `
 with declared as (
   select * from rows from (unnest($1::text[]), unnest($2::float8[])) u (task, seconds)

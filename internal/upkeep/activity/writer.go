@@ -11,8 +11,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// The writer keeps a sum for each task and minute of the worker's clock, so a minute gets its own runs whenever they are written.
-// It sends the age of each minute, and the database's clock then determines the period. A failure costs only the sums.
+// The writer keeps a sum for each task and minute of the worker's clock, so a minute gets its own runs whenever they
+// are written. It sends the age of each minute, and the database's clock then determines the period. A failure costs
+// only the sums.
 
 const (
 	writeAfter = 15 * time.Second // the first result that is not written
@@ -127,7 +128,8 @@ set start = excluded.start,
 
 const samePeriod = `(a.start = excluded.start)::int`
 
-// pruneSQL deletes the rows that no ring shows any more, so tasks that have vanished leave nothing. It reads the whole primary key.
+// pruneSQL deletes the rows that no ring shows any more, so tasks that have vanished leave nothing. It reads the whole
+// primary key.
 const pruneSQL = `
 delete from rebase.activity a
 where a.ctid = any(array(

@@ -12,7 +12,8 @@ import (
 	"syscall"
 )
 
-// The lock is that of flock, which belongs to an open file. A lock of fcntl would end when any part of the process closes the file.
+// The lock is that of flock, which belongs to an open file. A lock of fcntl would end when any part of the process
+// closes the file.
 
 // Dir returns the directory for the files of this user. The /dev/shm of a pod outlives its containers.
 func Dir() string {

@@ -1,11 +1,12 @@
 // Package lockfile proves that the process of a worker has ended.
 //
-// The database cannot prove that: a killed process and a live one behind a proxy that has restarted leave the same traces. So each
-// worker locks a file that contains its id. The kernel releases the lock when the process ends, and a process that is frozen or cut off
-// keeps it. The proof reaches the processes of the same user that share the directory. A file that is missing, incomplete, a copy
-// or another user's proves nothing.
+// The database cannot prove that: a killed process and a live one behind a proxy that has restarted leave the same
+// traces. So each worker locks a file that contains its id. The kernel releases the lock when the process ends, and a
+// process that is frozen or cut off keeps it. The proof reaches the processes of the same user that share the
+// directory. A file that is missing, incomplete, a copy or another user's proves nothing.
 //
-// The name of a file has four parts: database, address, process with inode, and worker. Its modification time is the last sign of life.
+// The name of a file has four parts: database, address, process with inode, and worker. Its modification time is the
+// last sign of life.
 package lockfile
 
 import (
@@ -34,7 +35,8 @@ func digest(s string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(s
 
 // A Lock is the file of a live worker.
 type Lock struct {
-	file                           *os.File // package os opens it with O_CLOEXEC, so child processes do not inherit the lock
+	// file: package os opens it with O_CLOEXEC, so child processes do not inherit the lock.
+	file                           *os.File
 	path                           string
 	dir, database, address, worker string
 }
@@ -47,7 +49,8 @@ type Death struct {
 	path string // "" if the file must stay
 }
 
-// Take creates and locks the worker's file in dir. database identifies the database on any route, and address is the worker's route.
+// Take creates and locks the worker's file in dir. database identifies the database on any route, and address is the
+// worker's route.
 func Take(dir, database, address, worker string) (*Lock, error) {
 	if dir == "" {
 		return nil, errors.ErrUnsupported
@@ -120,8 +123,8 @@ func (l *Lock) Release() {
 	l.file = nil
 }
 
-// Deaths returns the dead workers of the same database. It also records a sign of life, creates the worker's file again if it is gone,
-// and deletes old files of other databases.
+// Deaths returns the dead workers of the same database. It also records a sign of life, creates the worker's file again
+// if it is gone, and deletes old files of other databases.
 func (l *Lock) Deaths() (list []Death) {
 	now := time.Now()
 	if errors.Is(os.Chtimes(l.path, now, now), fs.ErrNotExist) {
@@ -160,7 +163,8 @@ func (l *Lock) examine(entry fs.DirEntry, now time.Time) (death Death, ok bool) 
 		return death, false
 	}
 	death = Death{Worker: worker, Final: silent.Abs() > lastClaim}
-	// Another address can lead to a physical copy of the database. The workers of the original then still need the file.
+	// Another address can lead to a physical copy of the database. The workers of the original then still need the
+	// file.
 	if name[1] == l.address || old {
 		death.path = path
 	}

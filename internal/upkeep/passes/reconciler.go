@@ -10,8 +10,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep"
 )
 
-// A reconciler finds waiting jobs whose nudges are missing; see schema/reconcile.sql. Each worker asks once a minute, and the database lets
-// one of them walk. That worker rests 50 times as long as each slice has taken, so a walk needs 2 % of one connection at any size.
+// A reconciler finds waiting jobs whose nudges are missing; see schema/reconcile.sql. Each worker asks once a minute,
+// and the database lets one of them walk. That worker rests 50 times as long as each slice has taken, so a walk needs 2
+// % of one connection at any size.
 
 // RepairMessage is logged for each repair. No call of the library may cause it.
 const RepairMessage = "rebase: repaired a job that was changed without triggers"

@@ -1,7 +1,8 @@
-// Package passes makes parked jobs due. A job is parked while it waits for its children, its turn, other jobs or a signal.
+// Package passes makes parked jobs due. A job is parked while it waits for its children, its turn, other jobs or a
+// signal.
 //
-// The database decides when a job becomes due; see schema/passes.sql. A Releaser only runs the passes, and a Reconciler finds the jobs
-// whose nudges are missing.
+// The database decides when a job becomes due; see schema/passes.sql. A Releaser only runs the passes, and a Reconciler
+// finds the jobs whose nudges are missing.
 package passes
 
 import (
@@ -17,12 +18,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// A releaser runs passes until no nudge is left. It begins when its worker has ended a job with details, or when a poll of the claimer
-// has seen a nudge. Any other session that inserts a nudge wakes the task of the waiting job, as an enqueue does. So the proof of
-// package listener also covers nudges.
+// A releaser runs passes until no nudge is left. It begins when its worker has ended a job with details, or when a poll
+// of the claimer has seen a nudge. Any other session that inserts a nudge wakes the task of the waiting job, as an
+// enqueue does. So the proof of package listener also covers nudges.
 
-// NudgedSQL returns the statement that reports whether there are nudges. Without floors, it reads the primary key from its end, where
-// the live entries are.
+// NudgedSQL returns the statement that reports whether there are nudges. Without floors, it reads the primary key from
+// its end, where the live entries are.
 func NudgedSQL(f *schema.Features) string {
 	const last = `(select n.id from rebase.nudges n order by n.id desc limit 1)`
 	if !f.Floors {
@@ -74,7 +75,8 @@ func (r *Releaser) request(within time.Duration) {
 	r.By(time.Now().Add(max(time.Until(r.cooldown), within)))
 }
 
-// Changed requests a pass after the recorder's next round, which may end the jobs. It returns statements for the end of that round.
+// Changed requests a pass after the recorder's next round, which may end the jobs. It returns statements for the end of
+// that round.
 func (r *Releaser) Changed(ids []int64) []pg.Statement {
 	if len(ids) == 0 {
 		return nil
@@ -159,7 +161,8 @@ func (r *Releaser) pass(ctx context.Context, now time.Time) (more bool, err erro
 	} else {
 		r.pause = 0
 	}
-	// After a small pass, the nudges that are left have mostly arrived meanwhile. The claimer finds them with its next wake-up or beat.
+	// After a small pass, the nudges that are left have mostly arrived meanwhile. The claimer finds them with its next
+	// wake-up or beat.
 	if left && released > 0 && putOff == 0 && taken+released < most/10 {
 		r.request(dispatch.SuccessInterval)
 		return false, nil
@@ -182,7 +185,8 @@ func (r *Releaser) logUnreceived(list string) {
 	}
 }
 
-// firstSQL returns the statement that finds the job of the nudge that a pass of one takes. It relies on nudges_made, or on the primary key.
+// firstSQL returns the statement that finds the job of the nudge that a pass of one takes. It relies on nudges_made, or
+// on the primary key.
 func firstSQL(f *schema.Features) string {
 	order := `n.id`
 	if f.Floors {
@@ -225,7 +229,8 @@ with recursive passes (taken, put_off) as (
 )
 select count(*) from passes`
 
-// InTx returns the statements that make the ready jobs of a test's transaction due. They take no lock that other tests need.
+// InTx returns the statements that make the ready jobs of a test's transaction due. They take no lock that other tests
+// need.
 func (r *Releaser) InTx() []pg.Statement {
 	switch f := r.Features(); {
 	case f.Nudges:

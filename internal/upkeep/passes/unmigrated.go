@@ -9,8 +9,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Schemas 9 and 10 have details, but no trigger and no nudges. There, a worker checks all waiting parents: after it has ended a job with
-// details, and as often as it sends heartbeats. The check reads the status of the children from rebase.jobs.
+// Schemas 9 and 10 have details, but no trigger and no nudges. There, a worker checks all waiting parents: after it has
+// ended a job with details, and as often as it sends heartbeats. The check reads the status of the children from
+// rebase.jobs.
 
 // endedSQL does the work of rebase.copy_status for those of the jobs $1 that have ended.
 const endedSQL = `
@@ -69,8 +70,8 @@ func (r *Releaser) releaseAll(ctx context.Context, now time.Time) (more bool, er
 	}, r.logRejection)
 }
 
-// Reopen returns the statements that do the work of rebase.reopen on schemas 9 and 10. They follow a statement that has made some jobs of
-// the SQL array ids pending again. whole is false if the role lacks a privilege for one of them.
+// Reopen returns the statements that do the work of rebase.reopen on schemas 9 and 10. They follow a statement that has
+// made some jobs of the SQL array ids pending again. whole is false if the role lacks a privilege for one of them.
 func Reopen(a schema.Access, ids string, args ...any) (all []pg.Statement, whole bool) {
 	unmigrated := a.Has(schema.Details) && !a.Has(schema.Nudges)
 	if !unmigrated {

@@ -1,4 +1,5 @@
-// Package progress stores the progress that running handlers report. Package details stores an attempt's last report with its result.
+// Package progress stores the progress that running handlers report. Package details stores an attempt's last report
+// with its result.
 package progress
 
 import (
@@ -29,7 +30,8 @@ func NewReporter(env upkeep.Env) *Reporter {
 // Reported is called after a handler has reported progress.
 func (r *Reporter) Reported() { r.By(time.Now().Add(progressDelay)) }
 
-// progressSQL stores the progress $3 of the running jobs $1 with the tokens $2. The member "at" shows operators whether a job hangs.
+// progressSQL stores the progress $3 of the running jobs $1 with the tokens $2. The member "at" shows operators whether
+// a job hangs.
 const progressSQL = `
 with held as materialized (
   select p.ctid, u.id, p.detailed, u.progress

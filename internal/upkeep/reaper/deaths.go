@@ -12,8 +12,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep/lockfile"
 )
 
-// Deaths keeps the worker's lock file, and ends the leases of workers whose files are no longer locked. The reaper does the rest.
-// The files and the claims contain all progress, so a process that dies in between loses none.
+// Deaths keeps the worker's lock file, and ends the leases of workers whose files are no longer locked. The reaper does
+// the rest. The files and the claims contain all progress, so a process that dies in between loses none.
 type Deaths struct {
 	*loop.Timer
 	Config
@@ -37,7 +37,8 @@ const identitySQL = `
 select concat_ws(' ', ` + schema.DatabaseID + `, 'rebase.claims'::regclass::oid, extract(epoch from min(m.applied_at)))
 from rebase.migrations m`
 
-// Open creates the lock file, and takes back the jobs of predecessors. Call it before the first claim, whose job may kill the process.
+// Open creates the lock file, and takes back the jobs of predecessors. Call it before the first claim, whose job may
+// kill the process.
 func (d *Deaths) Open(ctx context.Context, address string) {
 	var database string
 	err := d.Session.Round(ctx, d.Lease.Round(), pg.Statement{SQL: identitySQL, Rows: pg.Scan(&database)})
@@ -53,8 +54,8 @@ func (d *Deaths) Open(ctx context.Context, address string) {
 	}
 }
 
-// Close deletes the lock file. If the worker has left jobs, their handlers may run until the process ends. The file then stays locked
-// for as long as the leases can last.
+// Close deletes the lock file. If the worker has left jobs, their handlers may run until the process ends. The file
+// then stays locked for as long as the leases can last.
 func (d *Deaths) Close(leftJobs bool) {
 	switch {
 	case d.own == nil:

@@ -13,11 +13,12 @@ import (
 
 // Lost searches for jobs that this worker holds in the table, and does not run. There are two reasons.
 //
-// The reply to a claim was lost. If the claim was committed, Lost reads the ids of its jobs by the claim's token, and gives them
-// back. The statement may still be running on the server, so Lost repeats the search until that is impossible.
+// The reply to a claim was lost. If the claim was committed, Lost reads the ids of its jobs by the claim's token, and
+// gives them back. The statement may still be running on the server, so Lost repeats the search until that is
+// impossible.
 //
-// A failover has lost the results of jobs. After a change of the server, Lost therefore reads all claims of this worker, and gives
-// back the jobs of those that the worker no longer holds.
+// A failover has lost the results of jobs. After a change of the server, Lost therefore reads all claims of this
+// worker, and gives back the jobs of those that the worker no longer holds.
 type Lost struct {
 	*loop.Timer
 	Config
@@ -94,7 +95,8 @@ func (l *Lost) giveBack(ctx context.Context) error {
 	for token, ids := range lost {
 		ids = slices.DeleteFunc(ids, func(id int64) bool { return l.Dispatcher.Runs(token, id) })
 		n += len(ids)
-		l.recover(&dispatch.Claim{Token: token}, time.Now(), ids) // without a server, so the claim's row stays while a job needs it
+		// without a server, so the claim's row stays while a job needs it
+		l.recover(&dispatch.Claim{Token: token}, time.Now(), ids)
 	}
 	if n > 0 {
 		l.Log.Warn("rebase: a change of the server has lost results; their jobs run again", "count", n, "worker", l.Worker)

@@ -8,11 +8,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// Orphans finds running jobs that no row of rebase.claims lists. They are made by hand, or remain after a restore of one table
-// without the other. The reaper cannot find them, because it reads the claims. Therefore, once an hour, Orphans reads all
-// unfinished rows, page by page along jobs_unfinished, and inserts a claim with a lease of a minute for the orphans. If a worker
-// holds them after all, it renews that claim. Otherwise the reaper takes them back like any others. Isolated jobs are in
-// jobs_reaped. They are few, and are read with each page.
+// Orphans finds running jobs that no row of rebase.claims lists. They are made by hand, or remain after a restore of
+// one table without the other. The reaper cannot find them, because it reads the claims. Therefore, once an hour,
+// Orphans reads all unfinished rows, page by page along jobs_unfinished, and inserts a claim with a lease of a minute
+// for the orphans. If a worker holds them after all, it renews that claim. Otherwise the reaper takes them back like
+// any others. Isolated jobs are in jobs_reaped. They are few, and are read with each page.
 type Orphans struct {
 	*loop.Timer
 	Config
@@ -30,8 +30,8 @@ const (
 	OrphanPeriod = time.Hour
 )
 
-// adoptSQL reads the $5 rows after the key ($1 to $4). It returns the last key of a full page, the page's size, and the number of claims that
-// it has inserted.
+// adoptSQL reads the $5 rows after the key ($1 to $4). It returns the last key of a full page, the page's size, and the
+// number of claims that it has inserted.
 const adoptSQL = `
 with page as materialized (
   select p.task, p.lane, p.run_at, p.id, p.fence, p.locked_by

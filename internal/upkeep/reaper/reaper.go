@@ -1,16 +1,18 @@
-// Package reaper takes back jobs that no worker runs: those of dead workers, those that no claim lists, and those of claims whose
-// reply was lost. It also reports tasks that no worker serves. Its types are duties of the recorder.
+// Package reaper takes back jobs that no worker runs: those of dead workers, those that no claim lists, and those of
+// claims whose reply was lost. It also reports tasks that no worker serves. Its types are duties of the recorder.
 //
-// The reaper reads rebase.claims, which has one small row for each claim statement, and finds the jobs by their ids and fences.
+// The reaper reads rebase.claims, which has one small row for each claim statement, and finds the jobs by their ids and
+// fences.
 //
-// It must never take a job from a live worker. Therefore it takes a job only if the lease of its claim has ended, which it
-// checks under the row's lock. And a process takes back jobs only if its own renewals have succeeded without a break for as long
-// as any live worker needs to return: after an outage of the database, the leases of all workers have ended, and no worker is
-// dead. That wait does not apply to a worker whose death an operator or its lock file has reported.
+// It must never take a job from a live worker. Therefore it takes a job only if the lease of its claim has ended, which
+// it checks under the row's lock. And a process takes back jobs only if its own renewals have succeeded without a break
+// for as long as any live worker needs to return: after an outage of the database, the leases of all workers have
+// ended, and no worker is dead. That wait does not apply to a worker whose death an operator or its lock file has
+// reported.
 //
-// The wait is one renewal period, plus up to 11.5 s in which a live worker can reconnect. In a crash loop, the running times of the
-// killed processes add up. A time counts only after the lease has ended and the server has started, and only if the renewals of
-// its process were never interrupted.
+// The wait is one renewal period, plus up to 11.5 s in which a live worker can reconnect. In a crash loop, the running
+// times of the killed processes add up. A time counts only after the lease has ended and the server has started, and
+// only if the renewals of its process were never interrupted.
 package reaper
 
 import (
@@ -27,20 +29,21 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// clampSQL shortens leases that were written before the clock was set back: they end one lease from now. Live workers renew
-// them before that.
+// clampSQL shortens leases that were written before the clock was set back: they end one lease from now. Live workers
+// renew them before that.
 const clampSQL = `
 update rebase.claims k
 set locked_until = now() + k.lease
 where k.ctid = any(array(select c.ctid from rebase.claims c where c.locked_until > now() + 2 * c.lease for no key update skip locked))`
 
-// FirstBackoff is the backoff after a job's first death. It passes before the job is taken back, because a later run_at would cost the
-// job its place. A lease that expires by itself has already taken longer.
+// FirstBackoff is the backoff after a job's first death. It passes before the job is taken back, because a later run_at
+// would cost the job its place. A lease that expires by itself has already taken longer.
 const FirstBackoff = `interval '1 s'`
 
-// expired lists the claims whose lease has ended, and the time until their jobs may be taken back. renewingFor is the time for which
-// renewals have been possible. After an outage, a live worker needs a renewal period, which is at most 30 s in every release, and before
-// that the time of an attempt to connect that hangs, and the pause after it. The lease 0 marks a worker that is known to be dead.
+// expired lists the claims whose lease has ended, and the time until their jobs may be taken back. renewingFor is the
+// time for which renewals have been possible. After an outage, a live worker needs a renewal period, which is at most
+// 30 s in every release, and before that the time of an attempt to connect that hangs, and the pause after it. The
+// lease 0 marks a worker that is known to be dead.
 func expired(renewingFor string) string {
 	return `
 select k.token, k.ids, (extract(epoch from case
@@ -56,8 +59,9 @@ var (
 	// expiredSQL relies on the renewals of this process, which have succeeded for the time $1.
 	expiredSQL = expired(`$1::interval`)
 
-	// uptimeSQL is for crash loops, in which no process lives for long enough. It adds up the uptimes that workers have recorded since
-	// the end of the lease and the start of the server; see Recorder.RecordUptime. Times that overlap count once.
+	// uptimeSQL is for crash loops, in which no process lives for long enough. It adds up the uptimes that workers have
+	// recorded since the end of the lease and the start of the server; see Recorder.RecordUptime. Times that overlap
+	// count once.
 	uptimeSQL = expired(`greatest($1::interval, (
       select sum(upper(s.span) - lower(s.span))
       from unnest(tstzmultirange(tstzrange(greatest(k.locked_until, pg_postmaster_start_time()), null)) * (
@@ -67,8 +71,8 @@ var (
         where x.seconds > 0)) s (span)))`)
 )
 
-// reapSQL takes back the jobs $2 of the claims $1. They keep their places in their lanes. However, a job that had started has failed
-// if it has no attempt left, and from its second death on it waits for the default backoff.
+// reapSQL takes back the jobs $2 of the claims $1. They keep their places in their lanes. However, a job that had
+// started has failed if it has no attempt left, and from its second death on it waits for the default backoff.
 //
 // A process that dies can take many jobs with it, and one of them may be the reason. The first time, each job gets
 // its attempt back and runs again like any other, at the same time. If the history has an earlier crash, the job
@@ -127,8 +131,9 @@ with k as materialized (
 )
 select w.id, w.task, w.lane, w.attempts, w.status, coalesce(w.locked_by, ''), (select count(asked.answer) from asked) from w`
 
-// emptyClaimsSQL deletes the claims whose token no job has. rebase.reclaim misses the restarted jobs that are locked, or whose Restart runs
-// at the same time. This statement ends their wait, and keeps the claim as long as one of them is locked.
+// emptyClaimsSQL deletes the claims whose token no job has. rebase.reclaim misses the restarted jobs that are locked,
+// or whose Restart runs at the same time. This statement ends their wait, and keeps the claim as long as one of them is
+// locked.
 var emptyClaimsSQL = `
 with empty as materialized (
   select c.ctid as place, c.token, c.lease, c.ids
@@ -148,14 +153,14 @@ on conflict (hour, name) do update
 set value = c.value + excluded.value`
 
 const (
-	// After sliceTime, the reaper leaves the connection to the other duties, for at least sliceCooldown: after the death of many
-	// workers, there may be a hundred thousand jobs to take back.
+	// After sliceTime, the reaper leaves the connection to the other duties, for at least sliceCooldown: after the
+	// death of many workers, there may be a hundred thousand jobs to take back.
 	sliceTime     = 250 * time.Millisecond
 	sliceCooldown = 10 * time.Millisecond
 
 	partRows = 500 // jobs in a part
-	// maxRejected is the number of consecutive parts, in addition to their original number, after which the reason is not a
-	// single row.
+	// maxRejected is the number of consecutive parts, in addition to their original number, after which the reason is
+	// not a single row.
 	maxRejected = 40
 )
 
@@ -178,7 +183,8 @@ type Job struct {
 type Reaper struct {
 	*loop.Timer
 	Config
-	// RenewingFor returns the time for which renewals have succeeded without a break. It reports false if the last one has not.
+	// RenewingFor returns the time for which renewals have succeeded without a break. It reports false if the last one
+	// has not.
 	RenewingFor func(now time.Time) (time.Duration, bool)
 	// RecordUptime is Recorder.RecordUptime.
 	RecordUptime func(at time.Time) bool
@@ -195,14 +201,15 @@ type Reaper struct {
 
 // found is what the reaper has found, and what the database has rejected of it.
 type found struct {
-	tokens   []int64 // the tokens of the expired claims
-	parts    pg.Parts[held]
-	waiting  int           // the number of claims that must not be taken back yet
-	wait     time.Duration // the time until the first waiting claim can be taken back
-	longest  time.Duration // the same for the last one
-	most     int           // the number of consecutive rejections after which the other parts are left for the next time
-	rejected int           // the number of consecutive parts that were rejected
-	kept     []keptJob     // jobs that were rejected alone
+	tokens  []int64 // the tokens of the expired claims
+	parts   pg.Parts[held]
+	waiting int           // the number of claims that must not be taken back yet
+	wait    time.Duration // the time until the first waiting claim can be taken back
+	longest time.Duration // the same for the last one
+	// most is the number of consecutive rejections after which the other parts are left for the next time.
+	most     int
+	rejected int       // the number of consecutive parts that were rejected
+	kept     []keptJob // jobs that were rejected alone
 }
 
 // A held job is one that a claim lists.
@@ -265,8 +272,8 @@ func (r *Reaper) Do(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// stay determines how long RunOnce must wait for the reaper. RunOnce has only just started, so it has not been able to renew
-// leases for long enough to take jobs back. If there are expired leases, it stays for that time.
+// stay determines how long RunOnce must wait for the reaper. RunOnce has only just started, so it has not been able to
+// renew leases for long enough to take jobs back. If there are expired leases, it stays for that time.
 func (r *Reaper) stay(now, next time.Time) {
 	awaitedUntil := r.awaitedUntil // only this goroutine writes it
 	switch {
@@ -328,7 +335,8 @@ func (r *Reaper) Find(ctx context.Context, renewingFor time.Duration) error {
 	return err
 }
 
-// takeBack continues until its slice is over. At the end it deletes the rows of the claims, because no job has their tokens.
+// takeBack continues until its slice is over. At the end it deletes the rows of the claims, because no job has their
+// tokens.
 func (r *Reaper) takeBack(ctx context.Context) error {
 	f := &r.found
 	for began := time.Now(); len(f.parts) > 0; {

@@ -11,9 +11,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// unservedSQL finds tasks with a due job and without a live worker. It finds the tasks by a loose scan of jobs_unfinished,
-// from the end of each task: the entries at its head may belong to ended jobs. The search for a due job may have to skip all
-// running jobs of the task, so "case" runs it only if no worker serves the task.
+// unservedSQL finds tasks with a due job and without a live worker. It finds the tasks by a loose scan of
+// jobs_unfinished, from the end of each task: the entries at its head may belong to ended jobs. The search for a due
+// job may have to skip all running jobs of the task, so "case" runs it only if no worker serves the task.
 const unservedSQL = `
 with recursive found (task) as (
   (select p.task from rebase.jobs p where p.finished_at is null and p.crashes = 0 order by p.task desc limit 1)
@@ -41,8 +41,8 @@ limit 100`
 // UnservedPeriod is the time between two queries for tasks that no worker serves.
 const UnservedPeriod = 2 * time.Minute
 
-// Unserved logs the tasks that have due jobs and no live worker. The name of such a task may be mistyped, or its workers may not
-// run yet.
+// Unserved logs the tasks that have due jobs and no live worker. The name of such a task may be mistyped, or its
+// workers may not run yet.
 type Unserved struct {
 	*loop.Timer
 	Config
@@ -54,8 +54,8 @@ func NewUnserved(c Config, at time.Time) *Unserved {
 	return &Unserved{Timer: loop.NewTimer(c.Dispatcher.Record, at), Config: c}
 }
 
-// Do logs what has changed since the last query. At the first one, this worker's own row may not exist yet, so its tasks are
-// left out.
+// Do logs what has changed since the last query. At the first one, this worker's own row may not exist yet, so its
+// tasks are left out.
 func (u *Unserved) Do(ctx context.Context, now time.Time) error {
 	u.Set(now.Add(UnservedPeriod))
 	var tasks []string

@@ -1,16 +1,18 @@
 // Package replace applies enqueues that found their idempotency key taken.
 //
-// An enqueue with Replace or Debounce whose key is taken writes a row into rebase.replacements, in the caller's transaction. Workers,
-// operations and package rebasetest apply these rows, key by key:
+// An enqueue with Replace or Debounce whose key is taken writes a row into rebase.replacements, in the caller's
+// transaction. Workers, operations and package rebasetest apply these rows, key by key:
 //
 //   - If the job with the key is waiting, it gets the fields of the newest row.
 //   - If it is running, the newest row stays in the table until the attempt has ended.
 //   - If it has ended, the rows become a new job. The ended job does not change.
 //
-// The function rebase.apply_replacements in schema/replacements.sql has the rules. This package finds the keys, and calls it.
+// The function rebase.apply_replacements in schema/replacements.sql has the rules. This package finds the keys, and
+// calls it.
 //
-// One session at a time does this, under an advisory lock. Waiting jobs are changed and new jobs are made in two transactions. In one,
-// enqueues would become the victims of deadlocks, because "do nothing" also waits for rows that are being updated.
+// One session at a time does this, under an advisory lock. Waiting jobs are changed and new jobs are made in two
+// transactions. In one, enqueues would become the victims of deadlocks, because "do nothing" also waits for rows that
+// are being updated.
 package replace
 
 import (
@@ -27,9 +29,11 @@ const (
 	applySQL = `select * from rebase.apply_replacements($1::text[], $2::bytea[], $3::int, $4::boolean)`
 	// applyUnlockedSQL takes no lock, which the transaction of a test would hold until its end.
 	applyUnlockedSQL = `select * from rebase.apply_keys($1::text[], $2::bytea[], $3::int, $4::boolean, false)`
-	// hurrySQL precedes the steps after a rejection. An open transaction may have hundreds of the keys, and each of them is tried alone.
+	// hurrySQL precedes the steps after a rejection. An open transaction may have hundreds of the keys, and each of
+	// them is tried alone.
 	hurrySQL = `select set_config('lock_timeout', '2', true)`
-	// awaitSQL precedes a step that must not skip the job $1, so it waits without the advisory lock. It relies on the primary key.
+	// awaitSQL precedes a step that must not skip the job $1, so it waits without the advisory lock. It relies on the
+	// primary key.
 	awaitSQL = `select from rebase.jobs j where j.id = $1::bigint and j.status = 'pending' for no key update`
 )
 
@@ -37,8 +41,9 @@ const (
 type DB struct {
 	Round  func(context.Context, ...pg.Statement) error // runs one transaction
 	Access schema.Access                                // selects the statements
-	InTest bool                                         // Round runs in the transaction of a test, which must not keep the lock
-	Notify int32                                        // the NotifyMode
+	// InTest means that Round runs in the transaction of a test, which must not keep the lock.
+	InTest bool
+	Notify int32 // the NotifyMode
 	// Left reports whether the caller is this worker, and has ended its attempt of the job. It is nil outside a worker.
 	Left func(worker string, job int64) bool
 
@@ -58,8 +63,8 @@ type key struct {
 
 var errBusy = errors.New("another session holds the lock for replacements")
 
-// apply takes one step for keys that are all free or all taken. It returns the jobs that it has made or changed, and the keys that
-// need another step.
+// apply takes one step for keys that are all free or all taken. It returns the jobs that it has made or changed, and
+// the keys that need another step.
 func (db DB) apply(ctx context.Context, keys []key, hurry bool) (jobs []int64, behind []key, err error) {
 	var out outcome
 	var all []pg.Statement

@@ -11,7 +11,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// An Operator applies rows before an operation, so that the operation selects and changes jobs with their newest fields.
+// An Operator applies rows before an operation, so that the operation selects and changes jobs with their newest
+// fields.
 type Operator struct {
 	Pool   pg.Pool
 	Log    *slog.Logger
@@ -23,8 +24,8 @@ type Operator struct {
 // keyOfSQL relies on the primary key.
 const keyOfSQL = `select j.task, coalesce(encode(j.key_hash, 'hex'), ''), j.status = 'running' from rebase.jobs j where j.id = $1::bigint`
 
-// Job applies the rows of a job's key. If they belong to the job and it is locked, Job waits as long as an operation does.
-// It returns the access that it has read, and reports whether rows may remain because the job was running.
+// Job applies the rows of a job's key. If they belong to the job and it is locked, Job waits as long as an operation
+// does. It returns the access that it has read, and reports whether rows may remain because the job was running.
 func (o Operator) Job(ctx context.Context, id int64) (a schema.Access, running bool, err error) {
 	var task, hash string
 	err = o.Pool.Read(ctx, a.Read(), pg.Statement{SQL: keyOfSQL, Args: []any{id}, Rows: pg.Scan(&task, &hash, &running)})
@@ -36,17 +37,17 @@ func (o Operator) Job(ctx context.Context, id int64) (a schema.Access, running b
 
 const cancelSQL = `select rebase.cancel_replacements(` + listing.Locked + `, $1::text, $2::jsonb, $3::boolean)`
 
-// Selected applies the rows of all keys that the filter may select. An operation that ends jobs must send the returned statements
-// after it has locked them. They delete the remaining rows of these jobs if the filter also selects the rows.
-// stale are the pending jobs whose rows remain, because the jobs were locked.
+// Selected applies the rows of all keys that the filter may select. An operation that ends jobs must send the returned
+// statements after it has locked them. They delete the remaining rows of these jobs if the filter also selects the
+// rows. stale are the pending jobs whose rows remain, because the jobs were locked.
 func (o Operator) Selected(ctx context.Context, f *listing.Filter) (cancel []pg.Statement, stale []int64, err error) {
 	var a schema.Access
 	if err := o.Pool.Read(ctx, a.Read()); err != nil {
 		return nil, nil, err
 	}
 	if a.HasFunction(schema.ApplyReplacements) {
-		// The job that follows a running one has the same key, but not its status, id, error, payload, family or sequence.
-		// The command line adds the ids of its preview to the other fields.
+		// The job that follows a running one has the same key, but not its status, id, error, payload, family or
+		// sequence. The command line adds the ids of its preview to the other fields.
 		onlyIDs := f.IDs != nil && f.Task == "" && f.Lane == "" && f.Meta == nil
 		onlyThisJob := onlyIDs || f.Status != "" || f.Error != "" || f.Payload != "" || f.Parent != 0 || f.Family != 0 || f.Sequence != ""
 		followers := f.KeyHash != nil || !onlyThisJob

@@ -15,11 +15,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// A worker applies rows in two places: in a duty of the recorder, and immediately before a claim. It does neither until a poll, a
-// claim or a result has found rows.
+// A worker applies rows in two places: in a duty of the recorder, and immediately before a claim. It does neither until
+// a poll, a claim or a result has found rows.
 
-// WaitingSQL reports whether there are rows to apply, perhaps for jobs that are still running. It costs nothing while the feature is
-// not used.
+// WaitingSQL reports whether there are rows to apply, perhaps for jobs that are still running. It costs nothing while
+// the feature is not used.
 const WaitingSQL = `select exists (select from rebase.replacements)`
 
 const (
@@ -142,11 +142,13 @@ func cooldownAfter(began time.Time) time.Time {
 // currentSQL lets the claims of its transaction take the jobs $1, even if newer rows have arrived.
 const currentSQL = `select set_config('rebase.current', $1::bigint[]::text, true)`
 
-// claimsInARow is the number of consecutive claims before which rows are applied. The first claim may only find the lane of a job.
+// claimsInARow is the number of consecutive claims before which rows are applied. The first claim may only find the
+// lane of a job.
 const claimsInARow = 3
 
-// BeforeClaim applies rows of waiting jobs over the claimer's connection, and returns the statements with which the claim must begin.
-// A claim skips a job that has rows. Without this step, a job would never run if its key is enqueued more often than workers claim.
+// BeforeClaim applies rows of waiting jobs over the claimer's connection, and returns the statements with which the
+// claim must begin. A claim skips a job that has rows. Without this step, a job would never run if its key is enqueued
+// more often than workers claim.
 func (r *Replacer) BeforeClaim(ctx context.Context, s *pg.Session) ([]pg.Statement, error) {
 	began := time.Now()
 	if began.Before(r.claimsCooldown) || !r.claimsDue.Swap(false) {

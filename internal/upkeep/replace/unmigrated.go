@@ -8,9 +8,9 @@ import (
 	"github.com/rebasejobs/rebase/migrations"
 )
 
-// Schemas 7 to 12 have rebase.replacements, but not rebase.apply_replacements. There, a session sends the statements of that function's
-// first version itself, with its own privileges. A test also does this on schemas 13 to 20, whose function always takes the lock. The
-// statements come from a released migration, so they never change.
+// Schemas 7 to 12 have rebase.replacements, but not rebase.apply_replacements. There, a session sends the statements of
+// that function's first version itself, with its own privileges. A test also does this on schemas 13 to 20, whose
+// function always takes the lock. The statements come from a released migration, so they never change.
 
 var (
 	lockSQL    = statement("lock")

@@ -10,8 +10,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A walk visits the keys that have rows, page by page, and starts again after the last one. Neither a locked job nor a row that the
-// database rejects stops it.
+// A walk visits the keys that have rows, page by page, and starts again after the last one. Neither a locked job nor a
+// row that the database rejects stops it.
 type walk struct {
 	task, hash string                       // if not "", the walk visits only this task, or only this key of it
 	onlyTaken  bool                         // make no jobs, which can wait for other transactions
@@ -27,8 +27,9 @@ type walk struct {
 // done reports whether the walk has reached its end.
 func (w *walk) done() bool { return len(w.parts) == 0 && w.after == key{} }
 
-// keysSQL lists the $3 keys after the key $1 and $2, by a loose scan of the primary key. It reports whether a key is free (jobs_key),
-// and whether there is something to do: its job is not running, or it has several rows. It also returns the key's pending job.
+// keysSQL lists the $3 keys after the key $1 and $2, by a loose scan of the primary key. It reports whether a key is
+// free (jobs_key), and whether there is something to do: its job is not running, or it has several rows. It also
+// returns the key's pending job.
 const keysSQL = `
 with recursive k (task, key_hash, id, n) as (
   select $1::text collate "C", decode($2::text, 'hex'), 0::bigint, 0
@@ -111,8 +112,8 @@ func (w *walk) visits(k key) bool {
 	return ofTask && ofHash
 }
 
-// stoppingSQL lists the cancelled jobs with keys whose claims are alive. It relies on jobs_pkey. In the transaction of a test,
-// now() would be too early.
+// stoppingSQL lists the cancelled jobs with keys whose claims are alive. It relies on jobs_pkey. In the transaction of
+// a test, now() would be too early.
 const stoppingSQL = `
 select j.task, encode(j.key_hash, 'hex'), c.worker, i.id
 from rebase.claims c
@@ -120,8 +121,8 @@ cross join lateral unnest(c.ids) i (id)
 cross join lateral (select p.task, p.key_hash, p.status, p.fence from rebase.jobs p where p.id = i.id limit 1) j
 where c.locked_until > statement_timestamp() and j.status = 'cancelled' and j.fence = 0 and j.key_hash is not null`
 
-// withoutStopping removes the free keys whose cancelled attempt may still run. The worker of that attempt makes the next job when it
-// has ended the attempt. Other sessions wait until the claim is deleted or has expired.
+// withoutStopping removes the free keys whose cancelled attempt may still run. The worker of that attempt makes the
+// next job when it has ended the attempt. Other sessions wait until the claim is deleted or has expired.
 func (db DB) withoutStopping(ctx context.Context, free []key) ([]key, error) {
 	var task, hash, worker string
 	var id int64
@@ -137,8 +138,8 @@ func (db DB) withoutStopping(ctx context.Context, free []key) ([]key, error) {
 // sliceTime is the time after which a slice repeats no part, because a worker needs its connections for other work.
 const sliceTime = 100 * time.Millisecond
 
-// slice continues the walk for at most one page, and returns the jobs that it has made or changed. It halves the parts that the database
-// rejects. It returns errBusy if another session has the lock.
+// slice continues the walk for at most one page, and returns the jobs that it has made or changed. It halves the parts
+// that the database rejects. It returns errBusy if another session has the lock.
 func (w *walk) slice(ctx context.Context, db DB) (jobs []int64, err error) {
 	if len(w.parts) == 0 {
 		if err := w.read(ctx, db); err != nil {

@@ -14,9 +14,10 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// The user's Archive function runs in a transaction of the recorder. It is the only third-party code that can make the recorder
-// give up a connection. The whole transaction therefore runs on its own goroutine, to which the recorder lends the connection.
-// If the function does not return in time, the goroutine keeps the connection, and the recorder opens another one.
+// The user's Archive function runs in a transaction of the recorder. It is the only third-party code that can make the
+// recorder give up a connection. The whole transaction therefore runs on its own goroutine, to which the recorder lends
+// the connection. If the function does not return in time, the goroutine keeps the connection, and the recorder opens
+// another one.
 
 // A Batch contains the jobs that the user's function gets.
 type Batch interface {
@@ -74,8 +75,8 @@ func doneIn(ctx context.Context, done <-chan struct{}, more time.Duration) bool 
 	}
 }
 
-// A handover is one batch on its way to the user's function. It belongs to the goroutine that runs it until that goroutine is
-// done.
+// A handover is one batch on its way to the user's function. It belongs to the goroutine that runs it until that
+// goroutine is done.
 type handover struct {
 	purge  *purge
 	batch  Batch
@@ -130,8 +131,8 @@ func (h *handover) delete(ctx context.Context, tx pg.Tx) (deleted int, err error
 	return h.batch.Without(stuck), err
 }
 
-// An archiveError is an error of the user's function. It has no Unwrap method, because an error there, perhaps of another
-// network connection, does not concern the database.
+// An archiveError is an error of the user's function. It has no Unwrap method, because an error there, perhaps of
+// another network connection, does not concern the database.
 type archiveError struct{ text string }
 
 func (e *archiveError) Error() string        { return "retention: archive: " + e.text }

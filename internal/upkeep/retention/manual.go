@@ -10,15 +10,16 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A Manual deletes old jobs for an operator, with the statements of a worker's sweep. It reads the jobs in the order of their
-// ends, and does not return to a job that stays.
+// A Manual deletes old jobs for an operator, with the statements of a worker's sweep. It reads the jobs in the order of
+// their ends, and does not return to a job that stays.
 type Manual struct {
 	Deleted   int    // jobs so far
 	Skipped   int    // jobs that another transaction had locked or changed
 	Stuck     int    // jobs whose deletion the database rejected
 	Rejection string // names the first stuck job, and the reason
 
-	// Cautious reports that the role cannot read rebase.details. All jobs with details then stay, because a parent may need them.
+	// Cautious reports that the role cannot read rebase.details. All jobs with details then stay, because a parent may
+	// need them.
 	Cautious bool
 
 	Cutoff time.Time // the jobs ended before this time
@@ -53,7 +54,8 @@ func NewManual(ctx context.Context, pool pg.Pool, keep time.Duration, statuses [
 	return m, pool.Read(ctx, pg.Statement{SQL: `select now() - $1::interval`, Args: []any{pg.Interval(keep)}, Rows: pg.Scan(&m.Cutoff)})
 }
 
-// next returns the statement that reads the next jobs that may be deleted. It relies on jobs_dead or on jobs_finished_at.
+// next returns the statement that reads the next jobs that may be deleted. It relies on jobs_dead or on
+// jobs_finished_at.
 func (m *Manual) next(dead bool, limit int) pg.Statement {
 	sql := `
 select j.id, j.finished_at, j.status

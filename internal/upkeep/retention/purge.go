@@ -9,9 +9,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
-// A purge deletes a part of a sweep in one transaction. Jobs whose deletion the database rejects, because of a foreign key
-// or a trigger, stay, and do not slow down the others: the server itself finds them, with savepoints. Triggers run under
-// the search_path of the application.
+// A purge deletes a part of a sweep in one transaction. Jobs whose deletion the database rejects, because of a foreign
+// key or a trigger, stay, and do not slow down the others: the server itself finds them, with savepoints. Triggers run
+// under the search_path of the application.
 type purge struct {
 	ids      []int64
 	keep     time.Duration
@@ -33,8 +33,8 @@ type stuckJob struct {
 }
 
 const (
-	// purgeableSQL selects those of the jobs $1 that may be deleted. lockedSQL follows, so that the conditions are checked under the lock:
-	// a Retry that commits in the meantime must not lose its job. It relies on the primary key.
+	// purgeableSQL selects those of the jobs $1 that may be deleted. lockedSQL follows, so that the conditions are
+	// checked under the lock: a Retry that commits in the meantime must not lose its job. It relies on the primary key.
 	purgeableSQL = `
 from rebase.jobs j
 where j.id = any($1::bigint[])
@@ -58,7 +58,8 @@ and (j.detailed is null or (
 	lockedSQL = `
 for update skip locked`
 
-	// detailsSQL deletes what belongs to those of the jobs $1 that were deleted. It also runs under the search_path of the application.
+	// detailsSQL deletes what belongs to those of the jobs $1 that were deleted. It also runs under the search_path of
+	// the application.
 	detailsSQL = `
 delete from rebase.details d
 where d.id operator(pg_catalog.=) any ($1::pg_catalog.int8[])
@@ -70,8 +71,8 @@ select cardinality(set_config('rebase.purge', array(select j.id%s)::text, true):
   set_config('rebase.purge_step', $4::int::text, true),
   set_config('search_path', $5::json ->> 'search_path', true)`
 
-	// purgeSQL deletes the jobs in steps. If a step is rejected, it deletes the jobs of the step one by one. It runs under the
-	// search_path of the application, so all names and operators have their schema.
+	// purgeSQL deletes the jobs in steps. If a step is rejected, it deletes the jobs of the step one by one. It runs
+	// under the search_path of the application, so all names and operators have their schema.
 	purgeSQL = `
 do $$
 declare
@@ -130,7 +131,8 @@ func (p *purge) lockable() string {
 	return sql + p.unneeded(`x.finished_at < now() - $2::interval`) + lockedSQL
 }
 
-// unneeded returns the conditions that exclude the jobs that other jobs still need. old is true if the job x is old enough to be deleted.
+// unneeded returns the conditions that exclude the jobs that other jobs still need. old is true if the job x is old
+// enough to be deleted.
 func (p *purge) unneeded(old string) (sql string) {
 	if p.cautious {
 		sql += ` and j.detailed is null`

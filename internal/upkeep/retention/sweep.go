@@ -1,5 +1,5 @@
-// Package retention deletes jobs that ended long ago. Its sweep is a duty of the recorder: it reads these jobs when the worker
-// starts, and then every hour. It deletes them in small transactions. Unfinished jobs are never deleted.
+// Package retention deletes jobs that ended long ago. Its sweep is a duty of the recorder: it reads these jobs when the
+// worker starts, and then every hour. It deletes them in small transactions. Unfinished jobs are never deleted.
 package retention
 
 import (
@@ -28,9 +28,9 @@ const (
 	maxNamed = 10
 )
 
-// A sweep reads the old jobs page by page, and deletes each page by ids. The next page begins at the time at which the last
-// job of the page ended, without the jobs that were read of that time. A sweep therefore reads each dead index entry once,
-// and does not return to jobs that cannot be deleted.
+// A sweep reads the old jobs page by page, and deletes each page by ids. The next page begins at the time at which the
+// last job of the page ended, without the jobs that were read of that time. A sweep therefore reads each dead index
+// entry once, and does not return to jobs that cannot be deleted.
 const (
 	// oldSQL relies on jobs_finished_at.
 	oldSQL = `
@@ -60,9 +60,9 @@ with gone as (
   returning w.counters
 )` + schema.Fold
 
-// expiredKeysSQL deletes keys whose time of UniqueFor ended a minute ago. Without that minute, an enqueue that began before the end could
-// find its key deleted, and get it early. It relies on keys_until. The lock only avoids a wait: a key that is taken
-// again has another ctid.
+// expiredKeysSQL deletes keys whose time of UniqueFor ended a minute ago. Without that minute, an enqueue that began
+// before the end could find its key deleted, and get it early. It relies on keys_until. The lock only avoids a wait: a
+// key that is taken again has another ctid.
 const (
 	expiredKeysSQL = `
 with gone as (
@@ -86,8 +86,8 @@ type Config struct {
 	Archiving *atomic.Bool
 }
 
-// A Sweep is the duty. Its phases take turns, and each begins again an hour after its own end. So a phase with much to delete
-// delays no other.
+// A Sweep is the duty. Its phases take turns, and each begins again an hour after its own end. So a phase with much to
+// delete delays no other.
 type Sweep struct {
 	*loop.Timer
 	Config
@@ -132,7 +132,8 @@ func New(c Config) *Sweep {
 	return s
 }
 
-// Hurry ends the pauses between the steps, and reports whether a step is left. RunOnce calls it when it has no more jobs.
+// Hurry ends the pauses between the steps, and reports whether a step is left. RunOnce calls it when it has no more
+// jobs.
 func (s *Sweep) Hurry() (unfinished bool) {
 	if s.resting.Load() {
 		return false
@@ -284,8 +285,8 @@ func (s *Sweep) cannotDelete(id int64, reason any) {
 }
 
 // failed halves the part, because Archive or the disk may be too slow for all of its jobs, or Archive may reject one of
-// them. It logs a lost connection, because the recorder does not log every one. A connection that breaks immediately was
-// probably idle before, and the part is tried again as it is.
+// them. It logs a lost connection, because the recorder does not log every one. A connection that breaks immediately
+// was probably idle before, and the part is tried again as it is.
 func (s *Sweep) failed(ctx context.Context, began time.Time, err error) error {
 	s.next = began.Add(time.Minute)
 	brokeEarly := pg.IsLost(err) && !errors.Is(err, pg.ErrGivenUp) && time.Since(began) < s.Lease.Round()/4

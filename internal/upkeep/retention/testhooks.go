@@ -11,8 +11,8 @@ import (
 
 // The functions of this file are for tests.
 
-// InOrder takes a step of the first phase that has not ended, whatever its time is. After the last phase, it begins again.
-// more reports whether a phase that deletes jobs is left.
+// InOrder takes a step of the first phase that has not ended, whatever its time is. After the last phase, it begins
+// again. more reports whether a phase that deletes jobs is left.
 func (s *Sweep) InOrder(ctx context.Context) (more bool, err error) {
 	open := func(p phase) bool { return time.Until(p.next) < Period/2 }
 	if !slices.ContainsFunc(s.phases[:], open) {

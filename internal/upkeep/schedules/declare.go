@@ -10,9 +10,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Once a minute, a worker writes the schedules that its code declares, where the table differs. It also repairs schedules
-// that could not be fired, and those whose next firing is too far away because the server's clock was set back. It neither
-// writes nor locks schedules that have not changed.
+// Once a minute, a worker writes the schedules that its code declares, where the table differs. It also repairs
+// schedules that could not be fired, and those whose next firing is too far away because the server's clock was set
+// back. It neither writes nor locks schedules that have not changed.
 
 // declaring is the state of this work.
 type declaring struct {
@@ -23,8 +23,8 @@ type declaring struct {
 	retryAt   time.Time // the earliest time to try them again
 }
 
-// maintain does this work if it is due, and reports whether all of it is done. Schedules that were rejected or locked are
-// tried again soon.
+// maintain does this work if it is due, and reports whether all of it is done. Schedules that were rejected or locked
+// are tried again soon.
 func (f *Firer) maintain(ctx context.Context, now time.Time) (done bool, err error) {
 	all := now.Sub(f.writtenAt) >= firePeriod
 	switch {
@@ -57,9 +57,9 @@ func (f *Firer) maintain(ctx context.Context, now time.Time) (done bool, err err
 	return len(left) == 0, err
 }
 
-// newerSQL returns the database's time, the time at which this worker started ($3, if that is known already), and those of
-// its schedules that a live worker has declared that started later. The order of start and name is total, so two workers
-// never overwrite each other repeatedly.
+// newerSQL returns the database's time, the time at which this worker started ($3, if that is known already), and those
+// of its schedules that a live worker has declared that started later. The order of start and name is total, so two
+// workers never overwrite each other repeatedly.
 const newerSQL = `
 select now(), me.since, coalesce((
   select array_agg(s.id)
@@ -69,8 +69,8 @@ select now(), me.since, coalesce((
   and (w.started_at, w.id) > (me.since, $2) and ` + schema.Alive + `), '{}')
 from (select coalesce($3::timestamptz, (select w.started_at from rebase.workers w where w.id = $2), now()) as since) me`
 
-// declare writes the schedules of the code where the table differs. It does not overwrite the declaration of a live worker
-// that started later, which may be the next version of the code. It returns the ids that it could not write.
+// declare writes the schedules of the code where the table differs. It does not overwrite the declaration of a live
+// worker that started later, which may be the next version of the code. It returns the ids that it could not write.
 func (f *Firer) declare(ctx context.Context, ids []string) (left []string, err error) {
 	if len(ids) == 0 {
 		return nil, nil
@@ -104,8 +104,8 @@ func (f *Firer) declare(ctx context.Context, ids []string) (left []string, err e
 // apartRows is the maximum number of statements in a round of runApart.
 const apartRows = 200
 
-// runApart runs statements that do not depend on each other, for a limited time. It returns the indices of the others: first
-// those that there was no time for, and then those that the database rejected.
+// runApart runs statements that do not depend on each other, for a limited time. It returns the indices of the others:
+// first those that there was no time for, and then those that the database rejected.
 func (f *Firer) runApart(ctx context.Context, statements []pg.Statement) (left []int, err error) {
 	for i := range statements {
 		left = append(left, i)
@@ -139,8 +139,8 @@ func (f *Firer) runApart(ctx context.Context, statements []pg.Statement) (left [
 	return append(slices.Concat(todo...), bad...), cmp.Or(err, rejection)
 }
 
-// unfiredSQL finds the schedules that could not be fired, and those whose next firing is much further away than when it was
-// computed, because the server's clock was set back. It reads the whole table.
+// unfiredSQL finds the schedules that could not be fired, and those whose next firing is much further away than when it
+// was computed, because the server's clock was set back. It reads the whole table.
 const unfiredSQL = `
 select ` + Columns + `
 from rebase.schedules s
@@ -163,8 +163,8 @@ set error = null, next_slot = coalesce(next_slot, $2), next_run_at = coalesce(ne
 where id = $1 and version = $4`
 )
 
-// bringBack recomputes the next firing of schedules that a step of the clock has moved away, and repairs those that could
-// not be fired and that this host can fire: it may know a time zone that another host does not.
+// bringBack recomputes the next firing of schedules that a step of the clock has moved away, and repairs those that
+// could not be fired and that this host can fire: it may know a time zone that another host does not.
 func (f *Firer) bringBack(ctx context.Context) error {
 	var now time.Time
 	var rows []*Row
@@ -186,7 +186,8 @@ func (f *Firer) bringBack(ctx context.Context) error {
 		slot, at := p.Next(now.UTC().Add(-p.offset))
 		statements = append(statements, pg.Statement{SQL: sql, Args: []any{s.ID, pg.Time(slot), pg.Time(at), s.Version}})
 	}
-	if _, err := f.runApart(ctx, statements); err != nil && !pg.IsRejected(err) { // locked by another session: again in a minute
+	if _, err := f.runApart(ctx, statements); err != nil && !pg.IsRejected(err) {
+		// locked by another session: again in a minute
 		return err
 	}
 	return nil

@@ -15,10 +15,10 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep"
 )
 
-// Every worker makes the jobs of due schedules, and there is no leader. A worker reads the due schedules, computes their
-// slots in Go, and writes by compare and set. If another worker was faster, next_run_at has moved and nothing happens, so
-// a process that freezes in between delays no other. The statement that makes the job also inserts the slot into
-// rebase.schedule_slots, whose primary key guarantees that each slot fires once.
+// Every worker makes the jobs of due schedules, and there is no leader. A worker reads the due schedules, computes
+// their slots in Go, and writes by compare and set. If another worker was faster, next_run_at has moved and nothing
+// happens, so a process that freezes in between delays no other. The statement that makes the job also inserts the slot
+// into rebase.schedule_slots, whose primary key guarantees that each slot fires once.
 
 const (
 	// Period is the time between two queries for due schedules, if none is due before and notifications arrive.
@@ -32,14 +32,15 @@ const (
 	fireGap = 100 * time.Millisecond
 	// fireGrace is the delay after which a single slot counts as missed.
 	fireGrace = time.Minute
-	// stallGrace is the same for several slots that came while the worker was running. It covers a slow round of another duty, or a
-	// failure and its retry. After a longer outage, CatchUp protects the service from a burst of jobs.
+	// stallGrace is the same for several slots that came while the worker was running. It covers a slow round of
+	// another duty, or a failure and its retry. After a longer outage, CatchUp protects the service from a burst of
+	// jobs.
 	stallGrace = 10 * time.Second
 	slotsKept  = `interval '7 days'`
 )
 
-// mineSQL selects the schedules that a worker fires: those that its code declares ($1), and those that were set at run time.
-// PostgreSQL hashes the subquery. With "= any($1)", a generic plan would compare each row with each id.
+// mineSQL selects the schedules that a worker fires: those that its code declares ($1), and those that were set at run
+// time. PostgreSQL hashes the subquery. With "= any($1)", a generic plan would compare each row with each id.
 const mineSQL = `(not s.declared or s.id in (select unnest($1::text[])))`
 
 // dueSQL relies on schedules_next.
@@ -70,11 +71,11 @@ and ` + mineSQL + `
 order by s.next_run_at
 limit 1`
 
-// fireSQL moves the schedules $1 on, by compare and set, and makes the jobs of their slots ($7, $8). A slot that has fired
-// before makes no job. With NoOverlap, a slot also makes no job while the last job has not ended, and counts as missed.
-// The statement skips locked schedules, so that they delay no others. With NoOverlap, the job gets its id here, so that the
-// schedule's row can contain it. The comparison with now() repeats dueSQL, in case the clock was set back since.
-// "offset 0" keeps the planner from reading a whole table into a hash, instead of using its primary key.
+// fireSQL moves the schedules $1 on, by compare and set, and makes the jobs of their slots ($7, $8). A slot that has
+// fired before makes no job. With NoOverlap, a slot also makes no job while the last job has not ended, and counts as
+// missed. The statement skips locked schedules, so that they delay no others. With NoOverlap, the job gets its id here,
+// so that the schedule's row can contain it. The comparison with now() repeats dueSQL, in case the clock was set back
+// since. "offset 0" keeps the planner from reading a whole table into a hash, instead of using its primary key.
 const fireSQL = `
 with u as (
   select *
@@ -255,8 +256,8 @@ func (f *Firer) limit() time.Duration {
 	return f.Lease.Round() / 3
 }
 
-// unlessRejected returns all errors except rejections. A rejection is due to a single row: it is logged once a minute and tried again,
-// and must not delay the recorder's other work.
+// unlessRejected returns all errors except rejections. A rejection is due to a single row: it is logged once a minute
+// and tried again, and must not delay the recorder's other work.
 func (f *Firer) unlessRejected(err error, now time.Time) error {
 	if err == nil || f.Once || !pg.IsRejected(err) {
 		return err
@@ -286,9 +287,9 @@ func (f *Firer) query(ctx context.Context) (*findings, error) {
 	return found, err
 }
 
-// fire makes the jobs of the due schedules, and reports whether it could move all schedules on. found.more reports whether
-// some of them are due again. After a rejection, fewer schedules are fired in a round, down to one, until no round is
-// rejected. If there is no time for all of them, the next run continues.
+// fire makes the jobs of the due schedules, and reports whether it could move all schedules on. found.more reports
+// whether some of them are due again. After a rejection, fewer schedules are fired in a round, down to one, until no
+// round is rejected. If there is no time for all of them, the next run continues.
 func (f *Firer) fire(ctx context.Context, found *findings) (all bool, err error) {
 	good, all, err := f.plan(ctx, found)
 	if err != nil {
@@ -335,8 +336,8 @@ func (f *Firer) fire(ctx context.Context, found *findings) (all bool, err error)
 	return all, rejection
 }
 
-// plan returns the due schedules that can be fired, and includes their next slots in found.next. It marks the others, and reports
-// whether it could mark all of them.
+// plan returns the due schedules that can be fired, and includes their next slots in found.next. It marks the others,
+// and reports whether it could mark all of them.
 func (f *Firer) plan(ctx context.Context, found *findings) (good []*Row, all bool, err error) {
 	var broken []pg.Statement
 	for _, s := range found.due {
@@ -377,8 +378,8 @@ func (f *Firer) write(ctx context.Context, round *firing) (all bool, err error) 
 	return moved == len(round.ids), nil
 }
 
-// Statements returns a query that is sent with each heartbeat. It notices within half a minute that a schedule was changed with
-// SQL, or that the server's clock was set forward.
+// Statements returns a query that is sent with each heartbeat. It notices within half a minute that a schedule was
+// changed with SQL, or that the server's clock was set forward.
 func (f *Firer) Statements() (statements []pg.Statement, held bool) {
 	due := false
 	return []pg.Statement{{SQL: anySlotDueSQL, Args: []any{f.IDs}, Rows: pg.Each(func() {

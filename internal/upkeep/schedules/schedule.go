@@ -1,8 +1,8 @@
 // Package schedules enqueues a job at each slot of a schedule.
 //
-// A slot is the instant that the cron expression names. A schedule's window only moves the time at which the slot fires. A
-// schedule that code declares is fired by the workers whose code declares it. A schedule that was set at run time is fired by any
-// worker.
+// A slot is the instant that the cron expression names. A schedule's window only moves the time at which the slot
+// fires. A schedule that code declares is fired by the workers whose code declares it. A schedule that was set at run
+// time is fired by any worker.
 package schedules
 
 import (
@@ -97,7 +97,8 @@ func (s *Spec) parse() (expr expression, field, reason string) {
 	return nil, "cron", reason
 }
 
-// Plan checks a schedule. A limit of 0 or less does not limit the payload. It returns an *Error if the schedule cannot work.
+// Plan checks a schedule. A limit of 0 or less does not limit the payload. It returns an *Error if the schedule cannot
+// work.
 func Plan(s Spec, maxPayload int) (*Planned, error) {
 	fail := func(field, reason string) (*Planned, error) {
 		return nil, &Error{ID: payload.Storable(s.ID, 100), Field: field, Reason: reason}
@@ -159,7 +160,8 @@ func (p *Planned) Next(t time.Time) (slot, at time.Time) {
 	return slot, slot.Add(p.offset)
 }
 
-// Columns are the columns that Collect reads. Attempts that are not set are read as 0, because storing a 3 again would choose that number.
+// Columns are the columns that Collect reads. Attempts that are not set are read as 0, because storing a 3 again would
+// choose that number.
 const Columns = beforePayload + `s.payload` + afterPayload
 
 // Outline is Columns with JSON's null in place of the payload.
@@ -171,8 +173,8 @@ const afterPayload = `, s.meta,
  case when s.max_attempts = 3 and s.meta ->> '` + schema.ChosenAttemptsKey + `' is distinct from s.task then 0 else s.max_attempts end,
  s.spread, s.catch_up, s.no_overlap, s.paused, s.missed, coalesce(s.error, ''), s.declared, s.version, (extract(epoch from s.run_offset) * 1000000)::bigint`
 
-// everyText begins the text of an interval in the column cron. Workers of older versions do not fire such a schedule: they mark it
-// as broken, and those that know it repair it.
+// everyText begins the text of an interval in the column cron. Workers of older versions do not fire such a schedule:
+// they mark it as broken, and those that know it repair it.
 const everyText = "@every "
 
 // expression returns the value of the column cron.
@@ -262,9 +264,9 @@ func (s *Row) moved() bool {
 	return !s.nextSlot.IsZero() && !s.NextRunAt.Equal(s.nextSlot.Add(s.offset))
 }
 
-// ResumesAfter returns the time after which the first slot fires when a pause ends. A slot before now can still fire if its
-// time to fire has not passed, but not if it is before the slot that was next at the pause: the schedule may not have existed
-// then. Slots after now always fire.
+// ResumesAfter returns the time after which the first slot fires when a pause ends. A slot before now can still fire if
+// its time to fire has not passed, but not if it is before the slot that was next at the pause: the schedule may not
+// have existed then. Slots after now always fire.
 func (s *Row) ResumesAfter(now time.Time) time.Time {
 	t := now.Add(-s.offset)
 	if next := s.nextSlot.Add(-time.Nanosecond); next.After(t) {
@@ -276,14 +278,15 @@ func (s *Row) ResumesAfter(now time.Time) time.Time {
 	return t
 }
 
-// keepsSlotSQL reports whether a change keeps the next slot: cron and zone stay, or the slot has come by the time of the change ($16).
-// The firer then applies CatchUp to the new expression's slots since that slot, and counts it as missed if there are none.
+// keepsSlotSQL reports whether a change keeps the next slot: cron and zone stay, or the slot has come by the time of
+// the change ($16). The firer then applies CatchUp to the new expression's slots since that slot, and counts it as
+// missed if there are none.
 const keepsSlotSQL = `((s.cron = excluded.cron and s.zone = excluded.zone) or (not s.paused and s.next_run_at - s.run_offset <= $16::timestamptz))`
 
-// writeSQL inserts or updates a schedule. Its next slot becomes $15, unless the change keeps the slot.
-// If a schedule works again after an error, its slots since then fire or count as missed. A new offset moves the
-// next firing, but not its slot. If nothing has changed, the statement neither writes nor locks the row, so a declaration
-// never delays a firing.
+// writeSQL inserts or updates a schedule. Its next slot becomes $15, unless the change keeps the slot. If a schedule
+// works again after an error, its slots since then fire or count as missed. A new offset moves the next firing, but not
+// its slot. If nothing has changed, the statement neither writes nor locks the row, so a declaration never delays a
+// firing.
 const writeSQL = `
 insert into rebase.schedules as s (id, task, cron, zone, lane, payload, meta, max_attempts, run_offset, spread, catch_up, no_overlap,
   declared, declared_by, next_slot, next_run_at, ahead)
@@ -315,8 +318,8 @@ where (s.task, s.cron, s.zone, s.lane, s.payload, s.meta, s.max_attempts, s.run_
   is distinct from (excluded.task, excluded.cron, excluded.zone, excluded.lane, excluded.payload, excluded.meta, excluded.max_attempts,
     excluded.run_offset, excluded.spread, excluded.catch_up, excluded.no_overlap, excluded.declared, null)`
 
-// Write returns the statement that stores the schedule. now is the database's time. by is the worker whose code declares
-// the schedule, or "" if it is set at run time.
+// Write returns the statement that stores the schedule. now is the database's time. by is the worker whose code
+// declares the schedule, or "" if it is set at run time.
 func (p *Planned) Write(now time.Time, by string) pg.Statement {
 	slot, _ := p.Next(now)
 	return pg.Statement{SQL: writeSQL, Args: []any{p.ID, p.job.Task, p.expression(), p.Zone, p.job.Lane, p.job.Payload, p.job.Meta, p.job.MaxAttempts,

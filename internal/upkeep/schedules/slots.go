@@ -7,9 +7,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// The slots of a due schedule that fire: a function of the row and the database's time. After a long absence there can be
-// more slots than one round should fire. The round then moves the schedule only as far as it has fired, and the next one
-// follows immediately. The first of these rounds counts the missed slots.
+// The slots of a due schedule that fire: a function of the row and the database's time. After a long absence there can
+// be more slots than one round should fire. The round then moves the schedule only as far as it has fired, and the next
+// one follows immediately. The first of these rounds counts the missed slots.
 
 const (
 	fireSlots = 500
@@ -17,8 +17,9 @@ const (
 )
 
 // slots returns the slots that fire, the number of missed slots, and the next slot. If next_run_at was changed by hand
-// (moved), perhaps to an instant that is not a slot, the latest slot fires. If more than most slots must fire, the earliest
-// do, and next is the first of the others. The worker has been running since the given time, which is zero if it is unknown.
+// (moved), perhaps to an instant that is not a slot, the latest slot fires. If more than most slots must fire, the
+// earliest do, and next is the first of the others. The worker has been running since the given time, which is zero if
+// it is unknown.
 func (p *Planned) slots(from, since, now time.Time, moved bool, most int) (fire []time.Time, missed int, next time.Time) {
 	until := now.Add(-p.offset)
 	n, last := p.expr.Count(from.Add(-time.Nanosecond), until, p.loc, 1_000_000)

@@ -7,11 +7,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A worker fires its schedules with RunOnStart once, after it has written them and fired their due slots. The job has no slot. Its id
-// goes into last_job, where NoOverlap and the next worker that starts find it.
+// A worker fires its schedules with RunOnStart once, after it has written them and fired their due slots. The job has
+// no slot. Its id goes into last_job, where NoOverlap and the next worker that starts find it.
 
-// startSQL relies on the primary keys. If another worker changes last_job at the same time, that worker has made the job, and the
-// update finds no row. The new version stops a firing of a slot whose snapshot does not contain this job.
+// startSQL relies on the primary keys. If another worker changes last_job at the same time, that worker has made the
+// job, and the update finds no row. The new version stops a firing of a slot whose snapshot does not contain this job.
 const startSQL = `
 with free as materialized (
   select s.last_job

@@ -19,8 +19,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// Each batch of a claim becomes one statement of package claimsql, with a token of its own. This file computes its parameters and
-// reads its rows.
+// Each batch of a claim becomes one statement of package claimsql, with a token of its own. This file computes its
+// parameters and reads its rows.
 
 // A batch is a batch of the planner with the rows that its statement has returned.
 type batch struct {
@@ -116,7 +116,8 @@ func (k *Claimer) statement(v claimsql.Variant, b *batch, q *claimsql.Query, arg
 // expectedRows limits the room that is allocated for the jobs of a batch before they have arrived.
 const expectedRows = 1000
 
-// read reads jobs. A row that cannot be read does not affect the others: its job is given back after the claim is committed.
+// read reads jobs. A row that cannot be read does not affect the others: its job is given back after the claim is
+// committed.
 func (b *batch) read(rows pgx.Rows, readJob Reader, details bool) error {
 	jobColumns := schema.ClaimColumnCount
 	if details {
@@ -188,7 +189,8 @@ func (b *batch) readListed(rows pgx.Rows) error {
 	return rows.Err()
 }
 
-// count sets what the batch has taken from each lane. The jobs of a lane are mostly adjacent, so the maps are used once for each run.
+// count sets what the batch has taken from each lane. The jobs of a lane are mostly adjacent, so the maps are used once
+// for each run.
 func (b *batch) count() {
 	jobs := b.claim.Attempts
 	b.Reply.Jobs = len(jobs)
@@ -208,7 +210,8 @@ func (b *batch) count() {
 	}
 }
 
-// advance moves the floors of the lanes that have delivered jobs. Isolated jobs are in an index of their own, which has no floors.
+// advance moves the floors of the lanes that have delivered jobs. Isolated jobs are in an index of their own, which has
+// no floors.
 func (b *batch) advance(floors *floor.Lanes) {
 	if b.Isolated {
 		return

@@ -86,8 +86,8 @@ func (k *Claimer) claimed(c *planner.Claim, batches []*batch) {
 	}
 }
 
-// One returns a statement that claims a single job for package rebasetest, and its claim: the next due job of the task or, if id
-// is not 0, the job with this id, even if it is not due.
+// One returns a statement that claims a single job for package rebasetest, and its claim: the next due job of the task
+// or, if id is not 0, the job with this id, even if it is not due.
 func (k *Claimer) One(task string, id int64) (*dispatch.Claim, pg.Statement) {
 	b := newBatch(&turns.Batch{Wanted: 1})
 	v := k.variant()

@@ -47,8 +47,8 @@ type Config struct {
 	Failed func(error) bool
 	// Once is set for RunOnce.
 	Once bool
-	// Base ends after the last result is written. A claim that was sent is always read to its end, because jobs that are
-	// claimed and unknown would wait until their lease expires.
+	// Base ends after the last result is written. A claim that was sent is always read to its end, because jobs that
+	// are claimed and unknown would wait until their lease expires.
 	Base context.Context
 	Stop <-chan struct{} // closed when the worker claims no more jobs
 }
@@ -60,7 +60,8 @@ type Reader func(pgx.Rows, *dispatch.Attempt) (runAt, claimed time.Time, err err
 type Sleeper interface {
 	// Connection identifies the connection over which notifications arrive. It is 0 if none arrives.
 	Connection() int
-	// Lock reports whether the locks of a sleeping worker are held. It ends early if the alarm is set and woken returns true.
+	// Lock reports whether the locks of a sleeping worker are held. It ends early if the alarm is set and woken returns
+	// true.
 	Lock(alarm loop.Signal, woken func() bool, done <-chan struct{}) bool
 	// Unlock releases the locks. The worker also leaves its crew, unless stay is set. It does not wait.
 	Unlock(stay bool)
@@ -88,8 +89,8 @@ type Claimer struct {
 	rejections   map[string]int // consecutive claims of each task that the database has rejected
 }
 
-// New returns a claimer for the dispatcher's tasks. The duties Floors and Sweep run over results, the recorder's connection.
-// report is due when the worker's row in rebase.workers must be updated.
+// New returns a claimer for the dispatcher's tasks. The duties Floors and Sweep run over results, the recorder's
+// connection. report is due when the worker's row in rebase.workers must be updated.
 func New(c Config, d *dispatch.Dispatcher, session, results *pg.Session, report *loop.Timer) *Claimer {
 	k := &Claimer{Config: c, d: d, session: session, report: report, rejections: map[string]int{}}
 	k.planner = planner.New(planner.Config{
@@ -161,7 +162,8 @@ func (k *Claimer) round(statements ...pg.Statement) error {
 	return k.session.Round(k.Base, k.Lease.Round(), statements...)
 }
 
-// succeeded records that the connection works. A poll before a claim does not count, because that claim may fail each time.
+// succeeded records that the connection works. A poll before a claim does not count, because that claim may fail each
+// time.
 func (k *Claimer) succeeded(step planner.Step, began time.Time) {
 	if poll, ok := step.(*planner.Poll); ok && poll.Early {
 		return
@@ -171,9 +173,9 @@ func (k *Claimer) succeeded(step planner.Step, began time.Time) {
 	k.lockTimeouts = 0
 }
 
-// maxLockTimeouts is the number of consecutive rounds that can end by lock_timeout (200 ms) before the worker reports it.
-// Even "skip locked" waits if the holder of a row commits between the read and the lock of that row, which happens with
-// hundreds of workers. Another session can also lock the table for a moment.
+// maxLockTimeouts is the number of consecutive rounds that can end by lock_timeout (200 ms) before the worker reports
+// it. Even "skip locked" waits if the holder of a row commits between the read and the lock of that row, which happens
+// with hundreds of workers. Another session can also lock the table for a moment.
 const maxLockTimeouts = 10
 
 // failed reports the error of a step, and waits before the next one. It reports whether the claimer must end.

@@ -6,8 +6,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 )
 
-// The other parts of a worker reach the planner through these methods, which add the lock and the time. The planner's methods of the
-// same names describe the events. In the other direction, workerState gives the planner the state of the parts that do I/O.
+// The other parts of a worker reach the planner through these methods, which add the lock and the time. The planner's
+// methods of the same names describe the events. In the other direction, workerState gives the planner the state of the
+// parts that do I/O.
 
 // Notified is called when a job of the task has become pending.
 func (k *Claimer) Notified(task string) {
@@ -51,7 +52,8 @@ func (k *Claimer) LimitsChanged(task string) {
 	k.planner.LimitsChanged(task, time.Now())
 }
 
-// DrainedLocked reports whether RunOnce can end, because no job is due within soon. The caller holds the dispatcher's lock.
+// DrainedLocked reports whether RunOnce can end, because no job is due within soon. The caller holds the dispatcher's
+// lock.
 func (k *Claimer) DrainedLocked(soon time.Duration) bool { return k.planner.Drained(soon, time.Now()) }
 
 // waitsUntil reports whether no claim and no poll is planned until the given time.

@@ -24,7 +24,8 @@ func (k *Claimer) poll(p *planner.Poll) error {
 		if p.Full {
 			statements = append(statements, pg.Statement{SQL: claimsql.Open, Args: []any{p.Draw}, Rows: pg.Scan(&p.Found.Oldest, &p.Found.Drawn)})
 		}
-		statements = append(statements, k.Upkeep.Find(&replaced)...) // a wake-up can also be for a replacement or a nudge
+		// a wake-up can also be for a replacement or a nudge
+		statements = append(statements, k.Upkeep.Find(&replaced)...)
 	}
 	if err := k.round(append(statements, poll(k.variant(), &p.Reads))...); err != nil {
 		return err
@@ -52,7 +53,8 @@ func peek(v claimsql.Variant, r *planner.Reads) pg.Statement {
 	return st
 }
 
-// poll returns the statement for r.Polls. It reaches back a little further than asked, for transactions that commit late.
+// poll returns the statement for r.Polls. It reaches back a little further than asked, for transactions that commit
+// late.
 func poll(v claimsql.Variant, r *planner.Reads) pg.Statement {
 	var tasks, afters []string
 	var unlaned []bool

@@ -7,10 +7,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// Claims leave out the jobs that are set aside. The next heartbeat writes them into the worker's row, where Stats and Explain find them.
+// Claims leave out the jobs that are set aside. The next heartbeat writes them into the worker's row, where Stats and
+// Explain find them.
 
-// setAside records jobs whose claims the database has rejected. If the whole task is suspended, its entry is the first, and the only one
-// to be logged.
+// setAside records jobs whose claims the database has rejected. If the whole task is suspended, its entry is the first,
+// and the only one to be logged.
 func (k *Claimer) setAside(jobs []rejected.Job) {
 	var news []rejected.Job
 	k.d.Lock()
@@ -45,7 +46,8 @@ func (k *Claimer) accepted(c *dispatch.Claim) {
 	}
 }
 
-// RejectedJSONLocked returns the jobs that are set aside, as JSON for the worker's row. It returns nil if there are none.
+// RejectedJSONLocked returns the jobs that are set aside, as JSON for the worker's row. It returns nil if there are
+// none.
 func (k *Claimer) RejectedJSONLocked() []byte {
 	if k.rejected.Len() == 0 {
 		return nil

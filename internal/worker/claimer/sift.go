@@ -14,9 +14,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/rejected"
 )
 
-// One claim statement changes many rows, so the database rejects all of it because of a single job: a constraint
-// or a trigger of the application objects, or a unique index over running jobs. The claimer then claims each task
-// alone, in small portions. If a portion is rejected, it lists the jobs that the portion would take, and claims them in parts
+// One claim statement changes many rows, so the database rejects all of it because of a single job: a constraint or a
+// trigger of the application objects, or a unique index over running jobs. The claimer then claims each task alone, in
+// small portions. If a portion is rejected, it lists the jobs that the portion would take, and claims them in parts
 // until the rejected jobs are alone. It sets these aside (package rejected), and claims leave them out.
 //
 // If the database rejects maxRejected parts in a row and accepts none, the reason is not a single job. The whole task
@@ -24,8 +24,8 @@ import (
 
 const (
 	maxRejected = 40
-	// portion is the size of the claims of one task. The claim of a part locks all jobs of its portion, so a large portion makes each
-	// part slow. A portion has more jobs than can be set aside, so that it also includes others.
+	// portion is the size of the claims of one task. The claim of a part locks all jobs of its portion, so a large
+	// portion makes each part slow. A portion has more jobs than can be set aside, so that it also includes others.
 	portion = rejected.Limit + 28
 	// siftSlice is the time after which the other tasks may claim again.
 	siftSlice = 50 * time.Millisecond
@@ -44,8 +44,8 @@ type sifter struct {
 	setAside int // the number of jobs that it has found
 }
 
-// claimAroundRejected repeats a claim that the database has rejected, without the jobs that are the reason. It returns the
-// error if there are no such jobs.
+// claimAroundRejected repeats a claim that the database has rejected, without the jobs that are the reason. It returns
+// the error if there are no such jobs.
 func (k *Claimer) claimAroundRejected(c *planner.Claim, cause error) error {
 	s := &sifter{k: k}
 	before := s.claimedJobs()
@@ -107,16 +107,16 @@ func (s *sifter) claimOrSift(task string, room *planner.Room) (sifted bool, err 
 	return true, err
 }
 
-// sift claims the jobs of one task in parts, and returns those that the database rejects. If the whole task must be suspended,
-// its entry is the first.
+// sift claims the jobs of one task in parts, and returns those that the database rejects. If the whole task must be
+// suspended, its entry is the first.
 func (s *sifter) sift(task string, room *planner.Room) (found []rejected.Job, err error) {
 	parts, err := s.candidates(room)
 	if err != nil {
 		return nil, err
 	}
-	// A rejection is expensive, because pgx then prepares the statements again. So a part is halved without a claim if it must
-	// contain the reason: it is the whole portion, or the other half was accepted. guilty is the number of parts that are left
-	// when such a part is the first.
+	// A rejection is expensive, because pgx then prepares the statements again. So a part is halved without a claim if
+	// it must contain the reason: it is the whole portion, or the other half was accepted. guilty is the number of
+	// parts that are left when such a part is the first.
 	guilty := 0
 	if len(parts) == 1 {
 		guilty = 1
@@ -166,7 +166,8 @@ func (s *sifter) sift(task string, room *planner.Room) (found []rejected.Job, er
 	return found, nil
 }
 
-// candidates lists the jobs that a claim would take. Those that were rejected before come last, each in a part of its own.
+// candidates lists the jobs that a claim would take. Those that were rejected before come last, each in a part of its
+// own.
 func (s *sifter) candidates(room *planner.Room) (parts pg.Parts[rejected.Job], err error) {
 	v := s.k.variant()
 	v.List = true

@@ -10,12 +10,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/claimsql"
 )
 
-// A full bucket needs no row. An idle lane has no claims that could delete its row, so a duty of the recorder does: when the worker
-// starts, a minute after a claim from a lane with a rate, and then until no row is left.
+// A full bucket needs no row. An idle lane has no claims that could delete its row, so a duty of the recorder does:
+// when the worker starts, a minute after a claim from a lane with a rate, and then until no row is left.
 
 const (
 	sweepRows = 10_000
-	// sweepGap is the shortest time between two sweeps. After sweepPeriod, a sweep also finds the rows of workers that have stopped.
+	// sweepGap is the shortest time between two sweeps. After sweepPeriod, a sweep also finds the rows of workers that
+	// have stopped.
 	sweepGap    = time.Minute
 	sweepPeriod = time.Hour
 )

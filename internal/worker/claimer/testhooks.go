@@ -9,9 +9,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a worker.
+// The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a
+// worker.
 
-// ClaimSome polls, and claims at most n jobs of the task, and perhaps an isolated one. It does not sift a rejected claim.
+// ClaimSome polls, and claims at most n jobs of the task, and perhaps an isolated one. It does not sift a rejected
+// claim.
 func (k *Claimer) ClaimSome(task string, n int, ahead, isolated bool) error {
 	poll := k.planner.ForceEarlyPoll(task)
 	poll.FirstPage = false // a test decides when the worker learns of replacements

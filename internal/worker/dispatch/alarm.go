@@ -8,8 +8,8 @@ import (
 
 // An Alarm contains the times at which the claimer acts. The dispatcher's lock guards it.
 //
-// A time that has passed, such as the zero time, means now. loop.Never means that nothing is planned. Each method that brings a
-// time forward also sets the signal, so no caller can forget to end the claimer's wait.
+// A time that has passed, such as the zero time, means now. loop.Never means that nothing is planned. Each method that
+// brings a time forward also sets the signal, so no caller can forget to end the claimer's wait.
 type Alarm struct {
 	Signal loop.Signal
 
@@ -154,8 +154,8 @@ func (a *Alarm) EndWait() {
 	a.awaitsRoom = false
 }
 
-// roomFreed wakes a claimer that waits for room. Everything that frees a slot must call it: nothing else ends that wait for
-// half a minute.
+// roomFreed wakes a claimer that waits for room. Everything that frees a slot must call it: nothing else ends that wait
+// for half a minute.
 func (a *Alarm) roomFreed() {
 	if a.awaitsRoom {
 		a.Signal.Set()

@@ -66,7 +66,8 @@ type Attempt struct {
 	wait    *Wait // that the handler has begun
 }
 
-// A Wait is a wait of a handler that has no outcome yet. The job is snoozed until its deadline, and a pass can make it due earlier.
+// A Wait is a wait of a handler that has no outcome yet. The job is snoozed until its deadline, and a pass can make it
+// due earlier.
 type Wait struct {
 	Name   string    // of the signal; "" for the end of the job's children
 	Timer  bool      // the job waits only for the next try of a step, so Name has no meaning
@@ -90,8 +91,8 @@ type Row struct {
 	Conditions  []byte        // the value of schema.ConditionsOf
 }
 
-// A limit is a context that ends at a deadline with the cause Timeout. Handlers of a task that start at about the same time
-// share one: a timer for each would take 5 % of a short job's time. Without a limit, deadline is loop.Never.
+// A limit is a context that ends at a deadline with the cause Timeout. Handlers of a task that start at about the same
+// time share one: a timer for each would take 5 % of a short job's time. Without a limit, deadline is loop.Never.
 type limit struct {
 	deadline time.Time
 	ctx      context.Context
@@ -107,11 +108,13 @@ type Outcome struct {
 	Step  string // the step in which the attempt has failed; "" if there is none
 	// Hold is the time for which no other job of the lane may begin.
 	Hold time.Duration
-	// Held reports that the table contains the hold. A snoozed job then needs no delay of its own, and keeps its place in the lane.
+	// Held reports that the table contains the hold. A snoozed job then needs no delay of its own, and keeps its place
+	// in the lane.
 	Held bool
-	// Setback is the delay of a setback, if the failure may be the result of an outage. Zero means that it is not. If Doubtful
-	// is set, the failure is kept for a while before it is written: a server that crashes ends its sessions one after the
-	// other, and the worker's own session may be the last. Until then, the worker could still commit the failure.
+	// Setback is the delay of a setback, if the failure may be the result of an outage. Zero means that it is not. If
+	// Doubtful is set, the failure is kept for a while before it is written: a server that crashes ends its sessions
+	// one after the other, and the worker's own session may be the last. Until then, the worker could still commit the
+	// failure.
 	Setback  time.Duration
 	Doubtful bool
 	// Wait is the reason of a snooze, or nil. Such a run gets no entry in the history.
@@ -135,7 +138,8 @@ const (
 	Abandoned = "abandoned"
 )
 
-// ErrNotCommitted is the failure of a handler that called CompleteTx and returned nil, although the transaction was not committed.
+// ErrNotCommitted is the failure of a handler that called CompleteTx and returned nil, although the transaction was not
+// committed.
 var ErrNotCommitted = errors.New("the transaction of CompleteTx was not committed")
 
 // Context returns the parent of the handler's context.
@@ -144,10 +148,12 @@ func (a *Attempt) Context() context.Context { return a.ctx }
 // Timeout returns the time limit of the attempt. Zero means that there is none.
 func (a *Attempt) Timeout() time.Duration { return a.task.Timeout }
 
-// Began returns the start of the handler of an attempt that is finished. It returns the zero time if no handler has started.
+// Began returns the start of the handler of an attempt that is finished. It returns the zero time if no handler has
+// started.
 func (a *Attempt) Began() time.Time { return a.began }
 
-// Times returns for how long the job of a finished attempt was due before its handler started, and for how long the handler ran.
+// Times returns for how long the job of a finished attempt was due before its handler started, and for how long the
+// handler ran.
 func (a *Attempt) Times() (waited, ran time.Duration) {
 	ran = a.took
 	if ran == 0 { // the handler has not returned
@@ -156,9 +162,9 @@ func (a *Attempt) Times() (waited, ran time.Duration) {
 	return a.Overdue + a.began.Sub(a.arrived), ran
 }
 
-// Complete records that the handler is about to end the job in its own transaction. This happens before the statement is
-// sent: if the reply is lost, only the row shows whether the job has ended. Complete reports false if the attempt no longer
-// holds the job.
+// Complete records that the handler is about to end the job in its own transaction. This happens before the statement
+// is sent: if the reply is lost, only the row shows whether the job has ended. Complete reports false if the attempt no
+// longer holds the job.
 func (a *Attempt) Complete() (took time.Duration, ok bool) {
 	a.Claim.d.Lock()
 	defer a.Claim.d.Unlock()
@@ -169,15 +175,16 @@ func (a *Attempt) Complete() (took time.Duration, ok bool) {
 	return time.Since(a.began), true
 }
 
-// Ending reports whether Complete was called, and returns the wait that the handler has begun and the value of Journal. Both can be nil.
+// Ending reports whether Complete was called, and returns the wait that the handler has begun and the value of Journal.
+// Both can be nil.
 func (a *Attempt) Ending() (completing bool, wait *Wait, journal any) {
 	a.Claim.d.Lock()
 	defer a.Claim.d.Unlock()
 	return a.completing, a.wait, a.journal
 }
 
-// SetWait records that the job must wait, whatever its handler returns. Several tries and one signal can be awaited at the same time. The
-// earliest deadline applies.
+// SetWait records that the job must wait, whatever its handler returns. Several tries and one signal can be awaited at
+// the same time. The earliest deadline applies.
 func (a *Attempt) SetWait(w *Wait) {
 	a.Claim.d.Lock()
 	defer a.Claim.d.Unlock()

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Claimed jobs wait in the buffer for a slot. The highest priority goes first. Within a priority the tasks take turns, and within a
-// task its lanes.
+// Claimed jobs wait in the buffer for a slot. The highest priority goes first. Within a priority the tasks take turns,
+// and within a task its lanes.
 
 // A level contains the buffered jobs of one priority.
 type level struct {
@@ -49,8 +49,8 @@ func (d *Dispatcher) addTiers(t *Task) {
 
 func (t *Task) priorityOf(lane string) int { return t.Priority + t.LanePriorities[lane] }
 
-// maxLanes is the number of lanes above which idle lanes are forgotten, so that a task with ever new lanes does not grow
-// indefinitely.
+// maxLanes is the number of lanes above which idle lanes are forgotten, so that a task with ever new lanes does not
+// grow indefinitely.
 const maxLanes = 1000
 
 func (t *Task) lane(name string) *lane {

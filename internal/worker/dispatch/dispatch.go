@@ -1,12 +1,13 @@
-// Package dispatch holds the jobs that a worker has claimed. It decides which job runs next, when an attempt must end, and
-// which results are written next. It does no I/O.
+// Package dispatch holds the jobs that a worker has claimed. It decides which job runs next, when an attempt must end,
+// and which results are written next. It does no I/O.
 //
-// A claimed job is buffered, then running, then finished, and settled when its result is in the table or when the worker has
-// lost the job. Each claim has a random token, its fence, which is also in the rows of its jobs. All writes compare it.
+// A claimed job is buffered, then running, then finished, and settled when its result is in the table or when the
+// worker has lost the job. Each claim has a random token, its fence, which is also in the rows of its jobs. All writes
+// compare it.
 //
-// One lock guards the state of all jobs. It also guards the plans of the claimer, because the decision "there is no free slot,
-// so wait" and the event "a slot is free" must not overlap. An exported method takes the lock, unless its name ends
-// in Locked. The functions of Config are called with the lock. They must not block.
+// One lock guards the state of all jobs. It also guards the plans of the claimer, because the decision "there is no
+// free slot, so wait" and the event "a slot is free" must not overlap. An exported method takes the lock, unless its
+// name ends in Locked. The functions of Config are called with the lock. They must not block.
 package dispatch
 
 import (
@@ -25,7 +26,8 @@ type Config struct {
 	Lease       lease.Lease
 	// FailureDelay is the time for which a failure is kept before it is written, if an outage may be its cause.
 	FailureDelay time.Duration
-	// SuccessInterval is the time between rounds of plain successes that nothing waits for. If zero, each is written immediately.
+	// SuccessInterval is the time between rounds of plain successes that nothing waits for. If zero, each is written
+	// immediately.
 	SuccessInterval time.Duration
 	// Notifies reports that the worker's statements notify sleeping workers.
 	Notifies bool
@@ -176,8 +178,8 @@ func (d *Dispatcher) Receive(sent time.Time, claims ...*Claim) {
 	d.startSlots(now)
 }
 
-// Recover takes jobs that the worker holds in the table and does not run. They have outcomes already. The worker may still hold
-// other jobs of the same claim.
+// Recover takes jobs that the worker holds in the table and does not run. They have outcomes already. The worker may
+// still hold other jobs of the same claim.
 func (d *Dispatcher) Recover(sent time.Time, c *Claim) {
 	d.Lock()
 	defer d.Unlock()
@@ -235,8 +237,8 @@ func (d *Dispatcher) Wake(task string) bool {
 	return true
 }
 
-// WakeNotified is Wake for jobs that the worker itself has made due, in a transaction that has called rebase.wake. A sleeping worker
-// skims immediately, even outside its shift, and learns of later jobs from its notifications.
+// WakeNotified is Wake for jobs that the worker itself has made due, in a transaction that has called rebase.wake. A
+// sleeping worker skims immediately, even outside its shift, and learns of later jobs from its notifications.
 func (d *Dispatcher) WakeNotified() {
 	if !d.Notifies {
 		d.Wake("")
@@ -303,8 +305,8 @@ func (d *Dispatcher) Left() (still, unrecorded []int64) {
 	return still, unrecorded
 }
 
-// WhenHeld calls f if the worker holds the job, or when the reply to a claim that was already sent brings it. f is called with
-// the lock, and must not block.
+// WhenHeld calls f if the worker holds the job, or when the reply to a claim that was already sent brings it. f is
+// called with the lock, and must not block.
 func (d *Dispatcher) WhenHeld(id int64, f func()) {
 	d.Lock()
 	defer d.Unlock()

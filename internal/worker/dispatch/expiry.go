@@ -6,11 +6,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// Attempts end at their timeout, and when their lease may have expired while the database could not be reached. One goroutine
-// with one timer checks all attempts, so a job costs only a comparison.
+// Attempts end at their timeout, and when their lease may have expired while the database could not be reached. One
+// goroutine with one timer checks all attempts, so a job costs only a comparison.
 
-// maxWait returns the time for which a job may wait in the buffer before it is given back, if its claim took the given time. A
-// claim takes ahead what the slots should finish during two claims, so a much longer wait proves that the jobs have become longer.
+// maxWait returns the time for which a job may wait in the buffer before it is given back, if its claim took the given
+// time. A claim takes ahead what the slots should finish during two claims, so a much longer wait proves that the jobs
+// have become longer.
 func maxWait(claim time.Duration) time.Duration {
 	return min(300*time.Millisecond+4*claim, time.Second)
 }
@@ -23,11 +24,12 @@ func (d *Dispatcher) arm(t time.Time) {
 	}
 }
 
-// AwaitExpiry waits for the given time or until an earlier deadline is set. If wait is negative, there is no deadline yet.
+// AwaitExpiry waits for the given time or until an earlier deadline is set. If wait is negative, there is no deadline
+// yet.
 func (d *Dispatcher) AwaitExpiry(wait time.Duration, done <-chan struct{}) { d.expiry.Wait(wait, done) }
 
-// Expire ends the attempts whose time is up. It returns those that have timed out: pass their failures to TimedOut. next is the
-// time until the next deadline, or negative if there is none.
+// Expire ends the attempts whose time is up. It returns those that have timed out: pass their failures to TimedOut.
+// next is the time until the next deadline, or negative if there is none.
 func (d *Dispatcher) Expire(now time.Time) (late []*Attempt, next time.Duration) {
 	d.Lock()
 	defer d.Unlock()
@@ -69,7 +71,8 @@ func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 	waitOver := leaseOver || !now.Before(a.Claim.giveBack)
 	switch {
 	case a.state == buffered && waitOver:
-		// The tasks share the slots, so none of their means predicts a free one. Without a mean, a task claims no job ahead.
+		// The tasks share the slots, so none of their means predicts a free one. Without a mean, a task claims no job
+		// ahead.
 		for _, t := range d.Tasks {
 			t.Mean = 0
 		}
@@ -94,7 +97,8 @@ func (d *Dispatcher) expire(a *Attempt, now time.Time) (again time.Time) {
 	return loop.Never
 }
 
-// checkIsolation ends the isolation of a running job if its time is over. Otherwise it returns the end of the isolation.
+// checkIsolation ends the isolation of a running job if its time is over. Otherwise it returns the end of the
+// isolation.
 func (d *Dispatcher) checkIsolation(a *Attempt, now time.Time) time.Time {
 	if a.Crashes == 0 || a.cleared {
 		return loop.Never
@@ -106,8 +110,9 @@ func (d *Dispatcher) checkIsolation(a *Attempt, now time.Time) time.Time {
 	return loop.Never
 }
 
-// endIsolation ends the isolation of a job whose worker died once. Then the next such job may start, and jobs may be claimed ahead
-// again. Most jobs that kill their process do so soon, so a job that has run for a while must not delay the others.
+// endIsolation ends the isolation of a job whose worker died once. Then the next such job may start, and jobs may be
+// claimed ahead again. Most jobs that kill their process do so soon, so a job that has run for a while must not delay
+// the others.
 func (d *Dispatcher) endIsolation(a *Attempt) {
 	if a.Crashes == 0 || a.cleared {
 		return

@@ -1,6 +1,7 @@
 package dispatch
 
-// A fifo is a queue in a ring buffer that only grows, so a steady flow needs no allocations. The zero value is ready to use.
+// A fifo is a queue in a ring buffer that only grows, so a steady flow needs no allocations. The zero value is ready to
+// use.
 type fifo[T any] struct {
 	ring []T
 	head int

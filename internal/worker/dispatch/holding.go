@@ -32,8 +32,8 @@ func (d *Dispatcher) Holding() *Holding {
 	return h
 }
 
-// Renewed updates the local deadlines after a renewal that was sent at a given time, and ends the attempts that have lost their
-// jobs. kept are the tokens whose claims were extended.
+// Renewed updates the local deadlines after a renewal that was sent at a given time, and ends the attempts that have
+// lost their jobs. kept are the tokens whose claims were extended.
 func (d *Dispatcher) Renewed(kept []int64, mismatches []FenceMismatch, sent time.Time) (lost []Report) {
 	d.Lock()
 	defer d.Unlock()
@@ -60,8 +60,8 @@ func (d *Dispatcher) Renewed(kept []int64, mismatches []FenceMismatch, sent time
 	return lost
 }
 
-// Suspended moves the deadlines of the leases forward by the time for which the machine was suspended, because the clock that
-// they use has stopped.
+// Suspended moves the deadlines of the leases forward by the time for which the machine was suspended, because the
+// clock that they use has stopped.
 func (d *Dispatcher) Suspended(gap time.Duration) {
 	d.Lock()
 	defer d.Unlock()

@@ -14,7 +14,8 @@ const longestHold = 5 * time.Second
 
 // limited is what the dispatcher knows about the limits of a task.
 type limited struct {
-	// holds has a time for some lanes; "" is the whole task. Jobs of claims that were sent before that time must not begin.
+	// holds has a time for some lanes; "" is the whole task. Jobs of claims that were sent before that time must not
+	// begin.
 	holds    map[string]time.Time
 	swept    time.Time // when old holds were last deleted
 	recalled time.Time // the same as a hold, for jobs that were claimed ahead
@@ -79,8 +80,8 @@ func (t *Task) TakeFreedLocked() (lanes []string) {
 	return lanes
 }
 
-// offers returns the tasks in which the round frees a slot of a limit that this worker may not use: it is stopping, or other jobs
-// compete for its own slots.
+// offers returns the tasks in which the round frees a slot of a limit that this worker may not use: it is stopping, or
+// other jobs compete for its own slots.
 func (d *Dispatcher) offers(r *Round) (tasks []string) {
 	for _, list := range [][]*Attempt{r.Plain, r.Others} {
 		for _, a := range list {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// With PerStep, progress makes an attempt the first one of its job, and restarts its timeout. The deadline of a context cannot move, so
-// such an attempt has a timer of its own. The timer never fires before the attempt's deadline.
+// With PerStep, progress makes an attempt the first one of its job, and restarts its timeout. The deadline of a context
+// cannot move, so such an attempt has a timer of its own. The timer never fires before the attempt's deadline.
 
 // A renewal is a context that ends like one with a deadline, when its timer fires.
 type renewal struct {

@@ -7,8 +7,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// Results wait in the outbox until the recorder takes them, in rounds. An attempt is settled when the server has confirmed its
-// result, or when its row shows that another result was recorded or that the job is lost.
+// Results wait in the outbox until the recorder takes them, in rounds. An attempt is settled when the server has
+// confirmed its result, or when its row shows that another result was recorded or that the job is lost.
 
 type outbox struct {
 	waiting     []*Attempt // to be written next
@@ -18,8 +18,8 @@ type outbox struct {
 	overBy      time.Time  // or at this time
 	gatherUntil time.Time  // until then, plain successes wait for others
 
-	// While results are on their way, the events of claims wait: a job that was due again immediately may be claimed before
-	// the reply to its last result has been read.
+	// While results are on their way, the events of claims wait: a job that was due again immediately may be claimed
+	// before the reply to its last result has been read.
 	sending bool
 	claimed []*Attempt
 }
@@ -32,8 +32,8 @@ type deferred struct {
 // retryLocked is the time after which a result is sent again if its row was locked.
 const retryLocked = 200 * time.Millisecond
 
-// staleAfter is the time for which connections from before an outage can still break. A pool may hand one out long after the
-// worker has a new connection, and Linux waits about 15 min for a peer that does not respond (tcp_retries2).
+// staleAfter is the time for which connections from before an outage can still break. A pool may hand one out long
+// after the worker has a new connection, and Linux waits about 15 min for a peer that does not respond (tcp_retries2).
 const staleAfter = 15 * time.Minute
 
 // save puts an outcome into the outbox.
@@ -85,7 +85,8 @@ func (d *Dispatcher) settle(a *Attempt) {
 		if len(d.outbox.over) == 0 {
 			d.outbox.overBy = time.Now().Add(d.Lease.Period())
 		}
-		d.outbox.over = append(d.outbox.over, &Claim{Token: c.Token, Server: c.Server}) // without the jobs, which would stay in memory
+		// without the jobs, which would stay in memory
+		d.outbox.over = append(d.outbox.over, &Claim{Token: c.Token, Server: c.Server})
 		d.Record.Set()
 	}
 	d.Changed.Set()
@@ -108,8 +109,8 @@ type Round struct {
 	Reports []Report // what must be logged
 }
 
-// A FenceMismatch is an attempt whose job no longer has the claim's token. If the fence is minus the token, a result of the attempt was
-// recorded: the reply was lost, or CompleteTx wrote it. Otherwise the lease is lost.
+// A FenceMismatch is an attempt whose job no longer has the claim's token. If the fence is minus the token, a result of
+// the attempt was recorded: the reply was lost, or CompleteTx wrote it. Otherwise the lease is lost.
 type FenceMismatch struct {
 	*Attempt
 	Fence     int64
@@ -190,9 +191,9 @@ const SuccessInterval = 50 * time.Millisecond
 // manyResults is the number of results that are worth a round of their own.
 const manyResults = 50
 
-// gathers reports whether the results in the outbox wait for others. A transaction costs the server as much as several results, so
-// plain successes are written at most once in SuccessInterval. A result does not wait if another job can depend on it: through its details, its
-// key or a limit.
+// gathers reports whether the results in the outbox wait for others. A transaction costs the server as much as several
+// results, so plain successes are written at most once in SuccessInterval. A result does not wait if another job can
+// depend on it: through its details, its key or a limit.
 func (d *Dispatcher) gathers(now time.Time) bool {
 	b := &d.outbox
 	if d.stopping || len(b.waiting) == 0 || len(b.waiting) >= manyResults || !now.Before(b.gatherUntil) {
@@ -226,8 +227,8 @@ func (d *Dispatcher) NextResult() (next time.Time) {
 	return next
 }
 
-// Confirm settles the results that the server has confirmed. A result that is neither written nor a mismatch met a locked row,
-// and is sent again.
+// Confirm settles the results that the server has confirmed. A result that is neither written nor a mismatch met a
+// locked row, and is sent again.
 func (d *Dispatcher) Confirm(r *Round) {
 	now := time.Now()
 	d.Lock()
@@ -315,8 +316,9 @@ func (d *Dispatcher) conclude(r *Round, a *Attempt, status string, now time.Time
 	d.report(event, a, cause)
 }
 
-// PutBack returns the results of a failed round to the outbox. lost reports that the outcome of the round is unknown. Otherwise
-// the database has rejected it. If the rejected result was alone, PutBack returns it, and it is sent again after a pause.
+// PutBack returns the results of a failed round to the outbox. lost reports that the outcome of the round is unknown.
+// Otherwise the database has rejected it. If the rejected result was alone, PutBack returns it, and it is sent again
+// after a pause.
 func (d *Dispatcher) PutBack(r *Round, lost bool) (rejected *Attempt) {
 	d.Lock()
 	defer d.Unlock()
@@ -330,8 +332,8 @@ func (d *Dispatcher) PutBack(r *Round, lost bool) (rejected *Attempt) {
 			d.reconsider(a)
 		}
 	case len(r.Over) > 0:
-		// The rows of the claims may be the reason, so the results are sent again without them. The reaper deletes these
-		// rows later, because no job has their tokens.
+		// The rows of the claims may be the reason, so the results are sent again without them. The reaper deletes
+		// these rows later, because no job has their tokens.
 		d.Changed.Set()
 	case len(all) == 1:
 		b.later = append(b.later, deferred{all[0], time.Now().Add(loop.Backoff(all[0].rejections))})

@@ -74,8 +74,8 @@ func (d *Dispatcher) claimSkipped(s *slots) {
 	}
 }
 
-// Attach gives the attempt the function that cancels its handler's context. It reports false if the attempt ended after it had
-// taken the slot. Then the slot is already free.
+// Attach gives the attempt the function that cancels its handler's context. It reports false if the attempt ended after
+// it had taken the slot. Then the slot is already free.
 func (d *Dispatcher) Attach(a *Attempt, cancel context.CancelCauseFunc) bool {
 	d.Lock()
 	defer d.Unlock()
@@ -90,8 +90,8 @@ func (d *Dispatcher) Attach(a *Attempt, cancel context.CancelCauseFunc) bool {
 	return true
 }
 
-// Finish takes the outcome of an attempt whose handler has returned. It frees the slot and takes the next job for it. If the
-// attempt no longer held its job, dropped reports that the outcome has no effect.
+// Finish takes the outcome of an attempt whose handler has returned. It frees the slot and takes the next job for it.
+// If the attempt no longer held its job, dropped reports that the outcome has no effect.
 func (d *Dispatcher) Finish(a *Attempt, o Outcome, now time.Time) (next *Attempt, dropped bool) {
 	d.Lock()
 	defer d.Unlock()
@@ -116,8 +116,9 @@ func (d *Dispatcher) Finish(a *Attempt, o Outcome, now time.Time) (next *Attempt
 	return next, false
 }
 
-// abandon ends a running attempt without its handler. The slot is free immediately, the handler's context ends with the cause,
-// and the handler's result is dropped. At a timeout the context ends by itself, so that its Err is context.DeadlineExceeded.
+// abandon ends a running attempt without its handler. The slot is free immediately, the handler's context ends with the
+// cause, and the handler's result is dropped. At a timeout the context ends by itself, so that its Err is
+// context.DeadlineExceeded.
 func (d *Dispatcher) abandon(a *Attempt, cause error) {
 	a.abandoned = true
 	d.abandoned++

@@ -13,7 +13,8 @@ type Task struct {
 	LaneLimit int    // the same for a lane, over all workers; zero: no limit
 	Timeout   time.Duration
 	PerStep   bool // progress renews the attempts and the timeout
-	// Rate is the number of jobs that may begin in a second, over all workers, and Burst how many of them at the same time. Zero: no limit.
+	// Rate is the number of jobs that may begin in a second, over all workers, and Burst how many of them at the same
+	// time. Zero: no limit.
 	Rate  float64
 	Burst int
 	// LaneRate and LaneBurst are the same for each lane.
@@ -21,7 +22,8 @@ type Task struct {
 	LaneBurst int
 	// MaxAttempts is that of jobs that were enqueued without one. Zero means the default, 3.
 	MaxAttempts int32
-	// Priority is that of the task's jobs: higher goes first. LanePriorities are added to it for the jobs of some lanes.
+	// Priority is that of the task's jobs: higher goes first. LanePriorities are added to it for the jobs of some
+	// lanes.
 	Priority       int
 	LanePriorities map[string]int
 
@@ -51,7 +53,8 @@ type slots struct {
 // SharesSlotsWith reports whether one Limit applies to both tasks.
 func (t *Task) SharesSlotsWith(other *Task) bool { return t.slots == other.slots }
 
-// RoomLocked returns the number of the task's jobs that can be claimed and start immediately. It is negative if more are buffered.
+// RoomLocked returns the number of the task's jobs that can be claimed and start immediately. It is negative if more
+// are buffered.
 func (t *Task) RoomLocked() int { return t.Limit - t.slots.running - t.slots.buffered }
 
 // BufferedLocked returns the number of the task's jobs that wait for a slot.

@@ -2,7 +2,8 @@ package dispatch
 
 import "time"
 
-// The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a worker.
+// The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a
+// worker.
 
 // Begin starts a buffered job although its turn has not come.
 func Begin(d *Dispatcher, a *Attempt, now time.Time) {
@@ -62,8 +63,8 @@ func (a *Attempt) Settled() bool { return a.state == settled }
 // Deadline returns the time until which the worker relies on the lease.
 func (c *Claim) Deadline() time.Time { return c.deadline }
 
-// HastenTimeouts makes the attempts of all handlers that have begun time out now. Their contexts end with the cause of a
-// timeout, but report context.Canceled. It is for tests.
+// HastenTimeouts makes the attempts of all handlers that have begun time out now. Their contexts end with the cause of
+// a timeout, but report context.Canceled. It is for tests.
 func HastenTimeouts(d *Dispatcher) {
 	d.Lock()
 	defer d.Unlock()

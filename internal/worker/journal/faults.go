@@ -12,9 +12,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/payload"
 )
 
-// The worker sees only what a handler returns, and steps can run on other goroutines. So the journal remembers the steps that have not
-// succeeded. The worker uses them to name the step of a failure, and to find the failures that a wait or a goroutine would hide.
-// The methods that the worker calls accept a nil journal.
+// The worker sees only what a handler returns, and steps can run on other goroutines. So the journal remembers the
+// steps that have not succeeded. The worker uses them to name the step of a failure, and to find the failures that a
+// wait or a goroutine would hide. The methods that the worker calls accept a nil journal.
 
 // faults are the steps of a run that are running or have failed.
 type faults struct {
@@ -40,7 +40,8 @@ func (all *faults) set(step string, f *fault) {
 	}
 }
 
-// latest returns the latest fault that matches, or zero. match may call methods of the user's errors, so it runs without the lock.
+// latest returns the latest fault that matches, or zero. match may call methods of the user's errors, so it runs
+// without the lock.
 func (s *Journal) latest(match func(fault) bool) fault {
 	if s == nil {
 		return fault{}
@@ -74,8 +75,8 @@ func (s *Journal) Returned(ctx context.Context, step string, err error) {
 	s.faults.set(step, &fault{step: step, err: err, interrupted: ctx.Err() != nil, besideWait: wait != nil})
 }
 
-// catch calls f, and turns a panic that would end the process into an error. On the handler's goroutine, the panic continues, because the
-// handler and its Middleware may recover it.
+// catch calls f, and turns a panic that would end the process into an error. On the handler's goroutine, the panic
+// continues, because the handler and its Middleware may recover it.
 func (s *Journal) catch(step string, f func() error) (err error) {
 	returned := false
 	defer func() {
@@ -110,7 +111,8 @@ func (s *Journal) Panicked() error {
 	return s.faults.panic
 }
 
-// FailureBesideWait returns the error of a step that has failed during the wait, or before it if the handler has returned that error.
+// FailureBesideWait returns the error of a step that has failed during the wait, or before it if the handler has
+// returned that error.
 func (s *Journal) FailureBesideWait(returned error) (err error) {
 	loop.Guarded(func() {
 		defer func() { _ = recover() }() // in a method of the user's error
@@ -129,8 +131,8 @@ func (s *Journal) Interrupted() string {
 	return s.latest(func(f fault) bool { return f.err == nil || f.interrupted }).step
 }
 
-// Blame returns the step that has caused the handler's error, whose text is given, or "". It compares texts, because handlers also wrap
-// errors with %v.
+// Blame returns the step that has caused the handler's error, whose text is given, or "". It compares texts, because
+// handlers also wrap errors with %v.
 func (s *Journal) Blame(err error, text string) (step string) {
 	if s == nil || text == "" {
 		return ""

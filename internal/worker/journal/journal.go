@@ -1,8 +1,9 @@
 // Package journal keeps the steps and waits of one run of a job. It decides whether a step or a wait
 // returns a stored outcome, may begin, or is refused. Values are JSON here; package rebase knows their types.
 //
-// When the job has begun to wait, nothing new begins, because the handler may have ignored the wait's error. A call that an earlier run has
-// begun cannot depend on that wait, so it continues. A try that is due therefore runs even if another goroutine has reached its wait first.
+// When the job has begun to wait, nothing new begins, because the handler may have ignored the wait's error. A call
+// that an earlier run has begun cannot depend on that wait, so it continues. A try that is due therefore runs even if
+// another goroutine has reached its wait first.
 package journal
 
 import (
@@ -27,8 +28,9 @@ const (
 
 // Config contains what a journal needs from its worker.
 type Config struct {
-	Pool   pg.Pool
-	Tx     pgx.Tx                             // the transaction of package rebasetest, which replaces the pool; nil in a worker
+	Pool pg.Pool
+	// Tx is the transaction of package rebasetest, which replaces the pool; nil in a worker.
+	Tx     pgx.Tx
 	Anchor func(context.Context, pg.Tx) error // is called at the start of a step's transaction
 
 	Usable   func() error // returns an error if the schema or the role cannot store steps
@@ -61,10 +63,12 @@ type Journal struct {
 	mu      sync.Mutex                    // guards the following fields
 	entries map[details.Key]details.Entry // of earlier runs; zero for the other steps and waits that count for MaxSteps
 	bytes   int                           // of all values
-	calls   map[details.Key]int           // counts this run's steps, and its waits with an outcome; the N of each key is zero
-	outer   map[details.Key]details.Key   // the step around each step that is inside another
-	unkept  []string                      // the steps whose failures the handler has got, and which a Retry would delete
-	wraps   []func(context.Context, string, func(context.Context) error)
+	// calls counts this run's steps, and its waits with an outcome; the N of each key is zero.
+	calls map[details.Key]int
+	outer map[details.Key]details.Key // the step around each step that is inside another
+	// unkept are the steps whose failures the handler has got, and which a Retry would delete.
+	unkept []string
+	wraps  []func(context.Context, string, func(context.Context) error)
 
 	faults faults
 }
@@ -80,7 +84,8 @@ func Of(stored any) *Journal {
 	return s
 }
 
-// Begin counts a step, or sets the number of a wait. It returns what earlier runs have stored. Unless that is an outcome, the call must go on.
+// Begin counts a step, or sets the number of a wait. It returns what earlier runs have stored. Unless that is an
+// outcome, the call must go on.
 func (s *Journal) Begin(ctx context.Context, key *details.Key) (details.Entry, error) {
 	if err := s.Panicked(); err != nil {
 		return details.Entry{}, err
@@ -96,7 +101,8 @@ func (s *Journal) Begin(ctx context.Context, key *details.Key) (details.Entry, e
 	return e, err
 }
 
-// admit is the part of Begin that needs the lock. If the call is new, unkept are the failures because of which the handler may make it.
+// admit is the part of Begin that needs the lock. If the call is new, unkept are the failures because of which the
+// handler may make it.
 func (s *Journal) admit(ctx context.Context, key *details.Key) (e details.Entry, unkept []string, err error) {
 	_, wait, _ := s.attempt.Ending()
 	s.mu.Lock()
@@ -199,7 +205,8 @@ func (s *Journal) keep(ctx context.Context, key details.Key, names []string) err
 	return nil
 }
 
-// forget stops counting a call that has stored nothing. If certain is false, its value may be stored, so its name stays taken.
+// forget stops counting a call that has stored nothing. If certain is false, its value may be stored, so its name stays
+// taken.
 func (s *Journal) forget(key details.Key, certain bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,9 +12,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
-// A step that Begin has admitted runs inside the functions of WrapSteps, and ends with a stored value, a stored try, or nothing stored.
+// A step that Begin has admitted runs inside the functions of WrapSteps, and ends with a stored value, a stored try, or
+// nothing stored.
 
-// A Func calls the function of a step, and encodes its value. own reports that err is the function's error. tx is nil without a transaction.
+// A Func calls the function of a step, and encodes its value. own reports that err is the function's error. tx is nil
+// without a transaction.
 type Func func(ctx context.Context, tx pgx.Tx) (value []byte, own bool, err error)
 
 // Run calls f, and stores its value. own reports that the step's function has caused err.
@@ -66,8 +68,8 @@ func (s *Journal) store(ctx context.Context, key details.Key, inTx bool, f Func)
 	return false, nil
 }
 
-// isRejectedCommit reports whether the changes of a step's function are the reason why its transaction was rolled back: a deferred
-// constraint or trigger, a conflict, or a failed statement whose error the function has ignored.
+// isRejectedCommit reports whether the changes of a step's function are the reason why its transaction was rolled back:
+// a deferred constraint or trigger, a conflict, or a failed statement whose error the function has ignored.
 func isRejectedCommit(err error) bool {
 	code := pg.SQLState(err)
 	return strings.HasPrefix(code, "23") || code == "P0001" || code == "40001" || code == "40P01" || code == "25P02"

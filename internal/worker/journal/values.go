@@ -23,7 +23,8 @@ type decodeError struct{ err error }
 func (e *decodeError) Error() string { return DecodeFault(e.err) }
 func (e *decodeError) Unwrap() error { return e.err }
 
-// DecodeFault describes an error of json.Unmarshal without the value, because people who may not see values can see errors.
+// DecodeFault describes an error of json.Unmarshal without the value, because people who may not see values can see
+// errors.
 func DecodeFault(err error) string {
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		plain := *e

@@ -15,12 +15,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A crew consists of the workers with the same tasks that take shifts. Each member holds a shared advisory lock, so a worker that dies
-// leaves its crew, and older releases never join one.
+// A crew consists of the workers with the same tasks that take shifts. Each member holds a shared advisory lock, so a
+// worker that dies leaves its crew, and older releases never join one.
 //
-// A worker reads the members when it joins or leaves, when a job was late, and once a minute. If they have changed, it sends the list
-// as a notification. All listeners receive notifications in the same order, so they end with the same list. A worker corrects a list
-// that is wrong about itself.
+// A worker reads the members when it joins or leaves, when a job was late, and once a minute. If they have changed, it
+// sends the list as a notification. All listeners receive notifications in the same order, so they end with the same
+// list. A worker corrects a list that is wrong about itself.
 
 // crewPause is the shortest time between two reads of the members for late jobs.
 const crewPause = 5 * time.Second
@@ -71,8 +71,9 @@ where l.locktype = 'advisory' and l.classid = ` + schema.CrewLock + ` and l.obji
 
 // readCrew reads the members, and sends them to the others if they have changed.
 //
-// It returns errShared if this session does not hold its lock. Some poolers deliver notifications over a connection of their own, and send
-// each statement over a shared one. Once the pooler closes the one with the locks, no enqueue notifies the worker.
+// It returns errShared if this session does not hold its lock. Some poolers deliver notifications over a connection of
+// their own, and send each statement over a shared one. Once the pooler closes the one with the locks, no enqueue
+// notifies the worker.
 func (l *Listener) readCrew(limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(l.Base, limit)
 	defer cancel()
@@ -81,7 +82,8 @@ func (l *Listener) readCrew(limit time.Duration) error {
 	var us int64
 	l.alive = time.Now()
 	err := l.conn.QueryRow(ctx, l.Schema.SQL(membersSQL), pgx.QueryExecModeExec, c.key).Scan(&list, &c.self, &us)
-	if pg.IsForbidden(err) { // its lock ends with the sleep locks; until then, the worker also reads in the shifts of others
+	if pg.IsForbidden(err) {
+		// its lock ends with the sleep locks; until then, the worker also reads in the shifts of others
 		l.alone = true
 		c.joined = false
 		c.stale = false

@@ -1,30 +1,32 @@
 // Package listener wakes a worker when a job becomes pending. It owns the third of the worker's connections.
 //
-// A NOTIFY in every enqueue would serialise all commits of the cluster, so a transaction that makes a row pending checks first
-// whether a worker sleeps (rebase.wake). A sleeping worker holds shared advisory locks on its LISTEN connection, one for each
-// bucket of its tasks. The transaction tries to get the exclusive lock, and notifies only if it cannot.
+// A NOTIFY in every enqueue would serialise all commits of the cluster, so a transaction that makes a row pending
+// checks first whether a worker sleeps (rebase.wake). A sleeping worker holds shared advisory locks on its LISTEN
+// connection, one for each bucket of its tasks. The transaction tries to get the exclusive lock, and notifies only if
+// it cannot.
 //
-// No wake-up is lost. Let L be the moment at which a worker has all its locks and falls asleep. Take any transaction that makes
-// a row pending for it.
+// No wake-up is lost. Let L be the moment at which a worker has all its locks and falls asleep. Take any transaction
+// that makes a row pending for it.
 //
 //  1. The transaction checks after L: the lock is taken, so it notifies, and its commit delivers the notification.
-//  2. It checks before L, and commits before the worker's poll takes its snapshot: the poll finds the row, because it starts at
-//     the head of the lane.
-//  3. It checks before L, and is still open at that snapshot. It has written the row before it checks, so it has a transaction
-//     id. The first poll after L draws an id, which is therefore larger. As long as a transaction with a smaller id is open,
-//     the worker polls again, 50, 150, 350 ms … after L. When all of them have ended before the snapshot of a poll, case 2
-//     holds.
+//  2. It checks before L, and commits before the worker's poll takes its snapshot: the poll finds the row, because it
+//     starts at the head of the lane.
+//  3. It checks before L, and is still open at that snapshot. It has written the row before it checks, so it has a
+//     transaction id. The first poll after L draws an id, which is therefore larger. As long as a transaction with a
+//     smaller id is open, the worker polls again, 50, 150, 350 ms … after L. When all of them have ended before the
+//     snapshot of a poll, case 2 holds.
 //
-// So a straggler waits about as long as its own transaction took. From then on, each wake-up marks its task as unread, and only a read
-// that begins afterwards removes the mark. The worker begins that read in its next shift at the latest, whatever other workers do.
+// So a straggler waits about as long as its own transaction took. From then on, each wake-up marks its task as unread,
+// and only a read that begins afterwards removes the mark. The worker begins that read in its next shift at the latest,
+// whatever other workers do.
 //
-// A worker that releases its locks relies on no notification. It reads all its tasks in each beat of its shift or, if it has left its
-// crew, with each claim. When it takes the locks again, that is a new L. The argument never depends on another worker, so it also holds
-// among workers of other releases.
+// A worker that releases its locks relies on no notification. It reads all its tasks in each beat of its shift or, if
+// it has left its crew, with each claim. When it takes the locks again, that is a new L. The argument never depends on
+// another worker, so it also holds among workers of other releases.
 //
-// The order on a new connection is: LISTEN, prove that notifications arrive, lock, poll. The proof is a ping over the recorder's
-// connection: behind a transaction pooler, or in another database, LISTEN succeeds, but no notification arrives. The locks come
-// after the proof, because they would remain on a pooler's connection.
+// The order on a new connection is: LISTEN, prove that notifications arrive, lock, poll. The proof is a ping over the
+// recorder's connection: behind a transaction pooler, or in another database, LISTEN succeeds, but no notification
+// arrives. The locks come after the proof, because they would remain on a pooler's connection.
 package listener
 
 import (
@@ -86,7 +88,8 @@ type Config struct {
 	Limited   func(task string) // the task was paused, or its limits have changed
 	Cancelled func(id int64)
 	Scheduled func() // a schedule has changed
-	// Placed receives the size of the crew, the rank of this worker, and one moment by the clocks of the server and of this process.
+	// Placed receives the size of the crew, the rank of this worker, and one moment by the clocks of the server and of
+	// this process.
 	Placed func(size, rank int, server, local time.Time)
 }
 
@@ -200,9 +203,9 @@ func (l *Listener) ask(ctx context.Context, sql string) (value string, err error
 	return value, err
 }
 
-// unlisten removes the LISTEN of a connection that has not proved itself. A transaction pooler would keep it on a connection
-// of the server that it then gives to other clients. The pooler may send the next statement over another one. An open
-// transaction occupies that one, so the next client gets a different one.
+// unlisten removes the LISTEN of a connection that has not proved itself. A transaction pooler would keep it on a
+// connection of the server that it then gives to other clients. The pooler may send the next statement over another
+// one. An open transaction occupies that one, so the next client gets a different one.
 func (l *Listener) unlisten() {
 	if l.conn == nil || l.proven || l.backend == "" {
 		return
@@ -226,8 +229,8 @@ func (l *Listener) unlisten() {
 	}
 }
 
-// settle sets time limits after which the server ends the session of a dead or frozen client. Otherwise its locks would make every
-// enqueue notify. A pooler would keep these settings, so they come after the proof.
+// settle sets time limits after which the server ends the session of a dead or frozen client. Otherwise its locks would
+// make every enqueue notify. A pooler would keep these settings, so they come after the proof.
 func (l *Listener) settle(ctx context.Context) error {
 	_, err := l.conn.PgConn().Exec(ctx, `set tcp_keepalives_idle = 30; set tcp_keepalives_interval = 10; set tcp_keepalives_count = 3;
 		set tcp_user_timeout = 30000; set idle_session_timeout = 90000; set lock_timeout = 1000; set statement_timeout = 5000; set search_path = pg_catalog, pg_temp`).ReadAll()
@@ -270,8 +273,8 @@ func (l *Listener) exec(sql string, limit time.Duration) error {
 	return err
 }
 
-// wait waits until a notification arrives, d has passed, or Poke is called. After a wait that was interrupted, pgx leaves the
-// connection usable.
+// wait waits until a notification arrives, d has passed, or Poke is called. After a wait that was interrupted, pgx
+// leaves the connection usable.
 func (l *Listener) wait(d time.Duration) error {
 	ctx, cancel := context.WithTimeout(l.Base, d)
 	defer cancel()
@@ -348,8 +351,8 @@ func (l *Listener) hears() {
 	}
 }
 
-// noteFailure records that notifications do not arrive. Each change is logged once. It reports whether notifications had arrived
-// until now.
+// noteFailure records that notifications do not arrive. Each change is logged once. It reports whether notifications
+// had arrived until now.
 func (l *Listener) noteFailure(err error) (heard bool) {
 	_, useless := errors.AsType[unprovenError](err)
 	away := l.Connectivity.Results.Away()

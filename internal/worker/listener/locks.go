@@ -12,19 +12,19 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// The sleep locks. A claimer that has nothing to do orders the listener to take them on the LISTEN connection, and later to
-// release them.
+// The sleep locks. A claimer that has nothing to do orders the listener to take them on the LISTEN connection, and
+// later to release them.
 
-// An order requests that the listener takes the locks or releases them. reply receives whether it holds them. It is nil if the
-// locks must be released.
+// An order requests that the listener takes the locks or releases them. reply receives whether it holds them. It is nil
+// if the locks must be released.
 type order struct {
 	lock  bool
 	stay  bool // the worker releases the locks, and stays in its crew
 	reply chan bool
 }
 
-// Lock takes the locks and reports whether the listener holds them. It returns false early if done is closed, or if the alarm is
-// set and woken returns true: a claimer must not wait for a connection that hangs.
+// Lock takes the locks and reports whether the listener holds them. It returns false early if done is closed, or if the
+// alarm is set and woken returns true: a claimer must not wait for a connection that hangs.
 func (l *Listener) Lock(alarm loop.Signal, woken func() bool, done <-chan struct{}) bool {
 	o := &order{lock: true, reply: make(chan bool, 1)}
 	l.give(o)
@@ -62,7 +62,8 @@ func (l *Listener) give(o *order) {
 	l.pokeLocked()
 }
 
-// reply completes the order if it is still the current one, and reports whether it was. If o is nil, any order is meant.
+// reply completes the order if it is still the current one, and reports whether it was. If o is nil, any order is
+// meant.
 func (l *Listener) reply(o *order, had bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

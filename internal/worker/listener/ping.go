@@ -9,8 +9,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A ping is a notification that a worker sends to itself. The recorder sends it over its own connection, with the heartbeats.
-// Its arrival proves that the LISTEN connection works, at the start and as long as the connection is used.
+// A ping is a notification that a worker sends to itself. The recorder sends it over its own connection, with the
+// heartbeats. Its arrival proves that the LISTEN connection works, at the start and as long as the connection is used.
 type ping struct {
 	nonce   string    // the nonce of the last ping that was requested
 	sending string    // the nonce of the ping that is on its way to the server
@@ -62,9 +62,9 @@ func (l *Listener) prove() error {
 	}
 }
 
-// pinged records the arrival of a ping. Every worker of a database receives the pings of all workers. Only its own ping answers
-// an open one. While the pings of others arrive, a worker sends none, because they prove the same. Otherwise the number of
-// notifications would grow with the square of the number of workers.
+// pinged records the arrival of a ping. Every worker of a database receives the pings of all workers. Only its own ping
+// answers an open one. While the pings of others arrive, a worker sends none, because they prove the same. Otherwise
+// the number of notifications would grow with the square of the number of workers.
 func (l *Listener) pinged(nonce string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -78,7 +78,8 @@ func (l *Listener) pinged(nonce string) {
 const pingSQL = `select pg_notify('` + pg.Channel + `', 'p:' || $1::text)`
 
 // Statements returns the ping that a heartbeat also sends while there is a LISTEN connection, unless another worker's
-// ping has arrived since the last renewal. held means that a ping is due, but must wait because the server rejected the last one.
+// ping has arrived since the last renewal. held means that a ping is due, but must wait because the server rejected the
+// last one.
 func (l *Listener) Statements() (st []pg.Statement, held bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,9 +104,9 @@ func (l *Listener) Statements() (st []pg.Statement, held bool) {
 	return []pg.Statement{{SQL: pingSQL, Args: []any{p.nonce}}}, false
 }
 
-// Sent records the time from which the ping is expected. If the server has rejected it, the ping is postponed to the next regular
-// renewal, because each attempt can take as long as lock_timeout. If a new connection waits for the ping as its proof, the next
-// renewal is earlier.
+// Sent records the time from which the ping is expected. If the server has rejected it, the ping is postponed to the
+// next regular renewal, because each attempt can take as long as lock_timeout. If a new connection waits for the ping
+// as its proof, the next renewal is earlier.
 func (l *Listener) Sent(rejected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

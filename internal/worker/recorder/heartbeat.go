@@ -11,16 +11,19 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// The heartbeat updates the worker's row in rebase.workers, by which other workers know that it is alive and which tasks it
-// serves. The same round contains the statements of the hooks: the ping of the listener, and the query for the next schedule.
+// The heartbeat updates the worker's row in rebase.workers, by which other workers know that it is alive and which
+// tasks it serves. The same round contains the statements of the hooks: the ping of the listener, and the query for the
+// next schedule.
 //
-// The heartbeat is not part of the renewals, because it can meet locks of other sessions. A ping is a NOTIFY. Its commit takes
-// a lock of the whole cluster, and waits while another such commit waits for its standby or its disk. It fails when the
-// notification queue is full. If the server rejects the round, the worker tries again at the next renewal and keeps its leases.
+// The heartbeat is not part of the renewals, because it can meet locks of other sessions. A ping is a NOTIFY. Its
+// commit takes a lock of the whole cluster, and waits while another such commit waits for its standby or its disk. It
+// fails when the notification queue is full. If the server rejects the round, the worker tries again at the next
+// renewal and keeps its leases.
 
 // A HeartbeatHook adds statements to each heartbeat.
 type HeartbeatHook interface {
-	// Statements returns the statements. held reports that another one is due, but must wait because the server rejected it.
+	// Statements returns the statements. held reports that another one is due, but must wait because the server
+	// rejected it.
 	Statements() (statements []pg.Statement, held bool)
 	// Sent is called after a heartbeat that the server has committed or rejected.
 	Sent(rejected bool)
@@ -48,8 +51,8 @@ with heartbeat as (
 select (extract(epoch from min(case when k.locked_until > now() + 2 * k.lease then now() else k.locked_until end) - now()) * 1000000)::bigint
 from rebase.claims k`
 
-// sendHeartbeat sends a heartbeat and more statements in one round. If the server rejects one of them, rejection is its error, and
-// the round was rolled back.
+// sendHeartbeat sends a heartbeat and more statements in one round. If the server rejects one of them, rejection is its
+// error, and the round was rolled back.
 func (r *Recorder) sendHeartbeat(ctx context.Context, more ...pg.Statement) (rejection, err error) {
 	held := false
 	for _, hook := range r.HeartbeatHooks {
@@ -70,8 +73,8 @@ func (r *Recorder) sendHeartbeat(ctx context.Context, more ...pg.Statement) (rej
 	return err, nil
 }
 
-// heartbeatRejected sends a rejected heartbeat again, without the other statements, which are the usual cause. It logs one line until
-// a whole round succeeds again.
+// heartbeatRejected sends a rejected heartbeat again, without the other statements, which are the usual cause. It logs
+// one line until a whole round succeeds again.
 func (r *Recorder) heartbeatRejected(ctx context.Context, rejection error) error {
 	if _, err := r.sendHeartbeat(ctx); err != nil {
 		return err
@@ -98,8 +101,9 @@ func (r *Recorder) heartbeat() pg.Statement {
 // reportedSchedules keeps heartbeats small. A worker with more schedules reports none, and counts as declaring any.
 const reportedSchedules = 100
 
-// limitsLocked returns the column limits of rebase.workers: the limits and priorities of tasks that differ from the worker's.
-// The empty name, which no task has, contains the jobs whose claims the database rejects. The caller holds the dispatcher's lock.
+// limitsLocked returns the column limits of rebase.workers: the limits and priorities of tasks that differ from the
+// worker's. The empty name, which no task has, contains the jobs whose claims the database rejects. The caller holds
+// the dispatcher's lock.
 func (r *Recorder) limitsLocked() string {
 	type limit struct {
 		Slots     int     `json:"slots"`

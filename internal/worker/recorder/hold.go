@@ -18,7 +18,8 @@ order by u.task, u.lane
 on conflict (task, lane) do update
 set held_until = greatest(l.held_until, excluded.held_until)`
 
-// unheldSQL deletes rows that have ended an hour ago. It skips locked rows, because a timeout would also roll back holdSQL.
+// unheldSQL deletes rows that have ended an hour ago. It skips locked rows, because a timeout would also roll back
+// holdSQL.
 const unheldSQL = `
 delete from rebase.limits l
 where l.ctid = any(array(
@@ -28,8 +29,9 @@ where l.ctid = any(array(
   for update skip locked
 ))`
 
-// hold stops the lanes of jobs whose handlers have returned RateLimited. It has a transaction of its own before that of the results,
-// because an operator may have locked the rows. If the server rejects it, only the jobs themselves are postponed.
+// hold stops the lanes of jobs whose handlers have returned RateLimited. It has a transaction of its own before that of
+// the results, because an operator may have locked the rows. If the server rejects it, only the jobs themselves are
+// postponed.
 func (r *Recorder) hold(ctx context.Context, list []*dispatch.Attempt) error {
 	var tasks, lanes, times []string
 	for _, a := range list {

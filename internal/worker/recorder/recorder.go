@@ -1,12 +1,12 @@
 // Package recorder writes results and renews leases over the second of a worker's three connections.
 //
-// The connection is also used for maintenance, which consists of duties: they take back the jobs of dead workers, delete old
-// jobs, fire schedules, and so on. The recorder runs them one after the other. A renewal that is due comes before results, so
-// many results cannot delay it. After each duty, results are written. The duty that has been due longest is next, so a duty that is slow, or due
-// again immediately, delays no other.
+// The connection is also used for maintenance, which consists of duties: they take back the jobs of dead workers,
+// delete old jobs, fire schedules, and so on. The recorder runs them one after the other. A renewal that is due comes
+// before results, so many results cannot delay it. After each duty, results are written. The duty that has been due
+// longest is next, so a duty that is slow, or due again immediately, delays no other.
 //
-// After a lost connection the order is: renewals, results, everything else. The dispatcher keeps each outcome until the database
-// has accepted or rejected it by its fence.
+// After a lost connection the order is: renewals, results, everything else. The dispatcher keeps each outcome until the
+// database has accepted or rejected it by its fence.
 package recorder
 
 import (
@@ -45,14 +45,19 @@ type Config struct {
 	HeartbeatHooks []HeartbeatHook
 	Upkeep         pg.Upkeep
 
-	RejectedJSON func() []byte                                 // the jobs that are set aside, for the worker's row; called with the dispatcher's lock
-	Publish      func(ids []int64) []pg.Statement              // publishes those of the jobs that have become dead letters
-	Ended        func(list []*dispatch.Attempt) []pg.Statement // returns the statements that follow the results of jobs with details
-	Written      func(list []*dispatch.Attempt)                // called when the results of the attempts were written, or must be sent again
-	Limits       func() bool                                   // reports whether the schema has limits that change at run time
-	NextExpiry   func(time.Time)                               // receives the time at which the next lease ends
-	Rejected     func(int64, error)                            // called when the database rejects the result of a job
-	Lost         func(error)                                   // called when the connection has broken
+	// RejectedJSON are the jobs that are set aside, for the worker's row; called with the dispatcher's lock.
+	RejectedJSON func() []byte
+	// Publish publishes those of the jobs that have become dead letters.
+	Publish func(ids []int64) []pg.Statement
+	// Ended returns the statements that follow the results of jobs with details.
+	Ended func(list []*dispatch.Attempt) []pg.Statement
+	// Written is called when the results of the attempts were written, or must be sent again.
+	Written func(list []*dispatch.Attempt)
+	// Limits reports whether the schema has limits that change at run time.
+	Limits     func() bool
+	NextExpiry func(time.Time)    // receives the time at which the next lease ends
+	Rejected   func(int64, error) // called when the database rejects the result of a job
+	Lost       func(error)        // called when the connection has broken
 }
 
 // A Recorder belongs to the goroutine that calls Run.
@@ -166,9 +171,9 @@ func (r *Recorder) nextDuty() (next Duty, at time.Time) {
 // suspendGap is larger than any correction of the clock within one iteration.
 const suspendGap = 2 * time.Second
 
-// noticeSuspend compares the wall clock with the monotonic clock, which stops while the machine is suspended. The local deadlines
-// of leases use the monotonic clock, so they are moved forward by the difference, and a renewal comes next. A paused virtual
-// machine cannot notice the pause. In that case, only the fence protects the jobs.
+// noticeSuspend compares the wall clock with the monotonic clock, which stops while the machine is suspended. The local
+// deadlines of leases use the monotonic clock, so they are moved forward by the difference, and a renewal comes next. A
+// paused virtual machine cannot notice the pause. In that case, only the fence protects the jobs.
 func (r *Recorder) noticeSuspend(now time.Time) {
 	r.mu.Lock()
 	gap := now.Round(0).Sub(r.wall) - now.Sub(r.iterated)
@@ -195,16 +200,16 @@ func (r *Recorder) renewAll(ctx context.Context, now time.Time) error {
 	return r.releaseRestarted(ctx)
 }
 
-// distrust records that the connection was interrupted. A renewal comes next, and the worker takes no jobs of others back
-// until it has been able to renew for long enough again.
+// distrust records that the connection was interrupted. A renewal comes next, and the worker takes no jobs of others
+// back until it has been able to renew for long enough again.
 func (r *Recorder) distrust() {
 	r.Renew.Set(time.Time{})
 	r.last = results
 	r.setTrusted(time.Time{})
 }
 
-// trust records since when the database has been reachable. It is called after each successful renewal, with the time at which
-// the renewal began. If the renewal had to wait, the renewals of other workers may have waited as well.
+// trust records since when the database has been reachable. It is called after each successful renewal, with the time
+// at which the renewal began. If the renewal had to wait, the renewals of other workers may have waited as well.
 func (r *Recorder) trust(began time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,13 +222,15 @@ func (r *Recorder) trust(began time.Time) {
 	r.renewed = began
 }
 
-// stoppedLocked reports whether this process has missed a renewal. Others may have been stopped with it, and continue a moment later.
+// stoppedLocked reports whether this process has missed a renewal. Others may have been stopped with it, and continue a
+// moment later.
 func (r *Recorder) stoppedLocked(now time.Time) bool {
 	return now.Sub(r.renewed) > r.Lease.Period()+time.Second
 }
 
-// RecordUptime requests a heartbeat that leaves the time of RenewingFor in the worker's row, where it outlives the process. It reports false
-// if renewals have ever been interrupted: the pauses of an outage that comes and goes must not add up.
+// RecordUptime requests a heartbeat that leaves the time of RenewingFor in the worker's row, where it outlives the
+// process. It reports false if renewals have ever been interrupted: the pauses of an outage that comes and goes must
+// not add up.
 func (r *Recorder) RecordUptime(at time.Time) bool {
 	r.mu.Lock()
 	r.recordsUptime = true
@@ -245,7 +252,8 @@ func (r *Recorder) uptime(now time.Time) time.Duration {
 	return now.Sub(r.first)
 }
 
-// RenewingFor returns the time for which renewals have succeeded without a break. It reports false if the last one has not.
+// RenewingFor returns the time for which renewals have succeeded without a break. It reports false if the last one has
+// not.
 func (r *Recorder) RenewingFor(now time.Time) (d time.Duration, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -8,14 +8,17 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// A lease belongs to a claim and not to a job: one row of rebase.claims for all jobs of a claim statement. The worker extends
-// these rows at every third of the visibility timeout. Leases do not depend on the rows of jobs, so a job whose row is locked or
-// rejected cannot end a lease. A worker that holds no job also sends a renewal, because the reply proves that it can reach the
-// database. Only a process that has proved this for a whole period may take back the jobs of others.
+// A lease belongs to a claim and not to a job: one row of rebase.claims for all jobs of a claim statement. The worker
+// extends these rows at every third of the visibility timeout. Leases do not depend on the rows of jobs, so a job whose
+// row is locked or rejected cannot end a lease. A worker that holds no job also sends a renewal, because the reply
+// proves that it can reach the database. Only a process that has proved this for a whole period may take back the jobs
+// of others.
 //
-// Heartbeats can meet locks (heartbeat.go). They follow in a transaction of their own, so that no renewal waits for them.
+// Heartbeats can meet locks (heartbeat.go). They follow in a transaction of their own, so that no renewal waits for
+// them.
 
-// renewClaimsSQL extends leases, except those that rebase.reclaim has ended. It relies on the primary key of rebase.claims.
+// renewClaimsSQL extends leases, except those that rebase.reclaim has ended. It relies on the primary key of
+// rebase.claims.
 const renewClaimsSQL = `
 update rebase.claims k
 set locked_until = now() + $2::interval
@@ -28,8 +31,8 @@ where k.ctid = any(array(
 returning k.token`
 
 // renewJobsSQL copies the end of the lease into the jobs' rows, for people and for workers of older versions, which
-// read it there. It also sets started_at of jobs that were claimed ahead and have started since, because the reaper gives
-// the attempt back if a job has not started. It relies on the primary key.
+// read it there. It also sets started_at of jobs that were claimed ahead and have started since, because the reaper
+// gives the attempt back if a job has not started. It relies on the primary key.
 const renewJobsSQL = `
 update rebase.jobs j
 set locked_until = now() + $4::interval, started_at = coalesce(j.started_at, now() - x.took)
@@ -115,8 +118,8 @@ func (r *Recorder) extendJobs(n *renewal) pg.Statement {
 	return pg.Statement{SQL: renewJobsSQL, Args: []any{ids, fences, tooks, pg.Interval(time.Duration(r.Lease))}}
 }
 
-// extended ends the attempts that have lost their jobs. If a claim was not extended, because its row was locked or it was
-// reclaimed, the next renewal follows soon.
+// extended ends the attempts that have lost their jobs. If a claim was not extended, because its row was locked or it
+// was reclaimed, the next renewal follows soon.
 func (r *Recorder) extended(n *renewal, sent time.Time) {
 	lost := r.d.Renewed(n.kept, n.mismatches, sent)
 	r.noteRestarts(n.mismatches)
@@ -136,8 +139,8 @@ func (r *Recorder) extended(n *renewal, sent time.Time) {
 	}
 }
 
-// Cancelled starts a renewal as soon as this worker holds the cancelled or restarted job: a cancellation can overtake the reply to the
-// claim. The renewal finds that the job is gone.
+// Cancelled starts a renewal as soon as this worker holds the cancelled or restarted job: a cancellation can overtake
+// the reply to the claim. The renewal finds that the job is gone.
 //
 // The id 0 reports a Reclaim. The heartbeat of the renewal then finds the leases that have ended.
 func (r *Recorder) Cancelled(id int64) {

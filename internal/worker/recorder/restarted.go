@@ -10,11 +10,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// A restarted job waits for the end of its old lease; see schema/moves.sql. The worker that has ended the attempt shortens that wait.
-// If it cannot, the job is only delayed.
+// A restarted job waits for the end of its old lease; see schema/moves.sql. The worker that has ended the attempt
+// shortens that wait. If it cannot, the job is only delayed.
 
-// letGoSQL moves the jobs $1 to their wanted start, unless they have run again since the claims $2. It returns the ids of those that
-// are locked.
+// letGoSQL moves the jobs $1 to their wanted start, unless they have run again since the claims $2. It returns the ids
+// of those that are locked.
 var letGoSQL = `
 with ` + schema.LetGo(`rows from (unnest($1::bigint[]), unnest($2::bigint[])) i (id, token)`, `$3::int`) + `
 select l.id from locked l`

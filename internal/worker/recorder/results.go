@@ -11,14 +11,14 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// An outcome is written if the row's fence is still the claim's token, whatever its status. No statement here waits for a row lock: a
-// locked row is written in a later round. succeed.go has the statements for plain successes.
+// An outcome is written if the row's fence is still the claim's token, whatever its status. No statement here waits for
+// a row lock: a locked row is written in a later round. succeed.go has the statements for plain successes.
 //
-// The subquery that locks, joined by ctid, is the form that PostgreSQL plans with an index in every state of the table. A
-// plain join reads the whole index of a young table.
+// The subquery that locks, joined by ctid, is the form that PostgreSQL plans with an index in every state of the table.
+// A plain join reads the whole index of a young table.
 
-// recordSQL writes all other outcomes. The row determines whether a failure was the last attempt. For each task with pending
-// jobs, workers are notified once. Package rebasetest runs it in a long transaction, so it does not use now().
+// recordSQL writes all other outcomes. The row determines whether a failure was the last attempt. For each task with
+// pending jobs, workers are notified once. Package rebasetest runs it in a long transaction, so it does not use now().
 const recordSQL = `
 with u as materialized (
   select x.*, u.ord, u.kind, u.error, u.step, u.delay::interval as delay, u.took::interval as took,
@@ -66,9 +66,10 @@ with u as materialized (
 )
 select w.ord, w.status, (select count(asked.answer) from asked) from w`
 
-// overSQL deletes the rows of claims whose jobs have all ended. A locked row remains until the reaper deletes it. The claims
-// were made on a server that started at $2. If that is not this server, a standby has taken over or the server has crashed,
-// and confirmed results may be lost. A row then remains as long as a job has its token, because the reaper needs it.
+// overSQL deletes the rows of claims whose jobs have all ended. A locked row remains until the reaper deletes it. The
+// claims were made on a server that started at $2. If that is not this server, a standby has taken over or the server
+// has crashed, and confirmed results may be lost. A row then remains as long as a job has its token, because the reaper
+// needs it.
 const overSQL = `
 delete from rebase.claims k
 where k.ctid = any(array(
@@ -82,7 +83,8 @@ where k.ctid = any(array(
 // offerSQL wakes the workers that may wait for a slot of the tasks $1.
 const offerSQL = `select rebase.wake(t.task, $2::int) from unnest($1::text[]) t (task)`
 
-// mismatchesSQL returns those of the jobs $1 that no longer have the tokens $2. Only Restart writes a token into the history.
+// mismatchesSQL returns those of the jobs $1 that no longer have the tokens $2. Only Restart writes a token into the
+// history.
 const mismatchesSQL = `
 select u.ord::int, coalesce(j.fence, 0), coalesce(j.status, ''),
   coalesce(j.history @> jsonb_build_array(jsonb_build_object('fence', u.fence)), false)
@@ -161,8 +163,8 @@ func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, e
 	return true, r.unwritten(round, n, err)
 }
 
-// unwritten returns the results of a failed round to the outbox. If the database rejected the round, the next rounds are
-// smaller, until the rejected result is alone.
+// unwritten returns the results of a failed round to the outbox. If the database rejected the round, the next rounds
+// are smaller, until the rejected result is alone.
 func (r *Recorder) unwritten(round *dispatch.Round, n int, err error) error {
 	lost := pg.IsLost(err)
 	if lost {

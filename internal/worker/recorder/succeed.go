@@ -22,8 +22,8 @@ update rebase.jobs j
 set status = 'succeeded', fence = -j.fence, finished_at = now(), updated_at = now(), locked_until = null,
   started_at = coalesce(j.started_at, now() - $3::interval)`
 
-// ofClaim selects jobs of the claim $2. If the update has waited for a row, PostgreSQL compares the fence again. The first condition is
-// evaluated once, before any row is read.
+// ofClaim selects jobs of the claim $2. If the update has waited for a row, PostgreSQL compares the fence again. The
+// first condition is evaluated once, before any row is read.
 const ofClaim = `
 where (select set_config('lock_timeout', '2', true)) is not null
 and j.fence = $2::bigint`
@@ -31,12 +31,13 @@ and j.fence = $2::bigint`
 // succeedSQL ends the jobs $1.
 const succeedSQL = setSucceeded + ofClaim + ` and j.id = any($1::bigint[])`
 
-// succeedRangeSQL ends all jobs from $1 to $4. Jobs that were enqueued together have consecutive ids. One search in the primary key
-// for all of them saves an eighth of the work.
+// succeedRangeSQL ends all jobs from $1 to $4. Jobs that were enqueued together have consecutive ids. One search in the
+// primary key for all of them saves an eighth of the work.
 const succeedRangeSQL = setSucceeded + ofClaim + ` and j.id between $1::bigint and $4::bigint`
 
-// restoreTimeoutSQL ends the 2 ms of ofClaim in a round that does more than write plain successes. Such a round may notify, and its
-// commit then waits for a lock that another notifying transaction holds until it has been written to disk.
+// restoreTimeoutSQL ends the 2 ms of ofClaim in a round that does more than write plain successes. Such a round may
+// notify, and its commit then waits for a lock that another notifying transaction holds until it has been written to
+// disk.
 const restoreTimeoutSQL = `select ` + pg.SetLockTimeout
 
 // shortestRange is the number of consecutive ids that are worth a statement of their own.
@@ -118,8 +119,8 @@ func splitRanges(ids []int64) (ranges [][2]int64, rest []int64) {
 	return ranges, rest
 }
 
-// rowIsLocked returns the results of a round to the outbox if succeedSQL has met a locked row. It reports false if the round did not
-// contain that statement.
+// rowIsLocked returns the results of a round to the outbox if succeedSQL has met a locked row. It reports false if the
+// round did not contain that statement.
 func (r *Recorder) rowIsLocked(round *dispatch.Round) bool {
 	if round.Free || len(round.Plain) == 0 {
 		return false
@@ -135,9 +136,9 @@ type fallback struct {
 	span  time.Duration
 }
 
-// begin starts a fallback after a lock timeout. It lasts 1 s, or twice as long as the last one if that ended recently. Rounds that
-// succeeded in between do not shorten it: on a busy server, some rounds also wait for the lock that extends the table, and each timeout
-// wastes a round and writes an error into the server's log.
+// begin starts a fallback after a lock timeout. It lasts 1 s, or twice as long as the last one if that ended recently.
+// Rounds that succeeded in between do not shorten it: on a busy server, some rounds also wait for the lock that extends
+// the table, and each timeout wastes a round and writes an error into the server's log.
 func (f *fallback) begin(now time.Time) {
 	if now.Sub(f.until) > 10*time.Second {
 		f.span = 0

@@ -8,9 +8,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a worker.
+// The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a
+// worker.
 
-// WriteResults writes a round of results, and deletes the rows of the claims that have ended. It reports false if there were none.
+// WriteResults writes a round of results, and deletes the rows of the claims that have ended. It reports false if there
+// were none.
 func (r *Recorder) WriteResults(ctx context.Context) (did bool, err error) {
 	dispatch.HastenClaims(r.d)
 	return r.writeResults(ctx, time.Now())
@@ -37,8 +39,8 @@ func (r *Recorder) RenewAll(ctx context.Context) error { return r.renewAll(ctx, 
 // Heartbeat returns the statement that updates the worker's row.
 func (r *Recorder) Heartbeat() pg.Statement { return r.heartbeat() }
 
-// Shift makes the last iteration of the loop look older: by the clock that stops while the machine is suspended, and by the wall
-// clock.
+// Shift makes the last iteration of the loop look older: by the clock that stops while the machine is suspended, and by
+// the wall clock.
 func (r *Recorder) Shift(monotonic, wall time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

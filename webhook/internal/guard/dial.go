@@ -5,8 +5,8 @@ package guard
 // DNS rebinding begins. Only the checked addresses are dialled, as literals, so there is no second
 // look-up that could return something else. Rules.Control also checks each socket.
 //
-// A net.Dialer opens each connection. It cannot choose between the checked addresses, because it accepts only a host name,
-// which it would resolve again.
+// A net.Dialer opens each connection. It cannot choose between the checked addresses, because it accepts only a host
+// name, which it would resolve again.
 
 import (
 	"cmp"
@@ -43,13 +43,13 @@ type Dialer struct {
 	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	tls     *tls.Config // never nil, cloned for each connection
 	timeout time.Duration
-	// Open connects to an address that was checked. It is the DialContext of a net.Dialer whose ControlContext checks the
-	// socket's address again. Only tests replace it.
+	// Open connects to an address that was checked. It is the DialContext of a net.Dialer whose ControlContext checks
+	// the socket's address again. Only tests replace it.
 	Open func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// NewDialer returns a Dialer. lookup returns all addresses of a host, like the LookupNetIP of a net.Resolver. If config is
-// nil, the defaults of crypto/tls apply. timeout limits the connections of requests that have no deadline.
+// NewDialer returns a Dialer. lookup returns all addresses of a host, like the LookupNetIP of a net.Resolver. If config
+// is nil, the defaults of crypto/tls apply. timeout limits the connections of requests that have no deadline.
 func NewDialer(rules Rules, lookup func(ctx context.Context, network, host string) ([]netip.Addr, error), config *tls.Config, timeout time.Duration) *Dialer {
 	d := &Dialer{rules: rules, lookup: lookup, tls: config.Clone(), timeout: timeout}
 	if d.tls == nil {
@@ -86,8 +86,8 @@ func (d *Dialer) DialContext(ctx context.Context, _, hostport string) (net.Conn,
 	return d.connect(ctx, hostport)
 }
 
-// DialTLSContext implements the DialTLSContext of an http.Transport. It makes the handshake itself, so that errors of the
-// handshake can be distinguished from others.
+// DialTLSContext implements the DialTLSContext of an http.Transport. It makes the handshake itself, so that errors of
+// the handshake can be distinguished from others.
 func (d *Dialer) DialTLSContext(ctx context.Context, _, hostport string) (net.Conn, error) {
 	ctx, cancel := d.limit(ctx)
 	defer cancel()
@@ -146,8 +146,8 @@ func alternate(addrs []netip.Addr) []netip.Addr {
 	return ordered
 }
 
-// race returns the first connection that succeeds or, if all fail, the first error (RFC 8305). It tries the next address
-// when an attempt has failed, or has taken longer than nextAddressDelay.
+// race returns the first connection that succeeds or, if all fail, the first error (RFC 8305). It tries the next
+// address when an attempt has failed, or has taken longer than nextAddressDelay.
 func (d *Dialer) race(ctx context.Context, addrs []netip.Addr, port string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // stops the other attempts

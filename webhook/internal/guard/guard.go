@@ -1,14 +1,15 @@
-// Package guard decides which hosts a client may contact, and connects to them. The hosts come from customers, so a URL may
-// lead into a private network.
+// Package guard decides which hosts a client may contact, and connects to them. The hosts come from customers, so a URL
+// may lead into a private network.
 //
 // RequestURL checks the text of a URL. A Dialer resolves the URL's host once, checks all addresses with its Rules, and
 // connects only to checked addresses. The Rules also check the address of each socket.
 package guard
 
-// This file contains the rules for addresses. They do no I/O. The invariant: an address is allowed only if it is globally
-// routable unicast, or if Rules.Allow contains it. The predicates of the standard library (IsPrivate, IsLoopback …) do not
-// detect 0.1.2.3, 100.64.0.1, 198.18.0.1, NAT64, 6to4 and others. Therefore the lists are written out here. IPv4 addresses
-// are denied if they are in a list. IPv6 addresses are denied if they are outside 2000::/3, or in a list.
+// This file contains the rules for addresses. They do no I/O. The invariant: an address is allowed only if it is
+// globally routable unicast, or if Rules.Allow contains it. The predicates of the standard library (IsPrivate,
+// IsLoopback …) do not detect 0.1.2.3, 100.64.0.1, 198.18.0.1, NAT64, 6to4 and others. Therefore the lists are written
+// out here. IPv4 addresses are denied if they are in a list. IPv6 addresses are denied if they are outside 2000::/3, or
+// in a list.
 
 import (
 	"context"
@@ -78,8 +79,8 @@ type Rules struct {
 }
 
 // NewRules returns the rules for the options Allow and NAT64 of a client. It panics on prefixes that could never match.
-// blocked returns the error for an address that must not be contacted. Its kind is "loopback", "private" or similar. addr is
-// the zero Addr if there is no address.
+// blocked returns the error for an address that must not be contacted. Its kind is "loopback", "private" or similar.
+// addr is the zero Addr if there is no address.
 func NewRules(allow, nat64 []netip.Prefix, blocked func(kind string, addr netip.Addr) error) Rules {
 	r := Rules{nat64: newNAT64(nat64), blocked: blocked}
 	for _, p := range allow {

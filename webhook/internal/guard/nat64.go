@@ -1,7 +1,7 @@
 package guard
 
-// Addresses that contain an IPv4 address (RFC 6052). In a network with DNS64, an IPv4 host has such an IPv6 address, and a
-// translator (NAT64) forwards connections to the IPv4 address. Therefore the IPv4 address must be public.
+// Addresses that contain an IPv4 address (RFC 6052). In a network with DNS64, an IPv4 host has such an IPv6 address,
+// and a translator (NAT64) forwards connections to the IPv4 address. Therefore the IPv4 address must be public.
 
 import (
 	"cmp"
@@ -38,8 +38,8 @@ func translatedKind(addr netip.Addr, prefixes []netip.Prefix) (kind string, ok b
 	return kind, ok
 }
 
-// embeddedKind returns why the IPv4 address directly after the prefix is denied, or "" if it is public. Byte 8 is not part
-// of the address and must be zero, unless the prefix includes it.
+// embeddedKind returns why the IPv4 address directly after the prefix is denied, or "" if it is public. Byte 8 is not
+// part of the address and must be zero, unless the prefix includes it.
 func embeddedKind(b [16]byte, bits int) string {
 	if bits == 96 {
 		return deniedKind(netip.AddrFrom4([4]byte(b[12:])))

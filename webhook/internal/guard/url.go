@@ -47,8 +47,8 @@ func RequestURL(u *url.URL) (requested *url.URL, reason string) {
 	return &to, ""
 }
 
-// shortScheme returns a wrong scheme for an error. It omits a long one, which may be a token that was pasted into the wrong
-// field.
+// shortScheme returns a wrong scheme for an error. It omits a long one, which may be a token that was pasted into the
+// wrong field.
 func shortScheme(s string) string {
 	if len(s) > 12 {
 		return "(not shown)"

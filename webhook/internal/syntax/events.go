@@ -1,7 +1,7 @@
 package syntax
 
-// The events to which an endpoint subscribes, and their patterns. For each event there is a short list of all patterns that
-// match it. So a store compares texts for equality, which an index supports.
+// The events to which an endpoint subscribes, and their patterns. For each event there is a short list of all patterns
+// that match it. So a store compares texts for equality, which an index supports.
 
 import (
 	"fmt"

@@ -1,7 +1,9 @@
-// Package syntax checks third-party text: the ids of endpoints and deliveries, the names and patterns of events, and headers.
+// Package syntax checks third-party text: the ids of endpoints and deliveries, the names and patterns of events, and
+// headers.
 //
-// A function whose name begins with Bad returns the reason why a text is invalid, or "". Package webhook puts the reason
-// into one of its errors. A reason is safe to store: it is short, valid UTF-8, and never contains the value of a header.
+// A function whose name begins with Bad returns the reason why a text is invalid, or "". Package webhook puts the
+// reason into one of its errors. A reason is safe to store: it is short, valid UTF-8, and never contains the value of a
+// header.
 package syntax
 
 import (
@@ -14,9 +16,9 @@ import (
 	"unicode/utf8"
 )
 
-// BadName returns why a text cannot be the id of an endpoint, or "". The id is the lane of the endpoint's jobs. An id that the
-// queue rejects as a lane must also be rejected here: otherwise the endpoint could be stored, but no delivery could be sent
-// to it. The names of events follow the same rules.
+// BadName returns why a text cannot be the id of an endpoint, or "". The id is the lane of the endpoint's jobs. An id
+// that the queue rejects as a lane must also be rejected here: otherwise the endpoint could be stored, but no delivery
+// could be sent to it. The names of events follow the same rules.
 func BadName(text string) string {
 	switch {
 	case text == "" || len(text) > 255:
@@ -32,8 +34,8 @@ func BadName(text string) string {
 // maxID limits the size of the ids that a receiver must store. The ids of a Dispatcher have about 30 bytes.
 const maxID = 255
 
-// BadDeliveryID returns why an id is invalid, or "". Sign and Verify both use it, so that Sign never accepts an id that Verify
-// rejects.
+// BadDeliveryID returns why an id is invalid, or "". Sign and Verify both use it, so that Sign never accepts an id that
+// Verify rejects.
 func BadDeliveryID(id string) string {
 	if id == "" {
 		return "is empty"
@@ -49,8 +51,8 @@ func BadDeliveryID(id string) string {
 	return ""
 }
 
-// BadHeader returns why a header is invalid, or "". reserved contains the canonical names that are not allowed. BadHeader
-// checks the names in sorted order, so that the same header always causes the same error.
+// BadHeader returns why a header is invalid, or "". reserved contains the canonical names that are not allowed.
+// BadHeader checks the names in sorted order, so that the same header always causes the same error.
 func BadHeader(header http.Header, reserved map[string]bool) string {
 	for _, name := range slices.Sorted(maps.Keys(header)) {
 		if name == "" || strings.ContainsFunc(name, notToken) {
@@ -78,8 +80,8 @@ func notToken(r rune) bool {
 	return !strings.ContainsRune("!#$%&'*+-.^_`|~", r)
 }
 
-// IsControl reports whether r is a control character such as CR, LF or NUL. A tab does not count, because header values may
-// contain it.
+// IsControl reports whether r is a control character such as CR, LF or NUL. A tab does not count, because header values
+// may contain it.
 func IsControl(r rune) bool {
 	if r == '\t' {
 		return false
@@ -87,6 +89,6 @@ func IsControl(r rune) bool {
 	return r < ' ' || r == 0x7f
 }
 
-// Quote prepares third-party text for an error. The result has no control characters and no invalid UTF-8. It contains at
-// most 40 characters of s, because errors are stored in a column.
+// Quote prepares third-party text for an error. The result has no control characters and no invalid UTF-8. It contains
+// at most 40 characters of s, because errors are stored in a column.
 func Quote(s string) string { return fmt.Sprintf("%.40q", s) }

@@ -1,8 +1,8 @@
 package table
 
-// The listing of endpoints. The statements run in the caller's transaction, with an unknown search_path. Therefore every
-// function, type and operator has its schema. No statement may fail because of a missing column, because the failure would
-// abort the transaction.
+// The listing of endpoints. The statements run in the caller's transaction, with an unknown search_path. Therefore
+// every function, type and operator has its schema. No statement may fail because of a missing column, because the
+// failure would abort the transaction.
 
 import (
 	"cmp"
@@ -44,8 +44,8 @@ type State struct {
 	Disabled string
 }
 
-// List lists all endpoints by id or, if patterns is not nil, the enabled endpoints whose events contain one of the patterns.
-// If tx is not nil, List reads in tx, which stays usable if the table has no events yet.
+// List lists all endpoints by id or, if patterns is not nil, the enabled endpoints whose events contain one of the
+// patterns. If tx is not nil, List reads in tx, which stays usable if the table has no events yet.
 func (e *Endpoints) List(ctx context.Context, tx pgx.Tx, patterns []string) ([]State, error) {
 	var db pg.Querier = e.Pool
 	if tx != nil {
@@ -97,8 +97,8 @@ select exists (
   and not attisdropped
 )`
 
-// requireEvents returns errNoEvents if the table has no column events. A statement that names a missing column would abort
-// the caller's transaction. Once the column exists, requireEvents sends no statement.
+// requireEvents returns errNoEvents if the table has no column events. A statement that names a missing column would
+// abort the caller's transaction. Once the column exists, requireEvents sends no statement.
 func (e *Endpoints) requireEvents(ctx context.Context, db pg.Querier) error {
 	if e.hasEvents.Load() {
 		return nil

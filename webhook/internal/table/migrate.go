@@ -1,8 +1,8 @@
 package table
 
-// The creation and the updates of the tables. Their versions are separate from those of the queue's tables, because only a
-// service with a PGStore has them. Migrate runs in one transaction under an advisory lock, so any number of processes can
-// call it at the same time.
+// The creation and the updates of the tables. Their versions are separate from those of the queue's tables, because
+// only a service with a PGStore has them. Migrate runs in one transaction under an advisory lock, so any number of
+// processes can call it at the same time.
 
 import (
 	"context"
@@ -22,15 +22,15 @@ var (
 	events2 string
 )
 
-// migrations are in order. The version of a migration is its position, beginning with 1. The second and later ones must be
-// idempotent: in a copy of the tables without their rows, Migrate begins after the first.
+// migrations are in order. The version of a migration is its position, beginning with 1. The second and later ones must
+// be idempotent: in a copy of the tables without their rows, Migrate begins after the first.
 var migrations = []string{endpoints1, events2}
 
 // createSchema is the first statement of the first migration.
 const createSchema = "create schema if not exists rebase;"
 
-// Migrate creates the tables, or updates them to the newest version. It does not change newer tables. It waits for locks
-// until ctx ends.
+// Migrate creates the tables, or updates them to the newest version. It does not change newer tables. It waits for
+// locks until ctx ends.
 func (e *Endpoints) Migrate(ctx context.Context) error {
 	err := schema.Change(ctx, e.Pool, e.Pool.Schema.Logger(slog.Default()), func(tx pg.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
 	if pg.IsForbidden(err) {

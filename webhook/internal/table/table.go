@@ -1,8 +1,8 @@
 // Package table reads and writes rebase.webhook_endpoints, the table in which a webhook.PGStore keeps its endpoints.
 //
-// The URL, the secrets and the headers of an endpoint are in the column sealed. This package does not seal or open them, and
-// does not validate anything. Migrate creates the table and updates it. Before that, all statements except those for events
-// also work on a table of version 1.
+// The URL, the secrets and the headers of an endpoint are in the column sealed. This package does not seal or open
+// them, and does not validate anything. Migrate creates the table and updates it. Before that, all statements except
+// those for events also work on a table of version 1.
 package table
 
 import (
@@ -24,8 +24,8 @@ type Endpoints struct {
 	hasEvents atomic.Bool
 }
 
-// endpointSQL also works before Migrate has added the column events. PostgreSQL resolves a name inside the subquery first,
-// and then outside. So without the column, events is that of version1, which is null.
+// endpointSQL also works before Migrate has added the column events. PostgreSQL resolves a name inside the subquery
+// first, and then outside. So without the column, events is that of version1, which is null.
 const endpointSQL = `
 select e.sealed, e.disabled, e.events
 from (values (null::text[])) as version1 (events)
@@ -57,8 +57,8 @@ on conflict (id) do update
 set sealed = excluded.sealed, target = excluded.target, disabled_at = null, disabled_reason = null, updated_at = statement_timestamp()`
 )
 
-// Write stores and enables an endpoint. It replaces the endpoint that has the same id. target is the readable part of the
-// URL. Write executes the statement that fits the version of the table.
+// Write stores and enables an endpoint. It replaces the endpoint that has the same id. target is the readable part of
+// the URL. Write executes the statement that fits the version of the table.
 func (e *Endpoints) Write(ctx context.Context, id string, sealed []byte, target string, events []string) error {
 	err := e.requireEvents(ctx, e.Pool)
 	switch {
@@ -81,7 +81,8 @@ update rebase.webhook_endpoints
 set disabled_at = statement_timestamp(), disabled_reason = $2, updated_at = statement_timestamp()
 where id = $1 and disabled_at is null`
 
-// Disable disables an endpoint, if it exists and is enabled. It replaces the bytes of the reason that are not valid text.
+// Disable disables an endpoint, if it exists and is enabled. It replaces the bytes of the reason that are not valid
+// text.
 func (e *Endpoints) Disable(ctx context.Context, id, reason string) error {
 	reason = strings.ToValidUTF8(strings.ReplaceAll(reason, "\x00", "\ufffd"), "\ufffd")
 	_, err := e.Pool.Exec(ctx, disableSQL, id, reason)

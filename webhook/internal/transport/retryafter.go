@@ -1,8 +1,8 @@
 package transport
 
 // Retry-After. The header can only make the next attempt later, up to a limit. Invalid values are ignored. A date is
-// compared with the Date of the same response: both are by the endpoint's clock, so neither that clock nor this host's must
-// be correct.
+// compared with the Date of the same response: both are by the endpoint's clock, so neither that clock nor this host's
+// must be correct.
 
 import (
 	"net/http"

@@ -19,8 +19,8 @@ const (
 	defaultConns = 8
 	maxHeaders   = 64 << 10
 	maxBody      = 64 << 10
-	// idleTimeout is shorter than the 5 s after which common servers close an idle connection. A POST on a connection that
-	// the server is closing fails, and would use an attempt.
+	// idleTimeout is shorter than the 5 s after which common servers close an idle connection. A POST on a connection
+	// that the server is closing fails, and would use an attempt.
 	idleTimeout = 4 * time.Second
 )
 
@@ -74,8 +74,8 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if resp.StatusCode/100 == 3 {
-		// CheckRedirect prevents http.Client from following redirects. But http.Client parses Location first, and fails if
-		// it is malformed: the redirect would look like a broken connection.
+		// CheckRedirect prevents http.Client from following redirects. But http.Client parses Location first, and fails
+		// if it is malformed: the redirect would look like a broken connection.
 		resp.Header.Del("Location")
 	}
 	resp.Body = cappedBody{io.LimitReader(resp.Body, maxBody), resp.Body}
@@ -93,9 +93,8 @@ type cappedBody struct {
 // drainTime is the maximum time spent on reading the body of a response.
 const drainTime = 250 * time.Millisecond
 
-// Drain reads the response to its end, because only then can the connection be used again. If the body is slow or endless,
-// Drain gives up: a new connection is cheaper.
-// Drain returns the first keep bytes.
+// Drain reads the response to its end, because only then can the connection be used again. If the body is slow or
+// endless, Drain gives up: a new connection is cheaper. Drain returns the first keep bytes.
 func Drain(body io.Reader, cancel context.CancelFunc, keep int) []byte {
 	stop := time.AfterFunc(drainTime, cancel)
 	defer stop.Stop()

@@ -21,9 +21,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The commands that change the jobs that a filter selects. Such a command searches for the jobs, shows their number and some of
-// them, and asks for confirmation. Then it changes these jobs, in batches of ids. Jobs that are enqueued in the meantime do not
-// change.
+// The commands that change the jobs that a filter selects. Such a command searches for the jobs, shows their number and
+// some of them, and asks for confirmation. Then it changes these jobs, in batches of ids. Jobs that are enqueued in the
+// meantime do not change.
 
 const bulkLong = `
 
@@ -63,11 +63,13 @@ type found struct {
 	groups   []rebase.Filter // one for each status; each selects its jobs by id, and has the conditions of the search
 }
 
-// find searches for the next jobs. If patient, it continues a search for linked jobs that takes too long, because these must change together.
+// find searches for the next jobs. If patient, it continues a search for linked jobs that takes too long, because these
+// must change together.
 func (c *change) find(ctx context.Context, s *search, limit int, patient bool) (*found, error) {
 	f := &found{tasks: map[string]int{}, linked: s.Filter.Family != 0}
 	wanted := s.flags.Wanted()
-	// If the command takes all statuses, a job may change from one to another. For Redrive, no status means only dead letters.
+	// If the command takes all statuses, a job may change from one to another. For Redrive, no status means only dead
+	// letters.
 	allStatuses := wanted[0] == "" || len(wanted) == len(c.Statuses)
 	every := allStatuses && c.Action != action.Redrive
 	seen := map[int64]bool{} // a job that is postponed during the search appears again
@@ -99,7 +101,8 @@ func (s *search) advanced(cursor string, err error) bool {
 	return database.TooLong(err) && s.Filter.Cursor != cursor
 }
 
-// findMore is a patient find for a caller that continues the search. It returns no error if the time was over, but the search has advanced.
+// findMore is a patient find for a caller that continues the search. It returns no error if the time was over, but the
+// search has advanced.
 func (c *change) findMore(ctx context.Context, s *search, limit int) (*found, error) {
 	place := s.Filter.Cursor
 	f, err := c.find(ctx, s, limit, true)
@@ -121,8 +124,8 @@ func (f *found) add(j *rebase.Job) {
 	}
 }
 
-// grouped adds a job to the last group, or to a new one with the conditions of the search. A group has one status, which the library
-// checks again. Pending jobs are found first, so no later group can start one of them.
+// grouped adds a job to the last group, or to a new one with the conditions of the search. A group has one status,
+// which the library checks again. Pending jobs are found first, so no later group can start one of them.
 func (c *change) grouped(groups []rebase.Filter, search rebase.Filter, status rebase.Status, id int64) []rebase.Filter {
 	if n := len(groups); n > 0 && groups[n-1].Status == status {
 		groups[n-1].IDs = append(groups[n-1].IDs, id)
@@ -138,7 +141,8 @@ func (c *change) grouped(groups []rebase.Filter, search rebase.Filter, status re
 	return append(groups, search)
 }
 
-// batches returns the filters for the calls of the library. The library must get linked jobs together, because it chooses their order.
+// batches returns the filters for the calls of the library. The library must get linked jobs together, because it
+// chooses their order.
 func (f *found) batches() (batches []rebase.Filter) {
 	if f.linked {
 		return f.groups
@@ -172,7 +176,8 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 		err = nil // changeAll continues the search
 	default:
 		if !a.dryRun || !a.JSON {
-			a.PrintExamples(f.examples, len(f.ids), s.listing(s.Filter.PayloadContains != "")) // standard error often goes to a log
+			// standard error often goes to a log
+			a.PrintExamples(f.examples, len(f.ids), s.listing(s.Filter.PayloadContains != ""))
 		}
 		if err != nil {
 			err = a.endedEarly(s, flags.Limit-len(f.ids), err)
@@ -219,8 +224,8 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 	return err
 }
 
-// firstToEnd replaces linked jobs that a limit has cut off by as many of those that must end first, and returns their search. The end of
-// the first jobs of a sequence would start the others.
+// firstToEnd replaces linked jobs that a limit has cut off by as many of those that must end first, and returns their
+// search. The end of the first jobs of a sequence would start the others.
 func (c *change) firstToEnd(ctx context.Context, s *search, first *found) (*search, *found, error) {
 	ids := first.ids
 	for !s.Done() {
@@ -244,8 +249,8 @@ func (c *change) firstToEnd(ctx context.Context, s *search, first *found) (*sear
 	return chosen, f, err
 }
 
-// restrict adds the conditions of the command to the search. Without a limit in time, the search might not end, because new jobs
-// are enqueued and others fail again. The search adds the parked jobs that run-now leaves out to the result.
+// restrict adds the conditions of the command to the search. Without a limit in time, the search might not end, because
+// new jobs are enqueued and others fail again. The search adds the parked jobs that run-now leaves out to the result.
 func (c *change) restrict(s *search) (parked map[int64]bool) {
 	before := &s.Filter.CreatedBefore
 	if c.ByEnd {
@@ -254,7 +259,8 @@ func (c *change) restrict(s *search) (parked map[int64]bool) {
 	if before.IsZero() || before.After(s.now) {
 		*before = s.now
 	}
-	if slices.Equal(s.Statuses, []string{"pending", "running"}) { // two searches would miss jobs that change between them
+	if slices.Equal(s.Statuses, []string{"pending", "running"}) {
+		// two searches would miss jobs that change between them
 		s.Statuses = []string{""}
 		s.Filter.Unfinished = true
 	}
@@ -290,8 +296,8 @@ type tally struct {
 	rejection      error // of the first job whose change the database has rejected; the other jobs still change
 }
 
-// changeAll changes the jobs. With --yes, it then continues a search that took too long, or whose limit was not reached because jobs
-// were skipped.
+// changeAll changes the jobs. With --yes, it then continues a search that took too long, or whose limit was not reached
+// because jobs were skipped.
 func (a *app) changeAll(ctx context.Context, c *change, s *search, f *found) (t tally, err error) {
 	limit := s.flags.Limit
 	for {

@@ -16,8 +16,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The commands retry, restart, cancel, delete and run-now change jobs by id. Each id has its own transaction. If one fails, the command
-// reports the id and continues with the others. Except retry, these commands also take a filter instead of ids: see bulk.go.
+// The commands retry, restart, cancel, delete and run-now change jobs by id. Each id has its own transaction. If one
+// fails, the command reports the id and continues with the others. Except retry, these commands also take a filter
+// instead of ids: see bulk.go.
 
 // A change is one of these commands: an action with its words and its flags.
 type change struct {
@@ -139,9 +140,9 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 	return reported(code)
 }
 
-// question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job that
-// has succeeded must be confirmed, because the id may be mistyped. No other change of one job has a question: a script that a shell has
-// started also has a terminal.
+// question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job
+// that has succeeded must be confirmed, because the id may be mistyped. No other change of one job has a question: a
+// script that a shell has started also has a terminal.
 func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int64) string {
 	switch {
 	case a.dryRun, a.yes:

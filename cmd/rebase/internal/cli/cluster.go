@@ -20,8 +20,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
-// Commands on a cluster. With --node, a command runs on that node as on any database. Some commands can also run on all nodes.
-// They do so at the same time, so that a node that hangs does not delay the change on the others, and print in the order of the nodes.
+// Commands on a cluster. With --node, a command runs on that node as on any database. Some commands can also run on all
+// nodes. They do so at the same time, so that a node that hangs does not delay the change on the others, and print in
+// the order of the nodes.
 
 // A clusterFunc is the function of a command for a whole cluster.
 type clusterFunc func(ctx context.Context, c *database.Cluster, args []string) error

@@ -20,8 +20,9 @@ import (
 	"github.com/rebasejobs/rebase/webhook"
 )
 
-// The command dashboard serves the web pages of package dashboard until an interrupt, which is its normal end. A request must name this
-// machine by its IP address or as localhost. Otherwise another website could let its own name point to this machine, and act here.
+// The command dashboard serves the web pages of package dashboard until an interrupt, which is its normal end. A
+// request must name this machine by its IP address or as localhost. Otherwise another website could let its own name
+// point to this machine, and act here.
 
 const dashboardLong = `Serves web pages that show the queue and can change it, until you press Ctrl-C. They are on this machine
 only, at http://127.0.0.1:8090/. The log and the reasons of cancellations contain your user name.
@@ -58,7 +59,8 @@ func (a *app) dashboardCommand() *cobra.Command {
 	return cmd
 }
 
-// webhooks returns the dispatcher for the page Webhooks. If there can be no such page, it prints the reason and returns nil.
+// webhooks returns the dispatcher for the page Webhooks. If there can be no such page, it prints the reason and returns
+// nil.
 func (a *app) webhooks(ctx context.Context, d *database.DB) *webhook.Dispatcher {
 	hooks, err := d.Webhooks(ctx)
 	switch {
@@ -76,7 +78,8 @@ func (a *app) webhooks(ctx context.Context, d *database.DB) *webhook.Dispatcher 
 func (a *app) serve(ctx context.Context, address string, h http.Handler) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {
-		return fmt.Errorf("cannot listen on %s: %v", address, errors.Unwrap(err)) // a wrapped error would be reported as one of the database
+		// a wrapped error would be reported as one of the database
+		return fmt.Errorf("cannot listen on %s: %v", address, errors.Unwrap(err))
 	}
 	address = "http://" + listener.Addr().String() + "/"
 	err = a.PrintResult(map[string]string{"url": address}, address)

@@ -13,8 +13,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// A change can affect jobs that it does not select, or leave out jobs that it does select. These notes precede the question, and are
-// the same with --dry-run.
+// A change can affect jobs that it does not select, or leave out jobs that it does select. These notes precede the
+// question, and are the same with --dry-run.
 
 // awaitsOthers reports whether a job is parked for its Sequence or After. Queue.RunNow does not start it.
 func awaitsOthers(j *rebase.Job) bool { return j.Parked() && !j.WaitsForChildren() }

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The command limit shows and changes the limits of a task or of one of its lanes. Like Queue.SetLimits, it replaces all limits of
-// that task or lane, so its output contains the limits before and after the change.
+// The command limit shows and changes the limits of a task or of one of its lanes. Like Queue.SetLimits, it replaces
+// all limits of that task or lane, so its output contains the limits before and after the change.
 
 const limitLong = `Limits how many jobs of a task run at the same time or start in a period, over all workers. The limits
 override those that the code declares, and apply to all jobs that start from now on. With --lane, they
@@ -57,8 +57,8 @@ func (a *app) limitCommand() *cobra.Command {
 // sets reports whether the flags contain a limit.
 func (f *limitFlags) sets() bool { return f.slots > 0 || f.rate.Jobs > 0 || f.pause }
 
-// check reports flags that do not fit together. An empty value is an error, because the variable of a script may be empty by
-// mistake. The command would then limit the whole task instead of a lane.
+// check reports flags that do not fit together. An empty value is an error, because the variable of a script may be
+// empty by mistake. The command would then limit the whole task instead of a lane.
 func (f *limitFlags) check(task string, s pg.Schema) error {
 	given := func(name string) bool { return f.cmd.Flags().Changed(name) }
 	switch {

@@ -21,8 +21,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
-// The command reclaim ends the leases of dead workers. Only the operator can know that a worker is dead, so the command first shows each
-// worker's last sign of life, and asks once. It leaves out a worker that has sent a heartbeat while the question was open.
+// The command reclaim ends the leases of dead workers. Only the operator can know that a worker is dead, so the command
+// first shows each worker's last sign of life, and asks once. It leaves out a worker that has sent a heartbeat while
+// the question was open.
 
 const reclaimLong = `Ends the leases of a worker whose process has ended, so that other workers take back its jobs
 without waiting for the visibility timeout. The command shows the last sign of life, and asks.
@@ -98,7 +99,8 @@ func (r *reclaim) onCluster(a *app, ctx context.Context, c *database.Cluster) er
 	return cmp.Or(a.onAll(ctx, c, status, nil, fanOut{run: r.apply}, nil), unread)
 }
 
-// show prints and selects the workers of one database. A restarted process has the host of its predecessor, so a host selects no live worker.
+// show prints and selects the workers of one database. A restarted process has the host of its predecessor, so a host
+// selects no live worker.
 func (r *reclaim) show(a *app, ctx context.Context, d *database.DB, _ []string) error {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()

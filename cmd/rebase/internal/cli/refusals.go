@@ -11,7 +11,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/action"
 )
 
-// If the state of a job does not allow a change, a note names the commands that reach the operator's aim. None of them cancels a job.
+// If the state of a job does not allow a change, a note names the commands that reach the operator's aim. None of them
+// cancels a job.
 
 func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err error) {
 	state, ok := errors.AsType[*rebase.StateError](err)

@@ -17,7 +17,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
-// The commands mark-succeeded and edit repair a job in its place. They take ids and no filter: each repair is a decision about one job.
+// The commands mark-succeeded and edit repair a job in its place. They take ids and no filter: each repair is a
+// decision about one job.
 
 const markLong = `Ends dead letters or pending jobs as succeeded, without running them. Use it when you have done
 their work by hand. The next job of a sequence and the jobs that wait with After then run, as after

@@ -30,7 +30,8 @@ func (a *app) restartCommand() *cobra.Command {
 	return cmd
 }
 
-// noteSilentWorker names the remedy if the restarted job waits for a worker that may be dead. The note is advice, so errors are ignored.
+// noteSilentWorker names the remedy if the restarted job waits for a worker that may be dead. The note is advice, so
+// errors are ignored.
 func (a *app) noteSilentWorker(ctx context.Context, d *database.DB, id int64) {
 	job, err := d.Queue.Job(ctx, id)
 	if err != nil {

@@ -44,8 +44,8 @@ func (s *search) listing(payloads bool) terminal.Listing {
 	return terminal.Listing{Now: s.now, Waits: s.Waits, Payloads: payloads, Sought: s.Filter.PayloadContains}
 }
 
-// endedEarly prints how far a search came that err has ended, and the command that continues it. It returns the error of the
-// command. left is the number of jobs that are missing to --limit.
+// endedEarly prints how far a search came that err has ended, and the command that continues it. It returns the error
+// of the command. left is the number of jobs that are missing to --limit.
 func (a *app) endedEarly(s *search, left int, err error) error {
 	if s.Last == nil {
 		return err

@@ -10,8 +10,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// The command show prints all fields and the history of a job, and the sentence of Explain. One statement reads both, so they
-// cannot contradict each other. Only the details, such as steps and the result, come from other statements.
+// The command show prints all fields and the history of a job, and the sentence of Explain. One statement reads both,
+// so they cannot contradict each other. Only the details, such as steps and the result, come from other statements.
 
 func (a *app) showCommand() *cobra.Command {
 	return &cobra.Command{

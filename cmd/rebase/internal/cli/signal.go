@@ -13,7 +13,8 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 )
 
-// The command signal sends a signal to a job. A job keeps a signal of any name, so only a note can reveal that the name is mistyped.
+// The command signal sends a signal to a job. A job keeps a signal of any name, so only a note can reveal that the name
+// is mistyped.
 
 const signalLong = `Sends a signal to a job. Its value is JSON, which you pass like the payload of enqueue: as an argument,
 or on standard input. Without a value, it is null.

@@ -14,8 +14,8 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 )
 
-// The commands pause and resume, and the names of tasks. Shells complete these names, and the commands print a note if a name is
-// unknown. An unknown task can still be paused, because it may be deployed later.
+// The commands pause and resume, and the names of tasks. Shells complete these names, and the commands print a note if
+// a name is unknown. An unknown task can still be paused, because it may be deployed later.
 
 func (a *app) pauseCommand() *cobra.Command {
 	return a.taskCommand("paused", (*rebase.Queue).PauseTask, &cobra.Command{

@@ -14,7 +14,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
-// The command unsubscribe ends a subscription. It asks first, because the task never gets the events that are published afterwards.
+// The command unsubscribe ends a subscription. It asks first, because the task never gets the events that are published
+// afterwards.
 
 const unsubscribeLong = `Ends the subscription of a task to a topic, so that later events make no jobs of the task. Use it for
 a service that has stopped for good. stats lists the subscriptions.

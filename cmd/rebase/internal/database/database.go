@@ -1,7 +1,8 @@
-// Package database connects the commands to PostgreSQL. It limits the time of each statement, and contains the statements that
-// rebase.Queue does not offer: they count events and find the names of tasks.
+// Package database connects the commands to PostgreSQL. It limits the time of each statement, and contains the
+// statements that rebase.Queue does not offer: they count events and find the names of tasks.
 //
-// The address of the database contains a password. Reason and WithoutAddress return texts of errors without the address.
+// The address of the database contains a password. Reason and WithoutAddress return texts of errors without the
+// address.
 package database
 
 import (
@@ -26,8 +27,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// A DB is a connection with a time limit for each statement. If this time or an interrupt ends a statement, pgx also cancels the
-// statement on the server, and closing the pool waits for that. So no statement continues after the command has ended.
+// A DB is a connection with a time limit for each statement. If this time or an interrupt ends a statement, pgx also
+// cancels the statement on the server, and closing the pool waits for that. So no statement continues after the command
+// has ended.
 type DB struct {
 	Pool    pg.Pool
 	Queue   *rebase.Queue
@@ -104,7 +106,8 @@ func (d *DB) Job(ctx context.Context, id int64) (*rebase.Job, error) {
 	return d.Queue.Job(ctx, id)
 }
 
-// Waits adds the waits of the jobs to a map, by id. The row of a job that waits for a signal contains only the deadline.
+// Waits adds the waits of the jobs to a map, by id. The row of a job that waits for a signal contains only the
+// deadline.
 func (d *DB) Waits(ctx context.Context, jobs []*rebase.Job, into map[int64]listing.Wait) error {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
@@ -129,8 +132,8 @@ func (d *DB) Schedules(ctx context.Context, visit func(*rebase.ScheduleState) er
 	return nil
 }
 
-// settingsSQL makes a transaction independent of the role's settings. The planner then knows the parameters, which it needs to
-// use partial indexes.
+// settingsSQL makes a transaction independent of the role's settings. The planner then knows the parameters, which it
+// needs to use partial indexes.
 const settingsSQL = `
 select pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), pg_catalog.set_config('client_encoding', 'UTF8', true),
   pg_catalog.set_config('jit', 'off', true), pg_catalog.set_config('plan_cache_mode', 'force_custom_plan', true), pg_catalog.set_config('lock_timeout', '2s', true),

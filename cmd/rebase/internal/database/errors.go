@@ -17,9 +17,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// The errors of the database. Only the parser of an address knows the position of its password. Therefore error messages contain
-// only the cause, and no part of the address: not even the host that could not be resolved, or the parameter that the server
-// rejected.
+// The errors of the database. Only the parser of an address knows the position of its password. Therefore error
+// messages contain only the cause, and no part of the address: not even the host that could not be resolved, or the
+// parameter that the server rejected.
 
 // errTooLong is the cause of a context that --timeout has ended.
 var errTooLong = errors.New("the database took longer than --timeout")
@@ -54,8 +54,8 @@ func TooLong(err error) bool {
 	return errors.Is(err, errTooLong) || errors.Is(err, context.DeadlineExceeded) || cancelled
 }
 
-// Reason returns the text of an error of the database or of the connection. It returns "" for any other error. timeout is that of
-// the statements.
+// Reason returns the text of an error of the database or of the connection. It returns "" for any other error. timeout
+// is that of the statements.
 func Reason(err error, timeout time.Duration, s pg.Schema) string {
 	if e, ok := errors.AsType[*pgconn.ConnectError](err); ok {
 		return "the database can't be reached: " + causes(errors.Unwrap(e))
@@ -123,8 +123,8 @@ func cause(err error) string {
 	return err.Error()
 }
 
-// secret matches an address that was passed as an argument or as the value of another flag, including the quotation marks
-// that errors add.
+// secret matches an address that was passed as an argument or as the value of another flag, including the quotation
+// marks that errors add.
 var secret = regexp.MustCompile(`"(\\.|[^"\\])*(postgres(ql)?://|password=)(\\.|[^"\\])*"|\S*(postgres(ql)?://|password=)\S*`)
 
 // WithoutAddress returns the text of any other error, with "(not shown)" in the place of addresses.

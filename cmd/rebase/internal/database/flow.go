@@ -9,11 +9,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// The number of jobs that are enqueued and end per second, by task. The sums in rebase.activity are too coarse for this, and contain
-// no enqueues. Each query therefore reads the rows with higher ids, and the rows that ended later, than those of the last query.
-// Both use an index and have a limit, so the cost does not depend on the size of the table.
+// The number of jobs that are enqueued and end per second, by task. The sums in rebase.activity are too coarse for
+// this, and contain no enqueues. Each query therefore reads the rows with higher ids, and the rows that ended later,
+// than those of the last query. Both use an index and have a limit, so the cost does not depend on the size of the
+// table.
 //
-// Every row is counted once. A query therefore ignores the last half second, in which other transactions may still commit.
+// Every row is counted once. A query therefore ignores the last half second, in which other transactions may still
+// commit.
 
 // flowCap is the maximum number of rows of a kind that a query reads.
 const flowCap = 20_000
@@ -38,15 +40,15 @@ type Flow struct {
 const (
 	flowNowSQL = `select now() - interval '500 ms'`
 
-	// flowBeginSQL finds, among the newest jobs, the id after which jobs are less than ten seconds old, and whether all of
-	// these jobs are. It relies on the primary key.
+	// flowBeginSQL finds, among the newest jobs, the id after which jobs are less than ten seconds old, and whether all
+	// of these jobs are. It relies on the primary key.
 	flowBeginSQL = `
 select coalesce(min(x.id) filter (where x.created_at > $1::timestamptz) - 1, max(x.id), 0),
   count(*) filter (where x.created_at > $1::timestamptz) >= $2
 from (select p.id, p.created_at from rebase.jobs p order by p.id desc limit $2) x`
 
-	// flowSQL relies on the primary key, jobs_finished_at and jobs_dead. Transactions do not commit in the order of their ids,
-	// so counting ends with the highest id that is half a second old.
+	// flowSQL relies on the primary key, jobs_finished_at and jobs_dead. Transactions do not commit in the order of
+	// their ids, so counting ends with the highest id that is half a second old.
 	flowSQL = `
 with fresh as materialized (
   select p.id, p.task, p.created_at from rebase.jobs p

@@ -9,9 +9,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// A Search reads the jobs that a filter selects, in pages. If no index serves the filter, the database may have to read the whole
-// history to fill a page. Each page therefore has --timeout. A search that takes longer ends, and the command prints how far it
-// came and a command that continues it.
+// A Search reads the jobs that a filter selects, in pages. If no index serves the filter, the database may have to read
+// the whole history to fill a page. Each page therefore has --timeout. A search that takes longer ends, and the command
+// prints how far it came and a command that continues it.
 type Search struct {
 	DB     *DB
 	Filter rebase.Filter
@@ -25,14 +25,15 @@ type Search struct {
 // searchPage is the maximum number of jobs in a page.
 const searchPage = 200
 
-// The library sorts the members of a family or a sequence again for each page, so these pages are larger. pageBytes limits their payloads.
+// The library sorts the members of a family or a sequence again for each page, so these pages are larger. pageBytes
+// limits their payloads.
 const (
 	familyPage = 20_000
 	pageBytes  = 64 << 20
 )
 
-// Each calls visit for the next jobs, at most limit of them. If limit is zero, it calls visit for all. An error of the search comes
-// after the jobs that were found before it.
+// Each calls visit for the next jobs, at most limit of them. If limit is zero, it calls visit for all. An error of the
+// search comes after the jobs that were found before it.
 func (s *Search) Each(ctx context.Context, limit int, visit func(*rebase.Job) error) error {
 	for n := 0; limit == 0 || n < limit; {
 		size := searchPage

@@ -8,8 +8,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// taskNamesSQL finds the tasks of unfinished jobs, by a loose scan of jobs_unfinished, of live workers and of schedules. It does
-// not read finished jobs.
+// taskNamesSQL finds the tasks of unfinished jobs, by a loose scan of jobs_unfinished, of live workers and of
+// schedules. It does not read finished jobs.
 const taskNamesSQL = `
 with recursive found (task) as (
   (select p.task from rebase.jobs p where p.finished_at is null and p.crashes = 0 order by p.task limit 1)

@@ -8,7 +8,8 @@ import (
 	"github.com/rebasejobs/rebase/webhook"
 )
 
-// The endpoints of webhooks can be listed, disabled and enabled without their key, because only URLs, secrets and headers are sealed.
+// The endpoints of webhooks can be listed, disabled and enabled without their key, because only URLs, secrets and
+// headers are sealed.
 
 // keyless is the webhook.Sealer of a process without the key.
 type keyless struct{}
@@ -21,7 +22,8 @@ func (keyless) Open(context.Context, []byte, []byte) ([]byte, error) { return ni
 // webhooksPatience limits the wait for a database that does not respond. The dashboard also starts without one.
 const webhooksPatience = 5 * time.Second
 
-// Webhooks returns a dispatcher that cannot send, for the endpoints of a webhook.PGStore. It returns an error if it cannot list them.
+// Webhooks returns a dispatcher that cannot send, for the endpoints of a webhook.PGStore. It returns an error if it
+// cannot list them.
 func (d *DB) Webhooks(ctx context.Context) (*webhook.Dispatcher, error) {
 	ctx, cancel := context.WithTimeout(ctx, webhooksPatience)
 	defer cancel()

@@ -76,8 +76,8 @@ func Code(err error) int {
 	return Failed
 }
 
-// Message returns the text of an error without the prefix of the package. timeout is the value of --timeout. The caller must escape
-// the text, because it may contain text from a row.
+// Message returns the text of an error without the prefix of the package. timeout is the value of --timeout. The caller
+// must escape the text, because it may contain text from a row.
 func Message(err error, timeout time.Duration, s pg.Schema) string {
 	if reason := database.Reason(err, timeout, s); reason != "" {
 		return reason

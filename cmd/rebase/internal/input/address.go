@@ -8,8 +8,8 @@ import (
 
 // The address of the database. It contains a password, so errors do not quote it.
 
-// Address returns the pool's configuration, without any I/O. If url, the value of --database-url, is "", the address is in the
-// environment.
+// Address returns the pool's configuration, without any I/O. If url, the value of --database-url, is "", the address is
+// in the environment.
 func Address(url string, env func(string) string) (*pgxpool.Config, error) {
 	field := "--database-url"
 	address := url
@@ -32,8 +32,8 @@ func parseAddress(field, address string) (*pgxpool.Config, error) {
 	return config, nil
 }
 
-// misread reports whether a part of the password was mistaken for the host. The first @ of a URL ends the password, and a /
-// before it ends the host, so that another @ remains.
+// misread reports whether a part of the password was mistaken for the host. The first @ of a URL ends the password, and
+// a / before it ends the host, so that another @ remains.
 func misread(address string) bool {
 	scheme, rest, _ := strings.Cut(address, "://")
 	if scheme != "postgres" && scheme != "postgresql" {

@@ -37,7 +37,8 @@ func TakesID(ids *[]int64, least, most int) cobra.PositionalArgs {
 	return cobra.MatchAll(Takes(least, most), func(cmd *cobra.Command, args []string) error { return TakesIDs(ids, 1, 1)(cmd, args[:1]) })
 }
 
-// TakesFlags rejects arguments, for commands that select jobs by flags. The error suggests instead, the command for single jobs.
+// TakesFlags rejects arguments, for commands that select jobs by flags. The error suggests instead, the command for
+// single jobs.
 func TakesFlags(s *pg.Schema, instead string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 {

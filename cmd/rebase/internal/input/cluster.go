@@ -12,8 +12,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// The flags that name a database or a cluster. Flags take precedence over the environment. Errors do not quote a value of --nodes,
-// because it contains a password.
+// The flags that name a database or a cluster. Flags take precedence over the environment. Errors do not quote a value
+// of --nodes, because it contains a password.
 
 // A Target contains the values of --database-url, --schema, --citus and --nodes.
 type Target struct {
@@ -49,8 +49,8 @@ func (t Target) QueueSchema(given bool, env func(string) string) (pg.Schema, err
 	return s, err
 }
 
-// Cluster returns the table of a Citus cluster, or the nodes of a cluster of plain databases. If both are empty, the target is one
-// database. It does no I/O.
+// Cluster returns the table of a Citus cluster, or the nodes of a cluster of plain databases. If both are empty, the
+// target is one database. It does no I/O.
 func (t Target) Cluster(env func(string) string) (table string, nodes []Node, err error) {
 	hasAddress := t.Citus != "" || t.URL != ""
 	switch listed := strings.Fields(env("REBASE_NODES")); {

@@ -16,7 +16,8 @@ type NotConfirmedError struct{ reason string }
 
 func (e *NotConfirmedError) Error() string { return "not confirmed: " + e.reason }
 
-// Confirm asks the question. Only the whole word "yes" confirms. After any other answer, the error is a *NotConfirmedError.
+// Confirm asks the question. Only the whole word "yes" confirms. After any other answer, the error is a
+// *NotConfirmedError.
 func Confirm(ctx context.Context, p *terminal.Printer, question string) error {
 	if !p.InTTY {
 		return &NotConfirmedError{question + " Standard input is not a terminal; to confirm, pass --yes"}

@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// The flags that select jobs. They are the fields of rebase.Filter, and the same for all commands that list or change jobs by
-// filter. The commands differ only in the statuses that they can select.
+// The flags that select jobs. They are the fields of rebase.Filter, and the same for all commands that list or change
+// jobs by filter. The commands differ only in the statuses that they can select.
 
 var statuses = []string{"pending", "running", "failed", "succeeded", "cancelled"}
 
@@ -90,8 +90,8 @@ func (f *Filter) Check() (err error) {
 	return err
 }
 
-// CheckChoice reports an error unless either args, which are ids, or the flags select jobs. A flag without a value is an error,
-// because the variable of a script may be empty by mistake. The command would then change too many jobs.
+// CheckChoice reports an error unless either args, which are ids, or the flags select jobs. A flag without a value is
+// an error, because the variable of a script may be empty by mistake. The command would then change too many jobs.
 func (f *Filter) CheckChoice(args []string) error {
 	var selects, empty []string
 	f.set.VisitAll(func(flag *pflag.Flag) {
@@ -120,7 +120,8 @@ func (f *Filter) CheckChoice(args []string) error {
 	return nil
 }
 
-// Wanted returns the statuses to search one after the other. The status "" stands for all, which one search reads together.
+// Wanted returns the statuses to search one after the other. The status "" stands for all, which one search reads
+// together.
 func (f *Filter) Wanted() []string {
 	all := f.Statuses
 	if len(all) > 2 {
@@ -162,8 +163,9 @@ func (f *Filter) Filter(now time.Time) rebase.Filter {
 	return f.values
 }
 
-// Continue returns the arguments of the command that continues a search with the remaining statuses after a cursor. left is the number of jobs
-// that are missing to --limit. The command line does not contain the address of the database.
+// Continue returns the arguments of the command that continues a search with the remaining statuses after a cursor.
+// left is the number of jobs that are missing to --limit. The command line does not contain the address of the
+// database.
 func (f *Filter) Continue(left int, statuses []string, cursor string) string {
 	var b strings.Builder
 	b.WriteString(strings.TrimPrefix(f.cmd.CommandPath(), "rebase "))

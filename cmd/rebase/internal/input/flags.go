@@ -13,8 +13,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
-// The values of flags and arguments. Each value is checked when it is parsed, before the command connects. The error names the
-// flag and the value.
+// The values of flags and arguments. Each value is checked when it is parsed, before the command connects. The error
+// names the flag and the value.
 
 // WantTime describes the input of notation.ParseTime.
 const WantTime = "want a time with its zone, such as 2026-03-01T12:00:00Z or '2026-03-01 12:00+01', or a date such as 2026-03-01 (UTC)"
@@ -90,8 +90,8 @@ func parseIDs(args []string) ([]int64, error) {
 	return ids, nil
 }
 
-// IDs are the value of a flag: a list of ids, separated by commas or spaces. An empty list is an error, because the variable of a
-// script may be empty by mistake.
+// IDs are the value of a flag: a list of ids, separated by commas or spaces. An empty list is an error, because the
+// variable of a script may be empty by mistake.
 type IDs []int64
 
 // Type returns the word for the value in help texts.

@@ -1,5 +1,5 @@
-// Package input reads the values that a user passes to a command: arguments, flags, the address of the database, and the payload on
-// standard input. It also reads the confirmation of a change.
+// Package input reads the values that a user passes to a command: arguments, flags, the address of the database, and
+// the payload on standard input. It also reads the confirmation of a change.
 //
 // It checks each value before the command connects. An error contains the name of the flag or argument, and the value.
 package input

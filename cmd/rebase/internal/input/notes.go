@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Some command lines are valid, but probably do not mean what their author wants: a flag that occurs twice, an empty value, a number
-// with a leading zero. Scripts may rely on them, so they keep their meaning and get a note.
+// Some command lines are valid, but probably do not mean what their author wants: a flag that occurs twice, an empty
+// value, a number with a leading zero. Scripts may rely on them, so they keep their meaning and get a note.
 
 // A watched value remembers each text that it was set to.
 type watched struct {
@@ -35,7 +35,8 @@ func (w *watched) decimal() (string, bool) {
 	return strconv.FormatInt(n, 10), err == nil && strings.HasPrefix(w.Type(), "int")
 }
 
-// Watch prepares the flags of a command and its subcommands for Notes. It leaves out switches, and flags that may be repeated.
+// Watch prepares the flags of a command and its subcommands for Notes. It leaves out switches, and flags that may be
+// repeated.
 func Watch(cmd *cobra.Command) {
 	watch := func(f *pflag.Flag) {
 		switch f.Value.(type) {

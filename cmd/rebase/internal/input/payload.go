@@ -24,15 +24,15 @@ import (
 )
 
 // The payload of enqueue is an argument, or standard input if the argument is "-". Without an argument, enqueue reads
-// standard input if it is a file or a pipe, so that a redirected payload is not lost. Editors and PowerShell write UTF-16,
-// or UTF-8 with a byte-order mark. Both are converted to plain UTF-8 here. The library checks whether the result is JSON
-// that can be stored.
+// standard input if it is a file or a pipe, so that a redirected payload is not lost. Editors and PowerShell write
+// UTF-16, or UTF-8 with a byte-order mark. Both are converted to plain UTF-8 here. The library checks whether the
+// result is JSON that can be stored.
 
 // maxInput is the maximum number of bytes that are read from standard input. The library's own limit is 1 MiB.
 const maxInput = 2 << 20
 
-// inputPatience is the time for which enqueue waits for the first byte of a pipe without the argument "-". Some programs
-// leave the standard input of a command open and never write to it.
+// inputPatience is the time for which enqueue waits for the first byte of a pipe without the argument "-". Some
+// programs leave the standard input of a command open and never write to it.
 const inputPatience = 5 * time.Second
 
 // A JSON is an argument that is read in this way.
@@ -91,7 +91,8 @@ func (j JSON) Read(ctx context.Context, s terminal.Streams, args []string) (json
 	}
 	// Other text may be the remaining lines of a loop's input, or the rest of a script.
 	if begin := bytes.TrimSpace(text); !bytes.HasPrefix(begin, []byte("{")) && !bytes.HasPrefix(begin, []byte("[")) {
-		return nil, &UsageError{j.Name + " from standard input", format.Plural(len(raw), "byte"), // the text itself may be secret
+		// the text itself may be secret
+		return nil, &UsageError{j.Name + " from standard input", format.Plural(len(raw), "byte"),
 			"is not a JSON object or array. Add the argument - to send it, or < /dev/null for " + j.without}
 	}
 	return text, nil
@@ -134,8 +135,8 @@ func (j JSON) readInput(ctx context.Context, s terminal.Streams, giveUp <-chan t
 	}
 }
 
-// toUTF8 removes a byte-order mark and converts UTF-16. JSON begins with an ASCII character and contains no NUL, so a zero
-// in the first two bytes means UTF-16 even without a mark.
+// toUTF8 removes a byte-order mark and converts UTF-16. JSON begins with an ASCII character and contains no NUL, so a
+// zero in the first two bytes means UTF-16 even without a mark.
 func (j JSON) toUTF8(raw []byte) (json.RawMessage, error) {
 	var order binary.ByteOrder
 	switch {

@@ -177,8 +177,8 @@ func rate(x float64) string {
 	return format.Number(int64(x + 0.5))
 }
 
-// PrintOutage reports why there is no new frame. On a terminal, the report replaces the line with the time, and the cursor
-// returns to the end of the frame.
+// PrintOutage reports why there is no new frame. On a terminal, the report replaces the line with the time, and the
+// cursor returns to the end of the frame.
 func (p *Printer) PrintOutage(reason string) {
 	text := Clean(reason) + ". Trying again"
 	if p.OutTTY && !p.JSON {

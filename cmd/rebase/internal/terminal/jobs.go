@@ -266,7 +266,8 @@ func outcomeCell(outcome string) cell {
 	return cell{Clean(outcome), styles[outcome]}
 }
 
-// wrap breaks a sentence into lines that fit the terminal. The further lines begin with indent, and the first one follows such a text.
+// wrap breaks a sentence into lines that fit the terminal. The further lines begin with indent, and the first one
+// follows such a text.
 func (p *Printer) wrap(s, indent string) string {
 	if !p.OutTTY {
 		return s

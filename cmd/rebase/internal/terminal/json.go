@@ -8,11 +8,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
-// JSON output. The names are those of the columns, and they never change. A null in the table is null in JSON, never "" or a
-// zero time.
+// JSON output. The names are those of the columns, and they never change. A null in the table is null in JSON, never ""
+// or a zero time.
 
-// PrintJSON prints one value on one line. It escapes control characters that encoding/json leaves in strings, and characters
-// that change the direction of text, so that the output is safe on a terminal.
+// PrintJSON prints one value on one line. It escapes control characters that encoding/json leaves in strings, and
+// characters that change the direction of text, so that the output is safe on a terminal.
 func (p *Printer) PrintJSON(v any) error {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)

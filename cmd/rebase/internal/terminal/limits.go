@@ -13,7 +13,8 @@ import (
 
 // The limits of tasks and lanes, with their reasons.
 
-// PrintLimits prints the limits of a task and its lanes or, if lane is not "", of that lane. It reports whether it has printed any.
+// PrintLimits prints the limits of a task and its lanes or, if lane is not "", of that lane. It reports whether it has
+// printed any.
 func (p *Printer) PrintLimits(t *rebase.TaskStats, lane string) (some bool, err error) {
 	set := t.Limits
 	all := inForce(t)
@@ -104,8 +105,8 @@ func inForce(t *rebase.TaskStats) []rebase.Limits {
 	return append(all, slices.DeleteFunc(slices.Clone(t.Limits), func(l rebase.Limits) bool { return l.Lane == "" })...)
 }
 
-// inForceFor returns the limits that apply now to a lane or, if it is "", to the task. The rate that the workers declare is the first
-// one, unless another rate overrides it.
+// inForceFor returns the limits that apply now to a lane or, if it is "", to the task. The rate that the workers
+// declare is the first one, unless another rate overrides it.
 func inForceFor(t *rebase.TaskStats, lane string) []rebase.Limits {
 	set := ofLane(t.Limits, lane)
 	rate := t.Rate

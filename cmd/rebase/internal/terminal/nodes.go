@@ -61,8 +61,8 @@ func (p *Printer) PrintNodes(nodes []NodeRecord) error {
 	return nil
 }
 
-// PrintOfNode prints the output of a command on a node, with the name of the node: in each object of JSON, above a long text, and
-// otherwise before each line.
+// PrintOfNode prints the output of a command on a node, with the name of the node: in each object of JSON, above a long
+// text, and otherwise before each line.
 func (p *Printer) PrintOfNode(name string, out []byte, long bool) {
 	switch {
 	case p.JSON:

@@ -9,8 +9,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
-// Rates, limits, topics, blocked sequences, and jobs that the database rejects. The commands stats and watch print them in tables
-// below the tasks, and only if there are any.
+// Rates, limits, topics, blocked sequences, and jobs that the database rejects. The commands stats and watch print them
+// in tables below the tasks, and only if there are any.
 
 // notesMax is the maximum number of rows in such a table. There can be a limit for each customer.
 const notesMax = 20
@@ -53,8 +53,8 @@ func (p *Printer) notes(w io.Writer, s *rebase.Stats) {
 	}
 }
 
-// jobless reports whether a task has no jobs. Stats contains such a task because of its limits or topics, and does not count its
-// workers.
+// jobless reports whether a task has no jobs. Stats contains such a task because of its limits or topics, and does not
+// count its workers.
 func jobless(t *rebase.TaskStats) bool {
 	return t.Ready+t.Scheduled+t.Running+t.ClaimedAhead+t.DeadLetters+t.Replacements == 0 && t.OldestReady == 0
 }

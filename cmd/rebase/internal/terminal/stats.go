@@ -65,8 +65,8 @@ func warn(text string, bad bool, s style) cell {
 	return cell{text, s}
 }
 
-// stateCell returns the reason why a task's jobs do not run, if there is one, its findings, and the number of enqueues that wait for
-// a worker. verdict may be nil.
+// stateCell returns the reason why a task's jobs do not run, if there is one, its findings, and the number of enqueues
+// that wait for a worker. verdict may be nil.
 func stateCell(x rebase.TaskStats, s *rebase.Stats, verdict *health.Report) cell {
 	var c cell
 	switch {
@@ -165,7 +165,8 @@ type taskRecord struct {
 	Symptoms symptomsRecord `json:"symptoms"`
 }
 
-// symptomsRecord contains the symptoms of a task. The trend is "stalled", "growing", "shrinking" or "unknown", and empty if no job is late.
+// symptomsRecord contains the symptoms of a task. The trend is "stalled", "growing", "shrinking" or "unknown", and
+// empty if no job is late.
 type symptomsRecord struct {
 	StartWithin float64  `json:"start_within_seconds"`
 	Late        float64  `json:"late_seconds"`

@@ -9,9 +9,9 @@ import (
 	"github.com/mattn/go-runewidth"
 )
 
-// Tables for terminals. Columns are aligned by the width of each character on a terminal, and the last column is cut at the
-// edge. Cells contain text that is already escaped. Colours appear only on a terminal, and every coloured value is also
-// readable without them.
+// Tables for terminals. Columns are aligned by the width of each character on a terminal, and the last column is cut at
+// the edge. Cells contain text that is already escaped. Colours appear only on a terminal, and every coloured value is
+// also readable without them.
 
 // A style is a code of the terminal's "select graphic rendition".
 type style string
@@ -42,12 +42,12 @@ type cell struct {
 	style style
 }
 
-// A Table is printed in parts, so that a long listing does not need to be in memory. Its columns can become wider from part to
-// part, but never narrower.
+// A Table is printed in parts, so that a long listing does not need to be in memory. Its columns can become wider from
+// part to part, but never narrower.
 type Table struct {
 	p *Printer
-	// A heading that begins with ">" is for a column of numbers. One that ends with "?" is for a column that is left out until it has
-	// a value. The headings are then printed again.
+	// A heading that begins with ">" is for a column of numbers. One that ends with "?" is for a column that is left
+	// out until it has a value. The headings are then printed again.
 	heads []string
 	rows  [][]cell
 	wide  []int
@@ -144,8 +144,8 @@ func (t *Table) line(row []cell) string {
 	return b.String()
 }
 
-// fit cuts a text that begins at the given column at the edge of the terminal. If the output is not a terminal, the limit is a
-// fixed width.
+// fit cuts a text that begins at the given column at the edge of the terminal. If the output is not a terminal, the
+// limit is a fixed width.
 func (p *Printer) fit(text string, at int) string {
 	room := 200
 	if p.OutTTY {

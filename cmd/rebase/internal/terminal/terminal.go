@@ -1,4 +1,5 @@
-// Package terminal prints the jobs, schedules, limits and statistics of a queue: as text for people, or as JSON for programs.
+// Package terminal prints the jobs, schedules, limits and statistics of a queue: as text for people, or as JSON for
+// programs.
 //
 // Results go to Out, and messages to Err. All text from the database is escaped before it is printed.
 package terminal
@@ -43,9 +44,9 @@ func Standard() Streams {
 	}
 }
 
-// redirected reports whether f is a pipe, or a file at its beginning. If the shell has read a part of the file, the file is
-// the input of a loop, or the script itself. Sockets do not count, because sshd and Node.js pass one to each command and
-// leave it open.
+// redirected reports whether f is a pipe, or a file at its beginning. If the shell has read a part of the file, the
+// file is the input of a loop, or the script itself. Sockets do not count, because sshd and Node.js pass one to each
+// command and leave it open.
 func redirected(f *os.File) bool {
 	info, err := f.Stat()
 	if err != nil {

@@ -14,15 +14,17 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
-// Text and numbers for terminals. All text from a row passes through Clean or cleanLines before it is printed. Payloads and
-// errors may come from third parties, and must not move the cursor, change the title of the window or the direction of text.
+// Text and numbers for terminals. All text from a row passes through Clean or cleanLines before it is printed. Payloads
+// and errors may come from third parties, and must not move the cursor, change the title of the window or the direction
+// of text.
 
 // Clean returns the text as a single line, with escapes instead of control characters.
 func Clean(s string) string { return oneLine.Replace(string(format.Visible([]byte(s)))) }
 
 var oneLine = strings.NewReplacer("\n", `\n`, "\t", `\t`)
 
-// Label formats the name of a task, lane, key or schedule. It adds quotes if the name has spaces that would be invisible.
+// Label formats the name of a task, lane, key or schedule. It adds quotes if the name has spaces that would be
+// invisible.
 func Label(s string) string {
 	if s != strings.Join(strings.Fields(s), " ") {
 		return strconv.Quote(s)

@@ -12,10 +12,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
-// The verdict. Package health decides what is wrong and what to do. This file only translates each next step to commands.
+// The verdict. Package health decides what is wrong and what to do. This file only translates each next step to
+// commands.
 //
-// A printed command is safe to paste: it only reads, is undone by its opposite, or changes exactly the job that its sentence names.
-// Other actions depend on a condition that only the operator can check, so no command performs them.
+// A printed command is safe to paste: it only reads, is undone by its opposite, or changes exactly the job that its
+// sentence names. Other actions depend on a condition that only the operator can check, so no command performs them.
 
 var levelStyles = map[health.Level]style{health.OK: green, health.Watch: yellow, health.Unknown: yellow, health.Act: red}
 

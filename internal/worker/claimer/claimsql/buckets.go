@@ -1,7 +1,8 @@
 package claimsql
 
-// A task with a rate has a bucket of tokens in rebase.buckets, and a lane with a rate has one in rebase.lane_buckets. A bucket is
-// one time: when it is full again. Without a row, it is full. Only claims that hold the task's Lock take tokens.
+// A task with a rate has a bucket of tokens in rebase.buckets, and a lane with a rate has one in rebase.lane_buckets. A
+// bucket is one time: when it is full again. Without a row, it is full. Only claims that hold the task's Lock take
+// tokens.
 
 // A bucket is the alias of a row with the columns rate, burst, and full_at or tokens.
 type bucket string
@@ -15,8 +16,9 @@ func (b bucket) tokens() string {
 		` * greatest(extract(epoch from ` + b.column(`full_at`) + ` - now())::float8, 0), 0) end`
 }
 
-// stale reports whether the bucket needs more time to fill than an empty one: it was written before the clock was set back, or with
-// another rate. This transaction may have begun before that of the last claim, so only the statement's own time shows that.
+// stale reports whether the bucket needs more time to fill than an empty one: it was written before the clock was set
+// back, or with another rate. This transaction may have begun before that of the last claim, so only the statement's
+// own time shows that.
 func (b bucket) stale() string {
 	return `extract(epoch from ` + b.column(`full_at`) + ` - clock_timestamp())::float8 * ` + b.column(`rate`) + ` > ` + b.column(`burst`)
 }
@@ -26,9 +28,9 @@ func (b bucket) fullAt(left string) string {
 	return `now() + (` + b.column(`burst`) + ` - (` + left + `)) / ` + b.column(`rate`) + ` * interval '1 second'`
 }
 
-// wait is the number of microseconds until the next claim, if the given number of tokens is left. Claims for single tokens would be too
-// frequent, so it is 50 ms if the burst allows it. It counts from the statement's own time, because a full bucket loses the time by
-// which a claim is late.
+// wait is the number of microseconds until the next claim, if the given number of tokens is left. Claims for single
+// tokens would be too frequent, so it is 50 ms if the burst allows it. It counts from the statement's own time, because
+// a full bucket loses the time by which a claim is late.
 func (b bucket) wait(left string) string {
 	rate := b.column(`rate`)
 	return `((greatest(1 - ` + left + `, least(` + b.column(`burst`) + ` / 2 - ` + left + `, ` + rate + ` / 20)) / ` + rate +
@@ -68,8 +70,8 @@ func (f form) laneBucket() string {
     offset 0`
 }
 
-// spendInLanes is spend for the lanes. It also returns resting: a JSON object of the lanes in which a job waits for a token, each
-// with the microseconds until its next claim. A claim without the lock can only underestimate these times.
+// spendInLanes is spend for the lanes. It also returns resting: a JSON object of the lanes in which a job waits for a
+// token, each with the microseconds until its next claim. A claim without the lock can only underestimate these times.
 func (f form) spendInLanes(index string) string {
 	if !f.LaneRates || f.List {
 		return `, resting as (select null::jsonb as lanes)`
@@ -95,9 +97,9 @@ func (f form) spendInLanes(index string) string {
 )`
 }
 
-// Sweep deletes at most $1 buckets of lanes that are full, and returns their number and the microseconds until the next of the
-// others is full. It keeps buckets that have just become full, because their lanes are probably busy. It reads the whole table: an
-// index on full_at would make each token more expensive.
+// Sweep deletes at most $1 buckets of lanes that are full, and returns their number and the microseconds until the next
+// of the others is full. It keeps buckets that have just become full, because their lanes are probably busy. It reads
+// the whole table: an index on full_at would make each token more expensive.
 const Sweep = `
 with gone as (
   delete from rebase.lane_buckets b

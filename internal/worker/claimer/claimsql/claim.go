@@ -3,17 +3,17 @@ package claimsql
 import "github.com/rebasejobs/rebase/internal/schema"
 
 // A claim locks rows, writes a random token into them, and inserts the token and the ids into rebase.claims. The claims
-// differ in how they choose the rows. Their parameters $1 to $4 are the token, the worker, the lease, and whether the jobs start
-// immediately.
+// differ in how they choose the rows. Their parameters $1 to $4 are the token, the worker, the lease, and whether the
+// jobs start immediately.
 //
-// The lock is FOR NO KEY UPDATE, which is what the update needs. FOR UPDATE would skip a job while a transaction is open that
-// has inserted a row with a foreign key to it.
+// The lock is FOR NO KEY UPDATE, which is what the update needs. FOR UPDATE would skip a job while a transaction is
+// open that has inserted a row with a foreign key to it.
 
 // take returns the common table expression c, which claims the rows whose ctids a query returns.
 //
-// The form is `ctid = any(array(subquery))`, because PostgreSQL runs that subquery once. With `id in (select … limit n … skip
-// locked)`, it may run the subquery more than once and claim more than n jobs. A claim changes no indexed column, so it is a
-// HOT update.
+// The form is `ctid = any(array(subquery))`, because PostgreSQL runs that subquery once. With `id in (select … limit n
+// … skip locked)`, it may run the subquery more than once and claim more than n jobs. A claim changes no indexed
+// column, so it is a HOT update.
 func (f form) take(tasksAndLanes, ctids string) string {
 	chosen := when(f.only > 0, `j.id = any(`+f.only.String()+`::bigint[]) and `) + `j.ctid = any(array(` + ctids + `))`
 	if f.List { // $1 to $4 must occur, because PostgreSQL derives their types from their use
@@ -38,7 +38,8 @@ func (f form) take(tasksAndLanes, ctids string) string {
 )`
 }
 
-// The columns tasks and lanes of rebase.claims, by which counted claims skip a row. They may name more than the claim has taken.
+// The columns tasks and lanes of rebase.claims, by which counted claims skip a row. They may name more than the claim
+// has taken.
 const (
 	// ofCounted is for counted claims. It lists the lane of each job, because DISTINCT would sort the jobs.
 	ofCounted = `array[$5::text], array_agg(c.lane)`
@@ -46,7 +47,8 @@ const (
 	ofSkim = `array_agg(c.task), null`
 	// ofOne is for ClaimOne.
 	ofOne = `array[$5::text], null`
-	// ofPlain is for Claim, which sorts its jobs only to keep a long list of tasks out of the row. Its lanes rarely have limits.
+	// ofPlain is for Claim, which sorts its jobs only to keep a long list of tasks out of the row. Its lanes rarely
+	// have limits.
 	ofPlain = `case when cardinality($9::text[]) < 10 then $9::text[] else (select array_agg(distinct x.task) from c x) end, null`
 )
 
@@ -75,9 +77,9 @@ func (f form) setMaxAttempts() string {
     end`)
 }
 
-// Claim claims at most $8 jobs from the lanes $5 in that order, each from its floor ($6, $7). The lanes from $10 to $11 belong to the
-// task $9, which gets at most $12 jobs, and at most $13 of each lane. It relies on jobs_unfinished. The conditions on tasks and
-// lanes are inside the subqueries. Otherwise these would lock rows in vain.
+// Claim claims at most $8 jobs from the lanes $5 in that order, each from its floor ($6, $7). The lanes from $10 to $11
+// belong to the task $9, which gets at most $12 jobs, and at most $13 of each lane. It relies on jobs_unfinished. The
+// conditions on tasks and lanes are inside the subqueries. Otherwise these would lock rows in vain.
 var Claim = &Query{claims: true, text: func(f form) string {
 	return `with ` + f.take(ofPlain, `
     select x.ctid
@@ -103,8 +105,8 @@ var Claim = &Query{claims: true, text: func(f form) string {
 select * from c`
 }}
 
-// ClaimOne claims the next due job of task $5 or, if $6 is not 0, the job with this id, even if it is not due. It relies on
-// jobs_unfinished and jobs_reaped, or on the primary key.
+// ClaimOne claims the next due job of task $5 or, if $6 is not 0, the job with this id, even if it is not due. It
+// relies on jobs_unfinished and jobs_reaped, or on the primary key.
 var ClaimOne = &Query{claims: true, inTest: true, text: func(f form) string {
 	return `with ` + f.take(ofOne, `
     select p.ctid

@@ -2,8 +2,8 @@ package claimsql
 
 import "github.com/rebasejobs/rebase/internal/schema"
 
-// The conditions under which a job p may start. Claims and polls use the same fragments, so a poll finds the jobs that a
-// claim takes. A new condition on a job belongs into pending, and one on a task or a lane into opens.
+// The conditions under which a job p may start. Claims and polls use the same fragments, so a poll finds the jobs that
+// a claim takes. A new condition on a job belongs into pending, and one on a task or a lane into opens.
 
 // The predicates of the partial indexes. The planner uses such an index only if the statement repeats its predicate.
 const (
@@ -29,8 +29,8 @@ func unpaused(task string) string {
 // wholeTask is the lane of the row of rebase.limits that applies to a task.
 const wholeTask = `''`
 
-// limits returns an expression over the row o of rebase.limits, or null if there is no row. Unlike a join, the subquery is
-// one probe of the primary key whatever the statistics are.
+// limits returns an expression over the row o of rebase.limits, or null if there is no row. Unlike a join, the subquery
+// is one probe of the primary key whatever the statistics are.
 func (f form) limits(expression, task, lane string) string {
 	if !f.Limits {
 		return `null`
@@ -38,7 +38,8 @@ func (f form) limits(expression, task, lane string) string {
 	return `(select ` + expression + ` from rebase.limits o where o.task = ` + task + ` and o.lane = ` + lane + `)`
 }
 
-// opens is the time before which no job of a lane may start: the lane is paused, or a service refuses calls. It can be null.
+// opens is the time before which no job of a lane may start: the lane is paused, or a service refuses calls. It can be
+// null.
 func (f form) opens(task, lane string) string {
 	return f.limits(`case when o.paused then `+schema.Parked+` else o.held_until end`, task, lane) + `::timestamptz`
 }
@@ -48,8 +49,8 @@ func (f form) open(task, lane string) string {
 	return `(` + f.opens(task, lane) + ` > now()) is not true`
 }
 
-// unlimited reports whether no limit applies to a lane. Claims that do not count leave out all other lanes, so a limit applies
-// from its commit on, before workers have noticed it.
+// unlimited reports whether no limit applies to a lane. Claims that do not count leave out all other lanes, so a limit
+// applies from its commit on, before workers have noticed it.
 func (f form) unlimited(task, lane string) string {
 	return f.limits(schema.Limiting, task, lane) + ` is not true`
 }

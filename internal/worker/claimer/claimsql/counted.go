@@ -5,14 +5,14 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/stop"
 )
 
-// A counted claim obeys the limits that hold over all workers: it counts the running jobs of a task, and takes the tokens of its
-// rates. Its parameters are the task ($5), the maximum number of jobs ($6), the number of lanes that share them ($7), and what the
-// code declares: the slots of a lane ($8), the rate and the burst of the task ($9, $10) and those of a lane ($11, $12). Values in
-// rebase.limits override these.
+// A counted claim obeys the limits that hold over all workers: it counts the running jobs of a task, and takes the
+// tokens of its rates. Its parameters are the task ($5), the maximum number of jobs ($6), the number of lanes that
+// share them ($7), and what the code declares: the slots of a lane ($8), the rate and the burst of the task ($9, $10)
+// and those of a lane ($11, $12). Values in rebase.limits override these.
 
-// Lock makes workers count for the task $1 one after the other. It is a statement of its own, because the claim must see what the
-// previous holder of the lock has committed. It does not wait, because a frozen process would stop the claims of all workers.
-// Instead, it tells the claim through a setting of the transaction whether the lock was free.
+// Lock makes workers count for the task $1 one after the other. It is a statement of its own, because the claim must
+// see what the previous holder of the lock has committed. It does not wait, because a frozen process would stop the
+// claims of all workers. Instead, it tells the claim through a setting of the transaction whether the lock was free.
 const Lock = `select set_config('rebase.counting', pg_try_advisory_xact_lock(` + schema.LimitLock + `, hashtext($1::text))::text, true)`
 
 // ClaimCounted claims from the lanes $13 in that order, each from its floor ($14, $15). It relies on jobs_unfinished.
@@ -20,8 +20,8 @@ var ClaimCounted = &Query{claims: true, text: func(f form) string {
 	return f.counted(inUnfinished, `rows from (unnest($13::text[]), unnest($14::timestamptz[]), unnest($15::bigint[]))`)
 }}
 
-// ClaimIsolated claims isolated jobs: those that may have killed their workers. It relies on jobs_reaped, and jumps from lane to
-// lane, because DISTINCT would read all isolated jobs for each one that is claimed.
+// ClaimIsolated claims isolated jobs: those that may have killed their workers. It relies on jobs_reaped, and jumps
+// from lane to lane, because DISTINCT would read all isolated jobs for each one that is claimed.
 var ClaimIsolated = &Query{claims: true, text: func(f form) string {
 	first := func(condition string) string {
 		return `
@@ -41,8 +41,9 @@ var ClaimIsolated = &Query{claims: true, text: func(f form) string {
   )`)
 }}
 
-// counted returns a counted claim from the given lanes. Its result has at least one row. The last columns are the share of a lane,
-// the stop.Reason if a limit has cut the claim short, the microseconds until the next tokens and, in the first row, the throttled lanes.
+// counted returns a counted claim from the given lanes. Its result has at least one row. The last columns are the share
+// of a lane, the stop.Reason if a limit has cut the claim short, the microseconds until the next tokens and, in the
+// first row, the throttled lanes.
 func (f form) counted(index, lanes string) string {
 	return `with ` + f.busy(index) + `, ` + f.allowance() + `, ` + f.lanes(lanes) + `, ` + f.take(ofCounted, `
     select y.ctid
@@ -74,8 +75,8 @@ func (f form) busy(index string) string {
 )`
 }
 
-// countedLanes are the lanes whose running jobs matter, or null for all lanes. Unless the task has a limit of slots, these are the lanes of
-// the claim. A claim of isolated jobs does not know its lanes in advance.
+// countedLanes are the lanes whose running jobs matter, or null for all lanes. Unless the task has a limit of slots,
+// these are the lanes of the claim. A claim of isolated jobs does not know its lanes in advance.
 func (f form) countedLanes(index string) string {
 	if index == inReaped {
 		return `null`
@@ -111,8 +112,8 @@ func (f form) allowance() string {
 )`
 }
 
-// lanes returns those of the given lanes that are open, with their buckets. free is the number of jobs that their slots and tokens
-// allow, or null if they have no limit.
+// lanes returns those of the given lanes that are open, with their buckets. free is the number of jobs that their slots
+// and tokens allow, or null if they have no limit.
 func (f form) lanes(from string) string {
 	return `lanes as materialized (
   select l.*, k.*, least(

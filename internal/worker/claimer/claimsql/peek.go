@@ -1,7 +1,7 @@
 package claimsql
 
-// Peek returns for each task of $1 in how many microseconds its first pending job is due, or null if it has none. It ends a skim.
-// Unlike Poll, it ignores pauses and limits and returns no lanes, so it needs only one probe in each of
+// Peek returns for each task of $1 in how many microseconds its first pending job is due, or null if it has none. It
+// ends a skim. Unlike Poll, it ignores pauses and limits and returns no lanes, so it needs only one probe in each of
 // jobs_unfinished, jobs_due and jobs_reaped. Without jobs_due, and for isolated jobs, any pending job counts as due.
 // Measured: at 10 jobs a second, a poll in its place doubles the buffers of a job, and costs 28 % more CPU time.
 var Peek = &Query{text: func(f form) string {

@@ -2,8 +2,8 @@ package claimsql
 
 // These statements only read. Their results determine which lanes a worker claims from, and how long it sleeps.
 
-// Open returns the id of the oldest open transaction and, if $1, an id that is drawn now. The first cannot be compared with
-// pg_snapshot_xmax, which is not above the ids of all transactions that are open.
+// Open returns the id of the oldest open transaction and, if $1, an id that is drawn now. The first cannot be compared
+// with pg_snapshot_xmax, which is not above the ids of all transactions that are open.
 const Open = `
 select pg_snapshot_xmin(pg_current_snapshot())::text::bigint, case when $1::boolean then pg_current_xact_id()::text::bigint else 0 end`
 
@@ -23,10 +23,11 @@ const since = ` and p.run_at <= now() and p.run_at > case when t.age = 0 then '-
 //   - whether a due job is in a lane that is not open
 //   - whether claims must count, and whether a handler has returned RateLimited lately
 //
-// If $4 is not 0, it reads only the newest jobs that became due within so many microseconds, and neither isolated nor future jobs. It is
-// then cheap during a backlog and while an old snapshot is held.
+// If $4 is not 0, it reads only the newest jobs that became due within so many microseconds, and neither isolated nor
+// future jobs. It is then cheap during a backlog and while an old snapshot is held.
 //
-// A plain subquery is one probe for each task. PostgreSQL may hash exists(), and would then read the index of all tasks.
+// A plain subquery is one probe for each task. PostgreSQL may hash exists(), and would then read the index of all
+// tasks.
 var Poll = &Query{text: func(f form) string {
 	limits := `false, false`
 	if f.Limits { // they rely on limits_counted and limits_held
@@ -81,9 +82,9 @@ cross join lateral (
 
 // walk finds the first pending job of each lane, with one probe of jobs_unfinished for each.
 //
-// With jobs_due, it is needed only if many jobs are due, because otherwise the newest ones are all. After 32 lanes, it then stops
-// only at due jobs. The index scan passes a hundred future jobs in the time of one probe, which suits many small lanes. The first
-// probes suit a few lanes with very many future jobs.
+// With jobs_due, it is needed only if many jobs are due, because otherwise the newest ones are all. After 32 lanes, it
+// then stops only at due jobs. The index scan passes a hundred future jobs in the time of one probe, which suits many
+// small lanes. The first probes suit a few lanes with very many future jobs.
 func (f form) walk() string {
 	return when(f.DueIndex, `newest as materialized (
     select p.lane, `+f.pending()+` as waits
@@ -109,8 +110,8 @@ func (f form) walk() string {
   )`
 }
 
-// Head finds the first job of each lane ($1, $2) below a key ($3, $4), and measures its own time. PostgreSQL evaluates the target list
-// in order, and "offset 0" preserves that order. It relies on jobs_unfinished.
+// Head finds the first job of each lane ($1, $2) below a key ($3, $4), and measures its own time. PostgreSQL evaluates
+// the target list in order, and "offset 0" preserves that order. It relies on jobs_unfinished.
 var Head = &Query{text: func(f form) string {
 	return `
 select l.ord::int, h.run_at, h.id, (extract(epoch from clock_timestamp() - h.began) * 1000000)::bigint

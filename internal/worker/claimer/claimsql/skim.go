@@ -2,11 +2,13 @@ package claimsql
 
 import "github.com/rebasejobs/rebase/internal/schema"
 
-// Skim reads at most $6 due jobs of the tasks $5, in all lanes, that have been due for less than $7. If there are at most $8, it claims those
-// that no limit affects. For the tasks $9, that number is $10. It returns a row for each job that it has read, which ends with the task, the
-// lane, and whether the job is isolated. It relies on jobs_unfinished, jobs_due and jobs_reaped.
+// Skim reads at most $6 due jobs of the tasks $5, in all lanes, that have been due for less than $7. If there are at
+// most $8, it claims those that no limit affects. For the tasks $9, that number is $10. It returns a row for each job
+// that it has read, which ends with the task, the lane, and whether the job is isolated. It relies on jobs_unfinished,
+// jobs_due and jobs_reaped.
 //
-// A task with a pause is left out, so that its jobs hide no others. A job with a replacement is left to a claim, which applies that first.
+// A task with a pause is left out, so that its jobs hide no others. A job with a replacement is left to a claim, which
+// applies that first.
 //
 // The second check of status and run_at only avoids a needless lock: a row that has changed since the snapshot has a
 // new ctid, which the update cannot see.
@@ -38,7 +40,8 @@ var Skim = &Query{claims: true, text: func(f form) string {
 select c.*, d.task, d.lane, d.crashes::int from due d left join c on c.id = d.id`
 }}
 
-// inLanes selects the unfinished jobs that have a lane. An index of one page has never had an entry, and needs no probe for each task.
+// inLanes selects the unfinished jobs that have a lane. An index of one page has never had an entry, and needs no probe
+// for each task.
 func (f form) inLanes() string {
 	if f.DueIndex {
 		return inDue + ` and (select pg_relation_size('rebase.jobs_due') > 8192)`

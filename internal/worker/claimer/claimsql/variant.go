@@ -1,7 +1,8 @@
 // Package claimsql contains every statement with which a worker searches for due jobs or claims them.
 //
-// A worker pays only for the features that it uses, so the text of a statement depends on the schema and on the worker's options.
-// Each statement is a function of a form, and joins the fragments of conditions.go. [Variant.Statement] caches the texts.
+// A worker pays only for the features that it uses, so the text of a statement depends on the schema and on the
+// worker's options. Each statement is a function of a form, and joins the fragments of conditions.go.
+// [Variant.Statement] caches the texts.
 package claimsql
 
 import (
@@ -22,8 +23,8 @@ type Query struct {
 // A Variant selects the text of the statements. The zero Variant is for the oldest schema and a worker without options.
 type Variant struct {
 	Options
-	// MaxAttempts are those of the Tasks. A claim writes them into the rows of jobs that were enqueued without MaxAttempts.
-	// There the reaper and workers of other versions also find them.
+	// MaxAttempts are those of the Tasks. A claim writes them into the rows of jobs that were enqueued without
+	// MaxAttempts. There the reaper and workers of other versions also find them.
 	Tasks       []string
 	MaxAttempts []int32
 	Except      []int64 // jobs that all statements leave out

@@ -1,13 +1,14 @@
 // Package floor keeps claims away from index entries that PostgreSQL cannot remove.
 //
-// While a transaction holds an old snapshot, the index entries of finished jobs remain, and every claim that starts at the head
-// of its lane reads all of them. A floor is a key in memory from which claims start instead.
+// While a transaction holds an old snapshot, the index entries of finished jobs remain, and every claim that starts at
+// the head of its lane reads all of them. A floor is a key in memory from which claims start instead.
 //
-// A floor is only a hint, because jobs can appear below it: a transaction commits late, a job is given back, or a lock is
-// released. Therefore the head of the lane is checked, for a small part of the time. If there is a job below the floor,
-// the next claim starts there. A lane whose head is cheap to check has no floor.
+// A floor is only a hint, because jobs can appear below it: a transaction commits late, a job is given back, or a lock
+// is released. Therefore the head of the lane is checked, for a small part of the time. If there is a job below the
+// floor, the next claim starts there. A lane whose head is cheap to check has no floor.
 //
-// Measured: after 60,000 jobs under a snapshot, a drain without floors reads eight times the buffers, and takes 3.5 times the CPU time.
+// Measured: after 60,000 jobs under a snapshot, a drain without floors reads eight times the buffers, and takes 3.5
+// times the CPU time.
 package floor
 
 import (
@@ -45,8 +46,8 @@ const (
 
 	// Gap is the shortest time between the checks of a lane with a floor.
 	Gap = 5 * time.Millisecond
-	// Lag is the distance of a floor from the clock. Transactions that commit in another order than they began insert jobs a
-	// little below the newest key.
+	// Lag is the distance of a floor from the clock. Transactions that commit in another order than they began insert
+	// jobs a little below the newest key.
 	Lag = 50 * time.Millisecond
 )
 
@@ -63,8 +64,9 @@ type Floor struct {
 // cost returns the time that a check takes. The shorter of the last two counts, because the machine may have been busy.
 func (f *Floor) cost() time.Duration { return min(f.costs[0], f.costs[1]) }
 
-// pause returns the time between two checks of the given cost. Checks use a twentieth of the recorder's time: results wait for
-// them, and every worker checks the same heads. Under an old snapshot, a check takes longer with each job that ends.
+// pause returns the time between two checks of the given cost. Checks use a twentieth of the recorder's time: results
+// wait for them, and every worker checks the same heads. Under an old snapshot, a check takes longer with each job that
+// ends.
 func pause(cost time.Duration) time.Duration { return min(20*cost, longestPause) }
 
 // InUse reports whether the lane has a floor.
@@ -81,9 +83,9 @@ func (f *Floor) Start() Key {
 // Forget makes the next claim start at the head.
 func (f *Floor) Forget() { f.key = Key{} }
 
-// Advance records a claim of n jobs with the given highest key. A full claim shows how far the lane was emptied, even if that
-// is below the old floor. Another claim only shows that nothing was left up to there. now is the database's clock. A floor
-// above it, after the clock was set back, would hide every new job.
+// Advance records a claim of n jobs with the given highest key. A full claim shows how far the lane was emptied, even
+// if that is below the old floor. Another claim only shows that nothing was left up to there. now is the database's
+// clock. A floor above it, after the clock was set back, would hide every new job.
 func (f *Floor) Advance(top Key, n int, full bool, now time.Time) {
 	f.rows += n
 	if lag := now.Add(-Lag); top.At.After(lag) {
@@ -121,7 +123,8 @@ func (f *Floor) Check(now time.Time) (below Key, isFloor bool) {
 	return Highest, false
 }
 
-// Checked ends a check, with the first job that was found. If it is below the floor, Checked lowers the floor and returns true.
+// Checked ends a check, with the first job that was found. If it is below the floor, Checked lowers the floor and
+// returns true.
 func (f *Floor) Checked(found *Key, isFloor bool, cost time.Duration) (lower bool) {
 	f.costs = [2]time.Duration{cost, f.costs[0]}
 	switch {

@@ -15,8 +15,8 @@ import (
 // A Lane is a lane of a task. The jobs without a lane are in the lane "".
 type Lane struct{ Task, Name string }
 
-// Lanes contains the floors of the lanes that a worker claims from. It is also a duty of the recorder, which checks the heads of
-// these lanes.
+// Lanes contains the floors of the lanes that a worker claims from. It is also a duty of the recorder, which checks the
+// heads of these lanes.
 type Lanes struct {
 	*loop.Timer
 	Config
@@ -135,7 +135,8 @@ func (l *Lanes) due(now time.Time) (due []head, next time.Time) {
 	for lane, f := range l.floors {
 		when := f.Due()
 		if when.IsZero() && f.claims != l.claims && f.Start() != Lowest {
-			// The lane is quiet, perhaps because its jobs are below the floor. No poll finds them while other lanes have jobs.
+			// The lane is quiet, perhaps because its jobs are below the floor. No poll finds them while other lanes
+			// have jobs.
 			when = f.checked.Add(max(time.Second, pause(f.cost()), loop.Pause(all)))
 		}
 		switch {

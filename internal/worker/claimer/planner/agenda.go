@@ -7,11 +7,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// Claims and polls are for backlogs. A task is open while it may have one. Otherwise it is closed, and only skims read it. A worker that
-// is awake does not skim, and treats all tasks as open.
+// Claims and polls are for backlogs. A task is open while it may have one. Otherwise it is closed, and only skims read
+// it. A worker that is awake does not skim, and treats all tasks as open.
 //
-// Tasks are opened and closed only between two steps. An event that arrives during a step leaves a mark, so it takes effect after the
-// result of that step, and is not lost.
+// Tasks are opened and closed only between two steps. An event that arrives during a step leaves a mark, so it takes
+// effect after the result of that step, and is not lost.
 
 // An agenda contains the tasks that the next claim is for.
 type agenda struct {
@@ -33,8 +33,8 @@ func (a *agenda) open(tasks ...*task) {
 	a.afterPoll = false
 }
 
-// beginBacklog opens the task. The mean time of its handlers belongs to the last backlog: with it, a worker could claim a burst of long
-// jobs ahead while other workers are idle.
+// beginBacklog opens the task. The mean time of its handlers belongs to the last backlog: with it, a worker could claim
+// a burst of long jobs ahead while other workers are idle.
 func (t *task) beginBacklog() {
 	if !t.open {
 		t.Mean = 0
@@ -42,8 +42,8 @@ func (t *task) beginBacklog() {
 	t.open = true
 }
 
-// resume records that a limit allows a claim of the task again. That claim needs no poll. Measured: with one, a backlog with LaneRate
-// costs 92 % more CPU time.
+// resume records that a limit allows a claim of the task again. That claim needs no poll. Measured: with one, a backlog
+// with LaneRate costs 92 % more CPU time.
 func (a *agenda) resume(t *task) {
 	a.limitEnded = true
 	t.resumed = true

@@ -9,8 +9,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/turns"
 )
 
-// The reply to a claim moves the turns, throttles tasks and lanes, and determines whether a claim or a poll follows. Package stop has a
-// table of the reasons why a claim stops.
+// The reply to a claim moves the turns, throttles tasks and lanes, and determines whether a claim or a poll follows.
+// Package stop has a table of the reasons why a claim stops.
 
 // Claimed takes the result of a claim that was committed. The dispatcher must have received its jobs.
 func (p *Planner) Claimed(c *Claim, now time.Time) {
@@ -79,8 +79,8 @@ func reasonOf(b *turns.Batch, full bool) stop.Reason {
 	return stop.NoJob
 }
 
-// checkResumedLanes opens the task later if a lane that may have been throttled has delivered no job, and is neither queued nor throttled now.
-// Another session may have locked the job, and only polls keep trying such jobs.
+// checkResumedLanes opens the task later if a lane that may have been throttled has delivered no job, and is neither
+// queued nor throttled now. Another session may have locked the job, and only polls keep trying such jobs.
 func (p *Planner) checkResumedLanes(t *task, part *turns.Part, now time.Time) {
 	lanes := &t.throttle.Lanes
 	if !lanes.Unpolled() {
@@ -95,7 +95,8 @@ func (p *Planner) checkResumedLanes(t *task, part *turns.Part, now time.Time) {
 	}
 }
 
-// afterClaim plans what follows a claim that has found the given number of jobs. more reports that other jobs probably wait.
+// afterClaim plans what follows a claim that has found the given number of jobs. more reports that other jobs probably
+// wait.
 func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 	needsRead := !p.sleep.Asleep() || slices.ContainsFunc(r.tasks, func(t *task) bool { return t.open && !t.throttled() })
 	switch {
@@ -113,8 +114,8 @@ func (p *Planner) afterClaim(r *Room, jobs int, more bool, now time.Time) {
 	}
 }
 
-// afterJobs plans what follows a claim that has found jobs, and has emptied the lanes that the worker knows. Measured: closing
-// tasks without a poll saves a beating worker 11 % of its round trips.
+// afterJobs plans what follows a claim that has found jobs, and has emptied the lanes that the worker knows. Measured:
+// closing tasks without a poll saves a beating worker 11 % of its round trips.
 func (p *Planner) afterJobs(r *Room, jobs int, now time.Time) {
 	switch {
 	case jobs >= r.jobs || p.Once:

@@ -2,22 +2,25 @@ package planner
 
 import "time"
 
-// One read of the table is enough for a new job, so the workers with the same tasks take shifts. They agree on the shifts without a
-// message: package listener gives them the same list of members, and the server's clock.
+// One read of the table is enough for a new job, so the workers with the same tasks take shifts. They agree on the
+// shifts without a message: package listener gives them the same list of members, and the server's clock.
 //
-// A shift only postpones a worker's read, and never replaces it. So a wrong list or clock can delay a job, but cannot hide it.
+// A shift only postpones a worker's read, and never replaces it. So a wrong list or clock can delay a job, but cannot
+// hide it.
 //
-// Measured: without shifts, three workers cost the server 2.2 times the CPU time, and sixteen need 16 round trips instead of 1.4.
+// Measured: without shifts, three workers cost the server 2.2 times the CPU time, and sixteen need 16 round trips
+// instead of 1.4.
 
 const (
 	// Beat is the time between the skims of a crew while enqueues do not notify.
 	Beat = 22 * time.Millisecond
-	// Shift is the time for which one worker reads for its crew. A longer shift gathers more results into one round, but jobs wait that
-	// long if the worker has died.
+	// Shift is the time for which one worker reads for its crew. A longer shift gathers more results into one round,
+	// but jobs wait that long if the worker has died.
 	Shift = 11 * Beat
 )
 
-// A Crew is a worker's place among the listening workers with the same tasks. In the zero value, the worker is always on shift.
+// A Crew is a worker's place among the listening workers with the same tasks. In the zero value, the worker is always
+// on shift.
 type Crew struct {
 	Size, Rank    int
 	Server, Local time.Time // the same moment, by the two clocks

@@ -1,5 +1,5 @@
-// Package planner makes all decisions of a worker's claimer. It has no connection and reads no clock, so package simulation can run
-// whole fleets without a database. Each call gets the time, and is made under the dispatcher's lock.
+// Package planner makes all decisions of a worker's claimer. It has no connection and reads no clock, so package
+// simulation can run whole fleets without a database. Each call gets the time, and is made under the dispatcher's lock.
 //
 // # The design
 //
@@ -7,19 +7,23 @@
 //
 //  1. [Planner.Next] chooses one [Step] at a time. The claimer carries it out, and passes the result back.
 //  2. A task is *open* while it may have a backlog, and otherwise *closed* (agenda.go).
-//  3. A worker without a backlog is *asleep*, even while its handlers run: enqueues notify it with a *wake-up* or, while those are
-//     frequent, it reads in each *beat* of 22 ms instead (package sleep).
-//  4. The sleeping workers with the same tasks form a *crew*, and take *shifts*. Only the one on shift reads, unless it has no room and
-//     *yields* a task to the others (crew.go).
-//  5. That read is a *skim*. It claims the due jobs of closed tasks if they all fit and no limit applies, and otherwise opens their
-//     tasks. A *peek* at its end finds the time of the next job (skim.go).
-//  6. A *claim* fills the worker's *room*: its free slots, and the jobs that they finish until the next claim (room.go). It takes from the
-//     known lanes of the open tasks, by priorities and *turns* (package turns), and starts at their *floors* (package floor).
-//  7. A task with any limit has *counted* claims, and is *throttled* until a token, a slot or a change resumes it (package throttle).
-//  8. One statement, the *poll*, reads the due lanes, the limits, the time of the next job, and the *isolated* jobs, which may have killed a
-//     worker. It comes before a claim if the known lanes are old (learn.go).
-//  9. A poll also follows a claim that has emptied the known lanes, and then closes the tasks without due jobs (poll.go).
-//  10. If the database rejects a claim, the claimer *sifts* it: it halves the claim until the rejected jobs are alone (sift.go).
+//  3. A worker without a backlog is *asleep*, even while its handlers run: enqueues notify it with a *wake-up* or,
+//     while those are frequent, it reads in each *beat* of 22 ms instead (package sleep).
+//  4. The sleeping workers with the same tasks form a *crew*, and take *shifts*. Only the one on shift reads, unless it
+//     has no room and *yields* a task to the others (crew.go).
+//  5. That read is a *skim*. It claims the due jobs of closed tasks if they all fit and no limit applies, and otherwise
+//     opens their tasks. A *peek* at its end finds the time of the next job (skim.go).
+//  6. A *claim* fills the worker's *room*: its free slots, and the jobs that they finish until the next claim
+//     (room.go). It takes from the known lanes of the open tasks, by priorities and *turns* (package turns), and starts
+//     at their *floors* (package floor).
+//  7. A task with any limit has *counted* claims, and is *throttled* until a token, a slot or a change resumes it
+//     (package throttle).
+//  8. One statement, the *poll*, reads the due lanes, the limits, the time of the next job, and the *isolated* jobs,
+//     which may have killed a worker. It comes before a claim if the known lanes are old (learn.go).
+//  9. A poll also follows a claim that has emptied the known lanes, and then closes the tasks without due jobs
+//     (poll.go).
+//  10. If the database rejects a claim, the claimer *sifts* it: it halves the claim until the rejected jobs are alone
+//     (sift.go).
 //
 // # Steps
 //
@@ -42,6 +46,7 @@
 //
 // # Measurements
 //
-// A comment that begins with "Measured" states what happened when its mechanism alone was switched off: on PostgreSQL 15 with two
-// cores, in single runs of both variants at the same time. Round trips are for each job, and come from package simulation.
+// A comment that begins with "Measured" states what happened when its mechanism alone was switched off: on PostgreSQL
+// 15 with two cores, in single runs of both variants at the same time. Round trips are for each job, and come from
+// package simulation.
 package planner

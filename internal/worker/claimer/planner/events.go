@@ -6,8 +6,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/sleep"
 )
 
-// Other goroutines report events at any time, even while a step is under way. An event changes the alarm, or leaves a mark for the
-// next call of Next. It never changes the lane queues, which the step under way relies on.
+// Other goroutines report events at any time, even while a step is under way. An event changes the alarm, or leaves a
+// mark for the next call of Next. It never changes the lane queues, which the step under way relies on.
 
 // Notified takes a wake-up: a job of the task has become pending.
 func (p *Planner) Notified(task string, now time.Time) {
@@ -41,8 +41,8 @@ func (p *Planner) Placed(c Crew) {
 	p.alarm.Signal.Set()
 }
 
-// Enqueued records that this process has enqueued a job of the task. notifies reports that sleeping workers are notified, and
-// committed that the transaction has ended. Enqueued reports whether this worker serves the task.
+// Enqueued records that this process has enqueued a job of the task. notifies reports that sleeping workers are
+// notified, and committed that the transaction has ended. Enqueued reports whether this worker serves the task.
 func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time) bool {
 	t := p.byName[task]
 	noWakeup := !notifies || !p.sleep.Asleep()
@@ -52,7 +52,8 @@ func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time)
 		return false
 	case p.sleep.Beating():
 	case notifies && p.sleep.Settled():
-		// The notification usually arrives before the reply to the commit. If it does not follow, the connection has broken unnoticed.
+		// The notification usually arrives before the reply to the commit. If it does not follow, the connection has
+		// broken unnoticed.
 		if committed && !p.sleep.NotifiedSince(now.Add(-Beat)) {
 			p.alarm.ClaimTaskBy(t.Task, now.Add(Beat))
 		}
@@ -66,8 +67,8 @@ func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time)
 	return true
 }
 
-// Listening records that the connection for notifications works, or has broken. In both cases the worker holds no locks. A claim
-// finds the jobs that were committed before the connection worked. Until it works, the claimer polls.
+// Listening records that the connection for notifications works, or has broken. In both cases the worker holds no
+// locks. A claim finds the jobs that were committed before the connection worked. Until it works, the claimer polls.
 func (p *Planner) Listening(works bool, now time.Time) {
 	p.sleep.StayAwake()
 	p.crew = Crew{}
@@ -89,8 +90,8 @@ func (p *Planner) pollQuickly(now time.Time) {
 	p.alarm.Signal.Set()
 }
 
-// LimitsChanged records that an operator has paused the task or changed its limits. The worker gives back the jobs that it has claimed
-// ahead, and reads the limits before its next claim.
+// LimitsChanged records that an operator has paused the task or changed its limits. The worker gives back the jobs that
+// it has claimed ahead, and reads the limits before its next claim.
 func (p *Planner) LimitsChanged(name string, now time.Time) {
 	t := p.byName[name]
 	if t == nil {

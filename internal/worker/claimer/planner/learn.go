@@ -7,11 +7,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// A claim takes jobs only from the lanes that the worker knows. So if that knowledge is old, an early poll comes before the claim.
+// A claim takes jobs only from the lanes that the worker knows. So if that knowledge is old, an early poll comes before
+// the claim.
 //
-// Most early polls read only the jobs that have become due since the last one. They miss isolated jobs, jobs that are committed late or
-// enqueued for the past, and lanes that open again. A poll from the heads finds them, but its cost grows with the due lanes and under an
-// old snapshot. Each task has its own times, because claims and polls leave out the tasks that are throttled or have no room.
+// Most early polls read only the jobs that have become due since the last one. They miss isolated jobs, jobs that are
+// committed late or enqueued for the past, and lanes that open again. A poll from the heads finds them, but its cost
+// grows with the due lanes and under an old snapshot. Each task has its own times, because claims and polls leave out
+// the tasks that are throttled or have no room.
 
 const (
 	// quickGap is the time between the early polls of a task whose jobs a claim can overlook.
@@ -33,8 +35,8 @@ type knowledge struct {
 	after     string           // the lane after which the next one begins
 }
 
-// earlyPoll returns the poll that must come before a claim of the tasks, or nil. Each plain claim asks for the jobs without a lane, so
-// only the first poll reads them: it lets a new worker begin with the highest priority.
+// earlyPoll returns the poll that must come before a claim of the tasks, or nil. Each plain claim asks for the jobs
+// without a lane, so only the first poll reads them: it lets a new worker begin with the highest priority.
 func (p *Planner) earlyPoll(tasks []*task, now time.Time) *Poll {
 	if !slices.ContainsFunc(tasks, func(t *task) bool { return p.needsPoll(t, now) }) {
 		return nil
@@ -56,7 +58,8 @@ func (p *Planner) earlyPoll(tasks []*task, now time.Time) *Poll {
 	return &Poll{Reads: Reads{Polls: polls, Found: newFindings()}, Early: true, FirstPage: true, asked: polls}
 }
 
-// needsPoll reports whether the task's lanes must be read. If there are priorities, a lower one would get the slot of a task's first lane.
+// needsPoll reports whether the task's lanes must be read. If there are priorities, a lower one would get the slot of a
+// task's first lane.
 func (p *Planner) needsPoll(t *task, now time.Time) bool {
 	gap := max(slowGap, loop.Pause(p.Worker.RTT()))
 	leftOut := p.counts(t) && t.turns.Lanes.Len() == 0

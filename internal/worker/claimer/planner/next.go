@@ -8,7 +8,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/sleep"
 )
 
-// Next chooses among the steps. Whenever it returns a Wait, a timer or the alarm's signal must end that wait as soon as a job can start.
+// Next chooses among the steps. Whenever it returns a Wait, a timer or the alarm's signal must end that wait as soon as
+// a job can start.
 
 // MaxUnsaved is the number of unrecorded results at which a worker stops claiming. Without this limit, a worker that
 // cannot record results would run the whole queue. A worker also stops claiming while it has no connection for results:
@@ -144,7 +145,8 @@ func (p *Planner) resume(now time.Time) {
 	}
 }
 
-// mayAwaitSlot reports whether a job of the task may wait for the slot of a limit, and the worker's next beat would not find that job.
+// mayAwaitSlot reports whether a job of the task may wait for the slot of a limit, and the worker's next beat would not
+// find that job.
 // Measured: without this check, a service with limits needs 10 % more round trips.
 func (p *Planner) mayAwaitSlot(t *task, now time.Time) bool {
 	offShift := p.sleep.Beating() && !p.crew.onShift(loop.Max(now, p.beatAt))
@@ -161,8 +163,8 @@ func (p *Planner) noRoom(now time.Time) Step {
 	return p.waitForTimerOr(now.Add(sleep.LongestPoll), now)
 }
 
-// dropClaim drops a sleeping worker's claim whose tasks all wait for something else: for the end of one of their jobs, for tokens, or for
-// the end of a suspension. Each of these makes a claim due again.
+// dropClaim drops a sleeping worker's claim whose tasks all wait for something else: for the end of one of their jobs,
+// for tokens, or for the end of a suspension. Each of these makes a claim due again.
 func (p *Planner) dropClaim(now time.Time) Step {
 	p.alarm.ClaimBegins(now)
 	p.agenda.claimBegins()
@@ -199,7 +201,8 @@ func (p *Planner) Locked(step Lock, held bool, now time.Time) {
 	}
 }
 
-// Failed takes a step whose round has failed. After an error, nothing is known about the jobs in the table, so a claim is due.
+// Failed takes a step whose round has failed. After an error, nothing is known about the jobs in the table, so a claim
+// is due.
 func (p *Planner) Failed(step Step, now time.Time) {
 	switch s := step.(type) { // otherwise a read that always fails would precede each claim
 	case *Poll:
@@ -210,8 +213,8 @@ func (p *Planner) Failed(step Step, now time.Time) {
 	p.alarm.Wake()
 }
 
-// Drained reports whether RunOnce can end: the last poll began when the worker held no job, and has found none that is due within
-// soon. If only that poll is missing, Drained makes it due.
+// Drained reports whether RunOnce can end: the last poll began when the worker held no job, and has found none that is
+// due within soon. If only that poll is missing, Drained makes it due.
 func (p *Planner) Drained(soon time.Duration, now time.Time) bool {
 	notSuspended := func(t *task) bool { return !p.Rejected.Suspended(t.Name, now) }
 	switch {

@@ -12,8 +12,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// The planner's state consists of its parts and the dispatcher's alarm. The dispatcher's
-// lock guards all of it, because the decision "there is no free slot, so wait" and the event "a slot is free" must not overlap.
+// The planner's state consists of its parts and the dispatcher's alarm. The dispatcher's lock guards all of it, because
+// the decision "there is no free slot, so wait" and the event "a slot is free" must not overlap.
 
 // Config contains what a Planner needs from its claimer.
 type Config struct {
@@ -100,8 +100,8 @@ func (p *Planner) ClaimDue(now time.Time) bool {
 
 func (p *Planner) listening() bool { return p.Worker.Connection() != 0 }
 
-// counts reports whether the task needs counted claims. A plain claim ignores the limits that the code declares, so the answer must not
-// depend on the jobs that the worker has seen.
+// counts reports whether the task needs counted claims. A plain claim ignores the limits that the code declares, so the
+// answer must not depend on the jobs that the worker has seen.
 func (p *Planner) counts(t *task) bool {
 	if t.LaneLimit > 0 || p.ratesLanes(t) {
 		return true

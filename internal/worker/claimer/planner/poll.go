@@ -9,17 +9,21 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/throttle"
 )
 
-// A poll follows a claim that has left tasks open. It closes those without due jobs, and a claim follows for the others. The poll
-// of a worker that is awake counts only if no claim became due while it was under way: it may have passed the task of that job.
+// A poll follows a claim that has left tasks open. It closes those without due jobs, and a claim follows for the
+// others. The poll of a worker that is awake counts only if no claim became due while it was under way: it may have
+// passed the task of that job.
 
 const (
 	// slowPollGap is the shortest time between slow polls.
 	slowPollGap = 5 * time.Millisecond
-	// slowStreak is the number of slow polls in a row that prove a backlog. A new connection or a busy machine causes fewer.
+	// slowStreak is the number of slow polls in a row that prove a backlog. A new connection or a busy machine causes
+	// fewer.
 	slowStreak = 3
-	// manyThrottled is the number of throttled lanes from which polls are slow, because each poll reads all of these lanes.
+	// manyThrottled is the number of throttled lanes from which polls are slow, because each poll reads all of these
+	// lanes.
 	manyThrottled = 100
-	// lateReply is the time after which a reply may have waited for a process that was stopped. Its times do not count from its arrival.
+	// lateReply is the time after which a reply may have waited for a process that was stopped. Its times do not count
+	// from its arrival.
 	lateReply = 100 * time.Millisecond
 	// dueMargin is added to the time until a job is due, so that the claim does not come too early.
 	dueMargin = time.Millisecond / 2
@@ -45,17 +49,19 @@ func (s *polls) claimBegins() {
 	s.justEnded = false
 }
 
-// pollsAreSlow reports whether a poll reads entries that claims skip: those below floors, or the lanes that are throttled.
+// pollsAreSlow reports whether a poll reads entries that claims skip: those below floors, or the lanes that are
+// throttled.
 func (p *Planner) pollsAreSlow() bool {
 	return p.Worker.UsesFloors() || p.throttledLanes() >= manyThrottled
 }
 
-// backlogSlowsPolls reports whether the server needed long for the last polls. Beside a large backlog, a poll passes the future
-// jobs of all lanes. Skims do not, so they continue.
+// backlogSlowsPolls reports whether the server needed long for the last polls. Beside a large backlog, a poll passes
+// the future jobs of all lanes. Skims do not, so they continue.
 func (p *Planner) backlogSlowsPolls() bool { return p.polls.slowRun >= slowStreak }
 
-// delayPoll gives slow polls a small part of the time. No job is claimed during a poll, so a poll also waits until claims have found
-// nothing for as long as it takes. Measured: under an old snapshot, a job otherwise starts after 17 ms instead of 2.
+// delayPoll gives slow polls a small part of the time. No job is claimed during a poll, so a poll also waits until
+// claims have found nothing for as long as it takes. Measured: under an old snapshot, a job otherwise starts after 17
+// ms instead of 2.
 func (p *Planner) delayPoll(now time.Time) {
 	affordable := p.polls.began.Add(max(slowPollGap, loop.Pause(p.polls.took)))
 	quiet := p.pace.found.Add(p.polls.took)
@@ -63,7 +69,8 @@ func (p *Planner) delayPoll(now time.Time) {
 	if now.Before(at) {
 		p.alarm.PostponePoll(at)
 	}
-	if claim := now.Add(sleep.QuickPoll); claim.Before(at) { // claim until the poll, but not so late that the claim interrupts it
+	if claim := now.Add(sleep.QuickPoll); claim.Before(at) {
+		// claim until the poll, but not so late that the claim interrupts it
 		p.alarm.ClaimBy(claim)
 	}
 }
@@ -207,7 +214,8 @@ func (p *Planner) TakePage() *Poll {
 	return page
 }
 
-// idle plans what follows if there is no job to claim. The timers of the tasks are set, and a sleeping worker has that of its full poll.
+// idle plans what follows if there is no job to claim. The timers of the tasks are set, and a sleeping worker has that
+// of its full poll.
 func (p *Planner) idle(now time.Time) {
 	p.d.Changed.Set() // RunOnce may be done
 	if !p.sleep.Asleep() {

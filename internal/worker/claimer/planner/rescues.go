@@ -1,7 +1,7 @@
 package planner
 
-// A rescue is a claim that found jobs only because a timer for lost wake-ups expired: the poll of a sleeping worker, or the recheck of
-// a task that waits for a slot. Tests on a real database count them. No decision depends on them.
+// A rescue is a claim that found jobs only because a timer for lost wake-ups expired: the poll of a sleeping worker, or
+// the recheck of a task that waits for a slot. Tests on a real database count them. No decision depends on them.
 
 type rescues struct {
 	count     int
@@ -40,5 +40,6 @@ func (r *rescues) claimed(t *task, jobs int) {
 	delete(r.rechecked, t)
 }
 
-// Rescues returns the number of rescues. A timer can also expire while the notification is on its way, so a single one proves no fault.
+// Rescues returns the number of rescues. A timer can also expire while the notification is on its way, so a single one
+// proves no fault.
 func (p *Planner) Rescues() int { return p.rescues.count }

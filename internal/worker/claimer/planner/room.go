@@ -8,9 +8,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/turns"
 )
 
-// The room of a claim is the number of free slots, plus the jobs that it takes ahead: as many as the slots can finish while the
-// next claim is under way. A job that is claimed ahead counts as running, so nothing is claimed ahead for a task with limits.
-// The same applies in a group, where the buffer of one task would leave no room for the others.
+// The room of a claim is the number of free slots, plus the jobs that it takes ahead: as many as the slots can finish
+// while the next claim is under way. A job that is claimed ahead counts as running, so nothing is claimed ahead for a
+// task with limits. The same applies in a group, where the buffer of one task would leave no room for the others.
 //
 // Measured: without jobs ahead, a drain takes three times as long, and 44 times if the server is 20 ms away.
 
@@ -76,7 +76,8 @@ func (p *Planner) room(now time.Time) *Room {
 		allAhead += ahead
 		want := t.RoomLocked() + ahead
 		t.Skipped = want <= 0
-		if outranked { // its room for jobs ahead goes to the higher priority, which so need not wait until the buffer is empty
+		if outranked {
+			// its room for jobs ahead goes to the higher priority, which so need not wait until the buffer is empty
 			want = min(want, max(r.free, 0))
 			r.outranked = r.outranked || want == 0
 		}
@@ -106,21 +107,22 @@ func (p *Planner) urgentPriority(tasks []*task, now time.Time) int {
 	return urgent
 }
 
-// claimsAhead reports whether any job may be claimed ahead. An isolated job may kill the process, and with it the jobs that wait there.
+// claimsAhead reports whether any job may be claimed ahead. An isolated job may kill the process, and with it the jobs
+// that wait there.
 func (p *Planner) claimsAhead() bool {
 	isolation := p.d.IsolatedLocked() || slices.ContainsFunc(p.tasks, (*task).isolatedDue)
 	return !isolation && !slices.ContainsFunc(p.tasks, p.needsFreeSlot)
 }
 
-// needsFreeSlot reports whether the next claim of the task would take tokens. No token is returned, so its jobs must start immediately.
-// Jobs that are claimed ahead would take each slot before them.
+// needsFreeSlot reports whether the next claim of the task would take tokens. No token is returned, so its jobs must
+// start immediately. Jobs that are claimed ahead would take each slot before them.
 func (p *Planner) needsFreeSlot(t *task) bool {
 	mayHaveRate := t.Rate > 0 || t.LaneRate > 0 || t.limits.Overridden
 	return mayHaveRate && p.counts(t) && t.hasJobs() && t.RoomLocked() > 0
 }
 
-// nextIsolated returns the task of which the claim also takes an isolated job, or nil. Such a job needs a free slot, and a worker holds
-// only one.
+// nextIsolated returns the task of which the claim also takes an isolated job, or nil. Such a job needs a free slot,
+// and a worker holds only one.
 func (p *Planner) nextIsolated(r *Room) *task {
 	if r.free <= 0 || p.d.IsolatedLocked() || p.d.BufferedLocked() > 0 {
 		return nil
@@ -132,7 +134,8 @@ func (p *Planner) nextIsolated(r *Room) *task {
 	return due[p.order.NextIsolated(len(due))]
 }
 
-// ahead returns how many jobs of the task should wait in the buffer. It returns 0 if jobs are long or their time is unknown.
+// ahead returns how many jobs of the task should wait in the buffer. It returns 0 if jobs are long or their time is
+// unknown.
 func (p *Planner) ahead(t *task) int {
 	short := t.Mean > 0 && t.Mean <= longJob
 	if !short || t.Group != "" || t.limits.RateLimited || p.counts(t) {
@@ -146,7 +149,8 @@ func (p *Planner) ahead(t *task) int {
 }
 
 // leaving returns how many of the task's buffered jobs will have started when the reply to a claim arrives. Over a slow
-// link these are most of them, and a claim that ignored this would fill only half of the room. Measured: 6 % of a drain at 20 ms.
+// link these are most of them, and a claim that ignored this would fill only half of the room. Measured: 6 % of a drain
+// at 20 ms.
 func (p *Planner) leaving(t *task) int {
 	rtt := p.Worker.RTT()
 	if rtt <= refillGap {
@@ -160,8 +164,9 @@ func (p *Planner) finishes(t *task, within time.Duration) float64 {
 	return float64(min(t.Limit, p.d.Concurrency)) * float64(within) / float64(t.Mean)
 }
 
-// aheadCap returns the maximum number of jobs to claim ahead. Over a slow link it grows with the time of a claim, because fewer and
-// larger claims carry the same load. Near the server it does not: larger claims take longer, so it would grow with itself.
+// aheadCap returns the maximum number of jobs to claim ahead. Over a slow link it grows with the time of a claim,
+// because fewer and larger claims carry the same load. Near the server it does not: larger claims take longer, so it
+// would grow with itself.
 func (p *Planner) aheadCap() int {
 	if p.Worker.RTT() > refillGap {
 		return int(min(aheadRows*(1+p.pace.took/refillGap), 4*aheadRows))

@@ -2,11 +2,12 @@ package planner
 
 import "time"
 
-// If the database rejects a claim, the claimer repeats it in parts to find the jobs that are the reason. It takes the rooms for these
-// parts from here, turns them into claims with ClaimOf, and reports each claim that was committed to Claimed.
+// If the database rejects a claim, the claimer repeats it in parts to find the jobs that are the reason. It takes the
+// rooms for these parts from here, turns them into claims with ClaimOf, and reports each claim that was committed to
+// Claimed.
 //
-// Guarantee 10 requires that only those jobs wait. Measured: with 95 rejected jobs, a sift without turns for the other tasks delays their
-// jobs by up to 440 ms instead of 70.
+// Guarantee 10 requires that only those jobs wait. Measured: with 95 rejected jobs, a sift without turns for the other
+// tasks delays their jobs by up to 440 ms instead of 70.
 
 // An Ask is the number of jobs of a task that a claim has asked for.
 type Ask struct {
@@ -23,7 +24,8 @@ func (c *Claim) Asks() []Ask {
 	return asks
 }
 
-// IsolatedRoom returns the room for the claim's isolated job alone, and its task. It returns nil if the claim has not asked for one.
+// IsolatedRoom returns the room for the claim's isolated job alone, and its task. It returns nil if the claim has not
+// asked for one.
 func (c *Claim) IsolatedRoom() (r *Room, task string) {
 	t := c.room.isolated
 	if t == nil {
@@ -34,7 +36,8 @@ func (c *Claim) IsolatedRoom() (r *Room, task string) {
 	return r, t.Name
 }
 
-// RoomOf returns the room for at most limit jobs of the tasks for which match returns true. It returns nil if there is none.
+// RoomOf returns the room for at most limit jobs of the tasks for which match returns true. It returns nil if there is
+// none.
 func (p *Planner) RoomOf(match func(task string) bool, limit int, now time.Time) *Room {
 	all := p.room(now)
 	if all == nil || p.d.StoppingLocked() {

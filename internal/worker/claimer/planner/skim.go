@@ -7,13 +7,14 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// A skim reads the due jobs of closed tasks, in all lanes. If they all fit into the free slots, it claims those that no limit affects, so
-// it needs neither turns nor priorities. It opens the tasks of the jobs that it leaves.
+// A skim reads the due jobs of closed tasks, in all lanes. If they all fit into the free slots, it claims those that no
+// limit affects, so it needs neither turns nor priorities. It opens the tasks of the jobs that it leaves.
 //
-// A worker skims in its shift: the tasks that wake-ups have named, or all tasks in each beat. If it has no room for a job that it has
-// found, it yields the task. The whole crew then reads that task for the rest of the shift.
+// A worker skims in its shift: the tasks that wake-ups have named, or all tasks in each beat. If it has no room for a
+// job that it has found, it yields the task. The whole crew then reads that task for the rest of the shift.
 //
-// Measured: with claims and polls in place of skims, a job reads five to seven times the buffers, and costs 37 to 51 % more CPU time.
+// Measured: with claims and polls in place of skims, a job reads five to seven times the buffers, and costs 37 to 51 %
+// more CPU time.
 
 // MostSkimmed is the number of due jobs that a skim reads.
 const MostSkimmed = 100
@@ -26,7 +27,8 @@ type crewState struct {
 	yieldedUntil time.Time // the end of the shift in which it has last yielded the task
 }
 
-// readAt returns the time from which the worker may read the task. A worker that chooses among priorities needs to know all of them.
+// readAt returns the time from which the worker may read the task. A worker that chooses among priorities needs to know
+// all of them.
 func (p *Planner) readAt(t *task, chooses bool, from time.Time) time.Time {
 	if chooses || !p.sleep.Asleep() || from.Before(t.sharedUntil) {
 		return from
@@ -34,8 +36,9 @@ func (p *Planner) readAt(t *task, chooses bool, from time.Time) time.Time {
 	return p.crew.shift(from)
 }
 
-// noteRead records a read of the task. expected reports a sign of due jobs. A read outside the shift uses up that sign, for which the
-// worker would have yielded in its shift. So it also counts for the crew, unless all members read the task.
+// noteRead records a read of the task. expected reports a sign of due jobs. A read outside the shift uses up that sign,
+// for which the worker would have yielded in its shift. So it also counts for the crew, unless all members read the
+// task.
 func (p *Planner) noteRead(t *task, expected bool, now time.Time) {
 	shared := now.Before(t.sharedUntil)
 	early := expected && !shared
@@ -58,7 +61,8 @@ func (p *Planner) nextReads(now time.Time) (wakeup, beat time.Time) {
 	return wakeup, beat
 }
 
-// hasBlockedJobs reports whether the task has due jobs that wait for the limits of their lanes. They would fill a skim, and hide other jobs.
+// hasBlockedJobs reports whether the task has due jobs that wait for the limits of their lanes. They would fill a skim,
+// and hide other jobs.
 // Measured: alongside a paused lane, skims of such tasks need 2.4 round trips instead of 0.75.
 func (p *Planner) hasBlockedJobs(t *task) bool {
 	atLaneLimit := t.recheck > 0 && p.counts(t)

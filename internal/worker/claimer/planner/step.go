@@ -6,8 +6,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/turns"
 )
 
-// Steps are the planner's output. Each one is at most one round trip, unless the database rejects it. The claimer sets the fields for the results, and passes the
-// step back.
+// Steps are the planner's output. Each one is at most one round trip, unless the database rejects it. The claimer sets
+// the fields for the results, and passes the step back.
 
 // A Step is a Stop, Wait, Lock, Unlock, Yield, *Skim, *Claim or *Poll.
 type Step interface{ step() }
@@ -59,7 +59,8 @@ type Seen struct {
 // A Claim takes jobs.
 type Claim struct {
 	Batches []*turns.Batch
-	// FromHeads makes the batches start at the heads of their lanes, because the jobs that a poll has found may be below the floors.
+	// FromHeads makes the batches start at the heads of their lanes, because the jobs that a poll has found may be
+	// below the floors.
 	FromHeads bool
 	Sent      time.Time // the result
 
@@ -70,8 +71,8 @@ type Claim struct {
 // Room returns the maximum number of jobs.
 func (c *Claim) Room() int { return c.room.jobs }
 
-// A Poll reads which lanes have due jobs, and when the next jobs are due. A task with thousands of due lanes needs several pages, each of
-// which is a step.
+// A Poll reads which lanes have due jobs, and when the next jobs are due. A task with thousands of due lanes needs
+// several pages, each of which is a step.
 type Poll struct {
 	Reads
 	Early     bool // it comes before a claim that is due, so it has one page and closes no task
@@ -103,15 +104,17 @@ func (t TaskPoll) FromHeads() bool { return t.Since.IsZero() }
 
 // Findings are the results of Reads. The keys of the maps are tasks.
 type Findings struct {
-	Sent     time.Time                // when the first round was sent
-	Lanes    map[string][]string      // the lanes that have due jobs
-	Isolated map[string][]string      // the same for isolated jobs
-	After    map[string]string        // the lanes after which the next page begins
-	Next     map[string]time.Duration // until the next job is due, if a poll or a peek has found one; zero if a peek has found a due job
-	Held     map[string]bool          // a due job is in a lane that is paused
-	Limits   map[string]Limits
-	Oldest   int64 // the id of the oldest open transaction
-	Drawn    int64 // the transaction id that a poll has drawn, or 0
+	Sent     time.Time           // when the first round was sent
+	Lanes    map[string][]string // the lanes that have due jobs
+	Isolated map[string][]string // the same for isolated jobs
+	After    map[string]string   // the lanes after which the next page begins
+	// Next is the time until the next job is due, if a poll or a peek has found one; zero if a peek has found a due
+	// job.
+	Next   map[string]time.Duration
+	Held   map[string]bool // a due job is in a lane that is paused
+	Limits map[string]Limits
+	Oldest int64 // the id of the oldest open transaction
+	Drawn  int64 // the transaction id that a poll has drawn, or 0
 }
 
 func newFindings() Findings {

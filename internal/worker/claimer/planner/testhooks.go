@@ -57,8 +57,8 @@ func (p *Planner) ForceClaimAfterPoll(f Force) *Claim {
 	return p.ClaimOf(r)
 }
 
-// Sleeping reports whether the worker relies on its locks, and whether it also knows that no transaction from before them is open and
-// has nothing to do. next is the time until the next claim or poll, or 0 during one.
+// Sleeping reports whether the worker relies on its locks, and whether it also knows that no transaction from before
+// them is open and has nothing to do. next is the time until the next claim or poll, or 0 during one.
 func (p *Planner) Sleeping(now time.Time) (locked, asleep bool, next time.Duration) {
 	if p.alarm.Waits() {
 		next = max(p.NextAlarm(now).Sub(now), 0)

@@ -65,8 +65,8 @@ func (l *List) Add(j Job, now time.Time) (added Job, isNew bool) {
 	return j, j.ID != 0 || l.newlySuspended(j.Task, now)
 }
 
-// newlySuspended reports whether the task was not suspended within the last minute. A task that has more rejected jobs than
-// the list can hold is suspended again and again.
+// newlySuspended reports whether the task was not suspended within the last minute. A task that has more rejected jobs
+// than the list can hold is suspended again and again.
 func (l *List) newlySuspended(task string, now time.Time) bool {
 	last := l.suspended[task]
 	if l.suspended == nil {

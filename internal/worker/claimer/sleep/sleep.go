@@ -1,21 +1,24 @@
 // Package sleep decides whether a claimer relies on notifications, and how long it waits for its next poll.
 //
-// A sleeping worker holds advisory locks, by which transactions that enqueue see that they must notify it. Package listener
-// proves that no wake-up is lost. A worker is asleep in the phases settling, sleeping and beating:
+// A sleeping worker holds advisory locks, by which transactions that enqueue see that they must notify it. Package
+// listener proves that no wake-up is lost. A worker is asleep in the phases settling, sleeping and beating:
 //
 //	phase      polls all tasks                     next phase
 //	awake      PollInterval, doubling to 30 s      locking, when LISTEN works and it has no backlog
 //	locking                                        settling, when it has its locks; otherwise awake
-//	settling   now, then 50 ms, doubling to 30 s   sleeping, when a poll shows that all transactions from before the locks have ended
-//	sleeping   every 30 s: the fallback poll       beating, when wake-ups of any tasks are frequent; the same applies while settling
+//	settling   now, then 50 ms, doubling to 30 s   sleeping, when a poll shows that all transactions from before
+//	                                               the locks have ended
+//	sleeping   every 30 s: the fallback poll       beating, when wake-ups of any tasks are frequent; the same
+//	                                               applies while settling
 //	beating    every 30 s                          locking, when most beats are empty
 //	unlocking                                      awake
 //
-// A worker that has had no free slot for 500 ms is unlocking, and leaves its crew. It is awake immediately when its LISTEN connection
-// breaks. A worker with PollOnly, and RunOnce, stay awake.
+// A worker that has had no free slot for 500 ms is unlocking, and leaves its crew. It is awake immediately when its
+// LISTEN connection breaks. A worker with PollOnly, and RunOnce, stay awake.
 //
-// A sleeping worker also skims all tasks outside its shift, to find jobs without a notification: once in each PollInterval while it has
-// work, and 20, 40, 80 ms … after it has found such a job, or its own process has enqueued one.
+// A sleeping worker also skims all tasks outside its shift, to find jobs without a notification: once in each
+// PollInterval while it has work, and 20, 40, 80 ms … after it has found such a job, or its own process has enqueued
+// one.
 package sleep
 
 import (
@@ -30,22 +33,24 @@ const (
 	LongestPoll = 30 * time.Second
 	// QuickPoll is the time until the first poll of a quick series.
 	QuickPoll = 20 * time.Millisecond
-	// firstStragglerPoll is the time between falling asleep and the first of the polls that find stragglers: jobs of transactions
-	// that were open when the worker took its locks.
+	// firstStragglerPoll is the time between falling asleep and the first of the polls that find stragglers: jobs of
+	// transactions that were open when the worker took its locks.
 	firstStragglerPoll = 50 * time.Millisecond
 
-	// Transactions that notify commit one after the other, whatever their tasks. A worker therefore begins to beat if this many wake-ups
-	// arrive with less than frequentGap between them, on average. Measured: at 100 jobs a second, beats save 43 % of the server's
-	// CPU time, and a job starts after 15 ms instead of 4.
+	// Transactions that notify commit one after the other, whatever their tasks. A worker therefore begins to beat if
+	// this many wake-ups arrive with less than frequentGap between them, on average. Measured: at 100 jobs a second,
+	// beats save 43 % of the server's CPU time, and a job starts after 15 ms instead of 4.
 	frequentWakeups = 24
 	frequentGap     = 25 * time.Millisecond
-	// It takes its locks again when emptyBeats more beats were empty than had jobs, which happens below about 30 jobs a second, but not
-	// before its term is over. It cannot see the traffic of other tasks, so the term grows if wake-ups are still frequent.
+	// It takes its locks again when emptyBeats more beats were empty than had jobs, which happens below about 30 jobs a
+	// second, but not before its term is over. It cannot see the traffic of other tasks, so the term grows if wake-ups
+	// are still frequent.
 	emptyBeats = 10
 	firstTerm  = time.Second
 
-	// longestBusy is the time without a free slot after which a worker releases its locks. Enqueues need not notify such a worker, but
-	// falling asleep again costs several polls of all tasks. Measured: full workers that keep their locks need 2.9 round trips, not 1.2.
+	// longestBusy is the time without a free slot after which a worker releases its locks. Enqueues need not notify
+	// such a worker, but falling asleep again costs several polls of all tasks. Measured: full workers that keep their
+	// locks need 2.9 round trips, not 1.2.
 	longestBusy = 500 * time.Millisecond
 )
 
@@ -79,8 +84,10 @@ type State struct {
 	firstInterval time.Duration // the worker's PollInterval
 	interval      time.Duration // until the next poll of a worker that is awake, or the next skim of a quick series
 	quickSeries   bool          // a sleeping worker expects jobs without a notification
-	skimAt        time.Time     // of the next skim of all tasks, apart from beats; the zero time if it was requested, or loop.Never
-	timedSkim     bool          // a timer has caused the last such skim
+	// skimAt is the time of the next skim of all tasks, apart from beats; the zero time if it was requested, or
+	// loop.Never.
+	skimAt    time.Time
+	timedSkim bool // a timer has caused the last such skim
 }
 
 // New returns the state of a claimer that is awake.
@@ -125,7 +132,8 @@ func (s *State) FallAsleep(now time.Time) {
 	s.locked = true
 }
 
-// StayAwake records that the worker holds no locks: it has not got them, has released them, or their connection has ended.
+// StayAwake records that the worker holds no locks: it has not got them, has released them, or their connection has
+// ended.
 func (s *State) StayAwake() {
 	s.phase = awake
 	s.quickSeries = false
@@ -178,7 +186,8 @@ func (s *State) InFullPoll() (full, timed bool) {
 // NeedsHorizon reports whether the next poll must draw a transaction id.
 func (s *State) NeedsHorizon() bool { return s.Locked() && s.horizon == 0 }
 
-// FullPolled ends a full poll, and plans the next one. The poll has read the id of the oldest open transaction, and has drawn an id or 0.
+// FullPolled ends a full poll, and plans the next one. The poll has read the id of the oldest open transaction, and has
+// drawn an id or 0.
 func (s *State) FullPolled(oldest, drawn int64, now time.Time) {
 	if !s.Asleep() {
 		return
@@ -198,8 +207,8 @@ func (s *State) FullPolled(oldest, drawn int64, now time.Time) {
 	s.fullPollBy(now.Add(min(now.Sub(s.since)+firstStragglerPoll, LongestPoll)))
 }
 
-// Idle records that a worker that is not asleep has no job to claim, and returns the time until its next poll. listening reports that
-// notifications arrive.
+// Idle records that a worker that is not asleep has no job to claim, and returns the time until its next poll.
+// listening reports that notifications arrive.
 func (s *State) Idle(listening bool) time.Duration {
 	s.KeepsUp(listening)
 	return s.nextInterval()
@@ -259,7 +268,8 @@ func (s *State) SkimDue(anyway bool, now time.Time) bool {
 	return s.Asleep() && !now.Before(s.skimAt)
 }
 
-// NeedsTimer reports whether a skim must read when the next job of a task is due. woken reports that the task has had a wake-up.
+// NeedsTimer reports whether a skim must read when the next job of a task is due. woken reports that the task has had a
+// wake-up.
 func (s *State) NeedsTimer(woken bool) bool {
 	mayHaveNewJob := woken || s.quickSeries
 	return s.Locked() && mayHaveNewJob
@@ -288,7 +298,8 @@ func (s *State) EndBeats(now time.Time) bool {
 	return true
 }
 
-// Notified records a wake-up for any task. claim is the time of a claim, which includes a commit: slow commits keep wake-ups apart.
+// Notified records a wake-up for any task. claim is the time of a claim, which includes a commit: slow commits keep
+// wake-ups apart.
 func (s *State) Notified(claim time.Duration, now time.Time) {
 	s.wakeups = append(s.wakeups[max(len(s.wakeups)+1-frequentWakeups, 0):], now)
 	window := frequentWakeups * min(max(frequentGap, 2*claim), 10*frequentGap)

@@ -1,6 +1,7 @@
 // Package stop names the reasons why a claim takes no more jobs of a task.
 //
-// Each claim ends with a reason for each of its tasks. The turns of the lanes, the next claim and the end of RunOnce follow from it:
+// Each claim ends with a reason for each of its tasks. The turns of the lanes, the next claim and the end of RunOnce
+// follow from it:
 //
 //	reason    the lane queue moves             the next claim of the task          RunOnce
 //	NoJob     past all lanes of the claim      when a lane is in the queue         ends after an empty poll
@@ -9,8 +10,8 @@
 //	NoSlot    past the last lane with a job    when a job of the task has ended    waits
 //	NoLock    not at all                       after a moment                      waits
 //
-// A counted claim also names the lanes whose own rates are used up. These leave the queue and are throttled, and RunOnce waits
-// for them.
+// A counted claim also names the lanes whose own rates are used up. These leave the queue and are throttled, and
+// RunOnce waits for them.
 package stop
 
 // A Reason is why a claim took no more jobs of a task. A counted claim returns its text.

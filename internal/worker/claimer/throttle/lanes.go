@@ -8,15 +8,16 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
-// A lane is throttled while a job waits for the lane's next token. The claim that has found this reports when the token will be there.
-// Until then, the lane stays out of the lane queue whatever polls find, so it costs no claim and causes no poll.
+// A lane is throttled while a job waits for the lane's next token. The claim that has found this reports when the token
+// will be there. Until then, the lane stays out of the lane queue whatever polls find, so it costs no claim and causes
+// no poll.
 //
-// Each worker keeps its own times. They can be too early, because another worker has taken the token: then the next claim reports
-// a new time. They are too late only if the rate has changed, which resumes all lanes of the task.
+// Each worker keeps its own times. They can be too early, because another worker has taken the token: then the next
+// claim reports a new time. They are too late only if the rate has changed, which resumes all lanes of the task.
 
 const (
-	// resumeGap is the shortest time between two claims that throttled lanes cause. Lanes of the same claim get their next tokens at
-	// the same time, so thousands of lanes form a few groups.
+	// resumeGap is the shortest time between two claims that throttled lanes cause. Lanes of the same claim get their
+	// next tokens at the same time, so thousands of lanes form a few groups.
 	resumeGap = 5 * time.Millisecond
 	// longestNotifiedWait replaces longestWait in a worker that is notified when a rate changes.
 	longestNotifiedWait = 30 * time.Second
@@ -45,8 +46,8 @@ func (l *Lanes) Len() int { return len(l.waits) }
 // AllowsIsolated reports whether no isolated job is known to wait for a token of the lane.
 func (l *Lanes) AllowsIsolated(lane string) bool { return !l.isolated[lane] }
 
-// Add throttles lanes, each for the time until its next token. A lane that is already throttled keeps its time. isolated reports
-// that the waiting jobs are isolated ones, and listening that notifications arrive.
+// Add throttles lanes, each for the time until its next token. A lane that is already throttled keeps its time.
+// isolated reports that the waiting jobs are isolated ones, and listening that notifications arrive.
 func (l *Lanes) Add(waits map[string]time.Duration, isolated, listening bool, now time.Time) {
 	if len(waits) == 0 {
 		return
@@ -81,7 +82,8 @@ func (l *Lanes) Next() time.Time {
 	return loop.Max(l.waits[0].until, l.resumed.Add(resumeGap))
 }
 
-// resume removes and returns the lanes whose time has come, or all lanes. It also reports whether an isolated job waits in one.
+// resume removes and returns the lanes whose time has come, or all lanes. It also reports whether an isolated job waits
+// in one.
 func (l *Lanes) resume(all bool, now time.Time) (lanes []string, isolated bool) {
 	if !all && l.Next().After(now) {
 		return nil, false

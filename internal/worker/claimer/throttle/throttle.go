@@ -1,8 +1,8 @@
 // Package throttle keeps the tasks and lanes that wait for a limit, and decides when they are claimed again.
 //
-// A task is throttled while a limit that holds over all workers keeps its due jobs from starting. Claims and polls leave it out. It
-// resumes when there are tokens, when one of its jobs has ended, or when its limits have changed. Only claims enforce the limits, so
-// a task that resumes too early costs one claim.
+// A task is throttled while a limit that holds over all workers keeps its due jobs from starting. Claims and polls
+// leave it out. It resumes when there are tokens, when one of its jobs has ended, or when its limits have changed. Only
+// claims enforce the limits, so a task that resumes too early costs one claim.
 package throttle
 
 import (
@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// longestWait is the maximum time for which a task waits for tokens. A worker that only polls does not learn that the rate
-	// was raised.
+	// longestWait is the maximum time for which a task waits for tokens. A worker that only polls does not learn that
+	// the rate was raised.
 	longestWait = 5 * time.Second
-	// FirstRecheck and LastRecheck limit the time between claims of due jobs that another session blocks. It may release a lock
-	// or a slot without a notification.
+	// FirstRecheck and LastRecheck limit the time between claims of due jobs that another session blocks. It may
+	// release a lock or a slot without a notification.
 	FirstRecheck = 50 * time.Millisecond
 	LastRecheck  = time.Second
 	// firstLockRecheck is the time after which another worker has usually finished counting.
@@ -86,7 +86,8 @@ type Resumption struct {
 	Isolated bool     // an isolated job waits in one of them
 }
 
-// Resume ends the waits that are over. jobEnded reports that a job that counted against a limit has ended in this worker.
+// Resume ends the waits that are over. jobEnded reports that a job that counted against a limit has ended in this
+// worker.
 func (t *Task) Resume(jobEnded bool, now time.Time) Resumption {
 	r := Resumption{Changed: t.changed}
 	r.Lanes, r.Isolated = t.Lanes.resume(t.changed, now)

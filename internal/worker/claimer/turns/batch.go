@@ -7,8 +7,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/stop"
 )
 
-// A batch names the lanes from which one statement claims. Its reply moves the lane queues: a lane that has delivered its share gets
-// another turn, and any other lane leaves.
+// A batch names the lanes from which one statement claims. Its reply moves the lane queues: a lane that has delivered
+// its share gets another turn, and any other lane leaves.
 
 // A Batch is one claim statement and its reply.
 type Batch struct {
@@ -41,7 +41,8 @@ type Part struct {
 	tier      *tier
 	guessed   int // how many of Lanes come first because they have a higher priority
 	fromQueue int // how many of the next ones are the front of the queue
-	cutAt     int // the number of lanes up to the one in which the claim stopped before its jobs ran out; 0 if it did not
+	// cutAt is the number of lanes up to the one in which the claim stopped before its jobs ran out; 0 if it did not.
+	cutAt int
 }
 
 // idle reports whether the batch is for tasks without limits, none of which is known to have a job.
@@ -70,7 +71,8 @@ func (b *Batch) chooseLanes() {
 			p.guessed = len(urgent)
 		}
 		if p.LastStop == stop.NoLock && !slices.Contains(p.Lanes, "") {
-			// Jobs without a lane may need no lock. The queue does not move while a frozen worker holds it, so they would get no turn.
+			// Jobs without a lane may need no lock. The queue does not move while a frozen worker holds it, so they
+			// would get no turn.
 			p.Lanes = append(p.Lanes, "")
 		}
 	}
@@ -97,7 +99,8 @@ func (p *Part) Jobs() (n int) {
 	return n
 }
 
-// Move moves the task's lane queue after a claim that has stopped for the given reason. Throttled lanes leave the queue.
+// Move moves the task's lane queue after a claim that has stopped for the given reason. Throttled lanes leave the
+// queue.
 func (p *Part) Move(reason stop.Reason, throttled func(lane string) bool) {
 	reached := 0
 	for i, lane := range p.Lanes {

@@ -1,10 +1,11 @@
 // Package turns divides the room of a claim among tasks and lanes.
 //
-// Higher priorities come first (priority.go), and among equal ones the task that has waited longest. The room of a task is divided among the lanes in its queue. Therefore neither a
-// task nor a lane with many jobs delays the others.
+// Higher priorities come first (priority.go), and among equal ones the task that has waited longest. The room of a task
+// is divided among the lanes in its queue. Therefore neither a task nor a lane with many jobs delays the others.
 //
-// One batch, which is one statement, serves all tasks without limits. A task with limits has a counted batch of its own, if its
-// lane queue is not empty. The tasks of a group have a batch together, whose size keeps them within their shared room.
+// One batch, which is one statement, serves all tasks without limits. A task with limits has a counted batch of its
+// own, if its lane queue is not empty. The tasks of a group have a batch together, whose size keeps them within their
+// shared room.
 package turns
 
 import (
@@ -17,12 +18,13 @@ import (
 const (
 	// maxCounted is the number of counted batches in a claim. With more, each would bring too few jobs for its cost.
 	maxCounted = 4
-	// maxUnfilled is the number of claims with unused room after which lower priorities get it in any case. Polls can keep finding lanes
-	// whose jobs are blocked.
+	// maxUnfilled is the number of claims with unused room after which lower priorities get it in any case. Polls can
+	// keep finding lanes whose jobs are blocked.
 	maxUnfilled = 16
-	// spareLanes is the number of lanes that a batch names in addition to those it has room for: other workers may have emptied some.
-	// A counted batch reads the limits of each lane that it names, under its task's lock, so it has only twice its room of them,
-	// unless they were too few at its last claim. Measured: with 1,000 lanes, more of them read 40 % more buffers.
+	// spareLanes is the number of lanes that a batch names in addition to those it has room for: other workers may have
+	// emptied some. A counted batch reads the limits of each lane that it names, under its task's lock, so it has only
+	// twice its room of them, unless they were too few at its last claim. Measured: with 1,000 lanes, more of them read
+	// 40 % more buffers.
 	spareLanes = 100
 )
 
@@ -44,10 +46,12 @@ func Compare(a, b *Task) int { return cmp.Compare(a.turn, b.turn) }
 
 // An Order counts the turns of the tasks.
 type Order struct {
-	served    int64 // tasks that claims have reached
-	isolated  int   // claims of isolated jobs
-	exhausted *int  // this priority and higher ones had no more jobs at the last claim; nil if the next claim is for all
-	unfilled  int   // consecutive claims that have left out lower priorities, and have not filled their room
+	served   int64 // tasks that claims have reached
+	isolated int   // claims of isolated jobs
+	// exhausted means that this priority and higher ones had no more jobs at the last claim; nil if the next claim is
+	// for all.
+	exhausted *int
+	unfilled  int // consecutive claims that have left out lower priorities, and have not filled their room
 }
 
 // Served moves a task to the end.
@@ -126,7 +130,8 @@ func (o *Order) Divide(requests []Request, room Room) (d Division) {
 	return d
 }
 
-// Claimed records the result of a division whose parts have been moved. full reports that the claim has filled its room.
+// Claimed records the result of a division whose parts have been moved. full reports that the claim has filled its
+// room.
 func (o *Order) Claimed(d Division, full bool) {
 	o.exhausted = nil
 	if full || !d.Outranks {
@@ -175,9 +180,9 @@ func batchesOf(parts []Part) (batches []*Batch) {
 // joins reports whether the parts can be in one batch.
 func (p Part) joins(other Part) bool { return !p.Counted && !other.Counted && p.Group == other.Group }
 
-// shareOf returns the share of batch i in the room that is left. If tasks without limits had no more jobs at their last claim, their
-// batch asks only for one. With an equal share, it would halve each other batch. Measured: 7 to 19 % of the CPU time of a backlog
-// with LaneConcurrency.
+// shareOf returns the share of batch i in the room that is left. If tasks without limits had no more jobs at their last
+// claim, their batch asks only for one. With an equal share, it would halve each other batch. Measured: 7 to 19 % of
+// the CPU time of a backlog with LaneConcurrency.
 func shareOf(batches []*Batch, i, left int) int {
 	asksForOne := func(b *Batch) bool { return len(batches) > 1 && b.idle() }
 	if asksForOne(batches[i]) {

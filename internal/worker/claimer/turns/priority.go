@@ -7,13 +7,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/stop"
 )
 
-// A priority belongs to a task and a lane, so it needs no column and no statement. The lanes of a task that have the same priority
-// form a tier with a queue of its own.
+// A priority belongs to a task and a lane, so it needs no column and no statement. The lanes of a task that have the
+// same priority form a tier with a queue of its own.
 //
-// A claim serves the highest priority in which jobs were seen. The lower ones wait for the next claim, which follows immediately. That
-// claim leaves out the higher priorities if they had no more jobs, so a priority that cannot use a slot blocks no other. A statement
-// claims its parts in order, so higher priorities in which no job was seen can go before in the same batch. Measured: this halves the
-// transactions of a backlog below three idle priorities.
+// A claim serves the highest priority in which jobs were seen. The lower ones wait for the next claim, which follows
+// immediately. That claim leaves out the higher priorities if they had no more jobs, so a priority that cannot use a
+// slot blocks no other. A statement claims its parts in order, so higher priorities in which no job was seen can go
+// before in the same batch. Measured: this halves the transactions of a backlog below three idle priorities.
 
 // maxGuesses is the number of lanes with a higher priority that a part names although no job was seen in them.
 const maxGuesses = 8
@@ -86,7 +86,8 @@ func (l *Lanes) Clear() {
 	}
 }
 
-// Priority returns the highest priority of the lanes in which jobs were seen. If there are none, it returns that of the task.
+// Priority returns the highest priority of the lanes in which jobs were seen. If there are none, it returns that of the
+// task.
 func (l *Lanes) Priority() int {
 	for _, t := range l.tiers {
 		if t.len() > 0 {
@@ -96,8 +97,8 @@ func (l *Lanes) Priority() int {
 	return l.base.priority
 }
 
-// above returns some of the lanes that have a higher priority than a tier, and are not queued. A claim tries them in passing, so
-// that an urgent job need not wait for a poll. Measured: it is claimed after 3 ms instead of 13.
+// above returns some of the lanes that have a higher priority than a tier, and are not queued. A claim tries them in
+// passing, so that an urgent job need not wait for a poll. Measured: it is claimed after 3 ms instead of 13.
 func (l *Lanes) above(low *tier) (lanes []string) {
 	for _, t := range l.tiers[:slices.Index(l.tiers, low)] {
 		for _, lane := range t.declared {
@@ -109,7 +110,8 @@ func (l *Lanes) above(low *tier) (lanes []string) {
 	return lanes
 }
 
-// partsOf returns a part for each tier that may have due jobs, the highest priority first, and otherwise in the order of the turns.
+// partsOf returns a part for each tier that may have due jobs, the highest priority first, and otherwise in the order
+// of the turns.
 func partsOf(requests []Request) (parts []Part) {
 	for _, r := range requests {
 		unlaned := r.Task.Lanes.tierOf("")
@@ -127,8 +129,8 @@ func partsOf(requests []Request) (parts []Part) {
 	return parts
 }
 
-// below returns the parts with a lower priority than the given one. It omits those whose task or group has a higher part that fills
-// their shared slots.
+// below returns the parts with a lower priority than the given one. It omits those whose task or group has a higher
+// part that fills their shared slots.
 func below(parts []Part, priority int) (lower []Part) {
 	var filling []Part
 	for _, p := range parts {

@@ -2,10 +2,12 @@ package turns
 
 import "slices"
 
-// A laneQueue contains the lanes of a tier that may have due jobs, in the order of their turns. Claims name the lanes at its front, so
-// they read no idle lane. Polls and skims add lanes. A lane leaves when a claim gets less than its share.
+// A laneQueue contains the lanes of a tier that may have due jobs, in the order of their turns. Claims name the lanes
+// at its front, so they read no idle lane. Polls and skims add lanes. A lane leaves when a claim gets less than its
+// share.
 //
-// The queue is only a hint. A lane without jobs costs one probe of an index, and the next poll adds a lane that is missing.
+// The queue is only a hint. A lane without jobs costs one probe of an index, and the next poll adds a lane that is
+// missing.
 type laneQueue struct {
 	waiting []string
 	served  []string // by the last claim; lanes that are found before the next claim go first
