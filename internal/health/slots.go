@@ -52,7 +52,7 @@ func (st *state) holder(task string) holder {
 
 // unlessSlow begins each advice to add slots. Full slots look the same whether more jobs arrive or each job takes
 // longer.
-const unlessSlow = "The dashboard shows each task's run time. " +
+const unlessSlow = "A task's page in “rebase dashboard” shows its run time. " +
 	"If the running jobs take longer than usual, look for a lock or a slow query: more workers can make that worse. Otherwise "
 
 // noSlot names the holder of the slots, and sets the next step.

@@ -26,5 +26,5 @@ func TestSlowJobsThatFillAllSlotsLeadToTheirRunTimeBeforeMoreWorkers(t *testing.
 	f := s.verdict().Findings[0]
 	require.Equal(t, health.Act, f.Level)
 	require.Contains(t, f.Sentence, "No slot is free.")
-	require.Regexp(t, `^The dashboard shows each task's run time\. If .* slow query: .* worse\. Otherwise start more workers`, f.Next)
+	require.Regexp(t, `^A task's page in “rebase dashboard” shows its run time\. If .* slow query: .* worse\. Otherwise start more workers`, f.Next)
 }
