@@ -38,6 +38,7 @@ func TestCitus(t *testing.T) {
 		"a node without shards works while another node is down":           testBorrowedAnchor,
 		"the features work with rows on both nodes":                        testFeatures,
 		"the documented grants are enough":                                 testGrants,
+		"the anchors belong to the owner of the queue":                     testOwner,
 		"nodes migrate after an older binary has migrated the coordinator": testLeftovers,
 		"migrations work where Citus manages local tables":                 testManagedTables,
 		"an outage of another node uses no attempt":                        testRemoteOutage,
@@ -302,6 +303,22 @@ func testGrants(t *testing.T, url string) {
 	c.rigs[1].Ends(c.order(c.untilOn(in, c.customerOn(2), "group-2"), customer, "t", nil), rebase.StatusSucceeded)
 	c.on(1, `citus_drain_node(%s, 'block_writes')`)
 	untilStored(c.home, "group-1", 0)
+}
+
+func testOwner(t *testing.T, url string) {
+	c := newCitus(t, url, 2)
+	owner := c.name
+	c.home.Exec(`create role ` + owner)
+	t.Cleanup(func() { c.home.Exec(`drop owned by ` + owner + ` cascade; drop role ` + owner) })
+	c.home.Exec(`set local citus.enable_ddl_propagation = off; create schema rebase authorization ` + owner)
+	config := c.home.Pool.Config()
+	config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return second(conn.Exec(ctx, `set role `+owner)) }
+	require.NoError(t, open(t, config).Q.Migrate(t.Context()))
+	c.migrated() // as a superuser
+	for _, r := range append(c.rigs, c.home) {
+		require.Equal(t, owner, harness.Ask[string](r, `
+			select relowner::regrole::text from pg_class where oid = 'rebase_cluster.anchors'::regclass`))
+	}
 }
 
 // documented returns the grants that a page has for a role.
