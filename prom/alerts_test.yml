@@ -510,11 +510,11 @@ tests:
           - exp_labels: {severity: warning, job: shop, task: sync}
             exp_annotations:
               summary: 'Jobs of task sync fail and wait for retries.'
-              description: 'A service or an endpoint of webhooks does not accept calls. The verdict names the error, and the lane or task to pause.'
+              description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error, and how to tell them apart.'
           - exp_labels: {severity: warning, job: shop, task: webhook-delivery}
             exp_annotations:
               summary: 'Jobs of task webhook-delivery fail and wait for retries.'
-              description: 'A service or an endpoint of webhooks does not accept calls. The verdict names the error, and the lane or task to pause.'
+              description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error, and how to tell them apart.'
       - {eval_time: 51m, alertname: RebaseRetriesPileUp, exp_alerts: []}
       - {eval_time: 6m, alertname: RebaseLimitTooLow, exp_alerts: []}
       - eval_time: 40m
