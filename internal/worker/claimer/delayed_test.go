@@ -34,9 +34,13 @@ func TestADelayedJobStartsWhenItIsDue(t *testing.T) {
 	r := harness.NewRig(t)
 	w := r.Sleeper(nil, "a")
 	q := r.Elsewhere(rebase.Gated)
-	far := harness.One(t)(q.Enqueue(t.Context(), "a", nil, &rebase.EnqueueOptions{Delay: 2 * time.Second}))
-	w.Sleeps()
-	near := harness.One(t)(q.Enqueue(t.Context(), "a", nil, &rebase.EnqueueOptions{RunAt: harness.Ask[time.Time](r, `select now() + interval '1 second'`)}))
+	const later = 7 * time.Second
+	far := harness.One(t)(q.Enqueue(t.Context(), "a", nil, &rebase.EnqueueOptions{Delay: later}))
+	r.Until(func() bool { return w.UntilLook() <= later }, "the worker has set its timer")
+	w.Sleeps() // can take over a second
+	// The timer of the later job would start this one too late to be punctual.
+	earlier := harness.Ask[time.Time](r, `select run_at - interval '4 seconds' from rebase.jobs where id = $1`, far)
+	near := harness.One(t)(q.Enqueue(t.Context(), "a", nil, &rebase.EnqueueOptions{RunAt: earlier}))
 	require.Equal(t, near, harness.Await(t, w.Began))
 	require.Equal(t, far, harness.Await(t, w.Began))
 	punctual(r, near)

@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -68,39 +69,38 @@ func TestALaneOfManyDoesNotDelayALaneOfOne(t *testing.T) {
 	require.Contains(t, order[:20], "")
 }
 
-// This also holds when the worker knows that jobs are quick, and takes many at the same time:
-// from each lane that it sees for the first time, it takes no more jobs than it has free slots.
-func TestAFirstLookAtLanesTakesALittleOfEach(t *testing.T) {
+// This also holds if the worker's earlier jobs were so quick that it claimed hundreds of them ahead.
+func TestANewLaneIsNotDelayedAfterQuickJobs(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
-	lanes := make(chan string, 1000)
+	plain, one := make(chan struct{}, 100), make(chan struct{})
+	var many atomic.Int32
 	r.Handle("x", &rebase.WorkerOptions{Concurrency: 2}, func(_ context.Context, job *rebase.Job) error {
-		lanes <- job.Lane
-		if job.Lane != "" {
-			harness.Pause(time.Millisecond) // or a slot whose goroutine the system makes wait is overtaken by twenty
+		switch {
+		case job.Lane == "":
+			plain <- struct{}{}
+		case job.Lane == "one":
+			close(one)
+		case many.Add(1) > 20: // keeps its slot, so the lane "one" must have started before
+			<-t.Context().Done()
 		}
 		return nil
 	})
-	r.EnqueueMany("x", 100, nil)
-	for range 100 {
-		require.Empty(t, harness.Await(t, lanes))
+	r.EnqueueMany("x", cap(plain), nil)
+	for range cap(plain) {
+		harness.Await(t, plain)
 	}
-	tx, err := r.Pool.Begin(t.Context())
-	require.NoError(t, err)
+	// With the delay, the jobs are committed before they are due. Only a poll from the heads finds the lane of a late
+	// commit, and those polls are rare on a slow machine.
 	items := make([]rebase.Item, 301)
 	for i := range items {
-		items[i] = rebase.Item{Task: "x", Options: &rebase.EnqueueOptions{Lane: "many"}}
+		items[i] = rebase.Item{Task: "x", Options: &rebase.EnqueueOptions{Lane: "many", Delay: time.Second}}
 	}
-	items[300].Options = &rebase.EnqueueOptions{Lane: "one"}
-	_, err = r.Q.EnqueueManyTx(t.Context(), tx, items)
+	items[300].Options.Lane = "one"
+	_, err := r.Q.EnqueueMany(t.Context(), items)
 	require.NoError(t, err)
-	require.NoError(t, tx.Commit(t.Context()))
-	first := make([]string, 20)
-	for i := range first {
-		first[i] = harness.Await(t, lanes)
-	}
-	require.Contains(t, first, "one")
+	harness.Await(t, one)
 }
 
 // Of ten lanes that all have plenty, none gets more than its share of the claims.
