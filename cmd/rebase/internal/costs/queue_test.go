@@ -179,7 +179,7 @@ func (q *queue) expand(text string) string {
 // rebase runs the command line.
 func (q *queue) rebase(args ...string) (code int, output string) {
 	var out strings.Builder
-	env := map[string]string{"DATABASE_URL": pgtest.URL(q.T, q.Pool)}
+	env := map[string]string{"DATABASE_URL": pgtest.URL(q.T, q.Pool), "REBASE_SCHEMA": q.Q.Schema()}
 	code = cli.Run(q.ctx, args, terminal.Streams{In: strings.NewReader(""), Out: &out, Err: &out, Env: func(name string) string { return env[name] }})
 	return code, out.String()
 }
