@@ -57,5 +57,6 @@ func TestTheVerdictReadsALimitedNumberOfJobs(t *testing.T) {
 	require.Less(t, rounds, 80)
 }
 
-// jobsRead is the limit for a whole check. In the small table, it is less than one scan.
-var jobsRead = harness.Rounds(20_000, 100_000)
+// jobsRead is the limit for a whole check. In the small table, it is less than one scan. In the large one, all tasks
+// exceed StatsCap, and the search for unseen lanes adds 150 entries for each.
+var jobsRead = harness.Rounds(20_000, 120_000)
