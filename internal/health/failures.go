@@ -21,8 +21,10 @@ func failuresOf(task string) string { return "failures " + task }
 
 // compareWorkers begins the advice on failures. One bad host looks like an outage, but a pause would stop the good
 // ones.
-const compareWorkers = "Compare the workers of the failed runs, which “rebase show” lists for a job. " +
-	"If one worker fails while others succeed, stop it. "
+func (st *state) compareWorkers() string {
+	return "Compare the workers of the failed runs, which “" + st.reader.Pool.Schema.Command("show") + "” lists for a job. " +
+		"If one worker fails while others succeed, stop it. "
+}
 
 // failed reports whether the latest run of an unfinished job has failed.
 func failed(j *rebase.Job) bool {
@@ -71,7 +73,7 @@ func (st *state) deadLetters(t rebase.TaskStats) Finding {
 	f.Action = Redrive
 	f.Next = "If the jobs should have succeeded, fix the cause and redrive them, a few first." + redriveEffects
 	if all.Count > 1 {
-		f.Next = compareWorkers + f.Next
+		f.Next = st.compareWorkers() + f.Next
 	}
 	return f
 }
@@ -134,7 +136,7 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 	f := Finding{
 		Kind: KindRetries, Short: "jobs of " + t.Task + " fail and run again", Task: t.Task, Status: rebase.StatusPending, Action: PauseTask, cause: failuresOf(t.Task),
 		Text: t.Task + ": ", Strong: "jobs have failed", Rest: " and will run again.",
-		Next: compareWorkers + "If runs time out, look for a lock or a slow query. " +
+		Next: st.compareWorkers() + "If runs time out, look for a lock or a slow query. " +
 			"Pause these jobs only if new runs still fail on all workers, which the times of the runs show: a paused job uses no attempt. " +
 			"After the fix, resume them, and run the jobs that wait for a retry now. Otherwise they wait for their backoff.",
 	}
