@@ -56,7 +56,8 @@ func fill(ctx context.Context) error {
 			}
 		}
 	}
-	for _, s := range []rebase.Schedule{{ID: "daily", Cron: "0 6 * * *", Zone: "Europe/Berlin", Task: "job", Payload: 1}, {ID: "paused", Cron: "@hourly", Task: "job", Payload: 1}} {
+	daily := fmt.Sprintf("0 %d * * *", (time.Now().UTC().Hour()+12)%24) // no slot comes due during a test
+	for _, s := range []rebase.Schedule{{ID: "daily", Cron: daily, Zone: "Europe/Berlin", Task: "job", Payload: 1}, {ID: "paused", Cron: "@hourly", Task: "job", Payload: 1}} {
 		if err := queue.SetSchedule(ctx, s); err != nil {
 			return err
 		}
