@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 func TestTheListMarksAScheduleThatNoWorkerDeclares(t *testing.T) {
@@ -16,7 +17,7 @@ func TestTheListMarksAScheduleThatNoWorkerDeclares(t *testing.T) {
 	declaring := func(id string) *rebase.Worker {
 		w := rebase.NewWorker(s.Q, nil)
 		w.Register("report", func(context.Context, *rebase.Job) error { return nil }, nil)
-		w.Schedule(rebase.Schedule{ID: id, Task: "report", Cron: "@yearly"})
+		w.Schedule(rebase.Schedule{ID: id, Task: "report", Cron: harness.DistantCron()})
 		return w
 	}
 	_, err := declaring("removed").RunOnce(t.Context())
@@ -36,7 +37,7 @@ func TestTheListShowsTheNewerOfTheLastSlotAndTheRunOnStart(t *testing.T) {
 	start := func() {
 		w := rebase.NewWorker(s.Q, nil)
 		w.Register("report", func(context.Context, *rebase.Job) error { return nil }, nil)
-		w.Schedule(rebase.Schedule{ID: "report", Task: "report", Cron: "@yearly", RunOnStart: true})
+		w.Schedule(rebase.Schedule{ID: "report", Task: "report", Cron: harness.DistantCron(), RunOnStart: true})
 		_, err := w.RunOnce(t.Context())
 		require.NoError(t, err)
 	}
@@ -53,6 +54,6 @@ func TestTheListShowsTheNewerOfTheLastSlotAndTheRunOnStart(t *testing.T) {
 	start()
 	require.Equal(t, []string{jobPath(slot + 1)}, s.get("schedules").links("job?"))
 
-	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "new", Task: "report", Cron: "@yearly"}))
+	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "new", Task: "report", Cron: harness.DistantCron()}))
 	require.Contains(t, s.get("schedules").text(), "no slot yet")
 }

@@ -328,7 +328,7 @@ func TestActionsOnAChangedJobExplainWhyTheyFail(t *testing.T) {
 func TestSchedulesAreFiredPausedAndDeleted(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
-	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: "@daily", Task: "a"}))
+	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: harness.DistantCron(), Task: "a"}))
 	require.Contains(t, s.get("schedules").heading(), "The next of 1 schedule fires in")
 	s.post("schedules?do=fire&schedule=s", nil)
 	require.Equal(t, 1, harness.Ask[int](s.Rig, `select count(*)::int from rebase.jobs where task = 'a'`))

@@ -82,7 +82,7 @@ func TestWaitingJobsRevealNothingThatIsHidden(t *testing.T) {
 
 // fired adds a schedule that has fired once, and returns its job.
 func (s *site) fired(id string) int64 {
-	require.NoError(s.t, s.Q.SetSchedule(s.t.Context(), rebase.Schedule{ID: id, Task: id, Cron: "@yearly"}))
+	require.NoError(s.t, s.Q.SetSchedule(s.t.Context(), rebase.Schedule{ID: id, Task: id, Cron: harness.DistantCron()}))
 	s.Exec(`update rebase.schedules set last_slot = '2020-01-01 00:00Z' where id = $1`, id)
 	s.Exec(`insert into rebase.schedule_slots (schedule_id, slot) values ($1, '2020-01-01 00:00Z')`, id)
 	return s.Enqueue(id, harness.Keyed(id+"@2020-01-01T00:00:00Z"))

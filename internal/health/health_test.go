@@ -60,7 +60,7 @@ func TestARemovedScheduleIsReportedBeforeItsNextSlot(t *testing.T) {
 	declaring := func(id string) *rebase.Worker {
 		w := s.Worker(nil)
 		w.Register("report", harness.Succeed, nil)
-		w.Schedule(rebase.Schedule{ID: id, Task: "report", Cron: "@yearly"})
+		w.Schedule(rebase.Schedule{ID: id, Task: "report", Cron: harness.DistantCron()})
 		return w
 	}
 	_, err := declaring("old").RunOnce(s.ctx)

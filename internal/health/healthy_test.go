@@ -102,8 +102,8 @@ var oddities = map[string]func(*scene){
 		s.Until(func() bool { return s.Count(`history is not null`) > 0 }, "a call is refused")
 	},
 	"a schedule that missed slots earlier, and whose job sleeps until before the next": func(s *scene) {
-		s.must(s.Q.SetSchedule(s.ctx, rebase.Schedule{ID: "report", Task: "report", Cron: "@yearly", NoOverlap: true}))
-		s.Exec(`update rebase.schedules set missed = 3, next_slot = date_trunc('year', now(), 'UTC'), next_run_at = now()`)
+		s.must(s.Q.SetSchedule(s.ctx, rebase.Schedule{ID: "report", Task: "report", Cron: harness.DistantCron(), NoOverlap: true}))
+		s.Exec(`update rebase.schedules set missed = 3, next_run_at = now()`)
 		s.serve(5, "report", func(context.Context, *rebase.Job) error { return rebase.Snooze(time.Hour) }, nil)
 		s.has(1, `history is not null`)
 		s.passes("3 hours")

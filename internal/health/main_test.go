@@ -25,7 +25,11 @@ type scene struct {
 	ctx context.Context
 }
 
-func newScene(t *testing.T) *scene { return sceneOn(t, harness.NewRig(t)) }
+func newScene(t *testing.T) *scene {
+	r := harness.NewRig(t)
+	harness.AvoidClockBoundary()
+	return sceneOn(t, r)
+}
 
 func sceneOn(t *testing.T, r *harness.Rig) *scene { return &scene{Rig: r, t: t, ctx: t.Context()} }
 

@@ -351,7 +351,7 @@ var sicknesses = map[string]func(*scene) sickness{
 	"a schedule was removed from the code": func(s *scene) sickness {
 		w := s.Worker(nil)
 		w.Register("bill", harness.Succeed, nil)
-		w.Schedule(rebase.Schedule{ID: "billing", Task: "bill", Cron: "@yearly"})
+		w.Schedule(rebase.Schedule{ID: "billing", Task: "bill", Cron: harness.DistantCron()})
 		_, err := w.RunOnce(s.ctx)
 		s.must(err)
 		s.serve(5, "bill", harness.Succeed, nil)

@@ -303,7 +303,7 @@ func TestAJobHasThePriorityOfItsTaskHoweverItBecameDue(t *testing.T) {
 			r.Exec(`select rebase.publish('paid', '7') from generate_series(1, $1::int)`, n)
 		},
 		"a schedule": func(r *harness.Rig) {
-			require.NoError(r.T, r.Q.SetSchedule(r.T.Context(), rebase.Schedule{ID: "report", Task: "high", Cron: "@yearly"}))
+			require.NoError(r.T, r.Q.SetSchedule(r.T.Context(), rebase.Schedule{ID: "report", Task: "high", Cron: harness.DistantCron()}))
 			for range n {
 				require.NoError(r.T, r.Q.FireSchedule(r.T.Context(), "report"))
 			}

@@ -71,6 +71,7 @@ func TestStatsCountsTheLiveJobsOfEachTask(t *testing.T) {
 func TestStatsAddsUpCountersThatOutliveWorkers(t *testing.T) {
 	t.Parallel()
 	d := harness.NewRig(t)
+	harness.AvoidClockBoundary()
 	d.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease, counters) values
 		('w1', 'h1', '{a}', 5, '5 min', '{"succeeded": 3, "abandoned": 2}'),
 		('w2', 'h2', '{a}', 5, '5 min', '{"succeeded": 4, "failed": 1, "abandoned": 1}')`)

@@ -54,6 +54,7 @@ func TestAWriteFromAnOlderRowDoesNotUndoAChangeOfItsSchedule(t *testing.T) {
 	} {
 		t.Run(c.write, func(t *testing.T) {
 			r := harness.NewRigOn(t, r.Pool)
+			harness.AvoidClockBoundary()
 			r.Exec(`delete from rebase.schedules; delete from rebase.schedule_slots`)
 			require.NoError(t, r.Q.SetSchedule(ctx, rebase.Schedule{ID: "s", Cron: "0 * * * *", Task: "t"}))
 			r.Exec(`update rebase.schedules set ` + c.state)

@@ -69,7 +69,7 @@ func openShop(t *testing.T, pool *pgxpool.Pool, name string) *shop {
 	w.Register("order", s.order, nil)
 	w.Register("hang", harness.UntilDone, nil)
 	ordered.Subscribe(w, mail)
-	w.Schedule(rebase.Schedule{ID: "daily", Cron: "@daily", Task: string(mail), Payload: name, RunOnStart: true})
+	w.Schedule(rebase.Schedule{ID: "on-start", Cron: harness.DistantCron(), Task: string(mail), Payload: name, RunOnStart: true})
 	s.Start(w)
 	s.Until(func() bool { return s.count(rebase.StatusSucceeded, "mail") > 0 }, "the schedule fires")
 	s.WaitForSleep(w)

@@ -32,7 +32,7 @@ func TestAWorkerPlansTheNextSlotOfAScheduleThatWasDue(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := harness.NewRig(t)
+			r := newRig(t)
 			require.LessOrEqual(t, waitAfterASlot(r, prepare), time.Second+time.Millisecond)
 		})
 	}
@@ -40,7 +40,7 @@ func TestAWorkerPlansTheNextSlotOfAScheduleThatWasDue(t *testing.T) {
 
 func TestASlowFiringDoesNotDelayTheNextSlot(t *testing.T) {
 	t.Parallel()
-	wait := waitAfterASlot(harness.NewRig(t), func(r *harness.Rig) {
+	wait := waitAfterASlot(newRig(t), func(r *harness.Rig) {
 		r.Exec(`create function slow() returns trigger language plpgsql as $$ begin perform pg_catalog.pg_sleep(1); return new; end $$`)
 		r.Exec(`create trigger slow before insert on rebase.jobs for each row execute function slow()`)
 	})
@@ -62,7 +62,7 @@ func waitAfterASlot(r *harness.Rig, prepare func(*harness.Rig)) time.Duration {
 // Otherwise RunOnce would never return if the jobs take longer than the interval.
 func TestRunOnceDoesNotPlanTheNextSlotOfAScheduleThatItHasFired(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "tick", Every: time.Second, Task: "tick"})
 	shift(r, time.Second)
 	wait, err := firer(r).Duty(t.Context(), time.Now())
@@ -73,7 +73,7 @@ func TestRunOnceDoesNotPlanTheNextSlotOfAScheduleThatItHasFired(t *testing.T) {
 
 func TestAScheduleThatWasSetBeforeListenWorkedIsPlanned(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	listen := make(chan struct{})
 	w := r.Worker(&rebase.WorkerOptions{Listen: func(ctx context.Context) (*pgx.Conn, error) {
 		select {

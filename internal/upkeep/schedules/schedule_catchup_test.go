@@ -48,7 +48,7 @@ func TestTenHoursOfMissedMinutes(t *testing.T) {
 // at the database. A minute may pass meanwhile, so what fired and what was missed are added up.
 func TestMissedSlotsAreFiredOrCounted(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for id, c := range map[string]struct {
 		catchUp rebase.CatchUp
 		fire    int
@@ -95,7 +95,7 @@ func TestSkipSpeaksOfSlotsThatAreLate(t *testing.T) {
 // NoOverlap with CatchUpAll makes one job, since the jobs of one poll would overlap.
 func TestWithoutOverlapOneMissedSlotFiresAtMost(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := minutely("a")
 	s.NoOverlap, s.CatchUp = true, rebase.CatchUpAll(10)
 	set(r, s)
@@ -144,7 +144,7 @@ func TestOffsetDelaysTheFiringOfASlot(t *testing.T) {
 // the next slot fires.
 func TestSlotsOfAPauseAreNotMadeUpFor(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := minutely("a")
 	s.CatchUp = rebase.CatchUpAll(100)
 	set(r, s)
@@ -172,7 +172,7 @@ func TestSlotsOfAPauseAreNotMadeUpFor(t *testing.T) {
 // fires, if it has not yet.
 func TestNextRunAtMayBeMovedByHand(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, minutely("back"))
 	r.Exec(`update rebase.schedules set next_run_at = date_trunc('minute', now()) - interval '9 minutes' where id = 'back'`)
 	set(r, rebase.Schedule{ID: "now", Cron: "0 0 1 1 *", Task: "report", CatchUp: rebase.CatchUpSkip})

@@ -22,7 +22,7 @@ func written(r *harness.Rig) []string {
 // "the others go on": even when another session has locked one.
 func TestALockedScheduleKeepsNoOtherFromBeingDeclared(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "b", Cron: "@daily", Task: "old"})
 	tx, err := r.Pool.Begin(t.Context())
 	require.NoError(t, err)
@@ -45,7 +45,7 @@ func TestALockedScheduleKeepsNoOtherFromBeingDeclared(t *testing.T) {
 // alongside it.
 func TestARefusedDeclarationKeepsNoOther(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	r.Exec(`alter table rebase.schedules add constraint mine check (id <> 's150' or task <> 'report')`)
 	set(r, rebase.Schedule{ID: "z", Cron: "@daily", Task: "old"})
 	r.Exec(`update rebase.schedules set error = 'broken'`)
@@ -73,7 +73,7 @@ func TestARefusedDeclarationKeepsNoOther(t *testing.T) {
 func TestASlowRefusalOfADeclarationKeepsNoOther(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
-	r := harness.NewRig(t)
+	r := newRig(t)
 	r.Exec(`create function slow() returns trigger language plpgsql as $$ begin
 		if new.id = 'c' then perform pg_catalog.pg_sleep(0.5); raise exception 'no'; end if; return new; end $$`)
 	r.Exec(`create trigger slow before insert on rebase.schedules for each row execute function slow()`)

@@ -13,7 +13,7 @@ import (
 // Each multiple of the interval makes one job, with any number of workers, and its time does not drift.
 func TestAnIntervalFiresOnceAtEachOfItsMultiples(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for range 3 {
 		w := r.Worker(nil)
 		w.Schedule(rebase.Schedule{ID: "tick", Every: time.Second, Task: "tick"})
@@ -31,7 +31,7 @@ func TestAnIntervalFiresOnceAtEachOfItsMultiples(t *testing.T) {
 // A worker of the last release marks an interval as broken. One that knows intervals repairs it.
 func TestAnIntervalThatAnOlderWorkerCouldNotFireIsRepaired(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "tick", Every: time.Hour, Task: "tick"})
 	r.Exec(`update rebase.schedules set error = 'rebase: schedule "tick": cron: "@every 1h0m0s": unknown', next_run_at = null, next_slot = null`)
 	r.Fired()
@@ -43,7 +43,7 @@ func TestAnIntervalThatAnOlderWorkerCouldNotFireIsRepaired(t *testing.T) {
 
 func TestAnIntervalThatCannotWorkIsRefused(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for want, s := range map[string]rebase.Schedule{
 		"every: 1.5s is not":               {Every: 1500 * time.Millisecond},
 		"every: -1m0s is not":              {Every: -time.Minute},
@@ -58,7 +58,7 @@ func TestAnIntervalThatCannotWorkIsRefused(t *testing.T) {
 
 func TestAZoneDoesNotMoveAnIntervalAndCausesAWarning(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "cron", Cron: "@daily", Zone: "Australia/Brisbane", Task: "t"})
 	set(r, rebase.Schedule{ID: "utc", Every: time.Hour, Task: "t"})
 	require.Empty(t, r.Log.Matching("WARN"))
@@ -73,7 +73,7 @@ func TestAZoneDoesNotMoveAnIntervalAndCausesAWarning(t *testing.T) {
 // The firer shares its connection with results and other duties, so it can be late by more than a short interval.
 func TestAWorkerThatIsLateMissesNoSlot(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	f := firer(r)
 	_, err := f.Query(t.Context())
 	require.NoError(t, err)
@@ -97,7 +97,7 @@ func TestCatchUpAppliesToSlotsBeforeTheWorkerAndAfterAnOutage(t *testing.T) {
 	for name, c := range map[string]struct{ running, late time.Duration }{
 		"before the worker": {0, 5 * time.Second}, "after an outage": {time.Hour, 20 * time.Second},
 	} {
-		r := harness.NewRig(t)
+		r := newRig(t)
 		f := firer(r)
 		f.RunningSince(time.Now().Add(-c.running))
 		set(r, rebase.Schedule{ID: "tick", Every: time.Second, Task: "tick"})

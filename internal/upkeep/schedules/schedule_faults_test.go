@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -20,7 +19,7 @@ import (
 // in UTC; the rest run. A host that knows it, or a new declaration, brings it back.
 func TestUnknownZoneStopsOneScheduleAlone(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for _, id := range []string{"good", "mars"} {
 		set(r, minutely(id))
 		r.Due(id, 0)
@@ -50,7 +49,7 @@ func TestUnknownZoneStopsOneScheduleAlone(t *testing.T) {
 // A row that can't be read as a declaration (edited by SQL) is also marked.
 func TestRowThatCannotBeReadIsMarked(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for _, id := range []string{"a-cron", "a-meta", "good"} {
 		set(r, minutely(id))
 		r.Due(id, 0)
@@ -66,7 +65,7 @@ func TestRowThatCannotBeReadIsMarked(t *testing.T) {
 // A row that another session has locked is skipped, and fires when it is released.
 func TestLockedScheduleHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	declared := []rebase.Schedule{minutely("free"), minutely("held")}
 	require.NoError(t, firer(r, declared...).Tend(t.Context()))
 	r.Due("free", 0)
@@ -88,7 +87,7 @@ func TestLockedScheduleHoldsUpNoOther(t *testing.T) {
 // A schedule whose job the database refuses doesn't hold up the others of its poll.
 func TestRefusedJobHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for _, id := range []string{"a", "b", "c"} {
 		set(r, minutely(id))
 		r.Due(id, 0)
@@ -116,7 +115,7 @@ func TestRefusedJobHoldsUpNoOther(t *testing.T) {
 // After an error the next poll is soon, not at the next period.
 func TestFailedLookIsRepeatedSoon(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	f := firer(r)
 	duty(r, f)
 	r.Exec(`alter table rebase.schedules rename to gone`)
@@ -132,7 +131,7 @@ func TestFailedLookIsRepeatedSoon(t *testing.T) {
 // A change that is notified during a poll causes another poll.
 func TestChangeDuringALookIsNotForgotten(t *testing.T) {
 	t.Parallel()
-	f := firer(harness.NewRig(t))
+	f := firer(newRig(t))
 	require.True(t, f.Told(true))
 	require.False(t, f.Told(false))
 }
@@ -141,7 +140,7 @@ func TestChangeDuringALookIsNotForgotten(t *testing.T) {
 // soon after the last one, and no more than ten a second.
 func TestAFloodOfScheduleNotificationsMakesFewLooks(t *testing.T) {
 	t.Parallel()
-	f := firer(harness.NewRig(t))
+	f := firer(newRig(t))
 	now := time.Now()
 	for range 1000 {
 		require.Equal(t, 100*time.Millisecond, f.HeardAfter(now))
@@ -153,7 +152,7 @@ func TestAFloodOfScheduleNotificationsMakesFewLooks(t *testing.T) {
 // schedule is made. The same for a pause and for a delete.
 func TestFiringComputedFromAnOlderRowDoesNothing(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for name, change := range map[string]func() error{
 		"edit": func() error {
 			return r.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "a", Cron: "* * * * *", Task: "other"})
@@ -187,7 +186,7 @@ func TestSchedulesWorkInEveryExecMode(t *testing.T) {
 		pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {
 			t.Parallel()
-			r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode }))
+			r := newRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode }))
 			s := rebase.Schedule{ID: "b", Cron: "@daily", Zone: "Europe/Paris", Task: "report", Meta: map[string]string{"k": "v"}, Window: 24 * time.Hour,
 				CatchUp: rebase.CatchUpAll(3), NoOverlap: true, Payload: 1}
 			w := r.Worker(nil)

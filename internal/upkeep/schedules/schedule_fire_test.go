@@ -30,7 +30,7 @@ func onlyJob(r *harness.Rig) *rebase.Job {
 // declared; the schedule moves to the next slot.
 func TestSlotBecomesAJobWithItsKeyAndSlot(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "a@b", Cron: "* * * * *", Zone: "America/New_York", Task: "report", Lane: "north", Payload: map[string]int{"n": 7},
 		MaxAttempts: 5, Meta: map[string]string{"k": "v"}})
 	r.Due("a@b", 0)
@@ -60,7 +60,7 @@ func TestSlotBecomesAJobWithItsKeyAndSlot(t *testing.T) {
 // soon after. The worker has no tasks: it fires all the same.
 func TestNoJobExistsBeforeItsTime(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	r.Start(r.Worker(nil))
 	r.Exec(`create table wanted (id text, at timestamptz)`)
 	for i := range 20 {
@@ -80,7 +80,7 @@ func TestNoJobExistsBeforeItsTime(t *testing.T) {
 // 20 instances that all see one slot due make one job, and the losers log nothing.
 func TestOneSlotSeenByTwentyInstancesIsOneJob(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, minutely("a"))
 	r.Due("a", 0)
 	firers := make([]*Firer, 20)
@@ -108,7 +108,7 @@ func TestOneSlotSeenByTwentyInstancesIsOneJob(t *testing.T) {
 // slot fires later.
 func TestJobAndAdvanceAreBothOrNeither(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	r.Exec(`create function refuse() returns trigger language plpgsql as $$ begin raise 'no'; end $$`)
 	for _, table := range []string{"rebase.jobs", "rebase.schedule_slots"} {
 		r.Exec(`truncate rebase.jobs, rebase.schedules, rebase.schedule_slots`)
@@ -130,7 +130,7 @@ func TestJobAndAdvanceAreBothOrNeither(t *testing.T) {
 // and set again, or the row was moved back.
 func TestSlotThatFiredNeverFiresAgain(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, minutely("a"))
 	r.Due("a", 2)
 	r.Fired()
@@ -152,7 +152,7 @@ func TestSlotThatFiredNeverFiresAgain(t *testing.T) {
 // only another instance's code declares waits for that instance, however often it restarts.
 func TestInstanceFiresOnlyItsOwnDeclarations(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	require.NoError(t, firer(r, minutely("a"), rebase.Schedule{ID: "hourly", Cron: "@hourly", Task: "report"}).Tend(t.Context()))
 	set(r, minutely("run-time"))
 	r.Due("a", 0)
@@ -184,7 +184,7 @@ func firedIDs(t *testing.T, r *harness.Rig) []string {
 // Two schedules at the same instant, of one task, both fire.
 func TestTwoSchedulesAtOneInstantBothFire(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, minutely("a"))
 	set(r, minutely("b"))
 	r.Due("a", 0)
@@ -197,7 +197,7 @@ func TestTwoSchedulesAtOneInstantBothFire(t *testing.T) {
 // while the job of an earlier one has not ended; the next after its end fires.
 func TestRunsOverlapUnlessToldOtherwise(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "yes", Cron: "@daily", Task: "report"})
 	set(r, rebase.Schedule{ID: "no", Cron: "@daily", Task: "report", NoOverlap: true})
 	jobs := func(id string) int { return r.Count(`idempotency_key like $1 || '@%'`, id) }
@@ -222,7 +222,7 @@ func TestRunsOverlapUnlessToldOtherwise(t *testing.T) {
 func TestOnlyTheDatabasesClockDecides(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["timezone"] = "Asia/Shanghai" })
-	r := harness.NewRigOn(t, pool)
+	r := newRigOn(t, pool)
 	for id, off := range map[string]time.Duration{"behind": -24 * time.Hour, "right": 0, "ahead": 24 * time.Hour} {
 		set(r, rebase.Schedule{ID: id, Cron: "0 0 1 1 *", Task: "later"})
 		f := firer(r)
@@ -245,7 +245,7 @@ func TestOnlyTheDatabasesClockDecides(t *testing.T) {
 // two hours late. A clock that is set back leaves the same rows.
 func TestClockThatWasSetBackRepeatsNoSlotAndIsNotSilent(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "a", Cron: "0 * * * *", Task: "report"})
 	r.Exec(`insert into rebase.schedule_slots select 'a', date_trunc('hour', now()) + n * interval '1 hour', now() + interval '2 hours' from generate_series(1, 2) n`)
 	r.Exec(`update rebase.schedules set last_slot = date_trunc('hour', now()) + interval '2 hours', ahead = '40 minutes',
@@ -268,7 +268,7 @@ func TestClockThatWasSetBackRepeatsNoSlotAndIsNotSilent(t *testing.T) {
 // A step of the clock of less than ten minutes, or less than a period, anchors nothing.
 func TestScheduleThatIsNotFarAwayIsLeftAlone(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "a", Cron: "0 0 1 1 *", Task: "report"})
 	set(r, minutely("b"))
 	r.Exec(`update rebase.schedules set next_run_at = next_run_at + interval '8 minutes' where id = 'b'`)

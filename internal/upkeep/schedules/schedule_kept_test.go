@@ -27,7 +27,7 @@ func TestSlotsOfABrokenScheduleAreFiredOrMissedWhoeverHealsIt(t *testing.T) {
 	} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
-			r := harness.NewRig(t)
+			r := newRig(t)
 			set(r, s)
 			first := harness.Ask[time.Time](r, `select date_trunc('hour', now()) - interval '3 hours'`)
 			r.Exec(`update rebase.schedules set error = 'unknown time zone', version = version + 1, next_slot = $1, next_run_at = $1`, first)
@@ -54,7 +54,7 @@ func late(s rebase.Schedule) rebase.Schedule {
 // A slot that came before the pause, and fires by its offset after it, fires.
 func TestASlotThatCameBeforeAPauseFiresAfterIt(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := late(rebase.Schedule{Cron: "@hourly", Task: "t", Window: 24 * time.Hour})
 	set(r, s)
 	r.Exec(`update rebase.schedules set next_slot = date_trunc('hour', now()) - interval '7 hours', next_run_at = date_trunc('hour', now()) - interval '7 hours' + run_offset`)
@@ -88,7 +88,7 @@ func TestASlotThatCameBeforeAPauseFiresAfterIt(t *testing.T) {
 // the schedule to a slot from before it existed.
 func TestAWiderWindowFiresNoSlotFromBeforeTheSchedule(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	wide := late(rebase.Schedule{Cron: "@hourly", Task: "t", Window: 24 * time.Hour})
 	narrow := wide
 	narrow.Window = 0
@@ -110,7 +110,7 @@ func TestAWiderWindowFiresNoSlotFromBeforeTheSchedule(t *testing.T) {
 // which schedule_slots remembers it: the row itself contains its last slot.
 func TestALastSlotIsNotFiredAgainAfterSevenDays(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "yearly", Cron: "0 0 1 1 *", Task: "report"})
 	r.Exec(`update rebase.schedules set last_slot = date_trunc('year', now(), 'UTC') where id = 'yearly'`)
 	r.Exec(`update rebase.schedules set next_run_at = now() where id = 'yearly'`)
@@ -120,7 +120,7 @@ func TestALastSlotIsNotFiredAgainAfterSevenDays(t *testing.T) {
 
 func TestASlotThatIsOwedAtAChangeFiresOrCountsAsMissed(t *testing.T) {
 	t.Parallel()
-	distant := fmt.Sprintf("0 0 1 %d *", (time.Now().Month()+5)%12+1)
+	distant := harness.DistantCron()
 	for name, c := range map[string]struct {
 		cron, zone    string
 		owed, paused  bool
@@ -134,7 +134,7 @@ func TestASlotThatIsOwedAtAChangeFiresOrCountsAsMissed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := harness.NewRig(t)
+			r := newRig(t)
 			set(r, rebase.Schedule{ID: "a", Cron: "@daily", Task: "t"})
 			if c.owed {
 				shift(r, 24*time.Hour)
@@ -156,7 +156,7 @@ func TestASlotThatIsOwedAtAChangeFiresOrCountsAsMissed(t *testing.T) {
 
 func TestAChangeKeepsASlotThatWaitsInItsWindow(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := late(rebase.Schedule{Cron: "0 10 * * *", Task: "t", Window: 6 * time.Hour})
 	slot := instant(t, "2026-05-06T10:00:00Z")
 	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, s, slot.Add(-time.Hour)))

@@ -26,7 +26,7 @@ import (
 func TestTwentyWorkersMakeOneJobASlot(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	var declared []rebase.Schedule
 	for i := range 30 {
 		s := minutely(fmt.Sprintf("code-%02d", i))
@@ -67,7 +67,7 @@ func TestTwentyWorkersMakeOneJobASlot(t *testing.T) {
 func TestWorkersThatStartTogetherDeclareAndFireOnce(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for range 8 {
 		w := r.Worker(&rebase.WorkerOptions{PollOnly: true})
 		for i := range 10 {
@@ -90,7 +90,7 @@ func TestWorkersThatStartTogetherDeclareAndFireOnce(t *testing.T) {
 func TestUnchangedDeclarationsWriteNothing(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	var declared []rebase.Schedule
 	for i := range 1000 {
 		declared = append(declared, rebase.Schedule{ID: fmt.Sprintf("s%04d", i), Cron: "0 3 * * *", Zone: "Europe/Paris", Task: "report",
@@ -127,7 +127,7 @@ func TestUnchangedDeclarationsWriteNothing(t *testing.T) {
 func TestLookAtTenThousandSchedulesCostsWhatIsDue(t *testing.T) {
 	pgtest.InCheck(t)
 	pgtest.Alone(t)
-	r := harness.NewRig(t)
+	r := newRig(t)
 	r.Exec(`alter table rebase.schedules set (autovacuum_enabled = off)`)
 	r.Exec(`insert into rebase.schedules (id, task, cron, zone, next_slot, next_run_at, ahead)
 		select 's' || to_char(i, 'FM00000'), 'report', '0 * * * *', 'UTC', date_trunc('hour', now()) + i * interval '1 second', date_trunc('hour', now()) + i * interval '1 second' + interval '1 hour', '1 hour'
@@ -179,7 +179,7 @@ func explainSchedules(t *testing.T, r *harness.Rig, name, args string) *harness.
 func TestTenThousandDeclaredSchedules(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
-	r := harness.NewRig(t)
+	r := newRig(t)
 	var declared []rebase.Schedule
 	for i := range 10_000 {
 		declared = append(declared, rebase.Schedule{ID: fmt.Sprintf("tenant/%05d", i), Cron: "0 0 1 1 *", Task: "report"})
@@ -211,7 +211,7 @@ func TestTenThousandDeclaredSchedules(t *testing.T) {
 func TestTenQueriesFireAllDeclaredSchedules(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	var declared []rebase.Schedule
 	for i := range 1200 {
 		declared = append(declared, rebase.Schedule{ID: fmt.Sprint(i), Cron: "@yearly", Task: "report"})

@@ -22,7 +22,7 @@ import (
 // paused.
 func TestFireScheduleMakesAJobBesideTheSlots(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, rebase.Schedule{ID: "a", Cron: "0 0 1 1 *", Task: "report", Lane: "north", Payload: 7, MaxAttempts: 2, Meta: map[string]string{"k": "v"}})
 	before := state(r, "a")
 	require.NoError(t, r.Q.FireSchedule(t.Context(), "a"))
@@ -42,7 +42,7 @@ func TestFireScheduleMakesAJobBesideTheSlots(t *testing.T) {
 // newSleeper returns a rig, and a function that waits until all connections of the rig,
 // including those of its workers, have had nothing to do for a while.
 func newSleeper(t *testing.T) (r *harness.Rig, sleeps func()) {
-	r = harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["application_name"] = "sleeper" }))
+	r = newRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["application_name"] = "sleeper" }))
 	watcher := harness.NewRigOn(t, pgtestPool(t, r, 2))
 	return r, func() {
 		watcher.Until(func() bool {
@@ -80,7 +80,7 @@ func TestFiringWakesTheProcessesOwnWorker(t *testing.T) {
 // which is minutes away.
 func TestChangeReachesWorkersElsewhere(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	ran := make(chan string, 10)
 	r.Handle("report", nil, func(_ context.Context, j *rebase.Job) error {
 		ran <- j.IdempotencyKey
@@ -117,7 +117,7 @@ func TestRowMovedBySQLIsNoticedByARunningWorker(t *testing.T) {
 // A deleted schedule is gone, its jobs stay; one that code declares comes back.
 func TestDeletedScheduleLeavesItsJobs(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	f := firer(r, minutely("code"))
 	require.NoError(t, f.Tend(t.Context()))
 	set(r, minutely("a"))
@@ -143,7 +143,7 @@ func scheduleIDs(t *testing.T, r *harness.Rig) []string {
 // An operation on a schedule that does not exist returns ErrNotFound.
 func TestOperationsOnNoScheduleSayNotFound(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for name, do := range map[string]func(context.Context, string) error{
 		"pause": r.Q.PauseSchedule, "resume": r.Q.ResumeSchedule, "delete": r.Q.DeleteSchedule, "fire": r.Q.FireSchedule,
 	} {
@@ -157,7 +157,7 @@ func TestOperationsOnNoScheduleSayNotFound(t *testing.T) {
 // takes in, and runs their jobs; a worker without tasks also fires.
 func TestRunOnceFiresAllThatIsDue(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for _, task := range []string{"report", ""} {
 		r.Exec(`truncate rebase.jobs, rebase.schedules, rebase.schedule_slots`)
 		r.Exec(`insert into rebase.schedules (id, task, cron, zone, next_slot, next_run_at)
@@ -174,7 +174,7 @@ func TestRunOnceFiresAllThatIsDue(t *testing.T) {
 // Resuming takes the next slot of the schedule as it is then, though it was edited meanwhile.
 func TestResumeAfterAnEditTakesTheEditedSlots(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	set(r, minutely("a"))
 	require.NoError(t, r.Q.PauseSchedule(t.Context(), "a"))
 	set(r, rebase.Schedule{ID: "a", Cron: "0 0 1 1 *", Task: "report"})

@@ -39,7 +39,7 @@ func TestALargeCatchUpGoesInStepsAndCountsAsOne(t *testing.T) {
 	}{"all": {rebase.CatchUpAll(10_000), 10_000}, "the latest 1,200": {rebase.CatchUpAll(1200), 1200}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := harness.NewRig(t)
+			r := newRig(t)
 			s := minutely("s")
 			s.CatchUp = c.catchUp
 			set(r, s)
@@ -78,7 +78,7 @@ func TestALargeCatchUpGoesInStepsAndCountsAsOne(t *testing.T) {
 // A step is also bounded by the size of its payloads; RunOnce makes all steps.
 func TestACatchUpOfLargePayloadsGoesInSmallSteps(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := minutely("s")
 	s.CatchUp, s.Payload = rebase.CatchUpAll(10_000), strings.Repeat("x", 400_000)
 	set(r, s)
@@ -93,7 +93,7 @@ func TestACatchUpOfLargePayloadsGoesInSmallSteps(t *testing.T) {
 // RunOnce fires all that is due, also where a statement that makes too many jobs is refused.
 func TestRunOnceFiresALargeCatchUpThatIsRefusedAsAWhole(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := minutely("s")
 	s.CatchUp = rebase.CatchUpAll(10_000)
 	set(r, s)

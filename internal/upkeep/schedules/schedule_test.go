@@ -87,10 +87,10 @@ func instant(t *testing.T, s string) time.Time {
 // Declared without I/O, written when Run has reached the database, with all its fields.
 func TestDeclaredScheduleIsWrittenByRunAndNotBefore(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	w := r.Worker(nil)
 	w.Schedule(rebase.Schedule{
-		ID: "nightly", Cron: "30 2 * * *", Zone: "Europe/Paris", Task: "report", Lane: "north", Payload: map[string]int{"n": 7}, MaxAttempts: 5,
+		ID: "nightly", Cron: "30 4 * * *", Zone: "Europe/Paris", Task: "report", Lane: "north", Payload: map[string]int{"n": 7}, MaxAttempts: 5,
 		Meta: map[string]string{"by": "code"}, Window: time.Minute, CatchUp: rebase.CatchUpAll(3), NoOverlap: true,
 	})
 	require.Zero(t, harness.Ask[int](r, `select count(*)::int from rebase.schedules`))
@@ -98,7 +98,7 @@ func TestDeclaredScheduleIsWrittenByRunAndNotBefore(t *testing.T) {
 	r.Until(func() bool { return harness.Ask[int](r, `select count(*)::int from rebase.schedules`) == 1 }, "the schedule is written")
 	s := state(r, "nightly")
 	require.True(t, s.Declared)
-	require.Equal(t, "30 2 * * *", s.Cron)
+	require.Equal(t, "30 4 * * *", s.Cron)
 	require.Equal(t, "Europe/Paris", s.Zone)
 	require.Equal(t, "report", s.Task)
 	require.Equal(t, "north", s.Lane)
@@ -114,14 +114,14 @@ func TestDeclaredScheduleIsWrittenByRunAndNotBefore(t *testing.T) {
 	paris, err := time.LoadLocation("Europe/Paris")
 	require.NoError(t, err)
 	slot := s.NextRunAt.Add(-stepper.ScheduleOffset(s.Schedule)).In(paris)
-	require.Equal(t, "02:30:00", slot.Format(time.TimeOnly))
+	require.Equal(t, "04:30:00", slot.Format(time.TimeOnly))
 }
 
 // A declaration that another version changed is asserted again, and SetSchedule on it lasts no
 // longer.
 func TestDeclarationIsAssertedAgain(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	f := firer(r, minutely("a"))
 	require.NoError(t, f.Tend(t.Context()))
 	set(r, rebase.Schedule{ID: "a", Cron: "0 0 1 1 *", Task: "other"})
@@ -137,7 +137,7 @@ func TestDeclarationIsAssertedAgain(t *testing.T) {
 // leaves it alone; when the last is gone the older asserts its own.
 func TestLastLiveDeclarationWins(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	old, young := firer(r, minutely("a")), firer(r, rebase.Schedule{ID: "a", Cron: "@hourly", Task: "report"})
 	for _, f := range []*Firer{old, young} {
 		require.NoError(t, f.Appear(t.Context()))
@@ -157,7 +157,7 @@ func TestLastLiveDeclarationWins(t *testing.T) {
 // Two versions that started at one instant don't undo each other's declaration indefinitely.
 func TestVersionsThatStartTogetherDoNotTakeTurns(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	a, b := firer(r, minutely("a")), firer(r, rebase.Schedule{ID: "a", Cron: "@hourly", Task: "report"})
 	for _, f := range []*Firer{a, b} {
 		require.NoError(t, f.Appear(t.Context()))
@@ -177,7 +177,7 @@ func TestVersionsThatStartTogetherDoNotTakeTurns(t *testing.T) {
 // A schedule that can't work is rejected with the name of its field; nothing is written.
 func TestScheduleThatCannotWorkIsRefused(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for field, s := range map[string]rebase.Schedule{
 		"id":           {Cron: "@daily", Task: "t"},
 		"cron":         {ID: "never", Cron: "0 0 30 2 *", Task: "t"},
@@ -202,7 +202,7 @@ func TestScheduleThatCannotWorkIsRefused(t *testing.T) {
 // Worker.Schedule panics on a second declaration, and once the worker has run.
 func TestScheduleIsDeclaredOnceAndBeforeRun(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	w := r.Worker(nil)
 	w.Schedule(minutely("a"))
 	require.PanicsWithValue(t, `rebase: schedule "a" is declared already`, func() { w.Schedule(minutely("a")) })
@@ -214,7 +214,7 @@ func TestScheduleIsDeclaredOnceAndBeforeRun(t *testing.T) {
 // At 12:00 a daily 10:00 becomes 11:00: nothing today, tomorrow 11:00.
 func TestEditedTimeOfDayCountsFromTomorrow(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	noon := instant(t, "2026-05-06T12:00:00Z")
 	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 10 * * *", Task: "t"}, noon))
 	require.Equal(t, instant(t, "2026-05-07T10:00:00Z"), state(r, "a").NextRunAt)
@@ -226,7 +226,7 @@ func TestEditedTimeOfDayCountsFromTomorrow(t *testing.T) {
 // holds when only the job to be enqueued has changed.
 func TestUnchangedDeclarationDoesNotMoveTheSlot(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := rebase.Schedule{ID: "a", Cron: "0 10 * * *", Task: "t"}
 	slot := instant(t, "2026-05-06T10:00:00Z")
 	for _, now := range []time.Time{slot.Add(-time.Hour), slot.Add(-time.Second), slot, slot.Add(time.Second)} {
@@ -248,7 +248,7 @@ func TestUnchangedDeclarationDoesNotMoveTheSlot(t *testing.T) {
 // Daily becomes weekdays on a Friday: Saturday and Sunday don't fire.
 func TestDailyThatBecomesWeekdaysSkipsTheWeekend(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	friday := instant(t, "2026-05-08T12:00:00Z")
 	require.NoError(t, stepper.SetScheduleAt(t.Context(), r.Pool, rebase.Schedule{ID: "a", Cron: "0 9 * * *", Task: "t"}, friday))
 	require.Equal(t, instant(t, "2026-05-09T09:00:00Z"), state(r, "a").NextRunAt)
@@ -261,7 +261,7 @@ func TestDailyThatBecomesWeekdaysSkipsTheWeekend(t *testing.T) {
 func TestWindowSpreadsSchedulesEvenly(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	for _, format := range []string{"job-%04d", "%d", "tenant/%d/hourly"} {
 		var tenths [10]int
 		for i := range 1000 {
@@ -296,7 +296,7 @@ func TestWindowSpreadsSchedulesEvenly(t *testing.T) {
 // the caller does.
 func TestSchedulesAreListedByIDAndPageByPage(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	r.Exec(`insert into rebase.schedules (id, task, cron, zone) select 's' || to_char(i, 'FM0000'), 't', '@daily', 'UTC' from generate_series(1, 450) i`)
 	one := rebase.New(pgtestPool(t, r, 1), &rebase.Options{Logger: slog.New(r.Log)})
 	n := 0

@@ -26,7 +26,7 @@ func slowReports(r *harness.Rig, seconds float64) {
 func TestSchedulesThatFireTooSlowlyHoldUpNoResult(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	slowReports(r, 20)
 	for _, id := range []string{"a", "b", "c", "d"} {
 		set(r, minutely(id))
@@ -44,7 +44,7 @@ func TestSchedulesThatFireTooSlowlyHoldUpNoResult(t *testing.T) {
 func TestManyRefusedSchedulesHoldUpNoResult(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
-	r := harness.NewRig(t)
+	r := newRig(t)
 	slowReports(r, 0.03)
 	for i := range 80 {
 		set(r, minutely(fmt.Sprint("a", i)))
@@ -64,7 +64,7 @@ func TestManyRefusedSchedulesHoldUpNoResult(t *testing.T) {
 // The pause after a poll that failed counts from its end: the database has a rest between two.
 func TestThePauseBetweenLooksCountsFromTheEndOfTheFirst(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	slowReports(r, 0.5)
 	set(r, minutely("a"))
 	r.Due("a", 0)

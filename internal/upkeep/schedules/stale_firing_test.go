@@ -6,14 +6,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // A firing that was computed from a row that has moved since does nothing: it would move
 // the row on, past slots that it knows nothing of.
 func TestAStaleFiringLosesNoSlot(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := minutely("a")
 	s.CatchUp = rebase.CatchUpAll(100)
 	set(r, s)

@@ -23,7 +23,7 @@ func onStart(id string) rebase.Schedule {
 
 func TestEachStartRunsAJobWithTheTypedPayload(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	got := make(chan int, 1)
 	for version := range 3 {
 		w := r.Worker(nil)
@@ -60,7 +60,7 @@ func TestTheEarlierJobAndAPauseDetermineWhetherAStartMakesAJob(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := harness.NewRig(t)
+			r := newRig(t)
 			s := onStart("s")
 			s.NoOverlap = c.noOverlap
 			first := firer(r, s)
@@ -76,7 +76,7 @@ func TestTheEarlierJobAndAPauseDetermineWhetherAStartMakesAJob(t *testing.T) {
 
 func TestWorkersThatStartTogetherLeaveOnePendingJob(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	var starting sync.WaitGroup
 	var errs [4]error
 	for i := range errs {
@@ -90,7 +90,7 @@ func TestWorkersThatStartTogetherLeaveOnePendingJob(t *testing.T) {
 
 func TestASlotDoesNotOverlapTheJobOfAStart(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	s := onStart("s")
 	s.Cron = "* * * * *"
 	s.NoOverlap = true
@@ -104,7 +104,7 @@ func TestASlotDoesNotOverlapTheJobOfAStart(t *testing.T) {
 
 func TestALockedScheduleStartsLaterAndDelaysNoOther(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r := newRig(t)
 	f := firer(r, onStart("a"), onStart("b"))
 	require.NoError(t, f.Tend(t.Context()))
 	tx := r.Begin(pgx.TxOptions{})
@@ -122,13 +122,13 @@ func TestALockedScheduleStartsLaterAndDelaysNoOther(t *testing.T) {
 func TestSetScheduleRejectsRunOnStart(t *testing.T) {
 	t.Parallel()
 	var invalid *rebase.ScheduleError
-	require.ErrorAs(t, harness.NewRig(t).Q.SetSchedule(t.Context(), onStart("s")), &invalid)
+	require.ErrorAs(t, newRig(t).Q.SetSchedule(t.Context(), onStart("s")), &invalid)
 	require.Equal(t, "run_on_start", invalid.Field)
 }
 
 func TestAnInvalidTypedSchedulePanics(t *testing.T) {
 	t.Parallel()
-	w := harness.NewRig(t).Worker(nil)
+	w := newRig(t).Worker(nil)
 	for want, s := range map[string]rebase.Schedule{
 		`cron: "": a schedule needs Cron or Every`:                                       {ID: "s", RunOnStart: true},
 		`task: "mail", but the schedule is declared for "report"`:                        {ID: "s", Cron: "@daily", Task: "mail"},

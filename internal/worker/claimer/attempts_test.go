@@ -55,7 +55,7 @@ func TestMaxAttemptsComeFromTheEnqueueElseTheTaskElseTheWorker(t *testing.T) {
 func TestJobsOfAScheduleGetTheMaxAttemptsOfTheirTask(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	require.NoError(t, r.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: "0 0 1 1 *", Task: "x"}))
+	require.NoError(t, r.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: harness.DistantCron(), Task: "x"}))
 	require.NoError(t, r.Q.FireSchedule(t.Context(), "s"))
 	w := r.Worker(nil)
 	w.Register("x", func(context.Context, *rebase.Job) error { return harness.ErrBoom }, &rebase.TaskOptions{MaxAttempts: 1})

@@ -346,7 +346,7 @@ var leftovers = step{run: func(s *shop) {
 var declared = step{run: func(s *shop) {
 	w := s.Worker(nil)
 	w.Register("report", harness.Succeed, nil)
-	w.Schedule(rebase.Schedule{ID: schedule, Task: "report", Cron: "@yearly"})
+	w.Schedule(rebase.Schedule{ID: schedule, Task: "report", Cron: harness.DistantCron()})
 	_, err := w.RunOnce(s.t.Context())
 	s.must(err)
 }}

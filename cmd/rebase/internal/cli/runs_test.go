@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 func TestSchedulesShowsAnIntervalWithoutRounding(t *testing.T) {
@@ -21,6 +22,7 @@ func TestSchedulesShowsAnIntervalWithoutRounding(t *testing.T) {
 func TestRunsListsOnlyTheJobsOfTheSchedule(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
+	harness.AvoidClockBoundary()
 	for _, id := range []string{"s", "s@eu", "never"} {
 		require.NoError(t, d.q.SetSchedule(t.Context(), rebase.Schedule{ID: id, Every: 24 * time.Hour, CatchUp: rebase.CatchUpAll(10), Task: "t"}))
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 func TestTheListMarksAScheduleThatNoWorkerDeclares(t *testing.T) {
@@ -16,7 +17,7 @@ func TestTheListMarksAScheduleThatNoWorkerDeclares(t *testing.T) {
 	declaring := func(id string) *rebase.Worker {
 		w := rebase.NewWorker(d.q, nil)
 		w.Register("report", func(context.Context, *rebase.Job) error { return nil }, nil)
-		w.Schedule(rebase.Schedule{ID: id, Task: "report", Cron: "@yearly"})
+		w.Schedule(rebase.Schedule{ID: id, Task: "report", Cron: harness.DistantCron()})
 		return w
 	}
 	_, err := declaring("removed").RunOnce(t.Context())
