@@ -6,6 +6,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log"
 	"os"
 	"time"
@@ -99,7 +100,8 @@ func enqueue(ctx context.Context, pool *pgxpool.Pool, q *rebase.Queue) {
 		check(tx.Exec(ctx, `select rebase.replace('good', idempotency_key => 'r')`))
 		return nil
 	}))
-	must(q.SetSchedule(ctx, rebase.Schedule{ID: "yearly", Cron: "@yearly", Task: "good"}))
+	yearly := fmt.Sprintf("0 0 1 %d *", (time.Now().Month()+5)%12+1) // no slot comes due during a test
+	must(q.SetSchedule(ctx, rebase.Schedule{ID: "yearly", Cron: yearly, Task: "good"}))
 	must(q.FireSchedule(ctx, "yearly"))
 }
 
