@@ -16,7 +16,7 @@ func NewReaper(w *rebase.Worker) *Reaper { return &Reaper{NewStepper(context.Bac
 
 // Look lists the expired claims, like a process that has been able to renew for the given time.
 func (r *Reaper) Look(ctx context.Context, trusted time.Duration) (tokens []int64, err error) {
-	err = r.s.Reaper.Find(ctx, trusted)
+	err = patiently(func() error { return r.s.Reaper.Find(ctx, trusted) })
 	return r.s.Reaper.Tokens(), err
 }
 

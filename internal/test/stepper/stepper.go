@@ -8,6 +8,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/upkeep/progress"
 	"github.com/rebasejobs/rebase/internal/upkeep/reaper"
@@ -43,6 +44,25 @@ func (s *Stepper) Disconnect() {
 
 // Close ends the run.
 func (s *Stepper) Close() { s.Run.Close() }
+
+// patience is the time for which a step is repeated. A test that holds a lock for longer gets the error.
+const patience = 10 * time.Second
+
+// patiently repeats a step that has ended by lock_timeout, as the loops of a worker do. Any statement can wait for a
+// lock: a session whose write stalls holds the lock that extends the table, and vacuum locks a table to shorten it.
+func patiently(step func() error) error {
+	deadline := time.Now().Add(patience)
+	for {
+		if err := step(); !pg.IsLockTimeout(err) || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
+// do takes one turn of a duty.
+func (s *Stepper) do(ctx context.Context, d recorder.Duty) error {
+	return patiently(func() error { return d.Do(ctx, time.Now()) })
+}
 
 // duty returns the duty of the type.
 func duty[T recorder.Duty](s *Stepper) (found T) {
@@ -85,7 +105,7 @@ func (s *Stepper) IdleClaim(task string, n int) ([]Hold, error) {
 
 func (s *Stepper) newHolds(claim func() error) (holds []Hold, err error) {
 	before := dispatch.Claims(s.Dispatcher)
-	if err := claim(); err != nil {
+	if err := patiently(claim); err != nil {
 		return nil, err
 	}
 	for _, c := range dispatch.Claims(s.Dispatcher) {
@@ -100,11 +120,13 @@ func (s *Stepper) newHolds(claim func() error) (holds []Hold, err error) {
 }
 
 // LoseClaim commits a claim whose reply is lost.
-func (s *Stepper) LoseClaim(task string, n int) error { return s.Claimer.ClaimUnheard(task, n) }
+func (s *Stepper) LoseClaim(task string, n int) error {
+	return patiently(func() error { return s.Claimer.ClaimUnheard(task, n) })
+}
 
 // FindLost gives back the jobs of claims with a lost reply.
 func (s *Stepper) FindLost() error {
-	if err := s.Lost.Do(s.ctx, time.Now()); err != nil {
+	if err := s.do(s.ctx, s.Lost); err != nil {
 		return err
 	}
 	return s.Record()
@@ -153,20 +175,22 @@ func (s *Stepper) RecordLate(meanwhile func(), unheard bool) error {
 }
 
 // Renew extends the leases and sends a heartbeat.
-func (s *Stepper) Renew() error { return s.Recorder.RenewAll(s.ctx) }
+func (s *Stepper) Renew() error {
+	return patiently(func() error { return s.Recorder.RenewAll(s.ctx) })
+}
 
 // ReadSchema does the duty that finds out which features the schema has. Before the first call, the worker uses none of them.
 func (s *Stepper) ReadSchema() error { return duty[*schema.Watch](s).Do(s.ctx, time.Now()) }
 
 // TakeOver is one turn of taking over enqueues whose key was taken.
-func (s *Stepper) TakeOver() error { return duty[*replace.Replacer](s).Do(s.ctx, time.Now()) }
+func (s *Stepper) TakeOver() error { return s.do(s.ctx, duty[*replace.Replacer](s)) }
 
 // TakeOverIsDue reports whether the worker's loop would call TakeOver now.
 func (s *Stepper) TakeOverIsDue() bool { return duty[*replace.Replacer](s).Due(time.Now()) }
 
 // Keep stores progress, and runs one pass.
 func (s *Stepper) Keep() error {
-	return errors.Join(duty[*progress.Reporter](s).Do(s.ctx, time.Now()), s.Releaser.Do(s.ctx, time.Now()))
+	return errors.Join(s.do(s.ctx, duty[*progress.Reporter](s)), s.do(s.ctx, s.Releaser))
 }
 
 // Reap takes back the jobs of all claims whose lease has ended.
@@ -180,7 +204,7 @@ func (s *Stepper) Reap() error {
 
 // ReapTurn is one turn of Reap. It reports whether jobs are left.
 func (s *Stepper) ReapTurn() (more bool, err error) {
-	err = s.Reaper.Reap(s.ctx, 365*24*time.Hour)
+	err = patiently(func() error { return s.Reaper.Reap(s.ctx, 365*24*time.Hour) })
 	return s.Reaper.Left(), err
 }
 
@@ -188,7 +212,7 @@ func (s *Stepper) ReapTurn() (more bool, err error) {
 func (s *Stepper) Orphans(ctx context.Context) error {
 	o := duty[*reaper.Orphans](s)
 	for {
-		if err := o.Do(ctx, time.Now()); err != nil || !o.Searching() {
+		if err := s.do(ctx, o); err != nil || !o.Searching() {
 			return err
 		}
 	}
