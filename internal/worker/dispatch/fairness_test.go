@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -58,9 +59,14 @@ func TestLongJobsOfTwoTasksDoNotKeepAThirdOut(t *testing.T) {
 	r.EnqueueMany("b", 50, nil)
 	r.Start(w)
 	r.Until(func() bool { return r.Count("status = 'running'") == 4 }, "all slots are taken")
+	// The test ends the jobs quickly. If the worker learned that, it would claim dozens of them ahead.
+	d := bridge.CurrentRun(w).Dispatcher
+	d.Lock()
+	d.Task("a").Mean = time.Hour
+	d.Task("b").Mean = time.Hour
+	d.Unlock()
 	ids := r.EnqueueMany("c", 2, nil)
-	// One slot at a time. On a busy machine, a claim takes several jobs of a task ahead, because the first handlers seem to be
-	// quick. Without turns, the third task would wait for a hundred jobs.
+	// One slot at a time. Without turns, the third task would wait for a hundred jobs.
 	for range 24 {
 		select {
 		case one <- struct{}{}:
