@@ -89,7 +89,7 @@ create or replace function rebase.outcome(copied text, status text) returns text
   language sql immutable
 begin atomic
   select case
-    when copied = 'any' then case when status in ('pending', 'running') then 'any' else 'succeeded' end
+    when copied = 'any' then (case when status in ('pending', 'running') then 'any' else 'succeeded' end)
     when status is null then 'deleted'
     when status in ('succeeded', 'cancelled') then status
     end;
