@@ -53,13 +53,13 @@ var inSource = []struct{ files, source, kind, pattern string }{
 
 // elsewhere lists the advice that does not fit this fixture, with the file that tests it.
 var elsewhere = map[claim]string{
-	{"cli.md", ""}:                                "cmd/rebase/internal/cli/docs_test.go",
-	{"tutorial.md", ""}:                           "internal/test/tutorial/tutorial_test.go",
-	{"testing.md", ""}:                            "rebasetest/guide_test.go",
-	{"workflows.md", "seen_events"}:               "internal/test/repository/docs_signals_test.go",
-	{"scaling.md", "rebase adopt"}:                "cmd/rebase/internal/cli/cluster_test.go",
-	{"scaling.md", "colocation"}:                  "cluster/citus_growth_test.go",
-	{"upgrading.md", "create index concurrently"}: "internal/schema/index_test.go",
+	{"cli.md", ""}:                  "cmd/rebase/internal/cli/docs_test.go",
+	{"tutorial.md", ""}:             "internal/test/tutorial/tutorial_test.go",
+	{"testing.md", ""}:              "rebasetest/guide_test.go",
+	{"workflows.md", "seen_events"}: "internal/test/repository/docs_signals_test.go",
+	{"scaling.md", "rebase adopt"}:  "cmd/rebase/internal/cli/cluster_test.go",
+	{"scaling.md", "colocation"}:    "cluster/citus_growth_test.go",
+	{"before-the-first-tag.md", "create index concurrently"}: "internal/schema/index_test.go",
 }
 
 // A claim selects the pieces of a source whose code contains a text.
