@@ -22,9 +22,10 @@ const optionsHead = `# Options
 
 <!-- Generated from the comments in the code. CONTRIBUTING.md has the command. -->
 
-A nil pointer and zero fields select the defaults. ` + "`go doc`" + ` explains each field, including those of ` + "`EnqueueOptions`, `Schedule`" + ` and the other packages:
-
-` + "```sh\ngo doc github.com/rebasejobs/rebase EnqueueOptions.Replace\ngo doc github.com/rebasejobs/rebase/webhook Options\n```\n"
+A nil pointer and zero fields select the defaults. [pkg.go.dev](https://pkg.go.dev/github.com/rebasejobs/rebase) explains each field, including those of
+[EnqueueOptions](https://pkg.go.dev/github.com/rebasejobs/rebase#EnqueueOptions), [Schedule](https://pkg.go.dev/github.com/rebasejobs/rebase#Schedule)
+and the other packages, such as [webhook](https://pkg.go.dev/github.com/rebasejobs/rebase/webhook#Options).
+`
 
 // optionStructs are the sections of the page.
 var optionStructs = []struct{ file, name, use string }{
@@ -32,7 +33,7 @@ var optionStructs = []struct{ file, name, use string }{
 	{"worker.go", "WorkerOptions", "For `rebase.NewWorker`."},
 	{"worker.go", "TaskOptions", "For `Task.Handle` and `Worker.Register`."},
 	{"limits.go", "Rate", "For [rates](../guides/limits-and-priorities.md#rates)."},
-	{"retention.go", "Retention", "For `WorkerOptions`. All workers of a database need the same values."},
+	{"retention.go", "Retention", "For `WorkerOptions`. All workers of a queue need the same values."},
 	{"try.go", "TryOptions", "For [`Try` and `TryTx`](../guides/workflows.md#undo-a-step)."},
 }
 

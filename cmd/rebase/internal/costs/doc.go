@@ -1,6 +1,6 @@
-// Package costs tests that a queue that is a year old costs what a new one costs. It measures each entry point on
-// package oldqueue, at one size and at ten times that. The cost may at most double, unless the row states a reason and
-// a cap. To print the table:
+// Package costs tests how the cost of each entry point grows with the queue. It measures each one on package oldqueue,
+// at one size and at ten times that. The cost may at most double, unless the row states a reason and a cap, as many
+// rows do. To print the table:
 //
 //	go test ./cmd/rebase/internal/costs -v -run Cost | grep '^|'
 //
