@@ -78,7 +78,7 @@ func (s *citus) prepare(ctx context.Context) error {
 	keyType := r.tenants.keyType
 	return createOnce(ctx, s.coordinator.node.Pool, anchorTable, func(tx pgx.Tx) error {
 		create := `create table ` + anchorTable + ` (id ` + keyType + ` primary key);`
-		if _, err := tx.Exec(ctx, create+schema.HandOverSQL("rebase.jobs", anchorTable)); err != nil {
+		if _, err := tx.Exec(ctx, create+schema.HandOverSQL(anchorTable)); err != nil {
 			return err
 		}
 		if _, err := tx.Exec(ctx, `select pg_catalog.create_distributed_table('`+anchorTable+`', 'id', colocate_with => $1::text)`, s.table); err != nil {

@@ -78,7 +78,7 @@ func (c *Cluster) migrateHome(ctx context.Context) ([]entry, error) {
 		return nil, err
 	}
 	err := createOnce(ctx, c.home.Pool, "rebase_cluster.nodes", func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, createRosterSQL+schema.HandOverSQL("rebase.jobs", "rebase_cluster", "rebase_cluster.nodes"))
+		_, err := tx.Exec(ctx, createRosterSQL+schema.HandOverSQL("rebase_cluster", "rebase_cluster.nodes"))
 		return err
 	})
 	if err == nil {

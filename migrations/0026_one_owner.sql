@@ -24,53 +24,69 @@ exception when insufficient_privilege then
 end $$;
 -- +goose StatementEnd
 
--- The queue's owner gets the objects of the earlier migrations, if the migrating role can give them away.
+-- The queue's owner gets the objects of the earlier migrations, if the migrating role can give them away. Administrators give tables
+-- to other roles, so the functions and the tables can have different owners: those of the first migration's objects.
+-- Each upgrade between releases has created a function. So if a role has a table but no function, an administrator has placed that table.
 -- +goose StatementBegin
 do $$
 declare
-  queue_owner constant regrole := (select c.relowner from pg_class c where c.oid = to_regclass('rebase.jobs'));
-  stray text;
+  function_owner constant regrole := (
+    select p.proowner from pg_proc p
+    where p.oid = to_regproc('rebase.wake')
+    and has_schema_privilege(p.proowner, p.pronamespace, 'usage') and has_table_privilege(p.proowner, to_regclass('rebase.jobs'), 'update'));
+  table_owner constant regrole := coalesce((
+    select min(c.relowner) from pg_class c
+    where c.relnamespace = to_regnamespace('rebase') and c.relname in ('jobs', 'claims', 'workers', 'counters', 'paused')
+    having min(c.relowner) = max(c.relowner)), function_owner);
+  stray record;
 begin
   for stray in
-    select o.kind || n.name
-    from unnest(array['rebase.activity', 'rebase.advance_sequences', 'rebase.apply_keys', 'rebase.apply_replacements',
-      'rebase.await', 'rebase.buckets', 'rebase.cancel', 'rebase.cancel_dependents',
-      'rebase.cancel_replacements', 'rebase.changed', 'rebase.check_span', 'rebase.checked',
-      'rebase.choose_nudges', 'rebase.choose_slice', 'rebase.choose_waiting', 'rebase.claims_of',
-      'rebase.condition_set', 'rebase.conditions', 'rebase.copy_grants', 'rebase.copy_outcomes',
-      'rebase.copy_status', 'rebase.debounce', 'rebase.dependencies', 'rebase.details',
-      'rebase.drop_replacements', 'rebase.enqueue', 'rebase.enqueue_for', 'rebase.enqueue_many',
-      'rebase.enqueue_parked', 'rebase.enqueue_waiting', 'rebase.fail_try', 'rebase.faults',
-      'rebase.first_nudge', 'rebase.floor', 'rebase.fold_counters', 'rebase.forget_steps',
-      'rebase.forward_key', 'rebase.forward_signals', 'rebase.free_key', 'rebase.head',
-      'rebase.hold_job', 'rebase.insert_dependencies', 'rebase.journal', 'rebase.keep_failures',
-      'rebase.keep_source', 'rebase.keys', 'rebase.lane_buckets', 'rebase.left_over',
-      'rebase.limits', 'rebase.mark', 'rebase.move_signals', 'rebase.moved',
-      'rebase.node', 'rebase.notify_mode', 'rebase.nudges', 'rebase.open_dependencies',
-      'rebase.outcome', 'rebase.pass', 'rebase.pass_dead_letters', 'rebase.publish',
-      'rebase.publish_cancellation', 'rebase.ready', 'rebase.reclaim', 'rebase.record_job',
-      'rebase.release', 'rebase.renew_attempts', 'rebase.reopen', 'rebase.reopen_wait',
-      'rebase.repair', 'rebase.repair_job', 'rebase.repairs', 'rebase.replace',
-      'rebase.replacements', 'rebase.require_operator', 'rebase.reset_tries', 'rebase.restarted_at',
-      'rebase.schedule_slots', 'rebase.schedules', 'rebase.set_due', 'rebase.set_floor',
-      'rebase.settle_dependencies', 'rebase.signal', 'rebase.signal_key', 'rebase.steps',
-      'rebase.store_step', 'rebase.stored_steps', 'rebase.stored_value', 'rebase.subscriptions',
-      'rebase.take_key', 'rebase.touch_key', 'rebase.unkey_signals', 'rebase.waiters',
-      'rebase.wake_subscribers', 'rebase.wake_waiters', 'rebase.withdraw_cancellation']::text[]) n (name)
-    cross join lateral (
-      select 'schema ', s.nspowner from pg_namespace s where s.nspname = n.name
-      union all
-      select 'table ', c.relowner from pg_class c where c.oid = to_regclass(n.name) and n.name like '%.%'
-      union all
-      select 'function ', p.proowner from pg_proc p where p.oid = to_regproc(n.name) and n.name like '%.%'
-    ) o (kind, holder)
-    where o.holder <> queue_owner and pg_has_role(o.holder, queue_owner, 'usage') and pg_has_role(o.holder, 'usage')
+    with object as (
+      select o.kind, n.name, o.holder, o.heir
+      from unnest(array['rebase.activity', 'rebase.advance_sequences', 'rebase.apply_keys', 'rebase.apply_replacements',
+        'rebase.await', 'rebase.buckets', 'rebase.cancel', 'rebase.cancel_dependents',
+        'rebase.cancel_replacements', 'rebase.changed', 'rebase.check_span', 'rebase.checked',
+        'rebase.choose_nudges', 'rebase.choose_slice', 'rebase.choose_waiting', 'rebase.claims_of',
+        'rebase.condition_set', 'rebase.conditions', 'rebase.copy_grants', 'rebase.copy_outcomes',
+        'rebase.copy_status', 'rebase.debounce', 'rebase.dependencies', 'rebase.details',
+        'rebase.drop_replacements', 'rebase.enqueue', 'rebase.enqueue_for', 'rebase.enqueue_many',
+        'rebase.enqueue_parked', 'rebase.enqueue_waiting', 'rebase.fail_try', 'rebase.faults',
+        'rebase.first_nudge', 'rebase.floor', 'rebase.fold_counters', 'rebase.forget_steps',
+        'rebase.forward_key', 'rebase.forward_signals', 'rebase.free_key', 'rebase.head',
+        'rebase.hold_job', 'rebase.insert_dependencies', 'rebase.journal', 'rebase.keep_failures',
+        'rebase.keep_source', 'rebase.keys', 'rebase.lane_buckets', 'rebase.left_over',
+        'rebase.limits', 'rebase.mark', 'rebase.move_signals', 'rebase.moved',
+        'rebase.node', 'rebase.notify_mode', 'rebase.nudges', 'rebase.open_dependencies',
+        'rebase.outcome', 'rebase.pass', 'rebase.pass_dead_letters', 'rebase.publish',
+        'rebase.publish_cancellation', 'rebase.ready', 'rebase.reclaim', 'rebase.record_job',
+        'rebase.release', 'rebase.renew_attempts', 'rebase.reopen', 'rebase.reopen_wait',
+        'rebase.repair', 'rebase.repair_job', 'rebase.repairs', 'rebase.replace',
+        'rebase.replacements', 'rebase.require_operator', 'rebase.reset_tries', 'rebase.restarted_at',
+        'rebase.schedule_slots', 'rebase.schedules', 'rebase.set_due', 'rebase.set_floor',
+        'rebase.settle_dependencies', 'rebase.signal', 'rebase.signal_key', 'rebase.steps',
+        'rebase.store_step', 'rebase.stored_steps', 'rebase.stored_value', 'rebase.subscriptions',
+        'rebase.take_key', 'rebase.touch_key', 'rebase.unkey_signals', 'rebase.waiters',
+        'rebase.wake_subscribers', 'rebase.wake_waiters', 'rebase.withdraw_cancellation']::text[]) n (name)
+      cross join lateral (
+        select 'table', c.relowner, table_owner from pg_class c where c.oid = to_regclass(n.name)
+        union all
+        select 'function', p.proowner, function_owner from pg_proc p where p.oid = to_regproc(n.name)
+      ) o (kind, holder, heir)
+    )
+    select o.* from object o
+    where pg_has_role(o.holder, o.heir, 'usage') and pg_has_role(o.holder, 'usage')
+    and o.holder in (select f.holder from object f where f.kind = 'function')
   loop
     begin
-      execute format('alter %s owner to %s', stray, queue_owner);
+      if stray.holder <> stray.heir then
+        execute format('alter %s %s owner to %s', stray.kind, stray.name, stray.heir);
+      end if;
     exception when insufficient_privilege then -- the migrating role may not become the owner, or the owner may not create objects
-      execute format('grant all on %s to %s', stray, queue_owner);
+      execute format('grant all on %s %s to %s', stray.kind, stray.name, stray.heir);
     end;
+    if stray.kind = 'table' and not has_table_privilege(function_owner, to_regclass(stray.name), 'insert') then
+      execute format('grant select, insert, update, delete on %s to %s', stray.name, function_owner);
+    end if;
   end loop;
 end $$;
 -- +goose StatementEnd

@@ -32,7 +32,7 @@ func Check(ctx context.Context, db pg.Querier) error {
 	newest := NewestVersion()
 	switch {
 	case version == 0:
-		return newError(0, fmt.Sprintf("the schema %q is missing: %scall Queue.Migrate", s.Name(), pg.ChooseOr))
+		return newError(0, fmt.Sprintf("the schema %q is missing: call Queue.Migrate%s", s.Name(), pg.OrChoose))
 	case version < MinVersion:
 		return newError(version, fmt.Sprintf("version %d of the schema %q is too old for this binary, which needs %d: %scall Queue.Migrate",
 			version, s.Name(), MinVersion, pg.ChooseOr))

@@ -48,12 +48,22 @@ where not case
 group by n.role, n.privilege, o.kind, o.name, o.holder
 order by o.name, n.privilege, n.role`
 
+// lockedOutSQL selects a Problem for each role that runs one of our functions $1, and cannot use the schema.
+const lockedOutSQL = `
+select format('rebase.%s runs as the role %s, which lacks USAGE on the schema rebase', min(p.proname), p.proowner::regrole),
+  format('GRANT USAGE ON SCHEMA rebase TO %s;', p.proowner::regrole)
+from pg_proc p
+join pg_namespace n on n.oid = p.pronamespace
+where n.nspname = 'rebase' and p.proname = any($1::text[]) and p.prosecdef and not has_schema_privilege(p.proowner, n.oid, 'usage')
+group by p.proowner
+order by p.proowner`
+
 // brokenFunctions returns the privileges that the queue's own functions lack.
 func brokenFunctions(ctx context.Context, pool pg.Pool, functions []string) (problems []Problem, err error) {
 	p := Problem{StopsJobs: true}
-	err = pool.Read(ctx, pg.Statement{
-		SQL: brokenSQL, Args: []any{functions},
-		Rows: pg.Each(func() { problems = append(problems, p) }, &p.Text, &p.Repair),
-	})
+	collect := pg.Each(func() { problems = append(problems, p) }, &p.Text, &p.Repair)
+	err = pool.Read(ctx,
+		pg.Statement{SQL: lockedOutSQL, Args: []any{functions}, Rows: collect},
+		pg.Statement{SQL: brokenSQL, Args: []any{functions}, Rows: collect})
 	return problems, err
 }

@@ -1,8 +1,8 @@
 package schema
 
-// The objects of a queue have one owner, that of rebase.jobs. PostgreSQL gives a new object to the role that creates
-// it, and the owner's functions could then not use it. So each migration hands its new objects over to the owner, in
-// its own transaction.
+// PostgreSQL gives a new object to the role that creates it, and the queue's functions could then not use it. So each
+// migration hands its new objects over, in its own transaction. Usually one role owns the whole queue. But
+// administrators give tables to other roles, so the functions and the tables can have different owners.
 
 import (
 	"fmt"
@@ -11,37 +11,57 @@ import (
 	"strings"
 )
 
-// handOverSQL gives the objects %[2]s to the owner of the table %[1]s. It takes them only from a superuser or a member
-// of that owner, who lose no privilege. A name without a dot is a schema.
+// functionOwnerSQL is the owner of rebase.wake, which the first migration creates and no other replaces. It is null if
+// that role has lost its access to the queue, because a function with "security definer" would fail as that role.
+const functionOwnerSQL = `(
+    select p.proowner from pg_proc p
+    where p.oid = to_regproc('rebase.wake')
+    and has_schema_privilege(p.proowner, p.pronamespace, 'usage') and has_table_privilege(p.proowner, to_regclass('rebase.jobs'), 'update'))`
+
+// tableOwnerSQL is the owner of the first migration's tables, or null if they have several. The owner of rebase.jobs
+// alone proves nothing, because replication tools advise giving that table to a group.
+const tableOwnerSQL = `(
+    select min(c.relowner) from pg_class c
+    where c.relnamespace = to_regnamespace('rebase') and c.relname in ('jobs', 'claims', 'workers', 'counters', 'paused')
+    having min(c.relowner) = max(c.relowner))`
+
+// handOverSQL gives the objects %s to these owners. It takes an object only from a superuser or from a member of the
+// new owner, who lose no privilege. A name without a dot is a schema.
 const handOverSQL = `do $$
 declare
-  queue_owner constant regrole := (select c.relowner from pg_class c where c.oid = to_regclass('%[1]s'));
-  stray text;
+  function_owner constant regrole := ` + functionOwnerSQL + `;
+  table_owner constant regrole := coalesce(` + tableOwnerSQL + `, function_owner);
+  stray record;
 begin
   for stray in
-    select o.kind || n.name
-    from unnest(array[%[2]s]::text[]) n (name)
+    select o.kind, n.name, o.holder, o.heir
+    from unnest(array[%s]::text[]) n (name)
     cross join lateral (
-      select 'schema ', s.nspowner from pg_namespace s where s.nspname = n.name
+      select 'schema', s.nspowner, table_owner from pg_namespace s where s.nspname = n.name
       union all
-      select 'table ', c.relowner from pg_class c where c.oid = to_regclass(n.name) and n.name like '%%.%%'
+      select 'table', c.relowner, table_owner from pg_class c where c.oid = to_regclass(n.name) and n.name like '%%.%%'
       union all
-      select 'function ', p.proowner from pg_proc p where p.oid = to_regproc(n.name) and n.name like '%%.%%'
-    ) o (kind, holder)
-    where o.holder <> queue_owner and pg_has_role(o.holder, queue_owner, 'usage') and pg_has_role(o.holder, 'usage')
+      select 'function', p.proowner, function_owner from pg_proc p where p.oid = to_regproc(n.name) and n.name like '%%.%%'
+    ) o (kind, holder, heir)
+    where pg_has_role(o.holder, o.heir, 'usage') and pg_has_role(o.holder, 'usage')
   loop
     begin
-      execute format('alter %%s owner to %%s', stray, queue_owner);
+      if stray.holder <> stray.heir then
+        execute format('alter %%s %%s owner to %%s', stray.kind, stray.name, stray.heir);
+      end if;
     exception when insufficient_privilege then -- the migrating role may not become the owner, or the owner may not create objects
-      execute format('grant all on %%s to %%s', stray, queue_owner);
+      execute format('grant all on %%s %%s to %%s', stray.kind, stray.name, stray.heir);
     end;
+    if stray.kind = 'table' and not has_table_privilege(function_owner, to_regclass(stray.name), 'insert') then
+      execute format('grant select, insert, update, delete on %%s to %%s', stray.name, function_owner);
+    end if;
   end loop;
 end $$;
 `
 
-// HandOverSQL returns the statement that gives schemas, tables and functions to the owner of a table. It has no effect
-// without that table.
-func HandOverSQL(table string, objects ...string) string {
+// HandOverSQL returns the statement that gives new functions to the owner of the queue's functions, and new tables and
+// schemas to the owner of its tables. It has no effect in a database without a queue.
+func HandOverSQL(objects ...string) string {
 	if len(objects) == 0 {
 		return ""
 	}
@@ -49,7 +69,7 @@ func HandOverSQL(table string, objects ...string) string {
 	for line := range slices.Chunk(objects, 4) {
 		lines = append(lines, "'"+strings.Join(line, "', '")+"'")
 	}
-	return fmt.Sprintf(handOverSQL, table, strings.Join(lines, ",\n      "))
+	return fmt.Sprintf(handOverSQL, strings.Join(lines, ",\n      "))
 }
 
 var creation = regexp.MustCompile(`(?m)^create (?:or replace )?(?:table|function) (rebase\.\w+)`)
@@ -62,7 +82,7 @@ func Created(script string) (objects []string) {
 	return objects
 }
 
-// firstHandingOver is the first migration whose file has the statement of HandOverSQL.
+// firstHandingOver is the first migration whose file hands objects over.
 const firstHandingOver = 26
 
 // handOver returns the statement that the file of an older migration lacks.
@@ -70,14 +90,19 @@ func (m migration) handOver() string {
 	if m.version >= firstHandingOver {
 		return ""
 	}
-	return HandOverSQL("rebase.jobs", Created(m.sql)...)
+	return HandOverSQL(Created(m.sql)...)
 }
+
+// strayTableSQL reports whether migration 26 takes the table %s from its owner.
+const strayTableSQL = `exists (
+    select from pg_class c, coalesce(` + tableOwnerSQL + `, ` + functionOwnerSQL + `) o (heir)
+    where c.oid = 'rebase.%s'::regclass and c.relowner <> o.heir and pg_has_role(c.relowner, o.heir, 'usage') and pg_has_role(c.relowner, 'usage')
+    and exists (select from pg_proc p where p.pronamespace = c.relnamespace and p.proowner = c.relowner))`
 
 // handOverLocks returns the locks for the handover of existing tables. Most databases need none of them.
 func handOverLocks(tables ...string) (locks []Lock) {
 	for _, table := range tables {
-		locks = append(locks, Lock{Table: table, Mode: StopsReaders, If: `(select c.relowner <> j.relowner and pg_has_role(c.relowner, 'usage')
-    from pg_class c, pg_class j where c.oid = 'rebase.` + table + `'::regclass and j.oid = 'rebase.jobs'::regclass)`})
+		locks = append(locks, Lock{Table: table, Mode: StopsReaders, If: fmt.Sprintf(strayTableSQL, table)})
 	}
 	return locks
 }

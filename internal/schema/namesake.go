@@ -1,7 +1,8 @@
 package schema
 
 // A schema with the name of a role comes first in that role's default search_path, so its tables hide those of the
-// application. Such a queue is refused only if it is new and would hide a table. Otherwise it is a Problem.
+// application. Such a queue is refused only if it is new, and would hide a table that the role can use. Otherwise it is
+// a Problem.
 
 import (
 	"context"
@@ -32,13 +33,15 @@ join pg_namespace s on s.nspname = trim(n.name, ' "') and s.nspname <> 'rebase'`
 // administrator can hide.
 const namesakeSQL = `select to_regrole('rebase') is not null`
 
-// hiddenSQL returns a table or a view of the application that one of the objects would hide, or "".
+// hiddenSQL returns a table or a view of the application that the role can use and one of the objects would hide, or "".
 func hiddenSQL(objects []string) string {
 	return `
 select coalesce(min(format('%s.%I', c.relnamespace::regnamespace, c.relname)), '')
 from (` + laterSchemasSQL + `) l
 join pg_class c on c.relnamespace = l.oid and c.relkind in ('r', 'p', 'v', 'm', 'f')
-where 'rebase.' || c.relname = any('{` + strings.Join(objects, ",") + `}')`
+where 'rebase.' || c.relname = any('{` + strings.Join(objects, ",") + `}')
+and has_schema_privilege(to_regrole('rebase'), l.oid, 'usage')
+and (has_any_column_privilege(to_regrole('rebase'), c.oid, 'select, insert, update') or has_table_privilege(to_regrole('rebase'), c.oid, 'delete, truncate'))`
 }
 
 // queueTables returns the tables of all migrations.

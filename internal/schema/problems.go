@@ -19,8 +19,8 @@ type Problem struct {
 	Text   string `json:"problem"`
 	Repair string `json:"repair"` // the statement with which the schema's owner repairs it
 
-	// StopsJobs means that one of the queue's functions fails, and only a superuser or the owner of an object can
-	// repair it.
+	// StopsJobs means that enqueues or the queue's functions fail, although workers start. The repair can need a
+	// superuser.
 	StopsJobs bool `json:"-"`
 }
 
@@ -110,7 +110,7 @@ func Problems(ctx context.Context, pool pg.Pool) (problems []Problem, err error)
 		SQL: problemsSQL, Args: []any{names, privileges, public, private},
 		Rows: pg.Each(func() { problems = append(problems, p) }, &p.Text, &p.Repair),
 	})
-	return append(problems, pathProblems(ctx, pool)...), err
+	return slices.Concat(problems, idProblems(ctx, pool), pathProblems(ctx, pool)), err
 }
 
 var (

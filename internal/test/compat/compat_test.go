@@ -31,30 +31,32 @@ import (
 )
 
 const (
-	firstRelease  = "1374a41"
-	secondRelease = "4046b22"
-	thirdRelease  = "2c15613"
-	fourthRelease = "a0b0c80"
-	fifthRelease  = "e7812694"
-	sixthRelease  = "f13b6484"
-	today         = "today"
+	firstRelease   = "1374a41"
+	secondRelease  = "4046b22"
+	thirdRelease   = "2c15613"
+	fourthRelease  = "a0b0c80"
+	fifthRelease   = "e7812694"
+	sixthRelease   = "f13b6484"
+	seventhRelease = "b5ab3af6"
+	today          = "today"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // commands lists the programs that are built with each library.
 var commands = map[string][]string{
-	firstRelease:  {"worker", "fill", "produce", "cancel"},
-	secondRelease: {"worker", "fill", "produce", "cancel", "features", "operate"},
-	thirdRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows"},
-	fourthRelease: {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	fifthRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	sixthRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	today:         {"worker", "flows", "tour"},
+	firstRelease:   {"worker", "fill", "produce", "cancel"},
+	secondRelease:  {"worker", "fill", "produce", "cancel", "features", "operate"},
+	thirdRelease:   {"worker", "fill", "produce", "cancel", "features", "operate", "flows"},
+	fourthRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
+	fifthRelease:   {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
+	sixthRelease:   {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
+	seventhRelease: {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
+	today:          {"worker", "flows", "tour"},
 }
 
 // releases are in the order of their age.
-var releases = []string{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease}
+var releases = []string{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease, seventhRelease}
 
 // built contains the programs by library and name. Each library is compiled once, because the build cache cannot serve a new directory.
 var built = struct {

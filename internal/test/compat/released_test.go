@@ -1,6 +1,8 @@
 package compat
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"io/fs"
 	"os"
 	"regexp"
@@ -27,9 +29,22 @@ func eachFile(t *testing.T, release, pattern string, f func(name, then, now stri
 	}
 }
 
+// edited has the checksums of the two files that were edited before the first tag. They must not change again.
+// TestTheEditedMigrationsGiveTheCatalogOfTheReleasedOnes compares their effects.
+var edited = map[string]string{
+	"migrations/0023_repairs_and_endings.sql": "c1fbd4b20c922869692b4413853ffa68fc1eb83e6275e74ab215fd8409386863",
+	"migrations/0026_one_owner.sql":           "ca6d5b78ec722cd224879a1cb9f75d2d4671215e13c2ed8af9fdd44c35b59722",
+}
+
 func TestReleasedMigrationsAreUnchanged(t *testing.T) {
 	t.Parallel()
-	same := func(name, then, now string) { require.Equal(t, then, now, name) }
+	same := func(name, then, now string) {
+		if sum, ok := edited[name]; ok {
+			require.Equal(t, sum, fmt.Sprintf("%x", sha256.Sum256([]byte(now))), name)
+			return
+		}
+		require.Equal(t, then, now, name)
+	}
 	eachFile(t, firstRelease, "migrations/*.sql", same)
 	for _, release := range releases[1:] {
 		eachFile(t, release, "migrations/*.sql", same)

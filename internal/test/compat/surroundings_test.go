@@ -3,6 +3,7 @@ package compat
 // What a release completes in unfriendly but ordinary surroundings, today's code completes too. Each library runs the program tour: it
 // migrates as an owner that is no superuser, and uses the queue with the documented grants. The archives have no command line, so
 // the case of a terminal is in TestBuiltProgram of cmd/rebase. An upgrade can also come from a member of the owner or from a superuser.
+// owners_test.go has the surroundings in which the tables have other owners.
 
 import (
 	"cmp"
@@ -34,8 +35,8 @@ type route struct{ library, from string }
 var routes = []route{
 	{fourthRelease, ""}, {fourthRelease, thirdRelease},
 	{fifthRelease, ""}, {fifthRelease, fourthRelease},
-	{sixthRelease, ""},
-	{today, ""}, {today, thirdRelease}, {today, fourthRelease}, {today, fifthRelease}, {today, sixthRelease},
+	{sixthRelease, ""}, {seventhRelease, ""},
+	{today, ""}, {today, thirdRelease}, {today, fourthRelease}, {today, fifthRelease}, {today, sixthRelease}, {today, seventhRelease},
 }
 
 var surroundings = []struct {
@@ -210,6 +211,12 @@ func (s *site) grantToPublic(release string) { s.grantTo("public", release, "wor
 
 // restoreWithoutPrivileges leaves each function executable by all roles. So the administrator misses only the grants of the worker.
 func (s *site) restoreWithoutPrivileges(release string) {
+	s.restore("--no-acl")
+	s.grantTo(s.user, release, "worker")
+}
+
+// restore replaces the queue by its dump, with an option of pg_restore.
+func (s *site) restore(option string) {
 	bin, err := pgserver.Binaries(s.T.Context())
 	if err != nil && os.Getenv("REBASE_TEST_REQUIRE_ALL") == "" {
 		s.T.Skipf("the test needs pg_dump: %v", err)
@@ -225,8 +232,7 @@ func (s *site) restoreWithoutPrivileges(release string) {
 	dump := filepath.Join(s.T.TempDir(), "dump")
 	client("pg_dump", "--format=custom", "--file="+dump)
 	s.Exec(`drop schema rebase cascade`)
-	client("pg_restore", "--no-acl", "--single-transaction", dump)
-	s.grantTo(s.user, release, "worker")
+	client("pg_restore", option, "--single-transaction", dump)
 }
 
 func (s *site) hideCatalogs() {

@@ -24,7 +24,7 @@ func TestErrorsNameTheSchemaAndItsOption(t *testing.T) {
 	_, job := r.Q.Job(ctx, 1)
 	cancelTx := r.Q.CancelTx(ctx, r.Begin(pgx.TxOptions{}), 1, "")
 	for _, err := range []error{r.Q.Check(ctx), r.Worker(nil).Run(ctx), enqueue, enqueueTx, job, cancelTx} {
-		require.ErrorContains(t, err, `the schema "biling" is missing: set Options.Schema if`)
+		require.ErrorContains(t, err, `the schema "biling" is missing: call Queue.Migrate, or set Options.Schema if`)
 		require.NotContains(t, err.Error(), "package migrations", `those files create only "rebase"`)
 	}
 

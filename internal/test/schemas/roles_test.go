@@ -3,6 +3,7 @@ package schemas
 // A schema that has the name of a role, and tables that another role than the queue's owner creates.
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,7 +26,8 @@ func namesake(t *testing.T) (r *harness.Rig, name string) {
 func TestANewQueueThatWouldHideATableFromARoleIsRefused(t *testing.T) {
 	t.Parallel()
 	r, name := namesake(t)
-	r.Exec(`create table subscriptions (); create view webhook_endpoints as select`)
+	r.Exec(`create table subscriptions (); create view webhook_endpoints as select 1 as id;
+		grant select on subscriptions, webhook_endpoints to ` + name)
 	before := harness.Ask[int](r, objectsSQL)
 	require.Contains(t, r.RequireSchemaError(r.Q.Migrate(t.Context())).Reason, "would hide public.subscriptions")
 	require.Contains(t, r.RequireSchemaError(webhook.NewQueueStore(r.Q, unsealed{}).Migrate(t.Context())).Reason, "would hide public.webhook_endpoints")
@@ -38,6 +40,33 @@ func TestANewQueueThatWouldHideATableFromARoleIsRefused(t *testing.T) {
 	require.NoError(t, r.Q.Migrate(t.Context()))
 	require.NoError(t, r.Q.Check(t.Context()))
 	require.Empty(t, r.Log.Matching("needs a repair"))
+}
+
+func TestANewQueueIsRefusedOnlyIfTheRoleCanUseTheHiddenTable(t *testing.T) {
+	t.Parallel()
+	for sql, refused := range map[string]bool{
+		`select`: false,
+		`grant references, trigger on jobs to :role`:                               false,
+		`grant select on jobs to :role; revoke usage on schema public from public`: false,
+		`grant select on jobs to public`:                                           true,
+		`grant update (id) on jobs to :role`:                                       true,
+		`grant insert on jobs to :role`:                                            true,
+		`grant delete on jobs to :role`:                                            true,
+	} {
+		t.Run(sql, func(t *testing.T) {
+			t.Parallel()
+			r, name := namesake(t)
+			r.Exec(`create table jobs (id int); ` + strings.ReplaceAll(sql, ":role", name))
+			if refused {
+				require.ErrorContains(t, r.Q.Migrate(t.Context()), "would hide public.jobs")
+				return
+			}
+			named, _ := pg.NewSchema(name)
+			r.Exec(`begin; ` + schema.Script(named, 0) + ` rollback`)
+			require.NoError(t, r.Q.Migrate(t.Context()))
+			require.Len(t, r.Log.Matching("needs a repair"), 1, "the warning covers later grants")
+		})
+	}
 }
 
 func TestAQueueWithTheNameOfARoleThatHidesNothingYetGetsAWarning(t *testing.T) {

@@ -72,9 +72,7 @@ func migrate(ctx context.Context, tx pg.Tx, w *schema.Waiter) error {
 			version = 1
 		}
 	}
-	owned := "rebase.webhook_endpoints" // the table whose owner gets the new objects
 	if !endpoints {
-		owned = "rebase.jobs"
 		if err := schema.CheckHiding(ctx, tx, schema.Created(endpoints1)); err != nil {
 			return err
 		}
@@ -90,7 +88,7 @@ func migrate(ctx context.Context, tx pg.Tx, w *schema.Waiter) error {
 			// PostgreSQL requires the right to create schemas even if this one exists.
 			sql = strings.Replace(sql, createSchema, "", 1)
 		}
-		if err := tx.Script(ctx, sql+schema.HandOverSQL(owned, schema.Created(sql)...)); err != nil {
+		if err := tx.Script(ctx, sql+schema.HandOverSQL(schema.Created(sql)...)); err != nil {
 			return err
 		}
 	}

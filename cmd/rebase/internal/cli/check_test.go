@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -33,4 +34,14 @@ func TestCheckFailsIfAFunctionOfTheQueueLacksAPrivilege(t *testing.T) {
 	require.Contains(t, message, "as a superuser, run: "+repair)
 	d.exec(repair)
 	d.ok("check")
+}
+
+func TestCheckFailsIfTheSequenceOfIDsIsBehindTheTable(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.exec(`insert into rebase.jobs (id, task) values (800, 't')`)
+	problem, repair, _ := strings.Cut(d.fails(6, "check"), "; as a superuser, run: ")
+	require.Contains(t, problem, "jobs_id_seq is behind")
+	d.exec(repair)
+	require.NotContains(t, d.ok("check"), "warning")
 }

@@ -32,7 +32,7 @@ func TestEachCommandNamesAMissingQueueAndTheOtherQueues(t *testing.T) {
 	for _, args := range everything[1:] {
 		said := d.fails(6, args...)
 		require.Contains(t, said, `note: the schema "rebase" has no queue`+otherQueues, args)
-		require.Regexp(t, `the schema "rebase" is missing.*: pass --schema or set REBASE_SCHEMA if`, said, args)
+		require.Regexp(t, `the schema "rebase" is missing.*: .*[mM]igrate.?, or pass --schema or set REBASE_SCHEMA if`, said, args)
 		require.NotContains(t, said, "Options.Schema", args)
 	}
 	require.Contains(t, d.fails(6, "check", "--schema", "app_job"), `the schema "app_job" is missing`)

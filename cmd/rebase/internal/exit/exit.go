@@ -83,7 +83,7 @@ func Message(err error, timeout time.Duration, s pg.Schema) string {
 		return reason
 	}
 	if database.LacksSchema(err) {
-		return fmt.Sprintf("the schema %q is missing or too old: %srun '%s'", s.Name(), pg.ChooseOr, s.Command("migrate"))
+		return fmt.Sprintf("the schema %q is missing or too old: run '%s'%s", s.Name(), s.Command("migrate"), pg.OrChoose)
 	}
 	if e, ok := errors.AsType[*rebase.SchemaError](err); ok && strings.HasPrefix(e.Reason, "Options.Schema ") {
 		return "--schema" + strings.TrimPrefix(e.Reason, "Options.Schema")

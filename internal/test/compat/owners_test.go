@@ -1,0 +1,230 @@
+package compat
+
+// Administrators give the queue's tables to other roles. A queue that works with such owners also works after an upgrade, and the
+// objects stay where the administrator has placed them.
+
+import (
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+// An arrangement is an administrator's change of a queue that the role :owner has created. :other is a further role. Afterwards, the
+// service uses the queue as :owner.
+type arrangement struct {
+	name, sql string
+	restore   bool // pg_restore --no-owner, as the superuser, precedes the statements
+	onlySuper bool // only a superuser can upgrade the queue
+	harmed    bool // the migration 26 of the seventh release breaks the queue
+}
+
+// allTablesTo gives each table to the role.
+func allTablesTo(role string) string {
+	return `do $$ declare t regclass; begin
+		for t in select oid from pg_class where relnamespace = 'rebase'::regnamespace and relkind = 'r' loop
+			execute format('alter table %s owner to ` + role + `', t);
+		end loop; end $$;`
+}
+
+const grantsToOwner = `grant usage on schema rebase to :owner; grant select, insert, update, delete on all tables in schema rebase to :owner;
+	grant usage on all sequences in schema rebase to :owner; grant execute on all functions in schema rebase to :owner;`
+
+// sharedWithGroup follows the manual of Debezium.
+const sharedWithGroup = `grant :other to :owner; grant create on schema rebase to :other; alter table rebase.jobs owner to :other;`
+
+var arrangements = []arrangement{
+	{name: "jobs belongs to a group", sql: sharedWithGroup, harmed: true},
+	{name: "jobs belongs to a group with USAGE", sql: sharedWithGroup + `grant usage on schema rebase to :other`, harmed: true},
+	{name: "jobs belongs to a group without CREATE", sql: `grant :other to :owner; alter table rebase.jobs owner to :other`, harmed: true},
+	{name: "jobs belongs to a stranger", sql: `alter table rebase.jobs owner to :other;` + grantsToOwner, onlySuper: true},
+	{name: "schedules belongs to a member", sql: `grant :owner to :other; alter table rebase.schedules owner to :other;` + grantsToOwner},
+	{name: "schedules belongs to the superuser", sql: `alter table rebase.schedules owner to current_user;` + grantsToOwner, onlySuper: true},
+	{name: "all tables belong to a group", sql: `grant :other to :owner; grant create on schema rebase to :other;` + allTablesTo(":other"), harmed: true},
+	{name: "all tables belong to a stranger", sql: allTablesTo(":other") + grantsToOwner, onlySuper: true},
+	{name: "all tables belong to the superuser", sql: allTablesTo(":superuser") + grantsToOwner, onlySuper: true},
+	{name: "REASSIGN OWNED", sql: `reassign owned by :owner to :other; grant :other to :owner`},
+	{name: "a restore without owners", restore: true, sql: grantsToOwner, onlySuper: true},
+	{name: "a restore without owners, and the tables belong to a group", restore: true, onlySuper: true, harmed: true,
+		sql: allTablesTo(":other") + `grant :other to :owner; grant usage on schema rebase to :owner; grant execute on all functions in schema rebase to :owner`},
+}
+
+// arrangedSite returns a queue of the release with the arrangement.
+func arrangedSite(t *testing.T, library, release string, a arrangement) *site {
+	s := newSite(t, library)
+	s.As(s.owner).ApplyFiles(0, versionOf(t, release))
+	s.grantToTheRole(release)
+	if a.restore {
+		s.restore("--no-owner")
+	}
+	s.Exec(strings.NewReplacer(":owner", s.owner, ":other", s.NewRole("other"), ":superuser", s.migrators["superuser"]).Replace(a.sql))
+	return s
+}
+
+// ownersSQL returns each table and function with its owner.
+const ownersSQL = `
+select relname || ' ' || relowner::regrole from pg_class where relnamespace = 'rebase'::regnamespace and relkind = 'r'
+union all
+select proname || ' ' || proowner::regrole from pg_proc where pronamespace = 'rebase'::regnamespace`
+
+// The ordinary run upgrades each arrangement once from each of two releases. The long form tries all ways and migrating roles.
+func TestAQueueThatWorksKeepsWorkingWhoeverOwnsItsTables(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	oldBinaries := map[string]string{fourthRelease: fourthRelease, sixthRelease: seventhRelease}
+	for i, a := range arrangements {
+		for j, release := range []string{fourthRelease, sixthRelease} {
+			var cases [][2]string
+			for _, way := range slices.Sorted(maps.Keys(upgrades)) {
+				cases = append(cases, [2]string{"superuser", way})
+				if !a.onlySuper {
+					cases = append(cases, [2]string{"owner", way})
+				}
+			}
+			if !harness.Long() {
+				cases = cases[(i+j)%len(cases):][:1]
+			}
+			for _, c := range cases {
+				kind, way := c[0], c[1]
+				t.Run(fmt.Sprintf("%s/%s by the %s with %s", a.name, release, kind, way), func(t *testing.T) {
+					t.Parallel()
+					s := arrangedSite(t, release, release, a)
+					s.useEveryFeature()
+					placed := harness.List[string](s.Rig, ownersSQL)
+					rights := harness.List[string](s.Rig, rightsSQL, s.owner)
+
+					s.command = []string{build(t, today, "tour")}
+					upgrades[way](s, s.migrators[kind], versionOf(t, release))
+					s.requireKept(placed, rights)
+					s.requireNoFunctionIsBroken()
+					for _, library := range []string{oldBinaries[release], today} {
+						s.command = []string{build(t, library, "tour")}
+						s.useEveryFeature()
+					}
+					s.reclaim()
+				})
+			}
+		}
+	}
+}
+
+// requireKept requires that the objects which still exist have their owners, and that the service has its rights on them.
+func (s *site) requireKept(owners, rights []string) {
+	now := harness.List[string](s.Rig, ownersSQL)
+	exists := func(name string) bool {
+		return slices.ContainsFunc(now, func(line string) bool { return strings.HasPrefix(line, name+" ") })
+	}
+	owners = slices.DeleteFunc(owners, func(line string) bool { return !exists(strings.Fields(line)[0]) })
+	require.Subset(s.T, now, owners)
+	rights = slices.DeleteFunc(rights, func(line string) bool {
+		name, isFunction := strings.CutPrefix(line, "execute on ")
+		return isFunction && !exists(name)
+	})
+	require.Subset(s.T, harness.List[string](s.Rig, rightsSQL, s.owner), rights)
+}
+
+// breaking returns the problems for which "rebase check" fails.
+func (s *site) breaking() []schema.Problem {
+	problems, err := schema.Problems(s.T.Context(), pg.Pool{Pool: s.As(s.owner).Pool})
+	require.NoError(s.T, err)
+	return slices.DeleteFunc(problems, func(p schema.Problem) bool { return !p.StopsJobs })
+}
+
+func (s *site) requireNoFunctionIsBroken() { require.Empty(s.T, s.breaking()) }
+
+// reclaim takes back the job of a dead worker. The program tour cannot do that, because it uses only older calls.
+func (s *site) reclaim() {
+	service := s.As(s.owner)
+	id := service.Enqueue("t", nil)
+	service.Crash("t", nil, harness.Always)
+	n, err := service.Q.Reclaim(s.T.Context(), service.Job(id).LockedBy)
+	require.NoError(s.T, err)
+	require.Equal(s.T, 1, n)
+}
+
+func TestCheckPrintsTheRepairOfAQueueThatMigration26HasHarmed(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	for _, a := range arrangements {
+		if !a.harmed {
+			continue
+		}
+		t.Run(a.name, func(t *testing.T) {
+			t.Parallel()
+			s := arrangedSite(t, seventhRelease, sixthRelease, a)
+			require.NoError(t, s.tour(s.migrators["superuser"], "migrate"))
+			s.command = []string{build(t, today, "tour")}
+			problems := s.breaking()
+			require.NotEmpty(t, problems)
+			for _, p := range problems {
+				s.Exec(p.Repair)
+			}
+			s.requireNoFunctionIsBroken()
+			s.useEveryFeature()
+			s.reclaim()
+		})
+	}
+}
+
+// catalogSQL returns the owner and the privileges of each object. It omits the database's name, with which the roles' names end.
+const catalogSQL = `
+select replace(format('%s %s %s', name, owner::regrole, array(select unnest(acl)::text order by 1)), current_database(), '')
+from (
+  select relname, relowner, relacl from pg_class where relnamespace = 'rebase'::regnamespace
+  union all
+  select proname, proowner, proacl from pg_proc where pronamespace = 'rebase'::regnamespace
+  union all
+  select nspname, nspowner, nspacl from pg_namespace where nspname = 'rebase'
+) o (name, owner, acl)
+order by 1`
+
+// Another role has applied the migrations from one release to another. The edited files then heal the queue as the released ones did.
+func TestTheEditedMigrationsGiveTheCatalogOfTheReleasedOnes(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	files := os.DirFS(released(t, seventhRelease))
+	names, err := fs.Glob(files, "migrations/*.sql")
+	require.NoError(t, err)
+	for _, c := range []struct {
+		from, to         int
+		earlier, healing string
+	}{
+		{25, 25, "owner", "owner"}, {25, 25, "owner", "superuser"},
+		{3, 10, "superuser", "superuser"}, {10, 20, "superuser", "superuser"}, {20, 23, "superuser", "superuser"}, {23, 24, "member", "member"},
+		{3, 25, "member", "superuser"}, {3, 25, "member", "member"}, {24, 25, "superuser", "owner"}, {24, 25, "member", "owner"},
+	} {
+		t.Run(fmt.Sprintf("%d to %d by the %s, then by the %s", c.from, c.to, c.earlier, c.healing), func(t *testing.T) {
+			t.Parallel()
+			catalog := func(apply func(r *harness.Rig, after, last int), heal func(r *harness.Rig)) []string {
+				admin := harness.NewRigOn(t, pgtest.Empty(t))
+				roles := admin.Migrators()
+				apply(admin.As(roles["owner"]), 0, c.from)
+				apply(admin.As(roles[c.earlier]), c.from, c.to)
+				heal(admin.As(roles[c.healing]))
+				definitions := strings.ReplaceAll(strings.Join(admin.SchemaOf(), "\x00"), admin.Pool.Config().ConnConfig.Database, "")
+				return append(harness.List[string](admin, catalogSQL), strings.Split(definitions, "\x00")...)
+			}
+			applyReleased := func(r *harness.Rig, after, last int) {
+				for _, name := range names[after:last] {
+					sql, err := fs.ReadFile(files, name)
+					require.NoError(t, err)
+					r.Exec(string(sql))
+				}
+			}
+			want := catalog(applyReleased, func(r *harness.Rig) { applyReleased(r, c.to, len(names)) })
+			require.Equal(t, want, catalog((*harness.Rig).ApplyFiles, func(r *harness.Rig) { r.ApplyFiles(c.to, len(names)) }), "the files")
+			migrated := catalog(applyReleased, func(r *harness.Rig) { require.NoError(t, r.Q.Migrate(t.Context())) })
+			require.Equal(t, want, migrated, "Migrate")
+		})
+	}
+}
