@@ -2,7 +2,6 @@ package rebase
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -183,8 +182,8 @@ const maxValue = 1 << 20
 func (c *stepCall[T]) roundTrip(value T) (raw []byte, v T, err error) {
 	raw, reason := payload.EncodeValue(&value, maxValue)
 	if reason == "" {
-		if err = json.Unmarshal(raw, &v); err != nil {
-			reason = "its JSON cannot be decoded: " + journal.DecodeFault(err)
+		if err = payload.Decode(raw, &v); err != nil {
+			reason = "its JSON cannot be decoded: " + err.Error()
 		}
 	}
 	if reason != "" {

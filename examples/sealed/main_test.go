@@ -77,7 +77,8 @@ func TestAPlainJobRunsOnlyWithReadPlain(t *testing.T) {
 	s.enqueue(t, ada)
 	keys = Keys{Current: "2026", ByName: secrets}
 	result := rebasetest.WorkOne(t, s.tx, s.sealed, PrintLetter)
-	require.ErrorContains(t, result.Err, "ReadPlain is not set")
+	require.ErrorContains(t, result.Err, "notSealedError")
+	require.ErrorIs(t, result.Err, notSealedError{})
 	keys.ReadPlain = true
 	require.NoError(t, rebasetest.WorkJob(t, s.tx, s.sealed, result.Job).Err)
 	require.Equal(t, []Letter{ada}, s.printed)

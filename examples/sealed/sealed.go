@@ -33,6 +33,18 @@ var keys Keys
 
 const prefix = "sealed:"
 
+// A job's last error contains only the type of an error of UnmarshalJSON, because the text could quote the value. So
+// each fault has a type of its own.
+type (
+	unknownKeyError   struct{ name string }
+	notSealedError    struct{}
+	damagedValueError struct{ error }
+	wrongKeyError     struct{ error } // or the ciphertext was changed
+)
+
+func (e unknownKeyError) Error() string { return fmt.Sprintf("the key %q is unknown", e.name) }
+func (notSealedError) Error() string    { return "the value is not sealed, and ReadPlain is not set" }
+
 // An envelope contains a ciphertext, and the name of its key.
 type envelope struct {
 	Key  string `json:"key"`
@@ -42,7 +54,7 @@ type envelope struct {
 func (k Keys) cipher(name string) (cipher.AEAD, error) {
 	key, ok := k.ByName[name]
 	if !ok {
-		return nil, fmt.Errorf("the key %q is unknown", name)
+		return nil, unknownKeyError{name}
 	}
 	block, err := aes.NewCipher(key)
 	if err != nil {
@@ -71,11 +83,11 @@ func (s *Sealed[T]) UnmarshalJSON(raw []byte) error {
 	e, err := envelopeOf(raw)
 	switch {
 	case err != nil:
-		return fmt.Errorf("the sealed value is damaged: %w", err)
+		return damagedValueError{fmt.Errorf("the sealed value is damaged: %w", err)}
 	case e == nil && keys.ReadPlain:
 		return json.Unmarshal(raw, &s.Value)
 	case e == nil:
-		return errors.New("the value is not sealed, and ReadPlain is not set")
+		return notSealedError{}
 	}
 	gcm, err := keys.cipher(e.Key)
 	if err != nil {
@@ -83,7 +95,7 @@ func (s *Sealed[T]) UnmarshalJSON(raw []byte) error {
 	}
 	plain, err := gcm.Open(nil, nil, e.Data, []byte(e.Key))
 	if err != nil {
-		return fmt.Errorf("open the sealed value: %w", err)
+		return wrongKeyError{fmt.Errorf("open the sealed value: %w", err)}
 	}
 	return json.Unmarshal(plain, &s.Value)
 }

@@ -64,6 +64,9 @@ func (w *valueWalk) value(v reflect.Value, depth int) string {
 	}
 	switch v.Kind() {
 	case reflect.String:
+		if v.Type() == reflect.TypeFor[json.Number]() {
+			return badLiteral(json.Number(v.String()))
+		}
 		return badUTF8([]byte(v.String()))
 	case reflect.Float32, reflect.Float64:
 		if f := v.Float(); math.IsNaN(f) || math.IsInf(f, 0) {
@@ -208,6 +211,13 @@ func badMapKey(k reflect.Value) string {
 	}
 	if !utf8.ValidString(text) {
 		return " has a key with " + notUTF8
+	}
+	return ""
+}
+
+func badLiteral(n json.Number) string {
+	if _, err := json.Marshal(n); err != nil {
+		return " is a json.Number that holds no number"
 	}
 	return ""
 }

@@ -46,6 +46,7 @@ func valueOf(outcome []byte) []byte {
 }
 
 // dropInvalid reopens the wait if its value is invalid. Otherwise one sender's mistake would fail every later attempt.
+// invalid is an error of payload.Decode, or nil.
 func (s *Journal) dropInvalid(ctx context.Context, key details.Key, invalid error) error {
 	if invalid == nil {
 		return nil
@@ -53,7 +54,7 @@ func (s *Journal) dropInvalid(ctx context.Context, key details.Key, invalid erro
 	if err := s.written(ctx, key, s.db.Reopen(ctx, key)); err != nil {
 		return err
 	}
-	reason := "a signal was dropped: " + DecodeFault(invalid)
+	reason := "a signal was dropped: " + invalid.Error()
 	return s.config.Errors.Invalid(s.attempt.Task, key, "value", reason)
 }
 

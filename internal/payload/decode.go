@@ -1,0 +1,136 @@
+package payload
+
+// The errors of decoders quote their input: numbers, times, and whatever a type's own method puts into its error. Our
+// errors are logged and stored, and people who may not see values can see them. The invariant: the text of an error of
+// Decode consists of constants and of names from the program, and contains nothing from the data.
+
+import (
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Decode is json.Unmarshal for a payload or another stored value. The text of its error does not quote the value. The
+// error wraps the decoder's own error, which may quote it.
+func Decode(raw []byte, v any) error {
+	if err := json.Unmarshal(raw, v); err != nil {
+		return &decodeError{text: decodeFault(err, raw, reflect.TypeOf(v)), err: err}
+	}
+	return nil
+}
+
+type decodeError struct {
+	text string
+	err  error
+}
+
+func (e *decodeError) Error() string { return e.text }
+func (e *decodeError) Unwrap() error { return e.err }
+
+// decodeFault describes the error of decoding raw into a value of the type target.
+func decodeFault(err error, raw []byte, target reflect.Type) (text string) {
+	text = fmt.Sprintf("its type has rejected it with a %T", err)
+	defer func() { _ = recover() }() // in a method of the user's error or type
+	if e, ok := errors.AsType[*json.InvalidUnmarshalError](err); ok {
+		return e.Error()
+	}
+	if !json.Valid(raw) {
+		return "it is not JSON"
+	}
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && e.Type != nil {
+		plain := json.UnmarshalTypeError{Value: jsonKind(e.Value), Type: e.Type, Struct: e.Struct, Field: declaredPath(e.Field, target)}
+		return plain.Error()
+	}
+	for reflect.TypeOf(err) == wrapperType && errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	for target.Kind() == reflect.Pointer {
+		target = target.Elem()
+	}
+	if f, ok := rejectedField(raw, target); ok {
+		return fmt.Sprintf("the field %s of type %s has rejected its value with a %T", jsonName(f), f.Type, err)
+	}
+	return fmt.Sprintf("the type %s has rejected the value with a %T", target, err)
+}
+
+// wrapperType is the type of the errors of fmt.Errorf with %w. Its name does not help the reader.
+var wrapperType = reflect.TypeOf(fmt.Errorf("%w", errors.ErrUnsupported))
+
+// jsonKind returns the kind in a description such as "number 1.5". A type's own method can write anything there.
+func jsonKind(description string) string {
+	kind, _, _ := strings.Cut(description, " ")
+	if slices.Contains([]string{"array", "bool", "null", "number", "object", "string"}, kind) {
+		return kind
+	}
+	return "the value"
+}
+
+// declaredPath replaces each part of a path that is not the name of a field in t. With GOEXPERIMENT=jsonv2, a path also
+// contains the keys of maps.
+func declaredPath(path string, t reflect.Type) string {
+	if path == "" {
+		return ""
+	}
+	names := fieldNames(t, map[reflect.Type]bool{})
+	parts := strings.Split(path, ".")
+	for i, part := range parts {
+		if !slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, part) }) {
+			parts[i] = "…"
+		}
+	}
+	return strings.Join(parts, ".")
+}
+
+// fieldNames returns the JSON names of the fields in t and in the types that t contains.
+func fieldNames(t reflect.Type, seen map[reflect.Type]bool) (names []string) {
+	if seen[t] {
+		return nil
+	}
+	seen[t] = true
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return fieldNames(t.Elem(), seen)
+	case reflect.Struct:
+		for f := range t.Fields() {
+			names = append(names, jsonName(f))
+			names = append(names, fieldNames(f.Type, seen)...)
+		}
+	}
+	return names
+}
+
+func jsonName(f reflect.StructField) string {
+	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	return cmp.Or(name, f.Name)
+}
+
+// rejectedField returns the first field of the struct t that rejects its part of raw. encoding/json does not add the
+// place to the error of a type's own method, so rejectedField decodes the fields again, one by one.
+func rejectedField(raw []byte, t reflect.Type) (f reflect.StructField, ok bool) {
+	var members map[string]json.RawMessage
+	if t.Kind() != reflect.Struct || decodesItself(t) || json.Unmarshal(raw, &members) != nil {
+		return f, false
+	}
+	for _, f := range reflect.VisibleFields(t) {
+		for key, value := range members {
+			if !f.IsExported() || !strings.EqualFold(key, jsonName(f)) {
+				continue
+			}
+			alone, _ := json.Marshal(map[string]json.RawMessage{key: value}) // the value is valid JSON
+			if json.Unmarshal(alone, reflect.New(t).Interface()) != nil {
+				return f, true
+			}
+		}
+	}
+	return f, false
+}
+
+func decodesItself(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+}
