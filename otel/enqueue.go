@@ -12,7 +12,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"go.opentelemetry.io/otel/attribute"
-	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
@@ -119,8 +118,9 @@ func (t *Telemetry) send(ctx context.Context, q *rebase.Queue, items []rebase.It
 	attrs := operation("enqueue", semconv.MessagingOperationTypeSend, q.Schema())
 	name := "enqueue"
 	if len(tasks) == 1 {
-		attrs = append(attrs, semconv.MessagingDestinationName(items[0].Task))
-		name = name + " " + items[0].Task
+		task := exportable(items[0].Task, maxName) // the queue has not checked it yet
+		attrs = append(attrs, semconv.MessagingDestinationName(task))
+		name = name + " " + task
 	}
 	began := time.Now()
 	ctx, span := t.startSend(ctx, name, attrs, items, batch)
@@ -176,7 +176,7 @@ func (t *Telemetry) startSend(ctx context.Context, name string, attrs []attribut
 	if batch {
 		opts = append(opts, trace.WithAttributes(semconv.MessagingBatchMessageCount(len(items))))
 	} else if o := items[0].Options; o != nil && o.Lane != "" {
-		opts = append(opts, trace.WithAttributes(laneKey.String(o.Lane)))
+		opts = append(opts, trace.WithAttributes(laneKey.String(exportable(o.Lane, maxName))))
 	}
 	return t.tracer.Start(ctx, name, append(opts, trace.WithSpanKind(kind))...)
 }
@@ -186,8 +186,7 @@ func describe(span trace.Span, done []rebase.Enqueued, err error, batch bool) []
 	if err != nil {
 		failure := sendErrorType(err)
 		span.SetAttributes(failure)
-		span.RecordError(err)
-		span.SetStatus(codes.Error, err.Error())
+		recordError(span, err, false)
 		return []attribute.KeyValue{failure}
 	}
 	if !batch {

@@ -9,6 +9,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"reflect"
+	"runtime/debug"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"go.opentelemetry.io/otel/attribute"
@@ -26,7 +28,10 @@ type outcome struct {
 	errorType string
 }
 
-var errGoexit = errors.New("handler called runtime.Goexit")
+var (
+	errGoexit      = errors.New("handler called runtime.Goexit")
+	errRateLimited = errors.New("handler returned RateLimited")
+)
 
 // judge returns the outcome of an attempt. cause is the cause of the end of its context, or nil. If the handler has
 // returned, err is its error. Otherwise panicked is the value of its panic, or nil after runtime.Goexit.
@@ -42,10 +47,21 @@ func judge(cause, err error, returned bool, panicked any) outcome {
 		return outcome{"panicked", errGoexit, "goexit"}
 	case err == nil:
 		return outcome{name: "succeeded"}
+	}
+	o := outcome{"failed", err, typeName(err)} // as in the worker, if a method of the error panics
+	guarded(func() { o = judgeError(cause, err) })
+	return o
+}
+
+// judgeError is judge for an error that the handler has returned. It calls the error's methods.
+func judgeError(cause, err error) outcome {
+	switch {
 	case is[*rebase.PermanentError](err):
 		return outcome{"failed", err, errorType(err)}
-	case is[*rebase.SnoozeError](err), is[*rebase.RateLimitedError](err):
-		return outcome{name: "snoozed", err: err}
+	case is[*rebase.RateLimitedError](err):
+		return outcome{name: "snoozed", err: errRateLimited}
+	case is[*rebase.SnoozeError](err):
+		return outcome{name: "snoozed"}
 	case errors.Is(err, rebase.ErrCancelled):
 		return outcome{name: "cancelled"}
 	case cause == rebase.ErrShutdown:
@@ -56,10 +72,10 @@ func judge(cause, err error, returned bool, panicked any) outcome {
 	return outcome{"failed", err, errorType(err)}
 }
 
-// is reports whether the tree of err contains an error of the type E.
+// is reports whether the tree of err contains an error of the type E that is not a nil pointer.
 func is[E error](err error) bool {
-	_, found := errors.AsType[E](err)
-	return found
+	e, found := errors.AsType[E](err)
+	return found && any(e) != any(*new(E))
 }
 
 // releasedName returns the name that spans give to an error of a handler's outcome, or "" for other errors. It is not
@@ -78,15 +94,28 @@ func releasedName(err error) string {
 	return ""
 }
 
-// recordError adds the event of err to the span, and marks the span as failed.
-func recordError(span trace.Span, err error, withStack bool) {
-	if name := releasedName(err); name != "" {
-		exception := trace.WithAttributes(semconv.ExceptionType(name), semconv.ExceptionMessage(err.Error()))
-		span.AddEvent(semconv.ExceptionEventName, exception)
-	} else {
-		span.RecordError(err, trace.WithStackTrace(withStack))
+// typeName returns the name of the error's own type, as the SDK writes it. It calls no method of the error.
+func typeName(err error) string {
+	t := reflect.TypeOf(err)
+	if t.PkgPath() == "" {
+		return cmp.Or(releasedName(err), t.String())
 	}
-	span.SetStatus(codes.Error, err.Error())
+	return t.PkgPath() + "." + t.Name()
+}
+
+// recordError adds the event of err to the span, and marks the span as failed. It does not use Span.RecordError, which
+// reads the error's text without a guard or a limit.
+func recordError(span trace.Span, err error, withStack bool) {
+	if !span.IsRecording() {
+		return
+	}
+	text := errorText(err)
+	attrs := []attribute.KeyValue{semconv.ExceptionType(typeName(err)), semconv.ExceptionMessage(exportable(text, maxMessage))}
+	if withStack {
+		attrs = append(attrs, semconv.ExceptionStacktrace(exportable(string(debug.Stack()), maxStack)))
+	}
+	span.AddEvent(semconv.ExceptionEventName, trace.WithAttributes(attrs...))
+	span.SetStatus(codes.Error, exportable(text, maxStatus))
 }
 
 // A namedError has its own name for the attribute error.type.
@@ -99,10 +128,10 @@ type namedError interface {
 // type of the innermost error. The outer errors describe where it occurred, not its kind.
 func errorType(err error) string {
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return pgErr.Code
+		return cmp.Or(exportable(pgErr.Code, maxName), typeName(pgErr))
 	}
 	if is[namedError](err) {
-		return semconv.ErrorType(err).Value.AsString()
+		return exportable(semconv.ErrorType(err).Value.AsString(), maxName)
 	}
 	for inner := errors.Unwrap(err); inner != nil; inner = errors.Unwrap(err) {
 		err = inner

@@ -5,7 +5,6 @@ package rebaseotel
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -80,7 +79,7 @@ func (t *Telemetry) endProcess(ctx context.Context, span trace.Span, job *rebase
 	defer span.End()
 	attrs := append(operation("process", semconv.MessagingOperationTypeProcess, job.Schema()), semconv.MessagingDestinationName(job.Task))
 	span.SetAttributes(outcomeKey.String(o.name))
-	if o.name == "snoozed" && is[*rebase.RateLimitedError](o.err) {
+	if o.err == errRateLimited {
 		span.SetAttributes(rateLimitedKey.Bool(true))
 	}
 	if o.errorType != "" {
@@ -97,4 +96,4 @@ func (t *Telemetry) endProcess(ctx context.Context, span trace.Span, job *rebase
 // panicError is the error that the span records for a panic.
 type panicError struct{ value any }
 
-func (e *panicError) Error() string { return fmt.Sprintf("panic: %v", e.value) }
+func (e *panicError) Error() string { return "panic: " + panicText(e.value) }

@@ -148,7 +148,7 @@ func (m *Metrics) Middleware(next rebase.Handler) rebase.Handler {
 		// Deferred, so that handlers that panic are also measured.
 		defer func() { m.duration.WithLabelValues(labels...).Observe(time.Since(began).Seconds()) }()
 		err := next(ctx, job)
-		if is(err, rateLimited) && !is(err, permanent) {
+		if err != nil && isRateLimited(err) {
 			m.limited.WithLabelValues(labels...).Inc()
 		}
 		return err
@@ -162,12 +162,22 @@ var (
 	permanent   = reflect.TypeOf(rebase.Permanent(nil))
 )
 
-// is reports whether the tree of err contains an error of the type t. The methods of a user's error can panic, for
-// example if it is a nil pointer. The worker reports that.
-func is(err error, t reflect.Type) bool {
-	defer func() { _ = recover() }()
-	return err != nil && errors.As(err, reflect.New(t).Interface())
+// isRateLimited reports whether the worker treats err as RateLimited. The methods of a user's error can panic, for
+// example if it is a nil pointer, or call runtime.Goexit. The worker reports both, so they must not end the handler's
+// goroutine.
+func isRateLimited(err error) (limited bool) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer func() { _ = recover() }()
+		limited = is(err, rateLimited) && !is(err, permanent)
+	}()
+	<-done
+	return limited
 }
+
+// is reports whether the tree of err contains an error of the type t.
+func is(err error, t reflect.Type) bool { return errors.As(err, reflect.New(t).Interface()) }
 
 // Describe implements prometheus.Collector.
 func (m *Metrics) Describe(ch chan<- *prometheus.Desc) {

@@ -1,0 +1,89 @@
+// The texts in spans. An exporter rejects a whole batch of spans if it is too large, or if one text is not UTF-8. So a
+// span gets the text that the worker stores. These functions repeat those of the root module's internal/payload,
+// because this module must compile with each version of the root module. A test compares the results.
+
+package rebaseotel
+
+import (
+	"fmt"
+	"strings"
+	"unicode/utf8"
+)
+
+// The limits are in characters.
+const (
+	maxMessage = 4000 // as in last_error
+	maxStatus  = 500  // as in the log; with two whole texts in each span, a batch of 512 would exceed gRPC's 4 MiB
+	maxStack   = 2048 // as in the SDK
+	maxName    = 255
+)
+
+// guarded calls f, which calls methods of a user's error. If they panic or call runtime.Goexit, only f ends. The worker
+// reports that when it reads the error.
+func guarded(f func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer func() { _ = recover() }()
+		f()
+	}()
+	<-done
+}
+
+// errorText returns the whole text of err, or the reason why it has none.
+func errorText(err error) string {
+	text := "(its text could not be read)"
+	guarded(func() {
+		defer func() {
+			if v := recover(); v != nil {
+				text = fmt.Sprintf("%T: its Error method panicked: %s", err, panicText(v))
+			}
+		}()
+		text = err.Error()
+	})
+	if text == "" {
+		return fmt.Sprintf("%T without a text", err)
+	}
+	return text
+}
+
+// panicText formats the value of a panic. Formatting calls the value's own methods, which may also panic.
+func panicText(v any) (text string) {
+	defer func() {
+		if recover() != nil {
+			text = fmt.Sprintf("a value of type %T that can't be formatted", v)
+		}
+	}()
+	if err, ok := v.(error); ok {
+		return err.Error()
+	}
+	return fmt.Sprint(v)
+}
+
+// exportable returns s with ␀ instead of each NUL and U+FFFD instead of each byte that is not UTF-8, cut to limit
+// characters. A text that was cut ends with a mark, which counts towards the limit.
+func exportable(s string, limit int) string {
+	var mark string
+	if len(prefix(s, limit)) < len(s) {
+		mark = fmt.Sprintf("… (cut, %d bytes in all)", len(s))
+		s = prefix(s, limit-utf8.RuneCountInString(mark))
+	}
+	// Map writes U+FFFD for invalid bytes.
+	return strings.Map(func(r rune) rune {
+		if r == 0 {
+			return '␀'
+		}
+		return r
+	}, s) + mark
+}
+
+// prefix returns the first n characters of s.
+func prefix(s string, n int) string {
+	for i := range s {
+		if n <= 0 {
+			return s[:i]
+		}
+		n--
+	}
+	return s
+}
