@@ -1,6 +1,7 @@
 package pg
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -29,11 +30,11 @@ func (s Schema) Advise(err error) error {
 		return err
 	}
 	more := ""
-	function := failedFunction(pgErr.Where)
+	function, ofUser := s.failedFunction(pgErr.Where)
 	if function != "" {
 		more = " in " + function
 	}
-	if step := s.nextStep(pgErr.Code, function != ""); step != "" {
+	if step := s.nextStep(pgErr.Code, function != "", ofUser); step != "" {
 		more += ": " + step
 	}
 	if more == "" {
@@ -42,15 +43,21 @@ func (s Schema) Advise(err error) error {
 	return &advised{err, more}
 }
 
-// failedFunction returns the function in an error's context. The context's other lines contain SQL, and so perhaps
-// values.
-func failedFunction(where string) string {
+// failedFunction returns the innermost function of the user in an error's context, or else the innermost one of the
+// queue. The context's other lines contain SQL, and so perhaps values.
+func (s Schema) failedFunction(where string) (function string, ofUser bool) {
 	for line := range strings.Lines(where) {
-		if line = strings.TrimSpace(line); strings.HasPrefix(line, "PL/pgSQL") {
-			return line
+		if line = strings.TrimSpace(line); !strings.HasPrefix(line, "PL/pgSQL") {
+			continue
 		}
+		// The queue's functions set search_path, so their names have the schema. The blocks are those of migrations.
+		name, _, _ := strings.Cut(line, "(")
+		if !strings.Contains(name, " "+s.Name()+".") && !strings.Contains(name, " inline_code_block ") {
+			return line, true
+		}
+		function = cmp.Or(function, line)
 	}
-	return ""
+	return function, false
 }
 
 // PoolerAdvice is the advice for a pooler that does not keep prepared statements.
@@ -72,13 +79,15 @@ func IsPooler(err error) bool {
 	return pgErr.Code == "26000" || pgErr.Code == "42P05"
 }
 
-// nextStep returns the next step for an SQLSTATE.
-func (s Schema) nextStep(code string, inFunction bool) string {
+// nextStep returns the next step for an SQLSTATE. It advises changing a function only if the function is the user's,
+// because the queue's guarantees need its own functions and triggers.
+func (s Schema) nextStep(code string, inFunction, ofUser bool) string {
 	switch code {
 	case "26000", "42P05":
 		return PoolerAdvice
 	case "25006":
-		return "the address leads to a standby or to a read-only session: " + primaryAdvice
+		return "the address leads to a standby or to a read-only session: " + primaryAdvice +
+			"; if it is the primary, check default_transaction_read_only, which providers set when a disk or a quota is full"
 	case "0A000": // also the reply of a standby to "begin read write"
 		if !inFunction {
 			return "if the server is a standby, " + primaryAdvice
@@ -89,22 +98,44 @@ func (s Schema) nextStep(code string, inFunction bool) string {
 		return "check the name of the database in the address"
 	case "42501":
 		return "`" + s.Command("check") + "` lists the missing grants"
+	case "53100":
+		return "free disk space on the database server"
 	case "53300":
 		return "use fewer connections, or raise max_connections"
 	case "3F000", "42P01", "42703", "42704", "42883":
-		if inFunction {
+		if ofUser {
 			return "write the schema in front of the names in this function, or alter the function to set search_path"
 		}
 	}
-	if inFunction {
+	if ofUser && !isAboutServer(code) {
 		return "a trigger has called it: correct the function, or drop the trigger"
 	}
 	return ""
 }
 
-// ChooseOr begins the advice for a schema that does not fit. It comes first, because a migration or a grant would hide
-// that the user has chosen the wrong schema.
-const ChooseOr = "set Options.Schema if the queue is in another schema, or "
+// isAboutServer reports whether an SQLSTATE can interrupt any function, however correct it is.
+func isAboutServer(code string) bool {
+	switch code[:min(2, len(code))] {
+	case "40", // a deadlock or a serialization failure
+		"53", // insufficient resources
+		"57", // a cancelled statement or a shutdown
+		"58", // an I/O error
+		"72", // a snapshot that is too old
+		"XX": // an internal error or corrupted data
+		return true
+	}
+	return code == "55P03" || code == "25P04" // lock_timeout, transaction_timeout
+}
+
+// Choose is the advice for a user who has chosen the wrong schema. The command line replaces it with its own.
+const Choose = "set Options.Schema if the queue is in another schema"
+
+// ChooseOr begins the advice for a schema that exists, but does not fit. It comes first, because a migration or a grant
+// would hide that the schema is the wrong one.
+const ChooseOr = Choose + ", or "
+
+// OrChoose ends the advice for a missing schema, which usually only needs its migrations.
+const OrChoose = ", or " + Choose
 
 // AdviseCaller returns the error of a call that the user made, with the next step if the schema is missing, a lock was
 // not available, the server is read-only, or a pooler does not keep prepared statements.
@@ -115,7 +146,7 @@ func (s Schema) AdviseCaller(err error) error {
 	}
 	missing := pgErr.Code == "42P01" || pgErr.Code == "3F000" // undefined_table, invalid_schema_name
 	if missing && pgErr.Where == "" {                         // otherwise a trigger of the user names it
-		return fmt.Errorf("the schema %q is missing: %scall Queue.Migrate: %w", s.Name(), ChooseOr, err)
+		return fmt.Errorf("the schema %q is missing: call Queue.Migrate%s: %w", s.Name(), OrChoose, err)
 	}
 	if pgErr.Code == "55P03" { // lock_not_available
 		return fmt.Errorf("another transaction has a lock on it, try again: %w", err)

@@ -30,3 +30,46 @@ func TestOtherErrorsStayAsTheyAre(t *testing.T) {
 		require.Equal(t, err, pg.Schema{}.Advise(err))
 	}
 }
+
+func TestOnlyTheFailureOfAUsersFunctionIsBlamedOnATrigger(t *testing.T) {
+	t.Parallel()
+	const (
+		ours   = "PL/pgSQL function rebase.repair(bigint,integer) line 3 at SQL statement"
+		theirs = "PL/pgSQL function public.audit(rebase.jobs) line 1 at RAISE"
+		block  = "PL/pgSQL function inline_code_block line 2 at EXECUTE"
+		sql    = "\nSQL statement \"update rebase.jobs set dead = true\"\n"
+		drop   = ": a trigger has called it: correct the function, or drop the trigger"
+	)
+	advice := func(s pg.Schema, code, where string) string {
+		pgErr := &pgconn.PgError{Code: code, Where: where}
+		return s.Advise(pgErr).Error()[len(pgErr.Error()):]
+	}
+	for _, c := range []struct{ code, where, want string }{
+		{"P0001", theirs, theirs + drop},
+		{"P0001", theirs + sql + ours, theirs + drop},
+		{"22023", ours + sql + theirs, theirs + drop},
+		{"54001", theirs, theirs + drop},
+		{"08001", theirs, theirs + drop},
+		{"P0001", ours, ours},
+		{"42P01", ours, ours},
+		{"0A000", ours, ours},
+		{"P0001", block, block},
+		{"53100", ours, ours + ": free disk space on the database server"},
+		{"53100", theirs, theirs + ": free disk space on the database server"},
+	} {
+		require.Equal(t, " in "+c.want, advice(pg.Schema{}, c.code, c.where), c.code)
+	}
+	for _, code := range []string{"53200", "53400", "57014", "57P01", "55P03", "25P04", "40P01", "40001", "58030", "XX001"} {
+		require.Equal(t, " in "+theirs, advice(pg.Schema{}, code, theirs), code)
+	}
+	other, _ := pg.NewSchema("mail")
+	require.NotContains(t, advice(other, "P0001", other.SQL(ours)), drop)
+	require.Contains(t, advice(other, "P0001", "PL/pgSQL function email.audit() line 1 at RAISE"), drop)
+}
+
+func TestTheAdviceForAReadOnlySessionNamesBothCauses(t *testing.T) {
+	t.Parallel()
+	err := pg.Schema{}.Advise(&pgconn.PgError{Code: "25006"})
+	require.ErrorContains(t, err, "target_session_attrs=read-write")
+	require.ErrorContains(t, err, "default_transaction_read_only")
+}
