@@ -173,17 +173,29 @@ func (x *Explanation) died() string {
 		seen = "last seen at " + clock(&x.WorkerSeen)
 	}
 	if x.In == 0 {
-		reaped := "another worker takes the job back soon"
-		if x.deserted {
-			reaped = newWorkerReaps
-		}
-		return fmt.Sprintf("was running on %s, %s; its lease ended at %s, and %s%s", j.LockedBy, seen, clock(j.LockedUntil), reaped, x.blocked())
+		return fmt.Sprintf("was running on %s, %s; its lease ended at %s, %s", j.LockedBy, seen, clock(j.LockedUntil), x.afterLease())
 	}
 	s := fmt.Sprintf("is held by %s, %s; if that worker has died, another one takes the job back after its lease ends in %s", j.LockedBy, seen, round(x.In))
 	if x.deserted {
 		s += "; " + newWorkerReaps
 	}
 	return s
+}
+
+// afterLease describes what happens to a job whose lease has ended. The transaction of a lost machine can keep the row
+// locked for hours.
+func (x *Explanation) afterLease() string {
+	if len(x.Blockers) > 0 {
+		s := "but its row is locked by PostgreSQL process " + x.pids() + ", and workers skip the job until that transaction ends"
+		if x.deserted {
+			s += "; " + newWorkerReaps
+		}
+		return s
+	}
+	if x.deserted {
+		return "and " + newWorkerReaps
+	}
+	return "and another worker takes the job back soon"
 }
 
 func (x *Explanation) pending() string {
