@@ -2,21 +2,13 @@ package rebase
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
-	"io"
-	"net"
-	"net/url"
 	"runtime/debug"
-	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/payload"
-	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
@@ -113,16 +105,15 @@ func (r *run) judgeTimeout(a *dispatch.Attempt) dispatch.Outcome {
 	o.Step = journal.Of(steps).Interrupted()
 	if !loop.Guarded(func() {
 		o.Delay = r.delay(a, a.Attempts(), ErrTimeout)
-		r.suspect(a, &o, ErrTimeout)
+		if r.mayBeOutage(a, ErrTimeout) {
+			r.suspect(a, &o, ErrTimeout)
+		}
 	}) {
 		r.log.Error("rebase: Backoff called runtime.Goexit; the default is used", "worker", r.id)
 		o.Delay = defaultBackoff.delay(a.Attempts())
 	}
 	return o
 }
-
-// maxSetbacks is the number of setbacks that use no attempt, until the job succeeds or is snoozed.
-const maxSetbacks = 25
 
 // judge returns the outcome for a handler's error. cause is the cause of the context's end, or nil. judge calls methods
 // of the error and other functions of the user. If they panic or call runtime.Goexit, the attempt has failed.
@@ -199,7 +190,7 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 		o.Kind = dispatch.Cancelled
 	case cause == ErrShutdown || cause == ErrLeaseLost:
 		o.Kind = dispatch.Released
-	case a.UsedSetbacks() < maxSetbacks && r.infrastructure(err):
+	case r.isOutage(a, err):
 		o.Kind = dispatch.Setback
 		o.Delay = r.delay(a, a.UsedSetbacks()+1, err)
 	default:
@@ -208,9 +199,18 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 		if hold, ok := errors.AsType[*bridge.HoldError](err); ok {
 			o.Hold = hold.For
 		}
-		r.suspect(a, &o, err)
+		if r.mayBeOutage(a, err) {
+			r.suspect(a, &o, err)
+		}
 	}
 	return o
+}
+
+// suspect lets the dispatcher turn a failure into a setback if the worker's own connection has broken. Most jobs that
+// use CompleteTx have succeeded, so their results must not wait for that evidence.
+func (r *run) suspect(a *dispatch.Attempt, o *dispatch.Outcome, err error) {
+	o.Doubtful = err != dispatch.ErrNotCommitted
+	o.Setback = r.delay(a, a.UsedSetbacks()+1, err)
 }
 
 func (r *run) delay(a *dispatch.Attempt, n int, err error) time.Duration {
@@ -235,76 +235,6 @@ func (r *run) guard(name string, instead func()) {
 		r.log.Error("rebase: "+name+" panicked; the default is used", "panic", payload.PanicText(v), "worker", r.id)
 		instead()
 	}
-}
-
-// The rest of this file determines which errors of handlers are outages of the database. An outage does not use up an
-// attempt.
-//
-// An outage of the database is not a failure of the job. The text of an error rarely shows which of the two it
-// was: "conn closed" also follows a query that exceeded the handler's own time limit. Therefore the worker compares
-// the error with its own connection. The error of any connection is a setback if the worker's own connection has
-// also broken. Otherwise the attempt has failed.
-
-// infrastructure and delay call functions of the user. If these panic, the defaults apply.
-func (r *run) infrastructure(err error) (is bool) {
-	defer r.guard("IsInfrastructure", func() { is = r.w.q.isInfrastructure(err) })
-	return r.w.opts.IsInfrastructure(err)
-}
-
-// suspect marks a failure that may be the result of an outage: an error of a connection, or a commit of CompleteTx that
-// a failover has lost. Most jobs that use CompleteTx have succeeded, so these results must not wait.
-func (r *run) suspect(a *dispatch.Attempt, o *dispatch.Outcome, err error) {
-	if a.UsedSetbacks() >= maxSetbacks || !r.w.opts.defaultInfrastructure {
-		return
-	}
-	if err == dispatch.ErrNotCommitted || isCut(err) {
-		o.Doubtful = err != dispatch.ErrNotCommitted
-		o.Setback = r.delay(a, a.UsedSetbacks()+1, err)
-	}
-}
-
-// isInfrastructure is the default of WorkerOptions.IsInfrastructure. It reports whether err alone proves that the
-// job is not to blame: the pool is closed, the worker's own database or another node of its cluster cannot be
-// connected to, or a server ended or rejected the session.
-func (q *Queue) isInfrastructure(err error) bool {
-	if e, ok := errors.AsType[*pgconn.ConnectError](err); ok && e.Config != nil {
-		own := q.pool.Pool.Config().ConnConfig
-		if e.Config.Host == own.Host && e.Config.Port == own.Port && e.Config.Database == own.Database && e.Config.User == own.User {
-			return true
-		}
-	}
-	code := pg.SQLState(err)
-	return strings.HasPrefix(code, "57P0") || code == "53300" || isClosedPool(err) || q.isNodeDown(err)
-}
-
-// isCut reports whether err can be the result of a broken connection to the database. CompleteTx returns ErrLeaseLost
-// on a server that is no longer the leader. A deadline may be that of a query, or of a wait for a connection of the
-// pool. The errors of HTTP clients are excluded: they contain the request.
-func isCut(err error) bool {
-	if _, isHTTP := errors.AsType[*url.Error](err); isHTTP {
-		return false
-	}
-	if _, isConnect := errors.AsType[*pgconn.ConnectError](err); isConnect {
-		return true
-	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op != "dial" {
-		return true
-	}
-	for _, cut := range []error{pgconn.ErrConnClosed, ErrLeaseLost, io.ErrUnexpectedEOF, io.EOF, driver.ErrBadConn, context.DeadlineExceeded} {
-		if errors.Is(err, cut) {
-			return true
-		}
-	}
-	code := pg.SQLState(err)
-	return code != "26000" && pg.IsOutage(code)
-}
-
-// isClosedPool reports whether err contains puddle.ErrClosedPool, which pgxpool returns but does not export. It
-// compares the text. An error whose methods panic is not a closed pool.
-func isClosedPool(err error) (is bool) {
-	defer func() { _ = recover() }()
-	eachError(err, func(err error) { is = is || err.Error() == "closed pool" })
-	return is
 }
 
 // eachError calls visit for err and for all errors that it wraps.

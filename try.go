@@ -180,21 +180,23 @@ func isPermanent(err error) bool {
 }
 
 // usesTry reports whether the function's error uses a try. It does not if the worker will record it as a setback; see
-// run.suspect.
-func (c *stepCall[T]) usesTry(ctx context.Context, err error) bool {
+// outage.go. An error whose methods panic fails the attempt instead.
+func (c *stepCall[T]) usesTry(ctx context.Context, err error) (uses bool) {
 	r, a := c.job.run, c.job.attempt
+	defer r.guard("a step's error", func() { uses = false })
 	switch {
 	case !isFailure(ctx, err) || c.journal.Panicked() != nil:
 		return false
-	case isPermanent(err) || a.UsedSetbacks() >= maxSetbacks:
+	case isPermanent(err):
 		return true
-	case r.infrastructure(err):
+	case r.isOutage(a, err):
 		return false
-	case !r.w.opts.defaultInfrastructure || !isCut(err) || r.tx != nil:
+	case !r.mayBeOutage(a, err) || r.tx != nil:
 		return true
 	}
 	if !a.WasCut() && !errors.Is(err, context.DeadlineExceeded) {
-		// the worker's own session may be the last that a crashing server ends
+		// A heartbeat shows whether the worker's own session has ended. It may be the last that a crashing server ends.
+		r.recorder.Renew.Now()
 		loop.Sleep(r.dispatcher.FailureDelay, ctx.Done())
 	}
 	return !a.WasCut() && ctx.Err() == nil

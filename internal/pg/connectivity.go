@@ -23,7 +23,7 @@ type Connectivity struct {
 	mu           sync.Mutex // guards the fields below and those of the lines
 	poolerLogged bool       // a pooler that does not keep prepared statements has been logged
 	reached      time.Time  // when either connection last had an answer
-	cut          time.Time  // when either connection was last found broken
+	cut          time.Time  // see Cut
 	nextTry      time.Time  // when the next of the loops may try the database again
 	returned     chan struct{}
 }
@@ -64,7 +64,7 @@ func (l *ConnState) Rejection() error {
 	return nil
 }
 
-// Cut returns the time at which either connection was last found broken.
+// Cut returns the time of the last broken connection that can be evidence of an outage.
 func (r *Connectivity) Cut() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,7 +95,10 @@ func (l *ConnState) Report(began time.Time, err error) {
 	if err == nil {
 		r.reached = time.Now()
 	}
-	if IsLost(err) && !errors.Is(err, ErrGivenUp) {
+	// The connection for claims is idle while all slots are busy, so a pooler or a firewall may have closed it. An outage
+	// also breaks the one for results, which the heartbeats keep in use.
+	mayHaveIdled := l == &r.Claims && !lasting
+	if isBreak(err) && !mayHaveIdled {
 		r.cut = time.Now()
 	}
 	changed := l.away != away
@@ -178,8 +181,15 @@ func (r *Connectivity) WaitToRedial(again *Redial, done <-chan struct{}) {
 }
 
 // Broken records that a round has ended with a broken connection, before Report is called.
-func (r *Connectivity) Broken() {
+func (r *Connectivity) Broken(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.cut = time.Now()
+	if isBreak(err) {
+		r.cut = time.Now()
+	}
+}
+
+// isBreak reports whether err can be evidence of an outage. The end of a session by idle_session_timeout (57P05) is not.
+func isBreak(err error) bool {
+	return IsLost(err) && !errors.Is(err, ErrGivenUp) && SQLState(err) != "57P05"
 }

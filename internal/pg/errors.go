@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -85,6 +86,35 @@ func IsOutage(code string) bool {
 	return len(code) == 5 && code[:2] == "08" // connection exceptions
 }
 
+// IsOutOfConnections reports whether the server or PgBouncer has no connection left.
+func IsOutOfConnections(err error) bool {
+	return SQLState(err) == "53300" || isPoolerError(err, "query_wait_timeout") || isPoolerError(err, "max_client_conn")
+}
+
+// IsPoolerLogin reports whether PgBouncer cannot log in to the server.
+func IsPoolerLogin(err error) bool { return isPoolerError(err, "server_login_retry") }
+
+// isPoolerError reports whether err is the error of PgBouncer that names a setting. All its errors have one SQLSTATE.
+func isPoolerError(err error, setting string) bool {
+	state, ok := errors.AsType[stateError](err)
+	return ok && state.SQLState() == "08P01" && strings.Contains(state.Error(), setting)
+}
+
+// IsDiskFull reports whether the server has no space for a table or an index. A query can fill the space for its
+// temporary files or its shared memory by itself, so these do not count. No locale translates their names.
+func IsDiskFull(err error) bool {
+	state, ok := errors.AsType[stateError](err)
+	if !ok || state.SQLState() != "53100" {
+		return false
+	}
+	return !strings.Contains(state.Error(), "pgsql_tmp") && !strings.Contains(state.Error(), "/PostgreSQL.")
+}
+
+// MaxLockTimeouts is the number of consecutive rounds that can end by lock_timeout (200 ms) before the worker reports
+// it. Even "skip locked" waits if the holder of a row commits between the read and the lock of that row, which happens
+// with hundreds of workers. Another session can also lock the table for a moment.
+const MaxLockTimeouts = 10
+
 // IsLockTimeout reports whether the statement waited for a lock until lock_timeout.
 func IsLockTimeout(err error) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
@@ -109,12 +139,15 @@ func TookTooLong(err error, took, limit time.Duration) bool {
 	return interrupted && !IsUnsent(err) && took >= limit/2
 }
 
+// A stateError is an error of the server, from pgx or lib/pq.
+type stateError interface {
+	error
+	SQLState() string
+}
+
 // SQLState returns the SQLSTATE of an error of pgx or lib/pq, or "".
 func SQLState(err error) string {
-	if state, ok := errors.AsType[interface {
-		error
-		SQLState() string
-	}](err); ok {
+	if state, ok := errors.AsType[stateError](err); ok {
 		return state.SQLState()
 	}
 	return ""

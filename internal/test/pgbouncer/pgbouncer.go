@@ -32,6 +32,8 @@ type Pooler struct {
 	Addr string // host and port
 	URL  string // of the database, through the pooler
 
+	console *pgconn.PgConn // stays open, because a full pooler refuses a new one
+
 	args []string
 	log  *os.File
 	kill chan struct{}
@@ -46,6 +48,7 @@ listen_addr = 127.0.0.1
 listen_port = %d
 unix_socket_dir =
 auth_type = any
+admin_users = pgbouncer
 pool_mode = transaction
 default_pool_size = %d
 max_client_conn = %d
@@ -160,6 +163,21 @@ func (p *Pooler) run(ctx context.Context) error {
 	return nil
 }
 
+// Command sends a command to the pooler's console, such as "pause" or "set max_client_conn = 1", and returns the number
+// of rows in the reply. A new process does not keep its effect.
+func (p *Pooler) Command(ctx context.Context, command string) (rows int, err error) {
+	if p.console == nil || p.console.IsClosed() {
+		if p.console, err = pgconn.Connect(ctx, "postgres://pgbouncer@"+p.Addr+"/pgbouncer?sslmode=disable"); err != nil {
+			return 0, err
+		}
+	}
+	results, err := p.console.Exec(ctx, command).ReadAll()
+	for _, result := range results {
+		rows += len(result.Rows)
+	}
+	return rows, err
+}
+
 // Kill cuts off all clients. A new process follows on the same port.
 func (p *Pooler) Kill() {
 	select {
@@ -172,4 +190,7 @@ func (p *Pooler) Kill() {
 func (p *Pooler) Close() {
 	p.stop()
 	<-p.done
+	if p.console != nil {
+		_ = p.console.Close(context.Background()) // the pooler has ended
+	}
 }

@@ -173,11 +173,6 @@ func (k *Claimer) succeeded(step planner.Step, began time.Time) {
 	k.lockTimeouts = 0
 }
 
-// maxLockTimeouts is the number of consecutive rounds that can end by lock_timeout (200 ms) before the worker reports
-// it. Even "skip locked" waits if the holder of a row commits between the read and the lock of that row, which happens
-// with hundreds of workers. Another session can also lock the table for a moment.
-const maxLockTimeouts = 10
-
 // failed reports the error of a step, and waits before the next one. It reports whether the claimer must end.
 func (k *Claimer) failed(step planner.Step, began time.Time, err error) (end bool) {
 	k.Floors.Forget()
@@ -189,7 +184,7 @@ func (k *Claimer) failed(step planner.Step, began time.Time, err error) (end boo
 	k.d.Unlock()
 
 	k.lockTimeouts++
-	if pg.IsLockTimeout(err) && k.lockTimeouts <= maxLockTimeouts {
+	if pg.IsLockTimeout(err) && k.lockTimeouts <= pg.MaxLockTimeouts {
 		return false
 	}
 	k.Connectivity.Claims.Report(began, err)

@@ -344,6 +344,9 @@ func (d *Dispatcher) PutBack(r *Round, lost bool) (rejected *Attempt) {
 	return nil
 }
 
+// Rejections returns how often the database has rejected the result. Only the caller of PutBack may call it.
+func (a *Attempt) Rejections() int { return a.rejections }
+
 // reportClaimed reports the jobs of a claim, after the results that are on their way.
 func (d *Dispatcher) reportClaimed(c *Claim) {
 	if d.OnEvent == nil {

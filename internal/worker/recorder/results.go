@@ -168,13 +168,16 @@ func (r *Recorder) writeResults(ctx context.Context, now time.Time) (did bool, e
 func (r *Recorder) unwritten(round *dispatch.Round, n int, err error) error {
 	lost := pg.IsLost(err)
 	if lost {
-		r.Connectivity.Broken()
+		r.Connectivity.Broken(err)
 	} else if len(round.Over) == 0 && n > 1 {
 		r.most.Shrink(n)
 	}
 	if a := r.d.PutBack(round, lost); a != nil {
 		r.Log.Error("rebase: recording a result failed; retrying", "job_id", a.ID, "task", a.Task, "error", err, "worker", r.Worker)
-		r.Rejected(a.ID, err)
+		briefLock := pg.IsLockTimeout(err) && a.Rejections() < 3 // the third try comes after 3 s
+		if !briefLock {
+			r.Rejected(a.ID, err)
+		}
 	}
 	if pg.IsRejected(err) {
 		return nil // the next attempt is planned
