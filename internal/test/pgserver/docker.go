@@ -120,9 +120,15 @@ func firstLine(ctx context.Context, stdout *os.File) (string, error) {
 func dockerAnswers(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, "docker", "info", "--format", "{{.ServerVersion}}").CombinedOutput()
+	var problems strings.Builder
+	info := exec.CommandContext(ctx, "docker", "info", "--format", "{{.ServerVersion}}")
+	info.Stderr = &problems
+	version, err := info.Output()
+	if err == nil && strings.TrimSpace(string(version)) == "" { // the command line 28.0 ends with 0 without an engine
+		err = errors.New("docker info reports no version")
+	}
 	if err != nil {
-		return fmt.Errorf("pgserver: docker: no engine answers: %w %s", err, strings.TrimSpace(string(out)))
+		return fmt.Errorf("pgserver: docker: no engine answers: %w %s", err, strings.TrimSpace(problems.String()))
 	}
 	return nil
 }

@@ -78,11 +78,13 @@ func TestContainerEndsWithAnotherOwner(t *testing.T) {
 }
 
 func TestNoEngineIsSaidAndNothingBuilt(t *testing.T) {
-	dir := fakes(t, "echo 'Cannot connect to the Docker daemon' >&2; exit 1", devdbThatWorks)
-	_, _, err := pgserver.StartDocker(t.Context(), pgserver.Config{})
-	require.ErrorContains(t, err, "no engine answers")
-	require.ErrorContains(t, err, "Cannot connect to the Docker daemon")
-	require.NoFileExists(t, filepath.Join(dir, "started"))
+	for _, code := range []string{"1", "0"} { // the command line 28.0 ends with 0
+		dir := fakes(t, "echo; echo 'Cannot connect to the Docker daemon' >&2; exit "+code, devdbThatWorks)
+		_, _, err := pgserver.StartDocker(t.Context(), pgserver.Config{})
+		require.ErrorContains(t, err, "no engine answers")
+		require.ErrorContains(t, err, "Cannot connect to the Docker daemon")
+		require.NoFileExists(t, filepath.Join(dir, "started"))
+	}
 }
 
 func TestContainerThatFailsSaysWhy(t *testing.T) {
