@@ -38,7 +38,7 @@ func usedSession(t *testing.T, url string, tracer pgx.QueryTracer) (s *pg.Sessio
 
 func TestOnlyADirectConnectionKeepsTheSettings(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r, _ := harness.Private(t) // the shared server may be behind a relay, such as the published port of a container
 	s, outside := usedSession(t, r.Pool.Config().ConnString(), nil)
 	require.Equal(t, "off", outside())
 	application, err := s.Application(t.Context(), time.Minute)
@@ -68,7 +68,7 @@ func (o *otherProcess) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data
 
 func TestARoundThatMeetsAnotherProcessRunsNothingAndEndsTheKeeping(t *testing.T) {
 	t.Parallel()
-	r := harness.NewRig(t)
+	r, _ := harness.Private(t) // only a direct connection keeps the settings
 	tracer := new(otherProcess)
 	s, outside := usedSession(t, r.Pool.Config().ConnString(), tracer)
 	require.Equal(t, "off", outside())

@@ -136,6 +136,9 @@ func databaseURL(server, name string) string {
 	q := u.Query()
 	q.Del("dbname")
 	q.Del("database")
+	if len(q) == 0 { // tests append parameters with &
+		q.Set("target_session_attrs", "any")
+	}
 	u.RawQuery = q.Encode()
 	return u.String()
 }

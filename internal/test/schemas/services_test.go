@@ -2,6 +2,7 @@ package schemas
 
 import (
 	"context"
+	"crypto/rand"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -52,10 +53,11 @@ func serve(ctx context.Context, s service) error {
 func newService(t *testing.T, owner *harness.Rig) service {
 	schema, _ := pg.NewSchema(owner.Q.Schema())
 	role := harness.RoleIn(t, owner.Pool, schema, "worker")
-	owner.Exec("alter role " + role + " login password 'secret'")
+	password := rand.Text() // the server may be open to the network
+	owner.Exec("alter role " + role + " login password '" + password + "'")
 	address, err := url.Parse(pgtest.URL(t, owner.Pool))
 	require.NoError(t, err)
-	address.User = url.UserPassword(role, "secret")
+	address.User = url.UserPassword(role, password)
 	pooler, err := pgbouncer.Start(t.Context(), pgbouncer.Config{Database: address.String(), PoolSize: 2, Clients: 100, Dir: t.TempDir()})
 	pgtest.SkipWithoutPooler(t, err)
 	require.NoError(t, err)
