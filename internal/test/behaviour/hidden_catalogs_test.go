@@ -44,7 +44,7 @@ func TestEverythingWorksWithoutTheCatalogsOfTheServer(t *testing.T) {
 			id, err := r.Elsewhere(rebase.Gated).Enqueue(t.Context(), "t", nil, nil)
 			require.NoError(t, err)
 			s.Starts(id.ID)
-			require.Empty(t, r.Log.Matching("no lock file"))
+			require.Empty(t, r.Log.Matching("no_lock_file"))
 			require.Empty(t, r.Log.Matching("permission denied"))
 
 			waiting := r.Enqueue("unserved", nil)

@@ -322,3 +322,14 @@ func TestTwoWorkersShareTheJobsWithoutOverlap(t *testing.T) {
 	require.Len(t, seen, len(ids))
 	require.False(t, slices.ContainsFunc(ids, func(id int64) bool { return seen[id] != 1 }))
 }
+
+// The causes in the file system need mounts, and are in internal/test/crash.
+func TestTheStartLineSaysWhyThereIsNoLockFile(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Once("x", nil, harness.Succeed)
+	require.Empty(t, r.Log.Matching("no_lock_file"))
+	r.Once("x", &rebase.WorkerOptions{NoLockFile: true}, harness.Succeed)
+	require.Len(t, r.Log.Matching("INFO rebase: worker started", "no_lock_file=", "NoLockFile is set"), 1)
+	require.Empty(t, r.Log.Matching("WARN", "lock"))
+}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"syscall"
 	"testing"
 	"time"
@@ -234,6 +235,10 @@ func TestOnlyASharedPrivateDirectoryProvesADeath(t *testing.T) {
 				config.User = 65534
 			}
 			heir := b.start(1)[0]
+			requireReason(t, heir, map[string]string{
+				"not read": "NoLockFile is set", "missing": "no such file", "read-only": "read-only file system",
+				"full": "no space left", "foreign": "not a private directory",
+			}[name])
 			files := func() []string {
 				all, _ := filepath.Glob(shm + "/*/*") // the pattern is valid
 				return all
@@ -255,6 +260,23 @@ func TestOnlyASharedPrivateDirectoryProvesADeath(t *testing.T) {
 			b.recovers()
 		})
 	}
+}
+
+// requireReason requires that the start line gives this reason for having no lock file. With "", it must give none.
+func requireReason(t *testing.T, p *Proc, reason string) {
+	t.Helper()
+	var line []byte
+	start := regexp.MustCompile(`level=INFO msg="rebase: worker started".*\n`)
+	require.Eventually(t, func() bool {
+		log, _ := os.ReadFile(p.Log) // the next call tries again
+		line = start.Find(log)
+		return line != nil
+	}, time.Minute, 20*time.Millisecond)
+	if reason == "" {
+		require.NotContains(t, string(line), "no_lock_file")
+		return
+	}
+	require.Regexp(t, `no_lock_file=".*`+reason, string(line))
 }
 
 // No process lives for as long as a reaper must have renewed.

@@ -17,6 +17,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"time"
 )
@@ -53,7 +54,7 @@ type Death struct {
 // worker's route.
 func Take(dir, database, address, worker string) (*Lock, error) {
 	if dir == "" {
-		return nil, errors.ErrUnsupported
+		return nil, fmt.Errorf("%w on %s", errors.ErrUnsupported, runtime.GOOS)
 	}
 	// Virtual machines can share a directory without sharing its locks.
 	kernel, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it

@@ -37,19 +37,20 @@ const identitySQL = `
 select concat_ws(' ', ` + schema.DatabaseID + `, 'rebase.claims'::regclass::oid, extract(epoch from min(m.applied_at)))
 from rebase.migrations m`
 
-// Open creates the lock file, and takes back the jobs of predecessors. Call it before the first claim, whose job may
-// kill the process.
-func (d *Deaths) Open(ctx context.Context, address string) {
+// Open creates the lock file. An error is the reason why the worker runs without one.
+func (d *Deaths) Open(ctx context.Context, address string) error {
 	var database string
 	err := d.Session.Round(ctx, d.Lease.Round(), pg.Statement{SQL: identitySQL, Rows: pg.Scan(&database)})
 	if err == nil {
 		d.own, err = lockfile.Take(lockfile.Dir(), database, address, d.Worker)
 	}
-	if err != nil {
-		d.Log.Debug("rebase: the worker has no lock file", "error", err, "worker", d.Worker)
-		return
-	}
-	if d.check() && d.Do(ctx, time.Now()) == nil {
+	return err
+}
+
+// TakeBack takes back the jobs of predecessors, if the worker has a lock file. Call it before the first claim, whose
+// job may kill the process.
+func (d *Deaths) TakeBack(ctx context.Context) {
+	if d.own != nil && d.check() && d.Do(ctx, time.Now()) == nil {
 		_ = d.reaper.Reap(ctx, 0) // the reaper is still due, and reports a lasting error
 	}
 }
