@@ -39,6 +39,7 @@ type DB struct {
 // Open returns the pool and the queue, which logs to log. It does no I/O. timeout is the limit of each statement.
 func Open(config *pgxpool.Config, s pg.Schema, timeout time.Duration, log io.Writer) (*DB, error) {
 	config.MaxConns = 2
+	config.ConnConfig.Tracer = connectTracer{}
 	// Behind a pooler, a prepared statement would outlive the command, and the next command could not prepare it again.
 	if mode := &config.ConnConfig.DefaultQueryExecMode; *mode == pgx.QueryExecModeCacheStatement {
 		*mode = pgx.QueryExecModeCacheDescribe
@@ -82,7 +83,7 @@ func (d *DB) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // LimitMany returns the context of a call that does the work of n statements.
 func (d *DB) LimitMany(ctx context.Context, n int) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, time.Duration(n)*min(d.timeout, math.MaxInt64/time.Duration(n)), errTooLong)
+	return context.WithTimeoutCause(ctx, time.Duration(n)*min(d.timeout, math.MaxInt64/time.Duration(n)), new(limitError))
 }
 
 // SortForEnding returns the jobs in an order in which the end of one starts none of the others.
@@ -118,7 +119,7 @@ func (d *DB) Waits(ctx context.Context, jobs []*rebase.Job, into map[int64]listi
 func (d *DB) Schedules(ctx context.Context, visit func(*rebase.ScheduleState) error) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	timer := time.AfterFunc(d.timeout, func() { end(errTooLong) })
+	timer := time.AfterFunc(d.timeout, func() { end(new(limitError)) })
 	defer timer.Stop()
 	for s, err := range d.Queue.Schedules(ctx) {
 		if err != nil {

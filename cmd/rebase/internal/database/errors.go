@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -21,8 +22,18 @@ import (
 // messages contain only the cause, and no part of the address: not even the host that could not be resolved, or the
 // parameter that the server rejected.
 
-// errTooLong is the cause of a context that --timeout has ended.
-var errTooLong = errors.New("the database took longer than --timeout")
+// A limitError is the cause of a context that --timeout has ended. Each context has its own.
+type limitError struct{ connecting atomic.Bool }
+
+func (*limitError) Error() string { return "the database took longer than --timeout" }
+
+// Unwrap returns errNoConnection if the time has ended while the pool was connecting.
+func (e *limitError) Unwrap() error {
+	if e.connecting.Load() {
+		return errNoConnection
+	}
+	return context.DeadlineExceeded
+}
 
 // A MigrateError reports that the role cannot migrate the schema, and names the role that can.
 type MigrateError struct{ Err error }
@@ -48,10 +59,10 @@ func Forbidden(err error) string {
 	return ""
 }
 
-// TooLong reports whether a time limit has ended a statement or a search.
+// TooLong reports whether a time limit has ended a statement, a search or the wait for a connection.
 func TooLong(err error) bool {
 	cancelled := pg.SQLState(err) == "57014" // by the server's own time limit, or by a request
-	return errors.Is(err, errTooLong) || errors.Is(err, context.DeadlineExceeded) || cancelled
+	return errors.Is(err, context.DeadlineExceeded) || cancelled
 }
 
 // Reason returns the text of an error of the database or of the connection. It returns "" for any other error. timeout
@@ -67,6 +78,8 @@ func Reason(err error, timeout time.Duration, s pg.Schema) string {
 		return e.Error() // the error already contains the server's message
 	}
 	switch {
+	case errors.Is(err, errNoConnection):
+		return "the database can't be reached: connecting did not finish in time: check the host's name, the port and the firewall"
 	case TooLong(err):
 		return fmt.Sprintf("the database took longer than %s: increase --timeout, or select fewer jobs", timeout)
 	case Forbidden(err) != "":

@@ -1,0 +1,62 @@
+package database_test
+
+import (
+	"context"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+const limit = 100 * time.Millisecond
+
+func open(t *testing.T, config *pgxpool.Config) *database.DB {
+	t.Helper()
+	d, err := database.Open(config, pg.Schema{}, limit, io.Discard)
+	require.NoError(t, err)
+	t.Cleanup(d.Pool.Pool.Close)
+	return d
+}
+
+func TestANameThatDoesNotResolveInTimeIsAFailedConnection(t *testing.T) {
+	t.Parallel()
+	config, err := pgxpool.ParseConfig("postgres://user:hush@hush.example/shop")
+	require.NoError(t, err)
+	config.ConnConfig.LookupFunc = func(ctx context.Context, _ string) ([]string, error) {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	d := open(t, config)
+	const want = "the database can't be reached: connecting did not finish in time: check the host's name, the port and the firewall"
+	for range 3 { // as in rebase watch; the third call waits for the attempts of the first two
+		_, err = d.Stats(t.Context())
+		require.Equal(t, want, database.Reason(err, limit, pg.Schema{}))
+	}
+
+	ctx, cancel := d.Limit(t.Context())
+	defer cancel()
+	err = database.Citus(d, "orders", io.Discard).Migrate(ctx)
+	require.Equal(t, want, database.Reason(err, limit, pg.Schema{}))
+
+	ctx, interrupt := context.WithCancel(t.Context())
+	time.AfterFunc(limit, interrupt)
+	require.Equal(t, context.Canceled, d.Pool.Pool.Ping(ctx))
+}
+
+func TestAWaitForBusyConnectionsIsNotAFailedConnection(t *testing.T) {
+	t.Parallel()
+	d := open(t, pgtest.Empty(t).Config())
+	for range d.Pool.Pool.Stat().MaxConns() {
+		conn, err := d.Pool.Pool.Acquire(t.Context())
+		require.NoError(t, err)
+		defer conn.Release()
+	}
+	_, err := d.Stats(t.Context())
+	require.Contains(t, database.Reason(err, limit, pg.Schema{}), "increase --timeout")
+}
