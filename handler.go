@@ -139,6 +139,7 @@ func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Out
 // wait, or nil.
 func (r *run) judgeWait(cause error, a *dispatch.Attempt, failure error, wait *dispatch.Wait) dispatch.Outcome {
 	waits := dispatch.Outcome{Kind: dispatch.Snoozed, Delay: max(time.Until(wait.Until), minRetry), Cause: wait.Snooze, Wait: wait}
+	waits.Err = r.reportBlocked(a)
 	if failure == nil {
 		return waits
 	}
@@ -148,6 +149,24 @@ func (r *run) judgeWait(cause error, a *dispatch.Attempt, failure error, wait *d
 		return waits
 	}
 	return o
+}
+
+// reportBlocked warns of a call that has not begun because of a wait, once for each task. It returns the text for the
+// job's LastError, or "" if the handler may be correct.
+func (r *run) reportBlocked(a *dispatch.Attempt) string {
+	_, _, steps := a.Ending()
+	blocked := journal.Of(steps).Blocked()
+	if blocked.Call == "" {
+		return ""
+	}
+	if _, warned := r.blocked.LoadOrStore(a.Task, true); !warned {
+		r.log.Warn("rebase: a job has one wait at a time, and begins nothing else until it ends",
+			"job_id", a.ID, "task", a.Task, "not_begun", blocked.Call, "worker", r.id)
+	}
+	if !blocked.Parallel {
+		return ""
+	}
+	return "rebase: " + blocked.Call + " did not begin, because another goroutine was waiting; a job has one wait at a time"
 }
 
 // judgeFailure is judge for an error that is not nil.

@@ -37,6 +37,9 @@ type scene struct {
 func newScene(t *testing.T) *scene {
 	t.Parallel()
 	r := harness.NewRig(t)
+	t.Cleanup(func() {
+		require.Empty(t, r.Log.Matching("one wait at a time"), "no pattern makes a call beside a wait")
+	})
 	return &scene{Rig: r, worker: r.Worker(&rebase.WorkerOptions{Backoff: harness.At(0)})}
 }
 

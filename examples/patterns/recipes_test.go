@@ -146,6 +146,6 @@ func TestTheCodeInTheGuidesIsTheTestedOne(t *testing.T) {
 		_, code, found := strings.Cut(section, "```go")
 		require.True(t, found, c.heading)
 		code, _, _ = strings.Cut(code, "```")
-		require.Contains(t, words(c.source), code)
+		require.Contains(t, words(c.source), strings.TrimSpace(code))
 	}
 }

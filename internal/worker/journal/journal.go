@@ -71,6 +71,7 @@ type Journal struct {
 	wraps  []func(context.Context, string, func(context.Context) error)
 
 	faults faults
+	blocks blocks
 }
 
 // New returns the journal of an attempt. The first step or wait reads the entries of earlier runs.
@@ -119,6 +120,9 @@ func (s *Journal) admit(ctx context.Context, key *details.Key) (e details.Entry,
 	secondWait := wait != nil && !wait.Timer && key.Wait && !e.Done()
 	continues := known && !repeated && !secondWait
 	if wait != nil && !continues {
+		if !wait.Timer { // the next try comes by itself, but a signal may depend on this call
+			s.blocks.add(*key)
+		}
 		return e, nil, wait.Snooze
 	}
 	if reason := payload.CheckTask(key.Name); reason != "" && !key.Wait {

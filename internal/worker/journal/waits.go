@@ -17,6 +17,7 @@ func (s *Journal) Await(ctx context.Context, key details.Key, timeout time.Durat
 		return nil, s.refuse(key, "steps", fmt.Sprintf("a wait must not be inside the step %q", name))
 	}
 	if !s.waiting.TryLock() {
+		s.blocks.add(key)
 		return nil, s.refuse(key, "steps", "waits must not run at the same time")
 	}
 	defer s.waiting.Unlock()
@@ -65,6 +66,7 @@ func (s *Journal) wait(ctx context.Context, key details.Key, timeout time.Durati
 		return nil, err
 	}
 	if outcome == nil {
+		s.blocks.waitBegins()
 		return nil, s.Snooze(key, remaining)
 	}
 	s.progressed(len(outcome))
