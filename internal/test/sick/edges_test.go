@@ -47,7 +47,7 @@ func TestABreakOfAllConnectionsUsesNoTry(t *testing.T) {
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
 	id := r.Enqueue("t", nil)
-	options := &rebase.WorkerOptions{PollOnly: true, Concurrency: 1, ShutdownTimeout: time.Minute}
+	options := &rebase.WorkerOptions{PollOnly: true, PollInterval: time.Hour, Concurrency: 1, NoLockFile: true}
 	w := far.Worker(options)
 	w.Register("t", func(ctx context.Context, job *rebase.Job) error {
 		_, failed, err := rebase.TryTx(ctx, job, "charge", func(ctx context.Context, tx pgx.Tx) (any, error) {

@@ -37,6 +37,7 @@ func TestRunOnceSurvivesABriefLock(t *testing.T) {
 					defer tx.Rollback(t.Context())
 					if c.atStart {
 						r.LockTimesOut()
+						r.LockTimesOut()
 						return
 					}
 					r.Logged(1, "recording a result failed")
