@@ -26,15 +26,38 @@ func (st *state) compareWorkers() string {
 		"If one worker fails while others succeed, stop it. "
 }
 
-// failed reports whether the latest run of an unfinished job has failed.
+// failed reports whether the latest run of an unfinished job has failed. It skips the runs that shutdowns have
+// interrupted.
 func failed(j *rebase.Job) bool {
+	runs := j.Runs
 	for _, a := range slices.Backward(j.History) {
-		if a.Outcome != schema.Edited {
-			return a.Run >= j.Runs-1 && a.Outcome != "snoozed"
+		switch a.Outcome {
+		case schema.Edited:
+		case "released":
+			runs--
+		default:
+			return a.Run >= runs-1 && a.Outcome != "snoozed"
 		}
 	}
 	return j.Attempts > 0 && j.Status == rebase.StatusPending
 }
+
+// interrupted reports whether shutdowns have interrupted the latest runs of a job, in a task that has failing jobs.
+// Stats does not count a job as failing while it advances.
+func (st *state) interrupted(j *rebase.Job) bool {
+	runs := 0
+	for _, a := range slices.Backward(j.History) {
+		if a.Outcome == "released" {
+			runs++
+		} else if a.Outcome != schema.Edited {
+			break
+		}
+	}
+	return runs >= symptom.SeveralInterruptions && st.task(j.Task).Failing > 0
+}
+
+const outlastShutdowns = "Restart the workers less often, raise their ShutdownTimeout, " +
+	"or let the handler continue where it stopped: with steps, or with checkpoints and SetProgress."
 
 // deadLetters describes the dead letters of the last hour or, if there are none, of the last day. Many count at any
 // age.
@@ -137,8 +160,18 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 		Kind: KindRetries, Short: "jobs of " + t.Task + " fail and run again", Task: t.Task, Status: rebase.StatusPending, Action: PauseTask, cause: failuresOf(t.Task),
 		Text: t.Task + ": ", Strong: "jobs have failed", Rest: " and will run again.",
 		Next: st.compareWorkers() + "If runs time out, look for a lock or a slow query. " +
+			"If there is none, the handlers may wait inside their process, for example for an exhausted pool: read the worker's log, and take a goroutine dump. " +
 			"Pause these jobs only if new runs still fail on all workers, which the times of the runs show: a paused job uses no attempt. " +
 			"After the fix, resume them, and run the jobs that wait for a retry now. Otherwise they wait for their backoff.",
+	}
+	if len(groups) == 0 && t.FailingFor == 0 && st.interrupted(st.explain(t.StuckJob).Job) {
+		f.Short = "shutdowns keep interrupting jobs of " + t.Task
+		f.Job = t.StuckJob
+		f.Status = "" // the jobs run again immediately
+		f.Strong = "shutdowns keep interrupting its jobs"
+		f.Rest = fmt.Sprintf(". Job %d has not advanced for %s.", t.StuckJob, format.Age(t.Stuck))
+		f.Next = outlastShutdowns + " Until then, pause the task only if other tasks need its slots."
+		return f
 	}
 	if t.Failing > 1 {
 		f.Strong = format.AtLeast(t.Failing, t.Capped) + " waiting jobs have failed"

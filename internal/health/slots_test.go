@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 )
 
 // An index was dropped 40 minutes ago. All jobs succeed, but each takes 30 times as long.
@@ -26,5 +27,6 @@ func TestSlowJobsThatFillAllSlotsLeadToTheirRunTimeBeforeMoreWorkers(t *testing.
 	f := s.verdict().Findings[0]
 	require.Equal(t, health.Act, f.Level)
 	require.Contains(t, f.Sentence, "No slot is free.")
-	require.Regexp(t, `^A task's page in “rebase dashboard” shows its run time\. If .* slow query: .* worse\. Otherwise start more workers`, f.Next)
+	require.NotContains(t, f.Next, "--slots", "a limit does not help the task that holds the slots")
+	require.Regexp(t, `^A task's page in “rebase dashboard`+otherschema.Schema.Flag()+`” shows its run time\. If .* slow query: .* worse\. Otherwise start more workers`, f.Next)
 }

@@ -40,6 +40,14 @@ func (st *state) stuck(t rebase.TaskStats) Finding {
 			f.Rest += fmt.Sprintf(" Job %d awaits “%s”, and was sent “%s” %s ago.", x.Job.ID, format.Short(60, x.Awaits.Name), format.Short(60, x.Signals[0].Name), age)
 		}
 		f.Next = "If the sender uses a wrong name, correct it, and send the right signal to these jobs."
+	case st.interrupted(x.Job):
+		f.Kind = KindRetries
+		f.Lane = st.lane(t.Task, x.Job.Lane).whole
+		f.Short = "shutdowns keep interrupting a job of " + t.Task
+		f.Strong = fmt.Sprintf("job %d has not advanced for %s", t.StuckJob, age)
+		f.Rest = ", and shutdowns keep interrupting it."
+		f.Next = outlastShutdowns
+		f.cause = failuresOf(t.Task)
 	case failed(x.Job):
 		f.Kind = KindRetries
 		f.Lane = st.lane(t.Task, x.Job.Lane).whole

@@ -110,6 +110,10 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 	case x.Reason == rebase.ReasonFailed:
 		f.Rest += ", which failed for good" + with(j.LastError) + "."
 		f.cause = failuresOf(j.Task)
+	case st.interrupted(j):
+		f.Rest += ", which shutdowns keep interrupting."
+		f.Next = outlastShutdowns
+		f.cause = failuresOf(j.Task)
 	case failed(j):
 		f.Rest += ", which fails" + with(j.LastError) + "."
 		f.Next = "Fix the cause. The job then continues with its next attempt, or when you run it now. If its payload is wrong, edit it."
@@ -202,7 +206,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	case higherRuns && higherHolds:
 		f.Short = t.Task + " waits for higher priorities"
 		f.Rest += st.higher(x) + " has a higher priority, and its jobs take the slots."
-		f.Next = unlessSlow + "start more workers, or limit the jobs that have the higher priority, if these jobs must not wait."
+		f.Next = st.unlessSlow() + "start more workers, or limit the jobs that have the higher priority, if these jobs must not wait."
 		f.cause = st.slotsOf(t.Task, h.Group)
 	case full:
 		st.noSlot(f, h, x.Slots)

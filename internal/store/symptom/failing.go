@@ -18,18 +18,25 @@ const (
 )
 
 // failedSinceSQL returns, for the job j whose latest ended run has the number run, how many runs in a row have had an
-// error, and when the first of them started. A wait adds no entry to the history, but has a number. A run has an entry
-// for each failed try. Users can change the history, so nothing is cast.
+// error, and when the first of them started. A run that a shutdown has interrupted neither counts nor ends the row, and
+// "interrupted" lists the starts of such runs. "uninterrupted" is the start of the latest other run. A wait adds no
+// entry to the history, but has a number. A run has an entry for each failed try. Users can change the history, so
+// nothing is cast.
 func failedSinceSQL(run string) string {
 	return `(
-  select count(distinct h.back)::int as failures, coalesce(min(h.entry ->> 'started_at'), '') as since, coalesce(min(h.back) = 1, false) as latest,
-    max(h.entry ->> 'outcome') filter (where h.back = 1) as outcome
+  select (count(distinct h.back) filter (where h.failed))::int as failures, coalesce(min(h.started) filter (where h.failed), '') as since,
+    coalesce(min(h.back) filter (where h.failed) = min(h.back) filter (where not h.released), false) as latest,
+    (array_agg(h.outcome order by h.back, h.outcome desc) filter (where h.failed))[1] as outcome,
+    case when bool_or(h.back = 1 and (h.failed or h.released)) then array_agg(coalesce(h.started, '')) filter (where h.released) end as interrupted,
+    max(h.started) filter (where not h.released) as uninterrupted
   from (
-    select v.entry, dense_rank() over (order by v.entry -> 'run' desc) as back
+    select v.entry -> 'run' as run, v.entry ->> 'started_at' as started, o.outcome, dense_rank() over (order by v.entry -> 'run' desc) as back,
+      o.outcome = 'released' as released, o.outcome <> 'released' and v.entry ->> 'error' <> '' as failed
     from jsonb_array_elements(case when jsonb_typeof(j.history) = 'array' then j.history end) v (entry)
-    where v.entry ->> 'outcome' not in ('` + schema.Edited + `', 'cancelled') and v.entry -> 'run' <= to_jsonb(` + run + `)
+    cross join lateral (select v.entry ->> 'outcome' as outcome) o
+    where o.outcome not in ('` + schema.Edited + `', 'cancelled') and v.entry -> 'run' <= to_jsonb(` + run + `)
   ) h
-  where h.entry ->> 'error' <> '' and h.entry -> 'run' = to_jsonb(` + run + ` - h.back + 1))`
+  where h.run = to_jsonb(` + run + ` - h.back + 1))`
 }
 
 // timeOr returns a time of the history, or a default.
@@ -50,6 +57,7 @@ type returnedJob struct {
 	runs                    int
 	failures                int    // in a row, up to the latest run
 	since                   string // the start of the first of them
+	interruptions           interruptions
 	first                   string // the start of its first run, if that is known
 	created, updated, runAt time.Time
 	awaits                  *string // a signal, a sleep, or "" for its children
@@ -114,7 +122,8 @@ select j.task, j.id, j.lane, j.status = 'running', z.paused, j.replaced, j.runs,
       select s.kind from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind > 'signal' order by s.at desc limit 1) <> 'try' then 0
     else f.failures end,
   f.since, j.created_at, case when ` + schema.Detailed + ` then ` + a.Progressed("j.id") + ` end,
-  case when c.awaits is not null then (select min(u.at) from ` + listing.UnreceivedSQL(a, "j.id", "c.awaits") + ` u) end
+  case when c.awaits is not null then (select min(u.at) from ` + listing.UnreceivedSQL(a, "j.id", "c.awaits") + ` u) end,
+  ` + interruptionsSQL(a) + `
 from unnest($1::bigint[]) i (id)
 cross join lateral (select p.*, p.xmax = p.xmin as replaced from rebase.jobs p where p.id = i.id and p.finished_at is null limit 1) j
 cross join lateral (select ` + pausedSQL(a, "j.task", "j.lane") + ` as paused offset 0) z
@@ -134,8 +143,8 @@ func (e *examination) readReturned() []pg.Statement {
 		ids = append(ids, e.choose(e.task(task).Returned, min(max(sampledJobs/len(tasks), sampledJobs/100), sampledJobs/10))...)
 	}
 	return collect(e, func(s *signs) *[]returnedJob { return &s.sample }, func(j *returnedJob) []any {
-		return []any{&j.id, &j.lane, &j.running, &j.paused, &j.replaced, &j.runs, &j.updated, &j.runAt, &j.awaits, &j.awaitsSignal, &j.first,
-			&j.failures, &j.since, &j.created, &j.progressed, &j.signalled}
+		return append([]any{&j.id, &j.lane, &j.running, &j.paused, &j.replaced, &j.runs, &j.updated, &j.runAt, &j.awaits, &j.awaitsSignal, &j.first,
+			&j.failures, &j.since, &j.created, &j.progressed, &j.signalled}, j.interruptions.fields()...)
 	}, returnedSQL(e.access), ids)
 }
 
@@ -194,6 +203,9 @@ func (e *examination) readDead() []pg.Statement {
 // setFailing sets the symptoms of failures.
 func (e *examination) setFailing(t *Task) {
 	s := e.of(t.Name)
+	for i := range s.sample {
+		e.countInterruptions(&s.sample[i])
+	}
 	past := e.past[t.Name]
 	outage, fineUntil := past.Failing()
 	began := e.At.Add(-time.Hour) // of the failures, but at least an hour ago

@@ -51,6 +51,7 @@ type backlog struct {
 		awaitsSignal          bool
 		runs                  int
 		failingSince          string
+		interruptions         interruptions
 		runAt                 time.Time
 	}
 }
@@ -245,7 +246,8 @@ func parkedSQL(a schema.Access) string {
 select t.task, h.id, h.lane, h.since, h.created_at, h.backlogs, c.waiting, c.arrived, c.seconds, c.newest,
   coalesce(j.id, 0), coalesce(j.task, ''), coalesce(j.dead, false), coalesce(j.status = 'pending', false), f.latest, coalesce(j.runs, 0), f.since,
   coalesce(j.run_at, now()), ` + awaitsSignalSQL(a) + `, case when t.task = any($4::text[]) then ` + plannedSQL + ` end,
-  ` + nudged + ` and exists (select from rebase.workers w where ` + schema.Serving("t.task") + `)
+  ` + nudged + ` and exists (select from rebase.workers w where ` + schema.Serving("t.task") + `),
+  ` + interruptionsSQL(a) + `
 from unnest($1::text[]) t (task)
 cross join lateral (` + LanesSQL("t.task", "$2", true) + `
   select y.*, (count(*) over ())::int as backlogs
@@ -298,7 +300,8 @@ func (e *examination) readParked() []pg.Statement {
 	limited := e.tasksWith(func(t *Task) bool { return mayBeParked(t) && e.StartWithin[t.Name] > 0 })
 	return collect(e, func(s *signs) *[]backlog { return &s.parked }, func(l *backlog) []any {
 		j := &l.ahead
-		return append(l.fields(), &j.id, &j.task, &j.dead, &j.pending, &j.failed, &j.runs, &j.failingSince, &j.runAt, &j.awaitsSignal, &l.planned, &l.passing)
+		fields := append(l.fields(), &j.id, &j.task, &j.dead, &j.pending, &j.failed, &j.runs, &j.failingSince, &j.runAt, &j.awaitsSignal, &l.planned, &l.passing)
+		return append(fields, j.interruptions.fields()...)
 	}, parkedSQL(e.access), append(backlogArgs(tasks, e.Cap, len(tasks)), limited)...)
 }
 
@@ -417,7 +420,8 @@ func (e *examination) parkedTrends(t *Task) (trends []trend) {
 		hangs := slices.ContainsFunc(e.of(j.task).running, func(r runningJob) bool { return r.id == j.id && r.hung != nil })
 		failsFor := e.ago(timeOr(j.failingSince, e.At)) + max(j.runAt.Sub(e.At), 0)
 		fails := j.failed && failsFor >= recently
-		stalled := j.dead || fails || hangs
+		futileRuns, _ := e.futile(j.interruptions)
+		stalled := j.dead || fails || hangs || futileRuns > 0
 		rests := j.pending && j.runAt.After(e.At)
 		long := l.waiting >= longBacklog
 		delayedBatch := rests && j.runs == 0 && l.newest.Sub(l.since) < quietFor

@@ -1,0 +1,86 @@
+package symptom
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// Jobs that shutdowns interrupt. A deploy is no failure, so an interrupted run does not count if the job has advanced
+// in it or after it. But a job that needs longer than its workers live never ends, and has no other symptom. So the
+// interrupted runs since the job last advanced count as failures if they are several, and began long enough ago.
+
+// SeveralInterruptions is the number of interrupted runs without progress from which they count as failures.
+const SeveralInterruptions = 3
+
+// interruptions describes the latest runs of a job that shutdowns have interrupted.
+type interruptions struct {
+	starts   []string
+	stepped  *time.Time // its latest step or wait
+	reported string     // the time of its latest report, if that counts
+}
+
+func (in *interruptions) fields() []any { return []any{&in.starts, &in.stepped, &in.reported} }
+
+// advanced returns the time at which the job last advanced, or zero.
+func (in *interruptions) advanced() time.Time {
+	at := timeOr(in.reported, time.Time{})
+	if in.stepped != nil && in.stepped.After(at) {
+		return *in.stepped
+	}
+	return at
+}
+
+// interruptionsSQL returns the fields of interruptions for the job j and its row f of failedSinceSQL. It relies on the
+// primary keys.
+//
+// A handler that begins again in each run also reports progress, and only its latest report is stored. So after many
+// interruptions, a report counts only if the job has a checkpoint. A report that was stored with the result of a run has
+// no time, and belongs to the latest run that was not interrupted. If there is none, it counts as new.
+func interruptionsSQL(a schema.Access) string {
+	reported := `null`
+	if a.Can("select", schema.Details) {
+		reported = `(
+    select coalesce(d.progress ->> 'at', f.uninterrupted, to_jsonb(now()) #>> '{}')
+    from rebase.details d
+    where d.id = j.id and d.progress is not null and (cardinality(f.interrupted) < ` + strconv.Itoa(manyRuns) + ` or d.saved is not null))`
+	}
+	return `f.interrupted,
+  case when f.interrupted is not null then (
+    select max(s.at) from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind in ('step', 'wait') and s.at <= now()) end,
+  coalesce(case when f.interrupted is not null then ` + reported + ` end, '')`
+}
+
+// futile returns the number of interrupted runs that count as failures, and the start of the first of them.
+func (e *examination) futile(in interruptions) (runs int, since time.Time) {
+	var starts []time.Time
+	for _, text := range in.starts {
+		if start := timeOr(text, e.At); start.After(in.advanced()) {
+			starts = append(starts, start)
+		}
+	}
+	if len(starts) < SeveralInterruptions {
+		return 0, time.Time{}
+	}
+	since = slices.MinFunc(starts, time.Time.Compare)
+	historyIsFull := len(starts) >= manyRuns // it has lost the first of them
+	if e.ago(since) < quietFor && !historyIsFull {
+		return 0, time.Time{}
+	}
+	return len(starts), since
+}
+
+// countInterruptions adds the futile runs of a job to its failures.
+func (e *examination) countInterruptions(j *returnedJob) {
+	runs, since := e.futile(j.interruptions)
+	if runs == 0 || j.paused {
+		return
+	}
+	if j.failures == 0 || since.Before(timeOr(j.since, e.At)) {
+		j.since = since.Format(time.RFC3339Nano)
+	}
+	j.failures += runs
+	j.progressed = new(j.interruptions.advanced())
+}
