@@ -21,7 +21,7 @@ func TestTheOverviewNamesTroubleOutsideTheQueue(t *testing.T) {
 		heading, text string
 	}{
 		{rebase.Stats{Horizon: &rebase.Horizon{Kind: "session", Holder: "pgbouncer", PID: 28114, Since: now.Add(-time.Hour)}},
-			"Watch: a session holds an old snapshot", "The session pgbouncer has held a snapshot for 60 min. PostgreSQL cannot remove the rows of jobs that have ended since. select pid, application_name, state, xact_start, query from pg_stat_activity where pid = 28114;"},
+			"Watch: a session holds an old snapshot", "PostgreSQL process 28114 (pgbouncer) has held a snapshot for 60 min. PostgreSQL cannot remove the rows of jobs that have ended since. select pid, application_name, state, xact_start, query from pg_stat_activity where pid = 28114;"},
 		{rebase.Stats{Horizon: &rebase.Horizon{Kind: "session", Holder: "report", PID: 7, Since: now.Add(-time.Minute)}}, "All is well: you do not have to act", ""},
 		{rebase.Stats{Horizon: &rebase.Horizon{Kind: "replication slot", Holder: "it's", XIDs: 2_000_000}},
 			"Watch: a replication slot holds an old snapshot", "from pg_replication_slots;"},

@@ -40,8 +40,15 @@ func (st *state) silentWorkers() (list []Finding) {
 	if len(st.Workers) == 0 {
 		return nil // deserted reports them
 	}
-	for _, w := range rows[Worker](st, workersSQL(`not w.alive and h.n > 0`)) {
-		list = append(list, st.silent(w))
+	workers := rows[Worker](st, workersSQL(`not w.alive and h.n > 0`))
+	locks := st.locksAfterLease(workers)
+	for _, w := range workers {
+		f := st.silent(w)
+		held := func(l rowLock) bool { return slices.Contains(w.IDs, l.Job) }
+		if i := slices.IndexFunc(locks, held); i >= 0 {
+			st.blameLock(&f, w, locks[i])
+		}
+		list = append(list, f)
 	}
 	return list
 }

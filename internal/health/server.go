@@ -70,6 +70,7 @@ func (st *state) snapshot() []Finding {
 		f.Command = "select slot_name, active, active_pid from pg_replication_slots;"
 		f.Next += " Its consumer cannot continue afterwards."
 	default:
+		f.Text = fmt.Sprintf("%s has held a snapshot for %s.", st.process(h.PID, h.Holder), length)
 		f.Command = showSession(h.PID)
 		f.Next = "It may also hold locks for which handlers wait. If it is a backup, let it finish. " + f.Next + rollsBack
 	}
