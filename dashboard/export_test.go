@@ -15,6 +15,13 @@ func NewPatient(queue *rebase.Queue, opts *Options) (h http.Handler, hurry func(
 	return guarded(b), func() { b.patience, b.glance = patience, glance }
 }
 
+// NewWithoutGlance is NewPatient with no time for short searches, so that they end early, as they do in a long history.
+func NewWithoutGlance(queue *rebase.Queue, opts *Options) http.Handler {
+	b := newBoard(queue, opts)
+	b.patience, b.glance = 30*time.Second, 0
+	return guarded(b)
+}
+
 // NewPatientCluster is NewCluster with the time limits of NewPatient.
 func NewPatientCluster(c *cluster.Cluster, opts *Options) http.Handler {
 	b := newClusterBoard(c, opts)

@@ -61,7 +61,7 @@ func TestAnOperatorFollowsTheStepsOfAJobAndSendsItsSignal(t *testing.T) {
 	require.Equal(t, http.StatusBadRequest, s.post(send, url.Values{"value": {"yes"}}).code)
 	require.Contains(t, s.post(send, url.Values{"value": {`"yes"`}}).text(), "The signal was sent.")
 	a = s.shows(jobPath(id), "End the sleep now")
-	require.Contains(t, a.text(), `approved was awaited, and has arrived "yes"`)
+	require.Regexp(t, `approved has arrived; the job waited from [^"]+ "yes"`, a.text())
 	s.post(a.links("do=signal")[0], nil)
 	require.JSONEq(t, `"yes"`, string(s.Ends(id, rebase.StatusSucceeded).Result))
 	require.Equal(t, http.StatusConflict, s.post(send, nil).code)

@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -37,6 +35,7 @@ type jobsPage struct {
 	Newest  string   // the address of the first page; "" on the first page
 	Older   string   // the address of the next page; "" on the last page
 	Ended   string   // the address of the ended jobs with the same key, if there are unfinished ones
+	OtherID int64    // the job whose id is the number that the user has searched for as a key; 0 if there is none
 	Tabs    []tab
 	Running map[int64]*running // the progress by job, if the list has only running jobs
 	ByTask  bool               // the list is in the order of the index, and not of time
@@ -59,6 +58,7 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	if err := v.complete(ctx, p, &f); err != nil {
 		return page{}, err
 	}
+	p.OtherID, _ = strconv.ParseInt(v.Query.Get("or-job"), 10, 64) // most addresses have none
 	p.Of = q.Encode()
 	p.Heading = p.heading(&f, q)
 	if f.Cursor != "" {
@@ -181,35 +181,6 @@ func (p *jobsPage) heading(f *selection.Selection, q url.Values) string {
 		return format.Number(len(p.Jobs)) + " " + text + order
 	}
 	return strings.ToUpper(text[:1]) + text[1:] + order
-}
-
-// find leads to the job with an id, or to the jobs with a key. Jobs of events have the topic before their key.
-func (v *view) find(ctx context.Context, text string) (page, error) {
-	if id, err := strconv.ParseInt(text, 10, 64); err == nil {
-		job, err := v.Queue.Job(ctx, id)
-		if err != nil && !errors.Is(err, rebase.ErrNotFound) {
-			return page{}, err
-		}
-		if err == nil {
-			return redirect("job", url.Values{"id": {strconv.FormatInt(cmp.Or(job.ID, id), 10)}, "find": {text}}), nil
-		}
-	}
-	if !v.glimpse(ctx, rebase.Filter{IdempotencyKey: text, Unfinished: true}, rebase.Filter{IdempotencyKey: text, FinishedAfter: time.Unix(0, 0), Newest: true}) &&
-		v.glimpse(ctx, rebase.Filter{EventKey: text, Newest: true}) {
-		return redirect("jobs", url.Values{"event": {text}}), nil
-	}
-	return redirect("jobs", url.Values{"key": {text}}), nil
-}
-
-// glimpse reports whether a short search finds a job for one of the filters.
-func (v *view) glimpse(ctx context.Context, filters ...rebase.Filter) bool {
-	return slices.ContainsFunc(filters, func(f rebase.Filter) bool {
-		ctx, cancel := context.WithTimeout(ctx, 2*v.glance)
-		defer cancel()
-		s := new(selection.Found)
-		_ = v.Search(ctx, s, selection.Selection{Filter: f}, 1) // the next page reports an error
-		return len(s.Jobs) > 0
-	})
 }
 
 // Filled returns the optional columns that have a value.

@@ -14,7 +14,7 @@ import (
 
 // The picture on the screen "job". Jobs run from left to right: a job waits for its children, for the jobs of After,
 // and for the first job of its sequence. The picture follows these links two steps in each direction, and has at most
-// columnSize jobs in a column.
+// columnSize jobs in a column. A narrow screen would cut it off, so it shows the columns as rows, without arrows.
 
 const (
 	columnSize = 6
@@ -25,7 +25,7 @@ const (
 
 type picture struct {
 	Width, Height int
-	Boxes         []box
+	Columns       [][]box
 	Arrows        string // a path
 	Cut           bool   // there are more jobs
 }
@@ -158,6 +158,7 @@ func (v *view) extend(ctx context.Context, g *graph, statements []string, back b
 func (v *view) draw(g *graph, jobs map[int64]*rebase.Job, self int64) *picture {
 	rows := len(slices.MaxFunc(g.columns, func(x, y []int64) int { return len(x) - len(y) }))
 	p := &picture{Width: (len(g.columns)-1)*columnStep + boxWidth + 8, Height: (rows-1)*rowStep + boxHeight + 8, Cut: g.cut}
+	p.Columns = make([][]box, len(g.columns))
 	boxes := map[int64]box{}
 	for c, column := range g.columns {
 		for r, id := range column {
@@ -167,7 +168,7 @@ func (v *view) draw(g *graph, jobs map[int64]*rebase.Job, self int64) *picture {
 				b.Text = string(j.Status)
 				b.Class = format.Mark(v.Now, j)
 			}
-			p.Boxes = append(p.Boxes, b)
+			p.Columns[c] = append(p.Columns[c], b)
 			boxes[id] = b
 		}
 	}

@@ -25,16 +25,21 @@ type journal struct {
 // A line is a step, a wait or a signal.
 type line struct {
 	At               time.Time
+	Began            bool // At is the beginning of a wait, and not the time of the event that Text describes
 	Mark, Name, Text string
 	Value, Error     string
+	Folded           string // the beginning of a long value, which the page shows until the user opens it
 	Note             string
 }
+
+// longValue is the number of characters above which the value of a step is folded.
+const longValue = 80
 
 func (v *view) journal(x *rebase.Explanation) (j journal) {
 	all := slices.Concat(x.Steps, x.Signals)
 	slices.SortStableFunc(all, func(a, b rebase.StepInfo) int { return timeOf(a).Compare(timeOf(b)) })
 	for _, s := range all {
-		l := line{At: timeOf(s), Name: cmp.Or(s.Name, "children")}
+		l := line{At: timeOf(s), Began: endIsUnknown(s, x.Job), Name: cmp.Or(s.Name, "children")}
 		l.Mark, l.Text = describeStep(s, x)
 		switch {
 		case s.Size == 0 || string(s.Value) == "null" || !v.SeesAll():
@@ -42,6 +47,9 @@ func (v *view) journal(x *rebase.Explanation) (j journal) {
 			l.Note = fmt.Sprintf("Its value has %s bytes.", format.Number(s.Size))
 		default:
 			l.Value = string(s.Value)
+			if beginning := format.Short(longValue, l.Value); beginning != l.Value {
+				l.Folded = beginning
+			}
 		}
 		if v.SeesAll() && s.State != rebase.StepDone {
 			l.Error = s.Error
@@ -63,6 +71,18 @@ func timeOf(s rebase.StepInfo) time.Time {
 		return cmp.Or(s.Deadline, s.At)
 	}
 	return s.At
+}
+
+// endIsUnknown reports whether s is a wait that has ended at a time that is not stored. Only a wait that has reached
+// its deadline has a known end.
+func endIsUnknown(s rebase.StepInfo, j *rebase.Job) bool {
+	switch {
+	case s.Kind == rebase.KindStep, s.Kind == rebase.KindSignal:
+		return false
+	case s.State == rebase.StepOpen:
+		return j.FinishedAt != nil
+	}
+	return s.State == rebase.StepReceived || s.Kind == rebase.KindChildren
 }
 
 // describeStep returns the mark of a step, and the words that follow its name.
@@ -93,11 +113,11 @@ func describeStep(s rebase.StepInfo, x *rebase.Explanation) (mark, text string) 
 	case s.Kind == rebase.KindSleep && open:
 		return "later", "sleeps until " + until
 	case s.Kind == rebase.KindSleep && s.State == rebase.StepReceived:
-		return "succeeded", "slept until a signal ended it"
+		return "succeeded", "was ended by a signal"
 	case s.Kind == rebase.KindSleep:
 		return "succeeded", "slept for " + format.Age(s.Deadline.Sub(s.At))
 	case !open:
-		return "succeeded", "was awaited, and has arrived"
+		return "succeeded", "has arrived"
 	case s.Deadline.IsZero():
 		return "later", "is awaited, without a timeout"
 	}

@@ -1,10 +1,11 @@
 package dashboard_test
 
-// Tries in the timeline of a job, and the timeout of a job with PerStep.
+// Tries, values and times in the timeline of a job, and the timeout of a job with PerStep.
 
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -50,4 +51,43 @@ func TestWithPerStepTheTimeoutBeginsAtTheLatestStep(t *testing.T) {
 	s.Exec(`update rebase.jobs set started_at = now() - interval '1 day'`)
 	s.Exec(`select rebase.store_step(id, fence, 'think', '1') from rebase.jobs`)
 	require.Regexp(t, `Times out\s*in 2 h`, s.get(jobPath(id)).text())
+}
+
+func TestOnlyLongValuesAreFoldedAndOnlyOperatorsSeeThem(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := s.Enqueue("order", nil)
+	long := `"<i>hush` + strings.Repeat("é", 200) + `"`
+	s.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'step', 'short', '7731'), ($1, 'step', 'long', $2::text::json)`, id, long)
+	a := s.get(jobPath(id))
+	require.Contains(t, a.text(), "short is done 7731")
+	require.Contains(t, a.text(), "é…"+long)
+	require.Equal(t, 1, strings.Count(a.body, "<details><summary><code"))
+	require.NotContains(t, siteOn(t, s.Rig, nil).get(jobPath(id)).body, "hush")
+}
+
+// A wait stores its beginning and its deadline, but not the time of its outcome.
+func TestTheTimelineDoesNotShowTheBeginningOfAWaitAsItsEnd(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	id := s.Enqueue("order", nil)
+	s.Exec(`
+insert into rebase.steps (job, kind, name, at, deadline, sleeps, value) values
+  ($1, 'step', 'charge', '2020-01-01Z', null, false, '1'),
+  ($1, 'wait', 'approved', '2020-01-02Z', '2020-02-01Z', false, '[true]'),
+  ($1, 'wait', 'nap', '2020-01-03Z', '2020-02-01Z', true, '[null]'),
+  ($1, 'wait', '', '2020-01-04Z', null, false, '[null]'),
+  ($1, 'wait', 'rest', '2020-01-05Z', '2020-01-06Z', true, '[]'),
+  ($1, 'wait', 'paid', '2020-01-07Z', '2020-01-08Z', false, '[]'),
+  ($1, 'wait', 'shipped', '2020-01-09Z', '2100-01-01Z', false, null)`, id)
+	text := s.get(jobPath(id)).text()
+	require.Contains(t, text, "1 Jan 00:00:00 charge is done "+
+		"approved has arrived; the job waited from 2 Jan 00:00:00 "+
+		"nap was ended by a signal; the job waited from 3 Jan 00:00:00 "+
+		"children have ended; the job waited from 4 Jan 00:00:00 "+
+		"6 Jan 00:00:00 rest slept for")
+	require.Contains(t, text, "8 Jan 00:00:00 paid did not arrive")
+	require.Contains(t, text, "9 Jan 00:00:00 shipped is awaited")
+	s.Ended(id, rebase.StatusCancelled)
+	require.Contains(t, s.get(jobPath(id)).text(), "shipped was still open when the job ended; the job waited from 9 Jan 00:00:00")
 }

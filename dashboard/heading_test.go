@@ -1,0 +1,44 @@
+package dashboard_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// lead returns the heading of a job with the lines below it.
+func (a answer) lead() string {
+	_, rest, _ := strings.Cut(a.body, "<h1>")
+	lead, _, _ := strings.Cut(rest, "</div>")
+	return answer{body: lead}.text()
+}
+
+func TestTheHeadingOfAJobHasItsKeyAndItsNoteUnlessTheyAreHidden(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	path := jobPath(s.Enqueue("order", harness.Keyed("<i>order-17</i>")))
+	s.Once("order", nil, func(_ context.Context, job *rebase.Job) error {
+		job.SetProgress(1, 2, "<i>sent to Bob</i>")
+		return nil
+	})
+	require.Contains(t, s.get(path).lead(), "Key <i>order-17</i> Latest note <i>sent to Bob</i>")
+	require.NotRegexp(t, "Key|note", s.get(jobPath(s.Enqueue("plain", nil))).lead())
+
+	reader := siteOn(t, s.Rig, nil).get(path)
+	require.Contains(t, reader.lead(), "order-17")
+	require.NotContains(t, reader.body, "Bob")
+
+	opts := ann()
+	opts.Redact = func(j *rebase.Job) {
+		j.IdempotencyKey = ""
+		j.Progress.Note = "sent"
+	}
+	redacted := siteOn(t, s.Rig, opts).get(path)
+	require.Contains(t, redacted.lead(), "Latest note sent")
+	require.NotRegexp(t, "order-17|Bob", redacted.body)
+}

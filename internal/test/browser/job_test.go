@@ -1,0 +1,121 @@
+package browser_test
+
+// The page of a long workflow. `go test -run FiftySteps -pictures DIR` also writes its pictures.
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// longOrder runs a job with 50 steps, a received signal, children and a grandchild, until it waits for a second signal.
+// The job is in the third column of the picture of related jobs.
+func (u *user) longOrder() int64 {
+	id := u.Enqueue("fulfil-order", harness.Keyed("order-17"))
+	u.Enqueue("send-survey", &rebase.EnqueueOptions{After: []int64{id}})
+	require.NoError(u.t, rebase.Signal[string]("paid").Send(u.t.Context(), u.Q, id, "by card"))
+	ship := func(ctx context.Context, tx pgx.Tx) (any, error) {
+		if _, err := u.Q.EnqueueTx(ctx, tx, "make-invoice", nil, &rebase.EnqueueOptions{Parent: id}); err != nil {
+			return nil, err
+		}
+		_, err := u.Q.EnqueueTx(ctx, tx, "ship-parcel", nil, &rebase.EnqueueOptions{Parent: id, Children: []rebase.Item{{Task: "print-label"}}})
+		return nil, err
+	}
+	u.Handle("fulfil-order", nil, func(ctx context.Context, job *rebase.Job) error {
+		if _, _, err := rebase.Signal[string]("paid").Await(ctx, job, time.Hour); err != nil {
+			return err
+		}
+		for i := range 49 {
+			reserve := func(context.Context) (any, error) {
+				if i%10 == 0 {
+					return i, nil
+				}
+				return map[string]any{"item": i, "receipt": strings.Repeat("0123456789abcdef", 50)}, nil
+			}
+			if _, err := rebase.Step(ctx, job, fmt.Sprint("reserve item ", i), reserve); err != nil {
+				return err
+			}
+		}
+		if _, err := rebase.StepTx(ctx, job, "ship", ship); err != nil {
+			return err
+		}
+		if err := job.AwaitChildren(ctx); err != nil {
+			return err
+		}
+		job.SetProgress(2, 3, "handed to the carrier, parcel "+strings.Repeat("00340434", 7))
+		_, _, err := rebase.Signal[bool]("delivered").Await(ctx, job, 72*time.Hour)
+		return err
+	})
+	for _, task := range []string{"make-invoice", "ship-parcel", "print-label"} {
+		u.Handle(task, nil, harness.Succeed)
+	}
+	u.Until(func() bool {
+		wait := u.Explain(id).Awaits
+		return wait != nil && wait.Name == "delivered"
+	}, "the order waits for its delivery")
+	return id
+}
+
+// A rectangle is the place of an element on the page, in pixels.
+type rectangle struct{ Left, Right, Top, Bottom float64 }
+
+// place returns the rectangle of the only visible element that a selector matches.
+func (u *user) place(selector string) rectangle {
+	u.t.Helper()
+	found := eval[[]rectangle](u, `[...document.querySelectorAll(%q)].map(e => e.getBoundingClientRect()).filter(r => r.width > 0)
+		.map(r => ({Left: r.left, Right: r.right, Top: r.top + scrollY, Bottom: r.bottom + scrollY}))`, selector)
+	require.Len(u.t, found, 1, selector)
+	return found[0]
+}
+
+func TestAJobWithFiftyStepsCanBeReadOnAPhoneAndOnADesktop(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, 1280, 800, 1)
+	id := u.longOrder()
+	for _, width := range []int64{390, 1280} {
+		t.Run(fmt.Sprint(width), func(t *testing.T) {
+			u := &user{Rig: u.Rig, t: t, ctx: u.ctx, base: u.base}
+			u.run(chromedp.EmulateViewport(width, 800))
+			u.open(fmt.Sprint("job?id=", id))
+			if *pictures != "" {
+				png, err := chromedp.Run(u.ctx, chromedp.FullScreenshot(100))
+				require.NoError(t, err)
+				require.NoError(t, os.WriteFile(filepath.Join(*pictures, fmt.Sprintf("job-%d.png", width)), png, 0o644))
+			}
+
+			self := u.place(".self")
+			require.GreaterOrEqual(t, self.Left, 0.0)
+			require.LessOrEqual(t, self.Right, float64(width), "the picture cuts off the current job")
+			require.False(t, eval[bool](u, `[...document.querySelectorAll(".scroll")].some(e => e.scrollWidth > e.clientWidth)`), "the picture scrolls sideways")
+
+			properties, steps := u.place("[aria-labelledby=about]"), u.place("[aria-labelledby=journal]")
+			if width == 390 {
+				require.LessOrEqual(t, properties.Bottom, steps.Top, "the properties come before the steps")
+			} else {
+				require.Equal(t, steps.Top, properties.Top)
+				require.Greater(t, properties.Left, steps.Right)
+			}
+			require.Less(t, steps.Bottom-steps.Top, 53*85.0, "each of the 53 steps and waits takes a few lines")
+
+			u.sees("Key order-17 Latest note handed to the carrier")
+			require.Less(t, u.place(".lead").Bottom, 800.0, "the key and the note are on the first screen")
+			u.sees("paid has arrived; the job waited from")
+			receipt := strings.Repeat("0123456789abcdef", 50)
+			require.NotContains(t, u.text(), receipt)
+			u.press(`(//ol[@class="tries"]//summary)[1]`)
+			u.sees(receipt)
+			require.Empty(t, u.faults(axe(t)))
+		})
+	}
+}
