@@ -110,7 +110,26 @@ func TestListShowsATableAndSaysWhenThereMayBeMore(t *testing.T) {
 	require.Regexp(t, `^ 2  pending  a +0/3  due in 5\dm(\d+s)?$`, lines[1])
 	require.Regexp(t, `^ 1  failed   send-invoice +3/3  2h ago +550 no such mailbox …$`, lines[2])
 	require.Equal(t, "2 jobs shown; there may be more. --limit 0 shows all\n", r.err)
-	require.Equal(t, result{0, "", "no such jobs\n"}, d.run("list", "--task", "none"))
+	require.Equal(t, result{0, "", "no such jobs\n" + endedLeftOut}, d.run("list", "--task", "none"))
+}
+
+const endedLeftOut = "note: succeeded and cancelled jobs were not searched. To include them, use --status all\n"
+
+func TestAnEmptyListReportsThatItHasLeftOutEndedJobs(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.ended(1, "order", rebase.StatusSucceeded, time.Hour)
+	require.Equal(t, result{0, "", "no such jobs\n" + endedLeftOut}, d.run("list", "--task", "order"))
+	require.Contains(t, d.ok("list", "--task", "order", "--status", "all"), "succeeded")
+	require.Contains(t, d.run("list", "--key", "17").err, endedLeftOut)
+	require.Equal(t, result{}, d.run("list", "--task", "order", "--json"))
+
+	// These lists include ended jobs, or the user has chosen their status.
+	for _, flag := range []string{"--status=all", "--newest", "--finished-after=1d", "--status=pending", "--waits-for=signal"} {
+		require.Equal(t, result{0, "", "no such jobs\n"}, d.run("list", "--task", "none", flag), flag)
+	}
+	d.enqueue("order", nil)
+	require.Empty(t, d.run("list", "--task", "order").err)
 }
 
 // The list contains all rows in the order of the library, even if it is longer than a part of the table.

@@ -42,7 +42,7 @@ func TestANoteDoesNotContainAnAddress(t *testing.T) {
 	d := newDesk(t)
 	url := pgtest.URL(t, d.pool)
 	r := d.run("list", "--database-url", "hush", "--database-url", url, "--task", "t", "--task", "password=hush")
-	require.Equal(t, "note: --database-url occurs 2 times; only the last value applies\nnote: --task occurs 2 times; only the last value applies, (not shown)\n"+neverUsed+"no such jobs\n", r.err)
+	require.Equal(t, "note: --database-url occurs 2 times; only the last value applies\nnote: --task occurs 2 times; only the last value applies, (not shown)\n"+neverUsed+"no such jobs\n"+endedLeftOut, r.err)
 }
 
 func TestStatusesMayHaveCapitalsAndOneL(t *testing.T) {

@@ -43,8 +43,26 @@ func TestShowListsTheStepsAndSignalContinuesTheJob(t *testing.T) {
 	require.Equal(t, result{out: `{"id":1,"name":"approved","awaited":true}` + "\n"}, d.run("signal", "1", "approved", "--json"))
 	d.drain("order", order(72*time.Hour))
 	require.Equal(t, rebase.StatusSucceeded, d.job(1).Status)
-	require.Regexp(t, `await +approved +received .*{"by": "ada"}`, d.ok("show", "1"))
+	require.Regexp(t, `await +approved +received +waited from 20.*{"by": "ada"}`, d.ok("show", "1"))
 	require.Contains(t, d.fails(4, "signal", "1", "approved"), "succeeded")
+}
+
+func TestShowMarksTheTimeOfEachEndedWaitAsItsBeginning(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.enqueue("order", nil)
+	d.exec(`
+insert into rebase.steps (job, kind, name, at, deadline, sleeps, value) values
+  (1, 'step', 'charge', '2020-01-01Z', null, false, '1'),
+  (1, 'wait', 'rest', '2020-01-02Z', '2020-01-03Z', true, '[]'),
+  (1, 'wait', 'paid', '2020-01-04Z', '2020-01-05Z', false, '[]'),
+  (1, 'wait', '', '2020-01-06Z', null, false, '[null]')`)
+	shown := d.ok("show", "1")
+	require.Regexp(t, `charge +done +2020-01-01`, shown)
+	require.Regexp(t, `rest +done +waited from 2020-01-02 \S+ +2020-01-03`, shown)
+	require.Regexp(t, `paid +timed out +waited from 2020-01-04 \S+ +2020-01-05`, shown)
+	require.Regexp(t, `children +done +waited from 2020-01-06`, shown)
+	require.NotContains(t, d.ok("show", "1", "--json"), "waited from")
 }
 
 func TestAWaitWithoutATimeoutShowsNoDate(t *testing.T) {

@@ -38,9 +38,19 @@ func (p *Printer) steps(x *rebase.Explanation) {
 			value = "error: " + firstLine(s.Error)
 		}
 		deadline := onlyIf(!s.Deadline.IsZero(), Instant(s.Deadline))
-		t.add("  "+string(s.Kind), Label(s.Name), state, Instant(s.At), deadline, onlyIf(s.Tries > 0, fmt.Sprint(s.Tries)), value)
+		t.add("  "+string(s.Kind), Label(s.Name), state, timeOfStep(s), deadline, onlyIf(s.Tries > 0, fmt.Sprint(s.Tries)), value)
 	}
 	t.flush(p.Out)
+}
+
+// timeOfStep formats the time of a step. A wait has only the time at which it began, which a reader would take for the
+// time of its outcome.
+func timeOfStep(s rebase.StepInfo) string {
+	isWait := s.Kind != rebase.KindStep && s.Kind != rebase.KindSignal
+	if isWait && s.State != rebase.StepOpen {
+		return "waited from " + Instant(s.At)
+	}
+	return Instant(s.At)
 }
 
 type stepRecord struct {
