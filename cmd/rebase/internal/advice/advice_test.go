@@ -108,6 +108,9 @@ var cases = map[string]advice{
 	"jobs wait for a retry": after(retries, aged, advised("when you run it now"), advised("edit it"), sh(edit), sh("rebase run-now ID"), edited),
 	"a job keeps failing": after(retries, aged, sql(`update rebase.jobs set runs = 25, run_at = now() + interval '1 min', history = jsonb_set(history, '{0,run}', '25') where id = ID`),
 		advised("edit the job"), sh(edit), sh("rebase run-now ID"), edited),
+	"shutdowns interrupt a job": after(snoozes, aged, sql(`update rebase.jobs set runs = 3, run_at = now(), history = (
+			select jsonb_agg(history -> 0 || jsonb_build_object('run', i, 'outcome', 'released', 'started_at', now() - interval '19 min' + i * interval '1 min'))
+			from generate_series(1, 3) i) where id = ID`), advised("Restart the workers less often"), works),
 	"a task fails": after(retries, outage(""), advised("run the jobs that wait for a retry now"), verdict("retries", "pause-task"),
 		sh("rebase run-now --waits-for retry"), waits, verdict("task-paused", "resume-task")),
 	"a bad host loses jobs": after(works, badHost(0), comparesWorkers("dead-letters", "act", 3), sh("rebase redrive --task other"),
@@ -176,13 +179,13 @@ var cases = map[string]advice{
 
 	// The runbooks.
 	"runbook: hanging":  after(hangs, recipe("runbooks.md", "restart --task"), waits, recipe("runbooks.md", "rebase resume TASK")),
-	"runbook: failing":  after(retries, recipe("runbooks.md", "--status failed"), recipe("runbooks.md", "rebase pause TASK"), aim(`count(*) = 1 from rebase.paused`), recipe("runbooks.md", "run-now --task")),
-	"runbook: webhooks": after(retries, recipe("runbooks.md", "webhook-delivery"), prints("connection refused"), recipe("runbooks.md", "run-now --task")),
+	"runbook: failing":  after(retries, recipe("runbooks.md", "--status failed"), recipe("runbooks.md", "rebase pause TASK"), aim(`count(*) = 1 from rebase.paused`), recipe("runbooks.md", "resume TASK\nrebase run-now --task")),
+	"runbook: webhooks": after(retries, recipe("runbooks.md", "webhook-delivery"), prints("connection refused"), recipe("runbooks.md", "resume TASK\nrebase run-now --task")),
 	"runbook: snoozing": after(snoozes, recipe("runbooks.md", "rebase run-now ID")),
 	"runbook: signals":  after(awaits, sh("rebase signal ID aproved"), recipe("runbooks.md", "rebase waiting"), prints("approved.*aproved"), recipe("runbooks.md", "rebase signal")),
 	"runbook: workers":  after(recipe("runbooks.md", "rebase pause TASK"), waits, sh("rebase resume TASK")),
 	"runbook: a bad host": after(retries, entry("runbooks.md", "Jobs keep failing"), wasTold("Stop that worker"),
-		recipe("runbooks.md", "rebase show ID"), namesTheWorker, recipe("runbooks.md", "run-now --task")),
+		recipe("runbooks.md", "rebase show ID"), namesTheWorker, recipe("runbooks.md", "resume TASK\nrebase run-now --task")),
 	"runbook: a deadly job": after(snoozes, sql(`update rebase.jobs set history = '[{"outcome": "crashed"}]' where id = ID`), crashes,
 		recipe("runbooks.md", "times in a row"), invoiceHas(`run_at > now() + interval '23 hours'`), reads("rebase list --error 'times in a row'", "2 times"),
 		sh(edit), recipe("runbooks.md", "rebase run-now ID"), edited),
@@ -190,6 +193,11 @@ var cases = map[string]advice{
 		recipe("runbooks.md", "pg_locks"), prints(`\b(PID)\b`), recipe("runbooks.md", "SELECT pg_terminate_backend(PID)"), sessionEnded, sh("rebase resume TASK")),
 	"runbook: the size of a named schema": after(sh("rebase migrate --schema billing"), recipe("runbooks.md", "pg_total_relation_size"),
 		prints(`billing\.jobs`)).only("sequence"),
+	"runbook: after a refusal": after(retries, recipe("runbooks.md", "rebase run-now --task TASK --waits-for retry")),
+	"runbook: maintenance":     after(recipe("runbooks.md", "--task TASK --status running"), waits, recipe("runbooks.md", "rebase resume TASK")),
+	"runbook: one task holds all slots": after(works, holdsAllSlots, advised("first limit that task"), prints(`limit\s+\w+\s+--slots\s+N`),
+		limitsTheHolder, addsAWorker, aim(`count(*) = 10 from rebase.jobs where lane = 'backlog' and started_at is not null`),
+		sql(`delete from rebase.jobs where lane = 'backlog' and status = 'pending'`)).only("sequence"),
 	"runbook: a lost worker": after(lost, recipe("runbooks.md", "reclaim WORKER"), recovers),
 	"runbook: a lost host":   after(lost, recipe("runbooks.md", "reclaim --host"), recovers),
 	"runbook: a lost machine has locked a job": after(lost,

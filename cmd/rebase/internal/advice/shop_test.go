@@ -290,6 +290,36 @@ func badHost(backoff time.Duration) step {
 	}}
 }
 
+// holdsAllSlots fills the ten slots of the only worker with long jobs that have a backlog, and lets a job of another task wait.
+var holdsAllSlots = step{run: func(s *shop) {
+	s.Exec(`delete from rebase.workers`)
+	s.EnqueueMany(task, 30, &rebase.EnqueueOptions{Lane: "backlog"})
+	s.startLongJobs()
+	s.Until(func() bool {
+		return s.Count(`status = 'running' and started_at is not null`) == 10 && harness.Ask[bool](s.Rig, `select exists (select from rebase.workers)`)
+	}, "all slots are busy")
+	s.Exec(`insert into rebase.jobs (task, payload, created_at, run_at) values ('other', '{}', now() - interval '20 min', now() - interval '20 min')`)
+}}
+
+func (s *shop) startLongJobs() {
+	w := s.Worker(&rebase.WorkerOptions{Concurrency: 10, Timeout: -1, ShutdownTimeout: 30 * time.Millisecond})
+	w.Register(task, harness.UntilDone, nil)
+	w.Register("other", harness.Succeed, nil)
+	s.Start(w)
+}
+
+// limitsTheHolder does not settle, because RunOnce would wait for the jobs that the limit holds back.
+var limitsTheHolder = step{claim: slotLimit, recipe: true, run: func(s *shop) {
+	require.Zero(s.t, s.command(s.fill(find(s.t, slotLimit).code)), s.printed)
+}}
+
+var slotLimit = claim{"runbooks.md", "--slots 8"}
+
+var addsAWorker = step{run: func(s *shop) {
+	s.startLongJobs()
+	s.Until(func() bool { return s.Count(`task = 'other' and status <> 'succeeded'`) == 0 }, "the waiting job has run")
+}}
+
 // namesTheWorker requires that the latest output has the worker of the invoice's failed run.
 var namesTheWorker = step{run: func(s *shop) { require.Contains(s.t, s.printed, s.Job(s.ids["ID"]).History[0].Worker) }}
 
