@@ -3,7 +3,9 @@ package dashboard_test
 import (
 	"context"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -41,4 +43,23 @@ func TestTheHeadingOfAJobHasItsKeyAndItsNoteUnlessTheyAreHidden(t *testing.T) {
 	redacted := siteOn(t, s.Rig, opts).get(path)
 	require.Contains(t, redacted.lead(), "Latest note sent")
 	require.NotRegexp(t, "order-17|Bob", redacted.body)
+}
+
+func TestTheHeadingOfAWaitingJobNamesTheCallThatCouldNotBegin(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	path := jobPath(s.Enqueue("order", nil))
+	s.Once("order", nil, func(ctx context.Context, job *rebase.Job) error {
+		_, _, err := rebase.Signal[int]("paid").Await(ctx, job, time.Hour)
+		var branch sync.WaitGroup
+		branch.Go(func() { _, _, _ = rebase.Signal[int]("packed").Await(ctx, job, time.Hour) })
+		branch.Wait()
+		return err
+	})
+	require.Regexp(t, "Last error .*packed", s.get(path).lead())
+	require.NotContains(t, siteOn(t, s.Rig, nil).get(path).body, "packed", "a reader sees no errors")
+
+	retried := jobPath(s.Enqueue("mail", nil))
+	s.Once("mail", &rebase.WorkerOptions{Backoff: harness.At(time.Hour)}, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+	require.NotContains(t, s.get(retried).lead(), "Last error", "the list of attempts has it")
 }

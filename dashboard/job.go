@@ -216,3 +216,15 @@ func (v *view) hideHigherLane(x *rebase.Explanation, text string) string {
 	}
 	return strings.ReplaceAll(text, fmt.Sprintf("lane %q", x.HigherLane), "a lane")
 }
+
+// WaitError returns the error of a pending job if its history lacks that error, because a wait adds no entry.
+func (p *jobPage) WaitError() string {
+	listed := func(a rebase.Attempt) bool {
+		beginning := a.Error[:min(len(a.Error), 100)] // the history has a shorter text
+		return beginning != "" && strings.HasPrefix(p.LastError, beginning)
+	}
+	if p.Status != rebase.StatusPending || slices.ContainsFunc(p.History, listed) {
+		return ""
+	}
+	return p.LastError
+}
