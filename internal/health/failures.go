@@ -159,7 +159,8 @@ func (st *state) retries(t rebase.TaskStats) Finding {
 	f := Finding{
 		Kind: KindRetries, Short: "jobs of " + t.Task + " fail and run again", Task: t.Task, Status: rebase.StatusPending, Action: PauseTask, cause: failuresOf(t.Task),
 		Text: t.Task + ": ", Strong: "jobs have failed", Rest: " and will run again.",
-		Next: st.compareWorkers() + "If runs time out, look for a lock or a slow query. " +
+		Next: st.compareWorkers() + "If the database has stopped the runs, they use no attempt, and the workers' logs name the cause. " +
+			"If runs time out, look for a lock or a slow query. " +
 			"If there is none, the handlers may wait inside their process, for example for an exhausted pool: read the worker's log, and take a goroutine dump. " +
 			"Pause these jobs only if new runs still fail on all workers, which the times of the runs show: a paused job uses no attempt. " +
 			"After the fix, resume them, and run the jobs that wait for a retry now. Otherwise they wait for their backoff.",

@@ -104,7 +104,11 @@ func (p *Printer) signs(s *rebase.Stats) {
 	count := func(n int64) string { return p.paint(warn("", n > 0, yellow).style, format.Number(n)) }
 	horizon := "none"
 	if h := s.Horizon; h != nil {
-		horizon = fmt.Sprintf("%s %s, %s begun since", h.Kind, Clean(h.Holder), format.Plural(int(h.XIDs), "transaction"))
+		holder := Clean(h.Holder)
+		if h.PID != 0 {
+			holder += fmt.Sprintf(" (pid %d)", h.PID)
+		}
+		horizon = fmt.Sprintf("%s %s, %s begun since", h.Kind, holder, format.Plural(int(h.XIDs), "transaction"))
 		if !h.Since.IsZero() {
 			horizon += ", " + Age(s.At.Sub(h.Since)) + " old"
 		}
