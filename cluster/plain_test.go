@@ -283,7 +283,7 @@ func TestAFailedConnectToAnotherNodeUsesNoAttempt(t *testing.T) {
 	a := harness.NewRig(t)
 	member, proxy := harness.NewRig(t).Behind()
 	harness.Kill(proxy)
-	stranger, proxy := a.Behind()
+	stranger, proxy := harness.NewRig(t).Behind()
 	harness.Kill(proxy)
 	plain("", a, member)
 	later := &rebase.WorkerOptions{Backoff: rebase.Exponential(time.Hour, 1, time.Hour)}

@@ -57,9 +57,10 @@ func TestTheHeadingOfAWaitingJobNamesTheCallThatCouldNotBegin(t *testing.T) {
 		return err
 	})
 	require.Regexp(t, "Last error .*packed", s.get(path).lead())
+	require.Equal(t, 1, strings.Count(s.get(path).lead(), "packed"))
 	require.NotContains(t, siteOn(t, s.Rig, nil).get(path).body, "packed", "a reader sees no errors")
 
 	retried := jobPath(s.Enqueue("mail", nil))
 	s.Once("mail", &rebase.WorkerOptions{Backoff: harness.At(time.Hour)}, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
-	require.NotContains(t, s.get(retried).lead(), "Last error", "the list of attempts has it")
+	require.Equal(t, 1, strings.Count(s.get(retried).lead(), "boom"), "the explanation has it")
 }

@@ -16,10 +16,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
-const (
-	recalled rebase.Signal[int] = "recalled"
-	oneWait                     = "a job has one wait at a time"
-)
+const recalled rebase.Signal[int] = "recalled"
+
+const oneWait = "a job has one wait at a time"
 
 func awaitApproval(ctx context.Context, job *rebase.Job) error {
 	return third(approved.Await(ctx, job, time.Hour))
