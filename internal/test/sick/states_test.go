@@ -301,7 +301,7 @@ var sickStates = []sickState{
 	{name: "a serialization failure", cost: counted, prepare: onSession(conflict), failure: "40001"},
 	{name: "a deadlock", cost: counted, prepare: onSession(deadlock), failure: "40P01"},
 	{name: "the job's query is slow", cost: counted, prepare: running(`set local statement_timeout = 10; select pg_sleep(60)`), failure: "57014"},
-	{name: "the job's query exceeds PgBouncer's limit", cost: counted, failure: "query timeout", prepare: func(p *patient) {
+	{name: "the job's query exceeds PgBouncer's limit", cost: counted, failure: "timeout (SQLSTATE 08P01)", prepare: func(p *patient) {
 		apart("set query_timeout = '0.05'", "set default_pool_size = 20")(p)
 		p.runs(`select pg_sleep(60)`)
 	}},
