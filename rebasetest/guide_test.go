@@ -7,6 +7,8 @@ package rebasetest_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -16,6 +18,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
@@ -402,4 +405,31 @@ func TestAJobThatIsLostInTheTestsTransactionGetsNoAdviceOnThePool(t *testing.T) 
 		require.Equal(t, rebase.ErrLeaseLost, job.CompleteTx(ctx, b.tx))
 		return nil
 	}, nil), sendMail)
+}
+
+func NewTestQueue(t *testing.T, admin *pgxpool.Pool) (*pgxpool.Pool, *rebase.Queue) {
+	config := admin.Config()
+	config.ConnConfig.Database = fmt.Sprint("test_", time.Now().UnixNano())
+	_, err := admin.Exec(t.Context(), "create database "+config.ConnConfig.Database)
+	require.NoError(t, err)
+	pool, err := pgxpool.NewWithConfig(t.Context(), config)
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		pool.Close()
+		_, err := admin.Exec(context.Background(), "drop database "+config.ConnConfig.Database+" with (force)")
+		require.NoError(t, err)
+	})
+	queue := rebase.New(pool, &rebase.Options{Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, queue.Migrate(t.Context()))
+	return pool, queue
+}
+
+func TestTheRecipeForADatabaseGivesAnEmptyQueue(t *testing.T) {
+	t.Parallel()
+	pool, queue := NewTestQueue(t, pgtest.Empty(t))
+	_, err := Greet.Enqueue(t.Context(), queue, "ada@example.org", nil)
+	require.NoError(t, err)
+	var jobs int
+	require.NoError(t, pool.QueryRow(t.Context(), `select count(*) from rebase.jobs`).Scan(&jobs))
+	require.Equal(t, 1, jobs)
 }
