@@ -91,12 +91,13 @@ func TestTheSpansOfStepsPanicsAndRejectedJobsCanBeExported(t *testing.T) {
 	require.Len(t, r.named("step"), 2)
 	require.Len(t, r.named("process order"), 1)
 	for _, span := range r.spans.GetSpans() {
-		all := fmt.Sprint(span.Name, span.Status.Description, attrs(span.Attributes))
+		var all strings.Builder
+		fmt.Fprint(&all, span.Name, span.Status.Description, attrs(span.Attributes))
 		for _, event := range span.Events {
-			all += fmt.Sprint(attrs(event.Attributes))
+			fmt.Fprint(&all, attrs(event.Attributes))
 		}
-		require.True(t, utf8.ValidString(all))
-		require.Less(t, utf8.RuneCountInString(all), 8000)
+		require.True(t, utf8.ValidString(all.String()))
+		require.Less(t, utf8.RuneCountInString(all.String()), 8000)
 	}
 }
 

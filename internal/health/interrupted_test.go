@@ -26,7 +26,7 @@ type work struct {
 // capital letter, the handler does work. The run then fails (f), or a shutdown interrupts it (i). The letter r resets the attempts, as Retry does.
 // A plus sign repeats the first run until there are 19.
 func (s *scene) backfill(n int, runs string, work work) {
-	for _, run := range strings.Split(runs, "") {
+	for run := range strings.SplitSeq(runs, "") {
 		if run == "r" {
 			s.Exec(`update rebase.jobs set attempts = 0`)
 			continue
