@@ -26,14 +26,16 @@ end $$;
 
 -- The queue's owner gets the objects of the earlier migrations, if the migrating role can give them away. Administrators give tables
 -- to other roles, so the functions and the tables can have different owners: those of the first migration's objects.
+-- If the owner of rebase.jobs was given rebase.enqueue, it has the functions with "security definer", and needs their helpers.
 -- Each upgrade between releases has created a function. So if a role has a table but no function, an administrator has placed that table.
 -- +goose StatementBegin
 do $$
 declare
   function_owner constant regrole := (
-    select p.proowner from pg_proc p
-    where p.oid = to_regproc('rebase.wake')
-    and has_schema_privilege(p.proowner, p.pronamespace, 'usage') and has_table_privilege(p.proowner, to_regclass('rebase.jobs'), 'update'));
+    select p.proowner from pg_proc p join pg_class j on j.oid = to_regclass('rebase.jobs')
+    where (p.oid = to_regproc('rebase.wake') or p.oid = to_regproc('rebase.enqueue') and p.proowner = j.relowner)
+    and has_schema_privilege(p.proowner, p.pronamespace, 'usage') and has_table_privilege(p.proowner, j.oid, 'update')
+    order by p.proowner = j.relowner desc limit 1);
   table_owner constant regrole := coalesce((
     select min(c.relowner) from pg_class c
     where c.relnamespace = to_regnamespace('rebase') and c.relname in ('jobs', 'claims', 'workers', 'counters', 'paused')

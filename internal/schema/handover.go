@@ -11,12 +11,15 @@ import (
 	"strings"
 )
 
-// functionOwnerSQL is the owner of rebase.wake, which the first migration creates and no other replaces. It is null if
-// that role has lost its access to the queue, because a function with "security definer" would fail as that role.
+// functionOwnerSQL is the owner of rebase.wake, which the first migration creates and no other replaces. But an
+// administrator may have given the tables and only the functions with "security definer" to another role. So a role that
+// owns both rebase.jobs and rebase.enqueue comes first. The result is null if neither role has access to the queue,
+// because a function with "security definer" would fail as that role.
 const functionOwnerSQL = `(
-    select p.proowner from pg_proc p
-    where p.oid = to_regproc('rebase.wake')
-    and has_schema_privilege(p.proowner, p.pronamespace, 'usage') and has_table_privilege(p.proowner, to_regclass('rebase.jobs'), 'update'))`
+    select p.proowner from pg_proc p join pg_class j on j.oid = to_regclass('rebase.jobs')
+    where (p.oid = to_regproc('rebase.wake') or p.oid = to_regproc('rebase.enqueue') and p.proowner = j.relowner)
+    and has_schema_privilege(p.proowner, p.pronamespace, 'usage') and has_table_privilege(p.proowner, j.oid, 'update')
+    order by p.proowner = j.relowner desc limit 1)`
 
 // tableOwnerSQL is the owner of the first migration's tables, or null if they have several. The owner of rebase.jobs
 // alone proves nothing, because replication tools advise giving that table to a group.

@@ -118,6 +118,26 @@ func TestAQueueThatWorksKeepsWorkingWhoeverOwnsItsTables(t *testing.T) {
 	}
 }
 
+// An audit can demand that no function runs as a superuser. The functions without "security definer" then stay behind.
+func TestAnUpgradeFollowsTheFunctionsThatRunAsTheirOwner(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	audited := arrangement{restore: true, sql: grantsToOwner + allTablesTo(":owner") + `alter schema rebase owner to :owner;
+		do $$ declare f regprocedure; begin
+		for f in select oid from pg_proc where pronamespace = 'rebase'::regnamespace and prosecdef loop
+			execute format('alter function %s owner to :owner', f);
+		end loop; end $$;`}
+	for way, upgrade := range upgrades {
+		t.Run(way, func(t *testing.T) {
+			t.Parallel()
+			s := arrangedSite(t, today, fourthRelease, audited)
+			upgrade(s, s.migrators["superuser"], versionOf(t, fourthRelease))
+			s.requireNoFunctionIsBroken()
+			s.useEveryFeature()
+		})
+	}
+}
+
 // requireKept requires that the objects which still exist have their owners, and that the service has its rights on them.
 func (s *site) requireKept(owners, rights []string) {
 	now := harness.List[string](s.Rig, ownersSQL)
