@@ -103,18 +103,26 @@ func typeName(err error) string {
 	return t.PkgPath() + "." + t.Name()
 }
 
-// recordError adds the event of err to the span, and marks the span as failed. It does not use Span.RecordError, which
-// reads the error's text without a guard or a limit.
+// recordError adds the event of err to the span, and marks the span as failed. Users wrap Span.RecordError to feed an
+// error tracker. But the SDK's method reads the text without a guard or a limit, so it gets only ordinary errors.
 func recordError(span trace.Span, err error, withStack bool) {
 	if !span.IsRecording() {
 		return
 	}
 	text := errorText(err)
-	attrs := []attribute.KeyValue{semconv.ExceptionType(typeName(err)), semconv.ExceptionMessage(exportable(text, maxMessage))}
+	message := exportable(text, maxMessage)
+	var stack []attribute.KeyValue
 	if withStack {
-		attrs = append(attrs, semconv.ExceptionStacktrace(exportable(string(debug.Stack()), maxStack)))
+		stack = append(stack, semconv.ExceptionStacktrace(exportable(string(debug.Stack()), maxStack)))
 	}
-	span.AddEvent(semconv.ExceptionEventName, trace.WithAttributes(attrs...))
+	ordinary := false
+	guarded(func() { ordinary = releasedName(err) == "" && err.Error() == message })
+	if ordinary {
+		span.RecordError(err, trace.WithAttributes(stack...))
+	} else {
+		exception := trace.WithAttributes(semconv.ExceptionType(typeName(err)), semconv.ExceptionMessage(message))
+		span.AddEvent(semconv.ExceptionEventName, exception, trace.WithAttributes(stack...))
+	}
 	span.SetStatus(codes.Error, exportable(text, maxStatus))
 }
 

@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/rebasejobs/rebase"
 	rebaseotel "github.com/rebasejobs/rebase/otel"
@@ -128,4 +130,44 @@ func TestAValueThatCannotBeDecodedIsInNoErrorAndNoSpan(t *testing.T) {
 		span := r.only("process " + task)
 		require.NotContains(t, fmt.Sprint(stored, span.Status, attrs(span.Events[0].Attributes), attrs(span.Attributes)), "1971-02")
 	}
+}
+
+// An errorTracker wraps a provider, and collects the errors that its spans record.
+type errorTracker struct {
+	trace.TracerProvider
+	errs []error
+}
+
+type trackedTracer struct {
+	trace.Tracer
+	tracker *errorTracker
+}
+
+type trackedSpan struct {
+	trace.Span
+	tracker *errorTracker
+}
+
+func (p *errorTracker) Tracer(name string, opts ...trace.TracerOption) trace.Tracer {
+	return trackedTracer{p.TracerProvider.Tracer(name, opts...), p}
+}
+
+func (t trackedTracer) Start(ctx context.Context, name string, opts ...trace.SpanStartOption) (context.Context, trace.Span) {
+	ctx, span := t.Tracer.Start(ctx, name, opts...)
+	return ctx, trackedSpan{span, t.tracker}
+}
+
+func (s trackedSpan) RecordError(err error, _ ...trace.EventOption) {
+	s.tracker.errs = append(s.tracker.errs, err)
+}
+
+func TestAWrapperOfRecordErrorReceivesTheHandlersError(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, rebaseotel.Options{})
+	tracker := &errorTracker{TracerProvider: sdktrace.NewTracerProvider()}
+	r.tel = rebaseotel.New(&rebaseotel.Options{TracerProvider: tracker})
+	r.enqueue(rebase.Item{Task: "t", Options: &rebase.EnqueueOptions{MaxAttempts: 1}})
+	declined := errors.New("declined")
+	r.once("t", rebase.WorkerOptions{}, returns(declined))
+	require.Equal(t, []error{declined}, tracker.errs)
 }
