@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/aes"
 	"crypto/cipher"
+	"encoding/base64"
 	"encoding/json"
 	"testing"
 	"time"
@@ -133,6 +134,7 @@ func TestAValueThatCannotBeOpenedIsNeverTakenAsPlain(t *testing.T) {
 	} {
 		require.ErrorContains(t, json.Unmarshal([]byte(raw), new(Sealed[any])), want, raw)
 	}
+	require.ErrorAs(t, json.Unmarshal([]byte(`"sealed:2026:?"`), new(Sealed[any])), new(base64.CorruptInputError))
 }
 
 func TestWithoutAKeyNothingIsStoredAsPlain(t *testing.T) {

@@ -42,8 +42,10 @@ type (
 	wrongKeyError     struct{ error } // or the ciphertext was changed
 )
 
-func (e unknownKeyError) Error() string { return fmt.Sprintf("the key %q is unknown", e.name) }
-func (notSealedError) Error() string    { return "the value is not sealed, and ReadPlain is not set" }
+func (e unknownKeyError) Error() string   { return fmt.Sprintf("the key %q is unknown", e.name) }
+func (notSealedError) Error() string      { return "the value is not sealed, and ReadPlain is not set" }
+func (e damagedValueError) Unwrap() error { return e.error }
+func (e wrongKeyError) Unwrap() error     { return e.error }
 
 // An envelope contains a ciphertext, and the name of its key.
 type envelope struct {
