@@ -122,7 +122,9 @@ func rejectedField(raw []byte, t reflect.Type) (f reflect.StructField, ok bool) 
 				continue
 			}
 			alone, _ := json.Marshal(map[string]json.RawMessage{key: value}) // the value is valid JSON
-			if json.Unmarshal(alone, reflect.New(t).Interface()) != nil {
+			err := json.Unmarshal(alone, reflect.New(t).Interface())
+			// The decoder continues after a value of the wrong type, so another field has caused its error.
+			if _, wrongType := errors.AsType[*json.UnmarshalTypeError](err); err != nil && !wrongType {
 				return f, true
 			}
 		}

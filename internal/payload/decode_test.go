@@ -33,6 +33,7 @@ func TestAnErrorOfDecodingNamesTheFieldAndTheTypeButNotTheValue(t *testing.T) {
 	for raw, want := range map[string]string{
 		`{"card": 1971197119711971}`:           "card of type int32",
 		`{"card": 1, "BORN": "1971-02-03"}`:    "the field born of type time.Time has rejected its value with a *time.ParseError",
+		`{"born": "1971", "card": "1971"}`:     "the field born of type time.Time",
 		`{"Text": "x1971"}`:                    "Text of type int",
 		`{"Hosts": ["1971"]}`:                  "Hosts of type []netip.Addr",
 		`{"ByID": {"1971": true}}`:             "of type int8",
