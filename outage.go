@@ -110,7 +110,7 @@ func (q *Queue) isOwnConnect(err error) bool {
 }
 
 // isReadOnly reports whether the queue's pool cannot write. The worker's own rounds do not show that, because they begin
-// with "read write". A pool that does not answer cannot write either.
+// with "read write". A pool that does not answer cannot write either, unless it is only exhausted.
 func (r *run) isReadOnly() bool {
 	if r.tx != nil { // package rebasetest does not use the pool
 		return false
@@ -124,7 +124,8 @@ func (r *run) isReadOnly() bool {
 	defer cancel()
 	var setting string
 	if err := r.w.q.pool.Pool.QueryRow(ctx, `show transaction_read_only`, pgx.QueryExecModeExec).Scan(&setting); err != nil {
-		return true
+		stat := r.w.q.pool.Pool.Stat()
+		return stat.AcquiredConns() < stat.MaxConns()
 	}
 	if setting == "on" {
 		r.refusals.noteReadOnly()

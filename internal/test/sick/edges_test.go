@@ -66,6 +66,57 @@ func TestABreakOfAllConnectionsUsesNoTry(t *testing.T) {
 	require.Equal(t, 1, r.Ends(id, rebase.StatusSucceeded).Attempts)
 }
 
+// Only a poll notices the break. A deadline does not wait for a heartbeat, and the next regular one can be 30 s away.
+func TestATryThatTimesOutAfterABreakOfAllConnectionsIsNotUsed(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	far, proxy := r.Behind()
+	id := r.Enqueue("t", nil)
+	w := far.Worker(&rebase.WorkerOptions{PollOnly: true, PollInterval: time.Second, VisibilityTimeout: time.Hour, NoLockFile: true})
+	reconnected, judged := make(chan struct{}), make(chan struct{})
+	w.Register("next", func(context.Context, *rebase.Job) error {
+		close(reconnected)
+		<-judged // the result of this job would also show the break
+		return nil
+	}, nil)
+	w.Register("t", func(ctx context.Context, job *rebase.Job) error {
+		_, failed, err := rebase.Try(ctx, job, "charge", func(ctx context.Context) (any, error) {
+			if job.Runs > 1 {
+				return nil, nil
+			}
+			untilQuiet(r)
+			proxy.Cut()
+			r.Enqueue("next", nil)
+			<-reconnected
+			return nil, context.DeadlineExceeded
+		}, &rebase.TryOptions{MaxAttempts: 1})
+		if job.Runs == 1 {
+			close(judged)
+		}
+		if failed != nil {
+			return rebase.Permanent(failed)
+		}
+		return err
+	}, nil)
+	r.Start(w)
+	require.Equal(t, 1, r.Ends(id, rebase.StatusSucceeded).Attempts)
+}
+
+func TestAnExhaustedPoolIsNoEvidenceOfAReadOnlyDatabase(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("t", nil)
+	service := r.Another(func(c *pgxpool.Config) { c.MaxConns = 1 })
+	conn, err := service.Pool.Acquire(t.Context())
+	require.NoError(t, err)
+	defer conn.Release()
+	service.Once("t", &rebase.WorkerOptions{Backoff: harness.At(time.Hour)}, func(context.Context, *rebase.Job) error {
+		return harness.PgError("25006")
+	})
+	require.Contains(t, r.Job(id).LastError, "25006")
+	require.Equal(t, 1, r.Job(id).Attempts)
+}
+
 // untilQuiet waits until a new worker has done its first duties.
 func untilQuiet(r *harness.Rig) {
 	r.Until(func() bool {
