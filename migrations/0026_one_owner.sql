@@ -27,7 +27,8 @@ end $$;
 -- The queue's owner gets the objects of the earlier migrations, if the migrating role can give them away. Administrators give tables
 -- to other roles, so the functions and the tables can have different owners: those of the first migration's objects.
 -- If the owner of rebase.jobs was given rebase.enqueue, it has the functions with "security definer", and needs their helpers.
--- Each upgrade between releases has created a function. So if a role has a table but no function, an administrator has placed that table.
+-- Each upgrade between releases that created a table also created a function that no migration replaces. If the table and that function
+-- have different owners, an administrator has placed the table.
 -- +goose StatementBegin
 do $$
 declare
@@ -77,7 +78,12 @@ begin
     )
     select o.* from object o
     where pg_has_role(o.holder, o.heir, 'usage') and pg_has_role(o.holder, 'usage')
-    and o.holder in (select f.holder from object f where f.kind = 'function')
+    and (o.kind = 'function' or o.holder = (select f.holder from object f where f.name = case
+      when o.name in ('rebase.schedules', 'rebase.schedule_slots') then 'rebase.checked'
+      when o.name in ('rebase.subscriptions', 'rebase.replacements', 'rebase.keys', 'rebase.limits', 'rebase.buckets', 'rebase.details')
+        then 'rebase.fold_counters'
+      when o.name in ('rebase.repairs', 'rebase.node') then 'rebase.floor'
+      else 'rebase.waiters' end))
   loop
     begin
       if stray.holder <> stray.heir then

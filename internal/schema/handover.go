@@ -96,7 +96,7 @@ func (m migration) handOver() string {
 	return HandOverSQL(Created(m.sql)...)
 }
 
-// strayTableSQL reports whether migration 26 takes the table %s from its owner.
+// strayTableSQL reports whether migration 26 may take the table %s from its owner.
 const strayTableSQL = `exists (
     select from pg_class c, coalesce(` + tableOwnerSQL + `, ` + functionOwnerSQL + `) o (heir)
     where c.oid = 'rebase.%s'::regclass and c.relowner <> o.heir and pg_has_role(c.relowner, o.heir, 'usage') and pg_has_role(c.relowner, 'usage')

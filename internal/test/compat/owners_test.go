@@ -118,6 +118,18 @@ func TestAQueueThatWorksKeepsWorkingWhoeverOwnsItsTables(t *testing.T) {
 	}
 }
 
+// The files give the superuser some functions for a moment, which must not make its table look like the result of an upgrade.
+func TestAnUpgradeLeavesATableWithTheRoleThatAppliesTheFiles(t *testing.T) {
+	t.Parallel()
+	admin := harness.NewRigOn(t, pgtest.Empty(t))
+	roles := admin.Migrators()
+	admin.As(roles["owner"]).ApplyFiles(0, versionOf(t, fourthRelease))
+	admin.Exec(`alter table rebase.schedules owner to ` + roles["superuser"])
+	admin.As(roles["superuser"]).ApplyFiles(versionOf(t, fourthRelease), schema.NewestVersion())
+	ofSuperuser := slices.DeleteFunc(harness.List[string](admin, ownersSQL), func(line string) bool { return strings.HasSuffix(line, " "+roles["owner"]) })
+	require.Equal(t, []string{"schedules " + roles["superuser"]}, ofSuperuser)
+}
+
 // An audit can demand that no function runs as a superuser. The functions without "security definer" then stay behind.
 func TestAnUpgradeFollowsTheFunctionsThatRunAsTheirOwner(t *testing.T) {
 	pgtest.InCheck(t)
