@@ -22,7 +22,7 @@ func TestASmallDrainOfEverySystemIsMeasuredAndKept(t *testing.T) {
 	dir := t.TempDir()
 	cfg, err := parse([]string{"-n", "1", "-scale", "0.002", "-scenarios", "drain", "-json", filepath.Join(dir, "run.json"), "-plot", dir}, t.Output())
 	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // the first run also compiles DBOS and installs packages
 	defer cancel()
 	var out strings.Builder
 	require.NoError(t, run(ctx, cfg, &out), out.String())
