@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -39,10 +40,13 @@ func TestANameThatDoesNotResolveInTimeIsAFailedConnection(t *testing.T) {
 		require.Equal(t, want, database.Reason(err, limit, pg.Schema{}))
 	}
 
-	ctx, cancel := d.Limit(t.Context())
-	defer cancel()
-	err = database.Citus(d, "orders", io.Discard).Migrate(ctx)
-	require.Equal(t, want, database.Reason(err, limit, pg.Schema{}))
+	t.Run("Citus", func(t *testing.T) {
+		otherschema.SkipCluster(t)
+		ctx, cancel := d.Limit(t.Context())
+		defer cancel()
+		err := database.Citus(d, "orders", io.Discard).Migrate(ctx)
+		require.Equal(t, want, database.Reason(err, limit, pg.Schema{}))
+	})
 
 	ctx, interrupt := context.WithCancel(t.Context())
 	time.AfterFunc(limit, interrupt)
