@@ -21,7 +21,7 @@ jobs:
   test:
     name: Go ${{ matrix.go }}, PostgreSQL ${{ matrix.postgres }}
     runs-on: ubuntu-24.04
-    # On two cores, .ci/run takes about 70 minutes, and the long form about two hours. The limits are more than twice that.
+    # On two cores, .ci/run takes about 70 minutes, and the long form two to three hours. The limits are about twice that.
     timeout-minutes: ${{ github.event_name == 'schedule' && 330 || 180 }}
     strategy:
       fail-fast: false
