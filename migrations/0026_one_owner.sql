@@ -27,16 +27,20 @@ end $$;
 -- The queue's owner gets the objects of the earlier migrations, if the migrating role can give them away. Administrators give tables
 -- to other roles, so the functions and the tables can have different owners: those of the first migration's objects.
 -- If the owner of rebase.jobs was given rebase.enqueue, it has the functions with "security definer", and needs their helpers.
+-- The same is true of a member of that owner, unless the member may have got the function by migrating.
 -- Each upgrade between releases that created a table also created a function that no migration replaces. If the table and that function
--- have different owners, an administrator has placed the table.
+-- have different owners, an administrator may have placed the table. Such a table stays, but the queue's functions must be able to use it.
 -- +goose StatementBegin
 do $$
 declare
   function_owner constant regrole := (
-    select p.proowner from pg_proc p join pg_class j on j.oid = to_regclass('rebase.jobs')
-    where (p.oid = to_regproc('rebase.wake') or p.oid = to_regproc('rebase.enqueue') and p.proowner = j.relowner)
+    select p.proowner from pg_proc p
+    join pg_class j on j.oid = to_regclass('rebase.jobs')
+    left join pg_proc wake on wake.oid = to_regproc('rebase.wake')
+    where (p.oid = wake.oid or p.oid = to_regproc('rebase.enqueue') and (p.proowner = j.relowner
+      or pg_has_role(p.proowner, j.relowner, 'usage') and not pg_has_role(p.proowner, wake.proowner, 'usage')))
     and has_schema_privilege(p.proowner, p.pronamespace, 'usage') and has_table_privilege(p.proowner, j.oid, 'update')
-    order by p.proowner = j.relowner desc limit 1);
+    order by p.oid = wake.oid limit 1);
   table_owner constant regrole := coalesce((
     select min(c.relowner) from pg_class c
     where c.relnamespace = to_regnamespace('rebase') and c.relname in ('jobs', 'claims', 'workers', 'counters', 'paused')
@@ -76,17 +80,17 @@ begin
         select 'function', p.proowner, function_owner from pg_proc p where p.oid = to_regproc(n.name)
       ) o (kind, holder, heir)
     )
-    select o.* from object o
-    where pg_has_role(o.holder, o.heir, 'usage') and pg_has_role(o.holder, 'usage')
-    and (o.kind = 'function' or o.holder = (select f.holder from object f where f.name = case
+    select o.*, (o.kind = 'function' or o.holder = (select f.holder from object f where f.name = case
       when o.name in ('rebase.schedules', 'rebase.schedule_slots') then 'rebase.checked'
       when o.name in ('rebase.subscriptions', 'rebase.replacements', 'rebase.keys', 'rebase.limits', 'rebase.buckets', 'rebase.details')
         then 'rebase.fold_counters'
-      when o.name in ('rebase.repairs', 'rebase.node') then 'rebase.floor'
-      else 'rebase.waiters' end))
+      when o.name in ('rebase.repairs', 'rebase.node') then 'rebase.repair'
+      else 'rebase.waiters' end)) as moves
+    from object o
+    where pg_has_role(o.holder, o.heir, 'usage') and pg_has_role(o.holder, 'usage')
   loop
     begin
-      if stray.holder <> stray.heir then
+      if stray.moves and stray.holder <> stray.heir then
         execute format('alter %s %s owner to %s', stray.kind, stray.name, stray.heir);
       end if;
     exception when insufficient_privilege then -- the migrating role may not become the owner, or the owner may not create objects

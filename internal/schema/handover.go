@@ -13,13 +13,17 @@ import (
 
 // functionOwnerSQL is the owner of rebase.wake, which the first migration creates and no other replaces. But an
 // administrator may have given the tables and only the functions with "security definer" to another role. So a role that
-// owns both rebase.jobs and rebase.enqueue comes first. The result is null if neither role has access to the queue,
+// owns both rebase.jobs and rebase.enqueue comes first. So does a member of the table's owner that owns rebase.enqueue,
+// unless it may have got the function by migrating. The result is null if neither role has access to the queue,
 // because a function with "security definer" would fail as that role.
 const functionOwnerSQL = `(
-    select p.proowner from pg_proc p join pg_class j on j.oid = to_regclass('rebase.jobs')
-    where (p.oid = to_regproc('rebase.wake') or p.oid = to_regproc('rebase.enqueue') and p.proowner = j.relowner)
+    select p.proowner from pg_proc p
+    join pg_class j on j.oid = to_regclass('rebase.jobs')
+    left join pg_proc wake on wake.oid = to_regproc('rebase.wake')
+    where (p.oid = wake.oid or p.oid = to_regproc('rebase.enqueue') and (p.proowner = j.relowner
+      or pg_has_role(p.proowner, j.relowner, 'usage') and not pg_has_role(p.proowner, wake.proowner, 'usage')))
     and has_schema_privilege(p.proowner, p.pronamespace, 'usage') and has_table_privilege(p.proowner, j.oid, 'update')
-    order by p.proowner = j.relowner desc limit 1)`
+    order by p.oid = wake.oid limit 1)`
 
 // tableOwnerSQL is the owner of the first migration's tables, or null if they have several. The owner of rebase.jobs
 // alone proves nothing, because replication tools advise giving that table to a group.

@@ -130,23 +130,45 @@ func TestAnUpgradeLeavesATableWithTheRoleThatAppliesTheFiles(t *testing.T) {
 	require.Equal(t, []string{"schedules " + roles["superuser"]}, ofSuperuser)
 }
 
+// Each file commits separately, so a superuser can finish an upgrade that the owner has begun.
+func TestTheOwnerCanUseEveryTableAfterAnUpgradeThatASuperuserHasFinished(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	for _, version := range []int{5, 8, 11, 17, 19, 22} {
+		t.Run(fmt.Sprint("after migration ", version), func(t *testing.T) {
+			t.Parallel()
+			admin := harness.NewRigOn(t, pgtest.Empty(t))
+			roles := admin.Migrators()
+			admin.As(roles["owner"]).ApplyFiles(0, version)
+			admin.As(roles["superuser"]).ApplyFiles(version, schema.NewestVersion())
+			require.Empty(t, harness.List[string](admin, `select relname::text from pg_class
+				where relnamespace = 'rebase'::regnamespace and relkind = 'r' and not has_table_privilege($1::name, oid, 'insert')`, roles["owner"]))
+		})
+	}
+}
+
 // An audit can demand that no function runs as a superuser. The functions without "security definer" then stay behind.
 func TestAnUpgradeFollowsTheFunctionsThatRunAsTheirOwner(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	audited := arrangement{restore: true, sql: grantsToOwner + allTablesTo(":owner") + `alter schema rebase owner to :owner;
-		do $$ declare f regprocedure; begin
+	const definersToOwner = `do $$ declare f regprocedure; begin
 		for f in select oid from pg_proc where pronamespace = 'rebase'::regnamespace and prosecdef loop
 			execute format('alter function %s owner to :owner', f);
-		end loop; end $$;`}
-	for way, upgrade := range upgrades {
-		t.Run(way, func(t *testing.T) {
-			t.Parallel()
-			s := arrangedSite(t, today, fourthRelease, audited)
-			upgrade(s, s.migrators["superuser"], versionOf(t, fourthRelease))
-			s.requireNoFunctionIsBroken()
-			s.useEveryFeature()
-		})
+		end loop; end $$;`
+	for name, tables := range map[string]string{
+		"the role has the tables":  allTablesTo(":owner") + `alter schema rebase owner to :owner;`,
+		"its group has the tables": allTablesTo(":other") + `grant :other to :owner; grant usage, create on schema rebase to :other;`,
+	} {
+		audited := arrangement{restore: true, sql: grantsToOwner + tables + definersToOwner}
+		for way, upgrade := range upgrades {
+			t.Run(name+"/"+way, func(t *testing.T) {
+				t.Parallel()
+				s := arrangedSite(t, today, fourthRelease, audited)
+				upgrade(s, s.migrators["superuser"], versionOf(t, fourthRelease))
+				s.requireNoFunctionIsBroken()
+				s.useEveryFeature()
+			})
+		}
 	}
 }
 
@@ -233,6 +255,7 @@ func TestTheEditedMigrationsGiveTheCatalogOfTheReleasedOnes(t *testing.T) {
 	}{
 		{25, 25, "owner", "owner"}, {25, 25, "owner", "superuser"},
 		{3, 10, "superuser", "superuser"}, {10, 20, "superuser", "superuser"}, {20, 23, "superuser", "superuser"}, {23, 24, "member", "member"},
+		{22, 25, "superuser", "superuser"},
 		{3, 25, "member", "superuser"}, {3, 25, "member", "member"}, {24, 25, "superuser", "owner"}, {24, 25, "member", "owner"},
 	} {
 		t.Run(fmt.Sprintf("%d to %d by the %s, then by the %s", c.from, c.to, c.earlier, c.healing), func(t *testing.T) {

@@ -33,7 +33,7 @@ func eachFile(t *testing.T, release, pattern string, f func(name, then, now stri
 // TestTheEditedMigrationsGiveTheCatalogOfTheReleasedOnes compares their effects.
 var edited = map[string]string{
 	"migrations/0023_repairs_and_endings.sql": "c1fbd4b20c922869692b4413853ffa68fc1eb83e6275e74ab215fd8409386863",
-	"migrations/0026_one_owner.sql":           "987e031460de0b0c14b1769d724be62662c68694382d182cfc6ffd1fdc2902f0",
+	"migrations/0026_one_owner.sql":           "ff4d6dd58e791393a7d743ae97031b91c610ea2ad80d35b50c31c0fb92eb7402",
 }
 
 func TestReleasedMigrationsAreUnchanged(t *testing.T) {
