@@ -104,11 +104,9 @@ func typeName(err error) string {
 }
 
 // recordError adds the event of err to the span, and marks the span as failed. Users wrap Span.RecordError to feed an
-// error tracker. But the SDK's method reads the text without a guard or a limit, so it gets only ordinary errors.
+// error tracker, even if the span is not sampled. But the SDK's method reads the text without a guard or a limit, so it
+// gets only ordinary errors.
 func recordError(span trace.Span, err error, withStack bool) {
-	if !span.IsRecording() {
-		return
-	}
 	text := errorText(err)
 	message := exportable(text, maxMessage)
 	var stack []attribute.KeyValue

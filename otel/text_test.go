@@ -163,11 +163,13 @@ func (s trackedSpan) RecordError(err error, _ ...trace.EventOption) {
 
 func TestAWrapperOfRecordErrorReceivesTheHandlersError(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, rebaseotel.Options{})
-	tracker := &errorTracker{TracerProvider: sdktrace.NewTracerProvider()}
-	r.tel = rebaseotel.New(&rebaseotel.Options{TracerProvider: tracker})
-	r.enqueue(rebase.Item{Task: "t", Options: &rebase.EnqueueOptions{MaxAttempts: 1}})
-	declined := errors.New("declined")
-	r.once("t", rebase.WorkerOptions{}, returns(declined))
-	require.Equal(t, []error{declined}, tracker.errs)
+	for _, sampler := range []sdktrace.Sampler{sdktrace.AlwaysSample(), sdktrace.NeverSample()} {
+		r := newRig(t, rebaseotel.Options{})
+		tracker := &errorTracker{TracerProvider: sdktrace.NewTracerProvider(sdktrace.WithSampler(sampler))}
+		r.tel = rebaseotel.New(&rebaseotel.Options{TracerProvider: tracker})
+		r.enqueue(rebase.Item{Task: "t", Options: &rebase.EnqueueOptions{MaxAttempts: 1}})
+		declined := errors.New("declined")
+		r.once("t", rebase.WorkerOptions{}, returns(declined))
+		require.Equal(t, []error{declined}, tracker.errs, sampler.Description())
+	}
 }
