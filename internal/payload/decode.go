@@ -46,13 +46,11 @@ func decodeFault(err error, raw []byte, target reflect.Type) (text string) {
 		plain := json.UnmarshalTypeError{Value: jsonKind(e.Value), Type: e.Type, Struct: e.Struct, Field: declaredPath(e.Field, target)}
 		return plain.Error()
 	}
-	for reflect.TypeOf(err) == wrapperType && errors.Unwrap(err) != nil {
-		err = errors.Unwrap(err)
-	}
+	err = unwrapped(err)
 	for target.Kind() == reflect.Pointer {
 		target = target.Elem()
 	}
-	if f, ok := rejectedField(raw, target); ok {
+	if f, ok := rejectedField(raw, target, err); ok {
 		return fmt.Sprintf("the field %s of type %s has rejected its value with a %T", jsonName(f), f.Type, err)
 	}
 	return fmt.Sprintf("the type %s has rejected the value with a %T", target, err)
@@ -60,6 +58,14 @@ func decodeFault(err error, raw []byte, target reflect.Type) (text string) {
 
 // wrapperType is the type of the errors of fmt.Errorf with %w. Its name does not help the reader.
 var wrapperType = reflect.TypeOf(fmt.Errorf("%w", errors.ErrUnsupported))
+
+// unwrapped returns the first error in err's chain that is not of wrapperType.
+func unwrapped(err error) error {
+	for reflect.TypeOf(err) == wrapperType && errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	return err
+}
 
 // jsonKind returns the kind in a description such as "number 1.5". A type's own method can write anything there.
 func jsonKind(description string) string {
@@ -109,9 +115,10 @@ func jsonName(f reflect.StructField) string {
 	return cmp.Or(name, f.Name)
 }
 
-// rejectedField returns the first field of the struct t that rejects its part of raw. encoding/json does not add the
-// place to the error of a type's own method, so rejectedField decodes the fields again, one by one.
-func rejectedField(raw []byte, t reflect.Type) (f reflect.StructField, ok bool) {
+// rejectedField returns the first field of the struct t that rejects its part of raw with an error of the type of cause.
+// encoding/json does not add the place to the error of a type's own method, so rejectedField decodes the fields again,
+// one by one.
+func rejectedField(raw []byte, t reflect.Type, cause error) (f reflect.StructField, ok bool) {
 	var members map[string]json.RawMessage
 	if t.Kind() != reflect.Struct || decodesItself(t) || json.Unmarshal(raw, &members) != nil {
 		return f, false
@@ -123,8 +130,7 @@ func rejectedField(raw []byte, t reflect.Type) (f reflect.StructField, ok bool) 
 			}
 			alone, _ := json.Marshal(map[string]json.RawMessage{key: value}) // the value is valid JSON
 			err := json.Unmarshal(alone, reflect.New(t).Interface())
-			// The decoder continues after a value of the wrong type, so another field has caused its error.
-			if _, wrongType := errors.AsType[*json.UnmarshalTypeError](err); err != nil && !wrongType {
+			if reflect.TypeOf(unwrapped(err)) == reflect.TypeOf(cause) {
 				return f, true
 			}
 		}

@@ -53,3 +53,15 @@ func TestAnInvalidNumberIsNotQuoted(t *testing.T) {
 	_, reason := payload.Encode(struct{ Card json.Number }{"1971 1971"}, 0)
 	require.Equal(t, "$.Card is a json.Number that holds no number", reason)
 }
+
+func TestAnErrorOfDecodingDoesNotBlameAFieldForTheErrorOfAnother(t *testing.T) {
+	t.Parallel()
+	var v struct {
+		Blob []byte
+		Host netip.Addr
+		Born time.Time
+	}
+	for _, raw := range []string{`{"Blob": "!!", "Born": "1971"}`, `{"Born": "1971", "Host": "1971"}`} {
+		require.EqualError(t, payload.Decode([]byte(raw), &v), "the field Born of type time.Time has rejected its value with a *time.ParseError", raw)
+	}
+}
