@@ -8,7 +8,7 @@ require (
 	github.com/prometheus/client_model v0.4.0
 	github.com/prometheus/common v0.44.0
 	github.com/prometheus/prometheus v0.45.0
-	github.com/rebasejobs/rebase v0.0.0-20261231035427-d35015ca4424
+	github.com/rebasejobs/rebase v0.0.0-20261231061502-4dca161ecaaa
 	github.com/stretchr/testify v1.11.1
 	go.yaml.in/yaml/v3 v3.0.4
 )
