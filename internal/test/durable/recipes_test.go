@@ -25,7 +25,7 @@ func TestTheSagaIsThatOfTheDocument(t *testing.T) {
 		require.NoError(t, err)
 		return strings.Join(strings.Fields(string(text)), " ")
 	}
-	_, section, _ := strings.Cut(words(harness.Root("docs/guides/workflows.md")), "## Undo a step")
+	_, section, _ := strings.Cut(words(harness.Root("docs/guides/workflows.md")), "## Sagas: undo a step")
 	_, code, found := strings.Cut(section, "```go")
 	require.True(t, found)
 	code, _, _ = strings.Cut(code, "```")

@@ -32,9 +32,9 @@ var optionStructs = []struct{ file, name, use string }{
 	{"queue.go", "Options", "For `rebase.New`."},
 	{"worker.go", "WorkerOptions", "For `rebase.NewWorker`."},
 	{"worker.go", "TaskOptions", "For `Task.Handle` and `Worker.Register`."},
-	{"limits.go", "Rate", "For [rates](../guides/limits-and-priorities.md#rates)."},
+	{"limits.go", "Rate", "For [rates](../guides/limits-and-priorities.md#rate-limiting)."},
 	{"retention.go", "Retention", "For `WorkerOptions`. All workers of a queue need the same values."},
-	{"try.go", "TryOptions", "For [`Try` and `TryTx`](../guides/workflows.md#undo-a-step)."},
+	{"try.go", "TryOptions", "For [`Try` and `TryTx`](../guides/workflows.md#sagas-undo-a-step)."},
 }
 
 func TestTheDocumentOfOptionsIsThatOfTheCode(t *testing.T) {
