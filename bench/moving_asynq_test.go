@@ -65,7 +65,7 @@ func TestTheMoverIsThatOfTheGuideToAsynq(t *testing.T) {
 		return regexp.MustCompile(`(?s)\nfunc moveTasks\(.*?\n}\n`).FindString(string(text))
 	}
 	require.NotEmpty(t, mover("moving_asynq_test.go"))
-	require.Equal(t, mover("moving_asynq_test.go"), mover("../docs/guides/from-asynq.md"))
+	require.Equal(t, mover("moving_asynq_test.go"), mover(harness.Document("docs/guides/from-asynq.md")))
 }
 
 // startRedis returns the address of a new server on loopback.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/stretchr/testify/require"
 )
 
@@ -57,7 +58,7 @@ func (m *move) check() {
 
 // runFile returns the outcomes that the statement lists, by id. The file must explain each of them.
 func (m *move) runFile() map[string]string {
-	text, err := os.ReadFile("../docs/guides/" + m.file)
+	text, err := os.ReadFile(harness.Document("docs/guides/" + m.file))
 	require.NoError(m, err)
 	conn, err := m.pool.Acquire(m.Context())
 	require.NoError(m, err)

@@ -108,3 +108,15 @@ func TestOnlyMainOfAnExampleImportsAnInternalPackage(t *testing.T) {
 		}
 	}
 }
+
+// The files testhooks.go are compiled into users' programs.
+func TestUsersProgramsContainNoPackageForTests(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".", "./cluster", "./dashboard", "./webhook").Output()
+	require.NoError(t, err)
+	require.Contains(t, string(out), "/internal/worker/recorder\n")
+	for pkg := range strings.FieldsSeq(string(out)) {
+		require.NotRegexp(t, `^testing($|/)|/testify/|/rebase/internal/test/`, pkg)
+	}
+}

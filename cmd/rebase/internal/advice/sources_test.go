@@ -77,7 +77,7 @@ func (c claim) covers(p piece) bool {
 func files(t *testing.T, patterns string) map[string]string {
 	texts := map[string]string{}
 	for pattern := range strings.FieldsSeq(patterns) {
-		names, err := filepath.Glob(harness.Root(pattern))
+		names, err := filepath.Glob(harness.Document(pattern))
 		require.NoError(t, err)
 		require.NotEmpty(t, names, pattern)
 		for _, name := range names {

@@ -24,8 +24,6 @@ import (
 // -run Documents -update ./internal/cli` writes the files. Without -update, the test compares them with the output, without
 // numbers and times.
 
-const docs = "../../../../docs"
-
 // A shop is a queue with jobs in every state.
 type shop struct {
 	*desk
@@ -139,7 +137,7 @@ func TestDocumentsShowWhatTheCommandsPrint(t *testing.T) {
 	s := openShop(t)
 	files := s.pictures()
 	for name, made := range files {
-		path := filepath.Join(docs, name)
+		path := harness.Document("docs/" + name)
 		if *harness.Update {
 			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 			require.NoError(t, os.WriteFile(path, []byte(made), 0o644))
@@ -189,7 +187,7 @@ func wordsOf(svg string) []string {
 // The manual contains every exit code, and every field of the JSON output.
 func TestManualNamesEveryExitCodeAndField(t *testing.T) {
 	t.Parallel()
-	raw, err := os.ReadFile(filepath.Join(docs, "reference/cli.md"))
+	raw, err := os.ReadFile(harness.Document("docs/reference/cli.md"))
 	require.NoError(t, err)
 	text := string(raw)
 	for _, code := range []int{0, 1, 2, 3, 4, 5, 6, 7, 130} {
