@@ -71,7 +71,7 @@ func (r *run) findings(ctx context.Context) []finding {
 	if all == nil {
 		all = []finding{{node: r.c.home.Name, problem: "The list of nodes has not been read yet."}}
 	}
-	noBetterReason := r.statuses == nil || all[0].problem == ""
+	noBetterReason := len(r.statuses) == 0 || all[0].problem == ""
 	if r.unread != nil && noBetterReason {
 		all[0].problem = r.unread.Error()
 	}
