@@ -134,8 +134,9 @@ func TestABusyWorkerIsReady(t *testing.T) {
 		require.NoError(t, err)
 		defer conn.Release()
 	}
-	for since := time.Now(); time.Since(since) < 200*time.Millisecond; harness.Pause(time.Millisecond) { // 200 poll intervals
+	for range 200 {
 		require.NoError(t, w.Ready(t.Context()))
+		harness.Pause(time.Millisecond) // the poll interval
 	}
 }
 

@@ -30,7 +30,9 @@ func TestAReplacementStepReadsFewRowsForEachKey(t *testing.T) {
 		lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
 		require.NoError(t, err)
 		plan := strings.Join(lines, "\n")
-		for _, m := range regexp.MustCompile(`rows=(\d+)\S* loops=(\d+)`).FindAllStringSubmatch(plan, -1) {
+		nodes := regexp.MustCompile(`rows=(\d+)\S* loops=(\d+)`).FindAllStringSubmatch(plan, -1)
+		require.NotEmpty(t, nodes, plan)
+		for _, m := range nodes {
 			n, _ := strconv.Atoi(m[1])
 			loops, _ := strconv.Atoi(m[2])
 			require.LessOrEqual(t, n*loops, 5*keys, plan)

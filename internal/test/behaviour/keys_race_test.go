@@ -60,6 +60,20 @@ func (k *keyRace) change(ctx context.Context, rng *rand.Rand) error {
 	return tx.Commit(ctx)
 }
 
+// changeMany calls change until n calls have succeeded. With REPEATABLE READ some fail, but not a hundred in a row.
+func (k *keyRace) changeMany(ctx context.Context, rng *rand.Rand, n int) error {
+	for range n {
+		err := k.change(ctx, rng)
+		for tries := 1; err != nil && tries < 100; tries++ {
+			err = k.change(ctx, rng)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // handle indexes the version that it reads, and ends in every way in which a job can end or run again.
 func (k *keyRace) handle(ctx context.Context, job *rebase.Job, doc int) error {
 	if k.running[doc].Add(1) > 1 {
@@ -105,18 +119,13 @@ func TestTheLastChangeOfEachKeyIsSeenByARun(t *testing.T) {
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
 			var enqueuers sync.WaitGroup
-			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(harness.Rounds(2, 20))*time.Second)
-			defer cancel()
-			for i := range 6 {
+			errs := make([]error, 6)
+			for i := range errs {
 				rng := rand.New(rand.NewPCG(seed, uint64(i)))
-				enqueuers.Go(func() {
-					// The statements do not use ctx: pgx can report a deadline to the next user of the pool's connection.
-					for ctx.Err() == nil {
-						_ = k.change(t.Context(), rng) // with REPEATABLE READ, some fail
-					}
-				})
+				enqueuers.Go(func() { errs[i] = k.changeMany(t.Context(), rng, harness.Rounds(50, 500)) })
 			}
 			enqueuers.Wait()
+			require.NoError(t, errors.Join(errs...))
 			r.Until(func() bool { // one snapshot, because a worker may be making a job of the last row
 				return harness.Ask[int](r, `select count(*) from (select from rebase.jobs where finished_at is null union all select from rebase.replacements) x`) == 0
 			}, "all jobs have ended")

@@ -24,38 +24,38 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
-// Any sequence of operations by two workers, users and
-// operators. REBASE_LONG=1 runs it for twenty minutes, and -rapid.checks=200 for that many seeds.
+// Any sequence of operations by two workers, users and operators.
 func TestAnySequenceOfOperationsLeavesTheRowsThatTheModelPredicts(t *testing.T) {
+	setNumberOfSequences(t)
 	t.Parallel()
-	limit := 10 * time.Second
-	if os.Getenv("REBASE_LONG") != "" {
-		limit = 20 * time.Minute
-	}
-	flag.Visit(func(f *flag.Flag) {
-		if f.Name == "rapid.checks" {
-			limit = time.Hour
-		}
-	})
 	pool := pgtest.New(t)
 	operator := harness.PoolAs(t, pool, "operator")
 	roles := []modelRoles{
 		{pool, pool, pool, newModelTracer(t, pool)},
 		{harness.PoolAs(t, pool, "worker"), harness.PoolAs(t, pool, "producer"), operator, newModelTracer(t, operator)},
 	}
-	end := time.Now().Add(limit)
-	done, failed := 0, false
-	for done == 0 || os.Getenv("REBASE_LONG") != "" && time.Now().Before(end) {
-		rapid.Check(t, func(rt *rapid.T) {
-			if time.Now().After(end) && done > 0 && !failed {
-				return
-			}
-			defer func() { failed = failed || rt.Failed() }() // from then on it is being made shorter
-			newModel(rt, t, pool, roles[rapid.IntRange(0, 1).Draw(rt, "roles")]).run()
-			done++
-		})
+	// rapid stops early, and passes, near the deadline of a *testing.T. The wrapper hides that deadline.
+	rapid.Check(struct{ testing.TB }{t}, func(rt *rapid.T) {
+		newModel(rt, t, pool, roles[rapid.IntRange(0, 1).Draw(rt, "roles")]).run()
+	})
+}
+
+// setNumberOfSequences sets -rapid.checks, unless the user has chosen a number. A sequence takes about a third of a
+// second.
+func setNumberOfSequences(t *testing.T) {
+	chosen := os.Getenv("RAPID_CHECKS") != ""
+	flag.Visit(func(f *flag.Flag) { chosen = chosen || f.Name == "rapid.checks" })
+	if chosen {
+		return
 	}
-	t.Logf("%d sequences", done)
+	sequences := "20"
+	switch {
+	case harness.Long():
+		sequences = "1200"
+	case os.Getenv("REBASE_CHECK") != "":
+		sequences = "30"
+	}
+	require.NoError(t, flag.Set("rapid.checks", sequences))
 }
 
 // run does a sequence of operations.
