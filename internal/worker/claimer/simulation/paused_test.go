@@ -93,13 +93,24 @@ func TestAJobForThePastStartsWithinTwoSecondsBesideAPausedBacklog(t *testing.T) 
 	}
 }
 
+// In the story of reconnectSeed, jobs wait for the shift of a worker that has just reconnected.
+const reconnectSeed = 351
+
 // The random stories seldom have a paused backlog while their workers beat. Here, the wake-ups of another service make them beat.
 func TestNoDueJobWaitsForTheFallbackPollBesideAPausedBacklog(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(30) {
+	all := []uint64{reconnectSeed}
+	for seed := range shareOfSeeds(20) {
+		if seed != reconnectSeed {
+			all = append(all, seed)
+		}
+	}
+	for _, seed := range all {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, seed)
+				w.verbose = seed == *oneSeed && seed != 0
+				w.excusesReconnects = true
 				w.invent()
 				w.pauseBacklog(pick(w, w.tasks...))
 				for at := time.Duration(0); at < 10*time.Second; at += w.about(20 * ms) {

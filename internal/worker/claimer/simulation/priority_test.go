@@ -85,7 +85,7 @@ func (r race) lowAmongHigh(claimed []claimedJob, first, last int) (low int) {
 // At the beginning, some workers have not found the high jobs. At the end, some workers find no high job.
 func TestNoLowJobIsClaimedDuringABacklogOfHighOnes(t *testing.T) {
 	t.Parallel()
-	for seed := range *seeds / 25 {
+	for seed := range shareOfSeeds(25) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, seed)
 			w.verbose = seed == *oneSeed && seed != 0
@@ -102,7 +102,7 @@ func TestNoLowJobIsClaimedDuringABacklogOfHighOnes(t *testing.T) {
 func TestAHighPriorityThatCannotUseASlotLeavesItToLowerOnes(t *testing.T) {
 	t.Parallel()
 	for i, limits := range []dispatch.Task{{Limit: 1}, {LaneLimit: 1}, {Rate: 10, Burst: 1}, {LaneRate: 10, LaneBurst: 1}} {
-		for seed := range *seeds / 300 {
+		for seed := range shareOfSeeds(300) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, seed)
 				w.verbose = seed == *oneSeed && seed != 0

@@ -21,6 +21,9 @@ var (
 	oneSeed = flag.Uint64("seed", 0, "run only this story, and log each event")
 )
 
+// shareOfSeeds returns the number of stories for a test that runs one for every n seeds. It is never zero.
+func shareOfSeeds(n uint64) uint64 { return max(*seeds/n, 1) }
+
 // rareSeeds have situations that the first stories lack, such as a yield at the edge of a shift.
 var rareSeeds = []uint64{1230, 1932, 3863, 3947, 5301, 6143}
 

@@ -54,6 +54,8 @@ type job struct {
 	absent  int           // the most members of its crew that were dead or frozen while it waited
 	silent  bool          // its enqueue never notifies
 	waiting time.Time     // since when it could have started; zero if it cannot
+
+	metReconnect bool // a worker that had just reconnected had no slot for it
 }
 
 func (t *task) name() string { return t.declared.Name }

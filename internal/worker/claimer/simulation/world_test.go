@@ -33,7 +33,8 @@ type world struct {
 	began   time.Time
 	verbose bool
 
-	withPriorities bool
+	withPriorities    bool
+	excusesReconnects bool // a job may wait for one more shift: see fullAfterReconnect
 
 	tasks   []*task
 	byName  map[string]*task
@@ -209,9 +210,15 @@ func (w *world) check() {
 			t.blocked = w.now
 			continue
 		}
+		afterReconnect := w.excusesReconnects && w.fullAfterReconnect(t)
 		for _, j := range t.due(w.now) {
 			laneOpen := t.laneAllows(j.lane, w.now) > 0
 			j.absent = max(j.absent, absent)
+			j.metReconnect = j.metReconnect || afterReconnect
+			shifts := j.absent
+			if j.metReconnect {
+				shifts++
+			}
 			lacksSlot := j.isolated && !hasSlot(true)
 			switch {
 			case j.silent && !w.isWorkingOn(t):
@@ -220,7 +227,7 @@ func (w *world) check() {
 				j.waiting = time.Time{}
 			case j.waiting.IsZero() || !j.waiting.After(t.blocked):
 				j.waiting = w.now
-			case w.now.Sub(j.waiting) > limit+j.excuse+time.Duration(j.absent)*planner.Shift:
+			case w.now.Sub(j.waiting) > limit+j.excuse+time.Duration(shifts)*planner.Shift:
 				w.fail("job %d of %s, lane %q, has waited for %v although a slot is free", j.id, t.name(), j.lane, w.now.Sub(j.waiting))
 				return
 			}
@@ -256,6 +263,16 @@ func (w *world) absent() (n int) {
 		}
 	}
 	return n
+}
+
+// fullAfterReconnect reports whether a worker of the task has reconnected less than a shift ago, and has no slot for it.
+// Such a worker assumes that the others also read the task, so it does not yield. docs/operations/tuning.md states the delay.
+func (w *world) fullAfterReconnect(t *task) bool {
+	return slices.ContainsFunc(w.workers, func(k *worker) bool {
+		recent := w.now.Before(k.reconnected.Add(planner.Shift))
+		serves := k.healthy() && k.d.Task(t.name()) != nil
+		return recent && serves && !k.hasSlotFor(t, false)
+	})
 }
 
 // isWorkingOn reports whether the first worker, which serves all tasks, has both work and a slot for the task.
