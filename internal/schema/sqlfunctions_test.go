@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	mathrand "math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -329,6 +330,7 @@ func TestNeverAllowsTwoPhaseCommit(t *testing.T) {
 	t.Parallel()
 	d := harness.NewRig(t)
 	if harness.Ask[string](d, `show max_prepared_transactions`) == "0" {
+		require.Empty(t, os.Getenv("REBASE_TEST_REQUIRE_ALL"), "the server must allow prepared transactions")
 		t.Skip("the server allows no prepared transactions")
 	}
 	q := harness.NewRigWith(t, d.Pool, &rebase.Options{Notify: rebase.Never}).Q

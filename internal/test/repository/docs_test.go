@@ -121,6 +121,7 @@ func TestDocumentsLinkToFilesAndHeadingsThatAreThere(t *testing.T) {
 		require.NoError(t, err)
 		texts[filepath.ToSlash(name)] = string(text)
 	}
+	require.Regexp(t, linked, texts["README.md"])
 	for doc, text := range texts {
 		_, prose := split(doc, text)
 		for _, m := range linked.FindAllStringSubmatch(inCode.ReplaceAllString(prose, ""), -1) {
@@ -174,11 +175,14 @@ func TestSourcesNamePagesThatAreThere(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
 	page := regexp.MustCompile(`\bdocs/[\w/-]+\.md`)
+	found := 0
 	for name, text := range sources(t) {
 		for _, named := range page.FindAllString(text, -1) {
 			require.FileExists(t, named, "named in %s", name)
+			found++
 		}
 	}
+	require.NotZero(t, found, "the pattern finds no page")
 }
 
 // sources returns the texts of the repository's code and configuration, including the tests, by name.

@@ -56,6 +56,7 @@ func TestPlansOfAllStatementsOnPostgreSQL18(t *testing.T) {
 	t.Parallel()
 	bin := cmp.Or(os.Getenv("REBASE_PG18_BIN"), "/usr/lib/postgresql/18/bin")
 	if _, err := os.Stat(bin + "/postgres"); err != nil {
+		require.Empty(t, os.Getenv("REBASE_PG18_BIN"), "REBASE_PG18_BIN has no server: %v", err)
 		t.Skipf("only one version of PostgreSQL is tested: REBASE_PG18_BIN is not set and there is none at %s", bin)
 	}
 	server := pgtest.Server(t, pgserver.Config{BinDir: bin})
