@@ -75,7 +75,9 @@ func TestEachCallWithATransactionSendsTheAnchorInIt(t *testing.T) {
 	t.Parallel()
 	api, err := os.ReadFile("../api/rebase.txt")
 	require.NoError(t, err)
-	for _, m := range regexp.MustCompile(`(?m)^(?:func (?:\(.*?\) )?|\t)(\w+).*\(.*pgx\.Tx[,)]`).FindAllStringSubmatch(string(api), -1) {
+	functions := regexp.MustCompile(`(?m)^(?:func (?:\(.*?\) )?|\t)(\w+).*\(.*pgx\.Tx[,)]`).FindAllStringSubmatch(string(api), -1)
+	require.NotEmpty(t, functions)
+	for _, m := range functions {
 		require.True(t, calls[m[1]] != nil || m[1] == "StepTx" || m[1] == "TryTx" || m[1] == "Archive", "%s has no case", m[1])
 	}
 

@@ -21,10 +21,10 @@ func Pooler(t testing.TB, pool *pgxpool.Pool) *pgbouncer.Pooler {
 	return p
 }
 
-// SkipWithoutPooler skips the test if err means that PgBouncer is missing, unless $REBASE_REQUIRE_PGBOUNCER is set.
+// SkipWithoutPooler skips the test if err means that PgBouncer is missing, unless $REBASE_TEST_REQUIRE_ALL is set.
 func SkipWithoutPooler(t testing.TB, err error) {
 	t.Helper()
-	if errors.Is(err, pgbouncer.ErrMissing) && os.Getenv("REBASE_REQUIRE_PGBOUNCER") == "" {
+	if errors.Is(err, pgbouncer.ErrMissing) && os.Getenv("REBASE_TEST_REQUIRE_ALL") == "" {
 		t.Skip(err)
 	}
 }
