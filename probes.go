@@ -72,12 +72,12 @@ func (w *Worker) current() *run {
 	return w.run
 }
 
-// Health returns a handler for GET /live and GET /ready. All other paths are the same as /ready. It responds with 200
-// and "ok", or with 503 and the reason.
+// Health returns a handler for liveness and readiness probes. It calls Live if the last element of the path is live,
+// livez or liveness, and Ready for all other paths. It responds with 200 and "ok", or with 503 and the reason.
 func (w *Worker) Health() http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		var err error
-		if r.URL.Path == "/live" {
+		if bridge.AsksLiveness(r.URL.Path) {
 			err = w.Live()
 		} else {
 			ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)

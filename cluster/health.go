@@ -107,8 +107,9 @@ func (r *run) report(ctx context.Context) {
 // Health returns a handler that responds with one line for each node: its name, and "ok" or its problem. The status is
 // 200 or 503:
 //
-//   - GET /live is 200 while Run is running and the loops of its workers continue.
-//   - GET /nodes is 200 if no node has a problem. Use it for alerts.
+//   - GET /live is 200 while Run is running and the loops of its workers continue. The same applies to each path
+//     whose last element is live, livez or liveness.
+//   - GET /nodes is 200 if no node has a problem. Use it for alerts. Under a prefix, it needs [http.StripPrefix].
 //   - All other paths, such as /ready, are 200 while at least one worker is ready. A node that is down therefore does
 //     not take the process away from the tenants of the other nodes.
 func (c *Cluster) Health() http.Handler {
@@ -132,10 +133,10 @@ func (c *Cluster) Health() http.Handler {
 }
 
 func healthy(path string, all []finding) bool {
-	switch path {
-	case "/live":
+	switch {
+	case bridge.AsksLiveness(path):
 		return !slices.ContainsFunc(all, func(f finding) bool { return f.stuck })
-	case "/nodes":
+	case path == "/nodes":
 		return !slices.ContainsFunc(all, func(f finding) bool { return f.problem != "" })
 	}
 	return slices.ContainsFunc(all, func(f finding) bool { return f.ready })

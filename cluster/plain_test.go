@@ -100,7 +100,7 @@ func TestAClusterWithoutAReadyWorkerIsAliveAndNotReady(t *testing.T) {
 	c := plain("", a)
 	start(t, c, nil)
 	untilHealth(a, c, "a: rebase: the worker is waiting for the database")
-	for path, want := range map[string]bool{"/live": true, "/ready": false} {
+	for path, want := range map[string]bool{"/live": true, "/livez": true, "/queue/liveness": true, "/ready": false, "/healthz": false} {
 		ok, _ := health(c, path)
 		require.Equal(t, want, ok, path)
 	}

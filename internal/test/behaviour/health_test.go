@@ -87,6 +87,13 @@ func TestHealthFollowsTheLifeOfRun(t *testing.T) {
 	p.Until(func() bool { return p.w.Ready(t.Context()) != nil }, "it is not ready while it shuts down")
 	require.ErrorContains(t, p.w.Ready(t.Context()), "shutting down")
 	require.NoError(t, p.w.Live())
+	for path, want := range map[string]int{
+		"/live": 200, "/livez": 200, "/liveness": 200, "/worker/live": 200, "/health/liveness/": 200,
+		"/ready": 503, "/readyz": 503, "/healthz": 503, "/": 503, "/live/ready": 503, "/olive": 503,
+	} {
+		code, _ := p.get(path)
+		require.Equal(t, want, code, path)
+	}
 	p.free()
 	harness.Await(t, p.s.Done)
 	code, body := p.get("/ready")
