@@ -9,6 +9,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
@@ -44,9 +45,6 @@ func (r *run) runOne(a *dispatch.Attempt) (next *dispatch.Attempt) {
 	return r.finish(ctx, a, err)
 }
 
-// handlerFrame is in the stack of each handler's goroutine.
-const handlerFrame = ".(*run).call("
-
 // call runs the handler, and turns a panic into an error.
 func (r *run) call(ctx context.Context, a *dispatch.Attempt) (err error) {
 	defer func() {
@@ -54,7 +52,7 @@ func (r *run) call(ctx context.Context, a *dispatch.Attempt) (err error) {
 			err = &PanicError{Value: v, Stack: string(debug.Stack())}
 		}
 	}()
-	return r.w.names[a.Task].handler(ctx, r.jobOf(a))
+	return journal.RunHandler(func() error { return r.w.names[a.Task].handler(ctx, r.jobOf(a)) })
 }
 
 // jobOf returns the job that the handler gets.
@@ -166,7 +164,7 @@ func (r *run) reportBlocked(a *dispatch.Attempt) string {
 	if !blocked.Parallel {
 		return ""
 	}
-	return "rebase: " + blocked.Call + " did not begin, because another goroutine was waiting; a job has one wait at a time"
+	return "rebase: " + blocked.Call + " did not begin, because the job was already waiting" + schema.BlockedSuffix
 }
 
 // judgeFailure is judge for an error that is not nil.

@@ -132,7 +132,7 @@ func (j *Job) journal() *journal.Journal {
 	return journal.Of(j.attempt.Journal(func() any {
 		return journal.New(j.attempt, journal.Config{
 			Pool: r.w.q.pool, Tx: r.tx, Anchor: r.w.q.anchor, Usable: r.checkSteps, HasTries: r.hasTries,
-			HandlerFrame: handlerFrame, Errors: &journalErrors,
+			Errors: &journalErrors,
 		})
 	}))
 }

@@ -17,6 +17,10 @@ var (
 // same time, so only the job's details prove that it is parked.
 const Parked = `'9999-12-31 00:00Z'`
 
+// BlockedSuffix ends a last_error that reports a call which a wait has blocked. That is not a failure, so a success
+// removes the text.
+const BlockedSuffix = "; a job has one wait at a time"
+
 // DefaultMaxAttempts is the max_attempts of a job whose enqueue set none. The options of a worker override it.
 const DefaultMaxAttempts = 3
 

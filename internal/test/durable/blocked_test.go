@@ -168,3 +168,39 @@ func TestAStepAfterTheBackoffOfATryIsNotReported(t *testing.T) {
 	require.NotContains(t, job.LastError, oneWait)
 	require.Empty(t, r.Log.Matching(oneWait))
 }
+
+func TestASuccessRemovesTheReportOfABlockedCallAndKeepsOtherErrors(t *testing.T) {
+	t.Parallel()
+	fails := func(context.Context, *rebase.Job) error { return harness.ErrBoom }
+	for name, c := range map[string]struct {
+		first      rebase.Handler
+		completeTx bool
+		lastError  string
+	}{
+		"a blocked call":                {bothInGoroutines, false, ""},
+		"a blocked call and CompleteTx": {bothInGoroutines, true, ""},
+		"a failure":                     {fails, false, harness.ErrBoom.Error()},
+		"a failure and CompleteTx":      {fails, true, harness.ErrBoom.Error()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			require.NotEmpty(t, r.run(c.first, pending).LastError)
+			r.runNow()
+			job := r.run(func(ctx context.Context, job *rebase.Job) error {
+				if !c.completeTx {
+					return nil
+				}
+				return pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error { return job.CompleteTx(ctx, tx) })
+			}, succeeded)
+			require.Equal(t, c.lastError, job.LastError)
+		})
+	}
+}
+
+func TestTwoWaitsOnTheHandlersGoroutineLeaveNoLastErrorWhileTheJobWaits(t *testing.T) {
+	r := newRig(t)
+	job := r.run(func(ctx context.Context, job *rebase.Job) error {
+		return errors.Join(awaitApproval(ctx, job), awaitRecall(ctx, job))
+	}, pending)
+	require.Empty(t, job.LastError)
+}

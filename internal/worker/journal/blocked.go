@@ -1,8 +1,6 @@
 package journal
 
 import (
-	"runtime"
-	"strings"
 	"sync"
 
 	"github.com/rebasejobs/rebase/internal/store/details"
@@ -15,33 +13,33 @@ import (
 // A Blocked is a step or a wait that has not begun because of another wait.
 type Blocked struct {
 	Call string // "" if there is none
-	// Parallel reports that the wait belongs to another goroutine. Otherwise the handler has continued after the wait's
-	// error, which can be correct: errors.Join of two waits waits for both.
+	// Parallel reports that the call or the wait was not on the handler's goroutine. Otherwise the handler has continued
+	// after the wait's error, which can be correct: errors.Join of two waits waits for both.
 	Parallel bool
 }
 
 // blocks are what a run knows about the calls that its wait has blocked.
 type blocks struct {
-	mu     sync.Mutex
-	waiter string  // the goroutine whose wait has no outcome
-	first  Blocked // the first parallel call, or else the first call
+	mu           sync.Mutex
+	handlerWaits bool    // the wait without an outcome is on the handler's goroutine
+	first        Blocked // the first parallel call, or else the first call
 }
 
 // waitBegins records that the job waits because of the calling goroutine.
 func (b *blocks) waitBegins() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.waiter = goroutine()
+	b.handlerWaits = onHandlersGoroutine()
 }
 
-// add records a call of the calling goroutine. If another wait is still in progress, there may be no waiter yet.
+// add records a call of the calling goroutine. If another wait is still in progress, it may not have called waitBegins yet.
 func (b *blocks) add(key details.Key) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.first.Parallel {
 		return
 	}
-	parallel := goroutine() != b.waiter
+	parallel := !b.handlerWaits || !onHandlersGoroutine()
 	if parallel || b.first.Call == "" {
 		b.first = Blocked{Call: CallOf(key), Parallel: parallel}
 	}
@@ -55,12 +53,4 @@ func (s *Journal) Blocked() Blocked {
 	s.blocks.mu.Lock()
 	defer s.blocks.mu.Unlock()
 	return s.blocks.first
-}
-
-// goroutine returns a text such as "goroutine 7". Only the form of a report depends on it.
-func goroutine() string {
-	var header [32]byte
-	n := runtime.Stack(header[:], false)
-	name, _, _ := strings.Cut(string(header[:n]), " [")
-	return name
 }

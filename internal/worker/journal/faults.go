@@ -80,14 +80,10 @@ func (s *Journal) Returned(ctx context.Context, step string, err error) {
 func (s *Journal) catch(step string, f func() error) (err error) {
 	returned := false
 	defer func() {
-		if returned {
+		if returned || onHandlersGoroutine() {
 			return
 		}
-		stack := string(debug.Stack()) // it contains the outermost frames even if it is shortened
-		if strings.Contains(stack, s.config.HandlerFrame) {
-			return
-		}
-		p := s.config.Errors.Panic(recover(), stack)
+		p := s.config.Errors.Panic(recover(), string(debug.Stack()))
 		err = p
 		s.faults.set(step, &fault{step: step, err: p})
 		s.faults.mu.Lock()

@@ -36,8 +36,7 @@ type Config struct {
 	Usable   func() error // returns an error if the schema or the role cannot store steps
 	HasTries func() bool  // reports whether they can also store tries
 
-	HandlerFrame string // occurs in the stack of each handler's goroutine, and in no other
-	Errors       *Errors
+	Errors *Errors
 }
 
 // Errors makes the errors that handlers get. Their types belong to package rebase.
