@@ -9,6 +9,10 @@
 //
 //	jobs := dashboard.New(queue, &dashboard.Options{Operator: adminName})
 //	mux.Handle("/admin/jobs/", staffOnly(http.StripPrefix("/admin/jobs", jobs)))
+//	mux.Handle("/", checkCSRF(app)) // your own pages
+//
+// Mount it inside your login, but outside your CSRF middleware. Its forms do not contain your CSRF token, so that
+// middleware would reject every action. The dashboard itself rejects actions from other origins.
 //
 // [NewCluster] returns the same pages for each node of a cluster.
 //
