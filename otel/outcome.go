@@ -19,6 +19,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/rebasejobs/rebase"
+	released "github.com/rebasejobs/rebase/otel/internal/rebase"
 )
 
 // An outcome describes how an attempt ended. errorType is "" if the outcome is not an error.
@@ -78,27 +79,11 @@ func is[E error](err error) bool {
 	return found && any(e) != any(*new(E))
 }
 
-// releasedName returns the name that spans give to an error of a handler's outcome, or "" for other errors. It is not
-// the name of the Go type, but users' queries and error trackers depend on it.
-func releasedName(err error) string {
-	switch err.(type) {
-	case *rebase.PermanentError:
-		return "*rebase.permanentError"
-	case *rebase.RetryAfterError:
-		return "*rebase.retryAfterError"
-	case *rebase.RateLimitedError:
-		return "*rebase.rateLimitedError"
-	case *rebase.SnoozeError:
-		return "*rebase.snoozeError"
-	}
-	return ""
-}
-
 // typeName returns the name of the error's own type, as the SDK writes it. It calls no method of the error.
 func typeName(err error) string {
-	t := reflect.TypeOf(err)
+	t := reflect.TypeOf(released.Rename(err))
 	if t.PkgPath() == "" {
-		return cmp.Or(releasedName(err), t.String())
+		return t.String()
 	}
 	return t.PkgPath() + "." + t.Name()
 }
@@ -114,9 +99,9 @@ func recordError(span trace.Span, err error, withStack bool) {
 		stack = append(stack, semconv.ExceptionStacktrace(exportable(string(debug.Stack()), maxStack)))
 	}
 	ordinary := false
-	guarded(func() { ordinary = releasedName(err) == "" && err.Error() == message })
+	guarded(func() { ordinary = err.Error() == message })
 	if ordinary {
-		span.RecordError(err, trace.WithAttributes(stack...))
+		span.RecordError(released.Rename(err), trace.WithAttributes(stack...))
 	} else {
 		exception := trace.WithAttributes(semconv.ExceptionType(typeName(err)), semconv.ExceptionMessage(message))
 		span.AddEvent(semconv.ExceptionEventName, exception, trace.WithAttributes(stack...))
@@ -142,7 +127,7 @@ func errorType(err error) string {
 	for inner := errors.Unwrap(err); inner != nil; inner = errors.Unwrap(err) {
 		err = inner
 	}
-	return cmp.Or(releasedName(err), semconv.ErrorType(err).Value.AsString())
+	return semconv.ErrorType(released.Rename(err)).Value.AsString()
 }
 
 // sendErrorType returns the attribute for the kind of an error of an enqueue.

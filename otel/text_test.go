@@ -173,3 +173,17 @@ func TestAWrapperOfRecordErrorReceivesTheHandlersError(t *testing.T) {
 		require.Equal(t, []error{declined}, tracker.errs, sampler.Description())
 	}
 }
+
+func TestAWrapperOfRecordErrorReceivesTheErrorsOfPermanentAndRetryAfter(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, rebaseotel.Options{})
+	for _, err := range []error{rebase.Permanent(errBoom), rebase.RetryAfter(time.Hour, errBoom)} {
+		tracker := &errorTracker{TracerProvider: sdktrace.NewTracerProvider()}
+		r.tel = rebaseotel.New(&rebaseotel.Options{TracerProvider: tracker})
+		r.enqueue(rebase.Item{Task: "t", Options: &rebase.EnqueueOptions{MaxAttempts: 1}})
+		r.once("t", rebase.WorkerOptions{}, returns(err))
+		require.Len(t, tracker.errs, 1)
+		require.ErrorIs(t, tracker.errs[0], err)
+		require.EqualError(t, tracker.errs[0], errBoom.Error())
+	}
+}
