@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"reflect"
 	"sync"
 	"time"
 
@@ -155,13 +154,6 @@ func (m *Metrics) Middleware(next rebase.Handler) rebase.Handler {
 	}
 }
 
-// rebase.RateLimited and rebase.Permanent return unexported types. If an error contains both, the worker obeys
-// Permanent.
-var (
-	rateLimited = reflect.TypeOf(rebase.RateLimited(0, nil))
-	permanent   = reflect.TypeOf(rebase.Permanent(nil))
-)
-
 // isRateLimited reports whether the worker treats err as RateLimited. The methods of a user's error can panic, for
 // example if it is a nil pointer, or call runtime.Goexit. The worker reports both, so they must not end the handler's
 // goroutine.
@@ -170,14 +162,17 @@ func isRateLimited(err error) (limited bool) {
 	go func() {
 		defer close(done)
 		defer func() { _ = recover() }()
-		limited = is(err, rateLimited) && !is(err, permanent)
+		limited = is[*rebase.RateLimitedError](err) && !is[*rebase.PermanentError](err) // the worker prefers Permanent
 	}()
 	<-done
 	return limited
 }
 
-// is reports whether the tree of err contains an error of the type t.
-func is(err error, t reflect.Type) bool { return errors.As(err, reflect.New(t).Interface()) }
+// is reports whether the tree of err contains an error of the type E.
+func is[E error](err error) bool {
+	_, found := errors.AsType[E](err)
+	return found
+}
 
 // Describe implements prometheus.Collector.
 func (m *Metrics) Describe(ch chan<- *prometheus.Desc) {
