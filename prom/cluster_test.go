@@ -75,14 +75,6 @@ func scrapeUntil(t *testing.T, g prometheus.Gatherer, want map[string]float64) (
 	return families, got
 }
 
-// clusterFamilies returns the metrics of a cluster that has all of them.
-func clusterFamilies(t *testing.T) []*dto.MetricFamily {
-	n := nodeWith(t, "a", 0)
-	n.Drained = true
-	families, _ := scrapeUntil(t, clusterRegistry(soonEnough, n), map[string]float64{"rebase_node_jobs_left node=a": 0})
-	return families
-}
-
 func TestEachMetricOfAClusterNamesItsNode(t *testing.T) {
 	t.Parallel()
 	a, b, gone := nodeWith(t, "a", 1), nodeWith(t, "b", 2), nodeWith(t, "gone", 1)

@@ -407,3 +407,17 @@ func TestACollectorThatCannotWorkPanicsAtTheStart(t *testing.T) {
 	require.PanicsWithValue(t, "prom: NewCollector: Timeout -1s is negative",
 		func() { prom.NewCollector(source(nil), &prom.CollectorOptions{Timeout: -time.Second}) })
 }
+
+func TestTheCollectorOfANamedSchemaLogsItsName(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.Empty(t)
+	for schema, want := range map[string]string{"": `failed" error=`, "billing": `failed" schema=billing error=`} {
+		var log strings.Builder
+		q := rebase.New(pool, &rebase.Options{Schema: schema})
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(prom.NewCollector(q, &prom.CollectorOptions{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+		_, err := registry.Gather()
+		require.NoError(t, err)
+		require.Contains(t, log.String(), want)
+	}
+}

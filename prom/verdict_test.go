@@ -1,14 +1,7 @@
 package prom_test
 
 import (
-	"go/ast"
-	"go/parser"
-	"go/token"
 	"math"
-	"regexp"
-	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -71,38 +64,4 @@ func TestAVerdictThatFailsIsIncompleteAndKeepsTheOtherMetrics(t *testing.T) {
 	r.exec(`alter table rebase.paused rename column paused_at to renamed`)
 	require.EqualValues(t, 2, r.value("rebase_verdict", ""))
 	require.EqualValues(t, 1, r.value("rebase_up", ""))
-}
-
-// byCounts are the kinds of findings whose alerts do not need the verdict.
-var byCounts = map[string]string{
-	"unserved": "RebaseTaskUnserved", "sequence-blocked": "RebaseSequenceBlocked",
-	"workers-died": "RebaseLeasesExpire", "abandoned": "RebaseHandlersAbandoned", "notifications": "RebaseNotificationQueueFills", "snapshot": "RebaseHorizonHeld",
-}
-
-func TestEachKindOfFindingHasAnAlert(t *testing.T) {
-	t.Parallel()
-	var covered []string
-	for _, a := range readAlerts(t) {
-		for _, m := range regexp.MustCompile(`kind=~?"([^"]*)"`).FindAllStringSubmatch(a.Expr, -1) {
-			covered = append(covered, strings.Split(m[1], "|")...)
-		}
-		for kind, name := range byCounts {
-			if name == a.Alert {
-				covered = append(covered, kind)
-			}
-		}
-	}
-	file, err := parser.ParseFile(token.NewFileSet(), "../internal/health/finding.go", nil, 0)
-	require.NoError(t, err)
-	var kinds []string
-	ast.Inspect(file, func(n ast.Node) bool {
-		if spec, ok := n.(*ast.ValueSpec); ok && strings.HasPrefix(spec.Names[0].Name, "Kind") {
-			kind, err := strconv.Unquote(spec.Values[0].(*ast.BasicLit).Value)
-			require.NoError(t, err)
-			kinds = append(kinds, kind)
-		}
-		return true
-	})
-	slices.Sort(covered)
-	require.ElementsMatch(t, kinds, slices.Compact(covered))
 }

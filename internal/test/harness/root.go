@@ -13,7 +13,7 @@ func Root(name string) string {
 }
 
 // Document is Root for a test in a nested module that reads the manual. The cache of go test ignores files outside the
-// test's module, but it notices variables. So ./check sets one to a checksum of docs/.
+// test's module, but it notices variables. So ./check sets one to a checksum of docs/ and prom/.
 func Document(name string) string {
 	_ = os.Getenv("REBASE_TEST_DOCUMENTS")
 	return Root(name)

@@ -3,6 +3,7 @@ package repository_test
 import (
 	"encoding/json"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -40,4 +41,29 @@ func TestTheRootModuleRaisesNothingAboveWhatPgxRequires(t *testing.T) {
 		delete(own, name)
 	}
 	require.Subset(t, ofPgx, own)
+}
+
+// modulesOf returns the modules of the packages that `go list -deps` finds with the arguments.
+func modulesOf(t *testing.T, args ...string) []string {
+	args = append([]string{"list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}"}, args...)
+	out, err := exec.CommandContext(t.Context(), "go", args...).Output()
+	require.NoError(t, err)
+	return slices.Compact(slices.Sorted(strings.FieldsSeq(string(out))))
+}
+
+// `go mod tidy` downloads the modules that the tests of an imported package need, and adds them to the application's
+// go.sum. A test that needs a large module belongs in an unpublished module, such as internal/test/promrules.
+func TestTheTestsOfPublishedModulesAddOnlySmallModules(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	everywhere := modulesOf(t, "github.com/stretchr/testify/require", "go.uber.org/goleak")
+	for module, allowed := range map[string][]string{
+		"prom":       modulesOf(t, "github.com/prometheus/client_golang/prometheus/testutil"),
+		"otel":       modulesOf(t, "go.opentelemetry.io/otel/sdk/trace", "go.opentelemetry.io/otel/sdk/metric"), // its users need the SDK
+		"cmd/rebase": {"github.com/creack/pty"},
+	} {
+		allowed = slices.Concat(allowed, everywhere, modulesOf(t, "./"+module))
+		added := slices.DeleteFunc(modulesOf(t, "-test", "./"+module), func(m string) bool { return slices.Contains(allowed, m) })
+		require.Empty(t, added, module)
+	}
 }

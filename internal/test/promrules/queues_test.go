@@ -1,22 +1,16 @@
 // The series of two queues in one process differ only in the label queue. An expression that drops the label lets a
 // healthy queue hide the other one. These tests check every rule and chart, including those that are added later.
 
-package prom_test
+package promrules_test
 
 import (
-	"log/slog"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/stretchr/testify/require"
-
-	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
-	"github.com/rebasejobs/rebase/prom"
 )
 
 // merges returns the parts of an expression that drop the label queue, or match series without it.
@@ -98,19 +92,5 @@ func TestEveryChartKeepsQueuesApartAndNamesThem(t *testing.T) {
 			selectors := strings.Count(target.Expr, "rebase_")
 			require.Equal(t, selectors, strings.Count(target.Expr, `queue=~"$queue"`), "%s ignores the chosen queue", p.Title)
 		}
-	}
-}
-
-func TestTheCollectorOfANamedSchemaLogsItsName(t *testing.T) {
-	t.Parallel()
-	pool := pgtest.Empty(t)
-	for schema, want := range map[string]string{"": `failed" error=`, "billing": `failed" schema=billing error=`} {
-		var log strings.Builder
-		q := rebase.New(pool, &rebase.Options{Schema: schema})
-		registry := prometheus.NewRegistry()
-		registry.MustRegister(prom.NewCollector(q, &prom.CollectorOptions{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
-		_, err := registry.Gather()
-		require.NoError(t, err)
-		require.Contains(t, log.String(), want)
 	}
 }

@@ -1,7 +1,7 @@
 // promtool checks the rules, if it is installed. It loads them, and the files *_test.yml contain a history for each alert in
 // which the alert fires.
 
-package prom_test
+package promrules_test
 
 import (
 	"os"
@@ -28,14 +28,14 @@ func promtool(t *testing.T, args ...string) string {
 
 func TestPromtoolTakesTheAlerts(t *testing.T) {
 	t.Parallel()
-	require.Contains(t, promtool(t, "check", "rules", "alerts.yml"), "SUCCESS")
+	require.Contains(t, promtool(t, "check", "rules", inProm("alerts.yml")), "SUCCESS")
 }
 
 func TestPromtoolSeesEveryAlertFireWhenItShould(t *testing.T) {
 	t.Parallel()
 	fires, rests := map[string]bool{}, map[string]bool{}
 	for _, name := range []string{"alerts_test.yml", "alerts_day_test.yml", "alerts_queues_test.yml"} {
-		raw, err := os.ReadFile(name)
+		raw, err := os.ReadFile(inProm(name))
 		require.NoError(t, err)
 		var file struct {
 			Tests []struct {
@@ -52,7 +52,7 @@ func TestPromtoolSeesEveryAlertFireWhenItShould(t *testing.T) {
 				rests[a.Alertname] = rests[a.Alertname] || len(a.ExpAlerts) == 0
 			}
 		}
-		require.Contains(t, promtool(t, "test", "rules", name), "SUCCESS")
+		require.Contains(t, promtool(t, "test", "rules", inProm(name)), "SUCCESS")
 	}
 	for _, a := range readAlerts(t) {
 		require.True(t, fires[a.Alert], "%s is never seen to fire", a.Alert)

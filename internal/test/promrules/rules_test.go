@@ -2,7 +2,7 @@
 // own parser, and check that the package exports each name. They find renamed metrics and spelling mistakes before an
 // operator needs the dashboard.
 
-package prom_test
+package promrules_test
 
 import (
 	"encoding/json"
@@ -23,10 +23,8 @@ import (
 // exported returns the series of the package, by name, with their labels.
 func exported(t *testing.T) map[string][]string {
 	t.Helper()
-	families, err := full(t).Gather()
-	require.NoError(t, err)
 	series := map[string][]string{}
-	for _, f := range append(families, clusterFamilies(t)...) {
+	for _, f := range append(queueFamilies(t), clusterFamilies(t)...) {
 		// Prometheus adds the first two labels to every series that it scrapes. In a cluster, series also have the third.
 		// Users add the fourth.
 		have := []string{"job", "instance", "node", "queue"}
@@ -128,7 +126,7 @@ type dashboard struct {
 
 func readDashboard(t *testing.T) (d dashboard) {
 	t.Helper()
-	raw, err := os.ReadFile("dashboard.json")
+	raw, err := os.ReadFile(inProm("dashboard.json"))
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(raw, &d))
 	return d
@@ -170,9 +168,7 @@ func TestEveryMetricAndLabelOfTheDashboardIsExported(t *testing.T) {
 		}
 	}
 	// The dashboard also shows every exported metric, except those that only describe others.
-	families, err := full(t).Gather()
-	require.NoError(t, err)
-	for _, f := range families {
+	for _, f := range queueFamilies(t) {
 		if f.GetName() != "rebase_jobs_capped" {
 			require.Contains(t, slices.Collect(maps.Keys(seen)), f.GetName())
 		}
@@ -211,7 +207,7 @@ type alert struct {
 
 func readAlerts(t *testing.T) (all []alert) {
 	t.Helper()
-	raw, err := os.ReadFile("alerts.yml")
+	raw, err := os.ReadFile(inProm("alerts.yml"))
 	require.NoError(t, err)
 	var file struct{ Groups []struct{ Rules []alert } }
 	require.NoError(t, yaml.Unmarshal(raw, &file))
