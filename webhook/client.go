@@ -45,9 +45,9 @@ type ClientOptions struct {
 	// Dispatcher replaces it with its own timeout.
 	Timeout time.Duration
 	// MaxConnsPerHost is the maximum number of connections to a host, and therefore of simultaneous
-	// requests to it. Further requests wait until their deadline. If zero, 8. If negative, there is no
-	// limit. A client that a Dispatcher makes has no limit, because several endpoints may share a
-	// host.
+	// requests to it. Further requests wait until their deadline. If negative, there is no limit. If
+	// zero, the limit is 8, but it does not apply to the requests of a Dispatcher. With an explicit
+	// limit, dead endpoints can delay other endpoints at the same host.
 	MaxConnsPerHost int
 	// Allow lists prefixes of addresses that may be contacted although they are not public, for tests
 	// or for endpoints in your own network. NewClient logs them once. It panics on an invalid prefix.

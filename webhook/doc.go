@@ -21,7 +21,7 @@
 //     check and the connection.
 //  6. This client follows no redirects and uses no proxy. It limits everything that an endpoint
 //     controls: there is one deadline for the whole request, and it reads at most 64 KiB of headers
-//     and 64 KiB of body.
+//     and 64 KiB of body. A [Dispatcher] applies the deadline and the limit of the body to any client.
 //  7. All processes together send only a few deliveries to an endpoint at the same time. A dead
 //     endpoint delays only its own deliveries, and not those to other endpoints at the same host.
 //  8. Every way to print a [Secret] writes ***. A [DeliveryError] consists of fixed phrases, so the

@@ -30,3 +30,6 @@ func OwnClient(allow ...netip.Prefix) *http.Client {
 
 // Options returns the options with the defaults that New has set.
 func (d *Dispatcher) Options() Options { return d.opts }
+
+// OwnClientOptions returns the options of the client that a dispatcher makes.
+func OwnClientOptions() ClientOptions { return *(&Options{}).clientOptions() }

@@ -3,6 +3,7 @@ package webhook_test
 // An attempt has only one deadline, which is the dispatcher's and not the client's.
 
 import (
+	"context"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -57,6 +58,33 @@ func TestTheTimeoutOfTheDispatcherAppliesWithAnyClient(t *testing.T) {
 			})
 		})
 	}
+}
+
+// An attempt that times out is repeated, even if the endpoint has accepted the delivery.
+func TestAHookThatWaitsForItsContextDoesNotRepeatTheDelivery(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	r := newRig(t)
+	accept := roundTripper(func(*http.Request) (*http.Response, error) { return &http.Response{StatusCode: 200}, nil })
+	d := r.to("shop.test", &webhook.Options{
+		Client:     &http.Client{Transport: accept},
+		Timeout:    time.Millisecond,
+		OnDelivery: func(ctx context.Context, _ webhook.Attempt) { <-ctx.Done() },
+	})
+	require.Equal(t, rebase.StatusSucceeded, r.attempt(d, r.send(d).JobID).Status)
+}
+
+func TestAHookHasTimeAfterARequestHasTimedOut(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	ended := make(chan error, 1)
+	d := r.to("shop.test", &webhook.Options{
+		Client:     &http.Client{Transport: silent{}},
+		Timeout:    time.Millisecond,
+		OnDelivery: func(ctx context.Context, _ webhook.Attempt) { ended <- ctx.Err() },
+	})
+	require.Equal(t, "webhook: timeout", r.attempt(d, r.send(d).JobID).LastError)
+	require.NoError(t, <-ended)
 }
 
 // A worker with a short lease accepts a dispatcher that sets no timeout.

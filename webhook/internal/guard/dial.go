@@ -29,13 +29,13 @@ const (
 // return any error, and crypto/tls mostly returns plain strings.
 type (
 	LookupError struct{ err error }
-	TLSError    struct{ err error }
+	TLSError    struct{ Err error }
 )
 
 func (e *LookupError) Error() string { return "webhook: look-up: " + e.err.Error() }
 func (e *LookupError) Unwrap() error { return e.err }
-func (e *TLSError) Error() string    { return "webhook: TLS: " + e.err.Error() }
-func (e *TLSError) Unwrap() error    { return e.err }
+func (e *TLSError) Error() string    { return "webhook: TLS: " + e.Err.Error() }
+func (e *TLSError) Unwrap() error    { return e.Err }
 
 // A Dialer connects to hosts whose addresses are allowed. [NewDialer] returns one.
 type Dialer struct {

@@ -5,9 +5,11 @@ package transport
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"syscall"
 
@@ -17,10 +19,10 @@ import (
 // ErrorCode returns the code for the type of an error. It checks the narrow types first: a look-up that timed out is a
 // "dns" error.
 func ErrorCode(err error) string {
-	if _, ok := errors.AsType[*guard.LookupError](err); ok {
+	if has[*guard.LookupError](err) || has[*net.DNSError](err) {
 		return "dns"
 	}
-	if _, ok := errors.AsType[*guard.TLSError](err); ok {
+	if isTLS(err) {
 		return "tls"
 	}
 	if isTimeout(err) {
@@ -31,7 +33,10 @@ func ErrorCode(err error) string {
 			return known.code
 		}
 	}
-	if _, ok := errors.AsType[*net.OpError](err); ok {
+	if has[streamError](err) {
+		return "reset"
+	}
+	if has[*net.OpError](err) {
 		return "network"
 	}
 	// The remaining errors come from net/http itself, and most have no type.
@@ -51,6 +56,29 @@ var errnoCodes = []struct {
 	{io.EOF, "reset"},
 	{net.ErrClosed, "reset"},
 	{context.Canceled, "cancelled"},
+}
+
+// streamError has the fields of the error for a reset stream of HTTP/2. net/http does not export that type, but
+// errors.As converts it to any struct with these fields.
+type streamError struct {
+	StreamID uint32
+	Code     uint32
+	Cause    error
+}
+
+func (streamError) Error() string { return "stream error" }
+
+func has[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}
+
+func isTLS(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
+		return true // the endpoint has sent an alert, for example because it requires a client certificate
+	}
+	return has[*guard.TLSError](err) || has[*tls.CertificateVerificationError](err) ||
+		has[tls.RecordHeaderError](err) || errors.Is(err, http.ErrSchemeMismatch)
 }
 
 func isTimeout(err error) bool {

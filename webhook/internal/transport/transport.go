@@ -1,6 +1,7 @@
 // Package transport sends HTTP requests to endpoints that cannot be trusted, and interprets their responses and errors.
 //
 // [New] returns a transport that connects only through the guard, and that limits the memory that a response can use.
+// [Adopt] applies the rules for responses to any other client.
 // [ErrorCode] and [RetryAfter] convert errors and headers into fixed phrases and numbers, which are safe to store.
 package transport
 
@@ -17,6 +18,7 @@ import (
 
 const (
 	defaultConns = 8
+	maxIdle      = 100
 	maxHeaders   = 64 << 10
 	maxBody      = 64 << 10
 	// idleTimeout is shorter than the 5 s after which common servers close an idle connection. A POST on a connection
@@ -27,7 +29,20 @@ const (
 // New returns a transport that connects with d. conns is the maximum number of connections to a host. If zero, 8. If
 // negative, there is no limit. For each request, requestURL returns the URL to use, or the error of the request.
 func New(d *guard.Dialer, conns int, requestURL func(*url.URL) (*url.URL, error)) http.RoundTripper {
-	return &transport{base: newBase(d, conns), requestURL: requestURL}
+	t := &transport{base: newBase(d, conns), requestURL: requestURL}
+	t.lifted = t.base
+	if conns == 0 {
+		t.lifted = newBase(d, -1)
+	}
+	return t
+}
+
+type liftKey struct{}
+
+// LiftDefaultLimit returns a context for requests to which only an explicit limit of connections applies. A context
+// reaches the transport even if the user has wrapped it.
+func LiftDefaultLimit(ctx context.Context) context.Context {
+	return context.WithValue(ctx, liftKey{}, true)
 }
 
 // newBase sets every field on purpose. Proxy is nil, so the environment cannot select a proxy. HTTP/2 is off, because
@@ -44,8 +59,8 @@ func newBase(d *guard.Dialer, conns int) *http.Transport {
 		DisableCompression:     true, // a small gzip body could expand to a large one
 		MaxResponseHeaderBytes: maxHeaders,
 		MaxConnsPerHost:        max(conns, 0),
-		MaxIdleConns:           100,
-		MaxIdleConnsPerHost:    2,
+		MaxIdleConns:           maxIdle,
+		MaxIdleConnsPerHost:    maxIdle, // all endpoints may share one host
 		IdleConnTimeout:        idleTimeout,
 	}
 }
@@ -53,6 +68,7 @@ func newBase(d *guard.Dialer, conns int) *http.Transport {
 // transport adds rules to an http.Transport for which net/http has no setting.
 type transport struct {
 	base       *http.Transport
+	lifted     *http.Transport // for requests with LiftDefaultLimit
 	requestURL func(*url.URL) (*url.URL, error)
 }
 
@@ -69,7 +85,11 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		sent.Host = u.Host
 	}
 	sent.URL = u
-	resp, err := t.base.RoundTrip(sent)
+	base := t.base
+	if req.Context().Value(liftKey{}) != nil {
+		base = t.lifted
+	}
+	resp, err := base.RoundTrip(sent)
 	if err != nil {
 		return nil, err
 	}
@@ -78,12 +98,30 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		// if it is malformed: the redirect would look like a broken connection.
 		resp.Header.Del("Location")
 	}
+	refuseUpgrade(resp)
 	resp.Body = cappedBody{io.LimitReader(resp.Body, maxBody), resp.Body}
 	return resp, nil
 }
 
 // CloseIdleConnections makes the method of the same name of http.Client work.
-func (t *transport) CloseIdleConnections() { t.base.CloseIdleConnections() }
+func (t *transport) CloseIdleConnections() {
+	t.base.CloseIdleConnections()
+	t.lifted.CloseIdleConnections()
+}
+
+// refuseUpgrade closes the body of a 101. That body is the connection itself, and no context ends a read from it.
+func refuseUpgrade(resp *http.Response) {
+	if resp.StatusCode == http.StatusSwitchingProtocols {
+		dropBody(resp)
+	}
+}
+
+func dropBody(resp *http.Response) {
+	if resp.Body != nil { // http.Client accepts a transport that returns no body
+		_ = resp.Body.Close()
+	}
+	resp.Body = http.NoBody
+}
 
 type cappedBody struct {
 	io.Reader
