@@ -95,6 +95,7 @@ const given = `ctx context.Context, pool *pgxpool.Pool, tx pgx.Tx, db *sql.DB, q
 
 // imported are the packages that a block may use without saying so.
 var imported = []string{
+	"bytes", "crypto/hmac", "crypto/sha256", "encoding/hex", "io", "net/url",
 	"cmp", "context", "database/sql", "encoding/json", "errors", "fmt", "io/fs", "log", "log/slog", "math", "math/rand/v2",
 	"net/http", "net/http/httptest", "net/netip", "os", "os/signal", "runtime", "sync/atomic", "syscall", "testing", "time",
 	"github.com/rebasejobs/rebase/internal/test/repository/testdata/asynq",
