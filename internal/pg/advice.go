@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -43,16 +45,30 @@ func (s Schema) Advise(err error) error {
 	return &advised{err, more}
 }
 
+// The server translates an error's context (lc_messages), except for "PL/pgSQL" and the names.
+var (
+	// functionLine matches the start of a function's line. Before "PL/pgSQL", a language can have its word for a
+	// function, the function's name (Turkish), or the place (Chinese). A line of SQL must not match.
+	functionLine = regexp.MustCompile(`^(\pL+ |[\w.]+(\([^']*\))? |在[^'"]*)?PL/pgSQL`)
+	// sqlName matches a name, which Japanese and Chinese do not separate from their own words.
+	sqlName = regexp.MustCompile(`[\w$.]+`)
+)
+
 // failedFunction returns the innermost function of the user in an error's context, or else the innermost one of the
 // queue. The context's other lines contain SQL, and so perhaps values.
 func (s Schema) failedFunction(where string) (function string, ofUser bool) {
 	for line := range strings.Lines(where) {
-		if line = strings.TrimSpace(line); !strings.HasPrefix(line, "PL/pgSQL") {
+		line = strings.TrimSpace(line)
+		head, _, hasArguments := strings.Cut(line, "(")
+		names := sqlName.FindAllString(head, -1)
+		isBlock := slices.Contains(names, "inline_code_block")
+		namesFunction := hasArguments || isBlock
+		if !namesFunction || !functionLine.MatchString(line) {
 			continue
 		}
 		// The queue's functions set search_path, so their names have the schema. The blocks are those of migrations.
-		name, _, _ := strings.Cut(line, "(")
-		if !strings.Contains(name, " "+s.Name()+".") && !strings.Contains(name, " inline_code_block ") {
+		inSchema := slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, s.Name()+".") })
+		if !inSchema && !isBlock {
 			return line, true
 		}
 		function = cmp.Or(function, line)

@@ -73,3 +73,32 @@ func TestTheAdviceForAReadOnlySessionNamesBothCauses(t *testing.T) {
 	require.ErrorContains(t, err, "target_session_attrs=read-write")
 	require.ErrorContains(t, err, "default_transaction_read_only")
 }
+
+func TestTheAdviceDoesNotDependOnTheServersLanguage(t *testing.T) {
+	t.Parallel()
+	const statement = "SQL statement \"insert into log values ('a PL/pgSQL secret()',\n'PL/pgSQL secret()', 'a\nlong PL/pgSQL secret')\"\n"
+	for language, format := range map[string]string{
+		"en": "PL/pgSQL function %s line 1 at RAISE",
+		"de": "PL/pgSQL-Funktion %s Zeile 1 bei RAISE",
+		"fr": "fonction PL/pgSQL %s, ligne 1 à RAISE",
+		"ru": "функция PL/pgSQL %s, строка 1, оператор RAISE",
+		"el": "συνάρτηση PL/pgSQL «%s»",
+		"tr": "%s PL/pgSQL fonksiyonu, 1. satır, RAISE içinde",
+		"ja": "PL/pgSQL関数%sの1行目 - RAISE",
+		"ko": `PL/pgSQL 함수 "%s" 의 1번째 RAISE`,
+		"zh": "在RAISE的第1行的PL/pgSQL函数%s",
+	} {
+		t.Run(language, func(t *testing.T) {
+			t.Parallel()
+			const drop = ": a trigger has called it: correct the function, or drop the trigger"
+			for function, advice := range map[string]string{
+				"audit()": drop, "my_rebase.audit(rebase.jobs)": drop,
+				"rebase.repair(timestamp with time zone)": "", "inline_code_block": "",
+			} {
+				line := fmt.Sprintf(format, function)
+				pgErr := &pgconn.PgError{Code: "P0001", Where: statement + line}
+				require.EqualError(t, pg.Schema{}.Advise(pgErr), pgErr.Error()+" in "+line+advice)
+			}
+		})
+	}
+}

@@ -15,6 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // A Querier is a transaction of database/sql.
@@ -92,7 +94,7 @@ func (t *Tx) advise(err error, args []any) error {
 		return err
 	}
 	_, wraps := v.Type().FieldByName("Tx")
-	lacksArguments := strings.Contains(err.Error(), "arguments, got 0") || strings.Contains(err.Error(), "no parameter $")
+	lacksArguments := strings.Contains(err.Error(), "arguments, got 0") || pg.SQLState(err) == "42P02"
 	if wraps && lacksArguments {
 		return fmt.Errorf("rebase: SQL: %T drops the arguments of a statement; pass tx.Tx, the *sql.Tx inside it: %w", t.tx, err)
 	}
