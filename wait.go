@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
+	"github.com/rebasejobs/rebase/internal/worker/outage"
 )
 
 // Wait blocks until a job has ended. Workers of this process signal the end, and polls find the ends in other
@@ -70,11 +71,11 @@ func (q *Queue) Wait(ctx context.Context, id int64) (*Job, error) {
 // transient.
 func isTransient(err error) bool {
 	if code := pg.SQLState(err); code != "" {
-		outage := pg.IsOutage(code) && !pg.IsPooler(err)
+		unavailable := pg.IsOutage(code) && !pg.IsPooler(err)
 		recoveryConflict := code == "40001" // on a standby
-		return outage || recoveryConflict || pg.IsLockTimeout(err)
+		return unavailable || recoveryConflict || pg.IsLockTimeout(err)
 	}
-	return isCut(err) || pg.IsLost(err)
+	return outage.IsCut(err) || pg.IsLost(err)
 }
 
 // endedSQL relies on the primary key.

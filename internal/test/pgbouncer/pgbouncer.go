@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -53,6 +54,8 @@ pool_mode = transaction
 default_pool_size = %d
 max_client_conn = %d
 server_login_retry = 1
+; lib/pq sends this parameter
+ignore_startup_parameters = extra_float_digits
 log_connections = 0
 log_disconnections = 0
 `
@@ -98,7 +101,7 @@ func (p *Pooler) configure(c Config, file string) error {
 	if db.Password != "" {
 		server += " password=" + db.Password
 	}
-	free, err := net.Listen("tcp", "127.0.0.1:0")
+	free, err := listen()
 	if err != nil {
 		return err
 	}
@@ -106,6 +109,23 @@ func (p *Pooler) configure(c Config, file string) error {
 	p.Addr = free.Addr().String()
 	p.URL = fmt.Sprintf("postgres://%s@%s/%s?sslmode=disable", db.User, p.Addr, db.Database)
 	return os.WriteFile(file, fmt.Appendf(nil, ini, db.Database, server, free.Addr().(*net.TCPAddr).Port, c.PoolSize, c.Clients), 0o600)
+}
+
+// chosen has the addresses of this process's poolers. A port stays free until its pooler has started, and a second
+// pooler with that port would mistake the first one for itself.
+var chosen sync.Map
+
+func listen() (net.Listener, error) {
+	for {
+		free, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		if _, taken := chosen.LoadOrStore(free.Addr().String(), true); !taken {
+			return free, nil
+		}
+		_ = free.Close() // it was never used
+	}
 }
 
 func (p *Pooler) awaitReady(ctx context.Context) error {
@@ -190,6 +210,7 @@ func (p *Pooler) Kill() {
 func (p *Pooler) Close() {
 	p.stop()
 	<-p.done
+	chosen.Delete(p.Addr)
 	if p.console != nil {
 		_ = p.console.Close(context.Background()) // the pooler has ended
 	}

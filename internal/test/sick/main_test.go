@@ -1,4 +1,3 @@
-// Package sick_test tests workers on a database that is neither healthy nor down.
 package sick_test
 
 import (

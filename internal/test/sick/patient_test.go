@@ -22,6 +22,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgbouncer"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/test/sick"
 )
 
 // A ward is a server on which each state gets a copy of the database "model".
@@ -31,16 +32,9 @@ type ward struct {
 	beds   atomic.Int32
 }
 
-// newWard starts a server whose synchronous standby is absent. That affects only sessions that ask for it.
 func newWard(t *testing.T) *ward {
-	w := &ward{server: pgtest.Server(t, pgserver.Config{Settings: map[string]string{
-		"synchronous_standby_names": "absent", "shared_buffers": "32MB", "deadlock_timeout": "20ms",
-	}})}
+	w := &ward{server: sick.Server(t)}
 	w.Rig = connectRig(t, w.server.URL("postgres"))
-	w.Exec(`do $$ begin execute format($f$copy (values ('local all all trust'), ('host all postgres 127.0.0.1/32 trust'),
-		('host all all 127.0.0.1/32 scram-sha-256')) to %L$f$, current_setting('hba_file')); end $$`)
-	require.NoError(t, w.server.Restart("fast"))
-	w.Pool.Reset()
 	w.Exec(`create database model`)
 	model := connectRig(t, w.server.URL("model"))
 	require.NoError(t, model.Q.Migrate(t.Context()))
@@ -79,7 +73,7 @@ type patient struct {
 func (w *ward) admit(t *testing.T) *patient {
 	p := &patient{ward: w, name: fmt.Sprint("shop", w.beds.Add(1)), sick: make(chan struct{})}
 	p.onServer(`create database :db template model`)
-	p.onServer(`create role :db login password 'old' in role postgres; create role :db_other login password 'old' in role postgres`)
+	p.onServer(`create role :db login password 'old' in role postgres`)
 	p.Rig = connectRig(t, w.server.URL(p.name)+"&pool_min_conns=2")
 	p.options = rebase.WorkerOptions{Concurrency: len(callers), PollOnly: true, ShutdownTimeout: 5 * time.Second}
 	p.queue = p.connect(p.url(p.name), func(c *pgxpool.Config) { c.ConnConfig.DialFunc = p.dial })

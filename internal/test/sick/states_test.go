@@ -1,22 +1,21 @@
 package sick_test
 
 // Guarantee 4: a failure is free if the database would refuse any job, and uses an attempt if it stops only this job's work.
+// These states show what a worker does with a judgement. A state that only adds another error belongs into table.go.
 
 import (
 	"context"
-	"database/sql"
 	"errors"
-	"fmt"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/sick"
 )
 
 // A cost is what a state of the database does to the attempts of a job.
@@ -55,14 +54,11 @@ func changing(sql, cure string) func(*patient) func() {
 
 func running(sql string) func(*patient) { return func(p *patient) { p.runs(sql) } }
 
-func raising(code, message string) func(*patient) {
-	return running(fmt.Sprintf(`do $$ begin raise '%s' using errcode = '%s'; end $$`, message, code))
-}
-
 func locking(sql string) func(*patient) func() {
 	return func(p *patient) func() { return p.holding(p.Pool, sql) }
 }
 
+// apart lets only the handlers use PgBouncer.
 func apart(commands ...string) func(*patient) {
 	return func(p *patient) { p.handlers = p.pooled(commands...) }
 }
@@ -107,65 +103,9 @@ func pausing(p *patient) func() {
 	return func() { p.command("resume") }
 }
 
-// openSQL makes the handlers use database/sql.
-func openSQL(p *patient) *sql.DB {
-	db := stdlib.OpenDB(*p.queue.Config().ConnConfig)
-	db.SetMaxIdleConns(0)
-	p.T.Cleanup(func() { _ = db.Close() })
-	p.work = func(ctx context.Context) error { return db.PingContext(ctx) }
-	return db
-}
-
-// A loginError is how lib/pq reports a refused login. It does not name the database.
-type loginError struct{}
-
-func (loginError) Error() string    { return "pq: password authentication failed" }
-func (loginError) SQLState() string { return "28P01" }
-
-// onSession makes each run do f on a session of its own.
-func onSession(f func(ctx context.Context, p *patient, conn *pgx.Conn) error) func(*patient) {
-	return func(p *patient) {
-		p.work = func(ctx context.Context) error {
-			conn, err := pgx.Connect(ctx, p.url(p.name))
-			if err != nil {
-				return err
-			}
-			defer conn.Close(ctx)
-			return f(ctx, p, conn)
-		}
-	}
-}
-
 func send(ctx context.Context, conn *pgx.Conn, sql string) error {
 	_, err := conn.Exec(ctx, sql)
 	return err
-}
-
-func conflict(ctx context.Context, p *patient, conn *pgx.Conn) error {
-	const change = `update accounts set balance = balance + 1 where id = 1`
-	return errors.Join(send(ctx, conn, `begin isolation level repeatable read; select from accounts`), p.exec(ctx, change), send(ctx, conn, change))
-}
-
-// deadlock lets the handler's session close a cycle, in which the other session does not check for deadlocks.
-func deadlock(ctx context.Context, p *patient, conn *pgx.Conn) error {
-	pid := conn.PgConn().PID()
-	if err := send(ctx, conn, fmt.Sprintf(`select pg_advisory_lock(%d, 1)`, pid)); err != nil {
-		return err
-	}
-	other, err := pgx.Connect(ctx, p.ward.server.URL(p.name)+"&deadlock_timeout=1h")
-	if err != nil {
-		return err
-	}
-	defer other.Close(ctx)
-	var waiter sync.WaitGroup
-	defer waiter.Wait()
-	defer conn.Close(ctx)
-	waiter.Go(func() {
-		_ = send(ctx, other, fmt.Sprintf(`select pg_advisory_lock(%[1]d, 2), pg_advisory_lock(%[1]d, 1)`, pid))
-	})
-	return send(ctx, conn, fmt.Sprintf(`do $$ begin
-		while not exists (select from pg_locks where classid = %[1]d and not granted) loop perform pg_sleep(0.005); end loop;
-		perform pg_advisory_lock(%[1]d, 2); end $$`, pid))
 }
 
 // stalePlans gives the handlers one connection for each job, whose prepared statement does not fit after a change of the table.
@@ -202,12 +142,6 @@ func stalePlans(p *patient) func() {
 var sickStates = []sickState{
 	// The database would refuse any job.
 	{name: "a rotated password", begin: changing(rotate, rotateBack), failure: "28P01", cause: "connecting fails"},
-	{name: "an expired password", failure: "28P01", cause: "connecting fails",
-		begin: changing(`alter role :db valid until '2000-01-01'`, `alter role :db valid until 'infinity'`)},
-	{name: "no connections are allowed", failure: "55000", cause: "connecting fails",
-		begin: changing(`alter database :db allow_connections false`, `alter database :db allow_connections true`)},
-	{name: "the connection limit", failure: "53300", cause: "no free connection",
-		begin: changing(`alter role :db connection limit 1`, `alter role :db connection limit -1`)},
 	{name: "a rotated password, and BeforeConnect sets the user", begin: changing(rotate, rotateBack), failure: "28P01", cause: "connecting fails",
 		prepare: func(p *patient) {
 			p.queue = p.connect(p.url("unset"), func(c *pgxpool.Config) {
@@ -217,42 +151,23 @@ var sickStates = []sickState{
 				}
 			})
 		}},
-	{name: "a rotated password of the handlers' own role", failure: "28P01", cause: "connecting fails",
-		prepare: func(p *patient) { p.handlers = p.connect(p.url(p.name+"_other"), nil) },
-		begin:   changing(`alter role :db_other password 'new'`, `alter role :db_other password 'old'`)},
-	{name: "a rotated password, with database/sql", prepare: func(p *patient) { openSQL(p) },
-		begin: changing(rotate, rotateBack), failure: "28P01", cause: "connecting fails"},
 	{name: "a closed pgxpool", failure: "closed pool", cause: "closed its pool", prepare: func(p *patient) {
 		p.handlers = p.connect(p.url(p.name), nil)
 		p.handlers.Close()
 	}},
-	{name: "a closed sql.DB", failure: "database is closed", cause: "closed its pool", prepare: func(p *patient) { _ = openSQL(p).Close() }},
 	{name: "a read-only database", failure: "25006", cause: "read-only",
 		begin: changing(`alter database :db set default_transaction_read_only = on`, `alter database :db reset all`)},
-	{name: "no space for a table", failure: "53100", cause: "disk is full",
-		prepare: raising("53100", `could not extend file "base/5/16384": No space left on device`)},
 	{name: "the handler's session is terminated", failure: "57P01", cause: "ended a session", prepare: running(`select pg_terminate_backend(pg_backend_pid())`)},
-	{name: "the handler's session was idle for too long", failure: "57P05", cause: "ended a session",
-		prepare: onSession(func(ctx context.Context, _ *patient, conn *pgx.Conn) error {
-			err := send(ctx, conn, `set idle_session_timeout = 1`)
-			if err == nil {
-				_, err = conn.WaitForNotification(ctx)
-			}
-			return err
-		})},
 
-	// PgBouncer would refuse any job. "Apart" means that only the handlers use it.
+	// PgBouncer would refuse any job.
 	{name: "PgBouncer has no server connection", prepare: together(), begin: exhausting, stopsWorker: true},
-	{name: "PgBouncer has no server connection, apart", prepare: apart(), begin: exhausting, failure: "query_wait_timeout", cause: "no free connection"},
 	{name: "PgBouncer has no server connection, in session mode", failure: "query_wait_timeout", cause: "no free connection",
 		prepare: together("set pool_mode = 'session'", "set default_pool_size = 4"), begin: func(p *patient) func() {
 			p.queue.Reset()
 			return exhausting(p)
 		}},
 	{name: "PgBouncer cannot log in", prepare: together(), begin: failingLogins, stopsWorker: true},
-	{name: "PgBouncer cannot log in, apart", prepare: apart(), begin: failingLogins, failure: "08P01"},
 	{name: "PgBouncer has too many clients", prepare: together(), begin: refusingClients, failure: "max_client_conn", cause: "no free connection"},
-	{name: "PgBouncer has too many clients, apart", prepare: apart(), begin: refusingClients, failure: "max_client_conn", cause: "no free connection"},
 
 	// The jobs only wait.
 	{name: "PgBouncer is paused", cost: delayed, prepare: together(), begin: pausing},
@@ -268,10 +183,6 @@ var sickStates = []sickState{
 	{name: "a cached plan does not fit", cost: once, begin: stalePlans},
 
 	// The error does not show that any other job would fail.
-	{name: "a lock, with lock_timeout", cost: counted, begin: locking(lockEffects), failure: "55P03",
-		prepare: running(`set local lock_timeout = 10; insert into effects values (1)`)},
-	{name: "a lock, with statement_timeout", cost: counted, begin: locking(lockEffects), failure: "57014",
-		prepare: running(`set local statement_timeout = 10; insert into effects values (1)`)},
 	{name: "PgBouncer is paused, apart, and the handler has a deadline", cost: counted, begin: pausing, failure: "deadline exceeded",
 		prepare: func(p *patient) {
 			apart()(p)
@@ -281,16 +192,10 @@ var sickStates = []sickState{
 				return p.exec(ctx, `select`)
 			}
 		}},
-	{name: "a refused login of lib/pq", cost: counted, failure: "pq: ", prepare: func(p *patient) {
-		p.work = func(context.Context) error { return loginError{} }
-	}},
 	{name: "BeforeConnect fails", cost: counted, failure: "no token", prepare: func(p *patient) {
 		p.handlers = p.connect(p.url(p.name), func(c *pgxpool.Config) {
 			c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { return errors.New("no token") }
 		})
-	}},
-	{name: "another database refuses the connection", cost: counted, failure: "3D000", prepare: func(p *patient) {
-		p.handlers = p.connect(p.url(p.name), func(c *pgxpool.Config) { c.ConnConfig.Database = "missing" })
 	}},
 	{name: "another server and user refuse the connection", cost: counted, failure: "28P01", prepare: func(p *patient) {
 		p.handlers = p.connect(p.url("stranger"), func(c *pgxpool.Config) {
@@ -298,21 +203,7 @@ var sickStates = []sickState{
 			c.ConnConfig.LookupFunc = func(context.Context, string) ([]string, error) { return []string{"127.0.0.1"}, nil }
 		})
 	}},
-	{name: "a serialization failure", cost: counted, prepare: onSession(conflict), failure: "40001"},
-	{name: "a deadlock", cost: counted, prepare: onSession(deadlock), failure: "40P01"},
 	{name: "the job's query is slow", cost: counted, prepare: running(`set local statement_timeout = 10; select pg_sleep(60)`), failure: "57014"},
-	{name: "the job's query exceeds PgBouncer's limit", cost: counted, failure: "timeout (SQLSTATE 08P01)", prepare: func(p *patient) {
-		apart("set query_timeout = '0.05'", "set default_pool_size = 20")(p)
-		p.runs(`select pg_sleep(60)`)
-	}},
-	{name: "the job's temporary file fills the disk", cost: counted, failure: "53100",
-		prepare: raising("53100", `could not write to file "base/pgsql_tmp/pgsql_tmp71.0": No space left on device`)},
-	{name: "the job's query fills the shared memory", cost: counted, failure: "53100",
-		prepare: raising("53100", `could not resize shared memory segment "/PostgreSQL.17" to 8388608 bytes: No space left on device`)},
-	{name: "the job takes too many locks", cost: counted, prepare: raising("53200", "out of shared memory"), failure: "53200"},
-	{name: "the job writes to a replica", cost: counted, failure: "25006", prepare: func(p *patient) {
-		p.handlers = p.connect(p.url(p.name)+"&default_transaction_read_only=on", nil)
-	}},
 
 	// The jobs hang, and idle connections are closed meanwhile. Heartbeats keep the connection for results in use.
 	{name: "the server closes idle sessions", cost: timesOut,
@@ -342,6 +233,8 @@ var sickStates = []sickState{
 func TestAFailureIsFreeOnlyIfTheDatabaseWouldRefuseAnyJob(t *testing.T) {
 	t.Parallel()
 	w := newWard(t)
+	sick.Run(t, w.server, sick.Pgx)
+	sick.Run(t, w.server, sick.Stdlib)
 	for _, s := range sickStates {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()

@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"testing"
 	"time"
 
@@ -104,4 +105,25 @@ func TestTheAdapterNamesTheTransactionInsideAWrapperThatDropsArguments(t *testin
 		_, err = hello.EnqueueTx(t.Context(), rebase.New(pool, nil), rebase.SQL(dropping{tx}), "a", nil)
 		require.ErrorContains(t, err, "tx.Tx")
 	}
+}
+
+// french is a dropping wrapper on a server whose lc_messages is French.
+type french struct{ dropping }
+
+func (f french) QueryContext(ctx context.Context, query string, _ ...any) (*sql.Rows, error) {
+	rows, err := f.dropping.QueryContext(ctx, query)
+	if e, ok := errors.AsType[*pq.Error](err); ok {
+		e.Message = "il n'y a pas de paramètre $1"
+	}
+	return rows, err
+}
+
+func TestTheAdapterRecognisesDroppedArgumentsInAnyLanguage(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	tx, err := openPQ(t, pgtest.URL(t, pool)).BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	_, err = hello.EnqueueTx(t.Context(), rebase.New(pool, nil), rebase.SQL(french{dropping{tx}}), "a", nil)
+	require.ErrorContains(t, err, "tx.Tx")
 }
