@@ -110,11 +110,11 @@ func serveTLS(t *testing.T, config *tls.Config, h http.HandlerFunc) string {
 	return srv.URL
 }
 
-// at is like rig.to, but origin includes the scheme.
-func (r *rig) at(origin string, opts *webhook.Options) *webhook.Dispatcher {
+// endpointAt is like rig.endpoint, but origin includes the scheme.
+func (r *rig) endpointAt(origin string) webhook.Endpoint {
 	e := r.endpoint("shop.test")
 	e.URL = origin + "/hooks/" + pathToken + "?key=" + queryToken
-	return r.dispatcher(webhook.Static(map[string]webhook.Endpoint{"shop": e}), opts)
+	return e
 }
 
 // roundTripper is an http.RoundTripper made of a function.

@@ -130,31 +130,53 @@ func TestDeliveriesAndPingsHaveTheSameOutcomesWithEachClient(t *testing.T) {
 	t.Parallel()
 	eachClient(t, func(t *testing.T, kind string) {
 		r := newRig(t)
-		for name, c := range outcomeCases(t) {
-			t.Run(name, func(t *testing.T) {
-				want := cmp.Or(c.except[kind], c.want)
-				opts := timeoutIf(want == "timeout")
-				opts.Client = clientKinds[kind](t)
-				opts.ResponseBytes = 8
-				d := r.at(c.origin, opts)
-				pinged := d.Ping(t.Context(), "shop")
-				job := r.attempt(d, r.send(d).JobID)
-				if want == "delivered" {
-					require.NoError(t, pinged)
-					require.Equal(t, rebase.StatusSucceeded, job.Status)
-					return
+		client := clientKinds[kind](t)
+		if kind == "proxy" {
+			client.Transport.(*http.Transport).DisableKeepAlives = true // serveProxy ties a connection to one endpoint
+		}
+		cases := outcomeCases(t)
+		endpoints := map[string]webhook.Endpoint{}
+		for name, c := range cases {
+			endpoints[name] = r.endpointAt(c.origin)
+		}
+		for _, timesOut := range []bool{false, true} {
+			opts := timeoutIf(timesOut)
+			opts.Client = client
+			opts.ResponseBytes = 8
+			d := r.dispatcher(webhook.Static(endpoints), opts)
+			jobs := map[string]int64{}
+			for name, c := range cases {
+				if (c.want == "timeout") == timesOut {
+					sent, err := d.Send(t.Context(), nil, webhook.Delivery{Endpoint: name, Event: "order.paid", Body: []byte(paid)})
+					require.NoError(t, err)
+					jobs[name] = sent.JobID
 				}
-				require.EqualError(t, pinged, "webhook: "+want)
-				require.Equal(t, "webhook: "+want, job.LastError)
-				require.Equal(t, 1, job.Attempts)
-				status := rebase.StatusPending
-				if strings.HasPrefix(want, "redirect") || strings.HasPrefix(want, "misconfigured") {
-					status = rebase.StatusFailed
-				}
-				require.Equal(t, status, job.Status)
-			})
+			}
+			require.Equal(t, len(jobs), r.once(d))
+			for name, id := range jobs {
+				job := r.job(id)
+				t.Run(name, func(t *testing.T) {
+					requireOutcome(t, cmp.Or(cases[name].except[kind], cases[name].want), job, d.Ping(t.Context(), name))
+				})
+			}
 		}
 	})
+}
+
+func requireOutcome(t *testing.T, want string, job *rebase.Job, pinged error) {
+	if want == "delivered" {
+		require.NoError(t, pinged)
+		require.Equal(t, rebase.StatusSucceeded, job.Status)
+		return
+	}
+	require.EqualError(t, pinged, "webhook: "+want)
+	require.Equal(t, "webhook: "+want, job.LastError)
+	require.Equal(t, 1, job.Attempts)
+	status := rebase.StatusPending
+	if strings.HasPrefix(want, "redirect") || strings.HasPrefix(want, "misconfigured") {
+		status = rebase.StatusFailed
+	}
+	require.Equal(t, status, job.Status)
 }
 
 // Guarantees 2 and 3.
