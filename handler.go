@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -98,7 +99,7 @@ func (r *run) endLate() time.Duration {
 // judgeTimeout returns a failure. After an outage it becomes a setback, because the handler may have waited for the
 // database.
 func (r *run) judgeTimeout(a *dispatch.Attempt) dispatch.Outcome {
-	o := dispatch.Outcome{Kind: dispatch.Failed, Cause: ErrTimeout, Err: "attempt timed out after " + a.Timeout().String()}
+	o := dispatch.Outcome{Kind: history.Failed, Cause: ErrTimeout, Err: "attempt timed out after " + a.Timeout().String()}
 	_, _, steps := a.Ending()
 	o.Step = journal.Of(steps).Interrupted()
 	if !loop.Guarded(func() {
@@ -125,7 +126,7 @@ func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Out
 		return r.judgeWait(cause, a, s.FailureBesideWait(err), wait)
 	}
 	if err == nil && !completing {
-		return dispatch.Outcome{Kind: dispatch.Succeeded}
+		return dispatch.Outcome{Kind: history.Succeeded}
 	}
 	if err == nil {
 		err = dispatch.ErrNotCommitted // The recorder ignores it if the row shows that the transaction was committed.
@@ -136,13 +137,13 @@ func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Out
 // judgeWait returns the outcome of a run that has begun to wait. failure is the error of a step that ran alongside the
 // wait, or nil.
 func (r *run) judgeWait(cause error, a *dispatch.Attempt, failure error, wait *dispatch.Wait) dispatch.Outcome {
-	waits := dispatch.Outcome{Kind: dispatch.Snoozed, Delay: max(time.Until(wait.Until), minRetry), Cause: wait.Snooze, Wait: wait}
+	waits := dispatch.Outcome{Kind: history.Snoozed, Delay: max(time.Until(wait.Until), minRetry), Cause: wait.Snooze, Wait: wait}
 	waits.Err = r.reportBlocked(a)
 	if failure == nil {
 		return waits
 	}
 	o := r.judgeFailure(cause, a, failure)
-	if polls := o.Kind == dispatch.Snoozed && o.Hold == 0; polls { // a signal must still end the wait
+	if polls := o.Kind == history.Snoozed && o.Hold == 0; polls { // a signal must still end the wait
 		waits.Delay = min(waits.Delay, o.Delay)
 		return waits
 	}
@@ -183,7 +184,7 @@ func (r *run) judgeFailure(cause error, a *dispatch.Attempt, err error) (o dispa
 }
 
 func defaultFailure(a *dispatch.Attempt, err error, text string) dispatch.Outcome {
-	return dispatch.Outcome{Kind: dispatch.Failed, Delay: defaultBackoff.delay(a.Attempts()), Err: text, Cause: err}
+	return dispatch.Outcome{Kind: history.Failed, Delay: defaultBackoff.delay(a.Attempts()), Err: text, Cause: err}
 }
 
 func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text string) (o dispatch.Outcome) {
@@ -194,24 +195,24 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 	_, isPermanent := errors.AsType[*PermanentError](err)
 	switch {
 	case isPermanent:
-		o.Kind = dispatch.Dead
+		o.Kind = history.Dead
 	case isLimited:
-		o.Kind = dispatch.Snoozed
+		o.Kind = history.Snoozed
 		o.Delay = min(max(limited.Delay, minRetry), maxDelay)
 		o.Hold = o.Delay
 	case isSnooze:
-		o.Kind = dispatch.Snoozed
+		o.Kind = history.Snoozed
 		o.Err = ""
 		o.Delay = min(max(snooze.Delay, minRetry), maxDelay)
 	case errors.Is(err, ErrCancelled):
-		o.Kind = dispatch.Cancelled
+		o.Kind = history.Cancelled
 	case cause == ErrShutdown || cause == ErrLeaseLost:
-		o.Kind = dispatch.Released
+		o.Kind = history.Released
 	case r.isOutage(a, err):
-		o.Kind = dispatch.Setback
+		o.Kind = history.Setback
 		o.Delay = r.delay(a, a.UsedSetbacks()+1, err)
 	default:
-		o.Kind = dispatch.Failed
+		o.Kind = history.Failed
 		o.Delay = r.delay(a, a.Attempts(), err)
 		if hold, ok := errors.AsType[*bridge.HoldError](err); ok {
 			o.Hold = hold.For

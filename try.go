@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -233,14 +234,11 @@ func (c *stepCall[T]) failure(e details.Entry) *StepError {
 	return &StepError{Step: c.key.Name, Tries: e.Tries, Message: e.Error}
 }
 
-// triedOutcome is the Outcome of a failed try in a job's history.
-const triedOutcome = "tried"
-
 // waitedIn reports whether the run with this number, which must be the latest one that has ended, has ended with a
 // wait. Any other end adds an entry to the history.
 func (j *Job) waitedIn(run int) bool {
 	last := j.lastEntry()
-	return last.Outcome == triedOutcome || last.Run < run
+	return last.Outcome == history.Tried || last.Run < run
 }
 
 func (c *stepCall[T]) tryWithoutWorker(ctx context.Context, o TryOptions) (v T, failed *StepError, err error) {

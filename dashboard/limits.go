@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -132,7 +133,7 @@ var rateLimitedSQL = `
 select x.id
 from rebase.limits l
 cross join lateral (
-  select p.id, ` + schema.LastEntry("p") + ` as last
+  select p.id, ` + history.LastEntry("p") + ` as last
   from rebase.jobs p
   where p.finished_at is null and p.crashes = 0 and p.task = l.task and p.lane = l.lane and p.run_at > now() and p.run_at < l.held_until + interval '1 min'
   order by p.run_at desc, p.id desc

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/insert"
@@ -85,7 +86,7 @@ func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int
 		return nil, err
 	}
 	a.Outcome = o
-	if o.Kind == dispatch.Cancelled { // the statement that records this also publishes it
+	if o.Kind == history.Cancelled { // the statement that records this also publishes it
 		if err := run.Subscribe(ctx, tx, insert.CancelledTopic+task); err != nil {
 			return nil, fmt.Errorf("record the result of job %d: %w", a.ID, err)
 		}
@@ -134,7 +135,7 @@ func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string, id int
 		return nil, fmt.Errorf("claim: %w", err)
 	}
 	for i := range claim.Attempts {
-		if o := claim.Attempts[i].Outcome; o.Kind == dispatch.Broken {
+		if o := claim.Attempts[i].Outcome; o.Kind == history.Broken {
 			return nil, fmt.Errorf("claim: %s", o.Err)
 		}
 	}

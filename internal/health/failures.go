@@ -9,7 +9,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
-	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/store/symptom"
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 	"github.com/rebasejobs/rebase/webhook"
@@ -29,17 +29,11 @@ func (st *state) compareWorkers() string {
 // failed reports whether the latest run of an unfinished job has failed. It skips the runs that shutdowns have
 // interrupted.
 func failed(j *rebase.Job) bool {
-	runs := j.Runs
-	for _, a := range slices.Backward(j.History) {
-		switch a.Outcome {
-		case schema.Edited:
-		case "released":
-			runs--
-		default:
-			return a.Run >= runs-1 && a.Outcome != "snoozed"
-		}
+	entries := make([]history.Entry, len(j.History))
+	for i, a := range j.History {
+		entries[i] = history.Entry{Run: a.Run, Outcome: a.Outcome}
 	}
-	return j.Attempts > 0 && j.Status == rebase.StatusPending
+	return history.LatestRunFailed(entries, j.Runs, j.Attempts > 0 && j.Status == rebase.StatusPending)
 }
 
 // interrupted reports whether shutdowns have interrupted the latest runs of a job, in a task that has failing jobs.
@@ -47,9 +41,9 @@ func failed(j *rebase.Job) bool {
 func (st *state) interrupted(j *rebase.Job) bool {
 	runs := 0
 	for _, a := range slices.Backward(j.History) {
-		if a.Outcome == "released" {
+		if a.Outcome == history.Released {
 			runs++
-		} else if a.Outcome != schema.Edited {
+		} else if a.Outcome != history.Edited {
 			break
 		}
 	}

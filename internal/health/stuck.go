@@ -7,6 +7,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/symptom"
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
@@ -56,7 +57,7 @@ func (st *state) stuck(t rebase.TaskStats) Finding {
 		f.Rest = with(x.Job.LastError) + "."
 		f.Next = "Fix the cause. If its payload is wrong, edit the job."
 		f.cause = failuresOf(t.Task)
-		crashed := slices.ContainsFunc(x.Job.History, func(a rebase.Attempt) bool { return a.Outcome == "crashed" })
+		crashed := slices.ContainsFunc(x.Job.History, func(a rebase.Attempt) bool { return a.Outcome == history.Crashed })
 		if !crashed { // the figures lack crashes
 			st.noteRecovery(&f, t)
 		}

@@ -48,13 +48,6 @@ func DecodeMeta(column []byte, meta *map[string]string) error {
 	return err
 }
 
-// The outcomes of the entries that Queue.MarkSucceeded, Queue.Edit and Queue.Restart add to a job's history.
-const (
-	Marked    = "marked"
-	Edited    = "edited"
-	Restarted = "restarted"
-)
-
 // RejectedKey is the member of rebase.workers.limits that lists the jobs whose claims the database rejects. The other
 // members are tasks, and no task has this name. RejectedKeySQL is the SQL literal.
 const (

@@ -2,6 +2,8 @@
 // use.
 package schema
 
+import "github.com/rebasejobs/rebase/internal/history"
+
 // ClaimColumns are the columns of rebase.jobs that a claim returns, in the order in which they are read. The worker
 // knows the others.
 const ClaimColumns = beforePayload + `j.payload` + afterPayload
@@ -132,16 +134,11 @@ const History = `(case
       when pg_catalog.jsonb_array_length(j.history) operator(pg_catalog.>=) 20 then j.history operator(pg_catalog.-) 0
       else j.history end)`
 
-// LastEntry is the latest entry in the history of a job that is not an edit, or null. job is an alias of rebase.jobs.
-func LastEntry(job string) string {
-	return `(jsonb_path_query_array(` + job + `.history, '$[*] ? (@.outcome != "` + Edited + `")') -> -1)`
-}
-
 // Reopened are the assignments that make the finished job j pending again. A dead letter keeps a later time that an
 // edit has set.
 const Reopened = `status = 'pending', dead = false, fence = 0, attempts = 0, crashes = 0, setbacks = 0, finished_at = null,
     started_at = null, locked_until = null, updated_at = now(),
-    run_at = case when j.dead and j.history -> -1 ->> 'outcome' = '` + Edited + `' then greatest(j.run_at, now()) else now() end`
+    run_at = case when j.dead and j.history -> -1 ->> 'outcome' = '` + history.Edited + `' then greatest(j.run_at, now()) else now() end`
 
 // Limiting selects those rows o of rebase.limits that apply now.
 const Limiting = `(o.slots is not null or o.jobs is not null or o.paused or o.held_until > now())`

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/history"
 )
 
 // The history of a job in words. The row has entries only for attempts that have ended, so the last step follows from
@@ -23,25 +24,25 @@ type Step struct {
 
 // outcomes are the entries of a history in words, with their marks. See rebase.Attempt.
 var outcomes = map[string]Step{
-	"succeeded": {Mark: "succeeded", Text: "succeeded"},
-	"failed":    {Mark: "failed", Text: "failed"},
-	"dead":      {Mark: "failed", Text: "failed for good"},
-	"tried":     {Mark: "watch"},
-	"snoozed":   {Mark: "later", Text: "was snoozed", Note: "The handler postponed the job. No attempt was used."},
-	"restarted": {Mark: "watch", Text: "was restarted", Note: "No attempt was used."},
-	"cancelled": {Mark: "cancelled", Text: "was cancelled"},
-	"setback":   {Mark: "watch", Text: "was stopped by the database", Note: "No attempt was used."},
-	"released":  {Mark: "cancelled", Text: "was put back", Note: "The worker shut down. No attempt was used."},
-	"crashed":   {Mark: "failed", Text: "ended without a result", Note: "The worker died or was cut off, or an operator reclaimed its jobs."},
-	"broken":    {Mark: "failed", Text: "could not start", Note: "The worker could not read the job."},
-	"marked":    {Mark: "succeeded", Text: "marked as succeeded"},
-	"edited":    {Mark: "pending", Text: "edited"},
+	history.Succeeded: {Mark: "succeeded", Text: "succeeded"},
+	history.Failed:    {Mark: "failed", Text: "failed"},
+	history.Dead:      {Mark: "failed", Text: "failed for good"},
+	history.Tried:     {Mark: "watch"},
+	history.Snoozed:   {Mark: "later", Text: "was snoozed", Note: "The handler postponed the job. No attempt was used."},
+	history.Restarted: {Mark: "watch", Text: "was restarted", Note: "No attempt was used."},
+	history.Cancelled: {Mark: "cancelled", Text: "was cancelled"},
+	history.Setback:   {Mark: "watch", Text: "was stopped by the database", Note: "No attempt was used."},
+	history.Released:  {Mark: "cancelled", Text: "was put back", Note: "The worker shut down. No attempt was used."},
+	history.Crashed:   {Mark: "failed", Text: "ended without a result", Note: "The worker died or was cut off, or an operator reclaimed its jobs."},
+	history.Broken:    {Mark: "failed", Text: "could not start", Note: "The worker could not read the job."},
+	history.Marked:    {Mark: "succeeded", Text: "marked as succeeded"},
+	history.Edited:    {Mark: "pending", Text: "edited"},
 }
 
 // Cause returns the error of an attempt. A crash is stored as "lease expired", even if a lock file or Reclaim has ended
 // the lease.
 func Cause(a rebase.Attempt) string {
-	if a.Outcome == "crashed" && !a.StartedAt.IsZero() {
+	if a.Outcome == history.Crashed && !a.StartedAt.IsZero() {
 		return outcomes[a.Outcome].Note
 	}
 	return a.Error
@@ -58,7 +59,7 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 			s = Step{Mark: "pending", Text: a.Outcome}
 		}
 		snoozes++
-		if a.Outcome != "snoozed" {
+		if a.Outcome != history.Snoozed {
 			snoozes = 0
 		} else if snoozes > 1 { // the latest of them stands for all
 			list = list[:len(list)-1]
@@ -69,19 +70,19 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 		s.Worker = a.Worker
 		s.Error = a.Error
 		switch {
-		case a.Outcome == "marked", a.Outcome == "edited":
+		case a.Outcome == history.Marked, a.Outcome == history.Edited:
 			s.Note = a.Error
 			s.Error = ""
-		case a.Outcome == "cancelled" && a.StartedAt.IsZero():
+		case a.Outcome == history.Cancelled && a.StartedAt.IsZero():
 			s.Text = "cancelled"
-		case a.Outcome == "tried":
+		case a.Outcome == history.Tried:
 			s.Text = fmt.Sprintf("a try of step %q failed", a.Step)
 		case a.Step != "":
 			s.Text = fmt.Sprintf("attempt %d, in step %q, %s", a.Attempt, a.Step, s.Text)
 		default:
 			s.Text = fmt.Sprintf("attempt %d %s", a.Attempt, s.Text)
 		}
-		if a.Outcome == "crashed" {
+		if a.Outcome == history.Crashed {
 			s.Note = "The job was taken back at " + a.EndedAt.UTC().Format(time.TimeOnly) + " UTC. " + s.Note
 		}
 		if Cause(a) != a.Error {
@@ -103,15 +104,15 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 		list = append(list, Step{Mark: "later", Text: "waits for other jobs"})
 	case Endless(now, j):
 		list = append(list, Step{Mark: "later", Text: "continues when its wait ends"})
-	case j.Status == rebase.StatusPending && j.RunAt.After(now) && last == "tried":
+	case j.Status == rebase.StatusPending && j.RunAt.After(now) && last == history.Tried:
 		list = append(list, Step{At: j.RunAt, Mark: "later", Text: "continues in " + Age(j.RunAt.Sub(now))})
 	case j.Status == rebase.StatusPending && j.RunAt.After(now):
 		list = append(list, Step{At: j.RunAt, Mark: "later", Text: fmt.Sprintf("attempt %d of %d is due in %s", j.Attempts+1, j.MaxAttempts, Age(j.RunAt.Sub(now)))})
-	case j.Status == rebase.StatusPending && last == "crashed": // it keeps its RunAt, which is before the crash
+	case j.Status == rebase.StatusPending && last == history.Crashed: // it keeps its RunAt, which is before the crash
 		list = append(list, Step{Mark: "pending", Text: fmt.Sprintf("attempt %d of %d is due", j.Attempts+1, j.MaxAttempts)})
 	case j.Status == rebase.StatusPending:
 		list = append(list, Step{At: j.RunAt, Mark: "pending", Text: fmt.Sprintf("attempt %d of %d is due", j.Attempts+1, j.MaxAttempts)})
-	case j.Status == rebase.StatusSucceeded && last != "succeeded" && last != "marked":
+	case j.Status == rebase.StatusSucceeded && last != history.Succeeded && last != history.Marked:
 		s := Step{At: *j.FinishedAt, Mark: "succeeded", Text: fmt.Sprintf("attempt %d succeeded", max(j.Attempts, 1)), Worker: j.LockedBy}
 		if j.StartedAt != nil {
 			s.After = j.FinishedAt.Sub(*j.StartedAt)
@@ -126,6 +127,6 @@ const RanBeforeTheMark = "had already run and succeeded, so it is not marked. If
 
 // SucceededByRunning reports whether the job has succeeded because its handler did, and not because it was marked.
 func SucceededByRunning(j *rebase.Job) bool {
-	marked := len(j.History) > 0 && j.History[len(j.History)-1].Outcome == "marked"
+	marked := len(j.History) > 0 && j.History[len(j.History)-1].Outcome == history.Marked
 	return j.Status == rebase.StatusSucceeded && !marked
 }

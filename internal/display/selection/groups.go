@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -100,19 +101,17 @@ func (r *Reader) Groups(ctx context.Context, task string, since time.Time) ([]*G
 }
 
 // retriesSQL relies on jobs_unfinished, and examines $3 jobs of the task $2. In each lane, retries are due after the
-// jobs that have not run. It leaves out jobs that have snoozed or waited since their failure. A wait adds no entry to
-// the history.
+// jobs that have not run.
 var retriesSQL = `
 select x.id, x.task, x.lane, coalesce(left(x.last_error, 4000), ''), x.updated_at
 from (
-  select p.id, p.task, p.lane, p.last_error, p.updated_at, p.status, p.attempts, p.runs, ` + schema.LastEntry("p") + ` as last
+  select p.id, p.task, p.lane, p.last_error, p.updated_at, p.status, p.attempts, p.runs, ` + history.LastEntry("p") + ` as last
   from rebase.jobs p
   where p.finished_at is null and p.crashes = 0 and p.task = $2 and p.run_at < ` + schema.Parked + `
   order by p.task desc, p.lane desc, p.run_at desc, p.id desc
   limit $3
 ) x
-where x.status = 'pending' and (x.attempts > 0 or x.last ->> 'outcome' in ('tried', 'setback'))
-and (x.last is null or x.last ->> 'outcome' <> 'snoozed' and x.last ->> 'run' = x.runs::text)
+where x.status = 'pending' and ` + history.RetriesItsError("x", "x.last") + `
 order by x.updated_at desc
 limit $1`
 

@@ -3,6 +3,7 @@ package listing
 import (
 	"context"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -66,16 +67,14 @@ func waitSQL(a schema.Access) string {
       when x.parked then '` + ForJobs + `'
       when x.name = '' then '` + ForChildren + `'
       when x.name is not null then case when ` + sleepsSQL(a, "j.id", "x.name") + ` then '` + ForSleep + `' else '` + ForSignal + `' end
-      when x.outcome = 'tried' then '` + ForRetry + `'
-      when x.outcome = 'snoozed' then '` + ForTime + `'
-      when j.attempts > 0 or j.crashes <> 0 or j.setbacks > 0 then '` + ForRetry + `'
+      when ` + history.AwaitsRetry("j", "x.outcome") + ` then '` + ForRetry + `'
       else '` + ForTime + `'
     end as kind, x.name, c.sequence
   from (select) one
   left join lateral (select p.sequence, p.place, p.after, p.awaits, p.due from rebase.conditions p where j.detailed and p.id = j.id limit 1) c on true
   cross join lateral (
     select j.detailed and j.run_at = ` + schema.Parked + ` as parked, case when c.due = j.run_at then c.awaits end as name,
-      ` + schema.LastEntry("j") + ` ->> 'outcome' as outcome
+      ` + history.LastEntry("j") + ` ->> 'outcome' as outcome
   ) x
   where j.status = 'pending' and j.run_at > now()
   offset 0)`

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/listing"
@@ -16,28 +17,6 @@ const (
 	sampledJobs = 1000 // over all tasks; each task has at least a hundredth of them
 	manyRuns    = 20   // a job that has run this often without progress goes round in circles
 )
-
-// failedSinceSQL returns, for the job j whose latest ended run has the number run, how many runs in a row have had an
-// error, and when the first of them started. A run that a shutdown has interrupted neither counts nor ends the row, and
-// "interrupted" lists the starts of such runs. "uninterrupted" is the start of the latest other run. A wait adds no
-// entry to the history, but has a number. A run has an entry for each failed try. Users can change the history, so
-// nothing is cast.
-func failedSinceSQL(run string) string {
-	return `(
-  select (count(distinct h.back) filter (where h.failed))::int as failures, coalesce(min(h.started) filter (where h.failed), '') as since,
-    coalesce(min(h.back) filter (where h.failed) = min(h.back) filter (where not h.released), false) as latest,
-    (array_agg(h.outcome order by h.back, h.outcome desc) filter (where h.failed))[1] as outcome,
-    case when bool_or(h.back = 1 and (h.failed or h.released)) then array_agg(coalesce(h.started, '')) filter (where h.released) end as interrupted,
-    max(h.started) filter (where not h.released) as uninterrupted
-  from (
-    select v.entry -> 'run' as run, v.entry ->> 'started_at' as started, o.outcome, dense_rank() over (order by v.entry -> 'run' desc) as back,
-      o.outcome = 'released' as released, o.outcome <> 'released' and v.entry ->> 'error' <> '' as failed
-    from jsonb_array_elements(case when jsonb_typeof(j.history) = 'array' then j.history end) v (entry)
-    cross join lateral (select v.entry ->> 'outcome' as outcome) o
-    where o.outcome not in ('` + schema.Edited + `', 'cancelled') and v.entry -> 'run' <= to_jsonb(` + run + `)
-  ) h
-  where h.run = to_jsonb(` + run + ` - h.back + 1))`
-}
 
 // timeOr returns a time of the history, or a default.
 func timeOr(text string, otherwise time.Time) time.Time {
@@ -128,7 +107,7 @@ from unnest($1::bigint[]) i (id)
 cross join lateral (select p.*, p.xmax = p.xmin as replaced from rebase.jobs p where p.id = i.id and p.finished_at is null limit 1) j
 cross join lateral (select ` + pausedSQL(a, "j.task", "j.lane") + ` as paused offset 0) z
 left join lateral (select k.awaits from ` + a.Rows(schema.Conditions) + ` k where ` + schema.Detailed + ` and k.id = j.id and k.due = j.run_at limit 1) c on true
-cross join lateral ` + failedSinceSQL(`j.runs - (j.status = 'running')::int`) + ` f`
+cross join lateral ` + history.FailedSince(`j.runs - (j.status = 'running')::int`) + ` f`
 }
 
 // readReturned chooses among the jobs that Stats has counted. In a capped task, those belong to the first lanes by
@@ -180,7 +159,7 @@ from (
   group by x.task
 ) d
 cross join lateral (select p.history, p.runs from rebase.jobs p where p.dead and p.finished_at = d.newest and p.task = d.task limit 1) j
-cross join lateral ` + failedSinceSQL(`j.runs`) + ` f`
+cross join lateral ` + history.FailedSince(`j.runs`) + ` f`
 
 // deadLanesSQL reads the lanes of the latest dead letters by jobs_dead.
 const deadLanesSQL = `

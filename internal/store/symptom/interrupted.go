@@ -33,7 +33,7 @@ func (in *interruptions) advanced() time.Time {
 	return at
 }
 
-// interruptionsSQL returns the fields of interruptions for the job j and its row f of failedSinceSQL. It relies on the
+// interruptionsSQL returns the fields of interruptions for the job j and its row f of history.FailedSince. It relies on the
 // primary keys.
 //
 // A handler that begins again in each run also reports progress, and only its latest report is stored. So after many

@@ -25,7 +25,7 @@ var layers = []string{
 	"schema",
 	"pg payload cron migrations",
 	"worker/dispatch", // the jobs that a worker holds, which all layers pass around
-	"lease loop",
+	"history lease loop",
 }
 
 // upward are the imports that may break the order.

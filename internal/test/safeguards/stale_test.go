@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/test/harness"
@@ -51,7 +52,7 @@ var staleWrites = []staleWrite{
 	{name: "permanent failure", send: staleOutcome(rebase.Permanent(harness.ErrBoom))},
 	{name: "snooze", send: staleOutcome(rebase.Snooze(time.Hour))},
 	{name: "release", send: func(s *staleScene) error {
-		s.old.Dispatcher.Finish(s.holds[0].Attempt, dispatch.Outcome{Kind: dispatch.Released}, time.Now())
+		s.old.Dispatcher.Finish(s.holds[0].Attempt, dispatch.Outcome{Kind: history.Released}, time.Now())
 		return s.old.Record()
 	}},
 	{name: "result", waits: true, send: func(s *staleScene) error {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/upkeep"
@@ -76,21 +77,21 @@ func (w *Writer) Add(list []*dispatch.Attempt) {
 }
 
 func (s *Sum) count(a *dispatch.Attempt) {
-	if a.Recorded == "" || a.Recorded == dispatch.Released || a.Began().IsZero() {
+	if a.Recorded == "" || a.Recorded == history.Released || a.Began().IsZero() {
 		return
 	}
 	switch a.Recorded {
-	case dispatch.Succeeded:
+	case history.Succeeded:
 		s.Succeeded++
-	case dispatch.Failed, dispatch.Setback:
+	case history.Failed, history.Setback:
 		s.Retried++
-	case dispatch.Snoozed:
+	case history.Snoozed:
 		refused := a.Outcome.Hold > 0
 		tried := a.Outcome.Wait != nil && a.Outcome.Wait.Timer
 		if refused || tried {
 			s.Retried++
 		}
-	case dispatch.Dead:
+	case history.Dead:
 		s.Dead++
 	}
 	wait, run := a.Times()

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
@@ -107,7 +108,7 @@ func (l *Lost) giveBack(ctx context.Context) error {
 func (l *Lost) recover(c *dispatch.Claim, sent time.Time, ids []int64) {
 	c.Attempts = make([]dispatch.Attempt, len(ids))
 	for i, id := range ids {
-		c.Attempts[i] = dispatch.Attempt{ID: id, Outcome: dispatch.Outcome{Kind: dispatch.Released}}
+		c.Attempts[i] = dispatch.Attempt{ID: id, Outcome: dispatch.Outcome{Kind: history.Released}}
 	}
 	l.Dispatcher.Recover(sent, c)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -150,7 +151,7 @@ func (b *batch) read(rows pgx.Rows, readJob Reader, details bool) error {
 		runAt, at, err := readJob(rows, a)
 		if err != nil {
 			b.broken = append(b.broken, err)
-			a.Outcome = dispatch.Outcome{Kind: dispatch.Broken, Err: payload.ErrorText(err)}
+			a.Outcome = dispatch.Outcome{Kind: history.Broken, Err: payload.ErrorText(err)}
 		} else {
 			b.at = at
 		}
@@ -201,7 +202,7 @@ func (b *batch) count() {
 		top := b.tops[lane]
 		for ; i < len(jobs) && jobs[i].Task == lane.Task && jobs[i].Lane == lane.Name; i++ {
 			key := floor.Key{At: b.runAts[i], ID: jobs[i].ID}
-			if jobs[i].Outcome.Kind != dispatch.Broken && top.Less(key) {
+			if jobs[i].Outcome.Kind != history.Broken && top.Less(key) {
 				top = key
 			}
 		}

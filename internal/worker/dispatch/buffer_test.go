@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
@@ -24,7 +25,7 @@ func oneSlot(tasks []*dispatch.Task, jobs ...dispatch.Attempt) (d *dispatch.Disp
 	return d, first
 }
 
-var success = dispatch.Outcome{Kind: dispatch.Succeeded}
+var success = dispatch.Outcome{Kind: history.Succeeded}
 
 func TestBufferedJobsStartByPriorityAndEqualOnesTakeTurns(t *testing.T) {
 	t.Parallel()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
@@ -40,7 +41,7 @@ func inBubble(t *testing.T, timeout time.Duration, test func(*testing.T, *timed)
 			for ctx.Err() == nil {
 				late, next := d.Expire(time.Now())
 				for _, a := range late {
-					d.TimedOut(a, dispatch.Outcome{Kind: dispatch.Failed})
+					d.TimedOut(a, dispatch.Outcome{Kind: history.Failed})
 				}
 				d.AwaitExpiry(next, ctx.Done())
 			}
@@ -87,7 +88,7 @@ func TestATimeoutFreesTheSlotAlthoughTheHandlerContinues(t *testing.T) {
 		_, ctx := d.claim(dispatch.Row{}, dispatch.Row{})
 		d.becomes(t, timeout+timeout/1000, func() bool { return len(d.started) == 1 })
 		require.Equal(t, errTimeout, context.Cause(ctx))
-		require.True(t, d.writes(dispatch.Failed))
+		require.True(t, d.writes(history.Failed))
 	})
 }
 
@@ -97,7 +98,7 @@ func TestWithPerStepProgressRestartsTheTimeout(t *testing.T) {
 		a, ctx := d.claim(dispatch.Row{})
 		time.Sleep(3 * time.Second)
 		a.Renew()
-		d.becomes(t, (3+4)*time.Second, func() bool { return d.writes(dispatch.Failed) })
+		d.becomes(t, (3+4)*time.Second, func() bool { return d.writes(history.Failed) })
 		require.Equal(t, errTimeout, context.Cause(ctx))
 	})
 }
@@ -116,7 +117,7 @@ func TestAJobWaitsUntilItsEarliestTryWhicheverHasFailedFirst(t *testing.T) {
 func TestABufferedJobIsGivenBackIfItDoesNotStartSoon(t *testing.T) {
 	inBubble(t, 0, func(t *testing.T, d *timed) {
 		d.claim(dispatch.Row{}, dispatch.Row{})
-		d.becomes(t, 300*time.Millisecond, func() bool { return d.writes(dispatch.Released) })
+		d.becomes(t, 300*time.Millisecond, func() bool { return d.writes(history.Released) })
 	})
 }
 
@@ -159,7 +160,7 @@ func TestAHandlerWhoseLeaseWasNotRenewedKeepsItsSlotAndItsOutcome(t *testing.T) 
 		d.Unlock()
 		require.Zero(t, free)
 		d.Finish(a, success, time.Now())
-		require.True(t, d.writes(dispatch.Succeeded))
+		require.True(t, d.writes(history.Succeeded))
 	})
 }
 
@@ -195,8 +196,8 @@ func TestAJobIsIsolatedForAQuarterOfTheLease(t *testing.T) {
 func TestADoubtfulFailureIsKeptBeforeItIsWritten(t *testing.T) {
 	inBubble(t, 0, func(t *testing.T, d *timed) {
 		a, _ := d.claim(dispatch.Row{})
-		d.Finish(a, dispatch.Outcome{Kind: dispatch.Failed, Doubtful: true, Setback: time.Minute}, time.Now())
-		d.becomes(t, d.FailureDelay, func() bool { return d.writes(dispatch.Failed) })
+		d.Finish(a, dispatch.Outcome{Kind: history.Failed, Doubtful: true, Setback: time.Minute}, time.Now())
+		d.becomes(t, d.FailureDelay, func() bool { return d.writes(history.Failed) })
 	})
 }
 
@@ -207,9 +208,9 @@ func TestADoubtfulFailureIsFreeIfTheWorkersConnectionBrokeRecently(t *testing.T)
 		cut  time.Duration
 		kind string
 	}{
-		"15 minutes before":         {-15 * time.Minute, dispatch.Failed},
-		"a moment later":            {-15*time.Minute + time.Nanosecond, dispatch.Setback},
-		"while the failure is kept": {time.Second / 2, dispatch.Setback},
+		"15 minutes before":         {-15 * time.Minute, history.Failed},
+		"a moment later":            {-15*time.Minute + time.Nanosecond, history.Setback},
+		"while the failure is kept": {time.Second / 2, history.Setback},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, 0, func(t *testing.T, d *timed) {
@@ -220,7 +221,7 @@ func TestADoubtfulFailureIsFreeIfTheWorkersConnectionBrokeRecently(t *testing.T)
 					return d.began.Add(c.cut)
 				}
 				a, _ := d.claim(dispatch.Row{})
-				d.Finish(a, dispatch.Outcome{Kind: dispatch.Failed, Doubtful: true, Setback: time.Minute}, time.Now())
+				d.Finish(a, dispatch.Outcome{Kind: history.Failed, Doubtful: true, Setback: time.Minute}, time.Now())
 				time.Sleep(d.FailureDelay)
 				require.True(t, d.writes(c.kind))
 			})
@@ -232,7 +233,7 @@ func TestAShutdownGivesBackABufferedJobImmediately(t *testing.T) {
 	inBubble(t, 0, func(t *testing.T, d *timed) {
 		d.claim(dispatch.Row{}, dispatch.Row{})
 		d.Stop()
-		require.True(t, d.writes(dispatch.Released))
+		require.True(t, d.writes(history.Released))
 	})
 }
 
@@ -241,7 +242,7 @@ func TestAShutdownGivesBackTheJobOfAClaimWhoseReplyArrivesLater(t *testing.T) {
 		d.Stop()
 		d.Receive(d.began, &dispatch.Claim{Token: 1, Attempts: []dispatch.Attempt{{Task: "a"}}})
 		require.Empty(t, d.started)
-		require.True(t, d.writes(dispatch.Released))
+		require.True(t, d.writes(history.Released))
 	})
 }
 
@@ -270,7 +271,7 @@ func TestRateLimitedAlsoStopsTheJobsOfAClaimWhoseReplyArrivesLater(t *testing.T)
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, 0, func(t *testing.T, d *timed) {
 				d.Receive(d.began, &dispatch.Claim{Token: 1, Attempts: []dispatch.Attempt{{Task: "a", Lane: c.limited}}})
-				d.Finish(<-d.started, dispatch.Outcome{Kind: dispatch.Snoozed, Hold: time.Minute}, time.Now())
+				d.Finish(<-d.started, dispatch.Outcome{Kind: history.Snoozed, Hold: time.Minute}, time.Now())
 				d.Receive(d.began, &dispatch.Claim{Token: 2, Attempts: []dispatch.Attempt{{Task: "a", Lane: c.next}}})
 				require.Equal(t, c.starts, len(d.started) == 1)
 			})

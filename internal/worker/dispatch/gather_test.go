@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -20,7 +21,7 @@ func TestOnlyAPlainSuccessThatNothingNeedsWaitsForOthers(t *testing.T) {
 		waits    bool
 	}{
 		"plain":          {job: dispatch.Attempt{Row: plain}, outcome: success, waits: true},
-		"a failure":      {job: dispatch.Attempt{Row: plain}, outcome: dispatch.Outcome{Kind: dispatch.Failed}},
+		"a failure":      {job: dispatch.Attempt{Row: plain}, outcome: dispatch.Outcome{Kind: history.Failed}},
 		"a key":          {job: dispatch.Attempt{Row: dispatch.Row{Plain: true, Keyed: true}}, outcome: success},
 		"details":        {job: dispatch.Attempt{Row: dispatch.Row{Plain: true, Detailed: true}}, outcome: success},
 		"a limited lane": {job: dispatch.Attempt{Row: plain, Lane: "x"}, outcome: success},

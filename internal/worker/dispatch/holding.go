@@ -1,6 +1,10 @@
 package dispatch
 
-import "time"
+import (
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/history"
+)
 
 // A Holding lists what a worker holds at a moment, for a renewal.
 type Holding struct {
@@ -50,7 +54,7 @@ func (d *Dispatcher) Renewed(kept []int64, mismatches []FenceMismatch, sent time
 		case s.Recorded():
 			// CompleteTx or a round whose reply was lost has recorded the result. The handler or the recorder will
 			// find out.
-		case a.state == finished && a.Outcome.Kind == Released: // it was given back, and the reply was lost
+		case a.state == finished && a.Outcome.Kind == history.Released: // it was given back, and the reply was lost
 			d.settle(a)
 		default:
 			d.lose(a, s.event())
@@ -86,7 +90,7 @@ func (d *Dispatcher) lose(a *Attempt, event string) {
 }
 
 func (c *Causes) of(event string) error {
-	if event == Cancelled {
+	if event == history.Cancelled {
 		return c.Cancelled
 	}
 	return c.LeaseLost
@@ -96,9 +100,9 @@ func (c *Causes) of(event string) error {
 func (d *Dispatcher) reportLost(a *Attempt, event string) {
 	cause := d.Causes.of(event)
 	switch event {
-	case Cancelled:
+	case history.Cancelled:
 		d.Counts.Cancelled++
-	case Snoozed:
+	case history.Snoozed:
 		d.Counts.Snoozed++
 		cause = nil
 	default:

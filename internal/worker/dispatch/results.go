@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/loop"
 )
 
@@ -62,7 +63,7 @@ func (a *Attempt) WasCut() bool { return a.Claim.d.Cut().After(a.began.Add(-stal
 func (d *Dispatcher) reconsider(a *Attempt) {
 	if o := &a.Outcome; o.Setback > 0 && a.WasCut() {
 		o.Doubtful = false
-		o.Kind = Setback
+		o.Kind = history.Setback
 		o.Delay = o.Setback
 	}
 }
@@ -123,10 +124,10 @@ func (s *FenceMismatch) Recorded() bool { return s.Fence == -s.Claim.Token }
 
 func (s *FenceMismatch) event() string {
 	switch {
-	case s.Status == Cancelled:
-		return Cancelled
+	case s.Status == history.Cancelled:
+		return history.Cancelled
 	case s.Restarted:
-		return Snoozed
+		return history.Snoozed
 	}
 	return LeaseLost
 }
@@ -205,7 +206,7 @@ func (d *Dispatcher) gathers(now time.Time) bool {
 
 // plainSuccess reports whether the result is a success that needs no entry in the history.
 func (a *Attempt) plainSuccess() bool {
-	return a.Outcome.Kind == Succeeded && a.Plain && a.Crashes+a.Setbacks == 0 && !a.missed
+	return a.Outcome.Kind == history.Succeeded && a.Plain && a.Crashes+a.Setbacks == 0 && !a.missed
 }
 
 func (a *Attempt) hasDetails() bool { return a.Detailed || a.result != "" || a.progress != "" }
@@ -238,7 +239,7 @@ func (d *Dispatcher) Confirm(r *Round) {
 		switch {
 		case a.state != finished: // settled by a renewal in the meantime
 		case r.Succeeded == int64(len(r.Plain)):
-			d.conclude(r, a, Succeeded, now)
+			d.conclude(r, a, history.Succeeded, now)
 		default: // some rows were locked, or their jobs were lost: the next round reports each result
 			a.missed = true
 			b.waiting = append(b.waiting, a)
@@ -251,7 +252,7 @@ func (d *Dispatcher) Confirm(r *Round) {
 			d.conclude(r, s.Attempt, s.Status, now)
 		default:
 			d.settle(s.Attempt)
-			if s.Outcome.Kind != Released {
+			if s.Outcome.Kind != history.Released {
 				d.reportLost(s.Attempt, s.event())
 				r.Reports = append(r.Reports, Report{s.Attempt, s.event()})
 			}
@@ -277,10 +278,10 @@ func (d *Dispatcher) conclude(r *Round, a *Attempt, status string, now time.Time
 	o := &a.Outcome
 	event := o.Kind
 	switch status {
-	case Succeeded, Cancelled:
+	case history.Succeeded, history.Cancelled:
 		event = status
-	case Failed:
-		event = Dead
+	case history.Failed:
+		event = history.Dead
 	default: // pending
 		if o.Held {
 			a.task.holds[a.Lane] = now // later claims obey the table, in which an operator can end the hold
@@ -292,23 +293,23 @@ func (d *Dispatcher) conclude(r *Round, a *Attempt, status string, now time.Time
 	a.Recorded = event
 	cause := o.Cause
 	switch event {
-	case Succeeded:
+	case history.Succeeded:
 		d.Counts.Succeeded++
 		cause = nil // an error after CompleteTx is not the job's
-	case Dead:
+	case history.Dead:
 		d.Counts.Dead++
-		r.Reports = append(r.Reports, Report{a, Dead})
-	case Cancelled:
+		r.Reports = append(r.Reports, Report{a, history.Dead})
+	case history.Cancelled:
 		d.Counts.Cancelled++
-	case Failed:
+	case history.Failed:
 		d.Counts.Failed++
-		r.Reports = append(r.Reports, Report{a, Failed})
-	case Snoozed:
+		r.Reports = append(r.Reports, Report{a, history.Failed})
+	case history.Snoozed:
 		d.Counts.Snoozed++
 		cause = nil
-	case Setback:
+	case history.Setback:
 		d.Counts.Setbacks++
-		r.Reports = append(r.Reports, Report{a, Failed})
+		r.Reports = append(r.Reports, Report{a, history.Failed})
 	default: // released or broken
 		d.Counts.Released++
 		return

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
@@ -131,7 +132,7 @@ func (r *Recorder) extended(n *renewal, sent time.Time) {
 			r.Upkeep.Found(true) // an enqueue with its key may wait for this attempt
 		}
 		switch a.Event {
-		case dispatch.Cancelled:
+		case history.Cancelled:
 			r.Log.Info("rebase: a running job was cancelled", "job_id", a.ID, "task", a.Task, "attempt", a.Number, "worker", r.Worker)
 		case dispatch.LeaseLost:
 			r.Log.Warn("rebase: lease lost; the handler's context is cancelled", "job_id", a.ID, "task", a.Task, "attempt", a.Number, "worker", r.Worker)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/webhook"
@@ -261,8 +262,11 @@ func (p *Printer) history(j *rebase.Job) {
 }
 
 func outcomeCell(outcome string) cell {
-	styles := map[string]style{"succeeded": green, "marked": green, "failed": red, "dead": red, "crashed": red, "setback": yellow, "tried": yellow, "snoozed": yellow,
-		"restarted": yellow}
+	styles := map[string]style{
+		history.Succeeded: green, history.Marked: green,
+		history.Failed: red, history.Dead: red, history.Crashed: red,
+		history.Setback: yellow, history.Tried: yellow, history.Snoozed: yellow, history.Restarted: yellow,
+	}
 	return cell{Clean(outcome), styles[outcome]}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/rejected"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/stop"
@@ -73,7 +74,7 @@ func TestTheNextJobOfASeriesIsClaimedWithoutAGap(t *testing.T) {
 	f.delivers(claim, "a", "x")
 	require.Equal(t, planner.Beat, f.waits())
 
-	f.d.Finish(f.started[0], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+	f.d.Finish(f.started[0], dispatch.Outcome{Kind: history.Succeeded}, f.now)
 	round := f.d.TakeRound(f.now, 10, 1000)
 	round.Succeeded = 1
 	f.d.Confirm(round)
@@ -92,7 +93,7 @@ func TestAWorkerThatKeepsRefillingTheOnlySlotOfATaskFindsOtherLanes(t *testing.T
 	claim.Batches[0].Reply.Stop = stop.NoSlot
 	f.delivers(claim, "a", "x")
 	f.pass(200 * ms)
-	f.d.Finish(f.started[0], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+	f.d.Finish(f.started[0], dispatch.Outcome{Kind: history.Succeeded}, f.now)
 	round := f.d.TakeRound(f.now, 10, 1000)
 	round.Succeeded = 1
 	f.d.Confirm(round)
@@ -111,7 +112,7 @@ func TestAClaimIsNoRescueIfAJobOfTheLaneHasAlsoEnded(t *testing.T) {
 
 		f.pass(sec)
 		if ended {
-			f.d.Finish(f.started[0], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+			f.d.Finish(f.started[0], dispatch.Outcome{Kind: history.Succeeded}, f.now)
 			round := f.d.TakeRound(f.now, 10, 1000)
 			round.Succeeded = 1
 			f.d.Confirm(round)

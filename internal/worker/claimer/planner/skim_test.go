@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
@@ -185,7 +186,7 @@ func TestAJobThatOnlyTheFallbackPollFindsStartsQuickSkims(t *testing.T) {
 	f.Polled(poll, f.now)
 	f.delivers(f.claim(), "a", "")
 	f.pollsNothing()
-	f.d.Finish(f.started[0], dispatch.Outcome{Kind: dispatch.Succeeded}, f.now)
+	f.d.Finish(f.started[0], dispatch.Outcome{Kind: history.Succeeded}, f.now)
 	f.d.Confirm(f.d.TakeRound(f.now.Add(sec), 1, 1))
 	require.Equal(t, []time.Duration{20 * ms, 20 * ms, 40 * ms}, f.skimIntervals(3))
 	f.skimIntervals(8)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
@@ -361,10 +362,10 @@ func (k *worker) start(a *dispatch.Attempt) {
 	k.checkHandlers(k.d.Task(a.Task), 1)
 	k.after(k.w.about(cmp.Or(j.lasts, j.task.handler)), func() {
 		k.checkHandlers(k.d.Task(a.Task), -1)
-		outcome := dispatch.Outcome{Kind: dispatch.Succeeded}
+		outcome := dispatch.Outcome{Kind: history.Succeeded}
 		if j.failures > 0 {
 			j.failures--
-			outcome = dispatch.Outcome{Kind: dispatch.Failed, Delay: k.w.spread(time.Millisecond, 5*time.Second)}
+			outcome = dispatch.Outcome{Kind: history.Failed, Delay: k.w.spread(time.Millisecond, 5*time.Second)}
 		}
 		if next, _ := k.d.Finish(a, outcome, k.w.now); next != nil {
 			k.start(next)

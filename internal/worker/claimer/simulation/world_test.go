@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/throttle"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
@@ -156,11 +157,11 @@ func (w *world) end(a *dispatch.Attempt) (status string) {
 	j := a.Job.(*job)
 	j.task.running[j.lane]--
 	w.trace("job %d is %s", j.id, a.Outcome.Kind)
-	if a.Outcome.Kind == dispatch.Succeeded {
+	if a.Outcome.Kind == history.Succeeded {
 		w.unfinished--
-		return dispatch.Succeeded
+		return history.Succeeded
 	}
-	if a.Outcome.Kind == dispatch.Failed {
+	if a.Outcome.Kind == history.Failed {
 		j.runAt = w.now.Add(a.Outcome.Delay)
 		j.isolated = false
 	}

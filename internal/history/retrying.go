@@ -1,0 +1,73 @@
+package history
+
+import "slices"
+
+// "This job is retrying" has four forms, because their readers ask different questions. None of them counts an edit.
+//
+//	rule             question                               after RateLimited  after a shutdown
+//	AwaitsRetry      why is the job not due?                no                 if an attempt was used
+//	RetriesItsError  is last_error why it will run again?   no                 if an attempt was used
+//	LatestRunFailed  should a finding blame a failure?      no                 as for the run before
+//	FailedSince      for how long have its runs had errors? counts             as for the run before
+
+// AwaitsRetry is the SQL condition that a pending job, which awaits no signal and no other job, is in a backoff. job is
+// an alias of rebase.jobs, and outcome is that of its LastEntry.
+func AwaitsRetry(job, outcome string) string {
+	return `case ` + outcome + `
+        when '` + Tried + `' then true
+        when '` + Snoozed + `' then false
+        else ` + job + `.attempts > 0 or ` + job + `.crashes <> 0 or ` + job + `.setbacks > 0
+      end`
+}
+
+// RetriesItsError is the SQL condition that a pending job has failed, and has neither snoozed nor waited since. A wait
+// adds no entry, but has the number of a run. job is an alias of rebase.jobs, and last is its LastEntry.
+func RetriesItsError(job, last string) string {
+	outcome := last + ` ->> 'outcome'`
+	hasFailed := job + `.attempts > 0 or ` + outcome + ` in ('` + Tried + `', '` + Setback + `')`
+	nothingSince := last + ` is null or ` + outcome + ` <> '` + Snoozed + `' and ` + last + ` ->> 'run' = ` + job + `.runs::text`
+	return `(` + hasFailed + `) and (` + nothingSince + `)`
+}
+
+// An Entry is the part of an entry that LatestRunFailed reads.
+type Entry struct {
+	Run     int
+	Outcome string
+}
+
+// LatestRunFailed reports whether the latest run of an unfinished job has failed. runs is the job's number of runs. If
+// no entry describes a run, the result is usedAttempt.
+func LatestRunFailed(entries []Entry, runs int, usedAttempt bool) bool {
+	for _, e := range slices.Backward(entries) {
+		switch e.Outcome {
+		case Edited:
+		case Released:
+			runs--
+		default:
+			return e.Run >= runs-1 && e.Outcome != Snoozed
+		}
+	}
+	return usedAttempt
+}
+
+// FailedSince returns, for the job j whose latest ended run has the number run, how many runs in a row have had an
+// error, and when the first of them started. A run that a shutdown has interrupted neither counts nor ends the row, and
+// "interrupted" lists the starts of such runs. "uninterrupted" is the start of the latest other run. A wait adds no
+// entry to the history, but has a number. A run has an entry for each failed try. Users can change the history, so
+// nothing is cast.
+func FailedSince(run string) string {
+	return `(
+  select (count(distinct h.back) filter (where h.failed))::int as failures, coalesce(min(h.started) filter (where h.failed), '') as since,
+    coalesce(min(h.back) filter (where h.failed) = min(h.back) filter (where not h.released), false) as latest,
+    (array_agg(h.outcome order by h.back, h.outcome desc) filter (where h.failed))[1] as outcome,
+    case when bool_or(h.back = 1 and (h.failed or h.released)) then array_agg(coalesce(h.started, '')) filter (where h.released) end as interrupted,
+    max(h.started) filter (where not h.released) as uninterrupted
+  from (
+    select v.entry -> 'run' as run, v.entry ->> 'started_at' as started, o.outcome, dense_rank() over (order by v.entry -> 'run' desc) as back,
+      o.outcome = '` + Released + `' as released, o.outcome <> '` + Released + `' and v.entry ->> 'error' <> '' as failed
+    from jsonb_array_elements(case when jsonb_typeof(j.history) = 'array' then j.history end) v (entry)
+    cross join lateral (select v.entry ->> 'outcome' as outcome) o
+    where o.outcome not in ('` + Edited + `', '` + Cancelled + `') and v.entry -> 'run' <= to_jsonb(` + run + `)
+  ) h
+  where h.run = to_jsonb(` + run + ` - h.back + 1))`
+}
