@@ -43,13 +43,14 @@ const (
 // time. PostgreSQL hashes the subquery. With "= any($1)", a generic plan would compare each row with each id.
 const mineSQL = `(not s.declared or s.id in (select unnest($1::text[])))`
 
-// dueSQL relies on schedules_next.
+// dueSQL leaves out the schedules $3. It relies on schedules_next.
 const dueSQL = `
 select ` + Columns + `
 from rebase.schedules s
 where not s.paused and s.error is null
 and s.next_run_at <= now()
 and ` + mineSQL + `
+and s.id not in (select unnest($3::text[]))
 order by s.next_run_at
 limit $2`
 
@@ -152,6 +153,7 @@ type Firer struct {
 	rejectionLogged time.Time // when the rejection of a schedule was last logged
 	firstQuery      time.Time // the first query for due schedules, by the database's clock
 	unstarted       []string  // the schedules with RunOnStart that this worker has yet to fire
+	sweep           sweep
 	declaring
 
 	mu      sync.Mutex
@@ -166,10 +168,11 @@ func NewFirer(c Config) *Firer {
 
 // findings are the result of a query for due schedules.
 type findings struct {
-	due  []*Row
-	next time.Duration // the time until the next schedule is due; negative if there is none
-	more bool          // some slots of these are left for the next time
-	now  time.Time     // the database's clock
+	due      []*Row
+	next     time.Duration // the time until the next schedule is due; negative if there is none
+	more     bool          // further schedules or slots are due
+	accepted bool          // the database has accepted a round that fires some of these
+	now      time.Time     // the database's clock
 }
 
 // expect records that a schedule is due at a time of the database's clock. The zero time means never.
@@ -196,12 +199,13 @@ func (f *Firer) Do(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// FireAll fires all due schedules for RunOnce. One run is limited to a batch.
-func (f *Firer) FireAll(ctx context.Context) error {
+// FireAll fires all due schedules for RunOnce. It returns a rejection only after it has fired the other schedules.
+func (f *Firer) FireAll(ctx context.Context) (err error) {
 	f.Alone = true
 	defer func() { f.Alone = false }()
 	for {
-		if err := f.Do(ctx, time.Now()); err != nil || !f.Due(time.Now()) {
+		err = cmp.Or(err, f.Do(ctx, time.Now()))
+		if !f.Due(time.Now()) {
 			return err
 		}
 	}
@@ -222,10 +226,13 @@ func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err
 		return fireRetry, err
 	}
 	queried := time.Now()
+	found.more = len(found.due) == f.queryRows()
+	found.due = f.sweep.withoutStuck(found.due, now)
 	all, err := f.fire(ctx, found)
-	if err = f.unlessRejected(err, now); err != nil {
+	if err != nil && !pg.IsRejected(err) {
 		return fireRetry, err
 	}
+	rejection := f.unlessRejected(err, now)
 	if err = f.unlessRejected(f.start(ctx), now); err != nil {
 		return fireRetry, err
 	}
@@ -236,15 +243,26 @@ func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err
 	if found.next >= 0 {
 		wait = min(wait, max(found.next-time.Since(queried), 0)+time.Millisecond)
 	}
-	switch {
-	case !all:
-		wait = min(wait, fireRetry)
-	case len(found.due) == f.queryRows() || found.more:
-		wait = 0
-	case !maintained || len(f.unstarted) > 0:
+	if !maintained || len(f.unstarted) > 0 {
 		wait = min(wait, fireRetry)
 	}
-	return wait, nil
+	return min(wait, f.afterPage(found, all, now)), rejection
+}
+
+// afterPage returns the longest time until the next page. all reports whether each schedule of this one has moved on.
+func (f *Firer) afterPage(found *findings, all bool, now time.Time) time.Duration {
+	switch {
+	case !found.more:
+		if leftOut := f.sweep.end(); leftOut || !all {
+			return fireRetry
+		}
+		return Period
+	case found.accepted:
+		f.sweep.expire(now)
+	case !all:
+		return fireRetry // the database has rejected each round, and may do so for all pages
+	}
+	return 0
 }
 
 // limit is the time after which a run of many rounds leaves the rest to the next one. When RunOnce fires schedules at
@@ -278,7 +296,7 @@ func (f *Firer) query(ctx context.Context) (*findings, error) {
 	us := int64(-1)
 	err := f.Session.Round(ctx, f.Lease.Round(),
 		pg.Statement{SQL: nowSQL, Rows: pg.Scan(&found.now)},
-		pg.Statement{SQL: dueSQL, Args: []any{f.IDs, f.queryRows()}, Rows: Collect(&found.due)},
+		pg.Statement{SQL: dueSQL, Args: []any{f.IDs, f.queryRows(), f.sweep.stuck}, Rows: Collect(&found.due)},
 		pg.Statement{SQL: nextFireSQL, Args: []any{f.IDs}, Rows: pg.Each(func() { found.next = pg.Microseconds(&us) }, &us, &found.now)},
 		pg.Statement{SQL: pruneSlotsSQL})
 	if f.firstQuery.IsZero() {
@@ -287,9 +305,9 @@ func (f *Firer) query(ctx context.Context) (*findings, error) {
 	return found, err
 }
 
-// fire makes the jobs of the due schedules, and reports whether it could move all schedules on. found.more reports
-// whether some of them are due again. After a rejection, fewer schedules are fired in a round, down to one, until no
-// round is rejected. If there is no time for all of them, the next run continues.
+// fire makes the jobs of the due schedules, and reports whether it could move all schedules on. It sets found.more
+// if some of them are due again. After a rejection, fewer schedules are fired in a round, down to one. Quick rounds
+// raise that number again. If there is no time for all of them, the next run continues.
 func (f *Firer) fire(ctx context.Context, found *findings) (all bool, err error) {
 	good, all, err := f.plan(ctx, found)
 	if err != nil {
@@ -310,9 +328,13 @@ func (f *Firer) fire(ctx context.Context, found *findings) (all bool, err error)
 		for _, s := range good[:n] {
 			round.add(s, s.planned, f.firstQuery, found.now.UTC())
 		}
+		sent := time.Now()
 		moved, err := f.write(ctx, round)
 		switch {
 		case err == nil:
+			f.most.Grow(n, time.Since(sent), f.limit(), fireBatch)
+			f.sweep.try(good[:n]...)
+			found.accepted = true
 			good = good[n:]
 			all = all && moved
 			found.more = found.more || round.more
@@ -322,6 +344,7 @@ func (f *Firer) fire(ctx context.Context, found *findings) (all bool, err error)
 			f.most.Shrink(n)
 		default:
 			rejection = cmp.Or(rejection, fmt.Errorf("schedule %q: %w", good[0].ID, err))
+			f.sweep.try(good[0])
 			good = good[1:]
 			all = false
 		}
@@ -353,6 +376,7 @@ func (f *Firer) plan(ctx context.Context, found *findings) (good []*Row, all boo
 			continue
 		}
 		f.Log.Error("rebase: a schedule can't be fired", "schedule", s.ID, "error", err, "worker", f.Worker)
+		f.sweep.try(s)
 		broken = append(broken, pg.Statement{SQL: breakSQL, Args: []any{s.ID, payload.ErrorText(err), s.Version}})
 	}
 	if len(broken) == 0 {

@@ -143,7 +143,7 @@ func TestLookAtTenThousandSchedulesCostsWhatIsDue(t *testing.T) {
 			args    string
 			buffers int
 		}{
-			"dueSQL":        {`'{}', 100`, 60},
+			"dueSQL":        {`'{}', 100, '{}'`, 60},
 			"anySlotDueSQL": {`'{}'`, 20},
 			"nextFireSQL":   {`'{}'`, 20},
 			"pruneSlotsSQL": {``, 20},
@@ -160,7 +160,7 @@ func TestLookAtTenThousandSchedulesCostsWhatIsDue(t *testing.T) {
 			t.Logf("%s, analysed %v: %d buffers, %.2f ms", name, analysed, plan.Hit+plan.Read, plan.Time)
 		}
 	}
-	require.Contains(t, explainSchedules(t, r, "dueSQL", `'{}', 100`).Text(0), "schedules_next")
+	require.Contains(t, explainSchedules(t, r, "dueSQL", `'{}', 100, '{}'`).Text(0), "schedules_next")
 }
 
 // explainSchedules runs a statement as a worker does, and takes it back.
