@@ -168,6 +168,26 @@ func TestRunOnceRunsTheOthersAndReturnsTheErrorOfARejectedClaim(t *testing.T) {
 	require.Equal(t, 19, n)
 }
 
+func TestRunOnceReturnsARejectionEvenIfItsShutdownOutlastsTheNextTry(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.EnqueueMany("x", 7, nil)
+	r.Exec(rejections["trigger"])
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	w := r.Worker(&rebase.WorkerOptions{Concurrency: 10, ShutdownTimeout: 6 * time.Second})
+	w.Register("x", harness.UntilDone, nil)
+	result := make(chan error, 1)
+	go func() {
+		_, err := w.RunOnce(ctx)
+		result <- err
+	}()
+	r.Until(func() bool { return len(r.Log.Matching("job_id=7", "poison")) > 0 && r.Count(`status = 'running'`) > 0 }, "the claim is rejected")
+	cancel()
+	require.ErrorContains(t, harness.Await(t, result), "job 7")
+}
+
 // This test only proves that no job waits for the rejected one. BenchmarkRunWithARejectedJob measures the rate of the others.
 func TestARejectedClaimDelaysNoJobThatIsEnqueuedLater(t *testing.T) {
 	t.Parallel()
