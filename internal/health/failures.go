@@ -51,7 +51,7 @@ func (st *state) interrupted(j *rebase.Job) bool {
 }
 
 const outlastShutdowns = "Restart the workers less often, raise their ShutdownTimeout, " +
-	"or let the handler continue where it stopped: with steps, or with checkpoints and SetProgress."
+	"or let the handler continue where it stopped: with steps or checkpoints."
 
 // deadLetters describes the dead letters of the last hour or, if there are none, of the last day. Many count at any
 // age.
