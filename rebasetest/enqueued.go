@@ -46,12 +46,19 @@ func Payloads[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []T {
 }
 
 // RequireEnqueued returns the task's first job for whose payload all match functions return true.
-// If there is no such job, it fails the test and lists the enqueued jobs.
+// It returns a job that has ended only if no unfinished job matches. If no job matches, it fails the
+// test and lists the enqueued jobs.
 func RequireEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(payload T) bool) *rebase.Job {
 	t.Helper()
 	db := own(tx)
 	all := jobs(t, db, string(task))
-	if found := matching(t, all, match); len(found) > 0 {
+	found := matching(t, all, match)
+	for _, job := range found {
+		if job.FinishedAt == nil {
+			return job
+		}
+	}
+	if len(found) > 0 {
 		return found[0]
 	}
 	if len(all) > 0 {
@@ -62,7 +69,7 @@ func RequireEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(
 }
 
 // RequireNotEnqueued fails the test if the task has a job for whose payload all match functions
-// return true. Without match functions, it fails if the task has any job.
+// return true. Without match functions, it fails if the task has any job. Jobs that have ended also count.
 //
 // Without [In], it reads the schema "rebase". It logs a warning if that queue has never been used, and the database has
 // another.
