@@ -92,6 +92,7 @@ groups:
       - alert: RebaseDeadLettersGrow
         # The series of a task can begin with its first dead letter. Therefore a value that was
         # missing 15 minutes ago counts as 0 if the queue was reporting at that time.
+        # The gauge stops at 5,000, and retention lowers it, so the workers' counter also raises the alert.
         expr: |
           max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m]))
             - (
@@ -99,6 +100,7 @@ groups:
               or max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m])) * 0 and on (job, queue, node) max by (job, queue, node) (max_over_time(rebase_up[3m] offset 15m)) == 1
             )
             > 0
+          or on (queue, node, task) round(sum by (job, queue, node, task) (increase(rebase_jobs_dead_total[15m]))) > 0
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Task {{ $labels.task }} has {{ $value }} more dead letters than 15 minutes ago.'

@@ -66,6 +66,28 @@ tests:
               description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
       - {eval_time: 50m, alertname: RebaseDeadLettersGrow, exp_alerts: []}
 
+  - name: new dead letters while the gauge is at its limit, and with a gauge that rises
+    interval: 1m
+    input_series:
+      - {series: 'rebase_dead_letters{job="shop", task="mail"}', values: '5000x60'}
+      - {series: 'rebase_jobs_dead_total{job="workers", task="mail"}', values: '0x29 3x30'}
+      - {series: 'rebase_dead_letters{job="small", task="sms"}', values: '0x29 2x30'}
+      - {series: 'rebase_jobs_dead_total{job="workers", task="sms"}', values: '0x29 2x30'}
+    alert_rule_test:
+      - {eval_time: 28m, alertname: RebaseDeadLettersGrow, exp_alerts: []}
+      - eval_time: 35m
+        alertname: RebaseDeadLettersGrow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: workers, task: mail}
+            exp_annotations:
+              summary: 'Task mail has 3 more dead letters than 15 minutes ago.'
+              description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
+          - exp_labels: {severity: warning, job: small, task: sms}
+            exp_annotations:
+              summary: 'Task sms has 2 more dead letters than 15 minutes ago.'
+              description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
+      - {eval_time: 50m, alertname: RebaseDeadLettersGrow, exp_alerts: []}
+
   - name: a task without a worker
     interval: 1m
     input_series:
