@@ -3,7 +3,6 @@ package dashboard
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -12,11 +11,10 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
-	"github.com/rebasejobs/rebase/internal/history"
-	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // The limits on the screen "task", which operators change at run time. A new limit replaces the one of the same task or
@@ -122,66 +120,29 @@ func (v *view) changeLimits(ctx context.Context) (effect, error) {
 		l.Reason = v.reason("set")
 	}
 	e.about = append(e.about, "lane", l.Lane, "slots", l.Slots, "rate", rate(l.Rate), "paused", l.Paused)
-	var err error
-	e.jobs, err = v.setLimits(ctx, l)
-	return e, err
-}
-
-// rateLimitedSQL returns the jobs that have caused the current hold of a lane, and so wait until its end. It relies on
-// jobs_unfinished.
-var rateLimitedSQL = `
-select x.id
-from rebase.limits l
-cross join lateral (
-  select p.id, ` + history.LastEntry("p") + ` as last
-  from rebase.jobs p
-  where p.finished_at is null and p.crashes = 0 and p.task = l.task and p.lane = l.lane and p.run_at > now() and p.run_at < l.held_until + interval '1 min'
-  order by p.run_at desc, p.id desc
-  limit 1000
-) x
-where l.task = $1 and l.lane = $2 and l.held_until > now() and x.last ->> 'outcome' = 'snoozed' and x.last ->> 'error' <> ''`
-
-// setLimits sets limits. If that ends a hold, it makes the rate-limited jobs due, and returns their number.
-func (v *view) setLimits(ctx context.Context, l rebase.Limits) (released int, err error) {
-	access, err := schema.AccessOf(ctx, v.Pool)
-	var ids []int64
-	if err == nil && !limiting(l) && access.Can("select", schema.Limits) {
-		err = v.Pool.Read(ctx, pg.Statement{SQL: rateLimitedSQL, Args: []any{l.Task, l.Lane}, Rows: pg.Column(&ids)})
+	if !limiting(l) { // SetLimits would end a hold without making the refused jobs due
+		var err error
+		if _, e.jobs, err = action.EndHold(ctx, v.Queue, l.Task, l.Lane); err != nil {
+			return e, err
+		}
 	}
-	if err == nil {
-		err = v.Queue.SetLimits(ctx, l)
-	}
-	if err != nil || len(ids) == 0 {
-		return 0, err
-	}
-	return v.Queue.RunNow(ctx, rebase.Filter{IDs: ids})
+	return e, v.Queue.SetLimits(ctx, l)
 }
 
 func limiting(l rebase.Limits) bool { return l.Slots > 0 || l.Rate.Jobs > 0 || l.Paused }
 
 // changeLane pauses or resumes a lane, or ends its hold. Its other limits stay.
 func (v *view) changeLane(ctx context.Context, do string, back page) (effect, error) {
-	l := rebase.Limits{Task: v.Query.Get("task"), Lane: v.Query.Get("lane")}
-	e := effect{page: back, about: []any{"task", l.Task, "lane", l.Lane}}
-	s, err := v.Queue.Stats(ctx)
-	if err != nil {
-		return e, err
+	task, lane := v.Query.Get("task"), v.Query.Get("lane")
+	e := effect{page: back, about: []any{"task", task, "lane", lane}}
+	var err error
+	switch do {
+	case "pause-lane":
+		_, err = bridge.PauseLane(ctx, v.Queue, task, lane, v.Operator)
+	case "resume-lane":
+		_, err = bridge.ResumeLane(ctx, v.Queue, task, lane)
+	case "end-hold":
+		_, e.jobs, err = action.EndHold(ctx, v.Queue, task, lane)
 	}
-	for _, t := range s.Tasks {
-		if i := slices.IndexFunc(t.Limits, func(o rebase.Limits) bool { return o.Task == l.Task && o.Lane == l.Lane }); i >= 0 {
-			l = t.Limits[i]
-		}
-	}
-	if do == "end-hold" { // only the removal of all limits ends a hold
-		e.jobs, err = v.setLimits(ctx, rebase.Limits{Task: l.Task, Lane: l.Lane})
-		if !limiting(l) {
-			return e, err
-		}
-		l.Reason = v.reason("kept")
-		return e, errors.Join(err, v.Queue.SetLimits(context.WithoutCancel(ctx), l))
-	}
-	l.Paused = do == "pause-lane"
-	l.Reason = v.reason("set")
-	e.jobs, err = v.setLimits(ctx, l)
 	return e, err
 }

@@ -79,7 +79,7 @@ const (
 	ResumeTask    Action = "resume-task"
 	PauseLane     Action = "pause-lane"
 	ResumeLane    Action = "resume-lane"
-	// RemoveHold is RunNow for the job, SetLimits without limits, and then with the earlier ones.
+	// RemoveHold ends the hold of Task and Lane, and keeps their limits.
 	RemoveHold     Action = "remove-hold"
 	Unsubscribe    Action = "unsubscribe"
 	DeleteSchedule Action = "delete-schedule"
@@ -118,8 +118,6 @@ type Finding struct {
 
 	Text, Strong, Rest string    `json:"-"` // the parts of Sentence; the middle one is the most important
 	Since              time.Time `json:"-"` // when the first dead letter of the sentence failed
-
-	Limits rebase.Limits `json:"-"` // of Task and Lane, set at run time; the action must keep their slots and rate
 
 	cause string // findings with the same one are one finding; "" if it is unique
 	fault string // the error of the jobs; tasks that fail with the same one have one outage

@@ -128,8 +128,5 @@ func (st *state) find() (list []Finding) {
 			list = append(list, f)
 		}
 	}
-	for i, f := range list {
-		list[i].Limits = st.limits(f.Task, f.Lane)
-	}
 	return list
 }

@@ -26,7 +26,7 @@ func TestTheOverviewNamesTroubleOutsideTheQueue(t *testing.T) {
 		{rebase.Stats{Horizon: &rebase.Horizon{Kind: "replication slot", Holder: "it's", XIDs: 2_000_000}},
 			"Watch: a replication slot holds an old snapshot", "from pg_replication_slots;"},
 		{rebase.Stats{NotificationQueue: 0.8}, "Act now: the notification queue is filling up", "80 % full. When it is full, enqueues fail."},
-		{rebase.Stats{LeaseExpirations: 3}, "Watch: workers have died", "3 jobs ran again"},
+		{rebase.Stats{LeaseExpirations: 3}, "Watch: workers have died", "3 jobs had to be taken back"},
 		{rebase.Stats{AbandonedHandlers: 1}, "Watch: handlers do not stop", "1 handler"},
 		{rebase.Stats{Tasks: []rebase.TaskStats{{Task: "a", Blocked: true}}, Workers: make([]rebase.WorkerStats, 1), SetAside: []rebase.SetAsideJob{{ID: 7, Task: "a", Error: "secret"}}, LeaseExpirations: 1}, "Act now: the database rejects jobs of a, and 1 more thing", "does not let job 7 of a start"},
 	} {

@@ -104,7 +104,7 @@ func (st *state) died() (list []Finding) {
 			Strong: format.Plural(deaths, "worker") + " have started and died", Rest: " in the last 30 min. The last one was seen " + st.age(last) + " ago."})
 	} else if n := int(st.LeaseExpirations); n > 0 {
 		list = append(list, Finding{Kind: KindWorkersDied, Short: "workers have died", Next: killed,
-			Text: "Workers stopped renewing their leases. ", Strong: format.Plural(n, "job") + " ran again", Rest: " or will, in this hour and the one before."})
+			Text: "Workers stopped renewing their leases. ", Strong: format.Plural(n, "job"), Rest: " had to be taken back in this hour and the one before."})
 	}
 	if n := st.AbandonedHandlers; n > 0 {
 		list = append(list, Finding{

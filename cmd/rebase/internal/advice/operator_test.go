@@ -197,8 +197,7 @@ var typed = map[string]string{
 	"redrive":         "rebase redrive --task TASK",
 	"unsubscribe":     "rebase unsubscribe paid crm",
 	"delete-schedule": "rebase schedules delete SCHEDULE",
-	"remove-hold": "rebase run-now ID\nrebase limit TASK --remove --lane " + lane +
-		"\nrebase limit TASK --slots 9 --rate 6000/min --burst 50 --lane " + lane,
+	"remove-hold":     "rebase resume TASK --end-hold --lane " + lane,
 }
 
 // verdict runs the commands of a finding and its action, or presses its button.

@@ -23,7 +23,7 @@ apply to one lane, such as a customer. Without flags, the command shows the limi
 
 The command replaces all limits of the task or of the lane: a limit without a flag ends. --remove returns
 to the limits that the code declares, and also ends the wait after a service has refused calls. To stop
-a whole task, use pause.`
+a task or a lane and keep its limits, use pause. To end only that wait, use resume with --end-hold.`
 
 type limitFlags struct {
 	cmd           *cobra.Command
@@ -48,7 +48,7 @@ func (a *app) limitCommand() *cobra.Command {
 	flags.IntVar(&f.slots, "slots", 0, "maximum number of jobs that run at the same time")
 	flags.Var(&f.rate, "rate", "maximum number of jobs that start in a period, such as 100/min or 5/s")
 	flags.IntVar(&f.burst, "burst", 0, "number of jobs that can start together after a pause; by default, those of a tenth of a second")
-	flags.BoolVar(&f.pause, "pause", false, "start no jobs of the lane")
+	flags.BoolVar(&f.pause, "pause", false, "start no jobs of the lane; unlike the command pause, this replaces its other limits")
 	flags.StringVar(&f.reason, "reason", "", "reason, which show and stats print; by default, your user name")
 	flags.BoolVar(&f.remove, "remove", false, "return to the limits that the code declares")
 	return cmd
@@ -67,7 +67,7 @@ func (f *limitFlags) check(task string, s pg.Schema) error {
 	case given("lane") && f.lane == "":
 		return input.Invalid("--lane", "", "needs a value. To limit the whole task, leave it out")
 	case given("slots") && f.slots < 1:
-		return input.Invalid("--slots", fmt.Sprint(f.slots), "must be at least 1. To start no jobs, use '"+s.Command("pause TASK")+"' or --pause with --lane")
+		return input.Invalid("--slots", fmt.Sprint(f.slots), "must be at least 1. To start no jobs, use '"+s.Command("pause TASK")+"', with --lane for one lane")
 	case given("burst") && f.burst < 1:
 		return input.Invalid("--burst", fmt.Sprint(f.burst), "must be at least 1")
 	case given("burst") && !given("rate"):

@@ -10,46 +10,10 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 )
 
-// The commands pause and resume, and the names of tasks. Shells complete these names, and the commands print a note if
-// a name is unknown. An unknown task can still be paused, because it may be deployed later.
-
-func (a *app) pauseCommand() *cobra.Command {
-	return a.taskCommand("paused", (*rebase.Queue).PauseTask, &cobra.Command{
-		Use: "pause TASK", Short: "Pause a task",
-		Long: "Stops all workers from claiming jobs of the task, until you resume it. Running jobs continue, and\nnew jobs can be enqueued.",
-	})
-}
-
-func (a *app) resumeCommand() *cobra.Command {
-	return a.taskCommand("resumed", (*rebase.Queue).ResumeTask, &cobra.Command{
-		Use: "resume TASK", Short: "End a pause", Long: "Ends the pause of a task. Idle workers start its jobs immediately.",
-	})
-}
-
-func (a *app) taskCommand(done string, do func(*rebase.Queue, context.Context, string) error, cmd *cobra.Command) *cobra.Command {
-	cmd.Args = input.Takes(1, 1)
-	cmd.ValidArgsFunction = a.taskNames
-	cmd.RunE = a.everywhere(fanOut{run: func(a *app, ctx context.Context, d *database.DB, args []string) error {
-		task := args[0]
-		limited, cancel := d.Limit(ctx)
-		defer cancel()
-		if err := do(d.Queue, limited, task); err != nil {
-			return err
-		}
-		if err := a.noteUnknown(ctx, d, task); err != nil {
-			return err
-		}
-		return a.PrintResult(struct {
-			Task   string `json:"task"`
-			Paused bool   `json:"paused"`
-		}{task, done == "paused"}, done+" task "+terminal.Label(task))
-	}})
-	return cmd
-}
+// The names of tasks. Shells complete these names, and the commands print a note if a name is unknown.
 
 // noteUnknown prints a note if the name of a task may be mistyped.
 func (a *app) noteUnknown(ctx context.Context, d *database.DB, task string) error {

@@ -39,3 +39,32 @@ func (d *DB) TaskNames(ctx context.Context) (names []string, err error) {
 	})
 	return names, err
 }
+
+// A Stop is a pause or a hold.
+type Stop struct {
+	Lane string // "" for the whole task
+	Hold bool
+}
+
+// stopsSQL relies on the primary keys.
+const stopsSQL = `
+select '' as lane, false as hold from rebase.paused p where p.task = $1
+union all
+(select l.lane, s.hold
+from rebase.limits l
+cross join lateral (select false where l.paused union all select true where l.held_until > now()) s (hold)
+where l.task = $1 and ($2::text = '' or l.lane in ('', $2::text))
+order by l.lane
+limit $3)
+order by lane, hold
+limit $3`
+
+// Stops returns the first pauses and holds that stop jobs of a lane or, if it is "", any jobs of the task.
+func (d *DB) Stops(ctx context.Context, task, lane string, limit int) (stops []Stop, err error) {
+	err = d.in(ctx, func(ctx context.Context, tx pg.Tx) error {
+		rows, _ := tx.Query(ctx, stopsSQL, task, lane, limit) // CollectRows returns the error
+		stops, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Stop])
+		return err
+	})
+	return stops, err
+}

@@ -1,13 +1,11 @@
 package terminal
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/health"
 )
@@ -71,8 +69,6 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 }
 
 func actionOf(f *health.Finding) string {
-	lane := option("lane", f.Lane)
-	kept := limitOptions(f.Limits)
 	switch f.Action {
 	case health.RetryJob:
 		return fmt.Sprint("retry ", f.Job)
@@ -85,28 +81,17 @@ func actionOf(f *health.Finding) string {
 	case health.ResumeTask:
 		return Line("resume", f.Task)
 	case health.PauseLane:
-		return Line("limit --pause"+kept+lane, f.Task)
+		return LaneLine("pause", f.Task, f.Lane)
 	case health.ResumeLane:
-		return Line("limit"+cmp.Or(kept, " --remove")+lane, f.Task)
+		return LaneLine("resume", f.Task, f.Lane)
 	case health.ResumeSchedule:
 		return Line("schedules resume", f.Schedule)
 	}
 	return ""
 }
 
-// limitOptions returns the flags that keep the slots and the rate, because the command limit replaces all limits.
-func limitOptions(l rebase.Limits) (flags string) {
-	if l.Slots > 0 {
-		flags += fmt.Sprint(" --slots ", l.Slots)
-	}
-	if l.Rate.Jobs > 0 {
-		flags += fmt.Sprintf(" --rate %d/%s", l.Rate.Jobs, l.Rate.Per)
-	}
-	if l.Rate.Burst > 0 {
-		flags += fmt.Sprint(" --burst ", l.Rate.Burst)
-	}
-	return flags
-}
+// LaneLine is Line for a command that applies to a lane or, if it is "", to the task.
+func LaneLine(words, task, lane string) string { return Line(words+option("lane", lane), task) }
 
 // Line returns a line for a shell, without the program. The arguments may be any text, even one that looks like a flag.
 func Line(words string, args ...string) string {
