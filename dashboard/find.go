@@ -13,24 +13,20 @@ import (
 )
 
 // The search field in the head of each page takes an id or a key. A number can be both, for example the id of one
-// customer's job and the key of another customer's order. The search then leads to the jobs with the key, and that
-// page also offers the job with the id. No index has the keys of ended jobs, so the search for a key is short. If it
-// ends early, the page of the job states that.
+// customer's job and the key of another customer's order. If an unfinished job has that key, the search leads to the
+// jobs with the key, and that page also offers the job with the id. No index has the keys of ended jobs and of events,
+// so the search for an id does not wait for them. The page of the job links to these searches.
 
 // find leads to the job with an id, or to the jobs with a key.
 func (v *view) find(ctx context.Context, text string) (page, error) {
 	id, err := v.existingID(ctx, text)
-	if err != nil {
-		return page{}, err
-	}
-	param, complete := v.findKey(ctx, text)
 	switch {
+	case err != nil:
+		return page{}, err
 	case id == "":
-		return redirect("jobs", url.Values{cmp.Or(param, "key"): {text}}), nil
-	case param != "":
-		return redirect("jobs", url.Values{param: {text}, "or-job": {id}}), nil
-	case !complete:
-		return redirect("job", url.Values{"id": {id}, "find": {text}, "keys": {"unknown"}}), nil
+		return redirect("jobs", url.Values{v.findKey(ctx, text): {text}}), nil
+	case v.glimpse(ctx, rebase.Filter{IdempotencyKey: text, Unfinished: true}):
+		return redirect("jobs", url.Values{"key": {text}, "or-job": {id}}), nil
 	}
 	return redirect("job", url.Values{"id": {id}, "find": {text}}), nil
 }
@@ -51,10 +47,9 @@ func (v *view) existingID(ctx context.Context, text string) (string, error) {
 	return strconv.FormatInt(cmp.Or(job.ID, id), 10), nil
 }
 
-// findKey returns the parameter of the list that has jobs with a key, or "" if it has found none. complete then
-// reports whether it has examined all jobs. Jobs of events have the topic before their key.
-func (v *view) findKey(ctx context.Context, key string) (param string, complete bool) {
-	complete = true
+// findKey returns the parameter of the list that has jobs with a key, or "key" if it has found none. Jobs of events
+// have the topic before their key.
+func (v *view) findKey(ctx context.Context, key string) (param string) {
 	for _, search := range []struct {
 		param  string
 		filter rebase.Filter
@@ -63,21 +58,18 @@ func (v *view) findKey(ctx context.Context, key string) (param string, complete 
 		{"key", rebase.Filter{IdempotencyKey: key, FinishedAfter: time.Unix(0, 0), Newest: true}},
 		{"event", rebase.Filter{EventKey: key, Newest: true}},
 	} {
-		found, all := v.glimpse(ctx, search.filter)
-		if found {
-			return search.param, true
+		if v.glimpse(ctx, search.filter) {
+			return search.param
 		}
-		complete = complete && all
 	}
-	return "", complete
+	return "key"
 }
 
-// glimpse reports whether a short search finds a job, and whether it has examined all jobs. An error only makes the
-// search incomplete, because the next page reports it.
-func (v *view) glimpse(ctx context.Context, f rebase.Filter) (found, complete bool) {
+// glimpse reports whether a short search finds a job.
+func (v *view) glimpse(ctx context.Context, f rebase.Filter) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*v.glance)
 	defer cancel()
 	s := new(selection.Found)
-	err := v.Search(ctx, s, selection.Selection{Filter: f}, 1)
-	return len(s.Jobs) > 0, err == nil && s.Back.IsZero()
+	_ = v.Search(ctx, s, selection.Selection{Filter: f}, 1) // the next page repeats the search, or links to it
+	return len(s.Jobs) > 0
 }

@@ -15,25 +15,13 @@ import (
 func TestANumberThatIsAnIDAndAKeyOffersBoth(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	for _, c := range []struct {
-		topic, heading string
-		ended          bool
-	}{
-		{heading: "1 job with the key "},
-		{heading: "1 job with the key ", ended: true},
-		{heading: "1 job of events with the key ", topic: "order.paid:"},
-	} {
-		other := s.Enqueue("mail", nil)
-		number := harness.Itoa(other)
-		order := s.Enqueue("order", harness.Keyed(c.topic+number))
-		if c.ended {
-			s.Ended(order, rebase.StatusSucceeded)
-		}
-		a := s.follow("jobs?find=" + number)
-		require.Equal(t, c.heading+number, a.heading())
-		require.Contains(t, a.text(), "Open job "+number)
-		require.ElementsMatch(t, []string{jobPath(other), jobPath(order)}, a.links("job?"))
-	}
+	other := s.Enqueue("mail", nil)
+	number := harness.Itoa(other)
+	order := s.Enqueue("order", harness.Keyed(number))
+	a := s.follow("jobs?find=" + number)
+	require.Equal(t, "1 job with the key "+number, a.heading())
+	require.Contains(t, a.text(), "Open job "+number)
+	require.ElementsMatch(t, []string{jobPath(other), jobPath(order)}, a.links("job?"))
 }
 
 func TestANumberThatIsOnlyAnIDOrOnlyAKeyOffersNoChoice(t *testing.T) {
@@ -43,21 +31,20 @@ func TestANumberThatIsOnlyAnIDOrOnlyAKeyOffersNoChoice(t *testing.T) {
 	number := harness.Itoa(id)
 	require.Equal(t, prefix+"job?find="+number+"&id="+number, s.get("jobs?find="+number).location)
 	a := s.follow("jobs?find=" + number)
-	require.Contains(t, a.text(), "This is the job with the id "+number+". Search for the key "+number)
+	require.Contains(t, a.text(), "This is the job with the id "+number+". Another job may have this number as its key. Search for the key "+number)
 	require.Equal(t, prefix+"jobs?key=4711", s.get("jobs?find=4711").location)
 	require.NotContains(t, s.get("jobs?key=4711").text(), "Open job")
 }
 
-func TestTheJobWithAnIDWarnsIfTheSearchForTheKeyEndedEarly(t *testing.T) {
+func TestTheJobWithAnIDLinksToTheSearchesThatHaveNoIndex(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, nil)
-	setLimits := s.adjustable(nil)
-	setLimits(time.Minute, 0) // short searches end early, as they do in a long history
 	number := harness.Itoa(s.Enqueue("mail", nil))
 	s.Ended(s.Enqueue("order", harness.Keyed(number)), rebase.StatusSucceeded)
+	s.Enqueue("crm", harness.Keyed("order.paid:"+number))
 	a := s.follow("jobs?find=" + number)
 	require.Contains(t, a.heading(), "Job "+number)
-	require.Contains(t, a.text(), "Another job may have the key "+number)
+	require.Equal(t, "1 job of events with the key "+number, s.get(a.links("jobs?event=")[0]).heading())
 	require.Equal(t, "1 job with the key "+number, s.get(a.links("jobs?key=")[0]).heading())
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
+	"github.com/rebasejobs/rebase/webhook"
 )
 
 // The screen "jobs" lists the jobs that the address selects, the newest first.
@@ -39,6 +40,8 @@ type jobsPage struct {
 	Tabs    []tab
 	Running map[int64]*running // the progress by job, if the list has only running jobs
 	ByTask  bool               // the list is in the order of the index, and not of time
+
+	MissesBodies bool // the search cannot see the bodies of webhooks
 }
 
 func (v *view) jobs(ctx context.Context) (page, error) {
@@ -49,7 +52,7 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	p := &jobsPage{ByTask: f.Status == rebase.StatusPending}
+	p := &jobsPage{ByTask: f.Status == rebase.StatusPending, MissesBodies: selection.MissesBodies(f.Filter, webhook.Task)}
 	if err := v.list(ctx, &p.Found, f); err != nil {
 		return page{}, err
 	}
@@ -184,11 +187,12 @@ func (p *jobsPage) heading(f *selection.Selection, q url.Values) string {
 }
 
 // Filled returns the optional columns that have a value.
-func (p *jobsPage) Filled() (has struct{ Lanes, Sequences, Keys, Errors bool }) {
+func (p *jobsPage) Filled() (has struct{ Lanes, Sequences, Keys, Durations, Errors bool }) {
 	for _, j := range p.Jobs {
 		has.Lanes = has.Lanes || j.Lane != ""
 		has.Sequences = has.Sequences || j.Sequence != ""
 		has.Keys = has.Keys || j.IdempotencyKey != ""
+		has.Durations = has.Durations || format.RunTime(j) != ""
 		has.Errors = has.Errors || j.LastError != ""
 	}
 	return has

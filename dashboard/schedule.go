@@ -32,14 +32,6 @@ type slotRun struct {
 	Gone        bool        `db:"-"` // the search was complete
 }
 
-// Took formats the duration of the last attempt.
-func (r slotRun) Took() string {
-	if r.Job.StartedAt == nil || r.Job.FinishedAt == nil {
-		return ""
-	}
-	return format.Took(r.Job.FinishedAt.Sub(*r.Job.StartedAt))
-}
-
 // slotsSQL relies on the primary key.
 const slotsSQL = `select k.slot, k.fired_at from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 10`
 

@@ -15,7 +15,7 @@ import (
 
 // Funcs are the functions of templates.
 var Funcs = map[string]any{
-	"short": Short, "number": Number[int], "plural": Plural, "age": Age, "took": Took,
+	"short": Short, "number": Number[int], "plural": Plural, "age": Age, "took": Took, "runTime": RunTime,
 	"ago": ago, "at": At, "full": full, "second": second, "stamp": stamp, "next": next, "atLeast": AtLeast, "mark": Mark, "endless": Endless,
 }
 

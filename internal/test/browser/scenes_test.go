@@ -156,6 +156,8 @@ func (u *user) screens() map[string]string {
 		list["held"] = fmt.Sprintf("job?id=%d", harness.Ask[int64](u.Rig, `select max(id) from rebase.jobs where status = 'running' and locked_by like 'hooks-%'`))
 	}
 	list["effects"] = "confirm?do=cancel&of=task%3Dclose-month"
+	list["search"] = "jobs?status=succeeded&payload=1"
+	list["found"] = fmt.Sprintf("jobs?find=%d", job)
 	list["running"] = "jobs?status=running"
 	list["schedule"] = "schedule?schedule=cart-reminder"
 	list["disable"] = "confirm?do=disable&from=webhooks&endpoint=customer-7"
@@ -209,6 +211,17 @@ func TestAPhoneShowsAllColumnsOfTasksAndWorkers(t *testing.T) {
 		u.sees(text)
 		require.False(t, eval[bool](u, `[...document.querySelectorAll(".scroll")].some(e => e.scrollWidth > e.clientWidth)`), "a table of %q scrolls sideways", path)
 		require.Contains(t, eval[string](u, `document.querySelector("table").innerText`), text)
+	}
+}
+
+func TestAnEmptyFilterDoesNotLookFilled(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, 1280, 800, 1)
+	u.Enqueue("mail", nil)
+	u.open("jobs?after=7d")
+	const style = `getComputedStyle(document.querySelector("[name=%s]"), %q).%s`
+	for _, property := range []string{"color", "fontStyle"} {
+		require.NotEqual(t, eval[string](u, style, "after", "", property), eval[string](u, style, "before", "::placeholder", property))
 	}
 }
 

@@ -162,6 +162,7 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 	if err != nil {
 		return err
 	}
+	a.noteBodies(s)
 	parked := c.restrict(s)
 	f, err := c.find(ctx, s, flags.Limit, a.yes && !a.dryRun)
 	cutOff := flags.Limit > 0 && len(f.ids) == flags.Limit

@@ -11,7 +11,9 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
+	"github.com/rebasejobs/rebase/webhook"
 	"github.com/spf13/cobra"
 )
 
@@ -42,6 +44,13 @@ func newSearch(ctx context.Context, d *database.DB, f *input.Filter) (*search, e
 // listing returns what a table of the found jobs needs.
 func (s *search) listing(payloads bool) terminal.Listing {
 	return terminal.Listing{Now: s.now, Waits: s.Waits, Payloads: payloads, Sought: s.Filter.PayloadContains}
+}
+
+// noteBodies prints a note if a search cannot see the bodies of webhooks.
+func (a *app) noteBodies(s *search) {
+	if !a.JSON && selection.MissesBodies(s.Filter, webhook.Task) {
+		fmt.Fprintln(a.Err, "note: --payload does not see the bodies of webhooks. To find a delivery, use --meta, or --lane with its endpoint")
+	}
 }
 
 // endedEarly prints how far a search came that err has ended, and the command that continues it. It returns the error

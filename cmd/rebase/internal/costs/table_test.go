@@ -337,6 +337,7 @@ var table = []row{
 	page("/jobs?status=pending&state=retrying&task=video").grows(with(head, stats...)...),
 	page("/jobs?lane=v-3").grows(with(head, history, workers(1))...),
 	page("/jobs?find=user-7").grows(head...),
+	page("/jobs?find=DEAD").grows(head...),
 	page("/job?id=FLOW").grows(with(head, workers(6))...),
 	page("/job?id=PARKED").grows(with(head, workers(6))...),
 	page("/job?id=PARENT").grows(with(head, workers(6))...),
@@ -353,7 +354,7 @@ var table = []row{
 	page("/confirm?do=cancel&of=task%3Dremind").grows(with(head, cancelPreview)...),
 	page("/confirm?do=restart&id=RUNNING").grows(head...),
 	button("/job?do=cancel&id=FUTURE").grows(head...),
-	button("/task?do=pause-lane&task=limited&lane=v-3").grows(with(head, stats...)...),
+	button("/task?do=pause-lane&task=limited&lane=v-3").grows(head...),
 
 	// These come last, because they delete the past workers.
 	duty("retention.Sweep", 4, nil).grows(linear("deletes the dead workers", cost{buffers: 22, rows: 10})),

@@ -109,10 +109,7 @@ func (t *JobTable) Run(j *rebase.Job) error {
 	if t.p.JSON {
 		return t.p.PrintJSON(recordOf(j, t.Waits))
 	}
-	took := ""
-	if j.StartedAt != nil && j.FinishedAt != nil {
-		took = Age(j.FinishedAt.Sub(*j.StartedAt))
-	}
+	took := format.Style{Age: Age}.RunTime(j)
 	t.addToList(Instant(j.Slot), j.ID, statusCell(j.Status), fmt.Sprintf("%d/%d", j.Attempts, j.MaxAttempts), t.Waits.when(j, t.Now), took, firstLine(j.LastError))
 	return nil
 }
