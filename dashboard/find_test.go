@@ -4,7 +4,6 @@ package dashboard_test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
