@@ -11,8 +11,8 @@ import (
 // The run time in lists of jobs. It is not always the time from StartedAt to FinishedAt: a job can be cancelled or
 // marked long after its last run.
 
-// RunTime returns how long the last run of a job took. It returns "" if the job is running, has never run, or lost its
-// worker at an unknown time.
+// RunTime returns how long the last run of a job took. It returns "" if the job is running or has never run, or if the
+// end of that run is unknown.
 func (s Style) RunTime(j *rebase.Job) string {
 	took := func(start, end time.Time) string { return s.Age(max(end.Sub(start), 0)) }
 	unrecorded := SucceededByRunning(j) || len(j.History) == 0
@@ -23,10 +23,9 @@ func (s Style) RunTime(j *rebase.Job) string {
 		return took(*j.StartedAt, *j.FinishedAt)
 	}
 	for _, a := range slices.Backward(j.History) {
-		if a.Outcome == history.Crashed {
-			break
-		}
-		if !a.StartedAt.IsZero() {
+		// These entries can be written long after the run has ended, or cover only one step.
+		inexact := a.Outcome == history.Crashed || a.Outcome == history.Cancelled || a.Outcome == history.Tried
+		if a.Run == j.Runs && !a.StartedAt.IsZero() && !inexact {
 			return took(a.StartedAt, a.EndedAt)
 		}
 	}
