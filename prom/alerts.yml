@@ -100,7 +100,9 @@ groups:
               or max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m])) * 0 and on (job, queue, node) max by (job, queue, node) (max_over_time(rebase_up[3m] offset 15m)) == 1
             )
             > 0
-          or on (queue, node, task) round(sum by (job, queue, node, task) (increase(rebase_jobs_dead_total[15m]))) > 0
+          or round(sum by (job, queue, node, task) (increase(rebase_jobs_dead_total[15m]))) > 0
+            unless on (queue, node, task) max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m]))
+              > max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m] offset 15m))
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Task {{ $labels.task }} has {{ $value }} more dead letters than 15 minutes ago.'
