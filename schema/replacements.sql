@@ -123,7 +123,8 @@ end
 $$;
 revoke all on function rebase.require_operator from public;
 
--- Returns the time of the Restart with which a history ends, or null.
+-- Returns the time of the Restart with which a history ends, or null. It is the marker of migration 25.
+-- rebase.apply_keys must not call it, because the owner of that function lacks the privilege in some databases.
 create or replace function rebase.restarted_at(history jsonb) returns timestamptz
   language sql stable
 begin atomic
@@ -166,7 +167,8 @@ begin
         (array_agg(y.lane order by y.id desc) filter (where y.lane <> ''))[1] as lane
       from (
         select r.ctid, r.id, r.created_at, r.run_at, r.lane, r.created_at >= (
-          select rebase.restarted_at(p.history) from rebase.jobs p
+          select case when p.history -> -1 ->> 'outcome' = 'restarted' then (p.history -> -1 ->> 'ended_at')::timestamptz end
+          from rebase.jobs p
           where p.task = u.task and p.key_hash = u.hash and p.finished_at is null and p.key_hash is not null
           limit 1) as follows
         from rebase.replacements r
@@ -237,12 +239,17 @@ begin
   -- whose worker died, which also keeps its backoff of at most an hour, and a job that was enqueued during its last
   -- attempt for a time after its retry. A row that is older than a Restart can only postpone the job. The time of a
   -- restarted job is its wanted start; see moves.sql.
+  --
+  -- A job does not store the time of its first unseen enqueue, so max_wait counts from the end of its last run. A run
+  -- that ends in a wait adds no entry to the history, but it sets updated_at and leaves a negative fence. A job that
+  -- was given back has the fence 0. This statement must not set updated_at, or each enqueue would move the deadline.
   with waiting as materialized (
     select l.*, j.ctid as job, l.id > j.id as newer,
       case
         when j.id = any((select nullif(current_setting('rebase.parked', true), '')::bigint[])::bigint[]) or l.postpones and l.id < j.id then j.run_at
         when l.postpones then greatest(case when l.created_at < j.restarted_at then j.run_at end,
-          least(l.run_at, coalesce(j.ended_at, j.created_at) + greatest(least(extract(epoch from l.max_wait), 1e12), 0) * interval '1 second'))
+          least(l.run_at, greatest(coalesce(j.ended_at, j.created_at), j.seen_until) +
+            greatest(least(extract(epoch from l.max_wait), 1e12), 0) * interval '1 second'))
         when l.created_at < j.restarted_at then j.run_at
         else least(j.run_at, l.run_at)
       end as due,
@@ -250,7 +257,9 @@ begin
     from rows from (unnest($1::text[]), unnest($2::bytea[])) with ordinality as u (task, hash, ord)
     cross join lateral (select r.ctid as place, r.* from rebase.replacements r where r.task = u.task and r.key_hash = u.hash order by r.id limit 1) l
     cross join lateral (
-      select p.ctid, p.id, p.created_at, (p.history -> -1 ->> 'ended_at')::timestamptz as ended_at, rebase.restarted_at(p.history) as restarted_at,
+      select p.ctid, p.id, p.created_at, (p.history -> -1 ->> 'ended_at')::timestamptz as ended_at,
+        case when p.history -> -1 ->> 'outcome' = 'restarted' then (p.history -> -1 ->> 'ended_at')::timestamptz end as restarted_at,
+        case when p.fence < 0 then least(p.updated_at, l.created_at) end as seen_until,
         coalesce(case when p.run_at = p.locked_until then (jsonb_path_query_array(p.history, '$[*].due') ->> -1)::timestamptz end, p.run_at) as run_at
       from rebase.jobs p
       where p.task = l.task and p.key_hash = l.key_hash and p.finished_at is null and p.key_hash is not null and p.fence <= 0

@@ -1,8 +1,11 @@
 package schema
 
 // PostgreSQL gives a new object to the role that creates it, and the queue's functions could then not use it. So each
-// migration hands its new objects over, in its own transaction. Usually one role owns the whole queue. But
+// migration up to 26 hands its new objects over, in its own transaction. Usually one role owns the whole queue. But
 // administrators give tables to other roles, so the functions and the tables can have different owners.
+//
+// This file has to guess these owners, so do not give it new callers. Later migrations follow the rule in
+// schema/README.md.
 
 import (
 	"fmt"
@@ -89,12 +92,12 @@ func Created(script string) (objects []string) {
 	return objects
 }
 
-// firstHandingOver is the first migration whose file hands objects over.
-const firstHandingOver = 26
+// lastHandingOver is the last migration that hands objects over, and the only one whose file has the statement.
+const lastHandingOver = 26
 
 // handOver returns the statement that the file of an older migration lacks.
 func (m migration) handOver() string {
-	if m.version >= firstHandingOver {
+	if m.version >= lastHandingOver {
 		return ""
 	}
 	return HandOverSQL(Created(m.sql)...)

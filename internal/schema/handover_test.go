@@ -24,7 +24,7 @@ func ownedAt(t *testing.T, version int) (admin *harness.Rig, roles map[string]st
 	return admin, roles
 }
 
-// A new migration that fails here lacks the statement of HandOverSQL, or a name in it.
+// A new migration that fails here does not set the owner of a new object; see schema/README.md.
 func TestAnUpgradeByAnotherRoleLeavesAllObjectsWithTheOwner(t *testing.T) {
 	t.Parallel()
 	const from = 1

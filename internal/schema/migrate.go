@@ -61,8 +61,8 @@ func (m migration) apply(ctx context.Context, pool pg.Pool, log *slog.Logger) er
 		if err != nil || v.Applied >= m.version {
 			return err
 		}
-		err = m.run(ctx, tx, w, v.Existing)
-		if pg.IsForbidden(err) {
+		err = m.run(ctx, tx, w, v)
+		if pg.IsForbidden(err) && !namesTheRole(err) {
 			err = fmt.Errorf("the role may not change the schema; migrate as its owner, as a superuser, or as a role that may create a schema: %w", err)
 		}
 		if err != nil {
@@ -71,6 +71,9 @@ func (m migration) apply(ctx context.Context, pool pg.Pool, log *slog.Logger) er
 		return nil
 	})
 }
+
+// namesTheRole reports whether a migration has refused the role with advice of its own.
+func namesTheRole(err error) bool { return strings.Contains(err.Error(), "; migrate as ") }
 
 // forgetSQL deletes the rows that were copied without their objects.
 const forgetSQL = `delete from rebase.migrations where version >= $1`
@@ -85,19 +88,24 @@ select coalesce(string_agg(format(
 from unnest($1::text[]) n (name), to_regproc('rebase.' || n.name) f (id)
 where f.id is not null`
 
-// run sends the statements to a schema that has the objects of the version existing.
-func (m migration) run(ctx context.Context, tx pg.Tx, w *Waiter, existing int) error {
-	if existing >= m.version { // only the file's last statement, which records it, is missing
+// run sends the statements to a schema that has the versions v.
+func (m migration) run(ctx context.Context, tx pg.Tx, w *Waiter, v Versions) error {
+	if v.Existing >= m.version { // only the file's last statement, which records it, is missing
 		_, err := tx.Exec(ctx, m.sql[strings.LastIndex(m.sql, "insert into rebase.migrations"):])
 		return err
 	}
+	if v.Existing > 0 && v.Recorded >= m.version {
+		if _, err := tx.Exec(ctx, forgetSQL, m.version); err != nil {
+			return err
+		}
+	}
 	var grants string
 	var err error
-	if existing == 0 {
+	if v.Existing == 0 {
 		if err = CheckHiding(ctx, tx, queueTables()); err == nil {
 			err = dropLeftovers(ctx, tx)
 		}
-	} else if _, err = tx.Exec(ctx, forgetSQL, m.version); err == nil {
+	} else {
 		err = tx.QueryRow(ctx, grantsSQL, slices.Collect(maps.Keys(m.grants()))).Scan(&grants)
 	}
 	if err == nil {

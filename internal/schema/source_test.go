@@ -303,8 +303,5 @@ func nextMigration(source string, different []string, existing map[string]string
 			fmt.Fprintf(&head, "-- Write by hand: %s\n", name)
 		}
 	}
-	if handOver := schema.HandOverSQL(schema.Created(body.String())...); handOver != "" {
-		fmt.Fprintf(&body, "\n-- The queue's owner gets these objects, whichever role migrates. Add each new table.\n-- +goose StatementBegin\n%s-- +goose StatementEnd\n", handOver)
-	}
 	return fmt.Sprintf("%s%s\ninsert into rebase.migrations (version, min_reader) values (%d, 1);\n", &head, &body, version)
 }

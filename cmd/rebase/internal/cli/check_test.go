@@ -27,13 +27,26 @@ func TestCheckFailsIfAFunctionOfTheQueueLacksAPrivilege(t *testing.T) {
 	d.exec(`grant all on schema rebase to ` + role + `; grant all on all tables in schema rebase to ` + role + `;
 		grant all on all functions in schema rebase to ` + role + `; alter function rebase.apply_keys owner to ` + role)
 	d.ok("check")
-	d.exec(`revoke all on function rebase.restarted_at from ` + role)
-	repair := "GRANT EXECUTE ON FUNCTION rebase.restarted_at TO " + role + ";"
+	d.exec(`revoke all on function rebase.require_operator from ` + role)
+	repair := "GRANT EXECUTE ON FUNCTION rebase.require_operator TO " + role + ";"
 	message := d.fails(6, "check")
-	require.Contains(t, message, "rebase.apply_keys runs as the role "+role+", which lacks EXECUTE on rebase.restarted_at")
+	require.Contains(t, message, "rebase.apply_keys runs as the role "+role+", which lacks EXECUTE on rebase.require_operator")
 	require.Contains(t, message, "as a superuser, run: "+repair)
 	d.exec(repair)
 	d.ok("check")
+}
+
+func TestMigrateNamesTheRoleThatMayReplaceAFunction(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	role, address := d.role()
+	d.exec(`grant all on schema rebase to ` + role + `; grant all on all tables in schema rebase to ` + role + `;
+		delete from rebase.migrations where version >= 27;
+		do $$ begin execute replace(pg_get_functiondef('rebase.apply_keys'::regproc), 'seen_until', 'older'); end $$`)
+	require.Regexp(t, `(?m)^rebase: the role `+role+` may not replace the function rebase.apply_keys; migrate as a superuser, or as the role \S+$`,
+		d.fails(6, "migrate", "--database-url", address))
+	require.Equal(t, "ok: the schema is at version 26, and a worker can run as this role\n", d.ok("check"))
+	require.Contains(t, d.ok("migrate"), "updated the schema from version 26")
 }
 
 func TestCheckFailsIfTheSequenceOfIDsIsBehindTheTable(t *testing.T) {

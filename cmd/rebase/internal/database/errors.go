@@ -40,6 +40,9 @@ type MigrateError struct{ Err error }
 
 // Error returns the server's message and the next step.
 func (e *MigrateError) Error() string {
+	if message := Forbidden(e.Err); strings.Contains(message, "; migrate as ") { // the migration has named the role
+		return message
+	}
 	return "the role is not allowed to create or change the schema (" + Forbidden(e.Err) + "): run the command as the schema's owner or a superuser; a new queue needs CREATE on the database"
 }
 

@@ -1,0 +1,67 @@
+package schema_test
+
+// Migration 27 only replaces a function. So it needs that function's owner, and leaves no new object as its marker.
+
+import (
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+func TestARoleThatMayNotReplaceAFunctionLearnsWhichRoleMay(t *testing.T) {
+	t.Parallel()
+	pgtest.InCheck(t)
+	admin, roles := ownedAt(t, 26)
+	definer := admin.NewRole("definer")
+	admin.Exec(`grant usage on schema rebase to ` + definer + `; alter function rebase.apply_keys owner to ` + definer)
+	advice := "may not replace the function rebase.apply_keys; migrate as a superuser, or as the role " + definer +
+		" after it has been granted CREATE on the schema rebase, and SELECT and INSERT on rebase.migrations"
+	owner := admin.As(roles["owner"])
+	err := owner.Q.Migrate(t.Context())
+	require.ErrorContains(t, err, advice)
+	require.NotContains(t, err.Error(), "as its owner", "the schema's owner has just failed")
+	_, err = owner.Pool.Exec(t.Context(), schema.Script(pg.Schema{}, 26))
+	require.ErrorContains(t, err, advice)
+
+	admin.Exec(`grant create on schema rebase to ` + definer + `; grant select, insert on rebase.migrations to ` + definer)
+	admin.As(definer).MigrateTo(27)
+	owner.Exec(`truncate rebase.migrations`)
+	owner.MigrateTo(27) // only records the versions
+}
+
+func TestReplacingAFunctionWaitsForNoTransaction(t *testing.T) {
+	t.Parallel()
+	pgtest.InCheck(t)
+	admin, _ := ownedAt(t, 26)
+	_, err := admin.Begin(pgx.TxOptions{}).Exec(t.Context(),
+		`lock table rebase.jobs, rebase.replacements; select rebase.apply_replacements('{t}', '{k}', 0, false)`)
+	require.NoError(t, err)
+	admin.Exec(schema.Script(pg.Schema{}, 26)) // it sets a lock timeout
+}
+
+func TestAQueueWhoseFunctionsCannotBeReadIsCheckedAndUpgraded(t *testing.T) {
+	t.Parallel()
+	pgtest.InCheck(t)
+	admin, roles := ownedAt(t, 26)
+	admin.Exec(`revoke all on function pg_get_functiondef from public; revoke all on pg_proc from public`)
+	owner := admin.As(roles["owner"])
+	require.NoError(t, owner.Q.Check(t.Context()))
+	owner.ApplyFiles(26, 27)
+	require.NoError(t, owner.Q.Check(t.Context()))
+}
+
+func TestMigrateKeepsTheFunctionOfANewerSchema(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`do $$ begin execute replace(pg_get_functiondef('rebase.apply_keys'::regproc), 'seen_until', 'renamed'); end $$`)
+	r.Exec(`insert into rebase.migrations values ($1, 1)`, schema.NewestVersion()+1)
+	before := r.SchemaOf()
+	require.NoError(t, r.Q.Migrate(t.Context()))
+	require.Equal(t, before, r.SchemaOf())
+}
