@@ -1,6 +1,6 @@
 // Command tour does what most applications do with a queue, as the role in the variable ROLE. "tour migrate" calls Migrate,
 // "tour use" enqueues, works and operates, "tour diagnose" calls Stats and Explain, and "tour flows" uses the other features.
-// It exits at the first error. It uses only what commit a0b0c80 has.
+// "tour replace" only runs a job with Replace. The command exits at the first error. It uses only what commit a0b0c80 has.
 package main
 
 import (
@@ -48,6 +48,11 @@ func main() {
 		check(q.Stats(ctx))
 		check(q.Explain(ctx, id))
 		must(q.Delete(ctx, id))
+	case "replace":
+		for version := range 3 {
+			check(q.Enqueue(ctx, "good", version, &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true}))
+		}
+		work(ctx, pool, q)
 	case "flows":
 		flows(ctx, pool, q)
 	}
