@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -48,7 +49,24 @@ func (a *app) resumeCommand() *cobra.Command {
 		Example: "  rebase resume call-partner --lane customer-7\n  rebase resume call-partner --lane customer-7 --end-hold",
 	})
 	cmd.Flags().BoolVar(&f.endHold, "end-hold", false, "end the wait after a service has refused calls, instead of a pause")
+	a.completeFlag(cmd, "lane", a.stoppedLanes)
 	return cmd
+}
+
+// stoppedLanes completes the lanes of a task that are paused or on hold.
+func (a *app) stoppedLanes(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if len(args) == 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	return a.completing(cmd, func(ctx context.Context, d *database.DB) (lanes []string, err error) {
+		stops, err := d.Stops(ctx, args[0], "", 1000)
+		for _, s := range stops {
+			if s.Lane != "" {
+				lanes = append(lanes, s.Lane)
+			}
+		}
+		return slices.Compact(lanes), err
+	})
 }
 
 // taskCommand rejects an empty lane, because the variable of a script may be empty by mistake.

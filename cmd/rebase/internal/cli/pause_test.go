@@ -47,6 +47,9 @@ func TestResumeNamesThePausesAndHoldsThatRemain(t *testing.T) {
 	require.Equal(t, "note: task call is still paused. To resume it:\n  rebase resume call\n", d.run("resume", "call", "--lane", "b").err)
 
 	d.exec(`insert into rebase.limits (task, lane, held_until) select 'call', unnest(array['', 'b']), now() + interval '1 hour'`)
+	d.until("the shell completes the lanes", func() bool { // a completion gives up on a busy machine
+		return strings.HasPrefix(d.ok("__complete", "resume", "call", "--lane", ""), "acme\nb\n:")
+	})
 	notes := d.run("resume", "call").err
 	require.Contains(t, notes, "lane acme of task call is still paused")
 	require.Contains(t, notes, "lane b of task call is still on hold")
