@@ -57,6 +57,10 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 // dead letters that have left their sequences, come last, in the order of their ids. A limit takes the first jobs of
 // this order.
 //
+// Of the selected jobs with one idempotency key, a call takes only the job with the smallest id. The others stay, and
+// so do the selected jobs that would wait for them. Call Redrive again when that job has ended. If jobs have keys,
+// Redrive reads the whole selection even with a limit. It does not check whether a newer job with the key has succeeded.
+//
 // Redrive takes only jobs that had ended before it began, and each of them once. It skips a job if an unfinished job
 // has its idempotency key, or if another transaction keeps the row or the key locked; see CancelAll. If the database
 // rejects the change of a job, the others are still redriven, and the error names the job. A locked or rejected job

@@ -123,6 +123,9 @@ func (v *view) do(ctx context.Context, do string) (effect, error) {
 		return effect{}, err
 	}
 	if len(f.IDs) == 1 && len(q) == 1 {
+		if verbs[do].does.Reopens() {
+			return v.retryJob(ctx, do, f.IDs[0])
+		}
 		return v.changeJob(ctx, do, f.IDs[0])
 	}
 	return v.changeJobs(ctx, do, q, f)
@@ -225,6 +228,11 @@ func (v *view) apply(ctx context.Context, a *action.Action, f rebase.Filter, s s
 	statuses := []string{string(f.Status)}
 	if a.Named != nil && f.Status == "" { // the library takes these only by their status
 		statuses = a.Selected(s.Filter)
+	}
+	if len(statuses) > 1 {
+		if ctx, err = v.shareKeys(ctx, f); err != nil {
+			return 0, err
+		}
 	}
 	for _, status := range statuses {
 		f.Status = rebase.Status(status)

@@ -99,10 +99,10 @@ func TestRedriveNamesTakenKeys(t *testing.T) {
 		s.Enqueue("a", harness.Keyed(fmt.Sprintf("a-1-%d", i)))
 	}
 	a := s.post(fmt.Sprintf("confirm?do=redrive&from=dead&of=id%%3D%d%%2B%d", ids[0], ids[1]), nil)
-	require.Contains(t, a.text(), "No job was redriven. Newer jobs have the same keys")
+	require.Contains(t, a.text(), "No job was redriven. Other jobs have the same keys")
 	a = s.post(fmt.Sprintf("job?do=retry&id=%d", ids[0]), nil)
 	require.Equal(t, http.StatusConflict, a.code)
-	require.Equal(t, "Nothing was changed: a newer job has the same key", a.heading())
+	require.Equal(t, "Nothing was changed: another job has the same key", a.heading())
 }
 
 // A parent that runs before its children have ended does not get their results.

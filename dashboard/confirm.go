@@ -30,8 +30,8 @@ type verb struct {
 
 var verbs = map[string]*verb{
 	"redrive": {does: action.Redrive, Name: "Redrive", Noun: "dead letter", done: "redriven",
-		Effect: "Each is due immediately, under its own id, with all its attempts again. A job does not change if a newer one has its key.",
-		unless: "Newer jobs have the same keys, or another session has locked the jobs."},
+		Effect: "Each is due immediately, under its own id, with all its attempts again. Of several jobs with one key, only the oldest runs.",
+		unless: "Other jobs have the same keys, or another session has locked the jobs."},
 	"run": {does: action.RunNow, Name: "Run now", Noun: "pending job", done: "made due",
 		Effect: "Each is due immediately and starts when a slot is free. Jobs that are due already do not change. A job that waits for its children starts before they have ended, without their results. A job that waits in a sequence or after other jobs does not start.",
 		unless: "Jobs do not change if they are due already or have ended, or if another session has locked them."},
@@ -74,6 +74,9 @@ type confirmPage struct {
 	Family   string // the address of the same action for its family; "" if the action has none
 
 	Effects, EffectsOfTen []string // on other jobs, of Action and of Ten
+
+	Staying int      // the selected jobs that stay because of keys; N and Jobs do not include them
+	Advice  []string // for those jobs
 
 	filter   rebase.Filter
 	statuses []string // of the jobs that the action changes
@@ -130,6 +133,7 @@ func (v *view) confirm(ctx context.Context) (page, error) {
 		return page{}, err
 	}
 	v.foresee(p)
+	v.forecast(p)
 	p.Heading = p.question(q)
 	p.address(v, q)
 	return page{file: "confirm.html", Title: p.Heading, Data: p}, nil
@@ -218,6 +222,8 @@ func (p *confirmPage) question(q url.Values) string {
 		of += " in the family of job " + id
 	}
 	switch {
+	case p.N == 0 && p.Least && p.Staying > 0:
+		return fmt.Sprintf("%s the other %ss%s?", p.Name, p.Noun, of)
 	case p.N == 0 && p.Least:
 		return fmt.Sprintf("No %s%s found in %s", p.Noun, of, format.Age(patience))
 	case p.N == 0:
@@ -240,7 +246,7 @@ func (p *confirmPage) address(v *view, q url.Values) {
 		return selection.Link("confirm", a)
 	}
 	p.Action = to(q)
-	if p.hasMore() && !q.Has("family") { // the first jobs of a family could be children without their parent
+	if p.hasMore() && len(p.Jobs) > 0 && !q.Has("family") { // the first jobs of a family could be children without their parent
 		p.Ten = to(shown)
 	}
 	p.Command = p.does.Command(q, p.statuses)

@@ -42,7 +42,7 @@ func (v *view) foresee(p *confirmPage) {
 		return
 	}
 	p.EffectsOfTen = p.Effects
-	ids, err := v.endedBy(ctx, p.does, p.filter)
+	ids, err := v.changedBy(ctx, p.does, p.filter)
 	if err != nil {
 		p.Effects = v.unknownEffects(ctx, err)
 		return
@@ -56,8 +56,8 @@ func (v *view) foresee(p *confirmPage) {
 	}
 }
 
-// endedBy returns the first jobs of the filter that the action ends.
-func (v *view) endedBy(ctx context.Context, a *action.Action, f rebase.Filter) (ids []int64, err error) {
+// changedBy returns the first jobs of the filter that the action changes.
+func (v *view) changedBy(ctx context.Context, a *action.Action, f rebase.Filter) (ids []int64, err error) {
 	f.Unfinished = a == action.Cancel && f.Status == ""
 	f.Limit = rebase.StatsCap
 	for j, err := range selection.Jobs(ctx, v.Queue, f, listing.View{}) {

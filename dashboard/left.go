@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -19,7 +20,7 @@ const shownLeft = 20
 // addLeft adds the report to the address of the next page.
 func addLeft(address url.Values, r listing.Report) {
 	for _, l := range r[:min(len(r), shownLeft)] {
-		address.Add("left", fmt.Sprintf("%d.%s.%d", l.ID, l.Cause, l.Other))
+		address.Add("left", fmt.Sprintf("%d.%s.%d.%t", l.ID, l.Cause, l.Other, l.InSequence))
 	}
 	if len(r) > shownLeft {
 		address.Set("unlisted", fmt.Sprint(len(r)-shownLeft))
@@ -35,27 +36,23 @@ func without(ids string, r listing.Report) string {
 	return strings.Join(slices.DeleteFunc(strings.Fields(ids), func(id string) bool { return left[id] }), " ")
 }
 
-const keyAdvice = "To keep the order, delete the job that has the key, and run the older one again. If the newer job is doing the work, mark the older one as succeeded afterwards."
-
 // leftJobs are the jobs that the last action has left.
 type leftJobs struct {
 	Jobs     listing.Report
 	Unlisted int
-	Advice   string
+	Advice   []string
 }
 
 // Left returns the jobs in the address. It ignores values that addLeft has not written.
 func (v *view) Left() (p leftJobs) {
 	for _, text := range v.Query["left"] {
 		var l listing.Left
-		_, err := fmt.Sscan(strings.ReplaceAll(text, ".", " "), &l.ID, &l.Cause, &l.Other)
+		_, err := fmt.Sscan(strings.ReplaceAll(text, ".", " "), &l.ID, &l.Cause, &l.Other, &l.InSequence)
 		if err == nil && len(p.Jobs) < shownLeft {
 			p.Jobs = append(p.Jobs, l)
 		}
 	}
 	p.Unlisted, _ = strconv.Atoi(v.Query.Get("unlisted"))
-	if p.Jobs.Count(listing.KeyTaken) > 0 {
-		p.Advice = keyAdvice
-	}
+	p.Advice = action.KeyAdvice(p.Jobs)
 	return p
 }

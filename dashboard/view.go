@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"html/template"
 	"maps"
 	"net/http"
@@ -276,9 +275,6 @@ func (v *view) failure(err error, spent time.Duration) page {
 	}
 	if e, ok := errors.AsType[*rebase.StateError](err); ok {
 		return message(http.StatusConflict, "Nothing was changed: the job is "+string(e.Status), "Its state has changed since you opened the page. The page of the job has the actions that are possible now.")
-	}
-	if e, ok := errors.AsType[*rebase.KeyTakenError](err); ok {
-		return message(http.StatusConflict, "Nothing was changed: a newer job has the same key", fmt.Sprintf("It is job %d. %s", e.ID, keyAdvice))
 	}
 	if e, ok := errors.AsType[*rebase.SchemaError](err); ok {
 		return message(http.StatusServiceUnavailable, v.olderSchema(), e.Reason)

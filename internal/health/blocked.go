@@ -6,7 +6,9 @@ import (
 	"strings"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // Jobs that wait for a dead letter. The advice is checked against the jobs: a retry that the queue would refuse, or
@@ -61,7 +63,7 @@ func (st *state) sequence(f *Finding, j *rebase.Job) string {
 	return "Sequence “" + format.Short(60, j.Sequence) + "”"
 }
 
-// A twin is a newer job with the idempotency key of a dead letter.
+// A twin is another job with the idempotency key of a dead letter.
 type twin struct {
 	ID     int64
 	Status rebase.Status
@@ -90,15 +92,25 @@ cross join lateral (
 func (st *state) adviseRetry(f *Finding, x *rebase.Explanation) {
 	j := x.Job
 	twins := rows[twin](st, twinSQL, j.ID)
+	needs := func(r action.Repair) bool {
+		return len(twins) > 0 && r == action.RepairOf(listing.Left{ID: j.ID, Other: twins[0].ID, InSequence: f.Kind == KindSequenceBlocked})
+	}
 	switch {
 	case st.err != nil || j.Status != rebase.StatusFailed:
 		f.Next = fmt.Sprintf("Examine job %d.", f.Job)
+	case needs(action.Repeat):
+		f.Next = fmt.Sprintf("Job %d is older and has the same key. When it has ended, retry job %d.", twins[0].ID, j.ID)
 	case len(twins) > 0 && twins[0].Status == rebase.StatusSucceeded:
 		f.Action = MarkSucceeded
 		f.Next = fmt.Sprintf("Job %d has the same key and has succeeded, so a retry would do the work twice. Mark job %d as succeeded.", twins[0].ID, j.ID)
 	case len(twins) > 0 && twins[0].Status == rebase.StatusRunning:
 		f.Next = fmt.Sprintf("Job %d has the same key and is running. If it succeeds, mark job %d as succeeded.", twins[0].ID, j.ID)
-	case len(twins) > 0:
+	case needs(action.KeepNewer):
+		f.Next = fmt.Sprintf("Job %d is newer and has the same key. If it succeeds, mark job %d as succeeded.", twins[0].ID, j.ID)
+		if len(x.Steps) > 0 {
+			f.Next += " The newer job repeats its steps."
+		}
+	case needs(action.DropCopy):
 		f.Action = RetryInstead
 		f.Twin = twins[0].ID
 		f.Next = fmt.Sprintf("Job %d cannot be retried, because job %d has its key. Fix the cause, delete job %[2]d, and retry job %[1]d. This keeps the order. "+

@@ -90,7 +90,7 @@ const (
 // The effects that a next step must name before an operator takes it.
 const (
 	cancelEffects  = " A cancellation starts the job's clean-up and the next job of its sequence, and cancels the jobs that have it in After."
-	redriveEffects = " If a later job with the same key has succeeded, a redrive does the work twice."
+	redriveEffects = " If a later job with the same key has succeeded, a redrive does the work twice, and the older payload runs last."
 	rollsBack      = " Ending a session rolls back its transaction."
 )
 

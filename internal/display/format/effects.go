@@ -27,6 +27,7 @@ func Effects(e listing.Effects) (clauses []string) {
 	}
 	add("also cancels "+bound+"%s that can only run after a success", e.Cancels)
 	add("also ends the enqueues with Replace or Debounce that wait for %s, so their payloads never run", e.Absorbs)
+	add("discards the newer payload of %s, although the job that was retried with the same key is older", e.Newer)
 	add("starts %s whose turn in a sequence comes next", e.Next)
 	add("starts %s whose wait with After then ends", e.Dependents)
 	add("starts %s whose children have then all ended", e.Parents)

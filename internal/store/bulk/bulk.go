@@ -57,7 +57,8 @@ type Operation struct {
 	also    []pg.Statement // statements that follow sql in its transaction
 
 	order     *listing.Order
-	remainder *listing.Remainder // contains rejected, skipped and spared
+	keys      *listing.Keys
+	remainder *listing.Remainder // contains rejected, skipped, spared, and the keyless jobs that await their turn
 	n         int                // the number of jobs that were changed
 	rejection error              // the error of the first job in rejected
 	rejected  []int64            // jobs whose change the database has rejected
@@ -87,6 +88,7 @@ func (b *Operation) prepare(ctx context.Context, f *listing.Filter) error {
 		return err
 	}
 	b.stale = stale
+	b.keys = listing.KeysOf(ctx)
 	// A replacement can bring its job into the filter, so the listing waits for short locks.
 	for began := time.Now(); len(b.stale) > 0 && time.Since(began) < lockWait/2 && sleep(ctx, lockWait/50); {
 		if err := b.refresh(ctx, f); err != nil {
@@ -170,8 +172,16 @@ func (b *Operation) changeListed(ctx context.Context, f *listing.Filter, from *l
 		if err != nil {
 			return false, err
 		}
-		switch id := row.Place.ID; {
+		id := row.Place.ID
+		if b.reopens && row.Job.Keyed && !b.keys.Chosen(id) {
+			if err := b.keys.Choose(ctx, b.Pool, f, from); err != nil {
+				return false, err
+			}
+		}
+		switch left, keyless := b.keys.Leaves(id); {
 		case b.remainder.Has(id):
+		case keyless:
+			b.leave(left, row.Job)
 		case row.Job.Linked || keepsFamily:
 			if b.order.Add(id, row.Job) {
 				linked = append(linked, id)
@@ -262,6 +272,11 @@ func (b *Operation) takeSkipped() []int64 {
 	b.spared = nil
 	b.remainder = b.order.Remainder()
 	b.remainder.Add(b.rejected...)
+	for _, l := range b.keyless {
+		if l.AwaitsTurn() {
+			b.remainder.Add(l.ID)
+		}
+	}
 	return ids
 }
 
@@ -313,6 +328,15 @@ func (b *Operation) changeable(ids []int64) (free []int64) {
 	return free
 }
 
+// leave records a job whose key belongs to another job. If a later redrive will take it, its followers also stay.
+func (b *Operation) leave(l listing.Left, links listing.Links) {
+	b.keyless = append(b.keyless, l)
+	if l.AwaitsTurn() {
+		b.order.Add(l.ID, links)
+		b.remainder.Add(l.ID)
+	}
+}
+
 func (b *Operation) skip(ids ...int64) {
 	b.skipped = append(b.skipped, ids...)
 	b.remainder.Add(ids...)
@@ -339,7 +363,7 @@ func (b *Operation) commit(ctx context.Context, f *listing.Filter, ids, waiters 
 	}
 	var keyless listing.Report
 	if b.reopens {
-		all = append(all, findKeyless(&keyless))
+		all = append(all, findKeyless(b.keys, &keyless))
 	}
 	if err := b.Pool.Try(ctx, append(all, b.also...)...); err != nil {
 		return nil, err

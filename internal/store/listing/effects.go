@@ -37,6 +37,7 @@ type Effects struct {
 	Subscribers []Subscriber
 
 	Absorbs []int64 // the marked jobs for which an enqueue with Replace waits; the mark also stands for that enqueue
+	Newer   []int64 // the marked dead letters after whose failure an older job with the same key was retried
 }
 
 // A Subscriber is a task that gets jobs because of cancellations.
@@ -80,9 +81,29 @@ func EffectsOf(ctx context.Context, pool pg.Pool, how Action, ids []int64) (e Ef
 	if how == Mark && access.Can("select", schema.Replacements) {
 		round = append(round, pg.Statement{SQL: absorbsSQL, Args: []any{ids}, Rows: pg.Scan(&e.Absorbs)})
 	}
+	if how == Mark {
+		round = append(round, pg.Statement{SQL: newerSQL, Args: []any{ids, stretch}, Rows: pg.Scan(&e.Newer)})
+	}
 	err = pool.Read(ctx, round...)
 	return e, err
 }
+
+// newerSQL searches the unfinished jobs by jobs_key, and the last $2 finished ones by jobs_finished_at. A dead letter
+// is left out if a newer job is among them.
+const newerSQL = `
+with recent as materialized (
+  select p.id, p.status, p.task, p.key_hash, p.finished_at
+  from rebase.jobs p
+  where p.finished_at is not null and not p.dead
+  order by p.finished_at desc
+  limit $2
+)
+select array_agg(i.id order by i.id)
+from unnest($1::bigint[]) i (id)
+cross join lateral (select p.task, p.key_hash, p.dead, p.finished_at from rebase.jobs p where p.id = i.id limit 1) j
+where case when j.dead and j.key_hash is not null then i.id > coalesce(
+  (select k.id from rebase.jobs k where k.task = j.task and k.key_hash = j.key_hash and k.finished_at is null and k.key_hash is not null),
+  (select max(r.id) from recent r where r.key_hash = j.key_hash and r.task = j.task and r.status = 'succeeded' and r.finished_at > j.finished_at)) end`
 
 // absorbsSQL relies on the primary keys. The replacement of a dead letter becomes a new job.
 const absorbsSQL = `

@@ -13,7 +13,7 @@ type Cause string
 
 const (
 	IsLocked Cause = "locked"    // another transaction has locked the job or its key
-	KeyTaken Cause = "key_taken" // the other job is unfinished and has the same idempotency key
+	KeyTaken Cause = "key_taken" // the other job has the same idempotency key, and is unfinished or must run first
 	Rejected Cause = "rejected"  // the database has rejected the change
 	HeldBack Cause = "held_back" // the other job stays, and the change would break their order
 )
@@ -23,7 +23,12 @@ type Left struct {
 	ID    int64 `json:"id"`
 	Cause Cause `json:"reason"`
 	Other int64 `json:"other,omitempty"` // the job that is the cause; 0 if there is none, or if it has just ended
+
+	InSequence bool `json:"-"` // the job has a Sequence; set only with KeyTaken
 }
+
+// AwaitsTurn reports whether the job stays for an older job with its key, so that a later redrive will take it.
+func (l Left) AwaitsTurn() bool { return l.Cause == KeyTaken && l.Other != 0 && l.Other < l.ID }
 
 // Why returns the reason as a clause.
 func (l Left) Why() string {

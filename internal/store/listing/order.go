@@ -21,6 +21,7 @@ import (
 // Links are the relations of a job that determine its place in an Order.
 type Links struct {
 	Linked bool // the job must not change before the operation has listed all its jobs
+	Keyed  bool // the job has an idempotency key
 
 	follower bool
 	sequence string
@@ -62,7 +63,7 @@ type linkColumns struct{ linked, follower, sequence, after, parent string }
 
 func (c linkColumns) sql() string {
 	return cmp.Or(c.linked, `false`) + `, ` + cmp.Or(c.follower, `false`) + `, ` + cmp.Or(c.sequence, `''`) + `, ` +
-		cmp.Or(c.after, `null::bigint[]`) + `, ` + cmp.Or(c.parent, `0`)
+		cmp.Or(c.after, `null::bigint[]`) + `, ` + cmp.Or(c.parent, `0`) + `, j.key_hash is not null`
 }
 
 // Ending returns the order in which jobs are cancelled or deleted.
@@ -134,6 +135,7 @@ func readLinks(rows pgx.Rows, first int) (Links, error) {
 	l.sequence = r.Text(nil)
 	r.Scan(&l.after)
 	l.parent = r.Int()
+	l.Keyed = r.Bool()
 	l.Linked = l.Linked || l.follower || l.sequence != ""
 	return l, r.Err
 }

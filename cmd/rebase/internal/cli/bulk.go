@@ -58,7 +58,8 @@ type found struct {
 	ids      []int64
 	parents  []int64 // the jobs that wait for their children
 	linked   bool    // some of the jobs may wait for each other
-	tasks    map[string]int
+	keyed    []int64 // the jobs with idempotency keys
+	tasks    map[int64]string
 	examples []*rebase.Job
 	groups   []rebase.Filter // one for each status; each selects its jobs by id, and has the conditions of the search
 }
@@ -66,7 +67,7 @@ type found struct {
 // find searches for the next jobs. If patient, it continues a search for linked jobs that takes too long, because these
 // must change together.
 func (c *change) find(ctx context.Context, s *search, limit int, patient bool) (*found, error) {
-	f := &found{tasks: map[string]int{}, linked: s.Filter.Family != 0}
+	f := &found{tasks: map[int64]string{}, linked: s.Filter.Family != 0}
 	wanted := s.flags.Wanted()
 	// If the command takes all statuses, a job may change from one to another. For Redrive, no status means only dead
 	// letters.
@@ -114,7 +115,10 @@ func (c *change) findMore(ctx context.Context, s *search, limit int) (*found, er
 
 func (f *found) add(j *rebase.Job) {
 	f.ids = append(f.ids, j.ID)
-	f.tasks[j.Task]++
+	f.tasks[j.ID] = j.Task
+	if j.IdempotencyKey != "" {
+		f.keyed = append(f.keyed, j.ID)
+	}
 	f.linked = f.linked || selection.Linked(j)
 	if j.WaitsForChildren() {
 		f.parents = append(f.parents, j.ID)
@@ -192,19 +196,25 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 		fmt.Fprintf(a.Err, "note: this leaves out %s that must wait for a sequence or for other jobs\n", format.Plural(len(parked), "job"))
 	}
 	a.noteWaits(c, s.Waits)
-	a.noteEffects(ctx, d, c, f.ids)
+	staying := a.noteFound(ctx, d, c, f)
+	changing := len(f.ids) - len(staying)
+	asks := !a.yes && changing > 0
+	if len(staying) > 0 && (asks || a.dryRun) {
+		fmt.Fprintf(a.Err, "note: this leaves out %s, because only one job of each key can run\n", format.Plural(len(staying), "job"))
+		a.noteKeys(staying...)
+	}
 	noun := "job"
 	if c.Action == action.Redrive && slices.Equal(flags.Wanted(), c.Statuses) {
 		noun = "dead letter"
 	}
-	what := format.Plural(len(f.ids), noun) + terminal.Counts(f.tasks)
+	what := format.Plural(changing, noun) + terminal.Counts(f.countWithout(staying))
 	switch {
 	case a.dryRun && a.JSON:
-		return errors.Join(err, a.bulkRecord(c, len(f.ids), 0, nil))
+		return errors.Join(err, a.bulkRecord(c, len(f.ids), 0, staying))
 	case a.dryRun:
 		fmt.Fprintf(a.Out, "would %s %s\n", c.verb, what)
 		return err
-	case len(f.ids) > 0:
+	case asks:
 		if err := a.confirm(ctx, "This will "+c.verb+" "+what+"."); err != nil {
 			return err
 		}
@@ -314,12 +324,15 @@ func (a *app) changeAll(ctx context.Context, c *change, s *search, f *found) (t 
 		if f, err = c.findMore(ctx, s, max(limit-t.changed, 0)); err != nil {
 			return t, err
 		}
-		a.noteEffects(ctx, s.DB, c, f.ids)
+		a.noteFound(ctx, s.DB, c, f)
 	}
 }
 
 // changeFound changes the jobs of one search.
 func (a *app) changeFound(ctx context.Context, c *change, d *database.DB, f *found, t *tally) error {
+	if err := c.chooseKeys(ctx, d, f.keyed); err != nil {
+		return err
+	}
 	bar := a.Bar()
 	defer bar.Clear()
 	before := t.changed
@@ -340,7 +353,7 @@ func (a *app) changeFound(ctx context.Context, c *change, d *database.DB, f *fou
 func (c *change) apply(ctx context.Context, d *database.DB, batch rebase.Filter) (int, error) {
 	ctx, cancel := d.LimitMany(ctx, 1+(len(batch.IDs)-1)/bulkBatch)
 	defer cancel()
-	n, err := c.Many(ctx, d.Queue, batch, c.Options)
+	n, err := c.Many(listing.WithKeys(ctx, &c.keys), d.Queue, batch, c.Options)
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}

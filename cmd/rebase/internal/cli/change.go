@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -24,8 +25,9 @@ import (
 type change struct {
 	*action.Action
 	action.Options
-	verb, done string // "bring forward", "brought forward"
-	force      bool   // mark-succeeded also takes running jobs
+	verb, done string       // "bring forward", "brought forward"
+	force      bool         // mark-succeeded also takes running jobs
+	keys       listing.Keys // of retry and redrive
 }
 
 // allowed reports whether the library allows the change for a job with this status.
@@ -50,6 +52,7 @@ func (a *app) retryCommand() *cobra.Command {
 have fixed their cause. The jobs keep their ids and histories, and get all their attempts back.
 A dead letter keeps a later time that edit has given it.
 On a terminal, retry asks before it runs a job again that has succeeded.
+Of several jobs with one idempotency key, it takes only the oldest.
 
 If there is more than one job, the command asks for confirmation. For many jobs, use redrive.`,
 		Args: input.TakesIDs(&a.ids, 1, -1),
@@ -114,7 +117,11 @@ func (c *change) runNow(ctx context.Context, d *database.DB, id int64) error {
 func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error) {
 	ids := a.ids
 	a.preview(ctx, d, c, ids)
-	if question := a.question(ctx, d, c, ids); question != "" {
+	changing := len(ids)
+	if c.Reopens() {
+		changing -= len(a.forecast(ctx, d, c, ids))
+	}
+	if question := a.question(ctx, d, c, ids, changing); question != "" {
 		if err := a.confirm(ctx, question); err != nil {
 			return err
 		}
@@ -143,12 +150,12 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 // question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job
 // that has succeeded must be confirmed, because the id may be mistyped. No other change of one job has a question: a
 // script that a shell has started also has a terminal.
-func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int64) string {
+func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int64, changing int) string {
 	switch {
 	case a.dryRun, a.yes:
 		return ""
 	case len(ids) > 1:
-		return fmt.Sprintf("This will %s %s%s.", c.verb, format.Plural(len(ids), "job"), c.complement())
+		return fmt.Sprintf("This will %s %s%s.", c.verb, format.Plural(changing, "job"), c.complement())
 	case c.Action != action.Retry || !a.InTTY:
 		return ""
 	}
@@ -162,7 +169,9 @@ func (a *app) changeOne(ctx context.Context, d *database.DB, c *change, id int64
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
 	var err error
-	switch {
+	switch left, keyless := c.keys.Leaves(id); {
+	case keyless:
+		err = &rebase.KeyTakenError{ID: left.Other}
 	case a.dryRun:
 		err = c.check(ctx, d, id)
 	case c.Action == action.RunNow:
@@ -215,6 +224,9 @@ func (a *app) report(ctx context.Context, d *database.DB, c *change, id int64, e
 		text = a.message(err)
 		fmt.Fprintln(a.Err, "rebase: "+terminal.Clean(text))
 		a.noteNextStep(ctx, d, c, err)
+	}
+	if taken, ok := errors.AsType[*rebase.KeyTakenError](err); ok {
+		a.noteKeys(c.keys.TakenBy(id, taken.ID))
 	}
 	if err != nil && !a.JSON {
 		return nil

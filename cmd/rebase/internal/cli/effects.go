@@ -58,6 +58,15 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []
 	}
 }
 
+// noteFound prints the notes for the jobs of a search, and returns the jobs that will stay.
+func (a *app) noteFound(ctx context.Context, d *database.DB, c *change, f *found) listing.Report {
+	if c.Reopens() && len(f.keyed) > 0 {
+		return a.forecast(ctx, d, c, f.ids)
+	}
+	a.noteEffects(ctx, d, c, f.ids)
+	return nil
+}
+
 // preview prints the notes for a change by ids.
 func (a *app) preview(ctx context.Context, d *database.DB, c *change, ids []int64) {
 	if c.Ends == "" && c.Action != action.RunNow {

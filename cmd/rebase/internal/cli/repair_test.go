@@ -79,7 +79,7 @@ func TestRedriveNamesEachJobThatItLeaves(t *testing.T) {
 	d.enqueue("order", keyed)
 	r := d.run("redrive", "--yes")
 	require.Equal(t, "redriven 0 of 1 dead letter\n", r.out)
-	require.Regexp(t, `^rebase: left job 1: job 2 has its idempotency key\nnote: .*delete the job that has the key`, r.err)
+	require.Regexp(t, `^rebase: left job 1: job 2 has its idempotency key\nnote: for job 1: a newer job has the key`, r.err)
 	require.Zero(t, r.code)
 	require.JSONEq(t, `{"matched":1,"redriven":0,"dry_run":false,"left":[{"id":1,"reason":"key_taken","other":2}]}`, d.run("redrive", "--yes", "--json").out)
 }

@@ -51,6 +51,8 @@ var (
 
 	groups         = capped("groups the latest 2,000 dead letters of the task", cost{1500, 20_000, 150_000})
 	cancelPreview  = capped("counts 5,000 selected jobs, and checks them for effects", cost{60_000, 20_000, 500_000})
+	newerPayloads  = capped("searches 10,000 jobs for newer payloads", cost{buffers: 1000, rows: 10_000})
+	redriveKeys    = capped("reads the keys of 5,000 dead letters", cost{50_000, 20_000, 2_000_000})
 	redrivePreview = capped("counts 5,000 dead letters", cost{240, 8000, 500_000})
 )
 

@@ -1,0 +1,210 @@
+package cli_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+// Dead letters that share a key. Each job is a version of a document, and a larger id is a newer version.
+
+// version adds a job with the key "doc" that ended at the given time before now.
+func (d *desk) version(status rebase.Status, ago time.Duration) {
+	d.end(d.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: "doc"}), status, ago, "")
+}
+
+func TestEachWayToRetrySeveralJobsTakesTheOldestOfAKey(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{"redrive --status failed,cancelled", "retry 3 2 1"} {
+		d := newDesk(t)
+		d.version(rebase.StatusCancelled, time.Minute)
+		d.version(rebase.StatusFailed, 2*time.Minute)
+		d.version(rebase.StatusFailed, 3*time.Minute)
+		require.Regexp(t, `This will \w+ 1 job\b`, d.fails(5, strings.Fields(line)...))
+		require.Contains(t, d.run(strings.Fields(line+" --yes")...).err, "Redrive again when it has ended")
+		require.Equal(t, rebase.StatusPending, d.job(1).Status)
+	}
+}
+
+func TestThePreviewOfARedriveLeavesOutAParentWhoseChildAwaitsItsTurn(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.version(rebase.StatusFailed, time.Minute)
+	parent := d.enqueue("report", nil)
+	d.end(d.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: "doc", Parent: parent}), rebase.StatusFailed, time.Minute, "")
+	d.end(parent, rebase.StatusFailed, time.Minute, "")
+	require.Equal(t, "would redrive 1 dead letter (index 1)\n", d.ok("redrive", "--dry-run"))
+	require.Equal(t, "redriven 1 of 3 dead letters\n", d.ok("redrive", "--yes"))
+	require.Equal(t, "redriven 0 of 2 dead letters\n", d.ok("redrive", "--yes"))
+	d.end(1, rebase.StatusSucceeded, 0, "")
+	require.Equal(t, "redriven 2 of 2 dead letters\n", d.ok("redrive", "--yes"))
+}
+
+func TestMarkingADeadLetterWarnsOnlyIfAnOlderPayloadWouldRemain(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	notes := func() string { return d.run("mark-succeeded", "2", "--dry-run").err }
+	d.version(rebase.StatusSucceeded, time.Hour)
+	d.version(rebase.StatusFailed, time.Minute)
+	require.Empty(t, notes())
+	d.ok("retry", "1")
+	require.Contains(t, notes(), "discards the newer payload")
+	d.end(1, rebase.StatusSucceeded, 0, "")
+	require.Contains(t, notes(), "discards the newer payload")
+	d.version(rebase.StatusSucceeded, 0)
+	require.Empty(t, notes())
+}
+
+func TestTheSearchForNewerPayloadsReportsItsLimit(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	d := newDesk(t)
+	d.version(rebase.StatusFailed, time.Minute)
+	require.Empty(t, d.run("retry", "1", "--dry-run").err)
+	d.ended(10_001, "other", rebase.StatusSucceeded, 0)
+	require.Contains(t, d.run("retry", "1", "--dry-run").err, "too many later jobs")
+	d.version(rebase.StatusSucceeded, 0)
+	require.Contains(t, d.run("retry", "1", "--dry-run").err, "can overwrite newer data: job 1")
+}
+
+// A searchIndex records the versions of its documents.
+type searchIndex struct {
+	*desk
+	random *rand.Rand
+	keys   map[int64]string
+	newest map[string]int64
+	warned map[string]bool
+
+	mu  sync.Mutex
+	ran map[string][]int64 // guarded by mu
+}
+
+func (x *searchIndex) store(key string, id int64) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.ran[key] = append(x.ran[key], id)
+}
+
+func (x *searchIndex) add(key, sequence string) int64 {
+	id := x.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: key, Sequence: sequence, Delay: time.Hour})
+	x.keys[id] = key
+	x.newest[key] = id
+	return id
+}
+
+// outage spreads the versions of eight documents among enough other dead letters for several batches. Their ends are in
+// random order, as after redrives that have failed.
+func (x *searchIndex) outage() {
+	waiting := map[string]bool{}
+	ago := func() time.Duration { return time.Duration(1+x.random.IntN(1000)) * time.Second }
+	for range 30 {
+		x.ended(50, "unserved", rebase.StatusFailed, ago())
+		key := fmt.Sprint("doc-", x.random.IntN(8))
+		if waiting[key] {
+			continue
+		}
+		switch id := x.add(key, ""); x.random.IntN(8) {
+		case 0:
+			waiting[key] = true
+		case 1:
+			x.end(id, rebase.StatusSucceeded, ago(), "")
+			x.store(key, id)
+		default:
+			x.end(id, rebase.StatusFailed, ago(), "down")
+		}
+	}
+	x.end(x.add("event", "account"), rebase.StatusFailed, ago(), "down")
+	x.add("event", "account")
+}
+
+// numbers returns the numbers in the first group of the pattern.
+func numbers(text, pattern string) (list []int64) {
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		for word := range strings.FieldsSeq(strings.ReplaceAll(m[1], ",", "")) {
+			n, _ := strconv.ParseInt(word, 10, 64)
+			list = append(list, n)
+		}
+	}
+	return list
+}
+
+// redrive confirms a redrive and follows its advice. It reports whether the advice needs another one.
+func (x *searchIndex) redrive() (again bool) {
+	preview := x.run("redrive", "--dry-run")
+	for _, id := range numbers(preview.err, `can overwrite newer data: jobs? ([\d, ]+)`) {
+		x.mu.Lock()
+		last := slices.Max(append([]int64{0}, x.ran[x.keys[id]]...))
+		x.mu.Unlock()
+		require.Greater(x.t, last, id, "the warning is false")
+		x.warned[x.keys[id]] = true
+	}
+	r := x.run("redrive", "--yes")
+	require.Zero(x.t, r.code, r.err)
+	require.Equal(x.t, numbers(preview.out, `would redrive ([\d,]+)`), numbers(r.out, `redriven ([\d,]+)`))
+
+	const jobs = `note: for jobs? ([\d, ]+).*`
+	for _, id := range numbers(r.err, jobs+`delete the older job`) {
+		x.ok("delete", fmt.Sprint(id))
+	}
+	for _, id := range numbers(r.err, jobs+`delete the job that has the key.*Its payload is lost`) {
+		require.Equal(x.t, "event", x.keys[id], "only a sequence justifies the loss")
+		x.ok("delete", "--task", "index", "--key", x.keys[id], "--status", "pending", "--yes")
+		x.newest[x.keys[id]] = id
+	}
+	return regexp.MustCompile(`(?i)redrive again|\d more:`).MatchString(r.err)
+}
+
+func (x *searchIndex) settle() {
+	x.until("the due jobs end", func() bool { return x.count(`task = 'index' and finished_at is null and run_at <= now()`) == 0 })
+}
+
+func TestAnOperatorWhoFollowsTheAdviceOfRedriveEndsWithTheNewestVersionOrWasWarned(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	seeds := uint64(3)
+	if os.Getenv("REBASE_LONG") != "" {
+		seeds = 30
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
+			x := &searchIndex{desk: newDesk(t), random: rand.New(rand.NewPCG(seed, 0)),
+				keys: map[int64]string{}, newest: map[string]int64{}, warned: map[string]bool{}, ran: map[string][]int64{}}
+			x.outage()
+			w := rebase.NewWorker(x.q, nil)
+			w.Register("index", func(_ context.Context, job *rebase.Job) error {
+				x.store(job.IdempotencyKey, job.ID)
+				return nil
+			}, nil)
+			stop := x.work(w)
+			for round := 0; x.redrive(); round++ {
+				require.Less(t, round, len(x.keys), "the advice does not end")
+				if x.random.IntN(3) == 0 {
+					x.ok("run-now", "--task", "index", "--yes")
+				}
+				x.settle()
+			}
+			require.Zero(t, x.count("dead"))
+			x.ok("run-now", "--task", "index", "--yes")
+			x.until("all jobs end", func() bool { return x.count(`task = 'index' and finished_at is null`) == 0 })
+			stop()
+			for key, newest := range x.newest {
+				require.Contains(t, x.ran[key], newest, key)
+				require.True(t, x.warned[key] || slices.IsSorted(x.ran[key]), "%s ran in the order %v", key, x.ran[key])
+			}
+		})
+	}
+}

@@ -1,0 +1,77 @@
+package dashboard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
+	"github.com/rebasejobs/rebase/internal/store/listing"
+)
+
+// Retries and redrives of jobs with idempotency keys. A preview counts only the jobs that will run, and warns of old
+// payloads. A button without a preview leads to one if its job may be outdated.
+
+// forecast adds the jobs that will stay, and the warnings, to a preview.
+func (v *view) forecast(p *confirmPage) {
+	if !p.does.Reopens() || p.N == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(v.r.Context(), v.patience) // counting may have used the time of the page
+	defer cancel()
+	ids := p.ids()
+	var err error
+	if p.hasMore() {
+		filter := p.filter
+		if len(p.statuses) == 1 {
+			filter.Status = rebase.Status(p.statuses[0])
+		}
+		ids, err = v.changedBy(ctx, p.does, filter)
+	}
+	keys := new(listing.Keys)
+	f := p.does.Forecast(ctx, v.Pool, keys, ids)
+	f.Failed = f.Failed || err != nil
+	if p.Least && slices.ContainsFunc(ids, keys.Chosen) {
+		f.Partial = true
+	}
+	p.Effects = f.Warnings()
+	p.Advice = action.KeyAdvice(f.Left)
+	p.Staying = len(f.Left)
+	p.N = max(p.N-p.Staying, 0)
+	p.Jobs = slices.DeleteFunc(p.Jobs, func(j *rebase.Job) bool {
+		return slices.ContainsFunc(f.Left, func(l listing.Left) bool { return l.ID == j.ID })
+	})
+}
+
+// retryJob makes one finished job pending.
+func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error) {
+	keys := new(listing.Keys)
+	f := action.Retry.Forecast(ctx, v.Pool, keys, []int64{id})
+	mayBeOutdated := len(f.Outdated) > 0 || f.Partial
+	if mayBeOutdated && v.Screen != "confirm" {
+		return effect{page: redirect("confirm", url.Values{"do": {do}, "id": {fmt.Sprint(id)}}), about: []any{"job_id", id}}, nil
+	}
+	e, err := v.changeJob(ctx, do, id)
+	if taken, ok := errors.AsType[*rebase.KeyTakenError](err); ok {
+		text := "Repeat the action."
+		if advice := action.KeyAdvice(listing.Report{keys.TakenBy(id, taken.ID)}); advice != nil {
+			text = fmt.Sprintf("It is job %d. For %s.", taken.ID, advice[0])
+		}
+		e.page = message(http.StatusConflict, "Nothing was changed: another job has the same key", text)
+	}
+	return e, err
+}
+
+// shareKeys returns a context in which the redrives of several statuses take one job of each key.
+func (v *view) shareKeys(ctx context.Context, f rebase.Filter) (context.Context, error) {
+	ids, err := v.changedBy(ctx, action.Redrive, f)
+	if err != nil || len(ids) == 0 {
+		return ctx, err
+	}
+	keys := new(listing.Keys)
+	return listing.WithKeys(ctx, keys), keys.Choose(ctx, v.Pool, &listing.Filter{IDs: ids}, nil)
+}

@@ -1,0 +1,55 @@
+package dashboard_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// versions adds finished jobs with one key.
+func (s *site) versions(statuses ...rebase.Status) {
+	for _, status := range statuses {
+		s.Ended(s.Enqueue("a", harness.Keyed("k")), status)
+	}
+}
+
+func TestARedriveCountsAndRunsOnlyTheOldestJobOfAKey(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.versions(rebase.StatusCancelled, rebase.StatusFailed, rebase.StatusFailed)
+	const preview = "confirm?do=redrive&id=1+2+3"
+	require.Equal(t, "Redrive job 1 of a?", s.get(preview).heading())
+	require.Contains(t, s.confirm(preview).text(), "For jobs 2, 3: an older job with the same key runs first")
+	require.Equal(t, rebase.StatusPending, s.Status(1))
+	require.Contains(t, s.post("job?do=retry&id=2", nil).text(), "For job 2: an older job")
+	require.NotContains(t, s.get(preview).body, `method="post"`)
+
+	s.dead("b", "boom", 12)
+	require.Equal(t, "Redrive 12 dead letters?", s.get("confirm?do=redrive&of=status%3Dfailed").heading())
+}
+
+func TestAButtonAsksBeforeItRunsAnOldPayloadAfterANewerOne(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.versions(rebase.StatusFailed, rebase.StatusSucceeded)
+	question := s.post("job?do=retry&id=1", nil)
+	require.Contains(t, question.text(), "can overwrite newer data: job 1")
+	require.Equal(t, rebase.StatusFailed, s.Status(1))
+	s.post(question.links("do=")[0], nil)
+	require.Equal(t, rebase.StatusPending, s.Status(1))
+}
+
+func TestOnlyASequenceGetsTheAdviceToDeleteTheNewerJob(t *testing.T) {
+	t.Parallel()
+	for sequence, advice := range map[string]string{"": "delete the older job", "s": "delete the job that has the key"} {
+		s := newSite(t, ann())
+		options := &rebase.EnqueueOptions{IdempotencyKey: "k", Sequence: sequence}
+		s.Ended(s.Enqueue("a", options), rebase.StatusFailed)
+		s.Enqueue("a", options)
+		require.Contains(t, s.post("job?do=retry&id=1", nil).text(), advice)
+		require.Contains(t, s.post("confirm?do=redrive&of=status%3Dfailed", nil).text(), advice)
+	}
+}

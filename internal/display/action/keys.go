@@ -1,0 +1,108 @@
+package action
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/listing"
+)
+
+// The warnings and the advice for finished jobs that share an idempotency key with other jobs. An operator who follows
+// them runs the newest payload last.
+
+const (
+	namedJobs    = 10              // the maximum number of ids in a sentence
+	forecastTime = 2 * time.Second // the maximum time by which a forecast delays its action
+)
+
+// Reopens reports whether the action makes finished jobs pending.
+func (a *Action) Reopens() bool { return a == Retry || a == Redrive }
+
+// A Forecast is the preview of Retry or Redrive.
+type Forecast struct {
+	listing.Forecast
+	Failed bool // more jobs may stay or be outdated
+}
+
+// Forecast returns the preview for the jobs, and adds its choices to keys. A failure only causes a warning.
+func (a *Action) Forecast(ctx context.Context, pool pg.Pool, keys *listing.Keys, ids []int64) Forecast {
+	ctx, cancel := context.WithTimeout(ctx, forecastTime*bridge.Slack)
+	defer cancel()
+	f, err := keys.Forecast(ctx, pool, ids)
+	if a == Retry { // it changes each job separately
+		f.Left = slices.DeleteFunc(f.Left, func(l listing.Left) bool { return l.Cause == listing.HeldBack })
+	}
+	return Forecast{f, err != nil}
+}
+
+// Warnings returns clauses that complete the sentence "This …".
+func (f Forecast) Warnings() (clauses []string) {
+	if len(f.Outdated) > 0 {
+		clauses = append(clauses, "runs an old payload after a newer job with the same key has succeeded, and can overwrite newer data: "+jobs(f.Outdated))
+	}
+	switch {
+	case f.Failed:
+		clauses = append(clauses, "may leave jobs whose keys are taken, or run an old payload after a newer one; the keys could not be checked")
+	case f.Partial:
+		clauses = append(clauses, "may run an old payload after a newer one with the same key; there are too many later jobs to check them all")
+	}
+	return clauses
+}
+
+// A Repair is the way to deal with a finished job whose key is taken.
+type Repair int
+
+const (
+	Repeat    Repair = iota // retry the job after the older one
+	DropCopy                // delete the newer job, which waits behind this one in its sequence
+	KeepNewer               // let the newer job do the work
+)
+
+// RepairOf chooses the repair.
+func RepairOf(l listing.Left) Repair {
+	switch {
+	case l.Other < l.ID:
+		return Repeat
+	case l.InSequence:
+		return DropCopy
+	}
+	return KeepNewer
+}
+
+var repairs = [...]string{
+	Repeat: "%s: an older job with the same key runs first. Redrive again when it has ended, unless an enqueue with Replace or Debounce has given it a newer payload",
+	DropCopy: "%s: to keep the order of the sequence, delete the job that has the key, and redrive again. Its payload is lost, and jobs that have it in After are cancelled. " +
+		"If it is already running, let it succeed, and mark the older job as succeeded",
+	KeepNewer: "%s: a newer job has the key. If it does the same work, delete the older job, whose payload would otherwise run last. " +
+		"If a parent or a job with After needs the older job, wait for the newer one, and mark the older one as succeeded instead. " +
+		"If the older job is a workflow, the newer one repeats its steps",
+}
+
+// KeyAdvice returns a text for each repair that the jobs need. It completes the sentence "For …".
+func KeyAdvice(left listing.Report) (advice []string) {
+	var ids [len(repairs)][]int64
+	for _, l := range left {
+		if l.Cause == listing.KeyTaken && l.Other != 0 {
+			repair := RepairOf(l)
+			ids[repair] = append(ids[repair], l.ID)
+		}
+	}
+	for repair, text := range repairs {
+		if len(ids[repair]) > 0 {
+			advice = append(advice, fmt.Sprintf(text, jobs(ids[repair])))
+		}
+	}
+	return advice
+}
+
+func jobs(ids []int64) string {
+	if len(ids) == 1 {
+		return fmt.Sprint("job ", ids[0])
+	}
+	return "jobs " + format.IDs(ids, namedJobs)
+}
