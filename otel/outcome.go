@@ -99,7 +99,9 @@ func recordError(span trace.Span, err error, withStack bool) {
 		stack = append(stack, semconv.ExceptionStacktrace(exportable(string(debug.Stack()), maxStack)))
 	}
 	ordinary := false
-	guarded(func() { ordinary = err.Error() == message })
+	if message == text { // a long text can be expensive, so it is read only once
+		guarded(func() { ordinary = err.Error() == message })
+	}
 	if ordinary {
 		span.RecordError(released.Rename(err), trace.WithAttributes(stack...))
 	} else {

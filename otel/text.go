@@ -1,6 +1,6 @@
 // The texts in spans. An exporter rejects a whole batch of spans if it is too large, or if one text is not UTF-8. So a
-// span gets the text that the worker stores. These functions repeat those of the root module's internal/payload,
-// because this module must compile with each version of the root module. A test compares the results.
+// span gets the text that the worker stores, but cut by bytes. These functions repeat those of the root module's
+// internal/payload, because this module must compile with each version of the root module. A test compares the results.
 
 package rebaseotel
 
@@ -10,9 +10,9 @@ import (
 	"unicode/utf8"
 )
 
-// The limits are in characters.
+// The limits are in bytes.
 const (
-	maxMessage = 4000 // as in last_error
+	maxMessage = 4000 // as in last_error, for ASCII
 	maxStatus  = 500  // as in the log; with two whole texts in each span, a batch of 512 would exceed gRPC's 4 MiB
 	maxStack   = 2048 // as in the SDK
 	maxName    = 255
@@ -61,29 +61,30 @@ func panicText(v any) (text string) {
 }
 
 // exportable returns s with ␀ instead of each NUL and U+FFFD instead of each byte that is not UTF-8, cut to limit
-// characters. A text that was cut ends with a mark, which counts towards the limit.
+// bytes. A text that was cut ends with a mark, each of whose characters counts as one byte.
 func exportable(s string, limit int) string {
 	var mark string
 	if len(prefix(s, limit)) < len(s) {
 		mark = fmt.Sprintf("… (cut, %d bytes in all)", len(s))
 		s = prefix(s, limit-utf8.RuneCountInString(mark))
 	}
-	// Map writes U+FFFD for invalid bytes.
-	return strings.Map(func(r rune) rune {
-		if r == 0 {
-			return '␀'
-		}
-		return r
-	}, s) + mark
+	return strings.Map(visible, s) + mark // Map writes U+FFFD for invalid bytes
 }
 
-// prefix returns the first n characters of s.
+func visible(r rune) rune {
+	if r == 0 {
+		return '␀'
+	}
+	return r
+}
+
+// prefix returns the first characters of s that need at most n bytes in a span.
 func prefix(s string, n int) string {
-	for i := range s {
-		if n <= 0 {
+	for i, r := range s {
+		n -= utf8.RuneLen(visible(r))
+		if n < 0 {
 			return s[:i]
 		}
-		n--
 	}
 	return s
 }

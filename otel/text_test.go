@@ -40,7 +40,7 @@ func (e *oddError) ErrorType() string { e.in("ErrorType"); return strings.Repeat
 func TestASpanHasTheStoredErrorAndDoesNotChangeIt(t *testing.T) {
 	t.Parallel()
 	errs := map[string]error{
-		"long":        errors.New(strings.Repeat("ü", 100_000)),
+		"long":        errors.New(strings.Repeat("u", 100_000)),
 		"not UTF-8":   errors.New("a\xff\x00b"),
 		"empty":       errors.New(""),
 		"nil pointer": (*oddError)(nil),
@@ -77,6 +77,22 @@ func TestASpanHasTheStoredErrorAndDoesNotChangeIt(t *testing.T) {
 	}
 }
 
+// A batch of 512 spans must fit into gRPC's 4 MiB.
+func TestALongErrorHasTheSameLimitInEachScript(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, rebaseotel.Options{})
+	for _, letter := range []string{"u", "ü", "語", "🙂"} {
+		id := r.enqueue(rebase.Item{Task: letter, Options: &rebase.EnqueueOptions{MaxAttempts: 1}}).ID
+		r.once(letter, rebase.WorkerOptions{}, returns(errors.New(strings.Repeat(letter, 100_000))))
+		span := r.only("process " + letter)
+		message := fmt.Sprint(attrs(span.Events[0].Attributes)["exception.message"])
+		require.InDelta(t, 4000, len(message), utf8.UTFMax)
+		require.InDelta(t, 500, len(span.Status.Description), utf8.UTFMax)
+		require.True(t, utf8.ValidString(message))
+		require.True(t, strings.HasSuffix(r.job(id).LastError, message), "it has the letters and the mark of the stored text")
+	}
+}
+
 func TestTheSpansOfStepsPanicsAndRejectedJobsCanBeExported(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, rebaseotel.Options{})
@@ -99,7 +115,7 @@ func TestTheSpansOfStepsPanicsAndRejectedJobsCanBeExported(t *testing.T) {
 			fmt.Fprint(&all, attrs(event.Attributes))
 		}
 		require.True(t, utf8.ValidString(all.String()))
-		require.Less(t, utf8.RuneCountInString(all.String()), 8000)
+		require.Less(t, all.Len(), 8000)
 	}
 }
 
