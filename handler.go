@@ -53,7 +53,9 @@ func (r *run) call(ctx context.Context, a *dispatch.Attempt) (err error) {
 			err = &PanicError{Value: v, Stack: string(debug.Stack())}
 		}
 	}()
-	return journal.RunHandler(func() error { return r.w.names[a.Task].handler(ctx, r.jobOf(a)) })
+	job := r.jobOf(a)
+	a.Job = nil // the payload must not stay in memory while the result waits for the recorder
+	return journal.RunHandler(func() error { return r.w.names[a.Task].handler(ctx, job) })
 }
 
 // jobOf returns the job that the handler gets.

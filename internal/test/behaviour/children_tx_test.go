@@ -16,9 +16,7 @@ import (
 
 // handling begins a job of the task part. The test then acts as its handler.
 func handling(r *harness.Rig) (*stepper.Stepper, stepper.Hold) {
-	s, h := begun(r, "part")
-	require.NoError(r.T, s.Call(r.T.Context(), h.Attempt)) // connects the job to its worker
-	return s, h
+	return begun(r, "part")
 }
 
 func TestAChildThatUsesCompleteTxReleasesItsParentWhenItsHandlerReturns(t *testing.T) {

@@ -142,6 +142,7 @@ func (b *batch) read(rows pgx.Rows, readJob Reader, details bool) error {
 		}
 		b.claim.Attempts = append(b.claim.Attempts, dispatch.Attempt{Ahead: b.Ahead, Claim: b.claim})
 		a := &b.claim.Attempts[len(b.claim.Attempts)-1]
+		a.Size = pg.RowBytes(rows)
 		if details && rows.RawValues()[schema.ClaimColumnCount] != nil {
 			r := pg.NewRow(rows, schema.ClaimColumnCount)
 			a.Detailed = true

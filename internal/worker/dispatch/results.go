@@ -15,6 +15,7 @@ type outbox struct {
 	waiting     []*Attempt // to be written next
 	later       []deferred // to be written later: locked, rejected or doubtful
 	unsaved     int        // results that are not known to be recorded, wherever they are
+	bytes       int        // of the values of these results
 	over        []*Claim   // whose row in rebase.claims can be deleted, with the next results
 	overBy      time.Time  // or at this time
 	gatherUntil time.Time  // until then, plain successes wait for others
@@ -52,6 +53,8 @@ func (d *Dispatcher) save(a *Attempt, o Outcome) {
 		b.waiting = append(b.waiting, a)
 	}
 	b.unsaved++
+	a.resultBytes = len(a.result)
+	b.bytes += a.resultBytes
 	d.Record.Set()
 	d.Changed.Set()
 }
@@ -72,6 +75,7 @@ func (d *Dispatcher) reconsider(a *Attempt) {
 func (d *Dispatcher) settle(a *Attempt) {
 	if a.state == finished {
 		d.outbox.unsaved--
+		d.outbox.bytes -= a.resultBytes
 		d.Alarm.roomFreed()
 	}
 	a.state = settled

@@ -16,10 +16,13 @@ import (
 // it could not renew leases, and other workers would take its jobs.
 const MaxUnsaved = 10_000
 
+// maxUnsavedBytes is the same limit for the values of these results.
+const maxUnsavedBytes = 16 << 20
+
 // Next returns the next step. The result of the previous step must have been reported.
 func (p *Planner) Next(now time.Time) Step {
 	p.alarm.EndWait()
-	canClaim := p.Worker.CanRenew() && p.d.UnsavedLocked() < MaxUnsaved
+	canClaim := p.Worker.CanRenew() && p.d.UnsavedLocked() < MaxUnsaved && p.d.UnsavedBytesLocked() < maxUnsavedBytes
 	if p.sleep.NoteSlots(canClaim && p.d.FreeLocked() > 0, now) {
 		p.alarm.Wake() // enqueues may not notify this worker any more
 	}

@@ -22,6 +22,8 @@ const (
 	// aheadRows and aheadBytes limit the jobs that are claimed ahead.
 	aheadRows  = 1000
 	aheadBytes = 8 << 20
+	// largeJob is the size from which the jobs of a task share aheadBytes with those of other tasks.
+	largeJob = aheadBytes / aheadRows
 )
 
 // A Room is how many jobs of which tasks a claim may take.
@@ -143,9 +145,25 @@ func (p *Planner) ahead(t *task) int {
 	}
 	n := p.finishes(t, 2*p.pace.took+refillGap)
 	if t.Bytes > 0 {
-		n = min(n, aheadBytes/t.Bytes)
+		n = min(n, p.aheadShare(t)/t.Bytes)
 	}
 	return int(min(n, float64(p.aheadCap())))
+}
+
+// aheadShare returns the bytes that the task may claim ahead. Tasks with small jobs need not share them, because
+// aheadCap applies to all tasks together.
+func (p *Planner) aheadShare(t *task) float64 {
+	if t.Bytes < largeJob {
+		return aheadBytes
+	}
+	sharers := 1
+	for _, other := range p.tasks {
+		busy := other.hasJobs() || other.BufferedLocked() > 0
+		if other != t && other.Bytes >= largeJob && busy {
+			sharers++
+		}
+	}
+	return aheadBytes / float64(sharers)
 }
 
 // leaving returns how many of the task's buffered jobs will have started when the reply to a claim arrives. Over a slow

@@ -2,6 +2,7 @@ package planner_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -105,4 +106,69 @@ func TestAHigherPriorityIsClaimedWhileLowerJobsAreBuffered(t *testing.T) {
 	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: low})
 	f.d.Wake("b")
 	require.Equal(t, []string{"b"}, tasksOf(f.claim()))
+}
+
+// quickTasks returns a worker in a backlog of tasks whose handlers take no time.
+func quickTasks(t *testing.T, names ...string) *fixture {
+	var tasks []*dispatch.Task
+	for _, name := range names {
+		tasks = append(tasks, &dispatch.Task{Name: name})
+	}
+	f := newFixture(t, tasks...)
+	f.d.Wake("")
+	f.claimsNothing()
+	for _, task := range tasks {
+		task.Mean = time.Microsecond
+	}
+	f.d.Wake("")
+	return f
+}
+
+// receive gives the dispatcher a claim with n jobs of a size.
+func (f *fixture) receive(task string, n, size int) *dispatch.Claim {
+	jobs := slices.Repeat([]dispatch.Attempt{{Task: task, Row: dispatch.Row{Size: size}}}, n)
+	c := &dispatch.Claim{Token: int64(len(dispatch.Claims(f.d)) + 1), Attempts: jobs}
+	f.d.Receive(f.now, c)
+	return c
+}
+
+func TestTheSizesOfTheLastClaimLimitTheNextOne(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		sizes []int
+		ahead int
+	}{
+		"large from the start": {[]int{1 << 20}, 8},
+		"large after small":    {[]int{100, 1 << 20}, 8},
+		"small":                {[]int{100}, 2000},
+		"small after large":    {append([]int{1 << 20}, slices.Repeat([]int{100}, 80)...), 2000},
+	} {
+		f := quickTasks(t, "a")
+		for _, size := range c.sizes {
+			f.receive("a", 5, size)
+			dispatch.Release(f.d)
+		}
+		require.Equal(t, c.ahead, f.claim().Room(), name)
+	}
+}
+
+func TestTasksWithLargeJobsShareTheBytesAhead(t *testing.T) {
+	t.Parallel()
+	f := quickTasks(t, "a", "b")
+	f.receive("a", 5+1, 1<<20)
+	f.receive("b", 1, 1<<20)
+	require.Equal(t, 8-2, f.claim().Room(), "two jobs are already buffered")
+}
+
+func TestLargeResultsThatAreNotWrittenStopClaims(t *testing.T) {
+	t.Parallel()
+	f := quickTasks(t, "a")
+	c := f.receive("a", 5+256, 100) // five start
+	result := strings.Repeat("1", 64<<10)
+	for i := range c.Attempts {
+		c.Attempts[i].SetResult(result)
+	}
+	dispatch.Release(f.d)
+	require.IsType(t, planner.Wait{}, f.Next(f.now))
+	require.True(t, f.d.Alarm.AwaitsRoom())
 }
