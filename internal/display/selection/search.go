@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // A Found is the result of a search.
@@ -66,6 +67,10 @@ func (r *Reader) Search(ctx context.Context, s *Found, f Selection, limit int) e
 		if len(s.Jobs) == limit { // one more than a page has
 			s.Next = s.Jobs[limit-1].Cursor()
 			return nil
+		}
+		if r.Redact != nil && f.Payloads != listing.WholePayloads { // only Redact has needed the whole job
+			job.Payload = listing.Excerpt(job.Payload, f.PayloadContains)
+			job.Result = nil
 		}
 		s.Jobs = append(s.Jobs, job)
 	}

@@ -125,7 +125,7 @@ type Row[T any] struct {
 
 // A Reader reads jobs.
 type Reader[T any] struct {
-	Size    int                                            // the number of jobs in a statement
+	Size    int                                            // the maximum number of jobs in a statement
 	Columns string                                         // SQL expressions for the columns to read from the job j
 	Read    func(rows pgx.Rows, first int) (T, error)      // reads the columns of the current row, which begin at first
 	Page    func(ctx context.Context, jobs []Row[T]) error // completes the jobs of a page; may be nil
@@ -178,6 +178,7 @@ type scan[T any] struct {
 	walk   *walk
 	place  Place
 	done   bool
+	budget pg.Budget
 
 	ids     []int64 // the members that remain; see members.go
 	partial bool    // more members may follow ids
@@ -188,30 +189,37 @@ func (s *scan[T]) next(ctx context.Context) ([]Row[T], error) {
 	if s.filter.hasMembers() || s.searchesBacklog() {
 		return s.nextMembers(ctx)
 	}
-	page, err := s.query(ctx, s.walk.statement(s.filter, s.Columns), nil)
+	page, full, err := s.query(ctx, s.walk.statement(s.filter, s.Columns), nil)
 	s.done = len(page) == 0
 	if !s.done {
 		last := page[len(page)-1]
 		s.place = *last.Place
-		exhausted := len(page) < s.Size && !last.ends
+		exhausted := !full && !last.ends
 		s.done = exhausted || s.filter.passed(s.walk, last.created)
 	}
 	return page, err
 }
 
-func (s *scan[T]) query(ctx context.Context, sql string, ids []int64) (page []Row[T], err error) {
-	err = s.pool.Read(ctx, pg.Statement{SQL: sql, Args: s.filter.args(ids, s.place, s.Size), Rows: func(rows pgx.Rows) (err error) {
-		page, err = readPage(rows, s.walk, s.Read)
+// query reads a page. If the page is full, by its rows or by its bytes, the statement may have selected more jobs.
+func (s *scan[T]) query(ctx context.Context, sql string, ids []int64) (page []Row[T], full bool, err error) {
+	s.budget.Begin()
+	size := s.budget.Rows(s.Size)
+	err = s.pool.Read(ctx, pg.Statement{SQL: sql, Args: s.filter.args(ids, s.place, size), Rows: func(rows pgx.Rows) (err error) {
+		s.budget.Begin() // Read may repeat the statement
+		page, err = readPage(rows, &s.budget, s.walk, s.Read)
 		return err
 	}})
 	if err == nil && s.Page != nil {
 		err = s.Page(ctx, page)
 	}
-	return page, err
+	if err != nil {
+		return nil, false, err
+	}
+	return page, len(page) == size || s.budget.Cut(), nil
 }
 
-func readPage[T any](rows pgx.Rows, w *walk, read func(pgx.Rows, int) (T, error)) (page []Row[T], err error) {
-	for rows.Next() {
+func readPage[T any](rows pgx.Rows, budget *pg.Budget, w *walk, read func(pgx.Rows, int) (T, error)) (page []Row[T], err error) {
+	for budget.Next(rows) {
 		r := pg.NewRow(rows, 0)
 		row := Row[T]{Place: &Place{Walk: string(w.name)}}
 		row.matches = r.Bool()

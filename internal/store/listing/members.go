@@ -193,11 +193,11 @@ func (s *scan[T]) nextMembers(ctx context.Context) ([]Row[T], error) {
 	}
 	ids := s.ids[:min(len(s.ids), max(s.Size, memberPage))]
 	selected := s.filter.sql()
-	page, err := s.query(ctx, `select (`+selected+`), false, `+headSQL+s.Columns+s.walk.membersSQL()+`
+	page, full, err := s.query(ctx, `select (`+selected+`), false, `+headSQL+s.Columns+s.walk.membersSQL()+`
 and (i.ord = cardinality($11::bigint[]) or`+selected+`)
 order by i.ord
 limit $16`, ids)
-	if len(page) == s.Size {
+	if full {
 		ids = ids[:slices.Index(ids, page[len(page)-1].Place.ID)+1]
 	}
 	if s.partial {

@@ -1,6 +1,7 @@
 package listing
 
 import (
+	"bytes"
 	"context"
 
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -72,6 +73,12 @@ const (
 const excerptSQL = `encode(substr(convert_to(j.payload::text, 'UTF8'),
   greatest(position(convert_to(nullif($18::text, ''), 'UTF8') in convert_to(j.payload::text, 'UTF8')) - 500, 1),
   1500 + length(convert_to($18::text, 'UTF8'))), 'hex')`
+
+// Excerpt returns a copy of the part of a payload that excerptSQL would read.
+func Excerpt(payload []byte, sought string) []byte {
+	rest := payload[max(bytes.Index(payload, []byte(sought))-500, 0):]
+	return bytes.Clone(rest[:min(len(rest), 1500+len(sought))])
+}
 
 // Columns returns a hexadecimal excerpt, which may be null, followed by the columns of schema.JobView.
 func (p Payloads) Columns() string {

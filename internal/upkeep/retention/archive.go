@@ -3,6 +3,7 @@ package retention
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -21,7 +22,7 @@ import (
 
 // A Batch contains the jobs that the user's function gets.
 type Batch interface {
-	// Read reads a job. The row has schema.JobColumns and schema.Detailed.
+	// Read reads a job. The row begins with schema.JobColumns and schema.Detailed.
 	Read(pgx.Rows) error
 	// Without removes the jobs with these ids, and returns the number of the others.
 	Without(ids []int64) (left int)
@@ -29,8 +30,9 @@ type Batch interface {
 	Archive(ctx context.Context, tx pg.Tx) error
 }
 
-// purgeArchived runs p and passes the jobs to the user's function, in the same transaction.
-func (s *Sweep) purgeArchived(ctx context.Context, p *purge, b Batch) error {
+// purgeArchived runs p and passes the jobs to the user's function, in the same transaction. The jobs for which the
+// batch has no room become the next part of the phase.
+func (s *Sweep) purgeArchived(ctx context.Context, of *phase, p *purge, b Batch) error {
 	limit := s.Lease.Round()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -38,7 +40,7 @@ func (s *Sweep) purgeArchived(ctx context.Context, p *purge, b Batch) error {
 	if err != nil {
 		return err
 	}
-	h := &handover{purge: p, batch: b}
+	h := &handover{purge: p, batch: b, budget: of.budget}
 	done := make(chan struct{})
 	s.Archiving.Store(true)
 	go func() {
@@ -55,6 +57,8 @@ func (s *Sweep) purgeArchived(ctx context.Context, p *purge, b Batch) error {
 		return pg.Lost(&archiveError{"it ignores its context"})
 	}
 	s.Session.Return(lent)
+	of.budget = h.budget
+	of.postpone(h.unread)
 	return h.err
 }
 
@@ -80,6 +84,8 @@ func doneIn(ctx context.Context, done <-chan struct{}, more time.Duration) bool 
 type handover struct {
 	purge  *purge
 	batch  Batch
+	budget pg.Budget
+	unread []int64 // the jobs for which the batch had no room
 	err    error
 	called atomic.Bool // the user's function was called; both goroutines use this field
 }
@@ -107,21 +113,8 @@ func (h *handover) run(ctx context.Context, tx pg.Tx) error {
 
 // delete reads and deletes the jobs, and returns the number of those that were deleted.
 func (h *handover) delete(ctx context.Context, tx pg.Tx) (deleted int, err error) {
-	rows, err := tx.Query(ctx, `select `+schema.JobColumns+", "+schema.Detailed+h.purge.lockable(), h.purge.args()...)
-	if err != nil {
+	if err := h.read(ctx, tx); err != nil {
 		return 0, err
-	}
-	defer rows.Close()
-	h.purge.ids = nil // a job that this statement skips may be free for the next one, which must not delete it unread
-	for rows.Next() {
-		row := pg.NewRow(rows, 0)
-		h.purge.ids = append(h.purge.ids, row.Int())
-		if err := h.batch.Read(rows); err != nil {
-			return 0, err
-		}
-	}
-	if rows.Err() != nil {
-		return 0, rows.Err()
 	}
 	err = tx.Batch(ctx, h.purge.statements()...)
 	stuck := make([]int64, len(h.purge.stuck))
@@ -129,6 +122,78 @@ func (h *handover) delete(ctx context.Context, tx pg.Tx) (deleted int, err error
 		stuck[i] = j.id
 	}
 	return h.batch.Without(stuck), err
+}
+
+// sampleRows is the number of jobs that a phase reads first, to learn their size. A statement for a whole part could
+// spend the time of the batch on a gigabyte that the budget discards.
+const sampleRows = 16
+
+// read reads the jobs that fit into the batch, and restricts the purge to them. A job that a statement here skips may
+// be free for the purge, which must not delete it unread.
+func (h *handover) read(ctx context.Context, tx pg.Tx) error {
+	var read []int64
+	left := h.purge.ids
+	h.budget.Begin()
+	for len(left) > 0 && !h.budget.Spent() {
+		n := h.budget.Rows(len(left))
+		if !h.budget.Measured() && len(left) == len(h.purge.ids) {
+			n = min(n, sampleRows)
+		}
+		ids, err := h.readGroup(ctx, tx, left[:n])
+		if err != nil {
+			return err
+		}
+		read = append(read, ids...)
+		if h.budget.Cut() {
+			left = without(left, ids)
+		} else {
+			left = left[n:]
+		}
+	}
+	h.purge.ids = read
+	h.unread = left
+	return nil
+}
+
+// resultSizeSQL is the size of the result that the batch will read for the job j. It relies on the primary key.
+const resultSizeSQL = `case when j.detailed then (select octet_length(d.result::text) from rebase.details d where d.id = j.id) end`
+
+// readGroup locks and reads jobs until the budget is spent, and returns the ids of those that it has read.
+func (h *handover) readGroup(ctx context.Context, tx pg.Tx, ids []int64) (read []int64, err error) {
+	group := *h.purge
+	group.ids = ids
+	resultSize := `0`
+	if group.details {
+		resultSize = resultSizeSQL
+	}
+	rows, err := tx.Query(ctx, `select `+schema.JobColumns+", "+schema.Detailed+", "+resultSize+group.lockable(), group.args()...)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	for h.budget.Next(rows) {
+		first := pg.NewRow(rows, 0)
+		read = append(read, first.Int())
+		last := pg.NewRow(rows, len(rows.RawValues())-1)
+		h.budget.Extend(int(last.Int()))
+		if err := h.batch.Read(rows); err != nil {
+			return nil, err
+		}
+	}
+	rows.Close() // an error can follow the discarded rows
+	return read, rows.Err()
+}
+
+// postpone moves jobs from the first part into a part of their own, which follows it.
+func (p *phase) postpone(ids []int64) {
+	if len(ids) > 0 {
+		p.parts = slices.Replace(p.parts, 0, 1, without(p.parts[0], ids), ids)
+	}
+}
+
+// without returns a copy of ids that lacks the others.
+func without(ids, others []int64) []int64 {
+	return slices.DeleteFunc(slices.Clone(ids), func(id int64) bool { return slices.Contains(others, id) })
 }
 
 // An archiveError is an error of the user's function. It has no Unwrap method, because an error there, perhaps of

@@ -114,10 +114,10 @@ from rows from (
 	restoreSQL = `select pg_catalog.set_config(s.key, s.value, true) from pg_catalog.json_each_text($1::pg_catalog.json) s`
 )
 
-// purge runs p, with Archive if there is one.
-func (s *Sweep) purge(ctx context.Context, p *purge) error {
+// purge runs p, the first part of a phase, with Archive if there is one.
+func (s *Sweep) purge(ctx context.Context, of *phase, p *purge) error {
 	if s.NewBatch != nil {
-		return s.purgeArchived(ctx, p, s.NewBatch())
+		return s.purgeArchived(ctx, of, p, s.NewBatch())
 	}
 	return s.Session.Round(ctx, s.Lease.Round(), append(p.statements(), p.rest()...)...)
 }

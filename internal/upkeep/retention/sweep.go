@@ -115,11 +115,12 @@ type phase struct {
 	seen     []int64   // the jobs that were read and ended at the time at
 	gone     int       // number of jobs that were deleted since seen was empty
 	parts    pg.Parts[int64]
-	caughtUp bool   // the page was not full, so it is the last one; on a busy queue, no page is empty
-	rejected int    // the number of consecutive parts that were rejected
-	stuck    int    // number of jobs of this phase that cannot be deleted
-	few      bool   // the last part contained a job that cannot be deleted
-	settings string // the settings of the application's sessions; see pg.ApplicationSQL
+	budget   pg.Budget // of the batches for Archive
+	caughtUp bool      // the page was not full, so it is the last one; on a busy queue, no page is empty
+	rejected int       // the number of consecutive parts that were rejected
+	stuck    int       // number of jobs of this phase that cannot be deleted
+	few      bool      // the last part contained a job that cannot be deleted
+	settings string    // the settings of the application's sessions; see pg.ApplicationSQL
 }
 
 // New returns a sweep that is due immediately.
@@ -202,7 +203,7 @@ func (s *Sweep) deleteJobs(ctx context.Context, p *phase, old string, keep time.
 		details: s.Features().Details, awaited: s.Features().Conditions,
 	}
 	deletion.cautious = deletion.awaited && !s.Access().Can("select", schema.Dependencies)
-	if err := s.purge(ctx, deletion); err != nil {
+	if err := s.purge(ctx, p, deletion); err != nil {
 		return s.failed(ctx, p, began, err)
 	}
 	for _, j := range deletion.stuck {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -167,24 +169,30 @@ where id = $1 and version = $4`
 // could not be fired and that this host can fire: it may know a time zone that another host does not.
 func (f *Firer) bringBack(ctx context.Context) error {
 	var now time.Time
-	var rows []*Row
+	var statements []pg.Statement
+	plan := func(rows pgx.Rows) error { // row by row, so that only one payload is in memory
+		for rows.Next() {
+			s, err := read(rows)
+			if err != nil {
+				return err
+			}
+			p, err := s.Plan()
+			if err != nil {
+				continue // it stays marked, or will be marked when it is due
+			}
+			sql := anchorSQL
+			if s.Error != "" {
+				sql = healSQL
+			}
+			slot, at := p.Next(now.UTC().Add(-p.offset))
+			statements = append(statements, pg.Statement{SQL: sql, Args: []any{s.ID, pg.Time(slot), pg.Time(at), s.Version}})
+		}
+		return rows.Err()
+	}
 	err := f.Session.Round(ctx, f.Lease.Round(), pg.Statement{SQL: nowSQL, Rows: pg.Scan(&now)},
-		pg.Statement{SQL: unfiredSQL, Args: []any{f.IDs}, Rows: Collect(&rows)})
+		pg.Statement{SQL: unfiredSQL, Args: []any{f.IDs}, Rows: plan})
 	if err != nil {
 		return err
-	}
-	var statements []pg.Statement
-	for _, s := range rows {
-		p, err := s.Plan()
-		if err != nil {
-			continue // it stays marked, or will be marked when it is due
-		}
-		sql := anchorSQL
-		if s.Error != "" {
-			sql = healSQL
-		}
-		slot, at := p.Next(now.UTC().Add(-p.offset))
-		statements = append(statements, pg.Statement{SQL: sql, Args: []any{s.ID, pg.Time(slot), pg.Time(at), s.Version}})
 	}
 	if _, err := f.runApart(ctx, statements); err != nil && !pg.IsRejected(err) {
 		// locked by another session: again in a minute

@@ -153,6 +153,7 @@ type Firer struct {
 	rejectionLogged time.Time // when the rejection of a schedule was last logged
 	firstQuery      time.Time // the first query for due schedules, by the database's clock
 	unstarted       []string  // the schedules with RunOnStart that this worker has yet to fire
+	budget          pg.Budget // of the queries for due schedules
 	sweep           sweep
 	declaring
 
@@ -226,7 +227,6 @@ func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err
 		return fireRetry, err
 	}
 	queried := time.Now()
-	found.more = len(found.due) == f.queryRows()
 	found.due = f.sweep.withoutStuck(found.due, now)
 	all, err := f.fire(ctx, found)
 	if err != nil && !pg.IsRejected(err) {
@@ -294,11 +294,14 @@ func (f *Firer) queryRows() int { return max(fireBatch, len(f.IDs)/10) }
 func (f *Firer) query(ctx context.Context) (*findings, error) {
 	found := &findings{next: -1}
 	us := int64(-1)
+	f.budget.Begin()
+	limit := f.budget.Rows(f.queryRows())
 	err := f.Session.Round(ctx, f.Lease.Round(),
 		pg.Statement{SQL: nowSQL, Rows: pg.Scan(&found.now)},
-		pg.Statement{SQL: dueSQL, Args: []any{f.IDs, f.queryRows(), f.sweep.stuck}, Rows: Collect(&found.due)},
+		pg.Statement{SQL: dueSQL, Args: []any{f.IDs, limit, f.sweep.stuck}, Rows: CollectPage(&found.due, &f.budget)},
 		pg.Statement{SQL: nextFireSQL, Args: []any{f.IDs}, Rows: pg.Each(func() { found.next = pg.Microseconds(&us) }, &us, &found.now)},
 		pg.Statement{SQL: pruneSlotsSQL})
+	found.more = len(found.due) == limit || f.budget.Cut()
 	if f.firstQuery.IsZero() {
 		f.firstQuery = found.now
 	}

@@ -210,6 +210,26 @@ func Collect(into *[]*Row) func(pgx.Rows) error {
 	}
 }
 
+// CollectPage is Collect for a page within a budget. If the budget cuts the page, the last row is the first one for
+// which it had no room.
+func CollectPage(into *[]*Row, budget *pg.Budget) func(pgx.Rows) error {
+	return func(rows pgx.Rows) error {
+		*into = nil
+		budget.Begin()
+		for !budget.Cut() {
+			if !budget.Next(rows) && !budget.Cut() {
+				break
+			}
+			s, err := read(rows)
+			if err != nil {
+				return err
+			}
+			*into = append(*into, s)
+		}
+		return rows.Err()
+	}
+}
+
 func read(row pgx.CollectableRow) (*Row, error) {
 	s := new(Row)
 	var nextSlot, nextRun, lastSlot *time.Time

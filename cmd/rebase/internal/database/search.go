@@ -6,6 +6,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -20,17 +21,15 @@ type Search struct {
 	Skip     func(*rebase.Job) bool // jobs that the filter cannot exclude; may be nil
 	Last     *rebase.Job            // the last job with the first status that was examined
 	Waits    map[int64]listing.Wait // gets the waits of the jobs, before they are visited
+
+	budget pg.Budget
 }
 
 // searchPage is the maximum number of jobs in a page.
 const searchPage = 200
 
-// The library sorts the members of a family or a sequence again for each page, so these pages are larger. pageBytes
-// limits their payloads.
-const (
-	familyPage = 20_000
-	pageBytes  = 64 << 20
-)
+// The library sorts the members of a family or a sequence again for each page, so these pages are larger.
+const familyPage = 20_000
 
 // Each calls visit for the next jobs, at most limit of them. If limit is zero, it calls visit for all. An error of the
 // search comes after the jobs that were found before it.
@@ -64,14 +63,17 @@ func (s *Search) Each(ctx context.Context, limit int, visit func(*rebase.Job) er
 func (s *Search) page(ctx context.Context, size int) (jobs []*rebase.Job, err error) {
 	limited, cancel := s.DB.Limit(ctx)
 	defer cancel()
-	bytes := 0
+	s.budget.Begin()
+	size = s.budget.Rows(size)
+	view := s.View
+	view.Page = s.budget.Rows(searchPage)
 	for len(jobs) < size && len(s.Statuses) > 0 {
 		s.Filter.Status = rebase.Status(s.Statuses[0])
 		s.Filter.Limit = size - len(jobs)
 		if s.Skip != nil {
 			s.Filter.Limit = 0 // most jobs may be skipped
 		}
-		for j, err := range selection.Jobs(limited, s.DB.Queue, s.Filter, s.View) {
+		for j, err := range selection.Jobs(limited, s.DB.Queue, s.Filter, view) {
 			if j != nil && j.Cursor() != "" {
 				s.Last = j
 				s.Filter.Cursor = j.Cursor()
@@ -81,9 +83,9 @@ func (s *Search) page(ctx context.Context, size int) (jobs []*rebase.Job, err er
 			}
 			if s.Skip == nil || !s.Skip(j) {
 				jobs = append(jobs, j)
-				bytes = bytes + len(j.Payload) + len(j.Result)
+				s.budget.AddRow(sizeOf(j))
 			}
-			if len(jobs) == size || bytes > pageBytes {
+			if len(jobs) == size || s.budget.Spent() {
 				return jobs, nil
 			}
 		}
@@ -92,6 +94,18 @@ func (s *Search) page(ctx context.Context, size int) (jobs []*rebase.Job, err er
 		s.Last = nil
 	}
 	return jobs, nil
+}
+
+// sizeOf returns the bytes in those fields of a job that can be large.
+func sizeOf(j *rebase.Job) int {
+	n := len(j.Payload) + len(j.Result) + len(j.LastError)
+	for key, value := range j.Meta {
+		n += len(key) + len(value)
+	}
+	for _, attempt := range j.History {
+		n += len(attempt.Error)
+	}
+	return n
 }
 
 // Done reports whether the search has read all jobs.
