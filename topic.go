@@ -123,7 +123,8 @@ func (q *Queue) encodeEvent(topic string, data any, opts *EnqueueOptions) ([]*in
 	if opts != nil && opts.Parent != 0 {
 		return nil, &PayloadError{Task: payload.Storable(topic, 100), Field: "parent", Reason: reason}
 	}
-	if opts != nil && opts.IdempotencyKey != "" {
+	hasKey := opts != nil && opts.IdempotencyKey != ""
+	if hasKey && max(len(topic), len(opts.IdempotencyKey)) <= insert.MaxKey { // encode rejects longer ones without a copy
 		own := *opts
 		own.IdempotencyKey = topic + ":" + opts.IdempotencyKey
 		opts = &own

@@ -13,6 +13,9 @@ import (
 	"unicode/utf8"
 )
 
+// maxDecoded is the deepest nesting that encoding/json decodes.
+const maxDecoded = 10_000
+
 // EncodeValue returns the JSON of *p, without escapes for HTML. It replaces bytes that are not UTF-8.
 func EncodeValue[T any](p *T, limit int) (raw []byte, reason string) {
 	defer func() {
@@ -21,13 +24,17 @@ func EncodeValue[T any](p *T, limit int) (raw []byte, reason string) {
 			reason = Storable("encoding it panicked: "+PanicText(r), maxReason)
 		}
 	}()
-	raw, _ = any(*p).(json.RawMessage)
+	var v any = *p
+	if reason = exceeds(v, limit, maxDecoded); reason != "" {
+		return nil, reason
+	}
+	raw, _ = v.(json.RawMessage)
 	if !json.Valid(raw) {
 		var b bytes.Buffer
 		e := json.NewEncoder(&b)
 		e.SetEscapeHTML(false)
-		if err := e.Encode(*p); err != nil {
-			_, reason = marshalPayload(*p) // it finds the place
+		if err := e.Encode(v); err != nil {
+			_, reason = marshalPayload(v) // it finds the place
 			return nil, cmp.Or(reason, Storable(ErrorText(err), maxReason))
 		}
 		raw = bytes.TrimSuffix(b.Bytes(), []byte("\n"))
@@ -56,7 +63,7 @@ const largestExact = 1 << 53
 // loss returns the rest of the path and the change. untyped reports that v is inside an interface, where numbers become
 // float64.
 func loss(v reflect.Value, untyped bool, depth int) string {
-	if !v.IsValid() || depth > maxNesting || encodesItself(v) {
+	if !v.IsValid() || depth > maxNesting || encodesItself(v.Type()) {
 		return ""
 	}
 	switch v.Kind() {
@@ -121,8 +128,7 @@ func lossInFields(v reflect.Value, untyped bool, depth int) string {
 	return ""
 }
 
-func encodesItself(v reflect.Value) bool {
-	t := v.Type()
+func encodesItself(t reflect.Type) bool {
 	if t.Kind() == reflect.Interface {
 		return false
 	}

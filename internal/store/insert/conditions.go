@@ -42,7 +42,7 @@ func (j *Job) encodeConditions(s *Spec) (field, reason string) {
 	if reason := payload.CheckText(s.Sequence, MaxSequence); reason != "" {
 		return "sequence", reason
 	}
-	after := slices.Compact(slices.Sorted(slices.Values(s.After)))
+	after := distinct(s.After)
 	field = "after"
 	value := fmt.Sprint(after)
 	if s.Sequence != "" {
@@ -52,7 +52,7 @@ func (j *Job) encodeConditions(s *Spec) (field, reason string) {
 	}
 	switch {
 	case len(after) > maxAfter:
-		return "after", fmt.Sprintf("it has %d ids, and may have %d; use Children", len(after), maxAfter)
+		return "after", fmt.Sprintf("it has %d ids, and may have %d; use Children", len(s.After), maxAfter)
 	case len(after) > 0 && after[0] <= 0:
 		return "after", fmt.Sprintf("%d is not the id of a job", after[0])
 	case j.replaces:
@@ -69,6 +69,19 @@ func (j *Job) encodeConditions(s *Spec) (field, reason string) {
 	j.runAt = &EndOfTime
 	j.atOnce = false
 	return "", ""
+}
+
+// distinct returns the different ids in order. It stops when it has more than a job may have.
+func distinct(ids []int64) (sorted []int64) {
+	for _, id := range ids {
+		if i, found := slices.BinarySearch(sorted, id); !found {
+			sorted = slices.Insert(sorted, i, id)
+		}
+		if len(sorted) > maxAfter {
+			break
+		}
+	}
+	return sorted
 }
 
 // afterText returns the ids as an array literal, because the arrays of a batch differ in length.

@@ -16,6 +16,21 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
+const (
+	// MaxKey is the maximum length of an idempotency key, in bytes.
+	MaxKey = 1 << 20
+	// MaxBatch is half of the server's limit for one message. If a message is larger, the server closes the connection,
+	// and the caller's transaction is lost. In pgx's text modes, a quote has two bytes.
+	MaxBatch = 512 << 20
+	// fixedSize is the approximate size of a job's numbers and times in a message.
+	fixedSize = 100
+)
+
+// OverBatch returns the reason for the item at which a batch exceeds its limit.
+func OverBatch(limit int) string {
+	return fmt.Sprintf("the batch has more than %d bytes up to this item; split it into smaller batches", limit)
+}
+
 // A Spec is a job as the caller describes it. The fields are those of Item and EnqueueOptions.
 type Spec struct {
 	Task, Lane  string
@@ -99,7 +114,7 @@ func (j *Job) Encode(s *Spec, maxPayload int) (field, reason string) {
 	if reason := payload.CheckLane(s.Lane); reason != "" {
 		return "lane", reason
 	}
-	if reason := payload.CheckText(s.Key, 1<<20); reason != "" {
+	if reason := payload.CheckText(s.Key, MaxKey); reason != "" {
 		return "idempotency_key", reason
 	}
 	if field, reason := j.encodeTimes(s); reason != "" {
@@ -143,9 +158,18 @@ func (j *Job) Encode(s *Spec, maxPayload int) (field, reason string) {
 	return "", ""
 }
 
+// LeastSize returns a lower bound of the job's Size, without encoding it. If fits is false, Encode rejects the job.
+func (s *Spec) LeastSize(maxPayload int) (size int, fits bool) {
+	size, fits = payload.LeastSize(s.Payload, maxPayload)
+	for key, value := range s.Meta {
+		size += len(key) + len(value)
+	}
+	return size + fixedSize + len(s.Task) + len(s.Lane) + len(s.Key) + len(s.Sequence), fits
+}
+
 // Size returns the approximate size of the job in a message.
 func (j *Job) Size() int {
-	size := 100 + len(j.Task) + len(j.Lane) + len(j.Payload) + 20*len(j.after)
+	size := fixedSize + len(j.Task) + len(j.Lane) + len(j.Payload) + 20*len(j.after)
 	for _, text := range []*string{j.Meta, j.key, j.sequence} {
 		if text != nil {
 			size += len(*text)
