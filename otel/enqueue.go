@@ -62,7 +62,10 @@ func (t *Telemetry) EnqueueManyTx(ctx context.Context, q *rebase.Queue, tx pgx.T
 // own, for example with rebase.Topic.PublishTx. opts may be nil. Inject keeps the existing keys of Meta. It returns
 // opts itself if Meta already has a trace context, if ctx has no span, or if Meta would exceed 16 KiB.
 func (t *Telemetry) Inject(ctx context.Context, opts *rebase.EnqueueOptions) *rebase.EnqueueOptions {
-	if opts != nil && t.creation(opts).IsValid() {
+	if opts != nil && !metaFits(opts.Meta) {
+		return opts
+	}
+	if t.creation(opts).IsValid() {
 		return opts
 	}
 	meta := propagation.MapCarrier{}
@@ -74,11 +77,7 @@ func (t *Telemetry) Inject(ctx context.Context, opts *rebase.EnqueueOptions) *re
 		opts = new(rebase.EnqueueOptions)
 	}
 	maps.Copy(meta, opts.Meta)
-	size := 0
-	for key, value := range meta {
-		size += len(key) + len(value)
-	}
-	if size > maxMeta {
+	if !metaFits(meta) {
 		return opts
 	}
 	with := *opts
@@ -86,8 +85,38 @@ func (t *Telemetry) Inject(ctx context.Context, opts *rebase.EnqueueOptions) *re
 	return &with
 }
 
-// maxMeta is the queue's limit for the size of a job's Meta, in bytes.
-const maxMeta = 16 << 10
+// The queue's limits. An input beyond them is passed on without a copy, and the queue rejects it.
+const (
+	maxMeta        = 16 << 10 // bytes
+	maxLevels      = 1000
+	maxDescendants = 1_000_000
+)
+
+func metaFits(meta map[string]string) bool {
+	size := 0
+	for key, value := range meta {
+		size += len(key) + len(value)
+		if size > maxMeta {
+			return false
+		}
+	}
+	return true
+}
+
+// familyFits subtracts the items' descendants from left, and reports whether they are within the limits. level is that
+// of the items' children. A child that has the options of its ancestor makes the family endless.
+func familyFits(items []rebase.Item, level int, left *int) bool {
+	for _, item := range items {
+		if item.Options == nil || len(item.Options.Children) == 0 {
+			continue
+		}
+		*left -= len(item.Options.Children)
+		if level > maxLevels || *left < 0 || !familyFits(item.Options.Children, level+1, left) {
+			return false
+		}
+	}
+	return true
+}
 
 // creation returns the trace context that the caller has put into Meta, or an invalid one.
 func (t *Telemetry) creation(opts *rebase.EnqueueOptions) trace.SpanContext {
@@ -125,7 +154,10 @@ func (t *Telemetry) send(ctx context.Context, q *rebase.Queue, items []rebase.It
 	began := time.Now()
 	ctx, span := t.startSend(ctx, name, attrs, items, batch)
 	defer span.End()
-	done, err := enqueue(ctx, t.injectAll(ctx, items, tasks))
+	if familyFits(items, 1, new(maxDescendants)) {
+		items = t.injectAll(ctx, items, tasks)
+	}
+	done, err := enqueue(ctx, items)
 	failure := describe(span, done, err, batch)
 	t.sending.Record(ctx, seconds(began), metric.WithAttributes(append(attrs, failure...)...))
 	if wasSent(err) {
