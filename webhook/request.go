@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"net/http"
@@ -48,17 +49,21 @@ func (v *Verifier) readBody(r *http.Request) ([]byte, error) {
 		r.Body = restored{io.MultiReader(bytes.NewReader(body), failed{err}), original}
 		// The error comes from the body's reader, for example because the client disconnected, or from a
 		// MaxBytesReader. Only its kind is returned, because its text may contain anything.
-		if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-			return nil, &VerifyError{Field: "body", Err: ErrBodyTooLarge}
+		if e, ok := errors.AsType[*http.MaxBytesError](err); ok {
+			return nil, bodyTooLarge(e.Limit)
 		}
 		return nil, &VerifyError{Field: "body", Err: ErrBodyRead}
 	}
 	if int64(len(body)) > limit {
 		r.Body = restored{io.MultiReader(bytes.NewReader(body), original), original}
-		return nil, &VerifyError{Field: "body", Err: ErrBodyTooLarge}
+		return nil, bodyTooLarge(limit)
 	}
 	r.Body = restored{bytes.NewReader(body), original}
 	return body, nil
+}
+
+func bodyTooLarge(limit int64) error {
+	return &VerifyError{Field: "body", Err: ErrBodyTooLarge, Detail: fmt.Sprintf("the limit is %d bytes", limit)}
 }
 
 // restored is a body that was read and can be read again.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"strings"
@@ -74,11 +75,11 @@ func (d *Dispatcher) Send(ctx context.Context, tx pgx.Tx, delivery Delivery) (Se
 // The results are in the order of the deliveries. If a delivery is invalid, SendAll enqueues none and returns a
 // *rebase.PayloadError for the first invalid one.
 func (d *Dispatcher) SendAll(ctx context.Context, tx pgx.Tx, deliveries []Delivery) ([]Sent, error) {
+	if err := checkDeliveries(deliveries); err != nil {
+		return nil, err
+	}
 	items, sent := make([]rebase.Item, len(deliveries)), make([]Sent, len(deliveries))
 	for i, v := range deliveries {
-		if field, reason := v.fault(); reason != "" {
-			return nil, &rebase.PayloadError{Index: i, Task: Task, Field: field, Reason: reason}
-		}
 		sent[i].ID = newDeliveryID()
 		items[i] = v.item(sent[i].ID, d.opts.MaxAttempts)
 	}
@@ -94,6 +95,21 @@ func (d *Dispatcher) SendAll(ctx context.Context, tx pgx.Tx, deliveries []Delive
 		}
 	}
 	return sent, nil
+}
+
+// checkDeliveries runs before the jobs are built, because each job has a copy of a key that the deliveries may share.
+func checkDeliveries(deliveries []Delivery) error {
+	size := 0
+	for i, v := range deliveries {
+		if field, reason := v.fault(); reason != "" {
+			return &rebase.PayloadError{Index: i, Task: Task, Field: field, Reason: reason}
+		}
+		size += len(v.Key) + base64.StdEncoding.EncodedLen(len(v.Body))
+		if size > insert.MaxBatch {
+			return &rebase.PayloadError{Index: i, Task: Task, Field: "payload", Reason: insert.OverBatch(insert.MaxBatch)}
+		}
+	}
+	return nil
 }
 
 // fault returns the invalid field of a delivery and the reason, or empty strings. The queue checks the other fields.
@@ -116,7 +132,8 @@ func (v *Delivery) own(name string) string {
 // item returns the job of the delivery.
 func (v *Delivery) item(id string, maxAttempts int) rebase.Item {
 	opts := &rebase.EnqueueOptions{Lane: v.Endpoint, MaxAttempts: maxAttempts, Meta: v.Meta, AnyOutcome: v.AnyOutcome}
-	if v.Key != "" {
+	opts.IdempotencyKey = v.Key
+	if v.Key != "" && max(len(v.Endpoint), len(v.Key)) <= insert.MaxKey { // the queue rejects longer ones without a copy
 		opts.IdempotencyKey = v.own(v.Key)
 	}
 	if v.Sequence != "" {
