@@ -148,7 +148,7 @@ func (v *view) readForm() error {
 	return nil
 }
 
-var errBadForm = &rebase.PayloadError{Field: "form", Reason: "it is too long or not valid, so nothing was changed"}
+var errBadForm = &rebase.PayloadError{Field: "form", Reason: "it is too long or not valid, so nothing was changed; the default limit is 10 MiB"}
 
 // reason returns the reason of an action, for example of a cancellation.
 func (v *view) reason(done string) string {

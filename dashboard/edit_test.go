@@ -178,3 +178,14 @@ func TestThePageAfterARedriveNamesTheJobsThatStayed(t *testing.T) {
 	require.Contains(t, a.text(), "1 job was redriven. skipped Job 1: job 2 has its idempotency key. See job 2")
 	require.NotContains(t, a.text(), "failed again")
 }
+
+func TestAFormThatIsTooLongIsReadOnlyUpToTheLimitThatItsErrorNames(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", &rebase.EnqueueOptions{Delay: time.Hour})
+	form := strings.NewReader(strings.Repeat("1", 11<<20))
+	r := httptest.NewRequest(http.MethodPost, prefix+"job?do=signal&id=1&signal=go", form)
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	require.Contains(t, s.do(r).body, "10 MiB")
+	require.Equal(t, 1<<20-1, form.Len())
+}
