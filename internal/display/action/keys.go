@@ -77,7 +77,8 @@ func RepairOf(l listing.Left) Repair {
 var repairs = [...]string{
 	Repeat: "%s: an older job with the same key runs first. Redrive again when it has ended, unless an enqueue with Replace or Debounce has given it a newer payload",
 	DropCopy: "%s: to keep the order of the sequence, delete the job that has the key, and redrive again. Its payload is lost, and jobs that have it in After are cancelled. " +
-		"If it is already running, let it succeed, and mark the older job as succeeded",
+		"If that payload differs, copy it first, and enqueue it when the older job has ended. " +
+		"If the job with the key is already running, let it succeed, and mark the older job as succeeded",
 	KeepNewer: "%s: a newer job has the key. If it does the same work, delete the older job, whose payload would otherwise run last. " +
 		"If a parent or a job with After needs the older job, wait for the newer one, and mark the older one as succeeded instead. " +
 		"If the older job is a workflow, the newer one repeats its steps",

@@ -173,6 +173,9 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 	if err == nil && c.Ends != "" && f.linked && cutOff {
 		s, f, err = c.firstToEnd(ctx, s, f)
 	}
+	if err == nil && c.Action == action.Redrive && len(f.keyed) > 0 && cutOff {
+		s, f, err = c.firstToRun(ctx, s, f)
+	}
 	resumable := s.Last != nil && s.Filter.Family == 0 && database.TooLong(err)
 	switch {
 	case err != nil && !resumable:

@@ -39,6 +39,21 @@ func TestEachWayToRetrySeveralJobsTakesTheOldestOfAKey(t *testing.T) {
 	}
 }
 
+// The oldest version has failed again, so it is the last in the order of the listing.
+func TestARedriveWithALimitTakesTheOldestOfAKeyAndAnnouncesItsNumber(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.version(rebase.StatusFailed, 2*time.Minute)
+	d.version(rebase.StatusFailed, 4*time.Minute)
+	d.version(rebase.StatusFailed, 3*time.Minute)
+	d.end(d.enqueue("index", nil), rebase.StatusFailed, time.Minute, "")
+	d.end(d.enqueue("index", nil), rebase.StatusFailed, time.Second, "")
+	require.Equal(t, "would redrive 2 dead letters (index 2)\n", d.ok("redrive", "--limit", "2", "--dry-run"))
+	require.Equal(t, "redriven 2 of 2 dead letters\n", d.ok("redrive", "--limit", "2", "--yes"))
+	require.Equal(t, rebase.StatusPending, d.job(1).Status)
+	require.Equal(t, rebase.StatusPending, d.job(4).Status)
+}
+
 func TestThePreviewOfARedriveLeavesOutAParentWhoseChildAwaitsItsTurn(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
