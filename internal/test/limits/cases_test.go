@@ -174,6 +174,14 @@ func (r *rig) refusals() map[string][]way {
 				return nil
 			})
 		}),
+		"name of a worker in Reclaim": ways(func(n int) error {
+			name := text(n)
+			err := r.measure(func() error { return errorOf(r.q.Reclaim(r.ctx, name)) })
+			if errors.Is(err, rebase.ErrNotFound) { // the name was accepted
+				return nil
+			}
+			return err
+		}),
 
 		"body of a webhook": {{overhead: 100, named: "1048576", try: func(n int) error {
 			return r.broadcast(2, webhook.Delivery{Event: "e", Body: make([]byte, n)})
@@ -237,6 +245,13 @@ func (r *rig) cuts() map[string]func(n int) int {
 			job, err := r.q.Job(r.ctx, id)
 			require.NoError(r.t, err)
 			return utf8.RuneCountInString(job.LastError)
+		},
+		"reason of MarkSucceeded": func(n int) int {
+			id := r.committedJob()
+			require.NoError(r.t, r.q.MarkSucceeded(r.ctx, id, text(n)))
+			job, err := r.q.Job(r.ctx, id)
+			require.NoError(r.t, err)
+			return utf8.RuneCountInString(job.History[0].Error)
 		},
 		"note of SetProgress": func(n int) int {
 			result := r.work(r.newJob(), func(_ context.Context, job *rebase.Job) error {
