@@ -259,7 +259,7 @@ func (f *Firer) afterPage(found *findings, all bool, now time.Time) time.Duratio
 		return Period
 	case found.accepted:
 		f.sweep.expire(now)
-	case !all:
+	case !all && !f.Once:
 		return fireRetry // the database has rejected each round, and may do so for all pages
 	}
 	return 0

@@ -104,12 +104,17 @@ func untilPause(t *testing.T, f *Firer) time.Duration {
 	return 0
 }
 
-func TestAFirerPausesAfterAPageWhoseSchedulesAreAllRejected(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
+// rejectAPage makes 150 due schedules, and lets the database reject the jobs of the oldest 100.
+func rejectAPage(r *harness.Rig) {
 	dueTogether(r, 150)
 	r.Exec(`update rebase.schedules set next_run_at = next_run_at - interval '1 s', run_offset = run_offset - interval '1 s' where id <= 's0100'`)
 	r.Exec(`alter table rebase.jobs add constraint poison check (idempotency_key > 's0101')`)
+}
+
+func TestAFirerPausesAfterAPageWhoseSchedulesAreAllRejected(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	rejectAPage(r)
 	f := firer(r)
 	f.AsRun()
 	untilPause(t, f)
@@ -121,11 +126,10 @@ func TestAFirerPausesAfterAPageWhoseSchedulesAreAllRejected(t *testing.T) {
 func TestRunOnceFiresAllOtherSchedulesBeforeItReturnsARejection(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	dueTogether(r, 250)
-	r.Exec(rejectFirst)
+	rejectAPage(r)
 	w := r.Worker(nil)
 	w.Register("other", harness.Succeed, nil)
 	_, err := w.RunOnce(t.Context())
-	require.ErrorContains(t, err, `schedule "s0001"`)
-	require.Equal(t, 249, r.Jobs())
+	require.ErrorContains(t, err, "poison")
+	require.Equal(t, 50, r.Jobs())
 }
