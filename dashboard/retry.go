@@ -73,5 +73,6 @@ func (v *view) shareKeys(ctx context.Context, f rebase.Filter) (context.Context,
 		return ctx, err
 	}
 	keys := new(listing.Keys)
-	return listing.WithKeys(ctx, keys), keys.Choose(ctx, v.Pool, &listing.Filter{IDs: ids}, nil)
+	_, err = keys.Forecast(ctx, v.Pool, ids)
+	return listing.WithKeys(ctx, keys), err
 }

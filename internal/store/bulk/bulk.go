@@ -168,19 +168,25 @@ func (b *Operation) room() int {
 func (b *Operation) changeListed(ctx context.Context, f *listing.Filter, from *listing.Place) (bool, error) {
 	keepsFamily := b.deletes && f.Family != 0 // the listing finds descendants through jobs that the operation deletes
 	var batch, linked []int64
+	mayChoose := b.reopens // only once, because a job that has just left the filter is never chosen
 	for row, err := range listing.Read(ctx, b.Pool, f, from, b.order.Reader(batchRows)) {
 		if err != nil {
 			return false, err
 		}
 		id := row.Place.ID
-		if b.reopens && row.Job.Keyed && !b.keys.Chosen(id) {
+		if mayChoose && row.Job.Keyed && !b.keys.Chosen(id) {
+			mayChoose = false
 			if err := b.keys.Choose(ctx, b.Pool, f, from); err != nil {
 				return false, err
 			}
 		}
-		switch left, keyless := b.keys.Leaves(id); {
+		left, stays := b.keys.Leaves(id)
+		if !stays {
+			left, stays = b.keys.Holds(id)
+		}
+		switch {
 		case b.remainder.Has(id):
-		case keyless:
+		case stays:
 			b.leave(left, row.Job)
 		case row.Job.Linked || keepsFamily:
 			if b.order.Add(id, row.Job) {
@@ -328,7 +334,7 @@ func (b *Operation) changeable(ids []int64) (free []int64) {
 	return free
 }
 
-// leave records a job whose key belongs to another job. If a later redrive will take it, its followers also stay.
+// leave records a job that stays because of a key. If a later redrive will take it, its followers also stay.
 func (b *Operation) leave(l listing.Left, links listing.Links) {
 	b.keyless = append(b.keyless, l)
 	if l.AwaitsTurn() {

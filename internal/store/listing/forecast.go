@@ -92,7 +92,8 @@ func (k *Keys) heldBack(ctx context.Context, pool pg.Pool, ids []int64) (held Re
 	order.Sort(linked)
 	for _, id := range append(free, linked...) {
 		if holder := remainder.Holder(id); holder != 0 {
-			held = append(held, Left{ID: id, Cause: HeldBack, Other: holder})
+			k.held[id] = Left{ID: id, Cause: HeldBack, Other: holder}
+			held = append(held, k.held[id])
 			remainder.Add(id)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 type Keys struct {
 	jobs   map[int64]keyedJob
 	owners map[key]int64
+	held   map[int64]Left // see Holds
 }
 
 type key struct{ task, hash string }
@@ -33,7 +34,7 @@ func keyColumns(a schema.Access) string {
 	return `j.task, case when j.finished_at is not null then encode(j.key_hash, 'base64') end,
   (select k.id from rebase.jobs k
     where k.task = j.task and k.key_hash = j.key_hash and k.finished_at is null and k.key_hash is not null),
-  case when j.detailed then (select c.sequence is not null from ` + a.Rows(schema.Conditions) + ` c where c.id = j.id) end`
+  case when ` + schema.Detailed + ` then (select c.sequence is not null from ` + a.Rows(schema.Conditions) + ` c where c.id = j.id) end`
 }
 
 func readKeyed(rows pgx.Rows, first int) (j keyedJob, err error) {
@@ -54,6 +55,7 @@ func (k *Keys) Choose(ctx context.Context, pool pg.Pool, f *Filter, from *Place)
 	if k.jobs == nil {
 		k.jobs = map[int64]keyedJob{}
 		k.owners = map[key]int64{}
+		k.held = map[int64]Left{}
 	}
 	oldest, holders := map[key]int64{}, map[key]int64{}
 	for row, err := range Read(ctx, pool, f, from, Reader[keyedJob]{Size: stretch, Columns: keyColumns(access), Read: readKeyed}) {
@@ -83,6 +85,13 @@ func (k *Keys) Chosen(id int64) bool { return k.owners[k.jobs[id].key] != 0 }
 func (k *Keys) Leaves(id int64) (Left, bool) {
 	owner := k.owners[k.jobs[id].key]
 	return k.TakenBy(id, owner), owner != 0 && owner != id
+}
+
+// Holds reports whether a forecast has found that a job must follow one that awaits its turn. A call of Redrive cannot
+// find that by itself if the other job has another status.
+func (k *Keys) Holds(id int64) (Left, bool) {
+	l, held := k.held[id]
+	return l, held
 }
 
 // TakenBy describes a job whose key the other job has.

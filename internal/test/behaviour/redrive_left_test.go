@@ -13,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func failForGood(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) }
@@ -183,4 +184,17 @@ func TestAJobThatAwaitsTheTurnOfItsKeyHoldsBackItsSequence(t *testing.T) {
 		ran = append(ran, ranInOrder(r)...)
 	}
 	require.Equal(t, ids, ran)
+}
+
+func TestRedriveTakesTheOldestJobOfAKeyOnTheOldestSchema(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	r.MigrateTo(3)
+	for range 2 {
+		r.Ended(r.Enqueue("a", harness.Keyed("doc")), rebase.StatusFailed)
+	}
+	n, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+	require.Equal(t, rebase.StatusPending, r.Status(1))
 }

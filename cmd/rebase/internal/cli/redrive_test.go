@@ -68,6 +68,17 @@ func TestThePreviewOfARedriveLeavesOutAParentWhoseChildAwaitsItsTurn(t *testing.
 	require.Equal(t, "redriven 2 of 2 dead letters\n", d.ok("redrive", "--yes"))
 }
 
+func TestARedriveOfTwoStatusesLeavesTheJobsThatItsPreviewLeavesOut(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.version(rebase.StatusFailed, time.Minute)
+	parent := d.enqueue("report", nil)
+	d.end(d.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: "doc", Parent: parent}), rebase.StatusFailed, time.Minute, "")
+	d.end(parent, rebase.StatusCancelled, time.Minute, "")
+	require.Equal(t, "would redrive 1 job (index 1)\n", d.ok("redrive", "--status", "failed,cancelled", "--dry-run"))
+	require.Equal(t, "redriven 1 of 3 jobs\n", d.ok("redrive", "--status", "failed,cancelled", "--yes"))
+}
+
 func TestMarkingADeadLetterWarnsOnlyIfAnOlderPayloadWouldRemain(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
