@@ -4,10 +4,11 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -51,26 +52,34 @@ begin
 end $do$`
 )
 
+// librarySources returns a line for each source file. The go command lists them, because a test that reads a directory
+// loses its cached result whenever a test file in that directory changes.
+var librarySources = sync.OnceValues(func() ([]byte, error) {
+	const path = `{{$.Dir}}/{{.}}{{"\n"}}`
+	const format = `{{range .GoFiles}}` + path + `{{end}}{{range .EmbedFiles}}` + path + `{{end}}`
+	return exec.Command("go", "-C", Root("."), "list", "-f", format, ".", "./internal/...", "./migrations").Output()
+})
+
 // CalledNames are all names in the library's sources that a parenthesis follows: a superset
 // of the functions that its statements call.
 func CalledNames(t testing.TB) string {
 	t.Helper()
 	var names []string
 	call := regexp.MustCompile(`\b([a-z][a-z0-9_]+)\(`)
-	for _, pattern := range []string{"*.go", "internal/*/*.go", "internal/worker/*/*.go", "internal/upkeep/*/*.go", "internal/store/*/*.go", "internal/display/*/*.go", "migrations/*.sql"} {
-		files, err := filepath.Glob(Root(pattern))
+	files, err := librarySources()
+	require.NoError(t, err)
+	for file := range strings.Lines(string(files)) {
+		file = strings.TrimSpace(file)
+		if strings.HasPrefix(file, Root("internal/test")) {
+			continue
+		}
+		source, err := os.ReadFile(file)
 		require.NoError(t, err)
-		for _, file := range files {
-			if strings.HasSuffix(file, "_test.go") {
-				continue
-			}
-			source, err := os.ReadFile(file)
-			require.NoError(t, err)
-			for _, match := range call.FindAllSubmatch(source, -1) {
-				names = append(names, string(match[1]))
-			}
+		for _, match := range call.FindAllSubmatch(source, -1) {
+			names = append(names, string(match[1]))
 		}
 	}
+	require.Contains(t, names, "pg_notify")
 	slices.Sort(names)
 	return strings.Join(slices.Compact(names), ",")
 }
