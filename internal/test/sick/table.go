@@ -33,8 +33,9 @@ type result struct {
 	text    string
 }
 
-// dropped is the result of each error that ends a session of lib/pq.
-var dropped = result{doubtful, "bad connection"}
+// dropped is the result of each error that ends a session of lib/pq. If the driver has written to the closed socket, it
+// can also get the reset.
+var dropped = result{doubtful, "bad connection|connection reset|broken pipe"}
 
 type row struct {
 	name        string
