@@ -83,6 +83,15 @@ var (
 	largeService = serviceScenario("service.large", "What does a job cost in a service with 500 tasks?",
 		"service with 500 tasks",
 		serviceSystems, serviceRate, serviceForm{tasks: 500})
+	sharedService = serviceScenario("service.shared", "What do 500 tasks cost in a table that other services also use?",
+		"service.large alongside 500 other tasks with 20 due jobs each",
+		onlyRebase, serviceRate, serviceForm{tasks: 500, mix: systems.Mix{Unserved: 500}})
+	blockedService = serviceScenario("service.blocked", "Does one customer's backlog make the jobs of the others more expensive?",
+		"10 tasks at 5 jobs/s, .with and .without a million due jobs in a lane that is .paused, at its .rate or at its .concurrency; .with.ratio compares their CPU time",
+		onlyRebase, 5, blockedForms()...)
+	replacingService = serviceScenario("service.replace", "What does an enqueue cost that replaces a waiting job?",
+		"service with 10 tasks in which each enqueue has Replace, a delay of 2 s, a lane and one of 50 keys; the costs are for each enqueue",
+		onlyRebase, serviceRate, serviceForm{tasks: 10, mix: systems.Mix{Keys: 50}})
 	orderedService = serviceScenario("service.sequences", "What does order cost in a service?",
 		"service in which each job is in one of 1,000 sequences; River's jobs have no order",
 		serviceSystems, serviceRate, serviceForm{mix: systems.Mix{Sequences: 1000}})
@@ -104,6 +113,23 @@ type serviceForm struct {
 	mix     systems.Mix
 
 	producerMode, workerMode string // pgx's default_query_exec_mode
+
+	seed     uint64 // forms with the same seed get their jobs at the same times
+	compared bool   // its CPU time is also reported as a multiple of that of the previous form
+}
+
+// blockedForms returns a pair of forms for each block. Each pair has its own seed, because the polls of six forms would
+// otherwise wait for each other, and workers postpone slow polls.
+func blockedForms() (forms []serviceForm) {
+	for i, block := range []systems.Block{systems.ByPause, systems.ByRate, systems.ByConcurrency} {
+		without := serviceForm{part: string(block) + ".without", tasks: 10, seed: uint64(i), mix: systems.Mix{Block: block, Future: 200_000}}
+		with := without
+		with.part = string(block) + ".with"
+		with.mix.Blocked = 1_000_000
+		with.compared = true
+		forms = append(forms, without, with)
+	}
+	return forms
 }
 
 func serviceScenario(name, asks, about string, who []*systems.System, rate float64, forms ...serviceForm) *scenario {
@@ -123,11 +149,17 @@ func serviceScenario(name, asks, about string, who []*systems.System, rate float
 			for _, t := range trials {
 				for _, form := range forms {
 					d := newDeployment(t, form, stream)
+					if form.compared {
+						d.reference = all[len(all)-1]
+					}
 					all = append(all, d)
-					if err := d.prepare(ctx); err != nil {
+					if err := d.create(ctx); err != nil {
 						return fmt.Errorf("%s: %w", t.system.Name, err)
 					}
 				}
+			}
+			if err := prepareServices(ctx, all); err != nil {
+				return err
 			}
 			return measureServices(ctx, all)
 		},
@@ -145,6 +177,21 @@ func servicePhases(rate, scale float64) []systems.Phase {
 		{Rate: rate, Length: times(idleReport, min(scale, 1))},
 		{Rate: rate, Length: times(measured, scale)},
 	}
+}
+
+// prepareServices prepares all deployments at the same time, because a large table takes long to fill.
+func prepareServices(ctx context.Context, all []*deployment) error {
+	errs := make([]error, len(all))
+	var preparing sync.WaitGroup
+	for i, d := range all {
+		preparing.Go(func() {
+			if err := d.prepare(ctx); err != nil {
+				errs[i] = fmt.Errorf("%s: %w", d.trial.system.Name, err)
+			}
+		})
+	}
+	preparing.Wait()
+	return errors.Join(errs...)
 }
 
 // measureServices takes all deployments through each stage before it begins the next one.
@@ -191,6 +238,10 @@ type deployment struct {
 	children []*systems.Child // the producer, and then the workers
 	handled  atomic.Int64
 	readings []reading // at the start and at the end of the measured phase
+
+	orphanPages int         // that each worker reads before the stream begins
+	cpu         float64     // µs for each job; set by report
+	reference   *deployment // with which cpu is compared, or nil
 }
 
 // A reading contains the counters of a deployment at one time.
@@ -201,24 +252,30 @@ type reading struct {
 
 func newDeployment(t *trial, form serviceForm, stream systems.Service) *deployment {
 	stream.Tasks = cmp.Or(form.tasks, serviceTasks)
-	stream.Mix = form.mix
-	stream.Old = int(float64(form.mix.Old) * min(t.scale(), 1))
+	stream.Mix = form.mix.Scaled(min(t.scale(), 1))
+	stream.Seed += form.seed << 32
 	return &deployment{trial: t, form: form, stream: stream}
 }
 
 func (d *deployment) producer() *systems.Child  { return d.children[0] }
 func (d *deployment) workers() []*systems.Child { return d.children[1:] }
 
-// prepare creates the database and starts the processes.
-func (d *deployment) prepare(ctx context.Context) (err error) {
+// create creates the database.
+func (d *deployment) create(ctx context.Context) (err error) {
 	t := d.trial
-	if d.db, err = server.NewDatabase(ctx, t.admin, t.scenario.name+d.form.part, t.system, 1); err != nil {
-		return err
-	}
+	d.db, err = server.NewDatabase(ctx, t.admin, t.scenario.name+d.form.part, t.system, 1)
+	return err
+}
+
+// prepare fills the database and starts the processes.
+func (d *deployment) prepare(ctx context.Context) error {
 	if err := d.db.Client.(systems.Retainer).Retain(ctx, serviceRetained); err != nil {
 		return err
 	}
 	if err := d.stream.Fill(ctx, d.db.Client); err != nil {
+		return err
+	}
+	if err := d.watchOrphanSearch(ctx); err != nil {
 		return err
 	}
 	if err := d.db.Leave(ctx); err != nil {
@@ -300,6 +357,9 @@ func (d *deployment) finish(ctx context.Context) error {
 	if _, err := d.producer().Stop(); err != nil {
 		return err
 	}
+	if d.stream.Keys > 0 { // the number of jobs depends on the timing
+		return nil
+	}
 	jobs, _ := d.stream.Jobs()
 	deadline := time.Now().Add(serviceLimit)
 	for d.handled.Load() < int64(jobs) && time.Now().Before(deadline) {
@@ -328,8 +388,17 @@ func (d *deployment) report(ctx context.Context) error {
 		return errors.New("no job ran during the measurement; use a larger -scale")
 	}
 	_, arrived := d.stream.Jobs()
-	d.measured("pace", jobs/float64(arrived), "×")
-	d.measured("cpu", float64(cpu.Microseconds())/jobs, "µs/job")
+	if d.stream.Keys > 0 {
+		d.measured("runs", jobs/float64(arrived), "×")
+		jobs = float64(arrived)
+	} else {
+		d.measured("pace", jobs/float64(arrived), "×")
+	}
+	d.cpu = float64(cpu.Microseconds()) / jobs
+	d.measured("cpu", d.cpu, "µs/job")
+	if d.reference != nil {
+		d.measured("ratio", d.cpu/d.reference.cpu, "×")
+	}
 	d.measured("pages", float64(after.Pages-before.Pages)/jobs, "pages/job")
 	d.measured("tx", float64(after.transactions-before.transactions)/jobs, "tx/job")
 	d.measured("p50", results.Quantile(waits, 0.5), "ms")

@@ -34,6 +34,8 @@ const (
 	laneLimit    = 4
 	pausedTask   = "paused"
 	limitedQueue = "limited"
+
+	replaceDelay = 2 * time.Second // of a job with a key
 )
 
 // A Service describes a stream of jobs.
@@ -52,12 +54,32 @@ type Service struct {
 type Mix struct {
 	Lanes          int // if not 0, the service also has delays, retries and a task with LaneConcurrency
 	Sequences      int
-	Paused, Future int  // the jobs that wait from the start: of a paused task, and for tomorrow
-	Old            int  // the size of the old queue; River gets the same future jobs, and as many finished ones
-	Backlog        bool // the old queue has its paused backlog
+	Paused, Future int   // the jobs that wait from the start: of a paused task, and for tomorrow
+	Old            int   // the size of the old queue; River gets the same future jobs, and as many finished ones
+	Backlog        bool  // the old queue has its paused backlog
+	Unserved       int   // tasks of other services, which have due jobs
+	Keys           int   // if not 0, each enqueue has one of these keys, a lane, a delay and Replace
+	Block          Block // if set, the first task has a blocked lane, and all future jobs
+	Blocked        int   // the due jobs in that lane
+}
+
+// Scaled returns the mix with a smaller old queue, or with fewer jobs of the blocked task.
+func (m Mix) Scaled(factor float64) Mix {
+	m.Old = int(float64(m.Old) * factor)
+	if m.Block != "" {
+		m.Blocked = int(float64(m.Blocked) * factor)
+		m.Future = int(float64(m.Future) * factor)
+	}
+	return m
 }
 
 func (m Mix) mixed() bool { return m.Lanes > 0 }
+
+// unservedSQL gives 20 jobs to each of $1 tasks. In an index, these tasks alternate with those of the service.
+const unservedSQL = `
+insert into rebase.jobs (task)
+select 'service-' || to_char(i / 20, 'FM000') || '-other'
+from generate_series(0, 20 * $1::int - 1) i`
 
 // Fill enqueues the jobs that wait from the start, also for the base. Other systems get only those of Old, which favours them.
 func (s Service) Fill(ctx context.Context, client Client) error {
@@ -75,6 +97,12 @@ func (s Service) Fill(ctx context.Context, client Client) error {
 	c, ok := client.(*rebaseClient)
 	if !ok {
 		return nil
+	}
+	if s.Block != "" {
+		return s.fillBlocked(ctx, c)
+	}
+	if _, err := c.pool.Exec(ctx, unservedSQL, s.Unserved); err != nil {
+		return err
 	}
 	items := slices.Repeat([]rebase.Item{{Task: pausedTask}}, s.Paused)
 	for i := range s.Future {
@@ -118,12 +146,13 @@ func (s Service) Jobs() (all, measured int) {
 // A serviceJob is a job and its payload.
 type serviceJob struct {
 	Sent  int64  `json:"sent"`
-	Timed bool   `json:"timed,omitempty"` // the job is measured, and is due immediately
+	Timed bool   `json:"timed,omitempty"` // the job is measured
 	Lane  string `json:"lane,omitempty"`
 	Flaky bool   `json:"flaky,omitempty"`
 
 	task     string
 	sequence string
+	key      string
 	delay    time.Duration
 }
 
@@ -156,7 +185,13 @@ func (s Service) arrivals() iter.Seq2[time.Time, serviceJob] {
 				if s.Sequences > 0 {
 					j.sequence = fmt.Sprint("account-", choices.IntN(s.Sequences))
 				}
+				if s.Block != "" {
+					j = s.besideBlock(choices)
+				}
 				j.Timed = measured && j.delay == 0
+				if s.Keys > 0 {
+					j.replace(choices.IntN(s.Keys), s.Tasks)
+				}
 				if !yield(at, j) {
 					return
 				}
@@ -175,6 +210,14 @@ func (j *serviceJob) mix(r *rand.Rand, lanes int) {
 		j.delay = serviceDelay
 	}
 	j.Flaky = r.Float64() < flakyShare
+}
+
+// replace makes the job a replacement. A key always has the same task and lane.
+func (j *serviceJob) replace(key, tasks int) {
+	j.task = serviceTask(key % tasks)
+	j.Lane = fmt.Sprint("tenant-", key)
+	j.key = fmt.Sprint("document-", key)
+	j.delay = replaceDelay
 }
 
 // An uneven is Zipf's distribution, in which the nth value has the weight 1/n. It contains the running sums of the weights.
@@ -303,7 +346,9 @@ func (p *peer) produce(ctx context.Context, s Service) error {
 }
 
 func (c *rebaseClient) enqueueService(ctx context.Context, _ Service, j serviceJob) error {
-	_, err := c.queue.Enqueue(ctx, j.task, j, &rebase.EnqueueOptions{Lane: j.Lane, Delay: j.delay, Sequence: j.sequence})
+	_, err := c.queue.Enqueue(ctx, j.task, j, &rebase.EnqueueOptions{
+		Lane: j.Lane, Delay: j.delay, Sequence: j.sequence, IdempotencyKey: j.key, Replace: j.key != "",
+	})
 	return err
 }
 
@@ -312,19 +357,36 @@ func (c *rebaseClient) workService(ctx context.Context, s Service, h *serviceHan
 		Concurrency: serviceSlots,
 		Backoff:     func(int) time.Duration { return serviceDelay },
 	})
-	handle := func(_ context.Context, job *rebase.Job, j serviceJob) error { return h.run(j, job.Attempts) }
+	ctx, cancel := context.WithCancel(ctx)
+	handle := func(_ context.Context, job *rebase.Job, j serviceJob) error {
+		if job.Lane == blockedLane {
+			s.Block.run(ctx.Done())
+			return nil
+		}
+		if s.Keys > 0 { // the delay is not part of the wait
+			j.Sent = job.RunAt.UnixNano()
+		}
+		return h.run(j, job.Attempts)
+	}
 	for i := range s.Tasks {
 		task := serviceTask(s.FirstTask + i)
 		var opts rebase.TaskOptions
 		if s.limits(task) {
 			opts.LaneConcurrency = laneLimit
 		}
+		if task == blockedTask {
+			s.Block.declare(&opts)
+		}
 		rebase.Handle(w, task, handle, &opts)
 	}
 	if s.Paused > 0 {
 		rebase.Handle(w, pausedTask, handle, nil)
 	}
-	return startRebase(ctx, w), nil
+	stop := startRebase(ctx, w)
+	return func() error {
+		cancel()
+		return stop()
+	}, nil
 }
 
 // limits reports whether the task has a limit for each lane.
