@@ -1,4 +1,5 @@
 # What .ci/run does on one machine, over the versions that are supported.
+# This workflow has not run yet. SECURITY.md names the versions with which the tests have run.
 #
 # GOTOOLCHAIN=local: a job tests the Go that it names, and doesn't fetch another one.
 name: ci
