@@ -226,7 +226,7 @@ func (c *stepCall[T]) warnOfLoss(loss string) {
 	log.Warn("rebase: JSON does not preserve the value of a step", about...)
 }
 
-// A job that has failed for good or was cancelled is the source of its subscribers' jobs. They read its steps to clean
+// A dead letter or a cancelled job is the source of its subscribers' jobs. They read its steps to clean
 // up after it. schema/topics.sql describes how the two are linked.
 
 // storedStepSQL returns a row if the job $1 exists, with the value of its step $2. It relies on the primary keys.

@@ -16,7 +16,7 @@ import (
 // A Topic combines the name of an event with the type of its payload. Publishing inserts one job for each task that
 // subscribes.
 
-// Failed returns the topic of the task's dead letters: "failed:" and the task's name. When a job has failed for good,
+// Failed returns the topic of the task's dead letters: "failed:" and the task's name. When a job fails permanently,
 // each subscribed task gets a job with the same payload, lane and Meta. Its IdempotencyKey contains the topic, the id
 // of the failed job and the number of its runs, for example "failed:charge:17:3". The transaction that records the
 // failure also creates these jobs, so none is lost. During a rolling deploy, workers of a version without topics record

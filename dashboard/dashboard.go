@@ -22,8 +22,8 @@
 //   - A page queries the database for at most 2 s, on one connection. It then names the parts that it could not load,
 //     or links to the rest of a search. "Try again" allows 20 s. No index serves the tabs "retrying" and "cancelled",
 //     or a search of ended jobs by lane or key.
-//   - The search field checks for about a second whether a number is also a key. If that search has not reached all
-//     jobs, the page of the job with this id states it.
+//   - The search field compares a job's id only with the keys of unfinished jobs. The job's page links to the slower
+//     search for other keys.
 //   - Lists load only the part of a payload that they show. With Redact, they load whole jobs, about 50 at a time.
 //   - An action takes at most 20 s. If you select ready, retrying or scheduled jobs, or search text with Redact, it
 //     usually stops after 1,000 jobs. If jobs remain, repeat it.
@@ -61,6 +61,9 @@ type Options struct {
 	// a job that has only a Task, and a Lane or a Sequence. Checkpoints and the values of steps and
 	// signals are not a part of a job, so no user sees them. If nil, operators see everything, and other
 	// users see no payloads, Meta, results, progress notes or errors.
+	//
+	// If the database rejects an action, the operator sees its message, which Redact does not get. The
+	// error of a trigger of yours can quote a value of the payload.
 	Redact func(*rebase.Job)
 	// Webhooks adds a page with the endpoints of webhooks and their latest deliveries. If nil, the
 	// page has only the deliveries, and exists only while a worker sends webhooks.
