@@ -101,6 +101,39 @@ func TestTheSearchForOrphansReadsNoRowOfAFutureJob(t *testing.T) {
 	d := harness.NewRig(t)
 	d.Exec(`insert into rebase.jobs (task, lane, run_at) select 't', 'l' || i % 500, now() + interval '1 day' from generate_series(1, 3000) i`)
 	id := orphan(d, 0, "null")
+	plan := searchPage(t, d, 20_000)
+	require.Less(t, plan.Hit+plan.Read, 100, plan.Text(0))
+	require.Equal(t, []int64{id}, harness.List[int64](d, `select unnest(ids) from rebase.claims`))
+}
+
+// A page has 2,000 entries. Its last one is an orphan, and so is the next entry, which belongs to the next page.
+func TestTheSearchForOrphansReadsABacklogCheaplyAndStopsAtTheEndOfThePage(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		lane, runAt string
+		buffers     int
+	}{
+		"a backlog":         {`'l'`, `now()`, 150},
+		"scattered rows":    {`'l' || i % 200`, `now()`, 2150},
+		"among future jobs": {`'l' || i / 4`, `now() + i % 200 * interval '1 day'`, 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := harness.NewRig(t)
+			d.Exec(`insert into rebase.jobs (task, lane, run_at) select 'a', ` + c.lane + `, ` + c.runAt + ` from generate_series(1, 1999) i`)
+			last := orphan(d, 0, "null")
+			orphan(d, 0, "null")
+			d.Exec(`insert into rebase.jobs (task, lane) select 'z', 'l' || i % 200 from generate_series(1, 1000) i`)
+			plan := searchPage(t, d, 2000)
+			require.Less(t, plan.Hit+plan.Read, c.buffers, plan.Text(0))
+			require.Equal(t, []int64{last}, harness.List[int64](d, `select unnest(ids) from rebase.claims`))
+		})
+	}
+}
+
+// searchPage vacuums the table, searches its first page, and returns the plan.
+func searchPage(t *testing.T, d *harness.Rig, size int) *harness.PlanNode {
+	t.Helper()
 	d.Until(func() bool { // a transaction of another test can keep the vacuum from marking the pages
 		d.Exec(`vacuum analyze rebase.jobs`)
 		return harness.Ask[bool](d, `select relallvisible = relpages from pg_class where oid = 'rebase.jobs'::regclass`)
@@ -111,11 +144,9 @@ func TestTheSearchForOrphansReadsNoRowOfAFutureJob(t *testing.T) {
 	require.NoError(t, err)
 	var found []struct{ Plan *harness.PlanNode }
 	explain := "explain (analyze, buffers, format json) " + reaper.Statements["adoptSQL"]
-	require.NoError(t, tx.QueryRow(t.Context(), explain, "", "", "-infinity", 0, 20_000).Scan(&found))
+	require.NoError(t, tx.QueryRow(t.Context(), explain, "", "", "-infinity", 0, size).Scan(&found))
 	require.NoError(t, tx.Commit(t.Context()))
-	plan := found[0].Plan
-	require.Less(t, plan.Hit+plan.Read, 100, plan.Text(0))
-	require.Equal(t, []int64{id}, harness.List[int64](d, `select unnest(ids) from rebase.claims`))
+	return found[0].Plan
 }
 
 // A row that another session has locked is left for the next hour.
