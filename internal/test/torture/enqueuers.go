@@ -30,6 +30,7 @@ type enqueuers struct {
 	record *record.Record
 	pool   *pgxpool.Pool
 	queue  *rebase.Queue
+	laned  bool // the jobs of all tasks get lanes
 	n      atomic.Int64
 	full   atomic.Bool // the queue is long enough
 	slow   atomic.Bool // more handlers must run, and for longer
@@ -175,6 +176,7 @@ func (e *enqueuers) draw(r *rand.Rand) item {
 	p := payload{N: it.n, Does: doesOK, For: r.Int64N(20)}
 	o := &rebase.EnqueueOptions{MaxAttempts: 2 + r.IntN(2)} // after the third of four a reaper would make it wait for 25 s
 	it.Task, it.Options = taskShort, o
+	o.Lane = e.lane(it.n)
 	if r.IntN(6) == 0 {
 		o.Delay = time.Duration(r.Int64N(int64(3 * time.Second)))
 	}

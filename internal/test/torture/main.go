@@ -8,6 +8,7 @@
 //	go run ./internal/test/torture -seed 7 -duration 2m -workers 4
 //	go run ./internal/test/torture -seeds 20 -duration 90s
 //	go run ./internal/test/torture -failover -seed 7 -duration 60s
+//	go run ./internal/test/torture -failover -backlog 2000 -duration 60s
 //	go run ./internal/test/torture -proof
 //
 // It prints a line for each seed and a table at the end, for each broken promise the whole
@@ -44,6 +45,7 @@ func command(ctx context.Context) error {
 	flag.IntVar(&p.Concurrency, "concurrency", 6, "slots of a worker")
 	flag.DurationVar(&p.Visibility, "visibility", 3*time.Second, "visibility timeout")
 	flag.IntVar(&p.Rate, "rate", 100, "jobs a second")
+	flag.IntVar(&p.Backlog, "backlog", 0, "due jobs in a paused lane of each task, which must stay untouched")
 	flag.StringVar(&p.Binaries, "pg", "", "directory of PostgreSQL's binaries; if empty, the program searches for it")
 	flag.BoolVar(&p.PgBouncer, "pgbouncer", false, "put PgBouncer in between")
 	flag.BoolVar(&p.Failover, "failover", false, "kill the primary in the middle, for good, and promote an asynchronous standby")
@@ -59,6 +61,9 @@ func command(ctx context.Context) error {
 		return prove(ctx, p, *proofs)
 	}
 	sum := &verdict.Summary{Rules: append(rules.Names(), mixed.Rules...)}
+	if p.Backlog > 0 {
+		sum.Rules = append(sum.Rules, "backlog")
+	}
 	for i := range *seeds {
 		seed := *first + uint64(i)
 		report, err := p.run(ctx, seed)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/child"
+	"github.com/rebasejobs/rebase/internal/test/torture/faults"
 	"github.com/rebasejobs/rebase/internal/test/torture/record"
 	"github.com/rebasejobs/rebase/internal/test/torture/rules"
 )
@@ -64,7 +65,7 @@ func (r *run) straggler(ctx context.Context) (commit func(ctx context.Context, f
 	if err != nil {
 		return none
 	}
-	got, err := rebase.New(r.direct, nil).EnqueueTx(ctx, tx, taskProbe, payload{N: n, Does: doesOK}, nil)
+	got, err := rebase.New(r.direct, nil).EnqueueTx(ctx, tx, taskProbe, payload{N: n, Does: doesOK}, &rebase.EnqueueOptions{Lane: r.jobs.lane(n)})
 	if err != nil {
 		rollBack(ctx, tx)
 		return none
@@ -90,7 +91,7 @@ func (r *run) awaitEmpty(ctx context.Context) (empty bool, left string) {
 		var example string
 		err := r.direct.QueryRow(ctx, `
 select count(*), (select count(*) from rebase.claims), coalesce(string_agg(id::text, ' '), '')
-from (select id from rebase.jobs where finished_at is null limit 20) j`).Scan(&unfinished, &claims, &example)
+from (select id from rebase.jobs where `+faults.Active+` limit 20) j`).Scan(&unfinished, &claims, &example)
 		if err == nil && unfinished == 0 && claims == 0 {
 			return true, left
 		}
@@ -107,19 +108,20 @@ from (select id from rebase.jobs where finished_at is null limit 20) j`).Scan(&u
 // probe enqueues one job and notes when that was committed.
 func (r *run) probe(ctx context.Context, queue *rebase.Queue, way int, n int64) (id int64, err error) {
 	p := payload{N: n, Does: doesOK}
+	opts := &rebase.EnqueueOptions{Lane: r.jobs.lane(n)}
 	var got rebase.Enqueued
 	var late time.Duration
 	switch way {
 	case 0:
-		got, err = queue.Enqueue(ctx, taskProbe, p, nil)
+		got, err = queue.Enqueue(ctx, taskProbe, p, opts)
 	case 1:
 		late = 300 * time.Millisecond
-		got, err = queue.Enqueue(ctx, taskProbe, p, &rebase.EnqueueOptions{Delay: late})
+		got, err = queue.Enqueue(ctx, taskProbe, p, &rebase.EnqueueOptions{Lane: opts.Lane, Delay: late})
 	case 2:
-		err = r.direct.QueryRow(ctx, "select rebase.enqueue($1, $2)", taskProbe, p).Scan(&got.ID)
+		err = r.direct.QueryRow(ctx, "select rebase.enqueue($1, $2, lane => $3)", taskProbe, p, opts.Lane).Scan(&got.ID)
 	case 3: // requests a wake-up long before it commits
 		err = pgx.BeginFunc(ctx, r.direct, func(tx pgx.Tx) (err error) {
-			if got, err = queue.EnqueueTx(ctx, tx, taskProbe, p, nil); err != nil {
+			if got, err = queue.EnqueueTx(ctx, tx, taskProbe, p, opts); err != nil {
 				return err
 			}
 			return child.Pause(ctx, 400*time.Millisecond)
@@ -154,7 +156,7 @@ func (r *run) gauge(ctx context.Context) {
 		begun := time.Now()
 		var n int
 		short, cancel := context.WithTimeout(ctx, 5*time.Second)
-		err := r.direct.QueryRow(short, "select count(*) from (select from rebase.jobs where finished_at is null limit 2000) j").Scan(&n)
+		err := r.direct.QueryRow(short, "select count(*) from (select from rebase.jobs where "+faults.Active+" limit 2000) j").Scan(&n)
 		cancel()
 		if took := time.Since(begun); took > r.Visibility/8 {
 			r.record.Add(record.Note{Kind: record.Fault, What: "slow server", On: "server", From: begun.UnixMicro()})

@@ -38,6 +38,7 @@ type plan struct {
 	Workers, Concurrency int
 	Visibility           time.Duration
 	Rate                 int    // jobs a second
+	Backlog              int    // due jobs in the paused lane of each task
 	Binaries             string // of PostgreSQL; "": found
 	PgBouncer            bool
 	NoLockFile           bool
@@ -98,7 +99,7 @@ func (p plan) run(ctx context.Context, seed uint64) (_ *verdict.Report, err erro
 	}
 	report, err := rules.Check(ctx, rules.Run{Dir: r.dir, Visibility: r.Visibility, LockFiles: !r.NoLockFile, Keep: r.Keep, Server: r.direct, Old: r.old})
 	if err == nil {
-		err = errors.Join(r.mixed.Check(ctx, report), r.findRepairs(report))
+		err = errors.Join(r.mixed.Check(ctx, report), r.findRepairs(report), r.checkBacklog(ctx, report))
 	}
 	if err != nil {
 		return nil, err
@@ -126,6 +127,9 @@ func (r *run) open(ctx context.Context) (err error) {
 	if err := record.Prepare(ctx, r.direct); err != nil {
 		return err
 	}
+	if err := r.fillBacklog(ctx); err != nil {
+		return err
+	}
 	if err := r.plantOwn(ctx); err != nil {
 		return err
 	}
@@ -144,7 +148,7 @@ func (r *run) open(ctx context.Context) (err error) {
 	if r.app, err = newPool(ctx, r.url(appLink), "app", 12); err != nil {
 		return err
 	}
-	r.jobs = &enqueuers{record: r.record, pool: r.app, queue: rebase.New(r.app, nil)}
+	r.jobs = &enqueuers{record: r.record, pool: r.app, queue: rebase.New(r.app, nil), laned: r.Backlog > 0}
 	if r.desk, err = newPool(ctx, r.url(appLink), "app", 4); err != nil {
 		return err
 	}

@@ -17,6 +17,12 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
+// PausedLane contains the backlog of a run, whose jobs never start.
+const PausedLane = "paused"
+
+// Active is the condition that a job is unfinished, and not part of the backlog.
+const Active = `finished_at is null and lane <> '` + PausedLane + `'`
+
 // hold runs sql in a transaction that then stays open for d, and returns what it returned.
 func (a *Adversary) hold(ctx context.Context, level pgx.TxIsoLevel, sql string, d time.Duration) (ids []int64, err error) {
 	tx, err := a.Direct.BeginTx(ctx, pgx.TxOptions{IsoLevel: level})
@@ -52,7 +58,7 @@ func (a *Adversary) snapshot(ctx context.Context, r *rand.Rand) (string, error) 
 func (a *Adversary) rowLocks(ctx context.Context, r *rand.Rand) (string, error) {
 	ids, err := a.hold(ctx, pgx.ReadCommitted, `
 select id from rebase.jobs
-where finished_at is null
+where `+Active+`
 order by random()
 limit 20
 for update skip locked`, between(r, 200*time.Millisecond, a.Lease*3/2))
