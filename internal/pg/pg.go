@@ -54,7 +54,7 @@ func Each(f func(), dest ...any) func(pgx.Rows) error {
 
 // Channel is the channel of all notifications. They are "t:task" (a job became pending), "y:task" (the worker on shift
 // has no room), "m:crew:members" (a crew changed), "l:task" (a pause or a limit changed), "c:id" (a running job was
-// cancelled or restarted), "s:" (a schedule changed) and "p:nonce" (a ping).
+// cancelled or restarted), "o:task" (an overdue job was moved), "s:" (a schedule changed) and "p:nonce" (a ping).
 const Channel = "rebase_jobs"
 
 // NotifyNever is the value of rebase.Never in SQL. With this NotifyMode, a statement sends no notification.

@@ -2,7 +2,10 @@
 // use.
 package schema
 
-import "github.com/rebasejobs/rebase/internal/history"
+import (
+	"github.com/rebasejobs/rebase/internal/history"
+	"github.com/rebasejobs/rebase/internal/pg"
+)
 
 // ClaimColumns are the columns of rebase.jobs that a claim returns, in the order in which they are read. The worker
 // knows the others.
@@ -133,6 +136,14 @@ const History = `(case
       when j.history is null or pg_catalog.jsonb_typeof(j.history) operator(pg_catalog.<>) 'array' then '[]'
       when pg_catalog.jsonb_array_length(j.history) operator(pg_catalog.>=) 20 then j.history operator(pg_catalog.-) 0
       else j.history end)`
+
+// AnnounceOverdue notifies the workers if the job j could be behind their bookmarks; see package bookmark. notify is
+// the NotifyMode. A statement evaluates it for each job that it has moved or made due, because even now() is overdue in
+// a slow transaction.
+func AnnounceOverdue(notify string) string {
+	return `case when j.status = 'pending' and j.lane <> '' and j.run_at <= clock_timestamp() - interval '1 s' and ` + notify + ` <> ` + pg.NotifyNever + `
+    then pg_notify('` + pg.Channel + `', 'o:' || j.task)::text end`
+}
 
 // Reopened are the assignments that make the finished job j pending again. A dead letter keeps a later time that an
 // edit has set.

@@ -16,7 +16,7 @@ import (
 // them, so that two transactions do not wait for each other. The update selects by id; see retrySQL in package rebase.
 // Each subquery can use only one index: with old statistics, jobs_dead and jobs_key seem empty, and a join would read
 // all their entries for each job.
-const redriveSQL = `
+var redriveSQL = `
 with u as materialized (
   select distinct on (x.task, x.key) x.id
   from unnest(` + listing.Locked + `) with ordinality i (id, ord)
@@ -36,7 +36,7 @@ with u as materialized (
   set ` + schema.Reopened + `
   from u
   where j.id = u.id
-  returning j.task
+  returning j.task, ` + schema.AnnounceOverdue(`$1::int`) + `
 ), asked as materialized (
   select rebase.wake(t.task, $1::int) as answer
   from (select w.task from w group by w.task) t
@@ -126,12 +126,12 @@ func Delete(c Config) *Operation {
 }
 
 // runNowSQL leaves out jobs whose status has changed since $1: a job that fails again must not run again immediately.
-const runNowSQL = `
+var runNowSQL = `
 with w as (
   update rebase.jobs j
   set run_at = now()
   where j.id = any(` + listing.Locked + `) and j.run_at > now() and j.updated_at <= $1::timestamptz
-  returning j.task
+  returning j.task, ` + schema.AnnounceOverdue(`$2::int`) + `
 ), asked as materialized (
   select rebase.wake(t.task, $2::int) as answer
   from (select w.task from w group by w.task) t

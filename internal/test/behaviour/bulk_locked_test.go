@@ -3,6 +3,7 @@ package behaviour_test
 // Operations on many jobs, of which other transactions have locked some.
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -66,7 +67,7 @@ func TestAnOperationSelectsABrieflyLockedJobByTheFieldsOfItsReplacement(t *testi
 		if tried {
 			release()
 		}
-		tried = strings.Contains(round[2].SQL, ".apply_replacements(")
+		tried = slices.ContainsFunc(round, func(q *pgx.QueuedQuery) bool { return strings.Contains(q.SQL, ".apply_replacements(") })
 	})
 	n, err := traced.Q.CancelAll(t.Context(), rebase.Filter{Task: "a", Lane: "new"}, "")
 	require.NoError(t, err)

@@ -317,6 +317,19 @@ var PlanWants = map[string]PlanWant{
 		Args: FixedArgs(`'{plain,laned,other}', '{t,t,t}', '{"","",""}', '{0,0,0}', 2000`), Indexes: []string{"jobs_unfinished", "jobs_due", "jobs_reaped"}, Cond: "task lane run_at",
 		Buffers: 1200, Head: true, Sorts: true, Small: true, CondWithoutDue: "task lane",
 	},
+	"momentSQL": {Since: 14, Args: FixedArgs(""), Buffers: 20},
+	"pollFromBookmarkSQL": {
+		Since: 14, Args: FixedArgs(`'{laned}', '{t}', '{f}', ` + planMoment + `, '{1}', '{2}', '{lane42,lane43}'`),
+		Indexes: []string{"jobs_unfinished", "jobs_due", "jobs_reaped", "jobs_pkey"}, Cond: "task lane run_at", Buffers: 100, Head: true, Sorts: true, Small: true,
+	},
+	"pollFromBookmarkSQL survey": {
+		Since: 14, Args: FixedArgs(`'{laned}', '{t}', '{t}', ` + planMoment + `, '{1}', '{0}', '{}'`),
+		Indexes: []string{"jobs_unfinished", "jobs_due", "jobs_reaped", "jobs_pkey"}, Cond: "task lane run_at", Buffers: 1200, Head: true, Sorts: true, Small: true,
+	},
+	"sparseSkimSQL": {
+		Args:    FixedArgs(PlanClaim + `'{plain,laned,other}' || array_fill('idle'::text, '{200}'), 100, '5000 years', 99, '{}', '{}'`),
+		Indexes: []string{"jobs_unfinished", "jobs_reaped", "jobs_due"}, Cond: "task", Buffers: 1200, Head: true,
+	},
 	"headSQL": {
 		Args:    FixedArgs(`'{plain,laned}', array['', 'lane7'], array['9999-12-31 00:00Z'::timestamptz, now() - interval '1 hour'], '{0,0}'`),
 		Indexes: []string{"jobs_unfinished"}, Cond: "task lane run_at ROW", Buffers: 500, Head: true,
@@ -416,8 +429,10 @@ var PlanWants = map[string]PlanWant{
 	},
 	"makeSQL": {Since: 7, Args: FixedArgs(`'{plain}', array['\x00'::bytea], 0`), Indexes: []string{"jobs_key"}, Cond: "task key_hash", Buffers: 100, Sorts: true},
 	// The plans inside a function are hidden, but a scan of the table would show in its buffers. The first call also reads the catalog.
-	"applySQL":      {Since: 13, Args: FixedArgs(`'{nobody}', array[substring(sha256('key40') from 1 for 16)], 0, false`), Buffers: 1500},
-	"applySQL make": {Since: 13, Args: FixedArgs(`'{plain}', array[substring(sha256('key0') from 1 for 16)], 0, true`), Buffers: 1500},
+	"notePlacesSQL":    {Since: 7, Args: FixedArgs(`'{nobody}', array[substring(sha256('key40') from 1 for 16)]`), Indexes: []string{"jobs_key"}, Buffers: 20},
+	"announceMovesSQL": {Since: 7, Args: FixedArgs(`'{nobody}', array[substring(sha256('key40') from 1 for 16)], 0`), Indexes: []string{"jobs_key"}, Buffers: 20},
+	"applySQL":         {Since: 13, Args: FixedArgs(`'{nobody}', array[substring(sha256('key40') from 1 for 16)], 0, false`), Buffers: 1500},
+	"applySQL make":    {Since: 13, Args: FixedArgs(`'{plain}', array[substring(sha256('key0') from 1 for 16)], 0, true`), Buffers: 1500},
 	"duplicatesSQL": {
 		Args:    FixedArgs(`'{plain}', array[encode(substring(sha256('key9990') from 1 for 16), 'hex')]`),
 		Indexes: []string{"jobs_key"}, Cond: "task key_hash", Buffers: 20,
@@ -428,3 +443,6 @@ var PlanWants = map[string]PlanWant{
 	},
 	"completeTxSQL": {Args: FixedArgs("7, 7, '1s'"), Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 20},
 }
+
+// planMoment are the arguments of a poll from a bookmark with the present moment.
+const planMoment = `array[pg_sequence_last_value('rebase.jobs_id_seq')], 2000, array[now()], array[pg_postmaster_start_time()]`

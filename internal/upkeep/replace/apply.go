@@ -109,8 +109,12 @@ func (db DB) statements(keys []key, out *outcome) []pg.Statement {
 		function = schema.ApplyKeys
 		sql = applyUnlockedSQL
 	}
+	step := []pg.Statement{{SQL: sql, Args: args, Rows: pg.Scan(&out.locked, &out.behind, &out.jobs)}}
 	if !db.Access.CanCall(function) {
-		return db.unmigrated(tasks, hashes, keys[0].free, out)
+		step = db.unmigrated(tasks, hashes, keys[0].free, out)
 	}
-	return []pg.Statement{{SQL: sql, Args: args, Rows: pg.Scan(&out.locked, &out.behind, &out.jobs)}}
+	if keys[0].free || db.InTest {
+		return step
+	}
+	return db.announcingMoves(step, tasks, hashes)
 }

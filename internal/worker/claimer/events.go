@@ -52,6 +52,13 @@ func (k *Claimer) LimitsChanged(task string) {
 	k.planner.LimitsChanged(task, time.Now())
 }
 
+// Overdue is called when a job of the task was moved, and has been due for some time.
+func (k *Claimer) Overdue(task string) {
+	k.d.Lock()
+	defer k.d.Unlock()
+	k.planner.Overdue(task)
+}
+
 // DrainedLocked reports whether RunOnce can end, because no job is due within soon. The caller holds the dispatcher's
 // lock.
 func (k *Claimer) DrainedLocked(soon time.Duration) bool { return k.planner.Drained(soon, time.Now()) }

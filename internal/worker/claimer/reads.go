@@ -3,13 +3,16 @@ package claimer
 import (
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/worker/claimer/bookmark"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/claimsql"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/floor"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 )
 
-// Polls and peeks only read. Each is one statement for all its tasks, and writes its rows into the step's findings.
+// Polls and peeks only read. A statement reads many tasks, and writes its rows into the step's findings.
 
 // pageLanes limits the lanes of a task in one statement. Each lane takes 5 to 10 µs.
 const pageLanes = 2000
@@ -27,7 +30,7 @@ func (k *Claimer) poll(p *planner.Poll) error {
 		// a wake-up can also be for a replacement or a nudge
 		statements = append(statements, k.Upkeep.Find(&replaced)...)
 	}
-	if err := k.round(append(statements, poll(k.variant(), &p.Reads))...); err != nil {
+	if err := k.round(append(statements, polls(k.variant(), &p.Reads)...)...); err != nil {
 		return err
 	}
 	if replaced {
@@ -53,41 +56,100 @@ func peek(v claimsql.Variant, r *planner.Reads) pg.Statement {
 	return st
 }
 
-// poll returns the statement for r.Polls. It reaches back a little further than asked, for transactions that commit
-// late.
-func poll(v claimsql.Variant, r *planner.Reads) pg.Statement {
+// polls returns the statements for r.Polls.
+func polls(v claimsql.Variant, r *planner.Reads) (statements []pg.Statement) {
+	var plain, bookmarked []planner.TaskPoll
+	needsMoment := false
+	for _, t := range r.Polls {
+		needsMoment = needsMoment || t.Bookmark.NeedsMoment
+		if t.Bookmark.From.Known() && v.Bookmarks() {
+			bookmarked = append(bookmarked, t)
+		} else {
+			plain = append(plain, t)
+		}
+	}
+	if needsMoment { // it comes first: a transaction that it reports as ended must be visible to the polls
+		statements = append(statements, moment(&r.Found.Moment))
+	}
+	if len(bookmarked) > 0 {
+		statements = append(statements, pollFromBookmarks(v, bookmarked, &r.Found))
+	}
+	if len(plain) > 0 {
+		statements = append(statements, plainPoll(v, plain, &r.Found))
+	}
+	return statements
+}
+
+// moment returns the statement that reads m. It leaves m unknown if bookmarks cannot be used.
+func moment(m *bookmark.Moment) pg.Statement {
+	return pg.Statement{SQL: claimsql.Moment, Rows: pg.Each(func() {}, &m.At, &m.Server, &m.LastID, &m.Oldest, &m.Horizon)}
+}
+
+// plainPoll returns the statement for polls without a bookmark. It reaches back a little further than asked, for
+// transactions that commit late.
+func plainPoll(v claimsql.Variant, polls []planner.TaskPoll, found *planner.Findings) pg.Statement {
 	var tasks, afters []string
 	var unlaned []bool
-	ages := make([]int64, len(r.Polls))
-	for i, t := range r.Polls {
+	ages := make([]int64, len(polls))
+	for i, t := range polls {
 		tasks = append(tasks, t.Task)
 		unlaned = append(unlaned, t.Unlaned)
 		afters = append(afters, t.After)
 		if !t.FromHeads() {
-			ages[i] = (r.Found.Sent.Sub(t.Since) + floor.Lag).Microseconds()
+			ages[i] = (found.Sent.Sub(t.Since) + floor.Lag).Microseconds()
 		}
 	}
+	st := v.Statement(claimsql.Poll, tasks, unlaned, afters, ages, pageLanes)
+	st.Rows = readPolls(tasks, found)
+	return st
+}
+
+func pollFromBookmarks(v claimsql.Variant, polls []planner.TaskPoll, found *planner.Findings) pg.Statement {
+	var tasks, lanes []string
+	var unlaned, surveys []bool
+	var ats, servers []time.Time
+	var ids []int64
+	var firsts, lasts []int32
+	for _, t := range polls {
+		tasks = append(tasks, t.Task)
+		unlaned = append(unlaned, t.Unlaned)
+		surveys = append(surveys, t.Bookmark.Survey)
+		ids = append(ids, t.Bookmark.From.LastID)
+		ats = append(ats, t.Bookmark.From.At)
+		servers = append(servers, t.Bookmark.From.Server)
+		firsts = append(firsts, int32(len(lanes)+1))
+		lanes = append(lanes, t.Bookmark.Lanes...)
+		lasts = append(lasts, int32(len(lanes)))
+	}
+	st := v.Statement(claimsql.PollFromBookmark, tasks, unlaned, surveys, ids, pageLanes, ats, servers, firsts, lasts, lanes)
+	st.Rows = readPolls(tasks, found)
+	return st
+}
+
+// readPolls returns the function that adds the rows of a poll of the tasks to the findings.
+func readPolls(tasks []string, found *planner.Findings) func(pgx.Rows) error {
 	var ord int
-	var lanes, isolated []string
+	var lanes, isolated, kept []string
 	var us *int64
 	var last *string
 	var held bool
 	var limits planner.Limits
-	st := v.Statement(claimsql.Poll, tasks, unlaned, afters, ages, pageLanes)
-	st.Rows = pg.Each(func() {
+	return pg.Each(func() {
 		task := tasks[ord-1]
 		if len(lanes) > 0 {
-			r.Found.Lanes[task] = append(r.Found.Lanes[task], lanes...)
+			found.Lanes[task] = append(found.Lanes[task], lanes...)
 		}
 		if d := pg.Microseconds(us); d >= 0 {
-			r.Found.DueIn(task, max(d, 1))
+			found.DueIn(task, max(d, 1))
 		}
-		r.Found.Isolated[task] = isolated
-		r.Found.Held[task] = r.Found.Held[task] || held
-		r.Found.Limits[task] = limits
+		found.Isolated[task] = isolated
+		found.Held[task] = found.Held[task] || held
+		found.Limits[task] = limits
 		if last != nil {
-			r.Found.After[task] = *last
+			found.After[task] = *last
 		}
-	}, &ord, &lanes, &isolated, &us, &last, &held, &limits.Overridden, &limits.RateLimited)
-	return st
+		if kept != nil {
+			found.Bookmarks[task] = bookmark.Result{Useful: true, Lanes: kept}
+		}
+	}, &ord, &lanes, &isolated, &us, &last, &held, &limits.Overridden, &limits.RateLimited, &kept)
 }

@@ -56,6 +56,13 @@ func (k *Claimer) Sleeping() (locked, asleep bool, next time.Duration) {
 	return k.planner.Sleeping(time.Now())
 }
 
+// Bookmarked is planner.Planner.Bookmarked.
+func (k *Claimer) Bookmarked(task string) bool {
+	k.d.Lock()
+	defer k.d.Unlock()
+	return k.planner.Bookmarked(task, time.Now())
+}
+
 // Rescues is planner.Planner.Rescues.
 func (k *Claimer) Rescues() int {
 	k.d.Lock()
@@ -80,6 +87,12 @@ func StatementsFor(f *schema.Features) map[string]string {
 	} {
 		all[name] = v.Statement(q).SQL
 	}
+	if v.Bookmarks() {
+		all["momentSQL"] = claimsql.Moment
+		all["pollFromBookmarkSQL"] = v.Statement(claimsql.PollFromBookmark).SQL
+	}
+	v.Sparse = true
+	all["sparseSkimSQL"] = v.Statement(claimsql.Skim).SQL
 	return all
 }
 

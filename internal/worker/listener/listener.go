@@ -86,6 +86,7 @@ type Config struct {
 	Notified  func(task string) // a job of the task has become pending
 	Yielded   func(task string) // the worker on shift has no room for the task
 	Limited   func(task string) // the task was paused, or its limits have changed
+	Overdue   func(task string) // a job was moved, and has been due for some time
 	Cancelled func(id int64)
 	Scheduled func() // a schedule has changed
 	// Placed receives the size of the crew, the rank of this worker, and one moment by the clocks of the server and of
@@ -322,6 +323,8 @@ func (l *Listener) heard(payload string) {
 		l.Notified(rest)
 	case "l":
 		l.Limited(rest)
+	case "o":
+		l.Overdue(rest)
 	case "y":
 		l.Yielded(rest)
 	case "m":

@@ -22,6 +22,7 @@ const since = ` and p.run_at <= now() and p.run_at > case when t.age = 0 then '-
 //   - the lane after which to continue, because the statement reads at most $5 lanes, after the lane $3
 //   - whether a due job is in a lane that is not open
 //   - whether claims must count, and whether a handler has returned RateLimited lately
+//   - an empty array if a bookmark would be useful, and otherwise null
 //
 // If $4 is not 0, it reads only the newest jobs that became due within so many microseconds, and neither isolated nor
 // future jobs. It is then cheap during a backlog and while an old snapshot is held.
@@ -29,6 +30,30 @@ const since = ` and p.run_at <= now() and p.run_at > case when t.age = 0 then '-
 // A plain subquery is one probe for each task. PostgreSQL may hash exists(), and would then read the index of all
 // tasks.
 var Poll = &Query{text: func(f form) string {
+	kept := `null`
+	if f.Bookmarks() {
+		kept = `case when count(*) between 1 and ` + mostKept + ` and ` + hasBacklog + ` then '{}' end`
+	}
+	return f.poll(pollParts{
+		tasks: `rows from (unnest($1::text[]), unnest($2::boolean[]), unnest($3::text[]), unnest($4::bigint[])) with ordinality t (task, unlaned, after, age, ord)`,
+		with:  f.walk(f.pending(), ``),
+		heads: `
+    select w.lane, w.run_at, null from walk w where w.n > 0` + when(f.DueIndex, `
+    union all
+    select distinct e.lane, now(), null from newest e where e.waits and not exists (select from walk)`),
+		kept: kept,
+	})
+}}
+
+// pollParts are the fragments in which Poll and PollFromBookmark differ.
+type pollParts struct {
+	tasks string // the relation t
+	with  string // the common table expressions for one task, including those of walk
+	heads string // selects the lanes from them, with the times of their first jobs
+	kept  string // the last column
+}
+
+func (f form) poll(parts pollParts) string {
 	limits := `false, false`
 	if f.Limits { // they rely on limits_counted and limits_held
 		limits = `(select true from rebase.limits o where o.task = t.task and (o.slots is not null or o.jobs is not null) limit 1) is true,
@@ -46,10 +71,10 @@ var Poll = &Query{text: func(f form) string {
 	}
 	return `
 select t.ord::int, s.lanes, s.isolated, (extract(epoch from s.next - clock_timestamp()) * 1000000)::bigint, s.last, s.held is true,
-  ` + limits + `
-from rows from (unnest($1::text[]), unnest($2::boolean[]), unnest($3::text[]), unnest($4::bigint[])) with ordinality t (task, unlaned, after, age, ord)
+  ` + limits + `, s.kept
+from ` + parts.tasks + `
 cross join lateral (
-  with recursive ` + f.walk() + `, heads (lane, run_at, isolated) as (
+  with recursive ` + parts.with + `, heads (lane, run_at, isolated) as (
     (
       select p.lane, p.run_at, null::text
       from rebase.jobs p
@@ -57,10 +82,7 @@ cross join lateral (
       order by p.run_at
       limit 1
     )
-    union all
-    select w.lane, w.run_at, null from walk w where w.n > 0` + when(f.DueIndex, `
-    union all
-    select distinct e.lane, now(), null from newest e where e.waits and not exists (select from walk)`+next(inDue)) + next(inUnfinished+` and p.lane = ''`) + `
+    union all` + parts.heads + when(f.DueIndex, next(inDue)) + next(inUnfinished+` and p.lane = ''`) + `
     union all
     select null, greatest(p.run_at, ` + f.opens(`t.task`, `p.lane`) + `), p.lane
     from rebase.jobs p
@@ -70,6 +92,7 @@ cross join lateral (
     array_agg(distinct h.isolated) filter (where h.at <= now() and h.isolated is not null) as isolated,
     min(h.at) filter (where h.at > now()) as next,
     (select w.lane from walk w where w.n = $5::int) as last,
+    ` + parts.kept + `::text[] as kept,
     bool_or(h.run_at <= now() and h.at > now()) as held
   from (
     select h.*, greatest(h.run_at, ` + f.opens(`t.task`, `h.lane`) + `, ` + f.opens(`t.task`, wholeTask) + `) as at
@@ -78,30 +101,31 @@ cross join lateral (
     offset 0
   ) h
 ) s`
-}}
+}
 
-// walk finds the first pending job of each lane, with one probe of jobs_unfinished for each.
+// walk finds the first job of each lane that matches, with one probe of jobs_unfinished for each. It reads nothing
+// if the condition in onlyIf is false.
 //
 // With jobs_due, it is needed only if many jobs are due, because otherwise the newest ones are all. After 32 lanes, it
 // then stops only at due jobs. The index scan passes a hundred future jobs in the time of one probe, which suits many
 // small lanes. The first probes suit a few lanes with very many future jobs.
-func (f form) walk() string {
+func (f form) walk(matches, onlyIf string) string {
 	return when(f.DueIndex, `newest as materialized (
-    select p.lane, `+f.pending()+` as waits
+    select p.lane, `+matches+` as waits
     from rebase.jobs p
-    where `+inDue+` and p.task = t.task`+since+`
+    where `+inDue+` and p.task = t.task`+since+onlyIf+`
     order by p.run_at desc
     limit `+newest+`
   ), `) + `walk (lane, run_at, n) as (
     select t.after collate "C", null::timestamptz, 0
-    where t.age = 0 and ` + unpaused(`t.task`) + when(f.DueIndex, ` and (select count(*) from newest) = `+newest) + `
+    where t.age = 0` + onlyIf + ` and ` + unpaused(`t.task`) + when(f.DueIndex, ` and (select count(*) from newest) = `+newest) + `
     union all
     select x.lane, x.run_at, w.n + 1
     from walk w
     cross join lateral (
       select p.lane, p.run_at::timestamptz
       from rebase.jobs p
-      where ` + inUnfinished + ` and p.task = t.task and p.lane > w.lane and ` + f.pending() + when(f.DueIndex, `
+      where ` + inUnfinished + ` and p.task = t.task and p.lane > w.lane and ` + matches + when(f.DueIndex, `
       and p.run_at <= case when w.n < 32 then 'infinity' else now() end`) + `
       order by p.lane, p.run_at
       limit 1

@@ -77,6 +77,15 @@ func (p *Planner) openUnseen(t *task) {
 	p.open(t)
 }
 
+// openForPoll opens a task with blocked jobs for a wake-up. Each member of the crew does so, and most find nothing. One
+// poll shows that, whereas a claim needs a poll before it and another after it.
+func (p *Planner) openForPoll(t *task) {
+	t.stale = true
+	t.recheckAt = loop.Never
+	p.agenda.open(t)
+	p.alarm.PollNow()
+}
+
 // close records that the task has no backlog.
 func (p *Planner) close(t *task) {
 	t.recheck = 0

@@ -21,7 +21,7 @@
 //  8. One statement, the *poll*, reads the due lanes, the limits, the time of the next job, and the *isolated* jobs,
 //     which may have killed a worker. It comes before a claim if the known lanes are old (learn.go).
 //  9. A poll also follows a claim that has emptied the known lanes, and then closes the tasks without due jobs
-//     (poll.go).
+//     (poll.go). Alongside a backlog, polls start from a *bookmark* (package bookmark).
 //  10. If the database rejects a claim, the claimer *sifts* it: it halves the claim until the rejected jobs are alone
 //     (sift.go).
 //

@@ -72,6 +72,7 @@ func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time)
 func (p *Planner) Listening(works bool, now time.Time) {
 	p.sleep.StayAwake()
 	p.crew = Crew{}
+	p.dropBookmarks(now)
 	for _, t := range p.tasks { // the worker may have missed a yield
 		t.sharedUntil = now.Add(Shift)
 	}
@@ -100,5 +101,6 @@ func (p *Planner) LimitsChanged(name string, now time.Time) {
 	p.d.RecallLocked(t.Task, now)
 	t.Counted = true // until the limits are read
 	t.throttle.LimitsChanged()
+	t.bookmark.Distrust() // package rebasetest announces the jobs that it has moved in this way
 	p.alarm.Wake()
 }

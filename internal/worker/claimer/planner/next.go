@@ -213,6 +213,7 @@ func (p *Planner) Failed(step Step, now time.Time) {
 	case *Skim:
 		p.planNextSkim(s, now)
 	}
+	p.dropBookmarks(now)
 	p.alarm.Wake()
 }
 

@@ -55,8 +55,8 @@ func (p *Planner) pollsAreSlow() bool {
 	return p.Worker.UsesFloors() || p.throttledLanes() >= manyThrottled
 }
 
-// backlogSlowsPolls reports whether the server needed long for the last polls. Beside a large backlog, a poll passes
-// the future jobs of all lanes. Skims do not, so they continue.
+// backlogSlowsPolls reports whether the server needed long for the last polls. Beside a large backlog, a poll without
+// a bookmark passes the future jobs of all lanes. Skims do not, so they continue.
 func (p *Planner) backlogSlowsPolls() bool { return p.polls.slowRun >= slowStreak }
 
 // delayPoll gives slow polls a small part of the time. No job is claimed during a poll, so a poll also waits until
@@ -109,7 +109,10 @@ func (p *Planner) pollOf(tasks []*task, now time.Time) *Poll {
 	for _, t := range tasks {
 		t.ReadBeginsLocked()
 		t.unread = false
-		poll.Polls = append(poll.Polls, TaskPoll{Task: t.Name, Unlaned: true})
+		if full { // an idle worker may not poll again for 30 s
+			t.bookmark.Distrust()
+		}
+		poll.Polls = append(poll.Polls, t.withBookmark(TaskPoll{Task: t.Name, Unlaned: true}, now))
 	}
 	poll.asked = poll.Polls
 	p.order.Pause()
@@ -122,6 +125,7 @@ func (p *Planner) pollOf(tasks []*task, now time.Time) *Poll {
 
 // Polled takes the result of a page of a poll.
 func (p *Planner) Polled(poll *Poll, now time.Time) {
+	p.updateBookmarks(&poll.Reads, now)
 	found := &poll.Found
 	woken := p.ClaimDue(now)
 	incomplete := len(found.After) > 0

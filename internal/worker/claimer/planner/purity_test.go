@@ -19,7 +19,7 @@ func TestThePlannerAndItsPartsHaveNoConnectionAndReadNoClock(t *testing.T) {
 	require.NotContains(t, strings.Fields(string(deps)), "net")
 
 	impure := regexp.MustCompile(`\btime\.(Now|Since|Until|Sleep|After|AfterFunc|NewTimer|Tick)\(|\brand\.\w+\(|\bloop\.(Cooldown|Sleep)\(|(?m)^\s*go `)
-	for _, dir := range []string{"planner", "sleep", "throttle", "turns", "rejected"} {
+	for _, dir := range []string{"planner", "sleep", "throttle", "turns", "rejected", "bookmark"} {
 		files, err := filepath.Glob(filepath.Join("..", dir, "*.go"))
 		require.NoError(t, err)
 		require.NotEmpty(t, files, dir)

@@ -66,3 +66,9 @@ func (p *Planner) Sleeping(now time.Time) (locked, asleep bool, next time.Durati
 	idle := !p.alarm.AwaitsRoom() && p.d.RunningLocked() == 0 && next > 0
 	return p.sleep.Locked(), p.sleep.Settled() && idle, next
 }
+
+// Bookmarked reports whether the next poll of the task would trust its bookmark.
+func (p *Planner) Bookmarked(name string, now time.Time) bool {
+	copied := p.byName[name].bookmark
+	return copied.InUse() && !copied.Begin(now).Survey
+}

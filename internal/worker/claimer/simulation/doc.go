@@ -7,7 +7,8 @@
 // worker has a slot for it, neither in the table nor in another worker's buffer. Each claim and each start is checked
 // against all limits.
 //
-// The table imitates the statements of package claimsql. It has no floors, no rejected jobs and no expired leases.
+// The table imitates the statements of package claimsql, including those for bookmarks. It has no floors, no
+// replacements, no rejected jobs and no expired leases.
 //
 //	go test ./internal/worker/claimer/simulation -seeds 100000    # more stories
 //	go test ./internal/worker/claimer/simulation -seed 17 -v      # one story, with each event

@@ -85,7 +85,8 @@ func TestAJobForThePastStartsWithinTwoSecondsBesideAPausedBacklog(t *testing.T) 
 			for at := 3 * time.Second; at < 10*time.Second; at += 330 * ms {
 				w.plan(1)
 				w.after(at, func() {
-					w.tasks[0].insert(&job{task: w.tasks[0], lane: "past", runAt: w.now.Add(-time.Minute), excuse: 2*time.Second - patience})
+					w.jobs++
+					w.tasks[0].insert(&job{id: int64(w.jobs), task: w.tasks[0], lane: "past", runAt: w.now.Add(-time.Minute), excuse: 2*time.Second - patience})
 				})
 			}
 			w.run()
@@ -96,12 +97,15 @@ func TestAJobForThePastStartsWithinTwoSecondsBesideAPausedBacklog(t *testing.T) 
 // In the story of reconnectSeed, jobs wait for the shift of a worker that has just reconnected.
 const reconnectSeed = 351
 
+// In the story of lockedSeed, a job arrives in a lane whose only other job is locked.
+const lockedSeed = 2642
+
 // The random stories seldom have a paused backlog while their workers beat. Here, the wake-ups of another service make them beat.
 func TestNoDueJobWaitsForTheFallbackPollBesideAPausedBacklog(t *testing.T) {
 	t.Parallel()
-	all := []uint64{reconnectSeed}
+	all := []uint64{reconnectSeed, lockedSeed}
 	for seed := range shareOfSeeds(20) {
-		if seed != reconnectSeed {
+		if seed != reconnectSeed && seed != lockedSeed {
 			all = append(all, seed)
 		}
 	}

@@ -29,6 +29,7 @@ type task struct {
 	walk     time.Duration // for which a poll from the heads passes its future jobs
 
 	pending  []*job         // committed, in the order of their run times
+	active   []*job         // the running jobs
 	running  map[string]int // by lane
 	buckets  map[string]time.Time
 	bucket   time.Time // when the task's own bucket is full
@@ -55,6 +56,7 @@ type job struct {
 	silent  bool          // its enqueue never notifies
 	waiting time.Time     // since when it could have started; zero if it cannot
 
+	mayHide      bool // it was moved to the past, so only a survey is certain to find it
 	metReconnect bool // a worker that had just reconnected had no slot for it
 }
 
@@ -287,7 +289,11 @@ func (w *world) read(r *planner.Reads) {
 		t := w.byName[s.Task]
 		r.Found.Limits[s.Task] = planner.Limits{Overridden: t.slots > 0}
 		from := w.now.Add(-min(r.Found.Sent.Sub(s.Since), time.Hour) - floor.Lag)
+		hidden := w.probe(t, s, &r.Found)
 		lanes := t.dueLanes(w.now, func(j *job) bool {
+			if slices.Contains(hidden, j.lane) {
+				return false
+			}
 			if j.isolated || j.lane == pausedLane || !s.FromHeads() && !j.runAt.After(from) {
 				return false
 			}
@@ -316,7 +322,7 @@ const pageLanes = 6
 // poll is claimsql.Open and claimsql.Poll.
 func (w *world) poll(p *planner.Poll) {
 	if p.FirstPage && p.Full {
-		p.Found.Oldest = slices.Min(append(slices.Clone(w.open), w.nextXID))
+		p.Found.Oldest = w.oldestXID()
 	}
 	if p.Draw {
 		p.Found.Drawn = w.drawXID()
@@ -327,4 +333,13 @@ func (w *world) poll(p *planner.Poll) {
 func (w *world) drawXID() int64 {
 	w.nextXID++
 	return w.nextXID - 1
+}
+
+func (w *world) oldestXID() int64 { return slices.Min(append(slices.Clone(w.open), w.nextXID)) }
+
+// begin opens a transaction.
+func (w *world) begin() (commit func()) {
+	xid := w.drawXID()
+	w.open = append(w.open, xid)
+	return func() { w.open = slices.DeleteFunc(w.open, func(id int64) bool { return id == xid }) }
 }

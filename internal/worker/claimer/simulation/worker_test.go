@@ -122,7 +122,7 @@ func (k *worker) round(kind string, onServer, onReply func()) {
 func (k *worker) afterWalks(r *planner.Reads, onReply func()) func() {
 	var took time.Duration
 	for _, poll := range r.Polls {
-		if poll.FromHeads() {
+		if k.w.walks(poll) {
 			took += k.w.byName[poll.Task].walk
 		}
 	}
@@ -345,6 +345,7 @@ func (w *world) claimOf(jobs []*job, ahead bool) *dispatch.Claim {
 	c := &dispatch.Claim{Token: w.drawXID()}
 	for _, j := range jobs {
 		w.checkClaimed(j)
+		j.task.active = append(j.task.active, j)
 		a := dispatch.Attempt{ID: j.id, Task: j.task.name(), Lane: j.lane, Ahead: ahead, Job: j}
 		a.Plain = j.failures == 0
 		if j.isolated {
@@ -427,6 +428,8 @@ func (k *worker) deliver(payload string) {
 		switch kind {
 		case "t":
 			k.planner.Notified(rest, k.w.now)
+		case "o":
+			k.planner.Overdue(rest)
 		case "y":
 			k.planner.Yielded(rest, k.w.now)
 		case "m":

@@ -99,8 +99,7 @@ func (w *world) plan(jobs int) { w.unfinished += jobs }
 // process of that worker.
 func (w *world) enqueue(jobs []*job, delay, lasts time.Duration, from *worker) {
 	t := jobs[0].task
-	xid := w.drawXID()
-	w.open = append(w.open, xid)
+	commit := w.begin()
 	notifies := w.hasSleeper(t.name()) && !jobs[0].silent
 	for _, j := range jobs {
 		w.jobs++
@@ -127,7 +126,7 @@ func (w *world) enqueue(jobs []*job, delay, lasts time.Duration, from *worker) {
 		tellOwnWorker(false)
 	}
 	w.after(lasts, func() {
-		w.open = slices.DeleteFunc(w.open, func(id int64) bool { return id == xid })
+		commit()
 		for _, j := range jobs {
 			t.insert(j)
 		}
@@ -156,6 +155,7 @@ func (w *world) notify(payload string) {
 func (w *world) end(a *dispatch.Attempt) (status string) {
 	j := a.Job.(*job)
 	j.task.running[j.lane]--
+	j.task.active = slices.DeleteFunc(j.task.active, func(other *job) bool { return other == j })
 	w.trace("job %d is %s", j.id, a.Outcome.Kind)
 	if a.Outcome.Kind == history.Succeeded {
 		w.unfinished--
@@ -300,11 +300,11 @@ func (w *world) traceStep(k *worker, step planner.Step) {
 	case planner.Wait:
 		details = append(details, step.Until.Sub(w.now).String())
 	case *planner.Skim:
-		details = append(details, fmt.Sprint(step.Tasks, step.Wanted, step.Polls))
+		details = append(details, fmt.Sprint(step.Tasks, step.Wanted, w.describe(step.Polls)))
 	case planner.Yield:
 		details = step.Tasks
 	case *planner.Poll:
-		details = append(details, fmt.Sprint(step.Early, step.Polls))
+		details = append(details, fmt.Sprint(step.Early, w.describe(step.Polls)))
 	case *planner.Claim:
 		for _, b := range step.Batches {
 			for _, p := range b.Parts {
@@ -315,11 +315,19 @@ func (w *world) traceStep(k *worker, step planner.Step) {
 	w.trace("%s: %T %s", k.name, step, strings.Join(details, " "))
 }
 
+func (w *world) describe(polls []planner.TaskPoll) (texts []string) {
+	for _, p := range polls {
+		texts = append(texts, fmt.Sprintf("{%s unlaned:%v after:%q heads:%v walks:%v}", p.Task, p.Unlaned, p.After, p.FromHeads(), w.walks(p)))
+	}
+	return texts
+}
+
 // A cost counts the work of the server.
 type cost struct {
 	rounds        map[string]int // round trips of workers, by their kind
 	lookups       int            // how often a statement has had a subquery for a task; a skim has none
 	walked        time.Duration  // for which polls have passed future jobs
+	bookmarked    int            // the polls that have not, because of a bookmark
 	notifications int
 }
 

@@ -1,0 +1,144 @@
+// Package bookmark keeps polls away from jobs that cannot run. It has no connection and reads no clock.
+//
+// No index lists the due lanes of a task. Alongside a backlog, a poll must therefore pass either that backlog or all
+// future jobs. A *survey* does that once, and leaves a bookmark: a [Moment], and some lanes. Later polls probe these
+// lanes, and those of the *fresh* jobs, whose ids or run times are above the moment's.
+//
+// # Why no job hides behind a bookmark
+//
+//  1. A moment counts only when all transactions have ended that had an id a [Lag] after it.
+//  2. Each poll with a bookmark keeps the lanes of all jobs that are due, running or isolated, and the lanes of all
+//     replacements. It also keeps lanes that are paused. The moment moves only with such a poll.
+//  3. A statement that moves a job so that it has been due for a Lag sends the notification "o:task", and the next poll
+//     is a survey. See schema.AnnounceOverdue.
+//
+// Take a due job that is not fresh. Its id is older than the moment, so by (1) the last poll could see the job, or the
+// replacement that has become the job. If that row was due in the same lane, (2) has kept the lane. This includes a
+// running job that is given back. Otherwise, a transaction has moved the job since. By (1), that transaction got its id
+// more than a Lag after the job's new run time, so (3) applies.
+//
+// The proof needs notifications, one server whose clock advances, and ids that are drawn in order. Without any of
+// them, the bookmark is dropped. The proof also assumes that an enqueue for the past and a pass write their first row
+// within a Lag. A survey every 30 s finds the jobs for which that is not true, and those that are moved without (3):
+// by an older release, by a hand-written statement, or by another queue that never notifies.
+package bookmark
+
+import (
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/worker/claimer/sleep"
+)
+
+const (
+	// Lag covers the time from when a transaction reads the clock or draws a job's id until it gets its own id. It
+	// must not be shorter than the interval in schema.AnnounceOverdue.
+	Lag = time.Second
+	// Rest is the time after a drop in which a task gets no bookmark, because the cause probably persists.
+	Rest = 5 * time.Second
+)
+
+// A Moment is the state of the server at the start of a round. The zero value is unknown.
+type Moment struct {
+	At      time.Time // by the server's clock
+	Server  time.Time // when the server was started
+	LastID  int64     // the highest id of a job that was drawn
+	Oldest  int64     // all transactions below this id have ended
+	Horizon int64     // all transactions that had an id when the round began are below this one
+}
+
+// Known reports whether m is not the zero value.
+func (m Moment) Known() bool { return !m.At.IsZero() }
+
+// A Plan is the bookmark's part of a poll from the heads. The zero value is a plain poll.
+type Plan struct {
+	NeedsMoment bool     // read a Moment before the poll
+	From        Moment   // if it is unknown, the poll is a plain one
+	Survey      bool     // find the lanes from the heads
+	Lanes       []string // to probe, unless it is a survey
+}
+
+// A Result is what that poll has found out for the bookmark. The poll's own findings are complete in any case.
+type Result struct {
+	// Useful reports that the task has a backlog in few lanes, and that Plan.From was recent and of this server.
+	Useful bool
+	Lanes  []string // to keep, unless the poll was a plain one
+}
+
+// A Bookmark belongs to a task. The zero value is that of a task without a backlog.
+type Bookmark struct {
+	wanted    bool // the last poll has found it useful
+	restUntil time.Time
+
+	from     Moment
+	lanes    []string
+	surveyAt time.Time // from when the lanes are not trusted
+
+	next     Moment    // replaces from when it counts
+	horizon  int64     // next counts when the transactions below this id have ended; 0 during the Lag
+	momentAt time.Time // the end of that Lag, by the worker's clock
+}
+
+// Begin plans a poll from the heads. End or Drop must follow.
+func (b *Bookmark) Begin(now time.Time) Plan {
+	plan := Plan{NeedsMoment: b.wanted && !now.Before(b.momentAt), From: b.from}
+	switch {
+	case !b.from.Known():
+	case now.Before(b.surveyAt):
+		plan.Lanes = b.lanes
+	default:
+		plan.Survey = true
+		b.surveyAt = now.Add(sleep.LongestPoll) // not in End, which would undo a Distrust during the poll
+	}
+	return plan
+}
+
+// End takes the result of that poll, and the moment that was read before it.
+func (b *Bookmark) End(plan Plan, m Moment, r Result, now time.Time) {
+	lacksMoment := plan.NeedsMoment && !m.Known()
+	switch {
+	case !r.Useful || lacksMoment:
+		b.Drop(now)
+	case !b.wanted: // also if it was dropped during the poll
+		b.wanted = !now.Before(b.restUntil)
+	default:
+		b.lanes = r.Lanes
+		if plan.NeedsMoment {
+			b.advance(m, now)
+		}
+	}
+}
+
+// advance moves the bookmark to the next moment if m shows that it counts.
+func (b *Bookmark) advance(m Moment, now time.Time) {
+	lagHasPassed := b.next.Known() && m.At.Sub(b.next.At) >= Lag
+	if !lagHasPassed { // it is the first moment, or the server's clock was set back
+		b.await(m, now)
+		return
+	}
+	if b.horizon == 0 {
+		b.horizon = m.Horizon
+	}
+	if m.Oldest >= b.horizon {
+		b.from = b.next
+		b.await(m, now)
+	}
+}
+
+func (b *Bookmark) await(m Moment, now time.Time) {
+	b.next = m
+	b.horizon = 0
+	b.momentAt = now.Add(Lag)
+}
+
+// Distrust makes the next poll a survey, because a job may have been moved behind the bookmark.
+func (b *Bookmark) Distrust() { b.surveyAt = time.Time{} }
+
+// Drop makes the next polls plain ones.
+func (b *Bookmark) Drop(now time.Time) {
+	if b.wanted {
+		*b = Bookmark{restUntil: now.Add(Rest)}
+	}
+}
+
+// InUse reports whether polls start from the bookmark.
+func (b *Bookmark) InUse() bool { return b.from.Known() }

@@ -1,0 +1,88 @@
+package claimsql
+
+// The statements for package bookmark, whose comment has the proof.
+
+// Bookmarks reports whether the role can read everything that PollFromBookmark needs, apart from the sequence.
+func (o Options) Bookmarks() bool { return o.DueIndex && o.Replacements }
+
+const (
+	// hasBacklog reports whether a walk has met enough due jobs for a bookmark.
+	hasBacklog = `(select count(*) from newest) >= 100`
+	// mostKept limits the lanes of a bookmark. Each poll probes them. It must be smaller than a page of a poll.
+	mostKept = `1000`
+
+	// lastID is the highest id of a job that was drawn, or null without the privilege. It does not read the primary
+	// key, whose end can have millions of entries that are not committed yet.
+	lastID = `case when has_sequence_privilege('rebase.jobs_id_seq'::regclass, 'select, usage') then pg_sequence_last_value('rebase.jobs_id_seq'::regclass) end`
+)
+
+// Moment returns the fields of a bookmark.Moment. age finds the horizon without drawing a transaction id. There is no
+// row if the last id is unknown, or if sessions cache ids, and so do not draw them in order.
+const Moment = `
+select now(), pg_postmaster_start_time(), m.id, m.oldest::text::bigint, m.oldest::text::bigint + age(m.oldest::xid)
+from (select ` + lastID + `, pg_snapshot_xmin(pg_current_snapshot()) offset 0) m (id, oldest)
+where m.id is not null and (select s.seqcache from pg_sequence s where s.seqrelid = 'rebase.jobs_id_seq'::regclass) = 1`
+
+// PollFromBookmark is a Poll from the heads for tasks with a bookmark. It probes the lanes $10[$8:$9], and those of the
+// fresh jobs: their ids are above $4 (jobs_pkey), or they have become due after $6 (jobs_due). The last column has the
+// lanes to keep, or null if the bookmark must be dropped.
+//
+// It walks as Poll does if $3 requests a survey, or if the moment is stale: the server was not started at $7, its clock
+// or its ids were set back, or the fresh jobs are so many that a walk is cheaper. So the result is always complete.
+var PollFromBookmark = &Query{text: func(f form) string {
+	first := func(condition string) string {
+		return `(
+      select p.run_at::timestamptz
+      from rebase.jobs p
+      where ` + inUnfinished + ` and p.task = t.task and p.lane = l.lane and p.run_at <= now()` + condition + `
+      order by p.run_at
+      limit 1)`
+	}
+	const stale = `(select s.stale from state s)`
+	return f.poll(pollParts{
+		tasks: `(
+  select b.*, '' as after, 0 as age, n.most,
+    (b.server = pg_postmaster_start_time() and b.at <= now() and n.id - b.id between 0 and n.most) is true as recent
+  from rows from (unnest($1::text[]), unnest($2::boolean[]), unnest($3::boolean[]), unnest($4::bigint[]), unnest($6::timestamptz[]),
+    unnest($7::timestamptz[]), unnest($8::int[]), unnest($9::int[])) with ordinality b (task, unlaned, survey, id, at, server, first, last, ord)
+  cross join (select ` + lastID + `, ` + newest + ` offset 0) n (id, most)
+  offset 0
+) t`,
+		// An isolated job or a replacement can enter jobs_unfinished with an old id and an old time, so its lane stays.
+		with: `fresh (lane, stays) as materialized (
+    select p.lane, false from rebase.jobs p where t.recent and ` + inDue + ` and p.task = t.task and p.run_at > t.at and p.run_at <= now()
+    union all
+    select x.lane, false
+    from (select p.task, p.lane, p.run_at from rebase.jobs p where t.recent and p.id > t.id and p.id <= t.id + t.most offset 0) x
+    where x.task = t.task and x.run_at <= t.at
+    union all
+    select p.lane, true from rebase.jobs p where ` + inReaped + ` and p.task = t.task
+    union all
+    select r.lane, true from rebase.replacements r where r.task = t.task
+    limit t.most
+  ), state as materialized (
+    select not t.recent or count(*) = t.most as stale from fresh
+  ), ` + f.walk(`true`, ` and (t.survey or `+stale+`)`) + `, probed as materialized (
+    select l.lane, l.stays, ` + first(` and `+f.pending()) + ` as run_at
+    from (
+      select a.lane, bool_or(a.stays) as stays
+      from (
+        select e.lane, e.stays from fresh e
+        union all select unnest(($10::text[])[t.first:t.last]) collate "C", false
+        union all select e.lane, false from newest e
+        union all select w.lane, false from walk w
+      ) a
+      where a.lane <> ''
+      group by a.lane
+    ) l
+  )`,
+		heads: `
+    select l.lane, l.run_at, null from probed l where l.run_at is not null`,
+		// The walk leaves out a paused task, so that survey is incomplete.
+		kept: `case
+      when ` + stale + ` or (select count(*) from probed) > ` + mostKept + ` then null
+      when t.survey and not (` + hasBacklog + ` and ` + unpaused(`t.task`) + `) then null
+      else array(select l.lane from probed l where l.stays or coalesce(l.run_at, ` + first(``) + `) is not null)
+    end`,
+	})
+}}

@@ -1,0 +1,38 @@
+package planner
+
+import "time"
+
+// A skim descends the indexes once for each of its tasks. If there are hundreds, most of them usually have no job. A
+// sparse skim therefore first hops through the index to the tasks that have any. It finds the same jobs.
+//
+// Hops also meet the tasks of other services, and the dead and uncommitted entries of all tasks. If they do not pay,
+// the worker rarely tries them.
+
+const (
+	// manyTasks is the number of tasks from which hops can be cheaper.
+	manyTasks = 200
+	// hopsRest is the shortest time between hops that do not pay.
+	hopsRest = time.Second
+)
+
+type hops struct {
+	inVain bool      // those of the last sparse skim have not paid
+	nextAt time.Time // from when a skim may be sparse again
+}
+
+func (h *hops) suit(s *Skim, now time.Time) bool {
+	return len(s.Tasks) >= manyTasks && !now.Before(h.nextAt)
+}
+
+// skimmed takes the result of a skim, and its time on the server.
+func (h *hops) skimmed(s *Skim, took time.Duration, now time.Time) {
+	inVain := s.HopsInVain || took > Beat/2
+	hasVerdict := inVain || len(s.Seen) > 0
+	if !s.Sparse || !hasVerdict {
+		return
+	}
+	if inVain && h.inVain { // a single skim may have met a busy machine
+		h.nextAt = now.Add(max(hopsRest, 100*took))
+	}
+	h.inVain = inVain
+}
