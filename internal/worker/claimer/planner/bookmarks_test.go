@@ -1,0 +1,119 @@
+package planner_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/worker/claimer/bookmark"
+	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
+)
+
+// findsBacklog answers a poll with a paused backlog of the task "a".
+func (f *fixture) findsBacklog(poll *planner.Poll) {
+	f.answer(&poll.Reads)
+	poll.Found.Held["a"] = true
+	poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, Horizon: 7}
+	poll.Found.Bookmarks["a"] = bookmark.Result{Useful: true, Lanes: []string{"paused"}}
+	f.Polled(poll, f.now)
+}
+
+// pollsBacklog polls often enough for a bookmark, and reports whether the task has one.
+func (f *fixture) pollsBacklog() bool {
+	for range 4 {
+		f.pass(bookmark.Lag)
+		f.findsBacklog(f.ForcePoll("a", f.now))
+	}
+	return f.Bookmarked("a", f.now)
+}
+
+// bookmarked returns a sleeping worker with a bookmark for the task "a".
+func bookmarked(t *testing.T) *fixture {
+	f := newFixture(t).doze()
+	require.True(t, f.pollsBacklog())
+	require.Greater(t, f.waits(), 10*time.Second)
+	return f
+}
+
+func TestAWorkerWithoutNotificationsHasNoBookmark(t *testing.T) {
+	t.Parallel()
+	require.False(t, newFixture(t).idle().pollsBacklog(), "it does not listen")
+	f := newFixture(t).doze()
+	f.d.Notifies = false
+	require.False(t, f.pollsBacklog(), "its queue never notifies")
+}
+
+func TestAWorkerDoesNotTrustItsBookmarkIfItMayHaveMissedAMove(t *testing.T) {
+	t.Parallel()
+	for name, event := range map[string]func(*fixture){
+		"LISTEN breaks":      func(f *fixture) { f.Listening(false, f.now) },
+		"LISTEN works again": func(f *fixture) { f.Listening(true, f.now) },
+		"a step fails":       func(f *fixture) { f.Failed(&planner.Poll{}, f.now) },
+		"the limits change":  func(f *fixture) { f.LimitsChanged("a", f.now) },
+	} {
+		f := bookmarked(t)
+		event(f)
+		require.False(t, f.Bookmarked("a", f.now), name)
+	}
+}
+
+func TestTheNotificationOfAMoveCausesASurveyImmediately(t *testing.T) {
+	t.Parallel()
+	f := bookmarked(t)
+	f.Overdue("b")
+	f.Overdue("of another service")
+	require.Positive(t, f.waits())
+	f.Overdue("a")
+	require.True(t, f.poll().Polls[0].Bookmark.Survey)
+}
+
+func TestTheFallbackPollIsASurvey(t *testing.T) {
+	t.Parallel()
+	f := bookmarked(t)
+	f.pass(f.waits())
+	require.True(t, f.Bookmarked("a", f.now))
+	require.True(t, f.poll().Polls[0].Bookmark.Survey)
+}
+
+func TestAPollOfOnlyTheNewestJobsLeavesTheBookmarkAsItIs(t *testing.T) {
+	t.Parallel()
+	f := bookmarked(t)
+	f.Overdue("a")
+	f.d.Wake("a")
+	poll := f.earlyPoll("a").Polls[0]
+	require.False(t, poll.FromHeads())
+	require.Zero(t, poll.Bookmark)
+	require.True(t, f.ForcePoll("a", f.now).Polls[0].Bookmark.Survey)
+}
+
+func TestAWakeUpAlongsideBlockedJobsCostsOneRoundIfAnotherWorkerWasFaster(t *testing.T) {
+	t.Parallel()
+	f := bookmarked(t)
+	f.Notified("a", f.now)
+	f.findsBacklog(f.poll())
+	require.Greater(t, f.waits(), 10*time.Second)
+}
+
+// Otherwise a later page would replace the lanes of the first.
+func TestALaterPageOfAPollLeavesTheBookmarkAsItIs(t *testing.T) {
+	t.Parallel()
+	f := bookmarked(t)
+	poll := f.ForcePoll("a", f.now)
+	poll.Found.After["a"] = "m"
+	f.findsBacklog(poll)
+	page := f.poll()
+	require.Equal(t, "m", page.Polls[0].After)
+	clear(page.Found.Bookmarks)
+	f.Polled(page, f.now)
+	require.Equal(t, []string{"paused"}, f.ForcePoll("a", f.now).Polls[0].Bookmark.Lanes)
+}
+
+func TestThePollOfABeatAlsoUpdatesTheBookmark(t *testing.T) {
+	t.Parallel()
+	f := besidePause(t)
+	require.True(t, f.pollsBacklog())
+	f.skims(taken("b"))
+	f.beats(0, nil)
+	require.False(t, f.Bookmarked("a", f.now), "the beat has found no backlog")
+}
