@@ -6,7 +6,9 @@
 //
 // # Why no job hides behind a bookmark
 //
-//  1. A moment counts only when all transactions have ended that had an id a [Lag] after it.
+//  1. A moment counts after three waits: for the transactions that had an id at the moment, then for a [Lag], and then
+//     for the transactions that have an id by now. An enqueue that waits for a key has drawn its job's id, but may
+//     have no transaction id yet. It gets one during the Lag.
 //  2. Each poll with a bookmark keeps the lanes of all jobs that are due, running or isolated, and the lanes of all
 //     replacements. It also keeps lanes that are paused. The moment moves only with such a poll.
 //  3. A statement that moves a job so that it has been due for a Lag sends the notification "o:task", and the next poll
@@ -18,12 +20,13 @@
 // more than a Lag after the job's new run time, so (3) applies.
 //
 // The proof needs notifications, one server whose clock advances, and ids that are drawn in order. Without any of
-// them, the bookmark is dropped. The proof also assumes that an enqueue for the past and a pass write their first row
-// within a Lag. A survey every 30 s finds the jobs for which that is not true, and those that are moved without (3):
-// by an older release, by a hand-written statement, or by another queue that never notifies.
+// them, the bookmark is dropped. The proof also assumes that an enqueue or a pass gets its transaction id within that
+// Lag. A survey every 30 s finds the jobs for which that is not true, and those that are moved without (3): by an older
+// release, by a hand-written statement, or by another queue that never notifies.
 package bookmark
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/worker/claimer/sleep"
@@ -73,14 +76,14 @@ type Bookmark struct {
 	lanes    []string
 	surveyAt time.Time // from when the lanes are not trusted
 
-	next     Moment    // replaces from when it counts
-	horizon  int64     // next counts when the transactions below this id have ended; 0 during the Lag
-	momentAt time.Time // the end of that Lag, by the worker's clock
+	next    Moment    // replaces from when it counts
+	lagEnds time.Time // of its Lag, by the worker's clock; zero during the first wait
+	horizon int64     // the last wait is for the transactions below this id; 0 before it
 }
 
 // Begin plans a poll from the heads. End or Drop must follow.
 func (b *Bookmark) Begin(now time.Time) Plan {
-	plan := Plan{NeedsMoment: b.wanted && !now.Before(b.momentAt), From: b.from}
+	plan := Plan{NeedsMoment: b.wanted && !now.Before(b.lagEnds), From: b.from}
 	switch {
 	case !b.from.Known():
 	case now.Before(b.surveyAt):
@@ -108,26 +111,30 @@ func (b *Bookmark) End(plan Plan, m Moment, r Result, now time.Time) {
 	}
 }
 
-// advance moves the bookmark to the next moment if m shows that it counts.
+// advance takes the next moment through its three waits. It is not called during the Lag.
 func (b *Bookmark) advance(m Moment, now time.Time) {
-	lagHasPassed := b.next.Known() && m.At.Sub(b.next.At) >= Lag
-	if !lagHasPassed { // it is the first moment, or the server's clock was set back
-		b.await(m, now)
-		return
+	switch {
+	case !b.next.Known():
+		b.await(m)
+	case b.lagEnds.IsZero():
+	case m.At.Sub(b.next.At) < Lag: // the server's clock was set back
+		b.await(m)
+	default:
+		b.horizon = cmp.Or(b.horizon, m.Horizon)
+		if m.Oldest >= b.horizon {
+			b.from = b.next
+			b.await(m)
+		}
 	}
-	if b.horizon == 0 {
-		b.horizon = m.Horizon
-	}
-	if m.Oldest >= b.horizon {
-		b.from = b.next
-		b.await(m, now)
+	if b.lagEnds.IsZero() && m.Oldest >= b.next.Horizon {
+		b.lagEnds = now.Add(Lag)
 	}
 }
 
-func (b *Bookmark) await(m Moment, now time.Time) {
+func (b *Bookmark) await(m Moment) {
 	b.next = m
+	b.lagEnds = time.Time{}
 	b.horizon = 0
-	b.momentAt = now.Add(Lag)
 }
 
 // Distrust makes the next poll a survey, because a job may have been moved behind the bookmark.

@@ -67,8 +67,27 @@ func TestAMomentWaitsOnlyForTheTransactionsThatBeganWithinItsLag(t *testing.T) {
 	p.pollAfter(0)
 	require.True(t, p.InUse())
 
+	p.moment.Oldest = 20
+	p.pollAfter(0)
+	p.moment.Horizon = 30
 	from := p.pollAfter(bookmark.Lag).From
 	require.Equal(t, from, p.pollAfter(0).From, "the next moment has a horizon of its own")
+}
+
+// An enqueue can wait for one of these transactions, and gets its own transaction id only afterwards.
+func TestTheLagBeginsWhenTheTransactionsOfTheMomentHaveEnded(t *testing.T) {
+	t.Parallel()
+	p := newPoller()
+	p.Bookmark = bookmark.Bookmark{}
+	p.moment.Horizon = 8
+	for range 5 {
+		p.pollAfter(bookmark.Lag)
+	}
+	p.moment.Oldest = 8
+	p.pollAfter(bookmark.Lag)
+	require.False(t, p.InUse())
+	p.pollAfter(bookmark.Lag)
+	require.True(t, p.InUse())
 }
 
 func TestAMomentDoesNotCountAfterTheServersClockWasSetBack(t *testing.T) {

@@ -6,8 +6,11 @@ package claimsql
 func (o Options) Bookmarks() bool { return o.DueIndex && o.Replacements }
 
 const (
-	// hasBacklog reports whether a walk has met enough due jobs for a bookmark.
-	hasBacklog = `(select count(*) from newest) >= 100`
+	// mostFresh is the number of fresh jobs from which a plain poll is preferred.
+	mostFresh = `greatest(256, size.most / 2)`
+	// hasBacklog reports whether a walk has met enough due jobs for a bookmark. A smaller backlog can be much cheaper
+	// to read than the fresh jobs.
+	hasBacklog = `(select count(*) from newest) >= greatest(100, size.most / 4)`
 	// mostKept limits the lanes of a bookmark. Each poll probes them. It must be smaller than a page of a poll.
 	mostKept = `1000`
 
@@ -21,7 +24,7 @@ const (
 const Moment = `
 select now(), pg_postmaster_start_time(), m.id, m.oldest::text::bigint, m.oldest::text::bigint + age(m.oldest::xid)
 from (select ` + lastID + `, pg_snapshot_xmin(pg_current_snapshot()) offset 0) m (id, oldest)
-where m.id is not null and (select s.seqcache from pg_sequence s where s.seqrelid = 'rebase.jobs_id_seq'::regclass) = 1`
+where (pg_sequence_parameters(case when m.id is not null then 'rebase.jobs_id_seq'::regclass end)).cache_size = 1`
 
 // PollFromBookmark is a Poll from the heads for tasks with a bookmark. It probes the lanes $10[$8:$9], and those of the
 // fresh jobs: their ids are above $4 (jobs_pkey), or they have become due after $6 (jobs_due). The last column has the
@@ -38,30 +41,30 @@ var PollFromBookmark = &Query{text: func(f form) string {
       order by p.run_at
       limit 1)`
 	}
+	const recent = `(t.drawn between 0 and ` + mostFresh + `) is true`
 	const stale = `(select s.stale from state s)`
 	return f.poll(pollParts{
 		tasks: `(
-  select b.*, '' as after, 0 as age, n.most,
-    (b.server = pg_postmaster_start_time() and b.at <= now() and n.id - b.id between 0 and n.most) is true as recent
+  select b.*, '' as after, 0 as age,
+    case when b.server = pg_postmaster_start_time() and b.at <= now() then (select ` + lastID + `) - b.id end as drawn
   from rows from (unnest($1::text[]), unnest($2::boolean[]), unnest($3::boolean[]), unnest($4::bigint[]), unnest($6::timestamptz[]),
     unnest($7::timestamptz[]), unnest($8::int[]), unnest($9::int[])) with ordinality b (task, unlaned, survey, id, at, server, first, last, ord)
-  cross join (select ` + lastID + `, ` + newest + ` offset 0) n (id, most)
   offset 0
 ) t`,
 		// An isolated job or a replacement can enter jobs_unfinished with an old id and an old time, so its lane stays.
 		with: `fresh (lane, stays) as materialized (
-    select p.lane, false from rebase.jobs p where t.recent and ` + inDue + ` and p.task = t.task and p.run_at > t.at and p.run_at <= now()
+    select p.lane, false from rebase.jobs p where ` + recent + ` and ` + inDue + ` and p.task = t.task and p.run_at > t.at and p.run_at <= now()
     union all
     select x.lane, false
-    from (select p.task, p.lane, p.run_at from rebase.jobs p where t.recent and p.id > t.id and p.id <= t.id + t.most offset 0) x
+    from (select p.task, p.lane, p.run_at from rebase.jobs p where ` + recent + ` and p.id > t.id and p.id <= t.id + t.drawn offset 0) x
     where x.task = t.task and x.run_at <= t.at
     union all
     select p.lane, true from rebase.jobs p where ` + inReaped + ` and p.task = t.task
     union all
     select r.lane, true from rebase.replacements r where r.task = t.task
-    limit t.most
+    limit ` + mostFresh + `
   ), state as materialized (
-    select not t.recent or count(*) = t.most as stale from fresh
+    select not ` + recent + ` or count(*) = ` + mostFresh + ` as stale from fresh
   ), ` + f.walk(`true`, ` and (t.survey or `+stale+`)`) + `, probed as materialized (
     select l.lane, l.stays, ` + first(` and `+f.pending()) + ` as run_at
     from (

@@ -7,9 +7,10 @@ package claimsql
 const Open = `
 select pg_snapshot_xmin(pg_current_snapshot())::text::bigint, case when $1::boolean then pg_current_xact_id()::text::bigint else 0 end`
 
-// newest is the number of due jobs of a task that a poll reads from jobs_due. It grows with the pages of that index, as
-// does the cost of the walk that it saves. The size needs only the lock that the scan of the index also takes.
-const newest = `(select greatest(256, pg_relation_size(to_regclass('rebase.jobs_due')) / 8192))`
+// size.most is the number of due jobs of a task that a poll reads from jobs_due. It grows with the pages of that index,
+// as does the cost of the walk that it saves. The size needs only the lock that the scan of the index also takes. A
+// statement must read it only once, because the index can grow meanwhile.
+const size = `(select (select greatest(256, pg_relation_size(to_regclass('rebase.jobs_due')) / 8192)) offset 0) size (most)`
 
 // since selects the due jobs that a poll reads: all, or those of the last t.age microseconds.
 const since = ` and p.run_at <= now() and p.run_at > case when t.age = 0 then '-infinity' else now() - t.age * interval '1 microsecond' end`
@@ -72,7 +73,8 @@ func (f form) poll(parts pollParts) string {
 	return `
 select t.ord::int, s.lanes, s.isolated, (extract(epoch from s.next - clock_timestamp()) * 1000000)::bigint, s.last, s.held is true,
   ` + limits + `, s.kept
-from ` + parts.tasks + `
+from ` + parts.tasks + when(f.DueIndex, `
+cross join `+size) + `
 cross join lateral (
   with recursive ` + parts.with + `, heads (lane, run_at, isolated) as (
     (
@@ -115,10 +117,10 @@ func (f form) walk(matches, onlyIf string) string {
     from rebase.jobs p
     where `+inDue+` and p.task = t.task`+since+onlyIf+`
     order by p.run_at desc
-    limit `+newest+`
+    limit size.most
   ), `) + `walk (lane, run_at, n) as (
     select t.after collate "C", null::timestamptz, 0
-    where t.age = 0` + onlyIf + ` and ` + unpaused(`t.task`) + when(f.DueIndex, ` and (select count(*) from newest) = `+newest) + `
+    where t.age = 0` + onlyIf + ` and ` + unpaused(`t.task`) + when(f.DueIndex, ` and (select count(*) from newest) = size.most`) + `
     union all
     select x.lane, x.run_at, w.n + 1
     from walk w

@@ -3,7 +3,7 @@ package planner
 import "time"
 
 // A poll that begins at the first lane of a task uses the task's bookmark, and keeps it up to date. It finds the same
-// jobs as a plain poll, so no other decision depends on bookmarks.
+// jobs as a plain poll.
 
 // withBookmark adds the bookmark's plan to a poll of the task.
 func (t *task) withBookmark(poll TaskPoll, now time.Time) TaskPoll {

@@ -26,11 +26,11 @@ func (h *hops) suit(s *Skim, now time.Time) bool {
 
 // skimmed takes the result of a skim, and its time on the server.
 func (h *hops) skimmed(s *Skim, took time.Duration, now time.Time) {
-	inVain := s.HopsInVain || took > Beat/2
-	hasVerdict := inVain || len(s.Seen) > 0
-	if !s.Sparse || !hasVerdict {
+	if !s.Sparse {
 		return
 	}
+	stillInVain := h.inVain && len(s.Seen) == 0 // only the row of a job reports on the hops
+	inVain := s.HopsInVain || stillInVain || took > Beat/2
 	if inVain && h.inVain { // a single skim may have met a busy machine
 		h.nextAt = now.Add(max(hopsRest, 100*took))
 	}
