@@ -309,6 +309,9 @@ func TestAClientsOwnCheckRedirectApplies(t *testing.T) {
 	require.NoError(t, pinger(t, client, url).Ping(t.Context(), "shop"))
 
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return errors.New("no redirects") }
+	requireCode(t, pinger(t, client, url).Ping(t.Context(), "shop"), "protocol", false) // the delivery is retried
+
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	requireCode(t, pinger(t, client, url).Ping(t.Context(), "shop"), "redirect 303", true)
 }
 
