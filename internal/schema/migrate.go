@@ -41,7 +41,11 @@ func Migrate(ctx context.Context, pool pg.Pool, log *slog.Logger) error {
 		return fmt.Errorf("rebase: migrate: %w", err)
 	}
 	for _, m := range allMigrations() {
-		if err := m.apply(ctx, pool, log); err != nil {
+		switch err := m.apply(ctx, pool, log); {
+		case err == nil:
+		case m.canWait() && pg.IsForbidden(err):
+			log.Warn("rebase: a migration was left to another role; workers run without it", "error", err)
+		default:
 			return fmt.Errorf("rebase: migrate: %w", err)
 		}
 	}
@@ -50,6 +54,10 @@ func Migrate(ctx context.Context, pool pg.Pool, log *slog.Logger) error {
 	}
 	return nil
 }
+
+// canWait reports whether Migrate succeeds although the role may not apply the migration. Migration 27 only corrects a
+// function, which even the queue's owner may be unable to replace. A later migration must not pass it.
+func (m migration) canWait() bool { return m.version == 27 && m.version == NewestVersion() }
 
 // apply applies the migration, unless the database has it.
 func (m migration) apply(ctx context.Context, pool pg.Pool, log *slog.Logger) error {

@@ -23,10 +23,11 @@ func TestARoleThatMayNotReplaceAFunctionLearnsWhichRoleMay(t *testing.T) {
 	advice := "may not replace the function rebase.apply_keys; migrate as a superuser, or as the role " + definer +
 		" after it has been granted CREATE on the schema rebase, and SELECT and INSERT on rebase.migrations"
 	owner := admin.As(roles["owner"])
-	err := owner.Q.Migrate(t.Context())
-	require.ErrorContains(t, err, advice)
-	require.NotContains(t, err.Error(), "as its owner", "the schema's owner has just failed")
-	_, err = owner.Pool.Exec(t.Context(), schema.Script(pg.Schema{}, 26))
+	require.NoError(t, owner.Q.Migrate(t.Context()), "a service calls Migrate at each start")
+	owner.Logged(1, "a migration was left to another role", advice)
+	require.Empty(t, owner.Log.Matching("as its owner"), "the schema's owner has just failed")
+	require.Equal(t, 26, harness.Ask[int](admin, `select max(version) from rebase.migrations`))
+	_, err := owner.Pool.Exec(t.Context(), schema.Script(pg.Schema{}, 26))
 	require.ErrorContains(t, err, advice)
 
 	admin.Exec(`grant create on schema rebase to ` + definer + `; grant select, insert on rebase.migrations to ` + definer)

@@ -52,12 +52,13 @@ func TestAnUpgradeWorksWhereMigration26HasInlinedAHelper(t *testing.T) {
 	s.upgradeFrom26(t, "Migrate")
 }
 
-// upgradeFrom26 lets the workers' role try the upgrade, and then upgrades as the role that the error names.
+// upgradeFrom26 lets the workers' role try the upgrade, and then upgrades as the role that the warning names.
 func (s *site) upgradeFrom26(t *testing.T, way string) {
 	before := harness.List[string](s.Rig, catalogSQL)
 	able := harness.Ask[string](s.Rig, `select proowner::regrole::text from pg_proc where oid = 'rebase.apply_keys'::regproc`)
 	service := s.As(s.user)
-	require.ErrorContains(t, service.Q.Migrate(t.Context()), "or as the role "+able+" (SQLSTATE 42501)")
+	require.NoError(t, service.Q.Migrate(t.Context()))
+	service.Logged(1, "or as the role "+able+" (SQLSTATE 42501)")
 	require.NoError(t, service.Q.Check(t.Context()))
 	s.requireNoFunctionIsBroken()
 	s.replaceWith(t, today)

@@ -43,8 +43,9 @@ func TestMigrateNamesTheRoleThatMayReplaceAFunction(t *testing.T) {
 	d.exec(`grant all on schema rebase to ` + role + `; grant all on all tables in schema rebase to ` + role + `;
 		delete from rebase.migrations where version >= 27;
 		do $$ begin execute replace(pg_get_functiondef('rebase.apply_keys'::regproc), 'seen_until', 'older'); end $$`)
-	require.Regexp(t, `(?m)^rebase: the role `+role+` may not replace the function rebase.apply_keys; migrate as a superuser, or as the role \S+$`,
-		d.fails(6, "migrate", "--database-url", address))
+	require.Equal(t, "the schema is at version 26; another role must apply migration 27\n", d.ok("migrate", "--database-url", address))
+	require.Regexp(t, `the role `+role+` may not replace the function rebase.apply_keys; migrate as a superuser, or as the role \S+ \(`,
+		d.run("migrate", "--database-url", address).err)
 	require.Equal(t, "ok: the schema is at version 26, and a worker can run as this role\n", d.ok("check"))
 	require.Contains(t, d.ok("migrate"), "updated the schema from version 26")
 }
