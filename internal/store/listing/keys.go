@@ -16,6 +16,8 @@ import (
 
 // Keys contains these choices. The zero value has none.
 type Keys struct {
+	Order []int64 // if set, a free key goes to the first of these jobs that has it, and not to the oldest
+
 	jobs   map[int64]keyedJob
 	owners map[key]int64
 	held   map[int64]Left // see Holds
@@ -70,6 +72,11 @@ func (k *Keys) Choose(ctx context.Context, pool pg.Pool, f *Filter, from *Place)
 		oldest[j.key] = min(id, cmp.Or(oldest[j.key], id))
 		if j.holder != 0 {
 			holders[j.key] = j.holder
+		}
+	}
+	for _, id := range k.Order {
+		if j, ok := k.jobs[id]; ok {
+			k.owners[j.key] = cmp.Or(k.owners[j.key], holders[j.key], id)
 		}
 	}
 	for key, id := range oldest {

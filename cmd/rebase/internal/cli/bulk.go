@@ -213,7 +213,11 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 	what := format.Plural(changing, noun) + terminal.Counts(f.countWithout(staying))
 	switch {
 	case a.dryRun && a.JSON:
-		return errors.Join(err, a.bulkRecord(c, len(f.ids), 0, staying))
+		matched := len(f.ids)
+		if cutOff {
+			matched = min(matched, flags.Limit) // firstToRun may have added jobs
+		}
+		return errors.Join(err, a.bulkRecord(c, matched, 0, staying))
 	case a.dryRun:
 		fmt.Fprintf(a.Out, "would %s %s\n", c.verb, what)
 		return err

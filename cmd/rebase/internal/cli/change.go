@@ -52,7 +52,7 @@ func (a *app) retryCommand() *cobra.Command {
 have fixed their cause. The jobs keep their ids and histories, and get all their attempts back.
 A dead letter keeps a later time that edit has given it.
 On a terminal, retry asks before it runs a job again that has succeeded.
-Of several jobs with one idempotency key, it takes only the oldest.
+It takes the jobs in the given order, so name the oldest job of an idempotency key first.
 
 If there is more than one job, the command asks for confirmation. For many jobs, use redrive.`,
 		Args: input.TakesIDs(&a.ids, 1, -1),
@@ -117,11 +117,11 @@ func (c *change) runNow(ctx context.Context, d *database.DB, id int64) error {
 func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error) {
 	ids := a.ids
 	a.preview(ctx, d, c, ids)
-	changing := len(ids)
 	if c.Reopens() {
-		changing -= len(a.forecast(ctx, d, c, ids))
+		c.keys.Order = ids
+		a.noteReversed(a.forecast(ctx, d, c, ids), ids)
 	}
-	if question := a.question(ctx, d, c, ids, changing); question != "" {
+	if question := a.question(ctx, d, c, ids); question != "" {
 		if err := a.confirm(ctx, question); err != nil {
 			return err
 		}
@@ -150,12 +150,12 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 // question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job
 // that has succeeded must be confirmed, because the id may be mistyped. No other change of one job has a question: a
 // script that a shell has started also has a terminal.
-func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int64, changing int) string {
+func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int64) string {
 	switch {
 	case a.dryRun, a.yes:
 		return ""
 	case len(ids) > 1:
-		return fmt.Sprintf("This will %s %s%s.", c.verb, format.Plural(changing, "job"), c.complement())
+		return fmt.Sprintf("This will %s %s%s.", c.verb, format.Plural(len(ids), "job"), c.complement())
 	case c.Action != action.Retry || !a.InTTY:
 		return ""
 	}
@@ -170,7 +170,7 @@ func (a *app) changeOne(ctx context.Context, d *database.DB, c *change, id int64
 	defer cancel()
 	var err error
 	switch left, keyless := c.keys.Leaves(id); {
-	case keyless:
+	case keyless && a.dryRun:
 		err = &rebase.KeyTakenError{ID: left.Other}
 	case a.dryRun:
 		err = c.check(ctx, d, id)

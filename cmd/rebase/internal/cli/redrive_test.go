@@ -26,17 +26,29 @@ func (d *desk) version(status rebase.Status, ago time.Duration) {
 	d.end(d.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: "doc"}), status, ago, "")
 }
 
-func TestEachWayToRetrySeveralJobsTakesTheOldestOfAKey(t *testing.T) {
+func TestARedriveOfTwoStatusesTakesTheOldestOfAKey(t *testing.T) {
 	t.Parallel()
-	for _, line := range []string{"redrive --status failed,cancelled", "retry 3 2 1"} {
-		d := newDesk(t)
-		d.version(rebase.StatusCancelled, time.Minute)
-		d.version(rebase.StatusFailed, 2*time.Minute)
-		d.version(rebase.StatusFailed, 3*time.Minute)
-		require.Regexp(t, `This will \w+ 1 job\b`, d.fails(5, strings.Fields(line)...))
-		require.Contains(t, d.run(strings.Fields(line+" --yes")...).err, "Redrive again when it has ended")
-		require.Equal(t, rebase.StatusPending, d.job(1).Status)
+	d := newDesk(t)
+	d.version(rebase.StatusCancelled, time.Minute)
+	d.version(rebase.StatusFailed, 2*time.Minute)
+	d.version(rebase.StatusFailed, 3*time.Minute)
+	require.Regexp(t, `This will \w+ 1 job\b`, d.fails(5, "redrive", "--status", "failed,cancelled"))
+	require.Contains(t, d.run("redrive", "--status", "failed,cancelled", "--yes").err, "Redrive again when it has ended")
+	require.Equal(t, rebase.StatusPending, d.job(1).Status)
+}
+
+func TestRetryTakesTheJobsOfAKeyInTheGivenOrder(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	for range 3 {
+		d.version(rebase.StatusFailed, time.Minute)
 	}
+	require.Equal(t, "would retry job 2\n", d.run("retry", "2", "1", "3", "--dry-run").out)
+	require.NotContains(t, d.run("retry", "1", "2", "--dry-run").err, "before the older")
+	notes := d.run("retry", "2", "1", "3", "--yes").err
+	require.Contains(t, notes, "job 2 runs before the older job 1")
+	require.Contains(t, notes, "Redrive again when it has ended")
+	require.Equal(t, rebase.StatusPending, d.job(2).Status)
 }
 
 // The oldest version has failed again, so it is the last in the order of the listing.
@@ -49,6 +61,7 @@ func TestARedriveWithALimitTakesTheOldestOfAKeyAndAnnouncesItsNumber(t *testing.
 	d.end(d.enqueue("index", nil), rebase.StatusFailed, time.Minute, "")
 	d.end(d.enqueue("index", nil), rebase.StatusFailed, time.Second, "")
 	require.Equal(t, "would redrive 2 dead letters (index 2)\n", d.ok("redrive", "--limit", "2", "--dry-run"))
+	require.Contains(t, d.ok("redrive", "--limit", "2", "--dry-run", "--json"), `"matched":2,`)
 	require.Equal(t, "redriven 2 of 2 dead letters\n", d.ok("redrive", "--limit", "2", "--yes"))
 	require.Equal(t, rebase.StatusPending, d.job(1).Status)
 	require.Equal(t, rebase.StatusPending, d.job(4).Status)
