@@ -176,7 +176,7 @@ func (b *Operation) changeListed(ctx context.Context, f *listing.Filter, from *l
 		id := row.Place.ID
 		if mayChoose && row.Job.Keyed && !b.keys.Chosen(id) {
 			mayChoose = false
-			if err := b.keys.Choose(ctx, b.Pool, f, from); err != nil {
+			if err := b.chooseKeys(ctx, f, from); err != nil {
 				return false, err
 			}
 		}
@@ -208,6 +208,24 @@ func (b *Operation) changeListed(ctx context.Context, f *listing.Filter, from *l
 	}
 	b.order.Sort(linked)
 	return len(linked) > 0, b.changeAll(ctx, f, append(batch, linked...))
+}
+
+// chooseKeys assigns the keys of the whole selection, unless that takes more than half of the caller's time. Otherwise
+// a caller with a deadline could never redrive any job of a large selection.
+func (b *Operation) chooseKeys(ctx context.Context, f *listing.Filter, from *listing.Place) error {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return b.keys.Choose(ctx, b.Pool, f, from)
+	}
+	half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+	defer cancel()
+	err := b.keys.Choose(half, b.Pool, f, from)
+	late := half.Err() != nil || errors.Is(err, context.DeadlineExceeded) // a listing can end before its deadline
+	if err == nil || !late || ctx.Err() != nil {
+		return err
+	}
+	b.Log.Warn("rebase: Redrive has no time to compare all keys; jobs with one key may run out of order")
+	return nil
 }
 
 // changeAll changes the jobs in batches, up to the limit.
