@@ -439,7 +439,7 @@ var PlanWants = map[string]PlanWant{
 	},
 	"adoptSQL": {
 		Args:    FixedArgs("'laned', '', '0001-01-01 00:00Z', 0, 100"),
-		Indexes: []string{"jobs_unfinished", "jobs_reaped", "jobs_pkey"}, Buffers: 1000, Head: true, Sorts: true, Small: true,
+		Indexes: []string{"jobs_unfinished", "jobs_reaped"}, Buffers: 1000, Head: true, Sorts: true, Small: true,
 	},
 	"completeTxSQL": {Args: FixedArgs("7, 7, '1s'"), Indexes: []string{"jobs_pkey"}, Cond: "id", Buffers: 20},
 }

@@ -53,6 +53,8 @@ var inSource = []struct{ files, source, kind, pattern string }{
 
 // elsewhere lists the advice that does not fit this fixture, with the file that tests it.
 var elsewhere = map[claim]string{
+	{"from-a-ticker.md", "create table feeds"}: "internal/test/repository/docs_ticker_test.go",
+
 	{"cli.md", ""}:                  "cmd/rebase/internal/cli/docs_test.go",
 	{"tutorial.md", ""}:             "internal/test/tutorial/tutorial_test.go",
 	{"testing.md", ""}:              "rebasetest/guide_test.go",
