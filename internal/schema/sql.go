@@ -124,7 +124,7 @@ func LetGo(attempts, notify string) string {
   update rebase.jobs j
   set locked_until = null, run_at = greatest(now() + interval '1 s', (jsonb_path_query_array(j.history, '$[*].due') ->> -1)::timestamptz)
   where j.ctid = any(array(select w.place from waiting w))
-  returning j.id, rebase.wake(j.task, ` + notify + `)
+  returning j.id, rebase.wake(j.task, ` + notify + `), ` + AnnounceOverdue(notify) + `
 ), locked as (
   select w.id, w.token from waiting w where w.id not in (select m.id from moved m)
 )`
