@@ -104,11 +104,16 @@ func (s *Server) create(ctx context.Context) (err error) {
 
 func (s *Server) initdb(ctx context.Context) error {
 	program, args := "initdb", []string{"-A", "trust", "-E", "UTF8", "--locale=C"}
+	bin := s.bin
 	if s.cfg.StandbyOf != 0 {
+		// s.bin may have links to only some of the programs
+		if target, err := filepath.EvalSymlinks(filepath.Join(bin, program)); err == nil {
+			bin = filepath.Dir(target)
+		}
 		program = "pg_basebackup"
 		args = []string{"-h", "127.0.0.1", "-p", strconv.Itoa(s.cfg.StandbyOf), "-R", "--checkpoint=fast"}
 	}
-	proc, err := s.launch(filepath.Join(s.bin, program), append(args, "-D", s.dataDir(), "-U", "postgres", "-N")...)
+	proc, err := s.launch(filepath.Join(bin, program), append(args, "-D", s.dataDir(), "-U", "postgres", "-N")...)
 	if err != nil {
 		return err
 	}
