@@ -50,6 +50,14 @@ func (w Inside) UntilLook() time.Duration {
 	return next
 }
 
+// BookmarkedAt returns the time of the bookmark that the next poll of the task would trust, or the zero time.
+func (w Inside) BookmarkedAt(task string) time.Time {
+	if r := w.run(); r != nil {
+		return r.Claimer.BookmarkedAt(task)
+	}
+	return time.Time{}
+}
+
 // Listening reports whether notifications arrive.
 func (w Inside) Listening() bool {
 	r := w.run()

@@ -3,6 +3,7 @@ package claimer
 import (
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/claimsql"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
@@ -56,12 +57,15 @@ func (k *Claimer) Sleeping() (locked, asleep bool, next time.Duration) {
 	return k.planner.Sleeping(time.Now())
 }
 
-// Bookmarked is planner.Planner.Bookmarked.
-func (k *Claimer) Bookmarked(task string) bool {
+// BookmarkedAt is planner.Planner.BookmarkedAt.
+func (k *Claimer) BookmarkedAt(task string) time.Time {
 	k.d.Lock()
 	defer k.d.Unlock()
-	return k.planner.Bookmarked(task, time.Now())
+	return k.planner.BookmarkedAt(task, time.Now())
 }
+
+// Polls returns the statements for r.Polls, which write to r.Found.
+func Polls(v claimsql.Variant, r *planner.Reads) []pg.Statement { return polls(v, r) }
 
 // Rescues is planner.Planner.Rescues.
 func (k *Claimer) Rescues() int {

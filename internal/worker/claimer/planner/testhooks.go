@@ -57,6 +57,18 @@ func (p *Planner) ForceClaimAfterPoll(f Force) *Claim {
 	return p.ClaimOf(r)
 }
 
+// ReadsOf returns the reads that consist of these polls.
+func ReadsOf(polls ...TaskPoll) *Reads { return &Reads{Polls: polls, Found: newFindings()} }
+
+// BookmarkedAt returns the time of the bookmark that the next poll of the task would trust, or the zero time.
+func (p *Planner) BookmarkedAt(name string, now time.Time) time.Time {
+	copied := p.byName[name].bookmark
+	if plan := copied.Begin(now); !plan.Survey {
+		return plan.From.At
+	}
+	return time.Time{}
+}
+
 // Sleeping reports whether the worker relies on its locks, and whether it also knows that no transaction from before
 // them is open and has nothing to do. next is the time until the next claim or poll, or 0 during one.
 func (p *Planner) Sleeping(now time.Time) (locked, asleep bool, next time.Duration) {
