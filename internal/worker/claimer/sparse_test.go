@@ -80,3 +80,14 @@ func TestASparseSkimOfHundredsOfTasksReadsFewBuffers(t *testing.T) {
 		require.Less(t, 10*sparse, plain)
 	}
 }
+
+func TestHopsOverManyUncommittedJobsAreInVain(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Enqueue("t0", nil)
+	_, err := r.Begin(pgx.TxOptions{}).Exec(t.Context(), `insert into rebase.jobs (task) select 'foreign' from generate_series(1, 20000)`)
+	require.NoError(t, err)
+	row := skimOfTasks(r, claimer.Statements["sparseSkimSQL"], 40)[0]
+	require.EqualValues(t, 1, row[len(row)-4])
+}

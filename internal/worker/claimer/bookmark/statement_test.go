@@ -224,4 +224,11 @@ func TestAPollFromABookmarkReadsNeitherTheBacklogNorFutureJobs(t *testing.T) {
 	t.Logf("buffers: %d, then %d; %d without a bookmark", small, large, plain)
 	require.LessOrEqual(t, large, small+10)
 	require.Less(t, 5*large, plain)
+
+	plan := s.plan()
+	s.fill(100, `'new' || i`, "1 hour")
+	s.Exec(`insert into rebase.jobs (task, lane, run_at) select 'b', 'b' || i, '2020-01-01Z' from generate_series(1, 100) i`)
+	require.Less(t, cost(plan), large+50, "it probes no lane for new jobs of the future or of other tasks")
+	s.Exec(`insert into rebase.jobs (id, task) overriding system value select 1e6 + i, 'b' from generate_series(1, 5000) i`)
+	require.Less(t, cost(plan), large+50, "it reads no job above the last id, such as those of a concurrent insert")
 }
