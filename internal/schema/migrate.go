@@ -43,7 +43,7 @@ func Migrate(ctx context.Context, pool pg.Pool, log *slog.Logger) error {
 	for _, m := range allMigrations() {
 		switch err := m.apply(ctx, pool, log); {
 		case err == nil:
-		case m.canWait() && pg.IsForbidden(err):
+		case m.canWait() && isRefusal(err):
 			log.Warn("rebase: a migration was left to another role; workers run without it", "error", err)
 		default:
 			return fmt.Errorf("rebase: migrate: %w", err)
@@ -58,6 +58,9 @@ func Migrate(ctx context.Context, pool pg.Pool, log *slog.Logger) error {
 // canWait reports whether Migrate succeeds although the role may not apply the migration. Migration 27 only corrects a
 // function, which even the queue's owner may be unable to replace. A later migration must not pass it.
 func (m migration) canWait() bool { return m.version == 27 && m.version == NewestVersion() }
+
+// isRefusal reports whether the role lacks a privilege, or whether an event trigger has raised an exception.
+func isRefusal(err error) bool { return pg.IsForbidden(err) || pg.SQLState(err) == "P0001" }
 
 // apply applies the migration, unless the database has it.
 func (m migration) apply(ctx context.Context, pool pg.Pool, log *slog.Logger) error {

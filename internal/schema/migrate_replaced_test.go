@@ -36,6 +36,18 @@ func TestARoleThatMayNotReplaceAFunctionLearnsWhichRoleMay(t *testing.T) {
 	owner.MigrateTo(27) // only records the versions
 }
 
+func TestAServiceStartsIfAnEventTriggerForbidsReplacingAFunction(t *testing.T) {
+	t.Parallel()
+	pgtest.InCheck(t)
+	admin, roles := ownedAt(t, 26)
+	admin.Exec(`create function public.refuse() returns event_trigger language plpgsql as $$ begin raise 'no DDL here'; end $$;
+		create event trigger refuse on ddl_command_start execute function public.refuse()`)
+	owner := admin.As(roles["owner"])
+	require.NoError(t, owner.Q.Migrate(t.Context()))
+	owner.Logged(1, "a migration was left to another role", "no DDL here")
+	admin.Exec(`drop event trigger refuse`)
+}
+
 func TestReplacingAFunctionWaitsForNoTransaction(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
