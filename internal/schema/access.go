@@ -124,7 +124,8 @@ from (` + valuesSQL(serverViews) + `) v (name)
 where pg_catalog.has_table_privilege(pg_catalog.concat('pg_catalog.', v.name), 'select')`
 })
 
-// serverViews are the views that an administrator may hide. Only diagnoses read them, and are left out then.
+// serverViews are the views that an administrator may hide. Only diagnoses and optimisations read them, and are left
+// out then.
 var serverViews = []string{"pg_locks", "pg_stat_activity", "pg_stat_progress_vacuum", "pg_replication_slots", "pg_prepared_xacts"}
 
 // Sees reports whether the role can read these views of serverViews.

@@ -317,7 +317,8 @@ var PlanWants = map[string]PlanWant{
 		Args: FixedArgs(`'{plain,laned,other}', '{t,t,t}', '{"","",""}', '{0,0,0}', 2000`), Indexes: []string{"jobs_unfinished", "jobs_due", "jobs_reaped"}, Cond: "task lane run_at",
 		Buffers: 1200, Head: true, Sorts: true, Small: true, CondWithoutDue: "task lane",
 	},
-	"momentSQL": {Since: 14, Args: FixedArgs(""), Buffers: 20},
+	"momentSQL":   {Since: 14, Args: FixedArgs(""), Buffers: 20},
+	"enqueuesSQL": {Since: 14, Args: FixedArgs(""), Buffers: 20},
 	"pollFromBookmarkSQL": {
 		Since: 14, Args: FixedArgs(`'{laned}', '{t}', '{f}', ` + planMoment + `, '{1}', '{2}', '{lane42,lane43}'`),
 		Indexes: []string{"jobs_unfinished", "jobs_due", "jobs_reaped", "jobs_pkey"}, Cond: "task lane run_at", Buffers: 100, Head: true, Sorts: true, Small: true,

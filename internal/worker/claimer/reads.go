@@ -59,17 +59,22 @@ func peek(v claimsql.Variant, r *planner.Reads) pg.Statement {
 // polls returns the statements for r.Polls.
 func polls(v claimsql.Variant, r *planner.Reads) (statements []pg.Statement) {
 	var plain, bookmarked []planner.TaskPoll
-	needsMoment := false
+	var needsMoment, needsEnqueues bool
 	for _, t := range r.Polls {
 		needsMoment = needsMoment || t.Bookmark.NeedsMoment
+		needsEnqueues = needsEnqueues || t.Bookmark.NeedsEnqueues
 		if t.Bookmark.From.Known() && v.Bookmarks() {
 			bookmarked = append(bookmarked, t)
 		} else {
 			plain = append(plain, t)
 		}
 	}
-	if needsMoment { // it comes first: a transaction that it reports as ended must be visible to the polls
+	// These two come first: a transaction that they report as ended must be visible to the polls.
+	if needsMoment {
 		statements = append(statements, moment(&r.Found.Moment))
+	}
+	if needsEnqueues {
+		statements = append(statements, pg.Statement{SQL: claimsql.Enqueues, Rows: pg.Scan(&r.Found.Moment.Enqueues)})
 	}
 	if len(bookmarked) > 0 {
 		statements = append(statements, pollFromBookmarks(v, bookmarked, &r.Found))

@@ -93,6 +93,7 @@ func StatementsFor(f *schema.Features) map[string]string {
 	}
 	if v.Bookmarks() {
 		all["momentSQL"] = claimsql.Moment
+		all["enqueuesSQL"] = claimsql.Enqueues
 		all["pollFromBookmarkSQL"] = v.Statement(claimsql.PollFromBookmark).SQL
 	}
 	v.Sparse = true

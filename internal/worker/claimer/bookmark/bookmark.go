@@ -6,9 +6,9 @@
 //
 // # Why no job hides behind a bookmark
 //
-//  1. A moment counts after three waits: for the transactions that had an id at the moment, then for a [Lag], and then
-//     for the transactions that have an id by now. An enqueue that waits for a key has drawn its job's id, but may
-//     have no transaction id yet. It gets one during the Lag.
+//  1. A moment counts after three waits: for a [Lag], for the transactions that had drawn a job's id at the moment, and
+//     then for the transactions that have an id by now. The second wait is for enqueues without a transaction id, such
+//     as those that wait for a key.
 //  2. Each poll with a bookmark keeps the lanes of all jobs that are due, running or isolated, and the lanes of all
 //     replacements. It also keeps lanes that are paused. The moment moves only with such a poll.
 //  3. A statement that moves a job so that it has been due for a Lag sends the notification "o:task", and the next poll
@@ -20,21 +20,22 @@
 // more than a Lag after the job's new run time, so (3) applies.
 //
 // The proof needs notifications, one server whose clock advances, and ids that are drawn in order. Without any of
-// them, the bookmark is dropped. The proof also assumes that an enqueue or a pass gets its transaction id within that
-// Lag. A survey every 30 s finds the jobs for which that is not true, and those that are moved without (3): by an older
-// release, by a hand-written statement, or by another queue that never notifies.
+// them, the bookmark is dropped. The proof also assumes that a pass gets its transaction id within that Lag. A survey
+// every 30 s finds the jobs for which that is not true, and those that are moved without (3): by an older release, by a
+// hand-written statement, or by another queue that never notifies.
 package bookmark
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/worker/claimer/sleep"
 )
 
 const (
-	// Lag covers the time from when a transaction reads the clock or draws a job's id until it gets its own id. It
-	// must not be shorter than the interval in schema.AnnounceOverdue.
+	// Lag covers the time from when a transaction reads the clock until it gets its id. It must not be shorter than
+	// the interval in schema.AnnounceOverdue.
 	Lag = time.Second
 	// Rest is the time after a drop in which a task gets no bookmark, because the cause probably persists.
 	Rest = 5 * time.Second
@@ -47,17 +48,26 @@ type Moment struct {
 	LastID  int64     // the highest id of a job that was drawn
 	Oldest  int64     // all transactions below this id have ended
 	Horizon int64     // all transactions that had an id when the round began are below this one
+
+	// Enqueues names the open transactions that may have drawn a job's id. It is read only for Plan.NeedsEnqueues.
+	Enqueues []string
 }
 
 // Known reports whether m is not the zero value.
 func (m Moment) Known() bool { return !m.At.IsZero() }
 
+// sharesEnqueue reports whether a transaction was among the Enqueues of both moments.
+func (m Moment) sharesEnqueue(other Moment) bool {
+	return slices.ContainsFunc(m.Enqueues, func(name string) bool { return slices.Contains(other.Enqueues, name) })
+}
+
 // A Plan is the bookmark's part of a poll from the heads. The zero value is a plain poll.
 type Plan struct {
-	NeedsMoment bool     // read a Moment before the poll
-	From        Moment   // if it is unknown, the poll is a plain one
-	Survey      bool     // find the lanes from the heads
-	Lanes       []string // to probe, unless it is a survey
+	NeedsMoment   bool     // read a Moment before the poll
+	NeedsEnqueues bool     // also read its Enqueues, which is more expensive, and happens at most twice in a Lag
+	From          Moment   // if it is unknown, the poll is a plain one
+	Survey        bool     // find the lanes from the heads
+	Lanes         []string // to probe, unless it is a survey
 }
 
 // A Result is what that poll has found out for the bookmark. The poll's own findings are complete in any case.
@@ -71,19 +81,21 @@ type Result struct {
 type Bookmark struct {
 	wanted    bool // the last poll has found it useful
 	restUntil time.Time
+	permitted bool // a moment was known, so the role may read its Enqueues
 
 	from     Moment
 	lanes    []string
 	surveyAt time.Time // from when the lanes are not trusted
 
 	next    Moment    // replaces from when it counts
-	lagEnds time.Time // of its Lag, by the worker's clock; zero during the first wait
+	lagEnds time.Time // of its Lag, by the worker's clock; each check of the second wait begins another Lag
 	horizon int64     // the last wait is for the transactions below this id; 0 before it
 }
 
 // Begin plans a poll from the heads. End or Drop must follow.
 func (b *Bookmark) Begin(now time.Time) Plan {
 	plan := Plan{NeedsMoment: b.wanted && !now.Before(b.lagEnds), From: b.from}
+	plan.NeedsEnqueues = plan.NeedsMoment && b.permitted && b.horizon == 0
 	switch {
 	case !b.from.Known():
 	case now.Before(b.surveyAt):
@@ -106,34 +118,35 @@ func (b *Bookmark) End(plan Plan, m Moment, r Result, now time.Time) {
 	default:
 		b.lanes = r.Lanes
 		if plan.NeedsMoment {
-			b.advance(m, now)
+			b.permitted = true
+			b.advance(plan, m, now)
 		}
 	}
 }
 
 // advance takes the next moment through its three waits. It is not called during the Lag.
-func (b *Bookmark) advance(m Moment, now time.Time) {
+func (b *Bookmark) advance(plan Plan, m Moment, now time.Time) {
 	switch {
 	case !b.next.Known():
-		b.await(m)
-	case b.lagEnds.IsZero():
 	case m.At.Sub(b.next.At) < Lag: // the server's clock was set back
-		b.await(m)
+		b.forgetNext()
+	case b.horizon == 0 && m.sharesEnqueue(b.next):
+		b.lagEnds = now.Add(Lag)
 	default:
 		b.horizon = cmp.Or(b.horizon, m.Horizon)
 		if m.Oldest >= b.horizon {
 			b.from = b.next
-			b.await(m)
+			b.forgetNext()
 		}
 	}
-	if b.lagEnds.IsZero() && m.Oldest >= b.next.Horizon {
+	if plan.NeedsEnqueues && !b.next.Known() {
+		b.next = m
 		b.lagEnds = now.Add(Lag)
 	}
 }
 
-func (b *Bookmark) await(m Moment) {
-	b.next = m
-	b.lagEnds = time.Time{}
+func (b *Bookmark) forgetNext() {
+	b.next = Moment{}
 	b.horizon = 0
 }
 

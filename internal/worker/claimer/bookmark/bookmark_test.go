@@ -20,12 +20,13 @@ type poller struct {
 	result bookmark.Result
 }
 
-// newPoller returns a poller that has found a backlog, and has read its first moment.
+// newPoller returns a poller that has found a backlog, and waits for its first moment.
 func newPoller() *poller {
 	now := time.Now()
 	p := &poller{now: now, moment: bookmark.Moment{At: now, Oldest: 7, Horizon: 7}, result: bookmark.Result{Useful: true, Lanes: []string{"a"}}}
-	p.pollAfter(0)
-	p.pollAfter(0)
+	for range 3 {
+		p.pollAfter(0)
+	}
 	return p
 }
 
@@ -49,7 +50,7 @@ func TestABookmarkBeginsWithASurveyALagAfterItsMoment(t *testing.T) {
 	p := newPoller()
 	first := p.moment
 	require.Zero(t, p.pollAfter(bookmark.Lag-1))
-	require.Equal(t, bookmark.Plan{NeedsMoment: true}, p.pollAfter(1))
+	require.Equal(t, bookmark.Plan{NeedsMoment: true, NeedsEnqueues: true}, p.pollAfter(1))
 	require.Equal(t, bookmark.Plan{From: first, Survey: true}, p.pollAfter(0))
 	require.Equal(t, bookmark.Plan{From: first, Lanes: []string{"a"}}, p.pollAfter(0))
 }
@@ -59,7 +60,7 @@ func TestAMomentWaitsOnlyForTheTransactionsThatBeganWithinItsLag(t *testing.T) {
 	p := newPoller()
 	p.moment.Horizon = 8
 	p.pollAfter(bookmark.Lag)
-	p.pollAfter(time.Hour)
+	require.False(t, p.pollAfter(time.Hour).NeedsEnqueues, "each poll of this wait would read them")
 	require.False(t, p.InUse())
 
 	p.moment.Oldest = 8
@@ -74,20 +75,33 @@ func TestAMomentWaitsOnlyForTheTransactionsThatBeganWithinItsLag(t *testing.T) {
 	require.Equal(t, from, p.pollAfter(0).From, "the next moment has a horizon of its own")
 }
 
-// An enqueue can wait for one of these transactions, and gets its own transaction id only afterwards.
-func TestTheLagBeginsWhenTheTransactionsOfTheMomentHaveEnded(t *testing.T) {
+// An enqueue that waits for a key has no transaction id yet.
+func TestAMomentWaitsOnlyForItsOwnEnqueues(t *testing.T) {
 	t.Parallel()
 	p := newPoller()
 	p.Bookmark = bookmark.Bookmark{}
-	p.moment.Horizon = 8
+	p.moment.Enqueues = []string{"3/7", "4/2"}
 	for range 5 {
 		p.pollAfter(bookmark.Lag)
 	}
-	p.moment.Oldest = 8
+	p.moment.Enqueues = []string{"4/2", "5/1"}
 	p.pollAfter(bookmark.Lag)
 	require.False(t, p.InUse())
-	p.pollAfter(bookmark.Lag)
+	require.Zero(t, p.pollAfter(bookmark.Lag-1), "it checks once in a Lag")
+
+	p.moment.Enqueues = []string{"4/3", "5/1"}
+	p.pollAfter(1)
 	require.True(t, p.InUse())
+}
+
+func TestAMomentThatWasReadWithoutItsEnqueuesNeverCounts(t *testing.T) {
+	t.Parallel()
+	p := newPoller()
+	p.Bookmark = bookmark.Bookmark{}
+	p.pollAfter(0)
+	require.Equal(t, bookmark.Plan{NeedsMoment: true}, p.pollAfter(0), "the role may lack the privilege")
+	require.True(t, p.pollAfter(bookmark.Lag).NeedsEnqueues)
+	require.False(t, p.InUse())
 }
 
 func TestAMomentDoesNotCountAfterTheServersClockWasSetBack(t *testing.T) {

@@ -111,6 +111,24 @@ func commitLate(s *scene) {
 	s.ok(tx.Commit(s.ctx))
 }
 
+// waitWithoutID delays an enqueue that has drawn its job's id, but has no transaction id. A chain of transactions that
+// hold its key has the same effect.
+func waitWithoutID(s *scene) {
+	s.Exec(`create function public.wait() returns trigger language plpgsql as 'begin perform pg_advisory_xact_lock(1); return new; end';
+		create trigger wait before insert on rebase.jobs for each row execute function public.wait()`)
+	blocker := s.Begin(pgx.TxOptions{})
+	_, err := blocker.Exec(s.ctx, `select pg_advisory_xact_lock(1)`)
+	s.ok(err)
+	done := make(chan error, 1)
+	go func() {
+		_, err := s.Q.Enqueue(s.ctx, "a", nil, &options{Lane: "x"})
+		done <- err
+	}()
+	s.pollFor(4*bookmark.Lag, func() {})
+	s.ok(blocker.Rollback(s.ctx))
+	s.ok(harness.Await(s.T, done))
+}
+
 // letGoSlowly sends the fragment with which the recorder and the reaper move a restarted job to a second after now().
 func letGoSlowly(s *scene) {
 	tx := s.Begin(pgx.TxOptions{})
@@ -131,6 +149,7 @@ func TestNoJobHidesBehindABookmark(t *testing.T) {
 		setup, act func(*scene)
 	}{
 		{late, nothing, commitLate},
+		{"an enqueue that waits without a transaction id", nothing, waitWithoutID},
 		{"a slow end of a restarted attempt", restartedJob, letGoSlowly},
 		{"a slow Retry", deadLetter, func(s *scene) { s.ok(s.slow("set status = 'pending'").Retry(s.ctx, s.id)) }},
 		{"a slow Redrive", deadLetter, func(s *scene) { s.one(s.slow("set status = 'pending'").Redrive(s.ctx, inLane, 1)) }},
@@ -362,6 +381,19 @@ func TestAWorkerDropsItsBookmarkWhenItLosesThePrivilegeForTheSequence(t *testing
 	r.RequireSchemaError(err)
 }
 
+func TestAWorkerContinuesWhenItLosesThePrivilegeForLocks(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	s := newScene(t)
+	s.start(harness.NewRigOn(t, harness.PoolAs(t, s.Pool, "worker")))
+	s.awaitBookmark()
+	s.Exec(`revoke select on pg_locks from public`)
+	s.pollUntil("the bookmark is dropped", func() bool { return s.worker.BookmarkedAt("a").IsZero() })
+	s.pollFor(2*bookmark.Lag, func() {})
+	dueJob(s)
+	s.starts("x")
+}
+
 func TestAWorkerPollsWithoutABookmarkIfItCannotTrustOne(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
@@ -370,6 +402,10 @@ func TestAWorkerPollsWithoutABookmarkIfItCannotTrustOne(t *testing.T) {
 			r := harness.NewRigOn(s.T, harness.PoolAs(s.T, s.Pool, "worker"))
 			s.revoke("rebase.replacements", r)
 			return r
+		},
+		"no privilege for pg_locks": func(s *scene) *harness.Rig {
+			s.Exec(`revoke select on pg_locks from public`)
+			return harness.NewRigOn(s.T, harness.PoolAs(s.T, s.Pool, "worker"))
 		},
 		"a sequence with a cache": func(s *scene) *harness.Rig {
 			s.Exec(`alter sequence rebase.jobs_id_seq cache 20`)

@@ -1,8 +1,10 @@
 package claimsql
 
+import "github.com/rebasejobs/rebase/internal/schema"
+
 // The statements for package bookmark, whose comment has the proof.
 
-// Bookmarks reports whether the role can read everything that PollFromBookmark needs, apart from the sequence.
+// Bookmarks reports whether the role can read everything that PollFromBookmark needs. Moment checks the rest.
 func (o Options) Bookmarks() bool { return o.DueIndex && o.Replacements }
 
 const (
@@ -20,11 +22,21 @@ const (
 )
 
 // Moment returns the fields of a bookmark.Moment. age finds the horizon without drawing a transaction id. There is no
-// row if the last id is unknown, or if sessions cache ids, and so do not draw them in order.
+// row if the last id is unknown, if the role may not run Enqueues, or if sessions cache ids, and so do not draw them in
+// order.
 const Moment = `
 select now(), pg_postmaster_start_time(), m.id, m.oldest::text::bigint, m.oldest::text::bigint + age(m.oldest::xid)
 from (select ` + lastID + `, pg_snapshot_xmin(pg_current_snapshot()) offset 0) m (id, oldest)
-where (pg_sequence_parameters(case when m.id is not null then 'rebase.jobs_id_seq'::regclass end)).cache_size = 1`
+where (pg_sequence_parameters(case when m.id is not null then 'rebase.jobs_id_seq'::regclass end)).cache_size = 1
+and has_table_privilege('pg_catalog.pg_locks', 'select')`
+
+// Enqueues returns bookmark.Moment.Enqueues, and must follow Moment. A transaction locks the sequence before it draws
+// an id, and keeps that lock until its end.
+const Enqueues = `
+select array(
+  select l.virtualtransaction
+  from pg_catalog.pg_locks l
+  where l.relation = 'rebase.jobs_id_seq'::regclass and l.mode = 'RowExclusiveLock' and l.database = ` + schema.DatabaseID + `)`
 
 // PollFromBookmark is a Poll from the heads for tasks with a bookmark. It probes the lanes $10[$8:$9], and those of the
 // fresh jobs: their ids are above $4 (jobs_pkey), or they have become due after $6 (jobs_due). The last column has the

@@ -21,7 +21,7 @@ func (f *fixture) findsBacklog(poll *planner.Poll) {
 
 // pollsBacklog polls often enough for a bookmark, and reports whether the task has one.
 func (f *fixture) pollsBacklog() bool {
-	for range 4 {
+	for range 5 {
 		f.pass(bookmark.Lag)
 		f.findsBacklog(f.ForcePoll("a", f.now))
 	}

@@ -46,7 +46,12 @@ func (w *world) probe(t *task, poll planner.TaskPoll, found *planner.Findings) (
 	}
 	plan := poll.Bookmark
 	if plan.NeedsMoment {
+		enqueues := found.Moment.Enqueues // for another task of the round
 		found.Moment = w.moment()
+		found.Moment.Enqueues = enqueues
+	}
+	if plan.NeedsEnqueues {
+		found.Moment.Enqueues = slices.Clone(w.waiting)
 	}
 	jobs := slices.Concat(t.due(w.now), t.active)
 	jobs = slices.DeleteFunc(jobs, func(j *job) bool { return j.lane == "" })
@@ -102,6 +107,30 @@ func (w *world) edit(j *job, lane string, ago, lasts time.Duration) {
 	})
 }
 
+// enqueueAfterWait is an enqueue that draws its job's id, and then waits for a key without a transaction id.
+func (w *world) enqueueAfterWait(j *job, wait, lasts time.Duration) {
+	w.jobs++
+	j.id = int64(w.jobs)
+	j.runAt = w.now
+	name := fmt.Sprint(j.id)
+	w.waiting = append(w.waiting, name)
+	w.trace("enqueue job %d, lane %q, after a wait of %v", j.id, j.lane, wait)
+	w.after(wait, func() {
+		commit := w.begin()
+		notifies := w.hasSleeper(j.task.name())
+		w.after(lasts, func() {
+			commit()
+			w.waiting = slices.DeleteFunc(w.waiting, func(other string) bool { return other == name })
+			j.task.insert(j)
+			if notifies {
+				w.notify("t:" + j.task.name())
+			} else {
+				j.excuse = lasts
+			}
+		})
+	})
+}
+
 // inventOverdue plans jobs that appear in the past of the task, each in a lane of its own.
 func (w *world) inventOverdue(t *task, end time.Duration) {
 	for at := 2 * time.Second; at < end; at += w.spread(50*ms, 3*time.Second) {
@@ -110,6 +139,10 @@ func (w *world) inventOverdue(t *task, end time.Duration) {
 		lasts := pick(w, ms, ms, w.spread(100*ms, 5*time.Second))
 		j := &job{task: t, lane: lane}
 		w.plan(1)
+		if w.oneIn(5) {
+			w.after(at, func() { w.enqueueAfterWait(j, w.spread(100*ms, 5*time.Second), lasts) })
+			continue
+		}
 		if w.oneIn(2) {
 			w.after(at, func() { w.enqueue([]*job{j}, -ago, lasts, nil) })
 			continue

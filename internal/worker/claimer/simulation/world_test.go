@@ -41,7 +41,8 @@ type world struct {
 	byName  map[string]*task
 	workers []*worker
 	nextXID int64
-	open    []int64 // the ids of open transactions
+	open    []int64  // the ids of open transactions
+	waiting []string // the open enqueues that have waited for a key; the others had a transaction id from the start
 
 	jobs, unfinished int
 	cost             cost
