@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/jackc/pgx/v5 v5.11.0
-	github.com/rebasejobs/rebase v0.0.0-20261231164816-979ee566a37a
+	github.com/rebasejobs/rebase v0.0.0-20261231180316-dbb7ae5707dd
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/metric v1.47.0
