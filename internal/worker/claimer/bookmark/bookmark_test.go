@@ -73,6 +73,9 @@ func TestAMomentWaitsOnlyForTheTransactionsThatBeganWithinItsLag(t *testing.T) {
 	p.moment.Horizon = 30
 	from := p.pollAfter(bookmark.Lag).From
 	require.Equal(t, from, p.pollAfter(0).From, "the next moment has a horizon of its own")
+	p.moment.Oldest = 30
+	p.pollAfter(0)
+	require.Greater(t, p.pollAfter(0).From.At, from.At)
 }
 
 // An enqueue that waits for a key has no transaction id yet.
