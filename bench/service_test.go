@@ -25,10 +25,10 @@ func TestAServiceIsMeasuredInAnOldQueue(t *testing.T) {
 	require.Positive(t, got["service.backlog.tx riverdefaults"])
 }
 
-// The run fails if a job of a blocked lane is counted, or if a job of another lane does not start.
+// The run fails if a job of a blocked lane is counted, or if a job of another lane does not start. The test
+// is not parallel, because its 24 processes would starve the other tests.
 func TestAServiceIsMeasuredWithAndWithoutABlockedBacklog(t *testing.T) {
-	t.Parallel()
-	got, _ := measure(t, "-n", "1", "-scale", "0.05", "-scenarios", "service.blocked", "-systems", "rebase")
+	got, _ := measure(t, "-n", "1", "-scale", "0.1", "-scenarios", "service.blocked", "-systems", "rebase")
 	for _, block := range []string{"paused", "rate", "concurrency"} {
 		name := "service.blocked." + block
 		require.InEpsilon(t, got[name+".with.cpu rebase"]/got[name+".without.cpu rebase"], got[name+".with.ratio rebase"], 0.01)
