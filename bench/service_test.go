@@ -1,5 +1,8 @@
 package main
 
+// These tests are not parallel. A service is measured between two times of the clock, and on a saturated machine the
+// first reading of its counters can come after its last job.
+
 import (
 	"testing"
 
@@ -8,7 +11,6 @@ import (
 
 // The run fails unless every job succeeds exactly once, including the delayed and the retried ones.
 func TestAServiceIsMeasuredForEachSystemAndForm(t *testing.T) {
-	t.Parallel()
 	got, _ := measure(t, "-n", "1", "-scale", "0.25", "-scenarios", "service.mixed,service.mode", "-systems", "rebase,riverdefaults")
 	for _, value := range []string{"pace", "cpu", "pages", "tx", "p50", "p99"} {
 		require.Positive(t, got["service.mixed."+value+" rebase"], value)
@@ -19,14 +21,12 @@ func TestAServiceIsMeasuredForEachSystemAndForm(t *testing.T) {
 }
 
 func TestAServiceIsMeasuredInAnOldQueue(t *testing.T) {
-	t.Parallel()
-	got, _ := measure(t, "-n", "1", "-scale", "0.02", "-scenarios", "service.backlog", "-systems", "rebase,riverdefaults")
+	got, _ := measure(t, "-n", "1", "-scale", "0.1", "-scenarios", "service.backlog", "-systems", "rebase,riverdefaults")
 	require.Positive(t, got["service.backlog.tx rebase"])
 	require.Positive(t, got["service.backlog.tx riverdefaults"])
 }
 
-// The run fails if a job of a blocked lane is counted, or if a job of another lane does not start. The test
-// is not parallel, because its 24 processes would starve the other tests.
+// The run fails if a job of a blocked lane is counted, or if a job of another lane does not start.
 func TestAServiceIsMeasuredWithAndWithoutABlockedBacklog(t *testing.T) {
 	got, _ := measure(t, "-n", "1", "-scale", "0.1", "-scenarios", "service.blocked", "-systems", "rebase")
 	for _, block := range []string{"paused", "rate", "concurrency"} {
