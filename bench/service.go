@@ -84,8 +84,8 @@ var (
 		"service with 500 tasks",
 		serviceSystems, serviceRate, serviceForm{tasks: 500})
 	sharedService = serviceScenario("service.shared", "What do 500 tasks cost in a table that other services also use?",
-		"service.large alongside 500 other tasks with 20 due jobs each",
-		onlyRebase, serviceRate, serviceForm{tasks: 500, mix: systems.Mix{Unserved: 500}})
+		"service.large alongside 500 other tasks with 20 due jobs each; River does not get those",
+		serviceSystems, serviceRate, serviceForm{tasks: 500, mix: systems.Mix{Unserved: 500}})
 	blockedService = serviceScenario("service.blocked", "Does one customer's backlog make the jobs of the others more expensive?",
 		"10 tasks at 5 jobs/s, .with and .without a million due jobs in a lane that is .paused, at its .rate or at its .concurrency; .with.ratio compares their CPU time",
 		onlyRebase, 5, blockedForms()...)
