@@ -9,14 +9,14 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
-	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAPageOfASearchIsLimitedInBytes(t *testing.T) {
 	t.Parallel()
-	d, err := database.Open(pgtest.New(t).Config(), pg.Schema{}, time.Minute, io.Discard)
+	d, err := database.Open(pgtest.New(t).Config(), otherschema.Schema, time.Minute, io.Discard)
 	require.NoError(t, err)
 	defer d.Pool.Pool.Close()
 	// The text of each payload has a megabyte.
