@@ -237,26 +237,34 @@ func TestRunReturnsASchemaErrorAtOnce(t *testing.T) {
 	require.True(t, ok)
 }
 
-// Run's context ends while a claim is on the wire, 200 times → no row is left running without a
-// worker that knows of it.
+// Run's context ends in turn shortly after the first job, while further claims are under way, and during the start.
+// Both moments follow the worker's progress, because the start can take seconds on a busy machine.
 func TestAShutdownAtAnyMomentLeavesNoRowRunning(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.BehindWith(func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 	proxy.Delay(time.Millisecond)
-	rounds := harness.Rounds(60, 200)
-	r.EnqueueMany("x", 5000, nil)
-	least := 15 * time.Millisecond // to connect and claim
-	for i := range rounds {
+	var untilFirstJob time.Duration // in the last round that ran a job
+	for i := range harness.Rounds(60, 200) {
+		r.EnqueueMany("x", 100, nil)
+		ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+		began := time.Now()
+		if i%2 == 1 {
+			time.AfterFunc(rand.N(untilFirstJob), cancel)
+		}
+		var first sync.Once
 		w := far.Worker(&rebase.WorkerOptions{PollOnly: true, PollInterval: time.Millisecond})
-		w.Register("x", harness.Succeed, nil)
-		ctx, cancel := context.WithTimeout(t.Context(), least+rand.N(2*least))
+		w.Register("x", func(context.Context, *rebase.Job) error {
+			first.Do(func() {
+				untilFirstJob = time.Since(began)
+				time.AfterFunc(rand.N(15*time.Millisecond), cancel)
+			})
+			return nil
+		}, nil)
 		err := w.Run(ctx)
 		cancel()
-		if i%5 == 4 && r.Count("status = 'succeeded'") == 0 {
-			least = min(2*least, 500*time.Millisecond) // a busy machine has not come to a claim yet
-		}
+		require.ErrorIs(t, ctx.Err(), context.Canceled, "no job has started in round %d", i)
 		require.NoError(t, err, i)
 		require.Zero(t, r.Count("status = 'running'"), i)
 		require.Zero(t, harness.Ask[int](r, "select count(*)::int from rebase.claims"), i)
