@@ -67,17 +67,30 @@ func together(commands ...string) func(*patient) {
 	return func(p *patient) { p.queue = p.pooled(commands...) }
 }
 
-// exhausting takes the pooler's connections to the server.
-func exhausting(p *patient) func() {
+// takeServers takes the pooler's connections to the server.
+func takeServers(p *patient) (release func()) {
 	other := p.connect(p.pooler.URL, harness.ExecMode)
 	releases := []func(){p.holding(other, `select`), p.holding(other, `select`)}
-	p.command(shortWait)
 	return func() {
-		p.command(longWait)
 		for _, release := range releases {
 			release()
 		}
 		other.Close() // in session mode, an idle client keeps its connection
+	}
+}
+
+// finishLogins returns when the pooler has all its connections to the server, so that no login is under way.
+func finishLogins(p *patient) {
+	release := takeServers(p)
+	release()
+}
+
+func exhausting(p *patient) func() {
+	release := takeServers(p)
+	p.command(shortWait)
+	return func() {
+		p.command(longWait)
+		release()
 	}
 }
 
@@ -99,6 +112,7 @@ func refusingClients(p *patient) func() {
 }
 
 func pausing(p *patient) func() {
+	finishLogins(p) // PgBouncer counts a login that a pause interrupts as failed, and then refuses clients
 	p.command("pause")
 	return func() { p.command("resume") }
 }
