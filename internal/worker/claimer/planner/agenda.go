@@ -77,8 +77,24 @@ func (p *Planner) openUnseen(t *task) {
 	p.open(t)
 }
 
-// openForPoll opens a task with blocked jobs for a wake-up. Each member of the crew does so, and most find nothing. One
-// poll shows that, whereas a claim needs a poll before it and another after it.
+// openForRecheck opens a task whose due jobs no claim could take.
+func (p *Planner) openForRecheck(t *task, now time.Time) {
+	if p.canPollFirst(t, now) && !p.prefersClaims(now) {
+		p.openForPoll(t)
+		return
+	}
+	p.openUnseen(t)
+}
+
+// canPollFirst reports whether openForPoll suits the task.
+func (p *Planner) canPollFirst(t *task, now time.Time) bool {
+	pollIsCheap := t.bookmark.InUse() && !p.backlogSlowsPolls()
+	onlyBlocked := p.hasBlockedJobs(t) && !p.leftToClaims(t, now)
+	return onlyBlocked && pollIsCheap && p.hasRoom(t)
+}
+
+// openForPoll opens a task with blocked jobs. Each member of the crew does so, and most find no other job. One poll
+// shows that, whereas a claim needs a poll before it and another after it.
 func (p *Planner) openForPoll(t *task) {
 	t.stale = true
 	t.recheckAt = loop.Never
@@ -99,6 +115,14 @@ func (p *Planner) close(t *task) {
 func (p *Planner) inScope(t *task) bool { return t.open || t.resumed || !p.sleep.Asleep() }
 
 func (p *Planner) scope() []*task { return selected(p.tasks, p.inScope) }
+
+// leftToClaims reports whether a claim of the task follows in any case, now or after a wait.
+func (p *Planner) leftToClaims(t *task, now time.Time) bool {
+	return p.inScope(t) || t.throttled() || p.Rejected.Suspended(t.Name, now)
+}
+
+// prefersClaims reports whether claims serve all tasks that may have new jobs.
+func (p *Planner) prefersClaims(now time.Time) bool { return p.hasBacklog(now) || p.pollsAreSlow() }
 
 // hasBacklog reports whether known jobs wait for this worker's slots.
 func (p *Planner) hasBacklog(now time.Time) bool {

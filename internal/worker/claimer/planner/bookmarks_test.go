@@ -8,6 +8,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/worker/claimer/bookmark"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 // findsBacklog answers a poll with a paused backlog of the task "a".
@@ -93,6 +94,22 @@ func TestAWakeUpAlongsideBlockedJobsCostsOneRoundIfAnotherWorkerWasFaster(t *tes
 	f.Notified("a", f.now)
 	f.findsBacklog(f.poll())
 	require.Greater(t, f.waits(), 10*time.Second)
+}
+
+func TestARecheckAlongsideABacklogCostsOnePollAndOneClaim(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1}).doze()
+	require.True(t, f.pollsBacklog())
+	f.Notified("a", f.now)
+	for range 5 {
+		poll := f.poll()
+		require.False(t, poll.Early)
+		poll.Found.Lanes["a"] = []string{"full"}
+		f.findsBacklog(poll)
+		f.Claimed(next[*planner.Claim](f), f.now)
+		require.LessOrEqual(t, f.waits(), sec)
+		f.pass(f.waits())
+	}
 }
 
 // Otherwise a later page would replace the lanes of the first.

@@ -84,7 +84,7 @@ func (p *Planner) takeTimers(now time.Time) {
 			p.noteRead(t, true, now)
 			p.openUnseen(t)
 		case !now.Before(t.recheckAt):
-			p.openUnseen(t)
+			p.openForRecheck(t, now)
 			p.rescues.recheck(t, p.hasRoom(t))
 		}
 	}
@@ -121,7 +121,7 @@ func (p *Planner) claimOrPoll(now time.Time) Step {
 func (p *Planner) resume(now time.Time) {
 	for _, t := range p.tasks {
 		freed := t.TakeFreedLocked()
-		if len(freed) > 0 && !p.mayAwaitSlot(t, now) {
+		if len(freed) > 0 && !p.mayAwaitSlot(t, freed, now) {
 			freed = nil
 		}
 		r := t.throttle.Resume(len(freed) > 0, now)
@@ -148,12 +148,25 @@ func (p *Planner) resume(now time.Time) {
 	}
 }
 
-// mayAwaitSlot reports whether a job of the task may wait for the slot of a limit, and the worker's next beat would not
-// find that job.
+// mayAwaitSlot reports whether a job of the task may wait for a slot that was freed in one of the lanes, and the
+// worker's next beat would not find that job.
 // Measured: without this check, a service with limits needs 10 % more round trips.
-func (p *Planner) mayAwaitSlot(t *task, now time.Time) bool {
+func (p *Planner) mayAwaitSlot(t *task, freed []string, now time.Time) bool {
 	offShift := p.sleep.Beating() && !p.crew.onShift(loop.Max(now, p.beatAt))
-	return p.inScope(t) || t.throttled() || p.hasBlockedJobs(t) || t.unread || offShift
+	mayUnblock := p.hasBlockedJobs(t) && !p.onlyOtherLanesWait(t, freed)
+	return p.inScope(t) || t.throttled() || mayUnblock || t.unread || offShift
+}
+
+// onlyOtherLanesWait reports whether the slots of the lanes are of no use to a closed task's blocked jobs. A settled
+// worker polls such a task for each new job, so its last poll has found all lanes in which a job waits for a slot.
+func (p *Planner) onlyOtherLanesWait(t *task, lanes []string) bool {
+	hasOtherLimits := t.Counted || t.Rate > 0 || t.LaneRate > 0
+	learnsOfEachJob := p.sleep.Settled() && p.d.Notifies
+	hasIsolatedJob := t.isolated || t.polledIsolated
+	if !learnsOfEachJob || hasOtherLimits || hasIsolatedJob {
+		return false
+	}
+	return !slices.ContainsFunc(lanes, func(lane string) bool { return p.isAtLimit(t, lane) })
 }
 
 // noRoom returns the step for a claim that is due although none of its tasks has room.

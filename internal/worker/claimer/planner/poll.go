@@ -166,6 +166,7 @@ func (p *Planner) Polled(poll *Poll, now time.Time) {
 		t := p.byName[asked.Task]
 		t.paused = found.Held[t.Name]
 		t.polled = slices.Sorted(slices.Values(found.Lanes[t.Name]))
+		t.polledIsolated = t.isolated
 		if len(t.polled) == 0 && !t.isolated {
 			p.close(t)
 			continue

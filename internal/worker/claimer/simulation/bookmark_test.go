@@ -208,6 +208,37 @@ func TestAQuietServiceWalksPastItsBacklogOnlyOnceIn30Seconds(t *testing.T) {
 	})
 }
 
+// fillLane gives the task a backlog in a lane whose only slot another service's worker holds.
+func (w *world) fillLane(t *task) {
+	const lane = "full"
+	t.running[lane] = 1
+	for range planner.MostSkimmed {
+		t.insert(&job{task: t, lane: lane, runAt: w.now.Add(-time.Hour)})
+	}
+}
+
+func TestAlongsideAFullLaneAJobGetsTheSlotOfItsOwnLaneWithoutARecheck(t *testing.T) {
+	t.Parallel()
+	for seed := range shareOfSeeds(20) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, seed)
+				w.forbidsRechecks = true
+				limited := w.addTask(dispatch.Task{LaneLimit: 1}, pick(w, 20*ms, 200*ms))
+				w.fillLane(limited)
+				for range pick(w, 1, 3) {
+					w.addWorker(32, ms, w.tasks)
+				}
+				for at := 100 * ms; at < 20*time.Second; at += w.spread(10*ms, 2*time.Second) {
+					w.planJobs(at, pick(w, 1, 1, 3), job{task: limited, lane: pick(w, "a", "b"), failures: pick(w, 0, 0, 1)})
+				}
+				w.run()
+				require.Positive(t, w.cost.bookmarked)
+			})
+		})
+	}
+}
+
 func TestAJobThatIsMovedWithoutANotificationStartsWithin30Seconds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -36,6 +36,7 @@ type world struct {
 
 	withPriorities    bool
 	excusesReconnects bool // a job may wait for one more shift: see fullAfterReconnect
+	forbidsRechecks   bool // no worker hangs, so no job may wait for a recheck
 
 	tasks   []*task
 	byName  map[string]*task
@@ -202,7 +203,7 @@ func (w *world) check() {
 		if w.withPriorities {
 			limit += 32 * w.workers[0].rtt // a stream of higher jobs can take sixteen searches and claims in a row
 		}
-		if t.limited() {
+		if t.limited() && !w.forbidsRechecks {
 			limit += throttle.LastRecheck // the worker that has freed a slot may hang before it refills it
 		}
 		hasSlot := func(isolated bool) bool {
