@@ -140,7 +140,7 @@ func (p *Planner) resume(now time.Time) {
 		if !p.sleep.Asleep() {
 			p.alarm.ClaimNow()
 		}
-		if r.Recheck {
+		if r.Recheck && p.sleep.Asleep() { // a worker that is awake expects no wake-up
 			p.rescues.recheck(t, p.hasRoom(t))
 		} else {
 			p.rescues.resumed(t)

@@ -1,7 +1,7 @@
 package planner
 
 // A rescue is a claim that found jobs only because a timer for lost wake-ups expired: the poll of a sleeping worker, or
-// the recheck of a task that waits for a slot. Tests on a real database count them. No decision depends on them.
+// its recheck of a task that waits for a slot. Tests on a real database count them. No decision depends on them.
 
 type rescues struct {
 	count     int
