@@ -110,9 +110,12 @@ func TestReapedJobsFollowEachOtherAtOnce(t *testing.T) { // not parallel, becaus
 	require.NoError(t, err)
 	b.start(2)
 	b.finish(Expect{Once: true})
-	var took time.Duration
-	require.NoError(t, b.pool.QueryRow(b.ctx, "select max(started_at) - min(started_at) from crash.runs").Scan(&took))
-	require.Less(t, took, 8*time.Second, "200 jobs of a millisecond")
+	const medianGapSQL = `
+select percentile_disc(0.5) within group (order by gap)
+from (select started_at - lag(ended_at) over (partition by process order by started_at) as gap from crash.runs) gaps`
+	var gap time.Duration
+	require.NoError(t, b.pool.QueryRow(b.ctx, medianGapSQL).Scan(&gap))
+	require.Less(t, gap, 400*time.Millisecond, "a worker that waits for its timer leaves gaps of a second")
 }
 
 // A poison job that kills its process is first in line before 1,000 jobs that

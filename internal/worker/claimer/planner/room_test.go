@@ -75,6 +75,22 @@ func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 	require.True(t, claim.Batches[0].Isolated)
 }
 
+func TestTheEndOfAnIsolatedJobCausesTheClaimOfTheNextOne(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, &dispatch.Task{Name: "a"}).doze()
+	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: []dispatch.Attempt{{Task: "a", Row: dispatch.Row{Plain: true, Crashes: 1}}}})
+	f.d.Wake("a")
+	f.claimsNothing()
+	poll := f.poll()
+	poll.Found.Isolated["a"] = []string{""}
+	f.Polled(poll, f.now)
+	f.claimsNothing()
+	require.Positive(t, f.waits())
+
+	f.succeeds()
+	require.True(t, f.claim().Batches[0].Isolated)
+}
+
 func TestAPolledTaskWithoutRoomHidesNoOther(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
