@@ -151,8 +151,12 @@ const Reopened = `status = 'pending', dead = false, fence = 0, attempts = 0, cra
     started_at = null, locked_until = null, updated_at = now(),
     run_at = case when j.dead and j.history -> -1 ->> 'outcome' = '` + history.Edited + `' then greatest(j.run_at, now()) else now() end`
 
+// PausedUntil is the time before which the row o of rebase.limits lets no job start: an operator has paused the lane,
+// or a service refuses calls. It can be null.
+const PausedUntil = `case when o.paused then ` + Parked + ` else o.held_until end`
+
 // Limiting selects those rows o of rebase.limits that apply now.
-const Limiting = `(o.slots is not null or o.jobs is not null or o.paused or o.held_until > now())`
+const Limiting = `(o.slots is not null or o.jobs is not null or ` + PausedUntil + ` > now())`
 
 // Over selects the claims c whose token no job has. It relies on jobs_pkey.
 const Over = `not exists (

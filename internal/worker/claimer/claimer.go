@@ -235,7 +235,7 @@ func (k *Claimer) variant() claimsql.Variant {
 }
 
 func optionsOf(f *schema.Features) claimsql.Options {
-	return claimsql.Options{Details: f.Details, Conditions: f.Conditions, Replacements: f.Replacements, Limits: f.Limits, DueIndex: f.DueIndex, Floors: f.Floors}
+	return claimsql.Options{Details: f.Details, Conditions: f.Conditions, Replacements: f.Replacements, Limits: f.Limits, DueIndex: f.DueIndex, ClaimsOf: f.Floors}
 }
 
 // Close closes the connection.

@@ -45,7 +45,7 @@ type Moment struct {
 	Server  time.Time // when the server was started
 	LastID  int64     // the highest id of a job that was drawn
 	Oldest  int64     // all transactions below this id have ended
-	Horizon int64     // all transactions that had an id when the round began are below this one
+	NextXID int64     // all transactions that had an id when the round began are below this one
 
 	// Enqueues names the open transactions that may have drawn a job's id. It is read only for Plan.NeedsEnqueues.
 	Enqueues []string
@@ -85,16 +85,16 @@ type Bookmark struct {
 	lanes    []string
 	surveyAt time.Time // from when the lanes are not trusted
 
-	next    Moment    // replaces from when it counts
-	lagEnds time.Time // of its Lag, by the worker's clock; each check of the second wait begins another Lag
-	horizon int64     // the last wait is for the transactions below this id; 0 before it
+	next       Moment    // replaces from when it counts
+	lagEnds    time.Time // of its Lag, by the worker's clock; each check of the second wait begins another Lag
+	awaitedXID int64     // the last wait is for the transactions below this id; 0 before it
 }
 
 // Begin plans a poll from the heads. End or Drop must follow. If the poll is a survey, the next one is due after
 // surveyGap.
 func (b *Bookmark) Begin(surveyGap time.Duration, now time.Time) Plan {
 	plan := Plan{NeedsMoment: b.wanted && !now.Before(b.lagEnds), From: b.from}
-	plan.NeedsEnqueues = plan.NeedsMoment && b.permitted && b.horizon == 0
+	plan.NeedsEnqueues = plan.NeedsMoment && b.permitted && b.awaitedXID == 0
 	switch {
 	case !b.from.Known():
 	case now.Before(b.surveyAt):
@@ -129,11 +129,11 @@ func (b *Bookmark) advance(plan Plan, m Moment, now time.Time) {
 	case !b.next.Known():
 	case m.At.Sub(b.next.At) < Lag: // the server's clock was set back
 		b.forgetNext()
-	case b.horizon == 0 && m.sharesEnqueue(b.next):
+	case b.awaitedXID == 0 && m.sharesEnqueue(b.next):
 		b.lagEnds = now.Add(Lag)
 	default:
-		b.horizon = cmp.Or(b.horizon, m.Horizon)
-		if m.Oldest >= b.horizon {
+		b.awaitedXID = cmp.Or(b.awaitedXID, m.NextXID)
+		if m.Oldest >= b.awaitedXID {
 			b.from = b.next
 			b.forgetNext()
 		}
@@ -146,7 +146,7 @@ func (b *Bookmark) advance(plan Plan, m Moment, now time.Time) {
 
 func (b *Bookmark) forgetNext() {
 	b.next = Moment{}
-	b.horizon = 0
+	b.awaitedXID = 0
 }
 
 // Distrust makes the next poll a survey, because a job may have been moved behind the bookmark.

@@ -23,7 +23,7 @@ type poller struct {
 // newPoller returns a poller that has found a backlog, and waits for its first moment.
 func newPoller() *poller {
 	now := time.Now()
-	p := &poller{now: now, moment: bookmark.Moment{At: now, Oldest: 7, Horizon: 7}, result: bookmark.Result{Useful: true, Lanes: []string{"a"}}}
+	p := &poller{now: now, moment: bookmark.Moment{At: now, Oldest: 7, NextXID: 7}, result: bookmark.Result{Useful: true, Lanes: []string{"a"}}}
 	for range 3 {
 		p.pollAfter(0)
 	}
@@ -58,21 +58,21 @@ func TestABookmarkBeginsWithASurveyALagAfterItsMoment(t *testing.T) {
 func TestAMomentWaitsOnlyForTheTransactionsThatBeganWithinItsLag(t *testing.T) {
 	t.Parallel()
 	p := newPoller()
-	p.moment.Horizon = 8
+	p.moment.NextXID = 8
 	p.pollAfter(bookmark.Lag)
 	require.False(t, p.pollAfter(time.Hour).NeedsEnqueues, "each poll of this wait would read them")
 	require.False(t, p.InUse())
 
 	p.moment.Oldest = 8
-	p.moment.Horizon = 20
+	p.moment.NextXID = 20
 	p.pollAfter(0)
 	require.True(t, p.InUse())
 
 	p.moment.Oldest = 20
 	p.pollAfter(0)
-	p.moment.Horizon = 30
+	p.moment.NextXID = 30
 	from := p.pollAfter(bookmark.Lag).From
-	require.Equal(t, from, p.pollAfter(0).From, "the next moment has a horizon of its own")
+	require.Equal(t, from, p.pollAfter(0).From, "the next moment awaits transactions of its own")
 	p.moment.Oldest = 30
 	p.pollAfter(0)
 	require.Greater(t, p.pollAfter(0).From.At, from.At)

@@ -55,7 +55,7 @@ func (s *scene) poll(plan bookmark.Plan) bookmark.Result {
 	slices.Sort(got.Lanes["a"])
 	require.Equal(s.T, want.Lanes, got.Lanes)
 	require.Equal(s.T, want.Isolated, got.Isolated)
-	require.Equal(s.T, want.Held, got.Held)
+	require.Equal(s.T, want.Paused, got.Paused)
 	require.Equal(s.T, want.Limits, got.Limits)
 	require.Equal(s.T, want.After, got.After)
 	require.InDelta(s.T, want.Next["a"], got.Next["a"], float64(harness.Patience))
@@ -167,7 +167,7 @@ func TestEachTaskOfAPollHasItsOwnBookmark(t *testing.T) {
 }
 
 // The xmax of a snapshot would not be above the newest open transaction.
-func TestTheHorizonOfAMomentIsAboveAllOpenTransactions(t *testing.T) {
+func TestTheNextXIDOfAMomentIsAboveAllOpenTransactions(t *testing.T) {
 	s := newScene(t) // not parallel, because any later commit raises that xmax
 	for range 2 {
 		tx := s.Begin(pgx.TxOptions{})
@@ -177,7 +177,7 @@ func TestTheHorizonOfAMomentIsAboveAllOpenTransactions(t *testing.T) {
 		m := s.moment()
 		require.Equal(t, id, m.LastID)
 		require.LessOrEqual(t, m.Oldest, xid)
-		require.Greater(t, m.Horizon, xid)
+		require.Greater(t, m.NextXID, xid)
 	}
 }
 

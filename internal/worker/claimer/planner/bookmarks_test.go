@@ -14,8 +14,8 @@ import (
 // findsBacklog answers a poll with a paused backlog of the task "a".
 func (f *fixture) findsBacklog(poll *planner.Poll) {
 	f.answer(&poll.Reads)
-	poll.Found.Held["a"] = true
-	poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, Horizon: 7}
+	poll.Found.Paused["a"] = true
+	poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, NextXID: 7}
 	poll.Found.Bookmarks["a"] = bookmark.Result{Useful: true, Lanes: []string{"paused"}}
 	f.Polled(poll, f.now)
 }

@@ -25,6 +25,23 @@
 //  10. If the database rejects a claim, the claimer *sifts* it: it halves the claim until the rejected jobs are alone
 //     (sift.go).
 //
+// # Polls
+//
+// All polls send the same statement. They differ in their cause, and in what follows from their result:
+//
+//   - An *early* poll comes before a claim whose lanes are old. It reads one page of lanes, mostly only the jobs that
+//     have become due since the last read, and closes no task (learn.go).
+//   - An ordinary poll follows a claim that has emptied the known lanes. It reads all lanes of the open tasks, and closes
+//     the tasks without due jobs (poll.go).
+//   - A *full* poll is a sleeping worker's poll of all tasks. The first ones find *stragglers*: jobs of transactions
+//     that began too early to notify the worker. After these, one comes every 30 s. That is the *fallback* poll, which
+//     finds the jobs that no wake-up has announced (package sleep).
+//   - A skim also contains a poll for each task whose blocked jobs would fill it (skim.go).
+//
+// A poll *from the heads* starts at the oldest entries of the index. With many due jobs, it *walks*: it probes one lane
+// after the other. A poll from a bookmark probes only the known lanes and those of new jobs, except in a *survey*,
+// which walks to renew the bookmark. A *recheck* is the poll or claim with which a worker tries blocked jobs again.
+//
 // # Steps
 //
 // Next returns the first step of this table that applies. A step that fails goes to Failed, which opens all tasks.

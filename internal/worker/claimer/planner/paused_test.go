@@ -19,7 +19,7 @@ func besidePause(t *testing.T) *fixture {
 	f.skims()
 	f.claimsNothing()
 	poll := f.poll()
-	poll.Found.Held["a"] = true
+	poll.Found.Paused["a"] = true
 	f.Polled(poll, f.now)
 	return f
 }

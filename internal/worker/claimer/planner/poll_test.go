@@ -46,7 +46,7 @@ func TestOnlySlowPollsThatKeepMeetingDueJobsAreDelayed(t *testing.T) {
 			f.claimsNothing()
 			p := f.poll()
 			f.pass(40 * ms)
-			p.Found.Held[p.Polls[0].Task] = backlog
+			p.Found.Paused[p.Polls[0].Task] = backlog
 			f.Polled(p, f.now)
 		}
 		f.d.Wake("")

@@ -157,7 +157,7 @@ func TestJobsThatFillABeatHideNoOtherTask(t *testing.T) {
 	require.Equal(t, []string{"b"}, f.skims().Tasks)
 	f.claimsNothing()
 	poll := f.poll()
-	poll.Found.Held["a"] = true
+	poll.Found.Paused["a"] = true
 	f.Polled(poll, f.now)
 	f.pass(f.waits())
 	s := f.skims()

@@ -26,7 +26,7 @@ const (
 
 // moment is claimsql.Moment.
 func (w *world) moment() bookmark.Moment {
-	return bookmark.Moment{At: w.now, LastID: int64(w.jobs), Oldest: w.oldestXID(), Horizon: w.nextXID}
+	return bookmark.Moment{At: w.now, LastID: int64(w.jobs), Oldest: w.oldestXID(), NextXID: w.nextXID}
 }
 
 func (w *world) isStale(m bookmark.Moment) bool { return int64(w.jobs)-m.LastID > mostFresh }
