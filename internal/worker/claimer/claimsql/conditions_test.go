@@ -19,7 +19,7 @@ import (
 
 var queries = map[string]*claimsql.Query{
 	"Claim": claimsql.Claim, "ClaimCounted": claimsql.ClaimCounted, "ClaimIsolated": claimsql.ClaimIsolated,
-	"ClaimOne": claimsql.ClaimOne, "Skim": claimsql.Skim,
+	"ClaimOne": claimsql.ClaimOne, "Skim": claimsql.Skim, "LockLanes": claimsql.LockLanes,
 	"Poll": claimsql.Poll, "PollFromBookmark": claimsql.PollFromBookmark, "Peek": claimsql.Peek, "Head": claimsql.Head,
 }
 
@@ -42,7 +42,7 @@ func TestTheTestsOfConditionsKnowEachQuery(t *testing.T) {
 // allOptions returns each combination of the options.
 func allOptions() (all []claimsql.Options) {
 	var o claimsql.Options
-	flags := []*bool{&o.Details, &o.Conditions, &o.Replacements, &o.Limits, &o.LaneRates, &o.DueIndex, &o.ClaimsOf, &o.Sparse, &o.List}
+	flags := []*bool{&o.Details, &o.Conditions, &o.Replacements, &o.Limits, &o.LaneRates, &o.DueIndex, &o.ClaimsOf, &o.LaneSlots, &o.Sparse, &o.List}
 	for bits := range 1 << len(flags) {
 		for i, flag := range flags {
 			*flag = bits>>i&1 == 1
@@ -78,8 +78,8 @@ func TestEachStatementSelectsItsJobsWithTheFragmentWaiting(t *testing.T) {
 func TestEachClaimAndPollOfAWorkerContainsTheRuleForAPausedLane(t *testing.T) {
 	t.Parallel()
 	exempt := []string{
-		"ClaimOne",     // limits do not apply in package rebasetest
-		"Peek", "Head", // they only determine when and from where a claim reads
+		"ClaimOne",                  // limits do not apply in package rebasetest
+		"Peek", "Head", "LockLanes", // they only prepare a claim
 	}
 	for name, q := range queries {
 		for _, o := range allOptions() {

@@ -11,13 +11,13 @@
 //     while those are frequent, it reads in each *beat* of 22 ms instead (package sleep).
 //  4. The sleeping workers with the same tasks form a *crew*, and take *shifts*. Only the one on shift reads, unless it
 //     has no room and *yields* a task to the others (crew.go).
-//  5. That read is a *skim*. It claims the due jobs of closed tasks if they all fit and no limit applies, and otherwise
-//     opens their tasks. A *peek* at its end finds the time of the next job (skim.go).
+//  5. That read is a *skim*. It claims the due jobs of closed tasks if they all fit and no limit is near, and
+//     otherwise opens their tasks. A *peek* at its end finds the time of the next job (skim.go).
 //  6. A *claim* fills the worker's *room*: its free slots, and the jobs that they finish until the next claim
 //     (room.go). It takes from the known lanes of the open tasks, by priorities and *turns* (package turns), and starts
 //     at their *floors* (package floor).
-//  7. A task with any limit has *counted* claims, and is *throttled* until a token, a slot or a change resumes it
-//     (package throttle).
+//  7. The claims of a task with any limit are *counted*. Such a task is *throttled* until a token, a slot or a change
+//     resumes it (package throttle).
 //  8. One statement, the *poll*, reads the due lanes, the limits, the time of the next job, and the *isolated* jobs,
 //     which may have killed a worker. It comes before a claim if the known lanes are old (learn.go).
 //  9. A poll also follows a claim that has emptied the known lanes, and then closes the tasks without due jobs

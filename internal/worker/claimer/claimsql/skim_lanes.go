@@ -1,0 +1,48 @@
+package claimsql
+
+// A skim claims a job of a task with LaneConcurrency without counting the running jobs: if all unfinished jobs of the
+// lane together fit into its slots, no choice among them can exceed the limit.
+//
+// # Why no limit is exceeded
+//
+//  1. Each claim that obeys a lane's slots holds the task's Lock from before its snapshot until its commit. That is true
+//     of this skim, and of the counted claims of all releases. PostgreSQL releases a lock after the commit is visible.
+//  2. So the skim's snapshot contains the result of each earlier claim of the lane, and no other claim of the lane
+//     commits before the skim. Only claims make jobs run, and a running job does not change its lane.
+//  3. So each job that runs in the lane after the skim was running in the snapshot, or is one that the skim has claimed
+//     from it. Both kinds are unfinished in that snapshot, and the skim has counted at most as many as there are slots.
+//  4. A job that the snapshot lacks, such as that of a late commit or a retry, can only start by a later claim. If that
+//     is a skim, it counts the jobs of this one as unfinished. If it is a counted claim, it finds them through their row
+//     in rebase.claims, which names their tasks and lanes.
+//  5. A skim leaves each job whose task or lane has slots, a rate or a pause in rebase.limits, so such a row never
+//     meets the declared slots. If SetLimits commits after the snapshot, the skim counts as a claim from before that
+//     call, as any other claim would: its jobs run, and later claims count them.
+//
+// A worker that declares no LaneConcurrency for the task, or another one, obeys only its own.
+
+// LockLanes precedes a Skim with LaneSlots. It tries the Lock of each of the @limited_tasks in whose lanes a job has
+// become due within the last second, and passes the locked tasks to the skim in a setting of the transaction. The jobs
+// of the other tasks are left to counted claims. It relies on jobs_due.
+var LockLanes = &Query{order: "limited_tasks most_read", text: func(f form) string {
+	return `
+select set_config('rebase.locked', array(
+  select d.task
+  from (
+    select p.task
+    from rebase.jobs p
+    where ` + f.inLanes() + ` and p.task = any(@limited_tasks::text[])
+    and p.run_at > now() - interval '1 second' and p.run_at <= now() and ` + f.waiting() + `
+    limit @most_read::int
+  ) d
+  where ` + tryLock(`d.task`) + `)::text, true)`
+}}
+
+// fitsLane admits the job p of one of the @limited_tasks if LockLanes has locked its task, and its lane has at most
+// the task's @lane_slots of unfinished jobs. It relies on jobs_unfinished and jobs_reaped.
+const fitsLane = `
+    and (p.lane = '' or p.task <> all(@limited_tasks::text[]) or p.task = any((select current_setting('rebase.locked')::text[])::text[]) and (
+      select true from rebase.jobs q where q.finished_at is null and q.crashes = 0 and q.task = p.task and q.lane = p.lane
+      union all
+      select true from rebase.jobs q where q.finished_at is null and q.crashes <> 0 and q.task = p.task and q.lane = p.lane
+      offset (@lane_slots::int[])[array_position(@limited_tasks::text[], p.task)]
+      limit 1) is null)`
