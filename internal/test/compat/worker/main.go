@@ -1,5 +1,5 @@
 // Command worker serves the task in the variable TASK with a lease of 3 s, unless LEASE is "default". Tests build it with the library of the
-// releases and with today's. Its jobs contain the number of milliseconds that their handler takes.
+// releases and with today's. Its jobs contain the number of milliseconds that their handler takes. LANE_SLOTS is its LaneConcurrency.
 //
 // It uses only what the first release has, and ends when its standard input does.
 package main
@@ -9,6 +9,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -33,6 +34,7 @@ func main() {
 	if os.Getenv("LEASE") == "default" {
 		options = nil
 	}
+	laneSlots, _ := strconv.Atoi(os.Getenv("LANE_SLOTS")) // 0 if it is not set
 	worker := rebase.NewWorker(rebase.New(pool, nil), options)
 	rebase.Handle(worker, os.Getenv("TASK"), func(ctx context.Context, job *rebase.Job, ms int) error {
 		if job.Task != "index" {
@@ -40,7 +42,7 @@ func main() {
 		}
 		_, err := pool.Exec(ctx, indexSQL, job.IdempotencyKey, ms)
 		return err
-	}, nil)
+	}, &rebase.TaskOptions{LaneConcurrency: laneSlots})
 	if err := worker.Run(ctx); err != nil {
 		log.Fatal(err)
 	}

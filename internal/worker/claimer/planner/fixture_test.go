@@ -143,7 +143,7 @@ func (f *fixture) skims(seen ...planner.Seen) *planner.Skim {
 	s.Seen = seen
 	for _, j := range seen {
 		if j.Claimed {
-			f.d.Receive(f.now, &dispatch.Claim{Token: rand.Int64(), Attempts: []dispatch.Attempt{{Task: j.Task}}})
+			f.d.Receive(f.now, &dispatch.Claim{Token: rand.Int64(), Attempts: []dispatch.Attempt{{Task: j.Task, Lane: j.Lane}}})
 		}
 	}
 	f.Skimmed(s, f.now)

@@ -2,6 +2,7 @@ package simulation_test
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ import (
 type service struct {
 	tasks, workers int
 	perSecond      float64
+	laneSlots      int // if not 0, the LaneConcurrency of each task, whose jobs are then in 100 lanes
 }
 
 // A bill is what a service costs for each job.
@@ -28,7 +30,7 @@ func (s service) run(t *testing.T) (b bill) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		for range s.tasks {
-			w.addTask(dispatch.Task{}, 20*ms)
+			w.addTask(dispatch.Task{LaneLimit: s.laneSlots}, 20*ms)
 		}
 		for range s.workers {
 			w.addWorker(32, ms, w.tasks)
@@ -40,6 +42,9 @@ func (s service) run(t *testing.T) (b bill) {
 			at += seconds(w.random.ExpFloat64() / s.perSecond)
 			uneven := w.random.Float64() * w.random.Float64()
 			j := &job{task: w.tasks[int(uneven*float64(s.tasks))]}
+			if s.laneSlots > 0 {
+				j.lane = strconv.Itoa(w.random.IntN(100))
+			}
 			w.after(at, func() { w.enqueue([]*job{j}, 0, ms/2, nil) })
 		}
 		w.run()
@@ -61,6 +66,9 @@ func TestASingleJobCostsAboutOneRoundTrip(t *testing.T) {
 		{tasks: 200, workers: 3, perSecond: 100}: {rounds: 0.8, lookups: 0.2, start: 15 * ms},
 		{tasks: 1, workers: 1, perSecond: 100}:   {rounds: 0.8, lookups: 0.2, start: 15 * ms},
 		{tasks: 50, workers: 3, perSecond: 500}:  {rounds: 0.25, lookups: 0.2, start: 15 * ms},
+
+		{tasks: 50, workers: 3, perSecond: 5, laneSlots: 4}:   {rounds: 2.9, lookups: 5, start: 3 * ms},
+		{tasks: 50, workers: 3, perSecond: 100, laneSlots: 4}: {rounds: 1.7, lookups: 0.2, start: 15 * ms}, // each result frees a slot, so it is not delayed
 	} {
 		b := s.run(t)
 		require.LessOrEqual(t, b.rounds, most.rounds, "%+v", s)
