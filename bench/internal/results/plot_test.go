@@ -67,7 +67,7 @@ func TestNoPictureOfNothing(t *testing.T) {
 
 func TestFiguresAndAxes(t *testing.T) {
 	t.Parallel()
-	for v, want := range map[float64]string{0: "0", 0.123456: "0.123", 12.34: "12.3", 999: "999", 1000: "1,000", 123456.7: "123,457", 1234567: "1,234,567"} {
+	for v, want := range map[float64]string{0: "0", 0.123456: "0.12", 12.34: "12", 594: "590", 999: "1,000", 123456.7: "120,000", 1234567: "1,200,000"} {
 		require.Equal(t, want, figure(v))
 	}
 	for most, want := range map[float64]float64{5: 1, 100_000: 20_000, 140_000: 20_000, 36_000: 5_000} {

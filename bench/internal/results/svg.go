@@ -6,6 +6,7 @@ package results
 import (
 	"encoding/xml"
 	"fmt"
+	"strconv"
 	"strings"
 )
 
@@ -74,10 +75,11 @@ func escaped(s string) string {
 	return b.String()
 }
 
-// figure formats a value with separators for thousands, or with three digits if it is less than 1,000.
+// figure rounds a value to two significant digits, because further ones are noise, and separates its thousands.
 func figure(v float64) string {
+	v, _ = strconv.ParseFloat(fmt.Sprintf("%.2g", v), 64) // it is a number
 	if v < 1000 {
-		return fmt.Sprintf("%.3g", v)
+		return strconv.FormatFloat(v, 'f', -1, 64)
 	}
 	digits := fmt.Sprintf("%.0f", v)
 	for i := len(digits) - 3; i > 0; i -= 3 {
