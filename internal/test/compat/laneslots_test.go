@@ -21,7 +21,7 @@ create table starts (lane text, running int, by_skim boolean);
 create function start() returns trigger language plpgsql set lock_timeout = 0 as $$ begin
 	perform pg_advisory_xact_lock(1);
 	insert into public.starts
-	select new.lane, count(*), coalesce(current_setting('rebase.locked', true), '') <> ''
+	select new.lane, count(*), coalesce(current_setting('rebase.counted_tasks', true), '') <> ''
 	from rebase.jobs where lane = new.lane and status = 'running';
 	return null;
 end $$;

@@ -16,7 +16,7 @@ package claimsql
 //     in rebase.claims, which names their tasks and lanes.
 //  5. A skim leaves each job whose task or lane has slots, a rate or a pause in rebase.limits, so such a row never
 //     meets the declared slots. If SetLimits commits after the snapshot, the skim counts as a claim from before that
-//     call, as any other claim would: its jobs run, and later claims count them.
+//     call, as any other claim would: its jobs run, and the claims that begin after its commit count them.
 //
 // A worker that declares no LaneConcurrency for the task, or another one, obeys only its own.
 
@@ -25,7 +25,7 @@ package claimsql
 // of the other tasks are left to counted claims. It relies on jobs_due.
 var LockLanes = &Query{order: "limited_tasks most_read", text: func(f form) string {
 	return `
-select set_config('rebase.locked', array(
+select set_config('rebase.counted_tasks', array(
   select d.task
   from (
     select p.task
@@ -37,12 +37,32 @@ select set_config('rebase.locked', array(
   where ` + tryLock(`d.task`) + `)::text, true)`
 }}
 
-// fitsLane admits the job p of one of the @limited_tasks if LockLanes has locked its task, and its lane has at most
-// the task's @lane_slots of unfinished jobs. It relies on jobs_unfinished and jobs_reaped.
-const fitsLane = `
-    and (p.lane = '' or p.task <> all(@limited_tasks::text[]) or p.task = any((select current_setting('rebase.locked')::text[])::text[]) and (
-      select true from rebase.jobs q where q.finished_at is null and q.crashes = 0 and q.task = p.task and q.lane = p.lane
+// fittingLanes follows the jobs that a skim has read. It returns those whose task LockLanes has locked, and whose lane
+// has at most the task's @lane_slots of unfinished jobs. It relies on jobs_unfinished and jobs_reaped. Under an old
+// snapshot, it passes the dead entries of each lane, so it reads each lane once, and measures its own time as Head does.
+const fittingLanes = `fitting as materialized (
+  select clock_timestamp() as began, array(
+    select unnest(l.ctids)
+    from (
+      select d.task, d.lane, array_agg(d.ctid) as ctids
+      from due d
+      where d.lane <> '' and d.task = any((select current_setting('rebase.counted_tasks')::text[])::text[])
+      and (select count(*) from due) <= @room::int
+      group by d.task, d.lane
+      offset 0
+    ) l
+    where (
+      select true from rebase.jobs q where q.finished_at is null and q.crashes = 0 and q.task = l.task and q.lane = l.lane
       union all
-      select true from rebase.jobs q where q.finished_at is null and q.crashes <> 0 and q.task = p.task and q.lane = p.lane
-      offset (@lane_slots::int[])[array_position(@limited_tasks::text[], p.task)]
-      limit 1) is null)`
+      select true from rebase.jobs q where q.finished_at is null and q.crashes <> 0 and q.task = l.task and q.lane = l.lane
+      offset (@lane_slots::int[])[array_position(@limited_tasks::text[], l.task)]
+      limit 1) is null
+  ) as ctids, clock_timestamp() as ended
+), `
+
+// fitsLane admits the job p if it has no LaneConcurrency, or if fittingLanes has returned it.
+const fitsLane = `
+    and (p.lane = '' or p.task <> all(@limited_tasks::text[]) or p.ctid = any((select f.ctids from fitting f)::tid[]))`
+
+// fittingTime is the column with the microseconds that fittingLanes took.
+const fittingTime = `(select extract(epoch from f.ended - f.began) * 1000000 from fitting f)::bigint, `

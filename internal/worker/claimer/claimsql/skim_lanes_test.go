@@ -14,6 +14,21 @@ import (
 // oddTask needs quotes in the text of an array.
 const oddTask = `a "b", {c} \ NULL`
 
+// skimLanes sends a skim of oddTask, whose lanes have the given slots.
+func skimLanes(r *harness.Rig, tx pgx.Tx, slots int32) {
+	v := claimsql.Variant{Options: claimsql.Options{Limits: true, DueIndex: true, ClaimsOf: true, LaneSlots: true}}
+	args := pg.Args{
+		"token": 77, "worker": "w", "lease": "1 minute", "starts": true, "tasks": []string{oddTask}, "most_read": 100, "age": "1 day",
+		"room": 99, "narrow_tasks": []string{}, "narrow_rooms": []int32{},
+		"limited_tasks": []string{"other", oddTask}, "lane_slots": []int32{9, slots},
+	}
+	for _, q := range []*claimsql.Query{claimsql.LockLanes, claimsql.Skim} {
+		st := v.Statement(q, args)
+		_, err := tx.Exec(r.T.Context(), st.SQL, st.Args...)
+		require.NoError(r.T, err)
+	}
+}
+
 // skimsNewJob inserts a due job of oddTask, whose lanes have two slots, and reports whether a skim claims it.
 func skimsNewJob(r *harness.Rig, lane string) (claimed bool) {
 	ctx := r.T.Context()
@@ -23,17 +38,7 @@ func skimsNewJob(r *harness.Rig, lane string) (claimed bool) {
 	const insertSQL = `insert into rebase.jobs (task, lane, run_at) values ($1, $2, now()) returning id`
 	require.NoError(r.T, tx.QueryRow(ctx, insertSQL, oddTask, lane).Scan(&id))
 
-	v := claimsql.Variant{Options: claimsql.Options{Limits: true, DueIndex: true, ClaimsOf: true, LaneSlots: true}}
-	args := pg.Args{
-		"token": 77, "worker": "w", "lease": "1 minute", "starts": true, "tasks": []string{oddTask}, "most_read": 10, "age": "1 day",
-		"room": 10, "narrow_tasks": []string{}, "narrow_rooms": []int32{},
-		"limited_tasks": []string{"other", oddTask}, "lane_slots": []int32{9, 2},
-	}
-	for _, q := range []*claimsql.Query{claimsql.LockLanes, claimsql.Skim} {
-		st := v.Statement(q, args)
-		_, err := tx.Exec(ctx, st.SQL, st.Args...)
-		require.NoError(r.T, err)
-	}
+	skimLanes(r, tx, 2)
 	const countedSQL = `select $1 = any(ids) and $2 = any(tasks) and $3 = any(lanes) from rebase.claims union all select false limit 1`
 	require.NoError(r.T, tx.QueryRow(ctx, countedSQL, id, oddTask, lane).Scan(&claimed))
 	return claimed
@@ -80,4 +85,27 @@ func TestASkimLeavesTheLanesOfATaskWhileAnotherWorkerCounts(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, skimsNewJob(r, "x"))
 	require.True(t, skimsNewJob(r, ""))
+}
+
+// Under an old snapshot, each read of a lane passes its dead entries.
+func TestASkimReadsALaneOnceHoweverManyOfItsJobsAreDue(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	scans := func(jobs int) int {
+		ctx := t.Context()
+		tx := r.Begin(pgx.TxOptions{})
+		defer func() { require.NoError(t, tx.Rollback(ctx)) }()
+		_, err := tx.Exec(ctx, pg.WorkerSettings, "60000")
+		require.NoError(t, err)
+		_, err = tx.Exec(ctx, `insert into rebase.jobs (task, lane, run_at) select $1, 'x', now() from generate_series(1, $2)`, oddTask, jobs)
+		require.NoError(t, err)
+		const scansSQL = `select pg_stat_get_xact_numscans('rebase.jobs_unfinished'::regclass), (select count(*) from rebase.claims)`
+		var before, after, claims int
+		require.NoError(t, tx.QueryRow(ctx, scansSQL).Scan(&before, &claims))
+		skimLanes(r, tx, 30)
+		require.NoError(t, tx.QueryRow(ctx, scansSQL).Scan(&after, &claims))
+		require.Equal(t, 1, claims)
+		return after - before
+	}
+	require.Equal(t, scans(1), scans(20))
 }

@@ -37,45 +37,37 @@ func TestASkimGetsTheSlotsOfLanesAndNoRoomForATaskWithARate(t *testing.T) {
 // No wake-up follows the end of a job, so no other worker knows that its slot is free.
 func TestTheEndOfAJobOutsideTheShiftCostsOneSkim(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1}).doze().ranked(0).beat()
+	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1}, &dispatch.Task{Name: "b"}).doze().ranked(0).beat()
 	f.skims(planner.Seen{Task: "a", Lane: "x", Claimed: true})
 	f.pass(planner.Shift)
 	f.succeeds()
 	s := f.skims()
+	require.Equal(t, []string{"a"}, s.Tasks)
 	require.True(t, s.FromHeads)
 	require.Equal(t, []planner.Ask{{Task: "a", Jobs: 1}}, s.LaneSlots)
 	require.Greater(t, f.waits(), planner.Shift)
 }
 
-// Under an old snapshot, a count passes the dead entries of all jobs that its lane has had since.
-func TestBeatsDoNotCountLanesWhileSkimsFromTheHeadsAreSlow(t *testing.T) {
+// Under an old snapshot, the read passes the dead entries of all jobs that its lane has had since.
+func TestSlowReadsOfLanesGetAHundredthOfTheTime(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1}, &dispatch.Task{Name: "b"}).doze().beat()
-	f.skims()
-	for range 3 {
-		require.NotEmpty(t, f.beatsFromHeads(20*ms).LaneSlots, "a few slow skims may have met a busy machine")
-	}
-	s := f.beatsFromHeads(0)
-	require.Empty(t, s.LaneSlots)
-	require.Equal(t, []planner.Ask{{Task: "a"}}, s.Narrow)
-	require.NotEmpty(t, f.beatsFromHeads(0).LaneSlots)
-}
-
-// beatsFromHeads lets quick beats pass until one starts at the heads, and lets that one take the given time.
-func (f *fixture) beatsFromHeads(took time.Duration) *planner.Skim {
-	for {
-		f.pass(f.waits())
+	f := newFixture(t, &dispatch.Task{Name: "a", LaneLimit: 1}).doze()
+	skim := func(took time.Duration) *planner.Skim {
+		f.Notified("a", f.now)
 		s := next[*planner.Skim](f)
 		f.answer(&s.Reads)
-		s.Seen = []planner.Seen{taken("b")} // otherwise the worker would stop beating
-		if s.FromHeads {
-			f.pass(took)
-		}
+		s.LanesTook = took
 		f.Skimmed(s, f.now)
-		if s.FromHeads {
-			return s
-		}
+		return s
 	}
+	skim(ms)
+	require.NotEmpty(t, skim(50*ms).LaneSlots)
+	f.pass(5*sec - 1)
+	s := skim(0)
+	require.Empty(t, s.LaneSlots)
+	require.Equal(t, []planner.Ask{{Task: "a"}}, s.Narrow)
+	f.pass(1)
+	require.NotEmpty(t, skim(0).LaneSlots)
 }
 
 func TestABeatStartsAJobInALaneThatWasFullUntilAnotherWorkerEmptiedIt(t *testing.T) {
