@@ -85,7 +85,7 @@ func (q *Queue) lacks(f *schema.Feature) error { return (*SchemaError)(f.Err(q.p
 
 // unmigrated makes err also match *SchemaError if the schema lacks a table that the call needs.
 func (q *Queue) unmigrated(err error) error {
-	if f := insert.MissingFeature(err); f != nil {
+	if f := schema.FeatureOf(q.pool.Schema, err); f != nil {
 		return fmt.Errorf("%w: %w", q.lacks(f), err)
 	}
 	return err

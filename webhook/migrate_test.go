@@ -89,3 +89,18 @@ func TestMigrateSaysWhatToDoIfATableIsMissing(t *testing.T) {
 		require.NoError(t, s.Migrate(t.Context()))
 	}
 }
+
+func TestTheErrorOfAUsersTriggerDoesNotRecommendMigrate(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.Empty(t)
+	s := storeOn(pool, newSealer(t, 'k'))
+	require.ErrorContains(t, s.Delete(t.Context(), "e"), "PGStore.Migrate")
+	require.NoError(t, s.Migrate(t.Context()))
+	_, err := pool.Exec(t.Context(), `
+		create function audit() returns trigger language plpgsql as 'begin perform from public.audit_log; return null; end';
+		create trigger audit after delete on rebase.webhook_endpoints for each statement execute function audit()`)
+	require.NoError(t, err)
+	err = s.Delete(t.Context(), "e")
+	require.ErrorContains(t, err, "public.audit_log")
+	require.NotContains(t, err.Error(), "Migrate")
+}

@@ -2,9 +2,13 @@ package schema
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -94,11 +98,34 @@ func (a Access) Allows(f *Feature) bool {
 // Lacking returns the features that a worker with this access cannot use.
 func (a Access) Lacking() []*Feature { return slices.DeleteFunc(slices.Clone(declared), a.Allows) }
 
-// FeatureOf returns the oldest feature with a table that the text of an error names, or nil.
-func FeatureOf(err error) *Feature {
-	for _, f := range declared {
-		if slices.ContainsFunc(f.tables, func(t Table) bool { return strings.Contains(err.Error(), "."+string(t)) }) {
-			return f
+// qualifiedName matches a name in a message of the server. Quotation marks and spaces depend on its language.
+var qualifiedName = regexp.MustCompile(`\w+(\.\w+)*`)
+
+// FeatureOf returns the oldest feature with the table or the column that a statement of the queue has not found, or
+// nil. It serves calls on the pool, which have no transaction to protect, and so save the query of the catalog.
+func FeatureOf(s pg.Schema, err error) *Feature {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok {
+		return nil
+	}
+	names := qualifiedName.FindAllString(pgErr.Message, -1)
+	namesTable := func(t Table) bool { return slices.Contains(names, s.Name()+"."+string(t)) }
+	namesColumn := func(column string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return name == column || strings.HasSuffix(name, "."+column) })
+	}
+	switch pg.StatementState(err) {
+	case "42P01": // undefined_table
+		for _, f := range declared {
+			if slices.ContainsFunc(f.tables, namesTable) {
+				return f
+			}
+		}
+	case "42703": // undefined_column
+		if namesColumn(string(AnyOutcome)) {
+			return ForAnyOutcome
+		}
+		if namesColumn("detailed") { // it comes with rebase.details
+			return ForDetails
 		}
 	}
 	return nil

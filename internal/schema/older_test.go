@@ -4,12 +4,16 @@ package schema_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -61,4 +65,58 @@ func TestACallThatAnOlderSchemaCannotStoreReturnsASchemaError(t *testing.T) {
 	err := r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Slots: 1})
 	r.RequireSchemaError(err)
 	harness.RequireState(t, err, "42P01")
+}
+
+func TestTheErrorOfAUsersTriggerIsNotASchemaError(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("t", nil)
+	r.Exec(`create function audit() returns trigger language plpgsql as 'begin return null; end';
+		create trigger audit after insert on rebase.jobs for each statement execute function audit();
+		create trigger audit after insert on rebase.limits for each statement execute function audit();
+		create trigger audit after insert on rebase.steps for each statement execute function audit();
+		create trigger audit after delete on rebase.subscriptions for each statement execute function audit()`)
+	for statement, state := range map[string]string{
+		"perform from public.activity_log":  "42P01",
+		"perform from public.subscriptions": "42P01",
+		"perform from rebase.steps_log":     "42P01",
+		"perform detailed":                  "42703",
+		"perform any_outcome":               "42703",
+		"perform log_change()":              "42883",
+		"perform audit.log_change()":        "3F000",
+	} {
+		r.Exec(`create or replace function audit() returns trigger language plpgsql as 'begin ` + statement + `; return null; end'`)
+		_, enqueue := r.Q.Enqueue(t.Context(), "t", nil, nil)
+		for call, err := range map[string]error{
+			"Enqueue":     enqueue,
+			"SetLimits":   r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Slots: 1}),
+			"Unsubscribe": r.Q.Unsubscribe(t.Context(), "event", "t"),
+			"Send":        rebase.Signal[int]("go").Send(t.Context(), r.Q, id, 1),
+		} {
+			harness.RequireState(t, err, state)
+			require.NotErrorAs(t, err, new(*rebase.SchemaError), "%s: %s", call, statement)
+		}
+	}
+}
+
+func TestAMissingFeatureIsFoundByItsWholeNameInEachLanguageAndSchema(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		schema, code, message string
+		want                  *schema.Feature
+	}{
+		{"rebase", "42P01", `relation "rebase.keys" does not exist`, schema.ForReplacements},
+		{"mail", "42P01", `Relation »mail.limits« existiert nicht`, schema.ForLimits},
+		{"mail", "42P01", `la relation « mail.conditions » n'existe pas`, schema.ForConditions},
+		{"detailed", "42P01", `relation "detailed.subscriptions" does not exist`, schema.ForTopics},
+		{"rebase", "42703", `列j.detailedは存在しません`, schema.ForDetails},
+		{"rebase", "42703", `column "any_outcome" of relation "conditions" does not exist`, schema.ForAnyOutcome},
+		{"rebase", "42P01", `relation "rebase.jobs" does not exist`, nil},
+		{"rebase", "42P01", `relation "rebase.activity_log" does not exist`, nil},
+		{"mail", "42P01", `relation "email.keys" does not exist`, nil},
+	} {
+		s, _ := pg.NewSchema(c.schema)
+		err := fmt.Errorf("task user.activity: %w", &pgconn.PgError{Code: c.code, Message: c.message})
+		require.Same(t, c.want, schema.FeatureOf(s, err), c.message)
+	}
 }

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -103,13 +101,11 @@ func (e *Endpoints) Enable(ctx context.Context, id string) (found bool, err erro
 
 // advise adds the next step if the table or a column does not exist, because Queue.Migrate does not create them.
 func advise(err error) error {
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
-		switch pgErr.Code {
-		case "42P01": // undefined_table
-			return fmt.Errorf("the table is missing; call PGStore.Migrate: %w", err)
-		case "42703": // undefined_column
-			return fmt.Errorf("a column is missing; call PGStore.Migrate: %w", err)
-		}
+	switch pg.StatementState(err) {
+	case "42P01": // undefined_table
+		return fmt.Errorf("the table is missing; call PGStore.Migrate: %w", err)
+	case "42703": // undefined_column
+		return fmt.Errorf("a column is missing; call PGStore.Migrate: %w", err)
 	}
 	return err
 }

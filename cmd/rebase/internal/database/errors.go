@@ -51,7 +51,7 @@ func (e *MigrateError) Unwrap() error { return e.Err }
 
 // LacksSchema reports whether the database has no tables of rebase.
 func LacksSchema(err error) bool {
-	return slices.Contains([]string{"42P01", "3F000", "42883"}, pg.SQLState(err)) // undefined table, schema, function
+	return slices.Contains([]string{"42P01", "3F000", "42883"}, pg.StatementState(err)) // undefined table, schema, function
 }
 
 // Forbidden returns the server's message if the role lacks a privilege, and "" for any other error.
