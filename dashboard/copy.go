@@ -114,9 +114,11 @@ func (v *view) typed(field string) string {
 	return strings.ReplaceAll(v.r.PostFormValue(field), "\r\n", "\n")
 }
 
-func parseJSON(field, text string) (raw json.RawMessage, err error) {
-	if err := json.Unmarshal([]byte(text), &raw); err != nil {
+// parseJSON removes the indentation of a form, which can be many times as long as the value.
+func parseJSON(field, text string) (json.RawMessage, error) {
+	var compact bytes.Buffer
+	if err := json.Compact(&compact, []byte(text)); err != nil {
 		return nil, &rebase.PayloadError{Field: field, Reason: "it is not JSON: " + err.Error()}
 	}
-	return raw, nil
+	return compact.Bytes(), nil
 }

@@ -5,7 +5,9 @@ package dashboard_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
+	"html"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // declined makes job 1, a dead letter with a step, and job 2 behind it.
@@ -188,4 +191,33 @@ func TestAFormThatIsTooLongIsReadOnlyUpToTheLimitThatItsErrorNames(t *testing.T)
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	require.Contains(t, s.do(r).body, "10 MiB")
 	require.Equal(t, 1<<20-1, form.Len())
+}
+
+func TestAPayloadOfTheMaximumSizeCanBeCopied(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int{1000, 1 << 20} {
+		s := siteOn(t, harness.NewRigWith(t, pgtest.New(t), &rebase.Options{MaxPayload: limit}), ann())
+		open, end := strings.Repeat("[", 10)+"\"\u200b\"", strings.Repeat("]", 10)
+		raw := open + strings.Repeat(",1", (limit-len(open+end))/2) + end
+		id := harness.Itoa(harness.One(t)(s.Q.Enqueue(t.Context(), "import", json.RawMessage(raw), nil)))
+		page := httptest.NewRecorder()
+		s.ServeHTTP(page, httptest.NewRequest(http.MethodGet, prefix+"copy?id="+id, nil))
+		_, text, _ := strings.Cut(page.Body.String(), "<textarea")
+		_, text, _ = strings.Cut(text, ">")
+		text, _, _ = strings.Cut(text, "</textarea>")
+		typed := strings.ReplaceAll(html.UnescapeString(text), "\n", "\r\n")
+		require.Equal(t, http.StatusOK, s.post("copy?do=copy&id="+id, url.Values{"payload": {typed}}).code, limit)
+		require.Equal(t, 2, s.Count(`payload = (select payload from rebase.jobs where id = `+id+`)`))
+	}
+}
+
+func TestAnEditThatATriggerBreaksBlamesTheTriggerAndLeadsBackToTheJob(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := harness.Itoa(s.Enqueue("mail", nil))
+	s.Exec(`create function audit() returns trigger language plpgsql as 'begin perform from public.activity_log; return null; end';
+		create trigger audit after update on rebase.jobs for each statement execute function audit()`)
+	page := s.post("edit?do=edit&id="+id, url.Values{"start": {"1h"}})
+	require.Contains(t, page.body, `href="job?id=`+id+`"`)
+	require.Equal(t, "Nothing was changed: the database has rejected the action", page.heading())
 }

@@ -22,7 +22,7 @@ import (
 // LeastSize returns a lower bound of the length of the result of Encode. If fits is false, Encode rejects v.
 func LeastSize(v any, limit int) (size int, fits bool) {
 	if raw, ok := v.(json.RawMessage); ok {
-		return len(raw), len(raw) <= sizeLimit(limit)
+		return len(raw), countedSize(raw, 0, limit) <= int64(sizeLimit(limit))
 	}
 	m := measure{limit: sizeLimit(limit), levels: maxNesting}
 	m.untyped(v, 0)

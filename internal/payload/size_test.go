@@ -100,3 +100,27 @@ func BenchmarkMeasure(b *testing.B) {
 		}
 	})
 }
+
+func TestWhiteSpaceAndEscapesThatJSONBDropsDoNotCount(t *testing.T) {
+	t.Parallel()
+	for text, size := range map[string]int{
+		`{"a": [1, 2]}`:               len(`{"a":[1,2]}`),
+		"[\r\n\t1,\r\n\t2]\n":         len(`[1,2]`),
+		`["a, b", "\", \\", 1]`:       len(`["a, b","\", \\",1]`),
+		`"\u003c\u00e9\u2028"`:        len("\"<é\u2028\""),
+		`"\ud83d\ude00"`:              len(`"😀"`),
+		`"\u0001\u0022\u005c"`:        len(`"\u0001\"\\"`),
+		`"\\u003c"`:                   len(`"\\u003c"`),
+		`[1e5, 1e5]`:                  len(`[100000,100000]`),
+		strings.Repeat(" ", 59) + "1": 10, // a text is not read if it has more than six times the limit
+	} {
+		raw := json.RawMessage(text)
+		got, reason := payload.Encode(raw, size)
+		require.Empty(t, reason, text)
+		require.Equal(t, text, string(got))
+		_, fits := payload.LeastSize(raw, size)
+		require.True(t, fits, text)
+		_, reason = payload.Encode(raw, size-1)
+		require.Contains(t, reason, "over the limit", text)
+	}
+}

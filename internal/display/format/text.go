@@ -114,8 +114,18 @@ func Indent(raw json.RawMessage) string {
 	return b.String()
 }
 
+// maxIndented is the maximum size of an indented text in a form. The indentation of a large value could exceed the
+// limit of the request that sends it back.
+const maxIndented = 1 << 20
+
 // Editable formats a JSON text for a form.
-func Editable(raw json.RawMessage) string { return VisibleJSON(Indent(raw)) }
+func Editable(raw json.RawMessage) string {
+	text := Indent(raw)
+	if len(text) > maxIndented {
+		text = string(raw)
+	}
+	return VisibleJSON(text)
+}
 
 // VisibleJSON returns a JSON text with the same value that contains no character that Visible would change.
 func VisibleJSON(text string) string {
