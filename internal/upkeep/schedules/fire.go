@@ -77,14 +77,22 @@ limit 1`
 // missed. The statement skips locked schedules, so that they delay no others. With NoOverlap, the job gets its id here,
 // so that the schedule's row can contain it. The comparison with now() repeats dueSQL, in case the clock was set back
 // since. "offset 0" keeps the planner from reading a whole table into a hash, instead of using its primary key.
-const fireSQL = `
+//
+// Without NoOverlap, last_job is reserved for RunOnStart. After the option was switched on, the statement therefore
+// finds the job of the last slot by its key, which relies on jobs_key, and stores it in last_job.
+var fireSQL = `
 with u as (
   select *
   from rows from (unnest($1::text[]), unnest($2::bigint[]), unnest($3::timestamptz[]), unnest($4::timestamptz[]), unnest($5::bigint[]), unnest($6::timestamptz[]))
     as u (id, version, seen, next_slot, missed, last_slot)
 ), free as materialized (
   select s.id, u.next_slot, u.missed, u.last_slot,
-    s.no_overlap and exists (select from rebase.jobs j where j.id = s.last_job and j.finished_at is null offset 0) as overlaps
+    case when s.no_overlap then coalesce(
+      (select j.id from rebase.jobs j where j.id = s.last_job and j.finished_at is null offset 0),
+      (select j.id from rebase.jobs j
+      where j.task = s.task and j.key_hash = ` + keyHashSQL(slotKeySQL("s.id", "s.last_slot")) + `
+      and j.finished_at is null and j.key_hash is not null offset 0)
+    ) end as unfinished
   from u
   join rebase.schedules s on s.id = u.id and s.version = u.version and s.next_run_at = u.seen
   where s.next_run_at <= now() and not s.paused
@@ -94,17 +102,19 @@ with u as (
   set next_slot = u.next_slot,
     next_run_at = u.next_slot + s.run_offset,
     ahead = greatest(u.next_slot + s.run_offset - now(), '0'),
-    missed = s.missed + u.missed + u.overlaps::int,
-    last_slot = case when u.overlaps then s.last_slot else greatest(s.last_slot, u.last_slot) end,
+    missed = s.missed + u.missed + (u.unfinished is not null)::int,
+    last_slot = case when u.unfinished is not null then s.last_slot else greatest(s.last_slot, u.last_slot) end,
     last_job = case
-      when s.no_overlap and not u.overlaps and u.last_slot is not null
+      when u.unfinished is not null then u.unfinished
+      when s.no_overlap and u.last_slot is not null
         and not exists (select from rebase.schedule_slots k where k.schedule_id = s.id and k.slot = u.last_slot offset 0)
       then nextval('rebase.jobs_id_seq'::regclass)
       else s.last_job
     end
   from free u
   where s.id = u.id
-  returning s.id, s.task, s.lane, s.payload, s.meta, s.max_attempts, s.zone, u.overlaps, case when s.no_overlap then s.last_job end as job
+  returning s.id, s.task, s.lane, s.payload, s.meta, s.max_attempts, s.zone, u.unfinished is not null as overlaps,
+    case when s.no_overlap then s.last_job end as job
 ), slot as (
   insert into rebase.schedule_slots (schedule_id, slot)
   select v.id, v.slot
@@ -115,9 +125,9 @@ with u as (
   returning schedule_id, slot
 ), made as (
   insert into rebase.jobs as j (id, task, lane, payload, meta, max_attempts, slot, slot_zone, idempotency_key, key_hash)
-  select coalesce(m.job, nextval('rebase.jobs_id_seq'::regclass)), m.task, m.lane, m.payload, m.meta, m.max_attempts, k.slot, m.zone, k.key, substring(sha256(convert_to(k.key, 'UTF8')) from 1 for 16)
+  select coalesce(m.job, nextval('rebase.jobs_id_seq'::regclass)), m.task, m.lane, m.payload, m.meta, m.max_attempts, k.slot, m.zone, k.key, ` + keyHashSQL("k.key") + `
   from (
-    select slot.schedule_id, slot.slot, slot.schedule_id || '@' || to_char(slot.slot at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"') as key
+    select slot.schedule_id, slot.slot, ` + slotKeySQL("slot.schedule_id", "slot.slot") + ` as key
     from slot
   ) k
   join moved m on m.id = k.schedule_id
@@ -129,6 +139,16 @@ with u as (
   from (select made.task from made group by made.task) t
 )
 select (select count(*) from moved), (select count(*) from made), (select count(asked.answer) from asked)`
+
+// slotKeySQL returns the idempotency key of the job of a slot.
+func slotKeySQL(id, slot string) string {
+	return id + ` || '@' || to_char(` + slot + ` at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS"Z"')`
+}
+
+// keyHashSQL is insert.KeyHash in SQL.
+func keyHashSQL(key string) string {
+	return `substring(sha256(convert_to(` + key + `, 'UTF8')) from 1 for 16)`
+}
 
 // pruneSlotsSQL relies on schedule_slots_fired.
 const pruneSlotsSQL = `

@@ -6,6 +6,7 @@
 package schedules
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
@@ -66,6 +67,17 @@ type expression interface {
 	Count(after, until time.Time, loc *time.Location, limit int) (n int, last time.Time)
 }
 
+// trim removes the white space around an expression or a zone that was pasted, or read from a file. It must not be
+// stored, because older workers would stop the schedule. They accept blanks and tabs around an expression, and store
+// them. Such an expression stays as it is, or old and new workers would overwrite each other's text. A value of only
+// white space remains an error.
+func (s *Spec) trim() {
+	if bare := strings.TrimSpace(s.Cron); bare != strings.Trim(s.Cron, " \t") {
+		s.Cron = cmp.Or(bare, s.Cron)
+	}
+	s.Zone = cmp.Or(strings.TrimSpace(s.Zone), s.Zone)
+}
+
 // parse returns the expression of a schedule, or the field that is not valid and the reason.
 func (s *Spec) parse() (expr expression, field, reason string) {
 	if s.Every != 0 {
@@ -103,6 +115,7 @@ func Plan(s Spec, maxPayload int) (*Planned, error) {
 	fail := func(field, reason string) (*Planned, error) {
 		return nil, &Error{ID: payload.Storable(s.ID, 100), Field: field, Reason: reason}
 	}
+	s.trim()
 	p := &Planned{Spec: s}
 	if s.ID == "" || payload.CheckText(s.ID, 200) != "" {
 		return fail("id", fmt.Sprintf("%q is not a text of 1 to 200 bytes", payload.Storable(s.ID, 100)))

@@ -276,3 +276,45 @@ func TestScheduleThatIsNotFarAwayIsLeftAlone(t *testing.T) {
 	duty(r, firer(r))
 	require.Equal(t, before, harness.Ask[string](r, `select string_agg(s::text, ';' order by id) from rebase.schedules s`))
 }
+
+func TestNoOverlapThatIsSwitchedOnDuringARunSkipsTheNextSlot(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := rebase.Schedule{ID: "s", Cron: "@daily", Task: "report"}
+	set(r, s)
+	slotOf(r, "s", 3)
+	r.Fired()
+	id := harness.Ask[int64](r, `select id from rebase.jobs`)
+	r.Claimed(id)
+
+	s.NoOverlap = true
+	set(r, s)
+	slotOf(r, "s", 2)
+	r.Fired()
+	require.Equal(t, 1, r.Jobs())
+	require.EqualValues(t, 1, state(r, "s").Missed)
+	require.Equal(t, id, harness.Ask[int64](r, `select last_job from rebase.schedules`), "the verdict and older workers read this column")
+
+	r.Ended(id, rebase.StatusSucceeded)
+	slotOf(r, "s", 1)
+	r.Fired()
+	require.Equal(t, 2, r.Jobs())
+}
+
+// Older workers stop a schedule whose stored expression has a line ending, and store one with blanks as it is.
+func TestLineEndingsAroundAnExpressionAndAZoneAreNotStored(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for pasted, stored := range map[string]string{
+		"0 6 * * *\n": "0 6 * * *", "\r\n 0 6 * * * \r\n": "0 6 * * *", "@daily\u00a0": "@daily", " 0 6 * * *\t": " 0 6 * * *\t",
+	} {
+		set(r, rebase.Schedule{ID: "s", Cron: pasted, Zone: " Europe/Paris\r\n", Task: "report"})
+		require.Equal(t, stored, state(r, "s").Cron)
+		require.Equal(t, "Europe/Paris", state(r, "s").Zone)
+	}
+	for _, s := range []rebase.Schedule{{Cron: "\n"}, {Cron: "0 6\n* * *"}, {Cron: "@daily", Zone: "\n"}} {
+		s.ID = "s"
+		s.Task = "report"
+		require.ErrorAs(t, r.Q.SetSchedule(t.Context(), s), new(*rebase.ScheduleError), "%q %q", s.Cron, s.Zone)
+	}
+}

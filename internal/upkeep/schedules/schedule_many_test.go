@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -167,6 +168,27 @@ func TestLookAtTenThousandSchedulesCostsWhatIsDue(t *testing.T) {
 		}
 	}
 	require.Contains(t, explainSchedules(t, r, "dueSQL", `'{}', 100, '{}'`).Text(0), "schedules_next")
+}
+
+func TestNoOverlapFindsTheJobOfTheLastSlotWithoutReadingTheBacklog(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.Exec(`alter table rebase.jobs set (autovacuum_enabled = off)`)
+	r.Exec(`insert into rebase.jobs (task, idempotency_key, key_hash)
+		select 'report', i, substring(sha256(i::text::bytea) from 1 for 16) from generate_series(1, 5000) i`)
+	r.Exec(`insert into rebase.schedules (id, task, cron, zone, no_overlap, last_slot, next_slot, next_run_at)
+		values ('s', 'report', '@daily', 'UTC', true, '2020-01-01Z', '2020-01-02Z', '2020-01-02Z')`)
+	for _, analysed := range []bool{false, true} {
+		if analysed {
+			r.Exec(`analyze rebase.jobs`)
+		}
+		plan := explainSchedules(t, r, "fireSQL", `'{s}', '{1}', '{2020-01-02Z}', '{2020-01-03Z}', '{0}', '{2020-01-02Z}', '{s}', '{2020-01-02Z}', 2`)
+		byKey := false
+		plan.Walk(func(n *harness.PlanNode) {
+			byKey = byKey || n.Index == "jobs_key" && strings.Contains(n.Cond, "key_hash")
+		})
+		require.True(t, byKey, plan.Text(0))
+	}
 }
 
 // explainSchedules runs a statement as a worker does, and takes it back.

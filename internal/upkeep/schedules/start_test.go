@@ -139,3 +139,19 @@ func TestAnInvalidTypedSchedulePanics(t *testing.T) {
 	}
 	require.NotPanics(t, func() { report.Schedule(w, minutely("s"), 1) }, "a schedule may name its own task")
 }
+
+func TestWithoutNoOverlapAStartIgnoresThePendingJobOfASlot(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := minutely("s")
+	f := firer(r, s)
+	duty(r, f)
+	r.Due("s", 1)
+	duty(r, f)
+	require.Positive(t, r.Count(`slot is not null`))
+	s.RunOnStart = true
+	for range 2 {
+		duty(r, firer(r, s))
+		require.Equal(t, 1, r.Count(`slot is null`))
+	}
+}
