@@ -4,12 +4,19 @@ package dashboard_test
 
 import (
 	"context"
+	"html"
+	"net/http"
+	"net/url"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/dashboard"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -41,5 +48,66 @@ func TestASearchInPayloadsStatesThatItMissesTheBodiesOfWebhooks(t *testing.T) {
 	s.Enqueue("mail", nil)
 	for query, want := range map[string]bool{"payload=A-4711": true, "payload=x&task=webhook-delivery": true, "payload=x&task=mail": false, "error=x": false} {
 		require.Equal(t, want, strings.Contains(s.get("jobs?"+query).text(), "does not see the bodies of webhooks"), query)
+	}
+}
+
+// submitted returns the values that a browser sends for the filter form of a page.
+func submitted(page answer) url.Values {
+	_, form, _ := strings.Cut(page.body, `<form class="filter"`)
+	form, _, _ = strings.Cut(form, "</form>")
+	values := url.Values{}
+	field := regexp.MustCompile(`<input [^>]*?name="([^"]+)"[^>]* value="([^"]+)"|<select name="([^"]+)">.*?value="([^"]+)" selected`)
+	for _, m := range field.FindAllStringSubmatch(form, -1) {
+		values.Add(m[1]+m[3], html.UnescapeString(m[2]+m[4]))
+	}
+	return values
+}
+
+func TestTheFilterFormKeepsEachConditionOfTheAddress(t *testing.T) {
+	t.Parallel()
+	for _, user := range []*dashboard.Options{ann(), nil} {
+		s := newSite(t, user)
+		for _, status := range []string{"pending", "failed"} {
+			q := url.Values{}
+			for _, c := range selection.Fields {
+				q.Set(c.Param, "7")
+				if _, isTime := c.In(new(rebase.Filter)).(*time.Time); isTime {
+					q.Set(c.Param, "7d")
+				}
+			}
+			q["id"] = []string{"7 8", "9"}
+			q.Set("status", status)
+			q.Set("meta", "a=b")
+			q.Set("waits", "signal")
+			if status == "pending" {
+				q.Set("state", "ready")
+			} else {
+				q.Del("waits")
+				q.Del("signal")
+				q.Del("unreceived")
+			}
+			if user == nil {
+				q.Del("payload")
+			}
+			page := s.get("jobs?" + q.Encode())
+			require.Equal(t, http.StatusOK, page.code, page.text())
+			require.Equal(t, q, submitted(page))
+		}
+	}
+}
+
+func TestWhiteSpaceAroundIDsAndWordsIsIgnoredButIsPartOfAName(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := harness.Itoa(s.Enqueue("mail", nil))
+	for _, query := range []string{"id=+" + id + "%0D%0A", "id=" + id + "%0A999", "family=" + id + "%0A", "status=pending%0D%0A&state=+ready"} {
+		require.Regexp(t, `^1 (\w+ )?job`, s.get("jobs?"+query).heading(), query)
+	}
+	for _, query := range []string{"parent=" + id + "+", "waits=signal%0A", "task=mail+", "lane=+"} {
+		require.Regexp(t, `^No `, s.get("jobs?"+query).heading(), query)
+	}
+	require.Equal(t, http.StatusOK, s.get("job?id="+id+"%0D%0A").code)
+	for _, query := range []string{"id=+", "parent=%0A", "status=+"} {
+		require.Equal(t, http.StatusBadRequest, s.get("jobs?"+query).code, "%s must not select every job", query)
 	}
 }

@@ -68,6 +68,7 @@ var otherOrigin = message(http.StatusForbidden, "Nothing was changed: the reques
 
 func (b *board) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	v := &view{board: b, r: r, Reader: b.reader, Screen: strings.TrimPrefix(r.URL.Path, "/"), Query: r.URL.Query()}
+	selection.Trim(v.Query)
 	if b.origins.Check(r) != nil {
 		v.page = otherOrigin
 		v.write(w)

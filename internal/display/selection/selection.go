@@ -33,6 +33,17 @@ func Of(q url.Values) url.Values {
 	return s
 }
 
+// Trim removes the white space around the ids and the fixed words of a query, which may have been pasted. In a name or
+// in a text to search for, white space has a meaning. A value of only white space remains an error: an empty one would
+// select more jobs.
+func Trim(q url.Values) {
+	for _, name := range []string{"id", "parent", "family", "status", "state", "waits", "cursor"} {
+		for i, value := range q[name] {
+			q[name][i] = cmp.Or(strings.Join(strings.Fields(value), " "), value)
+		}
+	}
+}
+
 // A Selection is a filter with options that only Search and ToIDs apply.
 type Selection struct {
 	rebase.Filter
