@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -143,7 +142,11 @@ func (c *Cluster) admit(ctx context.Context, m member, members []member, roster 
 	if err := c.copySubscriptions(ctx, m.Pool); err != nil {
 		return fmt.Errorf("copy the subscriptions: %w", err)
 	}
-	if err := cmp.Or(strike(ctx, c.home.Pool, m.address, namesOf(members)), enter(ctx, c.home.Pool, m)); err != nil {
+	// The entry comes last, because the next call skips a node that has one.
+	if err := strike(ctx, c.home.Pool, m.address, namesOf(members)); err != nil {
+		return fmt.Errorf("delete its former name from rebase_cluster.nodes: %w", err)
+	}
+	if err := enter(ctx, c.home.Pool, m); err != nil {
 		return fmt.Errorf("enter it in rebase_cluster.nodes: %w", err)
 	}
 	return nil

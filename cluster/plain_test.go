@@ -358,3 +358,16 @@ func TestAFailedConnectToAnotherNodeUsesNoAttempt(t *testing.T) {
 		require.Equal(t, want, a.Job(id).Status)
 	}
 }
+
+func TestMigrateRemovesTheFormerNameOfANodeAfterAFailure(t *testing.T) {
+	t.Parallel()
+	a, b := harness.NewRig(t), harness.NewRig(t)
+	require.NoError(t, plain("", a, b).Migrate(t.Context()))
+	a.Exec(`create function refuse() returns trigger language plpgsql as 'begin raise exception ''no''; end';
+		create trigger refuse before delete on rebase_cluster.nodes for each row execute function refuse()`)
+	renamed := cluster.New([]*cluster.Node{{Name: "a", Pool: a.Pool}, {Name: "new", Pool: b.Pool}}, nil)
+	require.Error(t, renamed.Migrate(t.Context()))
+	a.Exec(`drop trigger refuse on rebase_cluster.nodes`)
+	require.NoError(t, renamed.Migrate(t.Context()))
+	require.Equal(t, []string{"a", "new"}, harness.List[string](a, `select name from rebase_cluster.nodes order by name`))
+}
