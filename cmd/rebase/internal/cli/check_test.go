@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -46,7 +47,7 @@ func TestMigrateNamesTheRoleThatMayReplaceAFunction(t *testing.T) {
 	require.Equal(t, "the schema is at version 26; another role must apply migration 27\n", d.ok("migrate", "--database-url", address))
 	require.Regexp(t, `the role `+role+` may not replace the function rebase.apply_keys; migrate as a superuser, or as the role \S+ \(`,
 		d.run("migrate", "--database-url", address).err)
-	require.Equal(t, "ok: the schema is at version 26, and a worker can run as this role\n", d.ok("check"))
+	require.Contains(t, d.ok("check"), "ok: the schema is at version 26, and a worker can run as this role\nwarning: migration 27 is missing")
 	require.Contains(t, d.ok("migrate"), "updated the schema from version 26")
 }
 
@@ -58,4 +59,27 @@ func TestCheckFailsIfTheSequenceOfIDsIsBehindTheTable(t *testing.T) {
 	require.Contains(t, problem, "jobs_id_seq is behind")
 	d.exec(repair)
 	require.NotContains(t, d.ok("check"), "warning")
+}
+
+func TestCheckNamesTheMissingMigrationsAndSucceeds(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.exec(`delete from rebase.migrations where version = $1`, newest)
+	want := fmt.Sprintf("migration %d is missing: run 'rebase migrate' as the schema's owner or a superuser", newest)
+	require.Contains(t, d.ok("check"), "\nwarning: "+want+"\n")
+	require.JSONEq(t, fmt.Sprintf(`{"ok": true, "version": %d, "warning": %q}`, newest-1, want), d.ok("check", "--json"))
+	d.exec(`delete from rebase.migrations where version >= 26`)
+	require.Contains(t, d.ok("check"), fmt.Sprintf("warning: migrations 26 to %d are missing", newest))
+	d.exec(`delete from rebase.migrations`)
+	require.NotContains(t, d.ok("check"), "missing", "a copy without rows has all objects")
+}
+
+func TestTheErrorOfAUsersTriggerIsNotBlamedOnTheSchema(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.exec(`create function audit() returns trigger language plpgsql as 'begin perform from public.audit_log; return null; end';
+		create trigger audit after insert on rebase.jobs for each statement execute function audit()`)
+	message := d.fails(1, "enqueue", "mail", "{}")
+	require.Contains(t, message, "public.audit_log")
+	require.NotContains(t, message, "migrate")
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestShowWithJSONPrintsWholeValues(t *testing.T) {
@@ -29,4 +32,24 @@ func TestShowWithJSONPrintsWholeValues(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(d.ok("show", "--json", fmt.Sprint(id))), &got))
 	require.Equal(t, want, got)
 	require.Contains(t, d.ok("show", fmt.Sprint(id)), "(500,002 bytes)")
+}
+
+func TestLineEndingsAroundValuesAreIgnoredButArePartOfAName(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	id := fmt.Sprint(d.enqueue("mail", nil))
+	d.enqueue("mail", nil)
+	var cursor string
+	for job, err := range d.q.Jobs(t.Context(), rebase.Filter{Limit: 1}) {
+		require.NoError(t, err)
+		cursor = job.Cursor()
+	}
+	for flag, value := range map[string]string{
+		"id": id, "family": id, "status": "pending", "waits-for": "signal", "limit": "1", "cursor": cursor,
+		"created-after": "1h", "created-before": "2100-01-01", "timeout": "1m", "database-url": pgtest.URL(t, d.pool),
+	} {
+		require.Equal(t, d.ok("list", "--json", "--"+flag, value), d.ok("list", "--json", "--"+flag, " "+value+"\r\n"), flag)
+	}
+	require.Empty(t, d.ok("list", "--json", "--task", "mail\r\n"))
+	d.fails(2, "list", "--waits-for", "\n")
 }

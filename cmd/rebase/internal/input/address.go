@@ -1,7 +1,9 @@
 package input
 
 import (
+	"cmp"
 	"strings"
+	"unicode"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -24,6 +26,8 @@ func Address(url string, env func(string) string) (*pgxpool.Config, error) {
 }
 
 func parseAddress(field, address string) (*pgxpool.Config, error) {
+	// A file of secrets or of variables often leaves a line ending. A blank at the end can belong to the last value.
+	address = cmp.Or(strings.TrimRight(strings.TrimLeftFunc(address, unicode.IsSpace), "\r\n"), address)
 	config, err := pgxpool.ParseConfig(address)
 	if err != nil || misread(address) {
 		return nil, &UsageError{field, "(not shown)", "can't be parsed as a URL of PostgreSQL or as key=value pairs. " +

@@ -45,7 +45,7 @@ func (f *Duration) String() string { return time.Duration(*f).String() }
 
 // Set parses the value.
 func (f *Duration) Set(s string) error {
-	d, err := time.ParseDuration(s)
+	d, err := time.ParseDuration(trimmed(s))
 	if err != nil {
 		d, err = notation.ParseDuration(s)
 	}

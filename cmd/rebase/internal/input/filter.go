@@ -77,6 +77,8 @@ func (f *Filter) Check() (err error) {
 			return &UsageError{"--" + name, fmt.Sprint(id), "want the number of a job"}
 		}
 	}
+	f.values.WaitsFor = trimmed(f.values.WaitsFor)
+	f.values.Cursor = trimmed(f.values.Cursor)
 	if f.values.WaitsFor != "" && !slices.Contains(listing.Kinds, f.values.WaitsFor) {
 		return &UsageError{"--waits-for", f.values.WaitsFor, "want one of " + strings.Join(listing.Kinds, ", ")}
 	}

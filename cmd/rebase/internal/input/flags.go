@@ -1,6 +1,7 @@
 package input
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -18,6 +19,10 @@ import (
 
 // WantTime describes the input of notation.ParseTime.
 const WantTime = "want a time with its zone, such as 2026-03-01T12:00:00Z or '2026-03-01 12:00+01', or a date such as 2026-03-01 (UTC)"
+
+// trimmed removes the white space around a value that is not a name. A value of only white space remains an error,
+// because an empty one would be ignored.
+func trimmed(s string) string { return cmp.Or(strings.TrimSpace(s), s) }
 
 // ParseStatuses replaces each status with the spelling of the library. It does not check them.
 func ParseStatuses(list []string) {
