@@ -40,7 +40,7 @@ func TestLineEndingsAroundValuesAreIgnoredButArePartOfAName(t *testing.T) {
 	id := fmt.Sprint(d.enqueue("mail", nil))
 	d.enqueue("mail", nil)
 	var cursor string
-	for job, err := range d.q.Jobs(t.Context(), rebase.Filter{Limit: 1}) {
+	for job, err := range d.q.Jobs(t.Context(), rebase.Filter{Status: rebase.StatusPending, Limit: 1}) {
 		require.NoError(t, err)
 		cursor = job.Cursor()
 	}
@@ -48,7 +48,8 @@ func TestLineEndingsAroundValuesAreIgnoredButArePartOfAName(t *testing.T) {
 		"id": id, "family": id, "status": "pending", "waits-for": "signal", "limit": "1", "cursor": cursor,
 		"created-after": "1h", "created-before": "2100-01-01", "timeout": "1m", "database-url": pgtest.URL(t, d.pool),
 	} {
-		require.Equal(t, d.ok("list", "--json", "--"+flag, value), d.ok("list", "--json", "--"+flag, " "+value+"\r\n"), flag)
+		list := func(text string) string { return d.ok("list", "--json", "--status", "pending", "--"+flag, text) }
+		require.Equal(t, list(value), list(" "+value+"\r\n"), flag)
 	}
 	require.Empty(t, d.ok("list", "--json", "--task", "mail\r\n"))
 	d.fails(2, "list", "--waits-for", "\n")
