@@ -58,10 +58,10 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 // this order.
 //
 // Of the selected jobs with one idempotency key, a call takes only the job with the smallest id. The others stay, and
-// so do the selected jobs that would wait for them. Call Redrive again when that job has ended. If jobs have keys,
-// Redrive reads the whole selection even with a limit. If that takes more than half of the time until the deadline of
-// ctx, Redrive logs a warning, and takes the jobs of a key in the order in which they ended. It does not check
-// whether a newer job with the key has succeeded.
+// so do the selected jobs that would wait for them. Call Redrive again when that job has ended. If jobs have keys, the
+// database searches the whole selection for older ones, even with a limit. If that takes more than half of the time
+// until the deadline of ctx, Redrive logs a warning, and takes the jobs of a key in the order in which they ended. It
+// does not check whether a newer job with the key has succeeded.
 //
 // Redrive takes only jobs that had ended before it began, and each of them once. It skips a job if an unfinished job
 // has its idempotency key, or if another transaction keeps the row or the key locked; see CancelAll. If the database

@@ -30,9 +30,10 @@ var readOnly = message(http.StatusForbidden, "You may read, but not act", "The s
 
 // An effect is the result of an action.
 type effect struct {
-	page      // where the effect is visible
-	jobs  int // the number of jobs that were changed
-	about []any
+	page        // where the effect is visible
+	jobs    int // the number of jobs that were changed
+	about   []any
+	warning string // for the page that replaces the effect's page after an error
 }
 
 // onJob returns the effect of an action on one job that has ended with err. It leads to the page of the job.
@@ -67,9 +68,10 @@ func (v *view) act() page {
 		case e.status != 0: // the action has its own page for this error
 			return e.page
 		case e.jobs > 0 && selection.TimedOut(ctx, err):
-			return message(http.StatusOK, fmt.Sprintf("%s changed in %s, and there are more", format.Plural(e.jobs, "job"), format.Age(endurance)), "Repeat the action to continue.")
+			return message(http.StatusOK, fmt.Sprintf("%s changed in %s, and there are more", format.Plural(e.jobs, "job"), format.Age(endurance)),
+				strings.TrimSpace("Repeat the action to continue. "+e.warning))
 		case e.jobs > 0:
-			return message(http.StatusOK, format.Plural(e.jobs, "job")+" changed, but the database rejected others", err.Error())
+			return message(http.StatusOK, format.Plural(e.jobs, "job")+" changed, but the database rejected others", strings.TrimSpace(e.warning+" "+err.Error()))
 		}
 		return v.failure(err, time.Since(began))
 	}
@@ -191,7 +193,8 @@ func (v *view) changeJobs(ctx context.Context, do string, q url.Values, s select
 	}
 	shown := url.Values{}
 	var left listing.Report
-	ctx = listing.WithReport(ctx, &left)
+	var keys listing.Keys
+	ctx = listing.WithKeys(listing.WithReport(ctx, &left), &keys)
 	does := verbs[do].does
 	e.jobs, err = v.apply(ctx, does, f, s)
 	if does == action.Redrive {
@@ -204,6 +207,10 @@ func (v *view) changeJobs(ctx context.Context, do string, q url.Values, s select
 	if locked := left.Count(listing.IsLocked); locked > 0 {
 		e.about = append(e.about, "locked", locked)
 		shown.Set("locked", fmt.Sprint(locked))
+	}
+	if keys.Unordered {
+		e.warning = unordered
+		shown.Set("unordered", "1")
 	}
 	if more {
 		shown.Set("more", "1")
@@ -230,7 +237,7 @@ func (v *view) apply(ctx context.Context, a *action.Action, f rebase.Filter, s s
 		statuses = a.Selected(s.Filter)
 	}
 	if len(statuses) > 1 {
-		if ctx, err = v.shareKeys(ctx, f); err != nil {
+		if err := v.shareKeys(ctx, f); err != nil {
 			return 0, err
 		}
 	}
@@ -297,6 +304,9 @@ func (v *view) changed() *did {
 	}
 	if v.Query.Has("more") {
 		d = &did{Mark: "watch", Text: d.Text + " More jobs may match than one action can change."}
+	}
+	if v.Query.Has("unordered") {
+		d = &did{Mark: "watch", Text: d.Text + " " + unordered}
 	}
 	return d
 }

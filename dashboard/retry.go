@@ -66,13 +66,16 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 	return e, err
 }
 
-// shareKeys returns a context in which the redrives of several statuses take one job of each key.
-func (v *view) shareKeys(ctx context.Context, f rebase.Filter) (context.Context, error) {
+// shareKeys assigns the keys of the context, so that the redrives of several statuses take one job of each key.
+func (v *view) shareKeys(ctx context.Context, f rebase.Filter) error {
 	ids, err := v.changedBy(ctx, action.Redrive, f)
-	if err != nil || len(ids) == 0 {
-		return ctx, err
+	if err != nil {
+		return err
 	}
-	keys := new(listing.Keys)
-	_, err = keys.Forecast(ctx, v.Pool, ids)
-	return listing.WithKeys(ctx, keys), err
+	_, err = listing.KeysOf(ctx).Forecast(ctx, v.Pool, ids)
+	return err
 }
+
+// unordered is the warning after a redrive that had no time to choose the oldest job of each key.
+const unordered = "There was no time to compare the keys of all selected jobs, so jobs with one key may run out of order. " +
+	"To keep their order, select fewer jobs, or use the command rebase redrive."

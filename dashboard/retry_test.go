@@ -1,11 +1,17 @@
 package dashboard_test
 
 import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -52,4 +58,25 @@ func TestOnlyASequenceGetsTheAdviceToDeleteTheNewerJob(t *testing.T) {
 		require.Contains(t, s.post("job?do=retry&id=1", nil).text(), advice)
 		require.Contains(t, s.post("confirm?do=redrive&of=status%3Dfailed", nil).text(), advice)
 	}
+}
+
+func TestThePageAfterARedriveWarnsIfThereWasNoTimeToCompareTheKeys(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.versions(rebase.StatusFailed, rebase.StatusFailed)
+	const redrive, warning = "confirm?do=redrive&of=status%3Dfailed", "jobs with one key may run out of order"
+	require.NotContains(t, s.post(redrive, nil).text(), warning)
+
+	s.Ended(1, rebase.StatusFailed)
+	pool, _ := bridge.Queue(s.Q)
+	ctx := pool.ReadWith(t.Context(), func(_ context.Context, statements ...pg.Statement) error {
+		if strings.Contains(statements[len(statements)-1].SQL, "as holder") {
+			return context.DeadlineExceeded
+		}
+		return pool.Read(t.Context(), statements...)
+	})
+	next := s.do(httptest.NewRequestWithContext(ctx, http.MethodPost, prefix+redrive, nil)).location
+	page := s.do(httptest.NewRequest(http.MethodGet, next, nil)).text()
+	require.Contains(t, page, "1 job was redriven")
+	require.Contains(t, page, warning)
 }

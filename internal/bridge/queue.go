@@ -22,6 +22,9 @@ var (
 	// Jobs is Queue.Jobs with a view. It takes a rebase.Filter, and returns an iter.Seq2[*rebase.Job, error].
 	Jobs func(ctx context.Context, queue, filter any, v listing.View) any
 
+	// Part checks a rebase.Filter, and returns the jobs that it selects as a part of a selection.
+	Part func(ctx context.Context, queue, filter any) (listing.Part, error)
+
 	// Schedules returns a []*rebase.ScheduleState without payloads. It has at most limit schedules, from the id first
 	// on.
 	Schedules func(ctx context.Context, queue any, first string, limit int) (any, error)

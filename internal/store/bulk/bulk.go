@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"time"
 
@@ -58,7 +59,7 @@ type Operation struct {
 
 	order     *listing.Order
 	keys      *listing.Keys
-	remainder *listing.Remainder // contains rejected, skipped, spared, and the keyless jobs that await their turn
+	remainder *listing.Remainder // contains rejected, skipped, spared and awaiting
 	running   map[int64]bool     // listed jobs whose change must follow that of the others; see listing.Links.Last
 	postponed []int64            // those of them that have had their turn; they count towards the limit
 	n         int                // the number of jobs that were changed
@@ -67,7 +68,12 @@ type Operation struct {
 	skipped   []int64            // jobs that another transaction had locked
 	stale     []int64            // jobs that count as locked until their replacements are applied
 	spared    listing.Report     // jobs that must not change before a job of the remainder
-	keyless   listing.Report     // finished jobs whose keys are taken
+
+	keyless    listing.Report     // finished jobs whose keys are taken; without a report, only those for the log
+	keyTaken   listing.IDSet      // all finished jobs whose keys are taken
+	unlogged   int                // the number of those that keyless lacks
+	awaiting   *listing.Remainder // those that await their turn
+	inSequence listing.IDSet      // the listed jobs that have a key and a sequence
 }
 
 // Run changes the jobs that the filter selects, and returns their number.
@@ -111,15 +117,18 @@ func (b *Operation) prepare(ctx context.Context, f *listing.Filter) error {
 
 func (b *Operation) run(ctx context.Context, f *listing.Filter, from *listing.Place) error {
 	b.remainder = b.order.Remainder()
+	b.awaiting = b.order.Remainder()
+	b.keyTaken = listing.IDSet{}
+	b.inSequence = listing.IDSet{}
 	b.running = map[int64]bool{}
-	linked, err := b.changeListed(ctx, f, from)
+	linked, err := b.changeSelected(ctx, f, from)
 	if err != nil {
 		return err
 	}
 	// A worker may have released a job during the listing. Its new run time can be in the part that the listing had
 	// already read.
 	if linked && b.ends && b.room() > 0 {
-		if _, err := b.changeListed(ctx, f, from); err != nil {
+		if _, err := b.changeSelected(ctx, f, from); err != nil {
 			return err
 		}
 	}
@@ -142,7 +151,7 @@ func (b *Operation) report(ctx context.Context, complete bool) {
 		b.skipped = nil
 		b.spared = nil
 	}
-	left := slices.Clone(b.keyless)
+	left := b.keyless
 	for _, id := range b.rejected {
 		left = append(left, listing.Left{ID: id, Cause: listing.Rejected})
 	}
@@ -160,7 +169,7 @@ func (b *Operation) report(ctx context.Context, complete bool) {
 	}
 	if b.reopens {
 		for _, l := range left[:min(len(left), loggedJobs)] {
-			b.Log.Warn("rebase: Redrive has left a job", "job_id", l.ID, "reason", l.Why(), "jobs", len(left))
+			b.Log.Warn("rebase: Redrive has left a job", "job_id", l.ID, "reason", l.Why(), "jobs", len(left)+b.unlogged)
 		}
 	}
 }
@@ -173,23 +182,46 @@ func (b *Operation) room() int {
 	return min(batchRows, b.Limit-b.n-len(b.postponed))
 }
 
-// changeListed lists the jobs once and changes them. It reports whether some of them were linked.
-func (b *Operation) changeListed(ctx context.Context, f *listing.Filter, from *listing.Place) (bool, error) {
-	keepsFamily := b.deletes && f.Family != 0 // the listing finds descendants through jobs that the operation deletes
-	var batch, linked []int64
-	mayChoose := b.reopens // only once, because a job that has just left the filter is never chosen
+// changeSelected changes the jobs, and reports whether some of them were linked. With a limit, it keeps only the first
+// linked jobs in memory. If too many of these stay, it lists the jobs again, and keeps more.
+func (b *Operation) changeSelected(ctx context.Context, f *listing.Filter, from *listing.Place) (bool, error) {
+	tried := 0
+	for {
+		keep := math.MaxInt
+		if b.Limit > 0 && !b.keepsFamily(f) {
+			keep = listing.Lookahead(b.Limit, tried)
+		}
+		linked, trimmed, err := b.changeListed(ctx, f, from, keep)
+		tried += len(linked)
+		if err != nil || !trimmed || b.room() == 0 {
+			return tried > 0, err
+		}
+	}
+}
+
+// keepsFamily reports whether the listing finds descendants through jobs that the operation deletes.
+func (b *Operation) keepsFamily(f *listing.Filter) bool { return b.deletes && f.Family != 0 }
+
+// changeListed lists the jobs once, and changes them. It returns the linked jobs that it has tried, and reports whether
+// it has dropped those that follow the first keep of them.
+func (b *Operation) changeListed(ctx context.Context, f *listing.Filter, from *listing.Place, keep int) (linked []int64, trimmed bool, err error) {
+	var batch []int64
+	passed, nextChoice := 0, 0
 	for row, err := range listing.Read(ctx, b.Pool, f, from, b.order.Reader(batchRows)) {
 		if err != nil {
-			return false, err
+			return nil, false, err
 		}
 		id := row.Place.ID
-		if mayChoose && row.Job.Keyed && !b.keys.Chosen(id) {
-			mayChoose = false
-			if err := b.chooseKeys(ctx, f, from); err != nil {
-				return false, err
+		if passed >= nextChoice && b.keys.Lacks(row.Job.Key) {
+			if nextChoice, err = b.chooseKeys(ctx, listing.Part{Filter: f, From: from}, passed); err != nil {
+				return nil, false, err
 			}
 		}
-		left, stays := b.keys.Leaves(id)
+		passed++
+		if row.Job.Key.InSequence {
+			b.inSequence.Add(id)
+		}
+		left, stays := b.keys.Denies(id, row.Job.Key)
 		if !stays {
 			left, stays = b.keys.Holds(id)
 		}
@@ -198,12 +230,16 @@ func (b *Operation) changeListed(ctx context.Context, f *listing.Filter, from *l
 			b.running[id] = true
 		}
 		switch {
-		case b.remainder.Has(id), listedBefore:
+		case b.remainder.Has(id), b.keyTaken.Has(id), listedBefore:
 		case stays:
-			b.leave(left, row.Job)
-		case row.Job.Linked || keepsFamily:
+			b.leave(ctx, left, row.Job)
+		case row.Job.Linked || b.keepsFamily(f):
 			if b.order.Add(id, row.Job) {
 				linked = append(linked, id)
+			}
+			if len(linked)/2 >= keep {
+				linked = b.trim(linked, keep)
+				trimmed = true
 			}
 		default:
 			if row.Job.Any() {
@@ -215,30 +251,53 @@ func (b *Operation) changeListed(ctx context.Context, f *listing.Filter, from *l
 			continue
 		}
 		if err := b.changeAll(ctx, f, batch); err != nil || b.room() == 0 {
-			return false, err
+			return nil, false, err
 		}
 		batch = nil
 	}
+	if trimmed { // a job that was listed after the last trim can follow a dropped one
+		linked = b.trim(linked, keep)
+	}
 	b.order.Sort(linked)
-	return len(linked) > 0, b.changeAll(ctx, f, append(batch, linked...))
+	return linked, trimmed, b.changeAll(ctx, f, append(batch, linked...))
 }
 
-// chooseKeys assigns the keys of the whole selection, unless that takes more than half of the caller's time. Otherwise
-// a caller with a deadline could never redrive any job of a large selection.
-func (b *Operation) chooseKeys(ctx context.Context, f *listing.Filter, from *listing.Place) error {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return b.keys.Choose(ctx, b.Pool, f, from)
+// trim returns the first n of the linked jobs. The next listing treats the others as new.
+func (b *Operation) trim(linked []int64, n int) []int64 {
+	kept, dropped := b.order.Trim(linked, n)
+	for _, id := range dropped {
+		delete(b.running, id)
 	}
-	half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
-	defer cancel()
-	err := b.keys.Choose(half, b.Pool, f, from)
+	return kept
+}
+
+// chooseKeys assigns the keys that the operation needs after it has passed so many jobs. It returns the number of
+// passed jobs at which another choice may follow. Until then, a job whose key is not assigned has left the filter.
+//
+// A choice may take half of the caller's time. Otherwise a caller with a deadline could never redrive any job of a
+// large selection.
+func (b *Operation) chooseKeys(ctx context.Context, selection listing.Part, passed int) (next int, err error) {
+	half := ctx
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel func()
+		half, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	if b.Limit > 0 {
+		next = passed + listing.MinLookahead // at least a page of the listing
+		err = b.keys.ChooseFirst(half, b.Pool, listing.Lookahead(b.Limit, passed), selection)
+	} else {
+		next = math.MaxInt
+		err = b.keys.Choose(half, b.Pool, selection)
+	}
+	_, hurried := half.Deadline()
 	late := half.Err() != nil || errors.Is(err, context.DeadlineExceeded) // a listing can end before its deadline
-	if err == nil || !late || ctx.Err() != nil {
-		return err
+	if err == nil || !hurried || !late || ctx.Err() != nil {
+		return next, err
 	}
+	b.keys.Unordered = true
 	b.Log.Warn("rebase: Redrive has no time to compare all keys; jobs with one key may run out of order")
-	return nil
+	return math.MaxInt, nil
 }
 
 // changeAll changes the jobs in batches, up to the limit.
@@ -328,13 +387,8 @@ func (b *Operation) takeSkipped() []int64 {
 	b.order.Sort(ids)
 	b.skipped = nil
 	b.spared = nil
-	b.remainder = b.order.Remainder()
+	b.remainder = b.awaiting.Clone()
 	b.remainder.Add(b.rejected...)
-	for _, l := range b.keyless {
-		if l.AwaitsTurn() {
-			b.remainder.Add(l.ID)
-		}
-	}
 	return ids
 }
 
@@ -387,11 +441,25 @@ func (b *Operation) changeable(ids []int64) (free []int64) {
 }
 
 // leave records a job that stays because of a key. If a later redrive will take it, its followers also stay.
-func (b *Operation) leave(l listing.Left, links listing.Links) {
-	b.keyless = append(b.keyless, l)
+func (b *Operation) leave(ctx context.Context, l listing.Left, links listing.Links) {
 	if l.AwaitsTurn() {
-		b.order.Add(l.ID, links)
+		if links.Any() {
+			b.order.Add(l.ID, links)
+		}
 		b.remainder.Add(l.ID)
+	}
+	b.addKeyless(ctx, l)
+}
+
+func (b *Operation) addKeyless(ctx context.Context, l listing.Left) {
+	b.keyTaken.Add(l.ID)
+	if l.AwaitsTurn() {
+		b.awaiting.Add(l.ID)
+	}
+	if len(b.keyless) < loggedJobs || listing.ReportOf(ctx) != nil {
+		b.keyless = append(b.keyless, l)
+	} else {
+		b.unlogged++
 	}
 }
 
@@ -421,13 +489,15 @@ func (b *Operation) commit(ctx context.Context, f *listing.Filter, ids, waiters 
 	}
 	var keyless listing.Report
 	if b.reopens {
-		all = append(all, findKeyless(b.keys, &keyless))
+		all = append(all, findKeyless(b.inSequence, &keyless))
 	}
 	if err := b.Pool.Try(ctx, append(all, b.also...)...); err != nil {
 		return nil, err
 	}
 	b.n += n
-	b.keyless = append(b.keyless, keyless...)
+	for _, l := range keyless {
+		b.addKeyless(ctx, l)
+	}
 	b.AfterCommit()
 	loop.Sleep(time.Since(began)/2, ctx.Done()) // leaves the server to the workers
 	return skipped, nil

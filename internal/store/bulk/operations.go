@@ -53,9 +53,12 @@ from unnest(` + listing.Locked + `) i (id)
 cross join lateral (select p.task, p.key_hash, p.finished_at from rebase.jobs p where p.id = i.id limit 1) x
 where x.finished_at is not null and x.key_hash is not null`
 
-func findKeyless(keys *listing.Keys, into *listing.Report) pg.Statement {
+func findKeyless(inSequence listing.IDSet, into *listing.Report) pg.Statement {
 	var id, holder int64
-	return pg.Statement{SQL: keylessSQL, Rows: pg.Each(func() { *into = append(*into, keys.TakenBy(id, holder)) }, &id, &holder)}
+	add := func() {
+		*into = append(*into, listing.Left{ID: id, Cause: listing.KeyTaken, Other: holder, InSequence: inSequence.Has(id)})
+	}
+	return pg.Statement{SQL: keylessSQL, Rows: pg.Each(add, &id, &holder)}
 }
 
 // Redrive returns the operation that makes finished jobs pending. The statements of reopen follow in each transaction.

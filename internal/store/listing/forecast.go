@@ -38,14 +38,27 @@ with early as materialized (
 )
 select array(select c.id from compared c where c.selected and c.succeeded > c.id order by c.id), (select count(*) = $2 from late)`
 
-// Forecast assigns the keys of the jobs, and returns the result. With an error, the forecast is incomplete.
+// maxForecast limits the memory of a forecast.
+const maxForecast = 500_000
+
+// Forecast loads the jobs, assigns their keys, and returns the result. With an error, the forecast is incomplete.
 func (k *Keys) Forecast(ctx context.Context, pool pg.Pool, ids []int64) (f Forecast, err error) {
 	if len(ids) == 0 {
 		return f, nil
 	}
-	if err := k.Choose(ctx, pool, &Filter{IDs: ids}, nil); err != nil {
+	if len(ids) > maxForecast {
+		return f, errTooMany
+	}
+	c, err := k.load(ctx, pool, ids)
+	if err != nil {
 		return f, err
 	}
+	for _, id := range slices.Backward(k.Order) {
+		if j, ok := k.jobs[id]; ok {
+			c.oldest[j.key] = id
+		}
+	}
+	k.assign(c)
 	var owners []int64
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
 		if l, stays := k.Leaves(id); stays {

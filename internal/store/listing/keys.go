@@ -3,6 +3,11 @@ package listing
 import (
 	"cmp"
 	"context"
+	"hash/maphash"
+	"iter"
+	"maps"
+	"math"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -13,86 +18,234 @@ import (
 // A redrive gives each idempotency key to one job: to the unfinished job that has it, or else to the selected job with
 // the smallest id. The choice precedes the changes, because a worker can free the key between two batches. The order
 // of the listing cannot replace it, because a job that fails again moves to the end of that order.
+//
+// No index has the keys of finished jobs, so each choice searches the whole selection. It keeps one entry for each key
+// that it assigns. A redrive with a limit therefore assigns only the keys of the first jobs.
 
 // Keys contains these choices. The zero value has none.
 type Keys struct {
-	Order []int64 // if set, a free key goes to the first of these jobs that has it, and not to the oldest
+	Order     []int64 // if set, Forecast gives a free key to the first of these jobs that has it, and not to the oldest
+	Unordered bool    // a redrive had no time for a choice, and has taken the jobs in the order of the listing
 
-	jobs   map[int64]keyedJob
 	owners map[key]int64
-	held   map[int64]Left // see Holds
+	jobs   map[int64]JobKey // see Load
+	held   map[int64]Left   // see Holds
 }
 
-type key struct{ task, hash string }
+// A key is a digest of a task and an idempotency key, and is never 0. Among a million keys, two have the same digest
+// with a probability of 3 in 100,000,000. One of their jobs then stays until a later redrive, which breaks no order.
+type key uint64
 
-type keyedJob struct {
+var keySeed = maphash.MakeSeed()
+
+// A JobKey is the idempotency key of a finished job. The zero value means that the job has none.
+type JobKey struct {
 	key        key
-	holder     int64 // the unfinished job with the key, or 0
-	inSequence bool
+	InSequence bool
 }
 
-// keyColumns returns the columns of a keyedJob. They rely on jobs_key and on the primary key of the conditions.
-func keyColumns(a schema.Access) string {
-	return `j.task, case when j.finished_at is not null then encode(j.key_hash, 'base64') end,
-  (select k.id from rebase.jobs k
-    where k.task = j.task and k.key_hash = j.key_hash and k.finished_at is null and k.key_hash is not null),
-  case when ` + schema.Detailed + ` then (select c.sequence is not null from ` + a.Rows(schema.Conditions) + ` c where c.id = j.id) end`
+// Exists reports whether the job has a key.
+func (j JobKey) Exists() bool { return j.key != 0 }
+
+// jobKeyColumns returns the columns of a JobKey. They rely on the primary key of the conditions.
+func jobKeyColumns(a schema.Access) string {
+	return `j.task, case when j.finished_at is not null then j.key_hash end,
+  case when j.key_hash is not null and ` + schema.Detailed + `
+    then (select c.sequence is not null from ` + a.Rows(schema.Conditions) + ` c where c.id = j.id) end`
 }
+
+// noJobKey replaces jobKeyColumns in an operation that needs no keys.
+const noJobKey = `'', null::bytea, false`
+
+func readJobKey(r *pg.Row) (j JobKey, hash []byte) {
+	task := r.Text(nil)
+	r.Scan(&hash)
+	inSequence := r.Bool()
+	if hash == nil {
+		return JobKey{}, nil
+	}
+	digest := maphash.Comparable(keySeed, [2]string{task, string(hash)})
+	return JobKey{key(max(digest, 1)), inSequence}, hash
+}
+
+// A keyedJob is a job that competes for its key.
+type keyedJob struct {
+	JobKey
+	id     int64
+	hash   []byte
+	holder int64 // the unfinished job with the key, or 0
+}
+
+// holderSQL relies on jobs_key.
+const holderSQL = `(select k.id from rebase.jobs k
+    where k.task = j.task and k.key_hash = j.key_hash and k.finished_at is null and k.key_hash is not null) as holder`
 
 func readKeyed(rows pgx.Rows, first int) (j keyedJob, err error) {
 	r := pg.NewRow(rows, first)
-	j.key.task = r.Text(nil)
-	j.key.hash = r.Text(nil)
+	j.JobKey, j.hash = readJobKey(&r)
 	j.holder = r.Int()
-	j.inSequence = r.Bool()
 	return j, r.Err
 }
 
-// Choose assigns the keys of the finished jobs that the filter selects. The choices of earlier calls remain.
-func (k *Keys) Choose(ctx context.Context, pool pg.Pool, f *Filter, from *Place) error {
-	access, err := schema.AccessOf(ctx, pool)
-	if err != nil {
-		return err
+// A Part is the jobs of a filter, from a place on. A selection consists of parts, such as one for each status.
+type Part struct {
+	Filter *Filter
+	From   *Place // if nil, the part begins with the first job
+}
+
+// PartsOf returns the selection of the jobs, in parts that each fit into a statement.
+func PartsOf(ids []int64) (selection []Part) {
+	for some := range slices.Chunk(ids, stretch) {
+		selection = append(selection, Part{Filter: &Filter{IDs: some}})
 	}
-	if k.jobs == nil {
-		k.jobs = map[int64]keyedJob{}
-		k.owners = map[key]int64{}
-		k.held = map[int64]Left{}
+	return selection
+}
+
+// keyedJobs lists the jobs of a selection, at most size of them in a statement.
+func keyedJobs(ctx context.Context, pool pg.Pool, size int, selection ...Part) iter.Seq2[keyedJob, error] {
+	return func(yield func(keyedJob, error) bool) {
+		access, err := schema.AccessOf(ctx, pool)
+		if err != nil {
+			yield(keyedJob{}, err)
+			return
+		}
+		reader := Reader[keyedJob]{Size: size, Columns: jobKeyColumns(access) + `, ` + holderSQL, Read: readKeyed}
+		for _, part := range selection {
+			for row, err := range Read(ctx, pool, part.Filter, part.From, reader) {
+				if err != nil {
+					yield(keyedJob{}, err)
+					return
+				}
+				row.Job.id = row.Place.ID
+				if !yield(row.Job, nil) {
+					return
+				}
+			}
+		}
 	}
-	oldest, holders := map[key]int64{}, map[key]int64{}
-	for row, err := range Read(ctx, pool, f, from, Reader[keyedJob]{Size: stretch, Columns: keyColumns(access), Read: readKeyed}) {
+}
+
+// A choice collects the competitors for some keys.
+type choice struct{ oldest, holders map[key]int64 }
+
+func newChoice() choice { return choice{map[key]int64{}, map[key]int64{}} }
+
+func (c choice) add(j keyedJob) {
+	c.oldest[j.key] = min(j.id, cmp.Or(c.oldest[j.key], j.id))
+	if j.holder != 0 {
+		c.holders[j.key] = j.holder
+	}
+}
+
+// assign adds a complete choice to the earlier ones, which remain. It copies the smaller map into the larger one.
+func (k *Keys) assign(c choice) {
+	maps.Copy(c.oldest, c.holders)
+	if len(k.owners) <= len(c.oldest) {
+		maps.Copy(c.oldest, k.owners)
+		k.owners = c.oldest
+		return
+	}
+	for key, id := range c.oldest {
+		k.owners[key] = cmp.Or(k.owners[key], id)
+	}
+}
+
+// Choose assigns the keys of all finished jobs of the selection.
+func (k *Keys) Choose(ctx context.Context, pool pg.Pool, selection ...Part) error {
+	c := newChoice()
+	for j, err := range keyedJobs(ctx, pool, stretch, selection...) {
 		if err != nil {
 			return err
 		}
-		id, j := row.Place.ID, row.Job
-		if j.key.hash == "" {
-			continue
-		}
-		k.jobs[id] = j
-		oldest[j.key] = min(id, cmp.Or(oldest[j.key], id))
-		if j.holder != 0 {
-			holders[j.key] = j.holder
+		if j.Exists() {
+			c.add(j)
 		}
 	}
-	for _, id := range k.Order {
-		if j, ok := k.jobs[id]; ok {
-			k.owners[j.key] = cmp.Or(k.owners[j.key], holders[j.key], id)
-		}
-	}
-	for key, id := range oldest {
-		k.owners[key] = cmp.Or(k.owners[key], holders[key], id)
-	}
+	k.assign(c)
 	return nil
 }
 
-// Chosen reports whether the key of a job has been assigned.
+// ChooseFirst assigns the keys of the first n jobs of the selection. A key can go to a job after them. Each part must
+// have the status failed or cancelled.
+func (k *Keys) ChooseFirst(ctx context.Context, pool pg.Pool, n int, selection ...Part) error {
+	c := newChoice()
+	var first candidates
+	read := 0
+	for j, err := range keyedJobs(ctx, pool, min(n, stretch), selection...) {
+		if err != nil {
+			return err
+		}
+		if k.Lacks(j.JobKey) {
+			c.add(j)
+			first.add(j)
+		}
+		read++
+		if read == n {
+			break
+		}
+	}
+	if read == n && len(c.oldest) > 0 {
+		for j, err := range first.rivals(ctx, pool, selection) {
+			if err != nil {
+				return err
+			}
+			if c.oldest[j.key] != 0 {
+				c.add(j)
+			}
+		}
+	}
+	k.assign(c)
+	return nil
+}
+
+// Lookahead returns the number of jobs for which an operation with a limit prepares, after it has passed so many. It
+// grows by a factor, so that an operation that leaves most jobs searches its selection only a few times.
+func Lookahead(limit, passed int) int {
+	return min(limit, math.MaxInt/2) + 4*passed + MinLookahead
+}
+
+// MinLookahead is the number of jobs after the passed ones that Lookahead includes, whatever the limit.
+const MinLookahead = 500
+
+// Lacks reports whether a job has a key that has not been assigned.
+func (k *Keys) Lacks(j JobKey) bool { return j.Exists() && k.owners[j.key] == 0 }
+
+// Denies reports whether the key of a job belongs to another job.
+func (k *Keys) Denies(id int64, j JobKey) (Left, bool) {
+	owner := k.owners[j.key]
+	return Left{ID: id, Cause: KeyTaken, Other: owner, InSequence: j.InSequence}, owner != 0 && owner != id
+}
+
+// Load reads the keys of the jobs, for the methods that take only an id.
+func (k *Keys) Load(ctx context.Context, pool pg.Pool, ids []int64) error {
+	_, err := k.load(ctx, pool, ids)
+	return err
+}
+
+// load is Load, and returns the choice among the jobs.
+func (k *Keys) load(ctx context.Context, pool pg.Pool, ids []int64) (choice, error) {
+	if k.jobs == nil {
+		k.jobs = map[int64]JobKey{}
+		k.held = map[int64]Left{}
+	}
+	c := newChoice()
+	for j, err := range keyedJobs(ctx, pool, stretch, PartsOf(ids)...) {
+		if err != nil {
+			return c, err
+		}
+		if j.Exists() {
+			k.jobs[j.id] = j.JobKey
+			c.add(j)
+		}
+	}
+	return c, nil
+}
+
+// Chosen reports whether the key of a loaded job has been assigned.
 func (k *Keys) Chosen(id int64) bool { return k.owners[k.jobs[id].key] != 0 }
 
-// Leaves reports whether the key of a job belongs to another job.
-func (k *Keys) Leaves(id int64) (Left, bool) {
-	owner := k.owners[k.jobs[id].key]
-	return k.TakenBy(id, owner), owner != 0 && owner != id
-}
+// Leaves is Denies for a loaded job.
+func (k *Keys) Leaves(id int64) (Left, bool) { return k.Denies(id, k.jobs[id]) }
 
 // Holds reports whether a forecast has found that a job must follow one that awaits its turn. A call of Redrive cannot
 // find that by itself if the other job has another status.
@@ -101,9 +254,9 @@ func (k *Keys) Holds(id int64) (Left, bool) {
 	return l, held
 }
 
-// TakenBy describes a job whose key the other job has.
+// TakenBy describes a loaded job whose key the other job has.
 func (k *Keys) TakenBy(id, other int64) Left {
-	return Left{ID: id, Cause: KeyTaken, Other: other, InSequence: k.jobs[id].inSequence}
+	return Left{ID: id, Cause: KeyTaken, Other: other, InSequence: k.jobs[id].InSequence}
 }
 
 type keysKey struct{}

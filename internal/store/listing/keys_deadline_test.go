@@ -27,7 +27,7 @@ func TestARedriveWithoutTimeToReadAllKeysWarnsAndStillTakesItsJobs(t *testing.T)
 	defer cancel()
 	pool, _ := bridge.Queue(r.Q)
 	endlessKeys := pool.ReadWith(ctx, func(reading context.Context, all ...pg.Statement) error {
-		if strings.Contains(all[len(all)-1].SQL, "encode(j.key_hash") {
+		if strings.Contains(all[len(all)-1].SQL, "as holder") {
 			<-reading.Done()
 			return reading.Err()
 		}

@@ -3,6 +3,7 @@ package listing
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -24,8 +25,9 @@ import (
 // Links are the relations of a job that determine its place in an Order.
 type Links struct {
 	Linked bool // the job must not change before the operation has listed all its jobs
-	Keyed  bool // the job has an idempotency key
 	Last   bool // the job must end after the selected jobs that are not running
+
+	Key JobKey // set only by Reopening
 
 	follower bool
 	sequence string
@@ -38,7 +40,7 @@ type Order struct {
 	columns string // SQL expressions that read the Links of the job j
 	reopens bool   // the operation makes finished jobs pending
 	links   map[int64]Links
-	parents map[int64]bool // the parents of the jobs in links
+	parents IDSet // the parents of the jobs in links
 }
 
 // These expressions rely on the primary keys, on dependencies_awaited and on details_parent. Only a detailed job has
@@ -63,11 +65,11 @@ const (
 )
 
 // linkColumns are SQL expressions for the fields of Links. A job is also linked if it is a follower or has a sequence.
-type linkColumns struct{ linked, follower, sequence, after, parent, last string }
+type linkColumns struct{ linked, follower, sequence, after, parent, last, key string }
 
 func (c linkColumns) sql() string {
 	return cmp.Or(c.linked, `false`) + `, ` + cmp.Or(c.follower, `false`) + `, ` + cmp.Or(c.sequence, `''`) + `, ` +
-		cmp.Or(c.after, `null::bigint[]`) + `, ` + cmp.Or(c.parent, `0`) + `, j.key_hash is not null, ` + cmp.Or(c.last, `false`)
+		cmp.Or(c.after, `null::bigint[]`) + `, ` + cmp.Or(c.parent, `0`) + `, ` + cmp.Or(c.last, `false`) + `, ` + cmp.Or(c.key, noJobKey)
 }
 
 // Ending returns the order in which jobs are cancelled or deleted.
@@ -100,7 +102,7 @@ func Reopening(ctx context.Context, pool pg.Pool) (*Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	var c linkColumns
+	c := linkColumns{key: jobKeyColumns(access)}
 	if access.Can("select", schema.Details) {
 		c.linked = hasChildrenSQL
 		c.parent = parentSQL
@@ -140,8 +142,8 @@ func readLinks(rows pgx.Rows, first int) (Links, error) {
 	l.sequence = r.Text(nil)
 	r.Scan(&l.after)
 	l.parent = r.Int()
-	l.Keyed = r.Bool()
 	l.Last = r.Bool()
+	l.Key, _ = readJobKey(&r)
 	l.Linked = l.Linked || l.follower || l.sequence != ""
 	return l, r.Err
 }
@@ -154,11 +156,11 @@ func (l Links) Any() bool { return l.Linked || l.parent != 0 || l.after != nil }
 func (o *Order) Add(id int64, l Links) bool {
 	if o.links == nil {
 		o.links = map[int64]Links{}
-		o.parents = map[int64]bool{}
+		o.parents = IDSet{}
 	}
 	_, known := o.links[id]
 	o.links[id] = l
-	o.parents[l.parent] = true
+	o.parents.Add(l.parent)
 	return !known
 }
 
@@ -181,6 +183,15 @@ func (o *Order) Sort(ids []int64) {
 	}
 }
 
+// Trim sorts at least n jobs, and forgets the links of all but the first n.
+func (o *Order) Trim(ids []int64, n int) (kept, dropped []int64) {
+	o.Sort(ids)
+	for _, id := range ids[n:] {
+		delete(o.links, id)
+	}
+	return ids[:n], ids[n:]
+}
+
 // Waiters returns those of the jobs without which a later one of them must not change.
 func (o *Order) Waiters(ids []int64) (waiters []int64) {
 	if o.reopens { // any job can be one for which a later job waits
@@ -190,7 +201,7 @@ func (o *Order) Waiters(ids []int64) (waiters []int64) {
 		return nil
 	}
 	for _, id := range ids {
-		if o.links[id].follower || o.parents[id] {
+		if o.links[id].follower || o.parents.Has(id) {
 			waiters = append(waiters, id)
 		}
 	}
@@ -205,6 +216,7 @@ func SortForEnding(ctx context.Context, pool pg.Pool, ids []int64, limit int) ([
 		return nil, err
 	}
 	var linked []int64
+	isLinked := IDSet{}
 	last := map[int64]bool{}
 	for row, err := range Read(ctx, pool, &Filter{IDs: ids}, nil, o.Reader(memberPage)) {
 		if err != nil {
@@ -215,10 +227,14 @@ func SortForEnding(ctx context.Context, pool pg.Pool, ids []int64, limit int) ([
 		}
 		if row.Job.Linked && o.Add(row.Place.ID, row.Job) {
 			linked = append(linked, row.Place.ID)
+			isLinked.Add(row.Place.ID)
+		}
+		if limit > 0 && len(linked)/2 >= limit {
+			linked, _ = o.Trim(linked, limit)
 		}
 	}
 	o.Sort(linked)
-	others := slices.DeleteFunc(slices.Clone(ids), func(id int64) bool { return o.links[id].Linked })
+	others := slices.DeleteFunc(slices.Clone(ids), isLinked.Has)
 	ids = append(others, linked...)
 	if limit > 0 {
 		ids = ids[:min(len(ids), limit)]
@@ -241,21 +257,26 @@ func Partition(ids []int64, set map[int64]bool) (others, members []int64) {
 // A Remainder contains the jobs that an operation has left. The jobs that must follow them in the order also stay.
 type Remainder struct {
 	order     *Order
-	jobs      map[int64]bool
+	jobs      IDSet
 	followers map[int64]int64  // jobs that must follow a job that stays, and that job
 	sequences map[string]int64 // the smallest id among the jobs of each sequence that stay
 }
 
 // Remainder returns an empty Remainder.
 func (o *Order) Remainder() *Remainder {
-	return &Remainder{order: o, jobs: map[int64]bool{}, followers: map[int64]int64{}, sequences: map[string]int64{}}
+	return &Remainder{order: o, jobs: IDSet{}, followers: map[int64]int64{}, sequences: map[string]int64{}}
+}
+
+// Clone returns a copy.
+func (r *Remainder) Clone() *Remainder {
+	return &Remainder{order: r.order, jobs: maps.Clone(r.jobs), followers: maps.Clone(r.followers), sequences: maps.Clone(r.sequences)}
 }
 
 // Add records that the jobs stay.
 func (r *Remainder) Add(ids ...int64) {
 	for _, id := range ids {
 		l := r.order.links[id]
-		r.jobs[id] = true
+		r.jobs.Add(id)
 		if l.sequence != "" {
 			r.sequences[l.sequence] = min(id, cmp.Or(r.sequences[l.sequence], id))
 		}
@@ -270,7 +291,7 @@ func (r *Remainder) Add(ids ...int64) {
 }
 
 // Has reports whether the job stays.
-func (r *Remainder) Has(id int64) bool { return r.jobs[id] }
+func (r *Remainder) Has(id int64) bool { return r.jobs.Has(id) }
 
 // Holder returns a job that stays and must change before this one, or 0.
 func (r *Remainder) Holder(id int64) int64 {

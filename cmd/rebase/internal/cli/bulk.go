@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unique"
 
 	"github.com/spf13/cobra"
 
@@ -56,10 +57,10 @@ const (
 // found are the jobs that a search has found.
 type found struct {
 	ids      []int64
-	parents  []int64 // the jobs that wait for their children
-	linked   bool    // some of the jobs may wait for each other
-	keyed    []int64 // the jobs with idempotency keys
-	tasks    map[int64]string
+	tasks    []unique.Handle[string] // of the jobs in ids
+	parents  []int64                 // the jobs that wait for their children
+	linked   bool                    // some of the jobs may wait for each other
+	keyed    listing.IDSet           // the jobs with idempotency keys
 	running  map[int64]bool
 	examples []*rebase.Job
 	groups   []rebase.Filter // one for each status; each selects its jobs by id, and has the conditions of the search
@@ -68,18 +69,18 @@ type found struct {
 // find searches for the next jobs. If patient, it continues a search for linked jobs that takes too long, because these
 // must change together.
 func (c *change) find(ctx context.Context, s *search, limit int, patient bool) (*found, error) {
-	f := &found{tasks: map[int64]string{}, running: map[int64]bool{}, linked: s.Filter.Family != 0}
+	f := &found{keyed: listing.IDSet{}, running: map[int64]bool{}, linked: s.Filter.Family != 0}
 	wanted := s.flags.Wanted()
 	// If the command takes all statuses, a job may change from one to another. For Redrive, no status means only dead
 	// letters.
 	allStatuses := wanted[0] == "" || len(wanted) == len(c.Statuses)
 	every := allStatuses && c.Action != action.Redrive
-	seen := map[int64]bool{} // a job that is postponed during the search appears again
+	seen := listing.IDSet{} // a job that is postponed during the search appears again
 	visit := func(j *rebase.Job) error {
-		if seen[j.ID] {
+		if seen.Has(j.ID) {
 			return nil
 		}
-		seen[j.ID] = true
+		seen.Add(j.ID)
 		f.add(j)
 		status := j.Status
 		if every {
@@ -116,12 +117,12 @@ func (c *change) findMore(ctx context.Context, s *search, limit int) (*found, er
 
 func (f *found) add(j *rebase.Job) {
 	f.ids = append(f.ids, j.ID)
-	f.tasks[j.ID] = j.Task
+	f.tasks = append(f.tasks, unique.Make(j.Task))
 	if j.Status == rebase.StatusRunning {
 		f.running[j.ID] = true
 	}
 	if j.IdempotencyKey != "" {
-		f.keyed = append(f.keyed, j.ID)
+		f.keyed.Add(j.ID)
 	}
 	f.linked = f.linked || selection.Linked(j)
 	if j.WaitsForChildren() {
@@ -286,6 +287,7 @@ func (c *change) restrict(s *search) (parked map[int64]bool) {
 		s.Statuses = []string{""}
 		s.Filter.Unfinished = true
 	}
+	s.whole = s.Search
 	parked = map[int64]bool{}
 	s.Skip = func(j *rebase.Job) bool {
 		if c.Action == action.RunNow && awaitsOthers(j) {
@@ -322,6 +324,7 @@ type tally struct {
 // because jobs were skipped.
 func (a *app) changeAll(ctx context.Context, c *change, s *search, f *found) (t tally, err error) {
 	limit := s.flags.Limit
+	passed := len(f.ids)
 	for {
 		t.found += len(f.ids)
 		if limit > 0 {
@@ -335,13 +338,17 @@ func (a *app) changeAll(ctx context.Context, c *change, s *search, f *found) (t 
 		if f, err = c.findMore(ctx, s, max(limit-t.changed, 0)); err != nil {
 			return t, err
 		}
+		passed += len(f.ids)
+		if err := c.chooseAhead(ctx, s, f, passed); err != nil {
+			return t, err
+		}
 		a.noteFound(ctx, s.DB, c, f)
 	}
 }
 
 // changeFound changes the jobs of one search.
 func (a *app) changeFound(ctx context.Context, c *change, d *database.DB, f *found, t *tally) error {
-	if err := c.chooseKeys(ctx, d, f.keyed); err != nil {
+	if err := c.chooseKeys(ctx, d, f); err != nil {
 		return err
 	}
 	bar := a.Bar()

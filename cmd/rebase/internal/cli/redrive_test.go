@@ -67,6 +67,20 @@ func TestARedriveWithALimitTakesTheOldestOfAKeyAndAnnouncesItsNumber(t *testing.
 	require.Equal(t, rebase.StatusPending, d.job(4).Status)
 }
 
+// Each key has a dead letter and an older cancelled job, which the search reaches after all dead letters.
+func TestARedriveWithALimitFindsTheOldestOfAKeyFarBeyondItsFirstJobs(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.exec(`insert into rebase.jobs (task, status, dead, finished_at, idempotency_key, key_hash)
+		select 'index', case when i > 700 then 'failed' else 'cancelled' end, i > 700, now() - interval '1 hour' + i * interval '1 ms',
+			(i % 700)::text, substr(sha256((i % 700)::text::bytea), 1, 16)
+		from generate_series(1, 1400) i order by i`)
+	require.Equal(t, "would redrive 2 jobs (index 2)\n", d.ok("redrive", "--status", "failed,cancelled", "--limit", "2", "--dry-run"))
+	d.ok("redrive", "--status", "failed,cancelled", "--limit", "2", "--yes")
+	require.Equal(t, 2, d.count(`status = 'pending'`))
+	require.Equal(t, 2, d.count(`status = 'pending' and id <= 2`))
+}
+
 func TestThePreviewOfARedriveLeavesOutAParentWhoseChildAwaitsItsTurn(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)

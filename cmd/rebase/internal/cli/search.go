@@ -7,10 +7,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/webhook"
@@ -30,7 +32,8 @@ func (a *app) addFilter(cmd *cobra.Command, f *input.Filter, limit int) {
 type search struct {
 	database.Search
 	flags *input.Filter
-	now   time.Time // the time of the database when the search began
+	now   time.Time       // the time of the database when the search began
+	whole database.Search // the search before its first page; set by restrict
 }
 
 func newSearch(ctx context.Context, d *database.DB, f *input.Filter) (*search, error) {
@@ -38,7 +41,23 @@ func newSearch(ctx context.Context, d *database.DB, f *input.Filter) (*search, e
 	if err != nil {
 		return nil, err
 	}
-	return &search{database.Search{DB: d, Filter: f.Filter(now), Statuses: f.Wanted(), Waits: terminal.Waits{}}, f, now}, nil
+	s := database.Search{DB: d, Filter: f.Filter(now), Statuses: f.Wanted(), Waits: terminal.Waits{}}
+	return &search{Search: s, flags: f, now: now}, nil
+}
+
+// parts returns the whole selection of a restricted search, however far the search has come.
+func (s *search) parts(ctx context.Context) (parts []listing.Part, err error) {
+	f := s.whole.Filter
+	for _, status := range s.whole.Statuses {
+		f.Status = rebase.Status(status)
+		part, err := bridge.Part(ctx, s.DB.Queue, f)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, part)
+		f.Cursor = ""
+	}
+	return parts, nil
 }
 
 // listing returns what a table of the found jobs needs.

@@ -32,7 +32,6 @@ var (
 	unfinished  = linear("searches the unfinished jobs", cost{1400, 1200, 800})
 	ofQuietTask = linear("searches the unfinished jobs of the task", cost{35, 35, 25})
 	deadLetters = linear("searches the dead letters", cost{13, 115, 50})
-	oldestOfKey = linear("searches the selected dead letters for the oldest of each key", cost{700, 250, 45_000})
 	laneIndex   = linear("searches the index of unfinished jobs, which begins with the task", cost{buffers: 10})
 	conditions  = linear("searches all conditions, because their index lacks ended jobs", cost{buffers: 1, rows: 50})
 

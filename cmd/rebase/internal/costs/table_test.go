@@ -287,7 +287,7 @@ var table = []row{
 	command("enqueue remind 1").grows(workers(6)),
 	command("signal FUTURE approved 1").grows(workers(6)),
 	command("retry DEAD"),
-	command("redrive --limit 10 --dry-run").grows(newerPayloads, oldestOfKey),
+	command("redrive --limit 10 --dry-run").grows(newerPayloads, deadLetters),
 	command("redrive --id DEAD --yes"),
 	command("edit FUTURE 2"),
 	command("mark-succeeded DEAD"),

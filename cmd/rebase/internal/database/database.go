@@ -87,6 +87,18 @@ func (d *DB) LimitMany(ctx context.Context, n int) (context.Context, context.Can
 	return context.WithTimeoutCause(ctx, time.Duration(n)*min(d.timeout, math.MaxInt64/time.Duration(n)), new(limitError))
 }
 
+// LimitEach returns a context in which --timeout limits each statement of a listing, and not the whole listing.
+func (d *DB) LimitEach(ctx context.Context) context.Context {
+	return d.Pool.ReadWith(ctx, func(_ context.Context, statements ...pg.Statement) error {
+		limited, cancel := d.Limit(ctx)
+		defer cancel()
+		if err := d.Pool.Read(limited, statements...); err != nil {
+			return cmp.Or(context.Cause(limited), err)
+		}
+		return nil
+	})
+}
+
 // WholeValue returns the value of a step that Explain has left out.
 func (d *DB) WholeValue(ctx context.Context, job int64, s rebase.StepInfo) ([]byte, error) {
 	ctx, cancel := d.Limit(ctx)

@@ -1,0 +1,98 @@
+package listing
+
+import (
+	"context"
+	"iter"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// A rival of a job is an older selected job with the same key. The search for rivals is linear, so the server does it,
+// and returns only the ids that it finds. A listing would need four times as long, because it sorts and numbers the
+// rows that it examines.
+
+// candidates describes the jobs whose rivals are sought.
+type candidates struct {
+	lastID  int64    // their largest id
+	hashes  [][]byte // of their keys
+	tooMany bool     // there are more keys than each statement should send, and hashes is incomplete
+}
+
+func (c *candidates) add(j keyedJob) {
+	c.lastID = max(c.lastID, j.id)
+	c.tooMany = len(c.hashes) == stretch
+	if !c.tooMany {
+		c.hashes = append(c.hashes, j.hash)
+	}
+}
+
+// rivals lists the rivals of the candidates, and possibly other jobs of the selection.
+func (c *candidates) rivals(ctx context.Context, pool pg.Pool, selection []Part) iter.Seq2[keyedJob, error] {
+	return func(yield func(keyedJob, error) bool) {
+		for _, whole := range selection {
+			for part, err := range c.narrow(ctx, pool, whole) {
+				if err != nil {
+					yield(keyedJob{}, err)
+					return
+				}
+				for j, err := range keyedJobs(ctx, pool, stretch, part) {
+					if !yield(j, err) || err != nil {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+// rivalStretch replaces stretch in rivalsSQL, which reads no value that can be large.
+const rivalStretch = 50_000
+
+// rivalsSQL examines the jobs of a walk that ended next after @after. It returns the possible rivals among them, and
+// the last of their times, or null if it has reached the end. It relies on jobs_dead or on jobs_finished_at.
+func (w *walk) rivalsSQL() string {
+	return `
+select
+  array_agg(j.id) filter (where j.id <= @last_id::bigint and j.key_hash = any(@hashes::bytea[]) and j.status = @status::text),
+  case when count(*) >= @stretch::bigint then max(j.finished_at) end
+from (
+  select j.id, j.key_hash, j.status, j.finished_at
+  from rebase.jobs j
+  where ` + w.where + ` and j.finished_at > @after::timestamptz
+  order by j.finished_at
+  fetch first (@stretch::bigint) rows with ties
+) j`
+}
+
+// narrow returns subsets of a part that together contain its rivals.
+func (c *candidates) narrow(ctx context.Context, pool pg.Pool, whole Part) iter.Seq2[Part, error] {
+	return func(yield func(Part, error) bool) {
+		if c.tooMany || whole.Filter.hasMembers() {
+			yield(whole, nil)
+			return
+		}
+		w := whole.Filter.walks()[0]
+		from := w.start()
+		if whole.From != nil {
+			from = *whole.From
+		}
+		args := whole.Filter.args(nil, from, 0)
+		args["stretch"] = rivalStretch
+		args["last_id"] = c.lastID
+		args["hashes"] = c.hashes
+		for after := new(schema.FirstTime); after != nil; {
+			args["after"] = *after
+			found := *whole.Filter
+			st := pg.Number(w.rivalsSQL()).With(args)
+			st.Rows = pg.Scan(&found.IDs, &after)
+			if err := pool.Read(ctx, st); err != nil {
+				yield(Part{}, err)
+				return
+			}
+			if len(found.IDs) > 0 && !yield(Part{&found, whole.From}, nil) {
+				return
+			}
+		}
+	}
+}
