@@ -16,6 +16,7 @@ type outbox struct {
 	later       []deferred // to be written later: locked, rejected or doubtful
 	unsaved     int        // results that are not known to be recorded, wherever they are
 	bytes       int        // of the values of these results
+	surplus     int        // surplus jobs that the recorder has not tried to give back yet
 	over        []*Claim   // whose row in rebase.claims can be deleted, with the next results
 	overBy      time.Time  // or at this time
 	gatherUntil time.Time  // until then, plain successes wait for others
@@ -60,6 +61,28 @@ func (d *Dispatcher) save(a *Attempt, o Outcome) {
 	d.Changed.Set()
 }
 
+// saveSurplus gives back a surplus job. The claimer waits for that.
+func (d *Dispatcher) saveSurplus(a *Attempt) {
+	a.awaited = true
+	d.outbox.surplus++
+	d.save(a, Outcome{Kind: history.Released})
+}
+
+// stopAwaiting ends the claimer's wait for a job, if it is surplus.
+func (d *Dispatcher) stopAwaiting(a *Attempt) {
+	if a.awaited {
+		a.awaited = false
+		d.outbox.surplus--
+		d.Alarm.roomFreed()
+	}
+}
+
+// postpone plans another try for a result that was locked or rejected. That can last, so no claim waits for it.
+func (d *Dispatcher) postpone(a *Attempt, until time.Time) {
+	d.outbox.later = append(d.outbox.later, deferred{a, until})
+	d.stopAwaiting(a)
+}
+
 // WasCut reports whether the worker's own connection broke during the attempt or shortly before it. It needs no lock.
 func (a *Attempt) WasCut() bool { return a.Claim.d.Cut().After(a.began.Add(-staleAfter)) }
 
@@ -80,6 +103,7 @@ func (d *Dispatcher) settle(a *Attempt) {
 		d.Alarm.roomFreed()
 	}
 	a.state = settled
+	d.stopAwaiting(a)
 	d.endIsolation(a)
 	d.free(a)
 	c := a.Claim
@@ -270,7 +294,7 @@ func (d *Dispatcher) Confirm(r *Round) {
 		case ok:
 			d.conclude(r, a, status, now)
 		default:
-			b.later = append(b.later, deferred{a, now.Add(retryLocked)})
+			d.postpone(a, now.Add(retryLocked))
 		}
 	}
 	d.sent()
@@ -342,7 +366,7 @@ func (d *Dispatcher) PutBack(r *Round, lost bool) (rejected *Attempt) {
 		// these rows later, because no job has their tokens.
 		d.Changed.Set()
 	case len(all) == 1:
-		b.later = append(b.later, deferred{all[0], time.Now().Add(loop.Backoff(all[0].rejections))})
+		d.postpone(all[0], time.Now().Add(loop.Backoff(all[0].rejections)))
 		all[0].rejections++
 		return all[0]
 	}
@@ -353,13 +377,16 @@ func (d *Dispatcher) PutBack(r *Round, lost bool) (rejected *Attempt) {
 // Rejections returns how often the database has rejected the result. Only the caller of PutBack may call it.
 func (a *Attempt) Rejections() int { return a.rejections }
 
-// reportClaimed reports the jobs of a claim, after the results that are on their way.
+// reportClaimed reports the jobs of a claim, after the results that are on their way. It leaves out surplus jobs,
+// whose rows were not read.
 func (d *Dispatcher) reportClaimed(c *Claim) {
 	if d.OnEvent == nil {
 		return
 	}
 	for i := range c.Attempts {
-		d.outbox.claimed = append(d.outbox.claimed, &c.Attempts[i])
+		if a := &c.Attempts[i]; !a.Surplus {
+			d.outbox.claimed = append(d.outbox.claimed, a)
+		}
 	}
 	if !d.outbox.sending {
 		d.sent()

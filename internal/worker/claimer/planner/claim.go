@@ -54,7 +54,8 @@ func (p *Planner) ClaimOf(r *Room) *Claim {
 		if want > 0 && !t.throttled() {
 			counted := p.counts(t)
 			requests = append(requests, turns.Request{
-				Task: &t.turns, Want: want, Group: r.limitingGroup(t, want), Counted: counted, Unlimited: !counted, LastStop: t.throttle.LastStop(),
+				Task: &t.turns, Want: want, Slots: t.RoomLocked(), Group: r.limitingGroup(t, want),
+				Counted: counted, Unlimited: !counted, LastStop: t.throttle.LastStop(),
 			})
 		}
 	}

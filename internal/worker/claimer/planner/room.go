@@ -19,11 +19,12 @@ const (
 	MaxRoom = 10 * aheadRows
 	// longJob is the mean time of a handler from which no job is claimed ahead.
 	longJob = 200 * time.Millisecond
-	// aheadRows and aheadBytes limit the jobs that are claimed ahead.
+	// aheadRows and AheadBytes limit the jobs that are claimed ahead. The planner can only estimate the bytes, so the
+	// claimer also counts them as they arrive.
 	aheadRows  = 1000
-	aheadBytes = 8 << 20
-	// largeJob is the size from which the jobs of a task share aheadBytes with those of other tasks.
-	largeJob = aheadBytes / aheadRows
+	AheadBytes = 8 << 20
+	// LargeJob is the size from which the jobs of a task share AheadBytes with those of other tasks.
+	LargeJob = AheadBytes / aheadRows
 )
 
 // A Room is how many jobs of which tasks a claim may take.
@@ -153,17 +154,17 @@ func (p *Planner) ahead(t *task) int {
 // aheadShare returns the bytes that the task may claim ahead. Tasks with small jobs need not share them, because
 // aheadCap applies to all tasks together.
 func (p *Planner) aheadShare(t *task) float64 {
-	if t.Bytes < largeJob {
-		return aheadBytes
+	if t.Bytes < LargeJob {
+		return AheadBytes
 	}
 	sharers := 1
 	for _, other := range p.tasks {
 		busy := other.hasJobs() || other.BufferedLocked() > 0
-		if other != t && other.Bytes >= largeJob && busy {
+		if other != t && other.Bytes >= LargeJob && busy {
 			sharers++
 		}
 	}
-	return aheadBytes / float64(sharers)
+	return AheadBytes / float64(sharers)
 }
 
 // leaving returns how many of the task's buffered jobs will have started when the reply to a claim arrives. Over a slow

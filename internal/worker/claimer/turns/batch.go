@@ -14,6 +14,7 @@ import (
 type Batch struct {
 	Parts    []Part
 	Wanted   int  // the maximum number of jobs
+	Free     int  // the free slots of the worker
 	Ahead    bool // some of the jobs may have to wait for a slot
 	Counted  bool // the batch has one part, and obeys the limits of its task
 	Isolated bool // a counted batch for one isolated job of any lane

@@ -70,6 +70,7 @@ func (o *Order) ServedIsolated() { o.isolated++ }
 type Request struct {
 	Task      *Task
 	Want      int         // the maximum number of jobs
+	Slots     int         // how many of them the task's own limit lets start immediately
 	Group     string      // Want applies to all requests of this group together; "" for none
 	Counted   bool        // the task needs counted batches
 	Unlimited bool        // no lane of the task has a limit, so a batch may name any lane
@@ -123,6 +124,7 @@ func (o *Order) Divide(requests []Request, room Room) (d Division) {
 			continue
 		}
 		left -= b.Wanted
+		b.Free = room.Free
 		b.Ahead = b.Wanted > room.Free
 		b.chooseLanes()
 		d.Batches = append(d.Batches, b)
