@@ -150,6 +150,16 @@ func Cooldown(began time.Time) time.Time {
 	return began.Add(took + max(20*time.Millisecond, 9*took))
 }
 
+// A Spacing gives an optional read a five-hundredth of the time, or one read a minute if that is more. It is for reads
+// of pg_locks, which copy all locks of the server: pg_dump, for example, holds one on each table.
+type Spacing struct{ costs [2]time.Duration }
+
+// Measured records the time that a read has taken on the server.
+func (s *Spacing) Measured(cost time.Duration) { s.costs = [2]time.Duration{cost, s.costs[0]} }
+
+// Gap returns the time between two reads. The shorter of the last two counts, because the machine may have been busy.
+func (s *Spacing) Gap() time.Duration { return min(500*min(s.costs[0], s.costs[1]), time.Minute) }
+
 // Guarded calls a function of the user in a goroutine of its own. It returns false if the function called
 // runtime.Goexit.
 func Guarded(f func()) (returned bool) {

@@ -136,6 +136,9 @@ func (a Access) Sees(views ...string) bool {
 // DatabaseID is the oid of the current database. It comes from the path of a table, because pg_database may be hidden.
 const DatabaseID = `split_part(pg_relation_filepath('pg_catalog.pg_class'), '/', -2)::oid`
 
+// Elapsed is the time since the start of the statement, in nanoseconds. It must follow the columns that it measures.
+const Elapsed = `(extract(epoch from clock_timestamp() - statement_timestamp()) * 1000000000)::bigint`
+
 func tableNames() (names []Table) {
 	for _, t := range tables {
 		names = append(names, t.name)

@@ -83,6 +83,17 @@ func (r *Rig) Jobs() int {
 	return Ask[int](r, `select count(*) from rebase.jobs`)
 }
 
+// OnLockRead makes each read of pg_locks in this database run a statement of PL/pgSQL first. It needs a superuser, so
+// the rig must be Private.
+func (r *Rig) OnLockRead(statement string) {
+	r.Exec(`create function public.locks() returns setof pg_locks language plpgsql as $$
+		begin ` + statement + `; return query select * from pg_lock_status(); end $$`)
+	r.Exec(`do $$ begin
+		set local allow_system_table_mods = on;
+		create or replace view pg_catalog.pg_locks as select * from public.locks();
+	end $$`)
+}
+
 // LockWaits blocks until n sessions of this database wait for a lock.
 func (r *Rig) LockWaits(n int) {
 	r.T.Helper()

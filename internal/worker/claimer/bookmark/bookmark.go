@@ -49,6 +49,7 @@ type Moment struct {
 
 	// Enqueues names the open transactions that may have drawn a job's id. It is read only for Plan.NeedsEnqueues.
 	Enqueues []string
+	Cost     time.Duration // of that read, which grows with the locks of the whole server
 }
 
 // Known reports whether m is not the zero value.

@@ -232,3 +232,13 @@ func TestAPollFromABookmarkReadsNeitherTheBacklogNorFutureJobs(t *testing.T) {
 	s.Exec(`insert into rebase.jobs (id, task) overriding system value select 1e6 + i, 'b' from generate_series(1, 5000) i`)
 	require.Less(t, cost(plan), large+50, "it reads no job above the last id, such as those of a concurrent insert")
 }
+
+func TestAMomentReportsTheCostOfReadingTheLocks(t *testing.T) {
+	t.Parallel()
+	r, _ := harness.Private(t)
+	s := sceneOn(r)
+	r.OnLockRead(`perform pg_sleep(0.05)`)
+	m := s.read(pollOf("none", bookmark.Plan{NeedsMoment: true, NeedsEnqueues: true})).Moment
+	require.GreaterOrEqual(t, m.Cost, 50*time.Millisecond)
+	require.Less(t, m.Cost, harness.Patience)
+}

@@ -1,20 +1,57 @@
 package planner
 
-import "time"
+import (
+	"slices"
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/loop"
+)
 
 // A poll that begins at the first lane of a task uses the task's bookmark, and keeps it up to date. It finds the same
 // jobs as a plain poll.
+
+// lockReads paces the reads of pg_locks for all bookmarks of the worker. A bookmark that waits for such a read stays
+// where it is, which hides no job.
+type lockReads struct {
+	spacing loop.Spacing
+	nextAt  time.Time
+}
+
+// done records a read.
+func (l *lockReads) done(cost time.Duration, now time.Time) {
+	l.spacing.Measured(cost)
+	l.nextAt = now.Add(l.spacing.Gap())
+}
 
 // withBookmark adds the bookmark's plan to a poll of the task.
 func (p *Planner) withBookmark(t *task, poll TaskPoll, now time.Time) TaskPoll {
 	if poll.readsAllLanes() {
 		poll.Bookmark = t.bookmark.Begin(p.sleep.Fallback(), now)
 	}
+	if poll.readsLocks() && !p.affordsLocks(t, now) {
+		poll.Bookmark.NeedsMoment = false // without its enqueues, the moment would seem to have none
+		poll.Bookmark.NeedsEnqueues = false
+	}
 	return poll
+}
+
+func (t TaskPoll) readsLocks() bool { return t.Bookmark.NeedsEnqueues }
+
+// affordsLocks reports whether a poll of the task may read pg_locks. An idle worker does so only if its polls are slow.
+// Otherwise that read could be most of its cost, and the polls for its next jobs can still move the bookmark.
+func (p *Planner) affordsLocks(t *task, now time.Time) bool {
+	full, timed := p.sleep.InFullPoll()
+	idle := full && timed
+	quick := min(t.headsTook[0], t.headsTook[1]) < Beat
+	needless := idle && quick
+	return !needless && !now.Before(p.lockReads.nextAt)
 }
 
 // updateBookmarks takes the result of one round.
 func (p *Planner) updateBookmarks(r *Reads, now time.Time) {
+	if slices.ContainsFunc(r.Polls, TaskPoll.readsLocks) {
+		p.lockReads.done(r.Found.Moment.Cost, now)
+	}
 	if !p.listening() || !p.d.Notifies { // the worker would not learn of jobs that are moved
 		return
 	}

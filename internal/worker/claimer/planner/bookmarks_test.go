@@ -134,3 +134,54 @@ func TestThePollOfABeatAlsoUpdatesTheBookmark(t *testing.T) {
 	f.beats(0, nil)
 	require.False(t, f.Bookmarked("a", f.now), "the beat has found no backlog")
 }
+
+// readsLocks polls once a second for two minutes, and returns the seconds in which a poll has read pg_locks. The reads
+// have the given costs, of which the last one repeats.
+func (f *fixture) readsLocks(costs ...time.Duration) (seconds []int) {
+	for second := range 120 {
+		f.pass(sec)
+		poll := f.ForcePoll("a", f.now)
+		plan := poll.Polls[0].Bookmark
+		require.Equal(f.t, plan.NeedsEnqueues, plan.NeedsMoment, "a moment must not count without its enqueues")
+		require.True(f.t, plan.From.Known(), "the bookmark was dropped")
+		f.answer(&poll.Reads)
+		poll.Found.Bookmarks["a"] = bookmark.Result{Useful: true}
+		if plan.NeedsEnqueues {
+			poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, Horizon: 7, Cost: costs[min(len(seconds), len(costs)-1)]}
+			seconds = append(seconds, second)
+		}
+		f.Polled(poll, f.now)
+	}
+	return seconds
+}
+
+func TestABookmarkMovesLessOftenIfTheLocksAreExpensiveToRead(t *testing.T) {
+	t.Parallel()
+	require.Len(t, bookmarked(t).readsLocks(ms), 120, "few locks")
+	require.Len(t, bookmarked(t).readsLocks(ms, sec, ms), 120, "the machine was busy once")
+	require.Equal(t, []int{0, 1, 26, 51, 76, 101}, bookmarked(t).readsLocks(50*ms), "many locks")
+	require.Equal(t, []int{0, 1, 61}, bookmarked(t).readsLocks(sec), "the longest gap")
+	require.Len(t, bookmarked(t).readsLocks(sec, sec, ms), 2+59, "the locks were released")
+}
+
+func TestAnIdleWorkerReadsTheLocksOnlyIfItsPollsAreSlow(t *testing.T) {
+	t.Parallel()
+	for took, reads := range map[time.Duration]bool{ms: false, 100 * ms: true} {
+		f := bookmarked(t)
+		var plan bookmark.Plan
+		for range 3 {
+			f.pass(f.waits())
+			poll := f.poll()
+			plan = poll.Polls[0].Bookmark
+			f.pass(took)
+			poll.Found.Held["a"] = true
+			poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, Horizon: 7}
+			poll.Found.Bookmarks["a"] = bookmark.Result{Useful: true}
+			f.Polled(poll, f.now)
+		}
+		require.Equal(t, reads, plan.NeedsEnqueues, took)
+		f.pass(5 * sec)
+		f.Notified("a", f.now)
+		require.True(t, f.poll().Polls[0].Bookmark.NeedsEnqueues, "a wake-up moves the bookmark")
+	}
+}
