@@ -22,7 +22,8 @@ import (
 // sends the list as a notification. All listeners receive notifications in the same order, so they end with the same
 // list. A worker corrects a list that is wrong about itself.
 
-// crewPause is the shortest time between two reads of the members for late jobs.
+// crewPause is the shortest time between two reads of the members for late jobs. It is longer while the server
+// holds many locks.
 const crewPause = 5 * time.Second
 
 // A crew is what one connection knows about its crew.
@@ -50,10 +51,19 @@ func (c *crew) lockSQL() string {
 func (l *Listener) CheckCrew() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if time.Since(l.doubted) > crewPause {
+	if time.Since(l.doubted) > l.crewGapLocked() {
 		l.doubted = time.Now()
 		l.pokeLocked()
 	}
+}
+
+func (l *Listener) crewGapLocked() time.Duration { return max(crewPause, l.crewReads.Gap()) }
+
+// measureCrewRead records the time that a read of the members has taken on the server.
+func (l *Listener) measureCrewRead(cost time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.crewReads.Measured(cost)
 }
 
 // crewIsStale reports whether the members must be read.
@@ -65,7 +75,8 @@ func (l *Listener) crewIsStale() bool {
 }
 
 const membersSQL = `
-select coalesce(string_agg(l.pid::text, ' ' order by l.pid), ''), pg_backend_pid()::text, (extract(epoch from clock_timestamp()) * 1000000)::bigint
+select coalesce(string_agg(l.pid::text, ' ' order by l.pid), ''), pg_backend_pid()::text, (extract(epoch from clock_timestamp()) * 1000000)::bigint,
+  ` + schema.Elapsed + `
 from pg_locks l
 where l.locktype = 'advisory' and l.classid = ` + schema.CrewLock + ` and l.objid = $1::oid and l.database = ` + schema.DatabaseID
 
@@ -79,9 +90,9 @@ func (l *Listener) readCrew(limit time.Duration) error {
 	defer cancel()
 	c := &l.crew
 	var list string
-	var us int64
+	var us, cost int64
 	l.alive = time.Now()
-	err := l.conn.QueryRow(ctx, l.Schema.SQL(membersSQL), pgx.QueryExecModeExec, c.key).Scan(&list, &c.self, &us)
+	err := l.conn.QueryRow(ctx, l.Schema.SQL(membersSQL), pgx.QueryExecModeExec, c.key).Scan(&list, &c.self, &us, &cost)
 	if pg.IsForbidden(err) {
 		// its lock ends with the sleep locks; until then, the worker also reads in the shifts of others
 		l.alone = true
@@ -93,6 +104,7 @@ func (l *Listener) readCrew(limit time.Duration) error {
 	if err != nil {
 		return err
 	}
+	l.measureCrewRead(time.Duration(cost))
 	c.server = time.UnixMicro(us)
 	c.local = l.alive.Add(time.Since(l.alive) / 2)
 	members := strings.Fields(list)

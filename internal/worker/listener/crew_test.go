@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -129,4 +130,14 @@ func TestAWorkerCorrectsAListThatOmitsIt(t *testing.T) {
 	r.Exec(`select pg_notify('rebase_jobs', 'm:' || objid || ':x y z') from pg_locks where classid = 7240`)
 	becomes(3)
 	becomes(2)
+}
+
+func TestLateJobsCauseFewerReadsOfTheCrewIfTheLocksAreExpensiveToRead(t *testing.T) {
+	t.Parallel()
+	r, _ := harness.Private(t)
+	r.OnLockRead(`perform pg_sleep(0.12)`)
+	l := bridge.CurrentRun(r.Sleeper(nil, "a").Worker).Listener
+	require.Equal(t, 5*time.Second, l.CrewGap(), "one read proves nothing")
+	r.Exec(`select pg_notify('rebase_jobs', 'm:' || objid || ':x') from pg_locks where classid = 7240`)
+	r.Until(func() bool { return l.CrewGap() == time.Minute }, "the worker has read its crew again")
 }

@@ -111,6 +111,7 @@ type Listener struct {
 	listening     bool               // notifications arrive on the latest connection
 	failureLogged bool               // the absence of notifications has been logged
 	doubted       time.Time          // the last request to read the crew
+	crewReads     loop.Spacing       // of these requests
 	failingSince  time.Time
 	ping          ping
 }

@@ -1,5 +1,7 @@
 package listener
 
+import "time"
+
 // The functions of this file are for tests.
 
 // PingOpen reports whether the worker waits for its last ping.
@@ -19,6 +21,13 @@ func (l *Listener) Ordered() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.order != nil
+}
+
+// CrewGap returns the time between two reads of the crew for late jobs.
+func (l *Listener) CrewGap() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.crewGapLocked()
 }
 
 // Hear handles a notification.
