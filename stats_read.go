@@ -200,12 +200,14 @@ select statement_timestamp(),
   pg_notification_queue_usage(),
   (select coalesce(sum(s.missed), 0)::bigint from rebase.schedules s)`
 
-// lockWaitsSQL names the database, because tables of other databases may have the same oid.
+// lockWaitsSQL names the database, because tables of other databases may have the same oid. It reads pg_locks only if a
+// session of this database waits, because that view copies all locks of the server.
 const lockWaitsSQL = `
 select count(distinct l.pid)::int
 from pg_locks l
 join pg_stat_activity a on a.pid = l.pid
-where a.wait_event_type = 'Lock' and l.database = ` + schema.DatabaseID + `
+where exists (select from pg_stat_activity w where w.wait_event_type = 'Lock' and w.datname = current_database())
+and a.wait_event_type = 'Lock' and l.database = ` + schema.DatabaseID + `
 and l.relation in (select c.oid from pg_class c where c.relnamespace = 'rebase'::regnamespace)`
 
 // horizonSQL finds the holder of the oldest snapshot among the sessions that vacuum considers: sessions of this

@@ -117,19 +117,11 @@ func (st *state) died() (list []Finding) {
 	return list
 }
 
-// nudgeSQL returns the oldest of the first 100 nudges, by the primary key, and the session that holds the lock of
-// passes. A nudge has no time, so its age is that of the last change or signal of its job. Unless $1 is true, the job
-// itself must wait.
+// nudgeSQL returns the oldest of the first 100 nudges, by the primary key. A nudge has no time, so its age is that of
+// the last change or signal of its job. Unless $1 is true, the job itself must wait.
 func nudgeSQL(a schema.Access) string {
-	holder := `null::int`
-	if a.Sees("pg_locks") {
-		holder = `
-  select min(l.pid) from pg_locks l
-  where l.locktype = 'advisory' and l.granted and l.classid = ` + schema.PassLock + ` and l.objid = 0 and l.objsubid = 2
-  and l.database = ` + schema.DatabaseID
-	}
 	return `
-select n.id, n.job, x.task, c.at, coalesce((` + holder + `), 0)
+select n.id, n.job, x.task, c.at
 from (select p.id, p.job from rebase.nudges p order by p.id limit 100) n
 cross join lateral (select p.task, p.status, p.run_at, p.updated_at from rebase.jobs p where p.id = n.job limit 1) x
 cross join lateral (
@@ -143,6 +135,14 @@ limit 1`
 // stillNudgedSQL relies on the primary key.
 const stillNudgedSQL = `select exists (select from rebase.nudges n where n.id = $1)`
 
+// passHolderSQL returns the session that holds the lock of passes, or 0. Only a finding needs it, and pg_locks copies
+// all locks of the server.
+const passHolderSQL = `
+select coalesce(min(l.pid), 0)
+from pg_locks l
+where l.locktype = 'advisory' and l.granted and l.classid = ` + schema.PassLock + ` and l.objid = 0 and l.objsubid = 2
+and l.database = ` + schema.DatabaseID
+
 // unreleased reports nudges that no worker reads. The waits of all tasks then never end. A pass also inserts nudges for
 // old jobs, and the next pass deletes them within milliseconds. Therefore a nudge counts only if it is still there a
 // moment later.
@@ -153,9 +153,8 @@ func (st *state) unreleased() []Finding {
 	var nudge, job int64
 	var task string
 	var since time.Time
-	var pid int
 	mayBeParked := slices.ContainsFunc(st.Tasks, func(t rebase.TaskStats) bool { return t.Parked > 0 || t.Capped })
-	st.read(pg.Statement{SQL: nudgeSQL(st.access), Args: []any{mayBeParked}, Rows: pg.Scan(&nudge, &job, &task, &since, &pid)})
+	st.read(pg.Statement{SQL: nudgeSQL(st.access), Args: []any{mayBeParked}, Rows: pg.Scan(&nudge, &job, &task, &since)})
 	if job == 0 || st.At.Sub(since) < max(behind, st.task(task).StartWithin) {
 		return nil
 	}
@@ -167,6 +166,10 @@ func (st *state) unreleased() []Finding {
 	st.read(pg.Statement{SQL: stillNudgedSQL, Args: []any{nudge}, Rows: pg.Scan(&still)})
 	if !still {
 		return nil
+	}
+	var pid int
+	if st.access.Sees("pg_locks") {
+		st.read(pg.Statement{SQL: passHolderSQL, Rows: pg.Scan(&pid)})
 	}
 	f := Finding{Kind: KindNotReleased, Level: Act, Short: "no worker makes parked jobs due", Job: job, cause: string(KindNotReleased),
 		Text: "No worker makes parked jobs due: ", Strong: "a change has waited for " + st.age(since), Rest: fmt.Sprintf(", that of job %d.", job),

@@ -85,3 +85,14 @@ func TestTheHolderOfASnapshotIsNamedByItsPidAndState(t *testing.T) {
 		require.Contains(t, report.Findings[0].Sentence, c.want)
 	}
 }
+
+// Each scrape of the metrics runs the check, and pg_locks copies all locks of the server.
+func TestAChangeThatHasJustBeenMadeCausesNoReadOfTheLocks(t *testing.T) {
+	t.Parallel()
+	r, _ := harness.Private(t)
+	r.Enqueue("post", &rebase.EnqueueOptions{Sequence: "account-7"})
+	require.True(t, harness.Ask[bool](r, `select exists (select from rebase.nudges)`))
+	r.OnLockRead(`raise 'pg_locks was read'`)
+	_, err := health.Of(t.Context(), r.Q)
+	require.NoError(t, err)
+}
