@@ -153,7 +153,7 @@ func TestAFloorDoesNotPassTheSurplus(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	ids := addSized(r, "a", 30, large)
-	r.Exec(`update rebase.jobs set run_at = run_at - interval '1 hour'`)
+	r.Exec(`update rebase.jobs set run_at = run_at - id * interval '1 hour'`) // the first jobs of the lane arrive last
 	r.Exec(`cluster rebase.jobs using jobs_pkey`)
 	s := expectsSmall(t, r, map[string]*rebase.TaskOptions{"a": nil})
 	_, err := s.Claim("a", 1, true, false)
@@ -164,7 +164,7 @@ func TestAFloorDoesNotPassTheSurplus(t *testing.T) {
 	require.NoError(t, s.Record())
 	next, err := s.Claim("a", 1, true, false)
 	require.NoError(t, err)
-	require.Equal(t, ids[1+8], next[0].ID)
+	require.Equal(t, ids[28], next[0].ID)
 }
 
 func TestTheSurplusWakesAnotherWorker(t *testing.T) {
