@@ -147,7 +147,7 @@ func (f *fixture) readsLocks(costs ...time.Duration) (seconds []int) {
 		f.answer(&poll.Reads)
 		poll.Found.Bookmarks["a"] = bookmark.Result{Useful: true}
 		if plan.NeedsEnqueues {
-			poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, Horizon: 7, Cost: costs[min(len(seconds), len(costs)-1)]}
+			poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, NextXID: 7, Cost: costs[min(len(seconds), len(costs)-1)]}
 			seconds = append(seconds, second)
 		}
 		f.Polled(poll, f.now)
@@ -174,8 +174,8 @@ func TestAnIdleWorkerReadsTheLocksOnlyIfItsPollsAreSlow(t *testing.T) {
 			poll := f.poll()
 			plan = poll.Polls[0].Bookmark
 			f.pass(took)
-			poll.Found.Held["a"] = true
-			poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, Horizon: 7}
+			poll.Found.Paused["a"] = true
+			poll.Found.Moment = bookmark.Moment{At: f.now, Oldest: 7, NextXID: 7}
 			poll.Found.Bookmarks["a"] = bookmark.Result{Useful: true}
 			f.Polled(poll, f.now)
 		}
