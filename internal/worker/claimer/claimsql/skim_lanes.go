@@ -1,7 +1,7 @@
 package claimsql
 
-// A skim claims a job of a task with LaneConcurrency without counting the running jobs: if all unfinished jobs of the
-// lane together fit into its slots, no choice among them can exceed the limit.
+// A skim claims a job of a task with LaneConcurrency without reading rebase.claims: if the running and the due jobs of
+// the lane together fit into its slots, no choice among them can exceed the limit.
 //
 // # Why no limit is exceeded
 //
@@ -10,10 +10,10 @@ package claimsql
 //  2. So the skim's snapshot contains the result of each earlier claim of the lane, and no other claim of the lane
 //     commits before the skim. Only claims make jobs run, and a running job does not change its lane.
 //  3. So each job that runs in the lane after the skim was running in the snapshot, or is one that the skim has claimed
-//     from it. Both kinds are unfinished in that snapshot, and the skim has counted at most as many as there are slots.
-//  4. A job that the snapshot lacks, such as that of a late commit or a retry, can only start by a later claim. If that
-//     is a skim, it counts the jobs of this one as unfinished. If it is a counted claim, it finds them through their row
-//     in rebase.claims, which names their tasks and lanes.
+//     from it. The skim has counted both kinds, as running or as due, and has found no more than there are slots.
+//  4. Any other job, such as a future one or that of a late commit, can only start by a later claim. If that is a skim,
+//     it counts the jobs of this one as running. If it is a counted claim, it finds them through their row in
+//     rebase.claims, which names their tasks and lanes.
 //  5. A skim leaves each job whose task or lane has slots, a rate or a pause in rebase.limits, so such a row never
 //     meets the declared slots. If SetLimits commits after the snapshot, the skim counts as a claim from before that
 //     call, as any other claim would: its jobs run, and the claims that begin after its commit count them.
@@ -37,8 +37,12 @@ select set_config('rebase.counted_tasks', array(
   where ` + tryLock(`d.task`) + `)::text, true)`
 }}
 
+// mostInLane is the number of a lane's unfinished jobs that a skim reads. No index separates the running jobs from the
+// future ones, so a fuller lane is left to a counted claim, which reads only the running jobs.
+const mostInLane = `32`
+
 // fittingLanes follows the jobs that a skim has read. It returns those whose task LockLanes has locked, and whose lane
-// has at most the task's @lane_slots of unfinished jobs. It relies on jobs_unfinished and jobs_reaped. Under an old
+// has at most the task's @lane_slots of running and due jobs. It relies on jobs_unfinished and jobs_reaped. Under an old
 // snapshot, it passes the dead entries of each lane, so it reads each lane once, and measures its own time as Head does.
 const fittingLanes = `fitting as materialized (
   select clock_timestamp() as began, array(
@@ -52,11 +56,14 @@ const fittingLanes = `fitting as materialized (
       offset 0
     ) l
     where (
-      select true from rebase.jobs q where q.finished_at is null and q.crashes = 0 and q.task = l.task and q.lane = l.lane
-      union all
-      select true from rebase.jobs q where q.finished_at is null and q.crashes <> 0 and q.task = l.task and q.lane = l.lane
-      offset (@lane_slots::int[])[array_position(@limited_tasks::text[], l.task)]
-      limit 1) is null
+      select count(*) <= ` + mostInLane + ` and count(*) filter (where u.status = 'running' or u.run_at <= now())
+        <= (@lane_slots::int[])[array_position(@limited_tasks::text[], l.task)]
+      from (
+        select p.status, p.run_at from rebase.jobs p where ` + inUnfinished + ` and p.task = l.task and p.lane = l.lane
+        union all
+        select p.status, p.run_at from rebase.jobs p where ` + inReaped + ` and p.task = l.task and p.lane = l.lane
+        limit ` + mostInLane + ` + 1
+      ) u)
   ) as ctids, clock_timestamp() as ended
 ), `
 

@@ -44,12 +44,15 @@ func skimsNewJob(r *harness.Rig, lane string) (claimed bool) {
 	return claimed
 }
 
-func TestASkimClaimsAJobOnlyIfAllUnfinishedJobsOfItsLaneFitIntoItsSlots(t *testing.T) {
+func TestASkimClaimsAJobOnlyIfTheRunningAndDueJobsOfItsLaneFitIntoItsSlots(t *testing.T) {
 	t.Parallel()
 	const (
 		running  = `insert into rebase.jobs (task, lane, status, fence) select $1, 'x', 'running', 5`
 		isolated = `insert into rebase.jobs (task, lane, status, fence, crashes) select $1, 'x', 'running', 5, 2`
 		future   = `insert into rebase.jobs (task, lane, run_at) select $1, 'x', '3000-01-01'`
+		future30 = future + ` from generate_series(1, 30)`
+		due      = `insert into rebase.jobs (task, lane, run_at) select $1, 'x', '2000-01-01'`
+		early    = `insert into rebase.jobs (task, lane, status, fence, run_at) select $1, 'x', 'running', 5, '3000-01-01'`
 		finished = `insert into rebase.jobs (task, lane, status, finished_at) select $1, 'x', 'succeeded', now()`
 		unlaned  = `insert into rebase.jobs (task, status, fence) select $1, 'running', 5`
 		limitOfX = `insert into rebase.limits (task, lane, slots) values ($1, 'x', 100)`
@@ -64,7 +67,10 @@ func TestASkimClaimsAJobOnlyIfAllUnfinishedJobsOfItsLaneFitIntoItsSlots(t *testi
 		{"the last slot", "x", []string{running, finished, finished}, true},
 		{"a full lane", "x", []string{running, running}, false},
 		{"an isolated job has a slot", "x", []string{running, isolated}, false},
-		{"a job waits", "x", []string{running, future}, false},
+		{"an older job is due", "x", []string{running, due}, false},
+		{"future jobs need no slot", "x", []string{running, future30}, true},
+		{"too many jobs to read", "x", []string{running, future30, future}, false},
+		{"the clock was set back", "x", []string{running, early}, false},
 		{"another lane is full", "y", []string{running, running}, true},
 		{"no lane", "", []string{unlaned, unlaned}, true},
 		{"an operator limits the lane", "x", []string{limitOfX}, false},

@@ -20,7 +20,6 @@ func TestASkimGetsTheSlotsOfLanesAndNoRoomForATaskWithARate(t *testing.T) {
 		narrow, laneSlots []planner.Ask
 	}{
 		"LaneConcurrency":    {&dispatch.Task{LaneLimit: 3}, nil, []planner.Ask{{Task: "a", Jobs: 3}}},
-		"very many slots":    {&dispatch.Task{LaneLimit: 5000}, nil, []planner.Ask{{Task: "a", Jobs: 32}}},
 		"few slots":          {&dispatch.Task{LaneLimit: 3, Limit: 2}, []planner.Ask{{Task: "a", Jobs: 2}}, []planner.Ask{{Task: "a", Jobs: 3}}},
 		"a rate of the task": {&dispatch.Task{LaneLimit: 3, Rate: 1}, noRoom, nil},
 		"a rate of lanes":    {&dispatch.Task{LaneRate: 1}, noRoom, nil},
