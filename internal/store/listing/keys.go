@@ -3,6 +3,7 @@ package listing
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"hash/maphash"
 	"iter"
 	"maps"
@@ -47,24 +48,26 @@ type JobKey struct {
 // Exists reports whether the job has a key.
 func (j JobKey) Exists() bool { return j.key != 0 }
 
-// jobKeyColumns returns the columns of a JobKey. They rely on the primary key of the conditions.
+// jobKeyColumns returns the columns of a JobKey. They rely on the primary key of the conditions. The hash is text,
+// because pgx cannot read a bytea in every format that a session can choose.
 func jobKeyColumns(a schema.Access) string {
-	return `j.task, case when j.finished_at is not null then j.key_hash end,
+	return `j.task, case when j.finished_at is not null then encode(j.key_hash, 'hex') end,
   case when j.key_hash is not null and ` + schema.Detailed + `
     then (select c.sequence is not null from ` + a.Rows(schema.Conditions) + ` c where c.id = j.id) end`
 }
 
 // noJobKey replaces jobKeyColumns in an operation that needs no keys.
-const noJobKey = `'', null::bytea, false`
+const noJobKey = `'', null::text, false`
 
 func readJobKey(r *pg.Row) (j JobKey, hash []byte) {
 	task := r.Text(nil)
-	r.Scan(&hash)
+	digits := r.Text(nil)
 	inSequence := r.Bool()
-	if hash == nil {
+	if digits == "" {
 		return JobKey{}, nil
 	}
-	digest := maphash.Comparable(keySeed, [2]string{task, string(hash)})
+	hash, _ = hex.DecodeString(digits) // the server has encoded them
+	digest := maphash.Comparable(keySeed, [2]string{task, digits})
 	return JobKey{key(max(digest, 1)), inSequence}, hash
 }
 

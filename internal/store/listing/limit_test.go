@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -157,4 +158,18 @@ func TestAnOperationWithALimitReachesTheLinkedJobsThatItHadDropped(t *testing.T)
 	require.NoError(t, err)
 	require.Equal(t, 2, n)
 	require.ElementsMatch(t, other[3:], r.Listed(rebase.Filter{Status: rebase.StatusCancelled}))
+}
+
+func TestARedriveWithALimitFindsTheOldestJobWithoutPreparedStatements(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
+		r := harness.NewRig(t).Another(func(c *pgxpool.Config) {
+			c.ConnConfig.DefaultQueryExecMode = mode
+			c.ConnConfig.RuntimeParams["bytea_output"] = "escape"
+		})
+		deadLetters(r, 1000, `case i when 1000 then 1 else i end`, `-i`)
+		_, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 1)
+		require.NoError(t, err)
+		require.Equal(t, []int64{999}, pending(r), mode)
+	}
 }
