@@ -187,3 +187,18 @@ func TestRunOnceRunsEachLargeJobOnceAfterSmallOnes(t *testing.T) {
 	tally.Once(t, ids)
 	require.Equal(t, len(ids), r.Count("status = 'succeeded' and attempts = 1"))
 }
+
+func TestSurplusJobsKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	s, ids := withSurplus(t, r)
+	require.NoError(t, s.Record())
+	r.Exec(`update rebase.jobs set updated_at = now() where id = $1`, ids[13]) // the oldest of them moves behind the others
+	var order []int64
+	s.Dispatcher.Start = func(a *dispatch.Attempt) { order = append(order, a.ID) }
+	s.Dispatcher.Concurrency = 100
+	s.Dispatcher.Tasks[0].Limit = 100
+	s.Dispatcher.Wake("")
+	require.NoError(t, s.Claimer.Send(s.Claimer.Next()))
+	require.Equal(t, ids[5:], order)
+}

@@ -80,10 +80,11 @@ type Claimer struct {
 	session *pg.Session
 	report  *loop.Timer // due when the worker's row in rebase.workers must be updated
 
-	// The dispatcher's lock guards the next three.
+	// The dispatcher's lock guards the next four.
 	planner  *planner.Planner
 	rejected rejected.List // jobs whose claims the database rejects
 	bound    pg.Bound      // of the jobs in a claim
+	gaveBack bool          // a claim has had surplus jobs; giving them back changes their order in the table
 
 	redial       pg.Redial
 	lockTimeouts int            // consecutive rounds that ended by lock_timeout
@@ -225,6 +226,7 @@ func (k *Claimer) variant() claimsql.Variant {
 	k.d.Lock()
 	defer k.d.Unlock()
 	v := claimsql.Variant{Options: optionsOf(k.Features()), Except: k.rejected.IDs(time.Now())}
+	v.Ordered = k.gaveBack
 	for _, t := range k.d.Tasks {
 		if t.MaxAttempts != 0 {
 			v.Tasks = append(v.Tasks, t.Name)
