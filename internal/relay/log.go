@@ -30,6 +30,11 @@ func NewLog(to *slog.Logger, about ...any) Log {
 // Flush waits until all lines are written, for at most d.
 func (l Log) Flush(d time.Duration) { l.lines.Flush(d) }
 
+// FlushWhileMoving is Buffer.FlushWhileMoving for the lines.
+func (l Log) FlushWhileMoving(stall time.Duration, stop <-chan struct{}) {
+	l.lines.FlushWhileMoving(stall, stop)
+}
+
 // A line is a call of the user's handler.
 type line struct {
 	ctx    context.Context

@@ -7,6 +7,7 @@ package relay
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/loop"
@@ -18,7 +19,8 @@ type Buffer[T any] struct {
 	Deliver func(T)   // may block or call runtime.Goexit, but must not panic
 	Dropped func(int) // receives the number of values that did not fit; the same rules apply
 
-	batch []T // belongs to the goroutine
+	batch     []T // belongs to the goroutine
+	delivered atomic.Int64
 
 	mu      sync.Mutex // guards the following fields
 	waiting []T
@@ -49,6 +51,25 @@ func (b *Buffer[T]) Flush(d time.Duration) {
 	}
 }
 
+// FlushWhileMoving waits until all values are delivered, none is delivered for the time of stall, or stop is closed.
+func (b *Buffer[T]) FlushWhileMoving(stall time.Duration, stop <-chan struct{}) {
+	b.mu.Lock()
+	idle := b.idle
+	b.mu.Unlock()
+	ticker := time.NewTicker(stall)
+	defer ticker.Stop()
+	for seen := int64(-1); idle != nil && seen < b.delivered.Load(); {
+		seen = b.delivered.Load()
+		select {
+		case <-ticker.C:
+		case <-idle:
+			return
+		case <-stop:
+			return
+		}
+	}
+}
+
 // run delivers values until the buffer is empty. If the user's code calls runtime.Goexit, as FailNow of a test does,
 // another goroutine delivers the rest.
 func (b *Buffer[T]) run() {
@@ -62,6 +83,7 @@ func (b *Buffer[T]) run() {
 		next := b.batch[0]
 		b.batch = b.batch[1:]
 		b.Deliver(next)
+		b.delivered.Add(1)
 	}
 	ended = true
 }

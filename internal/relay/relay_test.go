@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -83,5 +84,21 @@ func TestALogWaitsForNoCallOfItsHandlerAndReportsDroppedLines(t *testing.T) {
 		require.Regexp(t, `relay_test.go:\d+ msg=first a=1\n`, out.String()[:1000])
 		require.Equal(t, 29_998, strings.Count(out.String(), "msg=burst"))
 		require.Contains(t, out.String()[:1000], `dropped because the logger is too slow" count=2 worker=w1`)
+	})
+}
+
+func TestAPatientFlushWaitsForSlowCodeButNotForBlockedCode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		b := &relay.Buffer[time.Duration]{Size: 100, Deliver: func(d time.Duration) { <-time.After(d) }}
+		b.Add(slices.Repeat([]time.Duration{700 * time.Millisecond}, 10)...)
+		b.FlushWhileMoving(time.Second, nil)
+		require.Equal(t, 7*time.Second, time.Since(began))
+
+		b.Add(time.Hour)
+		b.FlushWhileMoving(time.Second, nil)
+		require.Equal(t, 8*time.Second, time.Since(began))
+		b.Flush(time.Hour)
 	})
 }
