@@ -382,3 +382,26 @@ func TestOldCrashesDoNotIsolateAJobThatHasAdvanced(t *testing.T) {
 		})
 	}
 }
+
+// Nothing stores the failure of a Step, so the next worker would repeat it.
+func TestARunWhoseStepHasFailedIsNotHandedOver(t *testing.T) {
+	d := newDeploy(t)
+	job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		declined := d.do(ctx, job, "charge", func(context.Context) error {
+			d.late()
+			return rebase.Permanent(harness.ErrBoom)
+		})
+		return errors.Join(declined, d.do(ctx, job, "alert", nil), d.do(ctx, job, "clean up", nil))
+	})
+	require.Equal(t, rebase.StatusFailed, job.Status)
+	require.Equal(t, map[string]int{"charge": 1, "alert": 1, "clean up": 1}, d.calls)
+}
+
+func TestARunIsHandedOverWhenItsFailedStepHasSucceededSince(t *testing.T) {
+	d := newDeploy(t)
+	d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		_ = d.do(ctx, job, "charge", func(context.Context) error { return harness.ErrBoom }) // the next line repeats it
+		return errors.Join(d.do(ctx, job, "charge", d.turnsLate), d.do(ctx, job, "ship", nil))
+	}))
+	require.Equal(t, map[string]int{"charge": 2}, d.calls)
+}

@@ -17,14 +17,18 @@ import (
 // steps are stored. Then it ends the handler's context, as the shutdown would do later. It must not return earlier,
 // because the handler may react by cancelling the other steps. A step inside another step still begins, because the
 // outer one cannot end without it.
+//
+// A run in which a step has failed is not handed over, unless that step has succeeded since. Nothing stores the failure,
+// so the next worker would repeat the step, even after a Permanent error.
 
 // A handover counts the steps of a run from their admission until their outcome is stored.
 type handover struct {
-	mu      sync.Mutex // guards the next three fields
+	mu      sync.Mutex // guards the next four fields
 	running int
 	none    chan struct{} // closed when running returns to 0
 	// handlerAlone reports that the handler's own goroutine is in a step that began while no other step was running.
 	handlerAlone bool
+	failed       map[details.Key]bool // the steps whose last call has failed
 
 	happened atomic.Bool // a step was left to another worker
 }
@@ -38,7 +42,7 @@ func (s *Journal) Enter(ctx context.Context, key details.Key, step func() error)
 	h.mu.Lock()
 	// A goroutine that a step has started can use the handler's context, and nothing links it to that step.
 	mayBeInside := inside || caller.inStep || h.handlerAlone
-	if !mayBeInside && s.attempt.HandsOver() {
+	if !mayBeInside && len(h.failed) == 0 && s.attempt.HandsOver() {
 		none := h.none
 		h.mu.Unlock()
 		s.forget(key, true)
@@ -71,6 +75,27 @@ func (h *handover) enterLocked(onHandlersGoroutine bool) (leave func()) {
 	}
 }
 
+// NoteStep records whether the function of a Step or StepTx has failed. Call it before Enter returns.
+func (s *Journal) NoteStep(key details.Key, failed bool) {
+	h := &s.handover
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if interrupted := s.attempt.Handler.Err() != nil; !failed || interrupted {
+		delete(h.failed, key)
+		return
+	}
+	if h.failed == nil {
+		h.failed = map[details.Key]bool{}
+	}
+	h.failed[key] = true
+}
+
+func (h *handover) hasFailedStep() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.failed) > 0
+}
+
 // handOver waits until none is closed, unless it is nil. It returns the cause with which the handler's context has ended.
 func (s *Journal) handOver(none <-chan struct{}) error {
 	s.handover.happened.Store(true)
@@ -89,7 +114,8 @@ func (s *Journal) handOver(none <-chan struct{}) error {
 func (s *Journal) noteRefusal(ctx context.Context, key details.Key) {
 	_, inside := s.Inside(ctx)
 	outermostStep := !key.Wait && !inside
-	if outermostStep && context.Cause(ctx) == s.config.Errors.Shutdown && s.attempt.HandsOver() {
+	byShutdown := context.Cause(ctx) == s.config.Errors.Shutdown && s.attempt.HandsOver()
+	if outermostStep && byShutdown && !s.handover.hasFailedStep() {
 		s.handover.happened.Store(true)
 	}
 }
