@@ -193,7 +193,9 @@ func TestSurplusJobsKeepTheirOrder(t *testing.T) {
 	r := harness.NewRig(t)
 	s, ids := withSurplus(t, r)
 	require.NoError(t, s.Record())
-	r.Exec(`update rebase.jobs set updated_at = now() where id = $1`, ids[13]) // the oldest of them moves behind the others
+	for _, id := range slices.Backward(ids[13:]) { // giving back can leave the rows in any order
+		r.Exec(`update rebase.jobs set updated_at = now() where id = $1`, id)
+	}
 	var order []int64
 	s.Dispatcher.Start = func(a *dispatch.Attempt) { order = append(order, a.ID) }
 	s.Dispatcher.Concurrency = 100
