@@ -139,7 +139,10 @@ func (s *Stepper) Missing() bool { return s.Lost.Missing() }
 func (s *Stepper) Begin(h Hold) { s.BeginAt(h, time.Now()) }
 
 // BeginAt is Begin at another time.
-func (s *Stepper) BeginAt(h Hold, at time.Time) { dispatch.Begin(s.Dispatcher, h.Attempt, at) }
+func (s *Stepper) BeginAt(h Hold, at time.Time) {
+	dispatch.Begin(s.Dispatcher, h.Attempt, at)
+	h.Attempt.Handler = s.ctx
+}
 
 // Finish ends the job with the error that its handler has returned.
 func (s *Stepper) Finish(h Hold, err error) {
