@@ -5,10 +5,14 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The function of a step has had its effect when its outcome is written. So that write outlasts an outage, as the write
 // of a job's result does. Each repetition checks the fence, so an attempt that has lost its job stores nothing.
+//
+// The exception is a write that may wait for the handler's own transaction, which cannot end before the write does. The
+// step's context and the server's timeouts end such a write, so that the transaction does not keep the application's locks.
 
 const (
 	firstPause   = 20 * time.Millisecond // short, because the pool may only have handed out a broken connection
@@ -24,7 +28,12 @@ const (
 // persist calls write until an outage is not the cause of its error, or until the handler has ended. again reports that
 // an earlier call may have been committed.
 func (s *Steps) persist(ctx context.Context, write func(ctx context.Context, again bool) error) error {
-	ctx, stop := lingering(ctx, s.Handler)
+	mayBlockItself := s.MayLockRow != nil && s.MayLockRow()
+	ends := []context.Context{s.Handler}
+	if mayBlockItself {
+		ends = append(ends, ctx)
+	}
+	ctx, stop := lingering(ctx, ends...)
 	defer stop()
 	if s.Tx != nil { // no repetition repairs the transaction of a test
 		return write(ctx, false)
@@ -36,7 +45,8 @@ func (s *Steps) persist(ctx context.Context, write func(ctx context.Context, aga
 		err := write(limited, pause > firstPause)
 		hung := limited.Err() != nil
 		cancel()
-		if err == nil || !s.IsOutage(err) {
+		blocked := mayBlockItself && !hung && isServerTimeout(err)
+		if err == nil || blocked || ctx.Err() != nil || !s.IsOutage(err) {
 			return err
 		}
 		if hung {
@@ -50,6 +60,9 @@ func (s *Steps) persist(ctx context.Context, write func(ctx context.Context, aga
 		}
 	}
 }
+
+// isServerTimeout reports whether lock_timeout or statement_timeout has ended a statement.
+func isServerTimeout(err error) bool { return pg.IsLockTimeout(err) || pg.SQLState(err) == "57014" }
 
 // noteEnd forgets the outage of a write that has ended. If the attempt has timed out, the worker may still ask for it.
 func (s *Steps) noteEnd() {
@@ -66,12 +79,17 @@ func (s *Steps) Outage() error {
 	return nil
 }
 
-// lingering returns a context with the values of ctx that ends a little later than until.
-func lingering(ctx, until context.Context) (_ context.Context, stop func()) {
+// lingering returns a context with the values of ctx that ends a little later than the first of ends.
+func lingering(ctx context.Context, ends ...context.Context) (_ context.Context, stop func()) {
 	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	unwatch := context.AfterFunc(until, func() { time.AfterFunc(linger, cancel) })
+	unwatches := make([]func() bool, len(ends))
+	for i, end := range ends {
+		unwatches[i] = context.AfterFunc(end, func() { time.AfterFunc(linger, cancel) })
+	}
 	return later, func() {
-		unwatch()
+		for _, unwatch := range unwatches {
+			unwatch()
+		}
 		cancel()
 	}
 }

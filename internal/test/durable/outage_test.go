@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -138,6 +139,43 @@ func TestATimeoutDuringARefusedWriteUsesNoAttempt(t *testing.T) {
 	require.Equal(t, "setback", r.Job(r.id).History[0].Outcome)
 	require.Zero(t, r.Job(r.id).Attempts)
 	r.Exec(`drop trigger refuse on rebase.steps`)
+}
+
+// The write needs the lock that the handler's own transaction holds. Waiting for it would keep the application's locks
+// until the job's Timeout.
+func TestAStepThatItsOwnTransactionBlocksReturnsAnError(t *testing.T) {
+	t.Parallel()
+	locks := map[string]func(context.Context, *rebase.Job, pgx.Tx) error{
+		"SaveTx":     func(ctx context.Context, job *rebase.Job, tx pgx.Tx) error { return job.SaveTx(ctx, tx, 1) },
+		"CompleteTx": func(ctx context.Context, job *rebase.Job, tx pgx.Tx) error { return job.CompleteTx(ctx, tx) },
+	}
+	for call, lock := range locks {
+		for _, limit := range []string{"lock_timeout", "statement_timeout", "context"} {
+			t.Run(call+"/"+limit, func(t *testing.T) {
+				r := newRig(t)
+				far, _ := r.BehindWith(func(c *pgxpool.Config) {
+					if limit != "context" {
+						c.ConnConfig.RuntimeParams[limit] = "2s"
+					}
+				})
+				errs := make(chan error, 1)
+				far.Handle(task, nil, func(ctx context.Context, job *rebase.Job) error {
+					return pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error {
+						if err := lock(ctx, job, tx); err != nil {
+							return err
+						}
+						errs <- finishes(new(atomic.Int64), nil, func(cancel context.CancelFunc) {
+							if limit == "context" {
+								cancel()
+							}
+						})(ctx, job)
+						return nil
+					})
+				})
+				require.ErrorContains(t, harness.Await(t, errs), `step "call"`)
+			})
+		}
+	}
 }
 
 func TestARejectedWriteIsNotRepeated(t *testing.T) {

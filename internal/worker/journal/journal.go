@@ -81,6 +81,7 @@ type Journal struct {
 func New(a *dispatch.Attempt, c Config) *Journal {
 	return &Journal{config: c, attempt: a, db: details.Steps{
 		Job: a.ID, Token: a.Claim.Token, Pool: c.Pool, Tx: c.Tx, Handler: a.Handler, IsOutage: c.IsOutage,
+		MayLockRow: a.MayLockRow,
 	}}
 }
 
