@@ -3,6 +3,7 @@ package relay
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 )
 
@@ -13,22 +14,37 @@ const logLines = 30_000
 // A Log is a logger whose calls never wait for the user's handler.
 type Log struct {
 	*slog.Logger
-	lines *Buffer[line]
+	lines   *Buffer[line]
+	flushed *atomic.Bool
 }
 
 // NewLog returns a log that writes to the logger. about are the attributes of its warning of dropped lines.
 func NewLog(to *slog.Logger, about ...any) Log {
-	lines := &Buffer[line]{Size: logLines, Deliver: line.write, Dropped: func(n int) {
+	flushed := new(atomic.Bool)
+	write := func(l line) {
+		// A panic of the user's handler ends the process, as in any call of a logger. The exception is a line that is late
+		// only because of the buffer: t.Log panics after the end of its test.
+		defer func() {
+			if flushed.Load() {
+				_ = recover()
+			}
+		}()
+		l.write()
+	}
+	lines := &Buffer[line]{Size: logLines, Deliver: write, Dropped: func(n int) {
 		warning := slog.NewRecord(time.Now(), slog.LevelWarn, "rebase: log lines were dropped because the logger is too slow", 0)
 		warning.Add("count", n)
 		warning.Add(about...)
-		line{context.Background(), to.Handler(), warning}.write()
+		write(line{context.Background(), to.Handler(), warning})
 	}}
-	return Log{Logger: slog.New(handler{to.Handler(), lines}), lines: lines}
+	return Log{Logger: slog.New(handler{to.Handler(), lines}), lines: lines, flushed: flushed}
 }
 
-// Flush waits until all lines are written, for at most d.
-func (l Log) Flush(d time.Duration) { l.lines.Flush(d) }
+// Flush waits until all lines are written, for at most d. Call it at the end of a run.
+func (l Log) Flush(d time.Duration) {
+	l.lines.Flush(d)
+	l.flushed.Store(true)
+}
 
 // FlushWhileMoving is Buffer.FlushWhileMoving for the lines.
 func (l Log) FlushWhileMoving(stall time.Duration, stop <-chan struct{}) {
@@ -43,7 +59,6 @@ type line struct {
 }
 
 func (l line) write() {
-	defer func() { _ = recover() }() // a line is not worth the process, and there is no other log
 	if l.to.Enabled(l.ctx, l.record.Level) {
 		_ = l.to.Handle(l.ctx, l.record) // slog.Logger also ignores this error
 	}

@@ -16,7 +16,7 @@ import (
 // A Buffer contains the values that wait for the user's code. Set its exported fields before the first call.
 type Buffer[T any] struct {
 	Size    int       // the maximum number of values that wait for the next batch
-	Deliver func(T)   // may block or call runtime.Goexit, but must not panic
+	Deliver func(T)   // may block or call runtime.Goexit; a panic ends the process
 	Dropped func(int) // receives the number of values that did not fit; the same rules apply
 
 	batch     []T // belongs to the goroutine

@@ -3,7 +3,10 @@ package relay_test
 import (
 	"bytes"
 	"context"
+	"io"
 	"log/slog"
+	"os"
+	"os/exec"
 	"runtime"
 	"slices"
 	"strings"
@@ -68,7 +71,7 @@ func TestALogWaitsForNoCallOfItsHandlerAndReportsDroppedLines(t *testing.T) {
 		var out bytes.Buffer
 		h := gatedHandler{slog.NewTextHandler(&out, &slog.HandlerOptions{AddSource: true}), make(chan struct{})}
 		log := relay.NewLog(slog.New(h), "worker", "w1")
-		log.Info("panic")
+		log.Info("blocks")
 		synctest.Wait()
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -85,6 +88,27 @@ func TestALogWaitsForNoCallOfItsHandlerAndReportsDroppedLines(t *testing.T) {
 		require.Equal(t, 29_998, strings.Count(out.String(), "msg=burst"))
 		require.Contains(t, out.String()[:1000], `dropped because the logger is too slow" count=2 worker=w1`)
 	})
+}
+
+// A test can rely on a logger that panics at an unexpected line.
+func TestThePanicOfALoggerEndsTheProcessUnlessTheRunHasEnded(t *testing.T) {
+	t.Parallel()
+	h := gatedHandler{slog.NewTextHandler(io.Discard, nil), make(chan struct{})}
+	log := relay.NewLog(slog.New(h))
+	log.Info("panic")
+	if os.Getenv("RELAY_TEST_CHILD") == "" {
+		log.Flush(time.Millisecond) // the run ends while the line waits
+	}
+	close(h.gate)
+	log.Flush(time.Hour)
+	if os.Getenv("RELAY_TEST_CHILD") != "" {
+		return
+	}
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), "RELAY_TEST_CHILD=1")
+	out, err := child.CombinedOutput()
+	require.Error(t, err)
+	require.Contains(t, string(out), "panic: no line")
 }
 
 func TestAPatientFlushWaitsForSlowCodeButNotForBlockedCode(t *testing.T) {
