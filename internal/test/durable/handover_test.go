@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
+	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
 
 // Guarantee 19. A stopping worker hands its workflows over between two steps.
@@ -404,4 +406,62 @@ func TestARunIsHandedOverWhenItsFailedStepHasSucceededSince(t *testing.T) {
 		return errors.Join(d.do(ctx, job, "charge", d.turnsLate), d.do(ctx, job, "ship", nil))
 	}))
 	require.Equal(t, map[string]int{"charge": 2}, d.calls)
+}
+
+func TestAStepThatFailsWhileAnotherOneWaitsForTheHandoverIsNotRepeated(t *testing.T) {
+	d := newDeploy(t)
+	job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		late := make(chan struct{})
+		declined := make(chan error)
+		go func() {
+			declined <- d.do(ctx, job, "charge", func(context.Context) error {
+				d.late()
+				close(late)
+				_, _, steps := dispatch.Claims(d.dispatcher())[0].Attempts[0].Ending()
+				d.Until(journal.Of(steps).HandedOver, "the other step waits")
+				return rebase.Permanent(harness.ErrBoom)
+			})
+		}()
+		<-late
+		return errors.Join(d.do(ctx, job, "mail", nil), <-declined)
+	})
+	require.Equal(t, failed, job.Status)
+	require.Equal(t, map[string]int{"charge": 1, "mail": 1}, d.calls)
+}
+
+func TestAPermanentErrorOfAnInterruptedStepCountsEvenIfAnotherStepFollows(t *testing.T) {
+	d := newDeploy(t)
+	job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		declined := d.do(ctx, job, "charge", func(context.Context) error {
+			d.late()
+			d.dispatcher().EndHandlers()
+			return rebase.Permanent(harness.ErrBoom)
+		})
+		return errors.Join(declined, d.do(ctx, job, "undo", nil))
+	})
+	require.Equal(t, failed, job.Status)
+}
+
+func TestAStepWhoseValueIsInvalidIsNotRepeatedByAHandover(t *testing.T) {
+	d := newDeploy(t)
+	job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		_, invalid := rebase.Step(ctx, job, "charge", func(context.Context) (float64, error) {
+			d.late()
+			return math.NaN(), nil
+		})
+		return errors.Join(invalid, d.do(ctx, job, "undo", nil))
+	})
+	require.Equal(t, failed, job.Status)
+}
+
+func TestARunIsHandedOverWhenTheStepAroundItsFailedStepIsStored(t *testing.T) {
+	d := newDeploy(t)
+	d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		err := d.do(ctx, job, "outer", func(ctx context.Context) error {
+			_ = d.do(ctx, job, "optional", func(context.Context) error { return harness.ErrBoom }) // the outer step tolerates it
+			return d.turnsLate(ctx)
+		})
+		return errors.Join(err, d.do(ctx, job, "next", nil))
+	}))
+	require.Equal(t, map[string]int{"outer": 1, "optional": 1}, d.calls)
 }

@@ -19,7 +19,8 @@ import (
 // outer one cannot end without it.
 //
 // A run in which a step has failed is not handed over, unless that step has succeeded since. Nothing stores the failure,
-// so the next worker would repeat the step, even after a Permanent error.
+// so the next worker would repeat the step, even after a Permanent error. If the failure occurs while a call waits, that
+// call begins its step after all.
 
 // A handover counts the steps of a run from their admission until their outcome is stored.
 type handover struct {
@@ -30,7 +31,7 @@ type handover struct {
 	handlerAlone bool
 	failed       map[details.Key]bool // the steps whose last call has failed
 
-	happened atomic.Bool // a step was left to another worker
+	refused atomic.Int64 // the steps that are left to another worker, including those whose call still waits
 }
 
 // Enter calls step, which runs a step that Begin has admitted, and stores its value or its failure. If the step belongs
@@ -45,8 +46,11 @@ func (s *Journal) Enter(ctx context.Context, key details.Key, step func() error)
 	if !mayBeInside && len(h.failed) == 0 && s.attempt.HandsOver() {
 		none := h.none
 		h.mu.Unlock()
-		s.forget(key, true)
-		return fmt.Errorf("rebase: %s: %w", CallOf(key), s.handOver(none))
+		if cause := s.handOver(ctx, none); cause != nil {
+			s.forget(key, true)
+			return fmt.Errorf("rebase: %s: %w", CallOf(key), cause)
+		}
+		h.mu.Lock()
 	}
 	leave := h.enterLocked(caller.isHandlers)
 	h.mu.Unlock()
@@ -75,12 +79,16 @@ func (h *handover) enterLocked(onHandlersGoroutine bool) (leave func()) {
 	}
 }
 
-// NoteStep records whether the function of a Step or StepTx has failed. Call it before Enter returns.
-func (s *Journal) NoteStep(key details.Key, failed bool) {
+// NoteStep records the error of a Step or StepTx, or nil. Call it before Enter returns.
+func (s *Journal) NoteStep(ctx context.Context, key details.Key, err error) {
+	if _, inside := s.Inside(ctx); inside {
+		return // the outcome of the outer step decides whether this one is repeated
+	}
+	interrupted := err != nil && s.attempt.Handler.Err() != nil && !s.config.Errors.IsPermanent(err)
 	h := &s.handover
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if interrupted := s.attempt.Handler.Err() != nil; !failed || interrupted {
+	if err == nil || interrupted {
 		delete(h.failed, key)
 		return
 	}
@@ -96,14 +104,19 @@ func (h *handover) hasFailedStep() bool {
 	return len(h.failed) > 0
 }
 
-// handOver waits until none is closed, unless it is nil. It returns the cause with which the handler's context has ended.
-func (s *Journal) handOver(none <-chan struct{}) error {
-	s.handover.happened.Store(true)
+// handOver waits until none is closed, unless it is nil. It returns the error for the refused step, or nil if that step
+// must begin because another one has failed.
+func (s *Journal) handOver(ctx context.Context, none <-chan struct{}) error {
+	s.handover.refused.Add(1)
 	if none != nil {
 		select {
 		case <-none:
 		case <-s.attempt.Handler.Done():
 		}
+	}
+	if s.handover.hasFailedStep() {
+		s.handover.refused.Add(-1)
+		return context.Cause(ctx)
 	}
 	s.attempt.Interrupt()
 	return cmp.Or(context.Cause(s.attempt.Handler), s.config.Errors.Shutdown)
@@ -116,9 +129,11 @@ func (s *Journal) noteRefusal(ctx context.Context, key details.Key) {
 	outermostStep := !key.Wait && !inside
 	byShutdown := context.Cause(ctx) == s.config.Errors.Shutdown && s.attempt.HandsOver()
 	if outermostStep && byShutdown && !s.handover.hasFailedStep() {
-		s.handover.happened.Store(true)
+		s.handover.refused.Add(1)
 	}
 }
 
 // HandedOver reports whether the run has left a step to another worker. s may be nil.
-func (s *Journal) HandedOver() bool { return s != nil && s.handover.happened.Load() }
+func (s *Journal) HandedOver() bool {
+	return s != nil && s.handover.refused.Load() > 0 && !s.handover.hasFailedStep()
+}

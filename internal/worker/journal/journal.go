@@ -50,8 +50,9 @@ type Errors struct {
 	Snooze    func(time.Duration) error
 	Panic     func(value any, stack string) error
 
-	IsPanic    func(error) bool                   // reports whether the error itself is a result of Panic
-	FailedStep func(error) (name string, ok bool) // finds the stored failure of a try in the error
+	IsPermanent func(error) bool
+	IsPanic     func(error) bool                   // reports whether the error itself is a result of Panic
+	FailedStep  func(error) (name string, ok bool) // finds the stored failure of a try in the error
 }
 
 // A Journal contains the steps and waits of one run.
