@@ -78,4 +78,4 @@ func (v *view) shareKeys(ctx context.Context, f rebase.Filter) error {
 
 // unordered is the warning after a redrive that had no time to choose the oldest job of each key.
 const unordered = "There was no time to compare the keys of all selected jobs, so jobs with one key may run out of order. " +
-	"To keep their order, select fewer jobs, or use the command rebase redrive."
+	"To keep their order, select fewer jobs, or redrive them from the command line."
