@@ -11,6 +11,10 @@ import (
 // buffer needs 15 to 30 MB, depending on the length of the errors.
 const logLines = 30_000
 
+// reservedLines are further places for warnings and errors. Without them, lines that the logger will discard because of
+// their level could displace the report of a dead letter.
+const reservedLines = 10_000
+
 // A Log is a logger whose calls never wait for the user's handler.
 type Log struct {
 	*slog.Logger
@@ -31,7 +35,7 @@ func NewLog(to *slog.Logger, about ...any) Log {
 		}()
 		l.write()
 	}
-	lines := &Buffer[line]{Size: logLines, Deliver: write, Dropped: func(n int) {
+	lines := &Buffer[line]{Size: logLines, Reserve: reservedLines, Deliver: write, Dropped: func(n int) {
 		warning := slog.NewRecord(time.Now(), slog.LevelWarn, "rebase: log lines were dropped because the logger is too slow", 0)
 		warning.Add("count", n)
 		warning.Add(about...)
@@ -75,7 +79,12 @@ func (handler) Enabled(context.Context, slog.Level) bool { return true }
 
 // Handle keeps the values of ctx, such as its span. The context itself may end before the line is written.
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
-	h.lines.Add(line{context.WithoutCancel(ctx), h.to, r.Clone()})
+	l := line{context.WithoutCancel(ctx), h.to, r.Clone()}
+	if r.Level >= slog.LevelWarn {
+		h.lines.AddUrgent(l)
+	} else {
+		h.lines.Add(l)
+	}
 	return nil
 }
 

@@ -16,6 +16,7 @@ import (
 // A Buffer contains the values that wait for the user's code. Set its exported fields before the first call.
 type Buffer[T any] struct {
 	Size    int       // the maximum number of values that wait for the next batch
+	Reserve int       // further places, which only AddUrgent uses
 	Deliver func(T)   // may block or call runtime.Goexit; a panic ends the process
 	Dropped func(int) // receives the number of values that did not fit; the same rules apply
 
@@ -29,10 +30,16 @@ type Buffer[T any] struct {
 }
 
 // Add adds values to the buffer. It never blocks.
-func (b *Buffer[T]) Add(values ...T) {
+func (b *Buffer[T]) Add(values ...T) { b.add(b.Size, values...) }
+
+// AddUrgent is Add for a value that may use the reserve. It keeps its place in the order.
+func (b *Buffer[T]) AddUrgent(value T) { b.add(b.Size+b.Reserve, value) }
+
+func (b *Buffer[T]) add(limit int, values ...T) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	fit := min(len(values), b.Size-len(b.waiting))
+	room := max(limit-len(b.waiting), 0)
+	fit := min(len(values), room)
 	b.waiting = append(b.waiting, values[:fit]...)
 	b.dropped += len(values) - fit
 	if b.idle == nil && len(b.waiting) > 0 {

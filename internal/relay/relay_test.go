@@ -90,6 +90,32 @@ func TestALogWaitsForNoCallOfItsHandlerAndReportsDroppedLines(t *testing.T) {
 	})
 }
 
+// The buffer cannot ask a blocked logger which lines it will discard.
+func TestLinesBelowTheLoggersLevelDisplaceNoWarningOrError(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var out bytes.Buffer
+		h := gatedHandler{slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn}), make(chan struct{})}
+		log := relay.NewLog(slog.New(h))
+		log.Warn("blocks")
+		synctest.Wait()
+		for range 30_000 {
+			log.Info("hidden")
+		}
+		log.Warn("lease")
+		log.Info("hidden")
+		for range 10_000 {
+			log.Error("dead")
+		}
+		close(h.gate)
+		log.Flush(time.Hour)
+
+		require.Equal(t, 1, strings.Count(out.String(), "msg=lease"))
+		require.Equal(t, 9_999, strings.Count(out.String(), "msg=dead"))
+		require.Contains(t, out.String()[:1000], "count=2")
+	})
+}
+
 // A test can rely on a logger that panics at an unexpected line.
 func TestThePanicOfALoggerEndsTheProcessUnlessTheRunHasEnded(t *testing.T) {
 	t.Parallel()
