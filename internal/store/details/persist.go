@@ -2,6 +2,8 @@ package details
 
 import (
 	"context"
+	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/loop"
@@ -11,8 +13,8 @@ import (
 // The function of a step has had its effect when its outcome is written. So that write outlasts an outage, as the write
 // of a job's result does. Each repetition checks the fence, so an attempt that has lost its job stores nothing.
 //
-// The exception is a write that may wait for the handler's own transaction, which cannot end before the write does. The
-// step's context and the server's timeouts end such a write, so that the transaction does not keep the application's locks.
+// The exception is a write that may wait for the handler's own lock or connection, which is not released before the
+// write ends. The step's context and the server's timeouts end such a write, so that it does not block the application.
 
 const (
 	firstPause   = 20 * time.Millisecond // short, because the pool may only have handed out a broken connection
@@ -27,24 +29,35 @@ const (
 
 // persist calls write until an outage is not the cause of its error, or until the handler has ended. again reports that
 // an earlier call may have been committed.
-func (s *Steps) persist(ctx context.Context, write func(ctx context.Context, again bool) error) error {
+func (s *Steps) persist(step context.Context, write func(ctx context.Context, again bool) error) error {
 	mayBlockItself := s.MayLockRow != nil && s.MayLockRow()
 	ends := []context.Context{s.Handler}
 	if mayBlockItself {
-		ends = append(ends, ctx)
+		ends = append(ends, step)
 	}
-	ctx, stop := lingering(ctx, ends...)
+	ctx, stop := lingering(step, ends...)
 	defer stop()
 	if s.Tx != nil { // no repetition repairs the transaction of a test
 		return write(ctx, false)
 	}
 	defer s.noteEnd()
+	var exhausted atomic.Bool
 	limit := firstWrite
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		limited, cancel := context.WithTimeout(ctx, limit)
+		unwatch := context.AfterFunc(step, func() {
+			if s.Trips.awaitExhaustion(limited, s.Pool) {
+				exhausted.Store(true)
+				cancel()
+			}
+		})
 		err := write(limited, pause > firstPause)
+		unwatch()
 		hung := limited.Err() != nil
 		cancel()
+		if err != nil && exhausted.Load() {
+			return fmt.Errorf("the pool has no free connection: %w", err)
+		}
 		blocked := mayBlockItself && !hung && isServerTimeout(err)
 		if err == nil || blocked || ctx.Err() != nil || !s.IsOutage(err) {
 			return err

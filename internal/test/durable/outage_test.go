@@ -145,9 +145,16 @@ func TestATimeoutDuringARefusedWriteUsesNoAttempt(t *testing.T) {
 // until the job's Timeout.
 func TestAStepThatItsOwnTransactionBlocksReturnsAnError(t *testing.T) {
 	t.Parallel()
-	locks := map[string]func(context.Context, *rebase.Job, pgx.Tx) error{
-		"SaveTx":     func(ctx context.Context, job *rebase.Job, tx pgx.Tx) error { return job.SaveTx(ctx, tx, 1) },
-		"CompleteTx": func(ctx context.Context, job *rebase.Job, tx pgx.Tx) error { return job.CompleteTx(ctx, tx) },
+	locks := map[string]func(context.Context, *rebase.Queue, *rebase.Job, pgx.Tx) error{
+		"SaveTx": func(ctx context.Context, _ *rebase.Queue, job *rebase.Job, tx pgx.Tx) error {
+			return job.SaveTx(ctx, tx, 1)
+		},
+		"CompleteTx": func(ctx context.Context, _ *rebase.Queue, job *rebase.Job, tx pgx.Tx) error {
+			return job.CompleteTx(ctx, tx)
+		},
+		"CancelTx": func(ctx context.Context, q *rebase.Queue, job *rebase.Job, tx pgx.Tx) error {
+			return q.CancelTx(ctx, tx, job.ID, "")
+		},
 	}
 	for call, lock := range locks {
 		for _, limit := range []string{"lock_timeout", "statement_timeout", "context"} {
@@ -161,7 +168,7 @@ func TestAStepThatItsOwnTransactionBlocksReturnsAnError(t *testing.T) {
 				errs := make(chan error, 1)
 				far.Handle(task, nil, func(ctx context.Context, job *rebase.Job) error {
 					return pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error {
-						if err := lock(ctx, job, tx); err != nil {
+						if err := lock(ctx, far.Q, job, tx); err != nil {
 							return err
 						}
 						errs <- finishes(new(atomic.Int64), nil, func(cancel context.CancelFunc) {
@@ -176,6 +183,57 @@ func TestAStepThatItsOwnTransactionBlocksReturnsAnError(t *testing.T) {
 			})
 		}
 	}
+}
+
+func oneConnection(c *pgxpool.Config) { c.MaxConns = 1 }
+
+// The write needs the connection that the handler holds. Waiting for it would block each query of the application until
+// the job's Timeout.
+func TestAStepWhoseHandlerHoldsTheWholePoolEndsWithItsContext(t *testing.T) {
+	r := newRig(t)
+	far, _ := r.BehindWith(oneConnection)
+	errs := make(chan error, 1)
+	far.Handle(task, nil, func(ctx context.Context, job *rebase.Job) error {
+		return stepKinds["StepTx"](ctx, job, "outer", func(ctx context.Context) (int, error) {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			errs <- stepKinds["Step"](ctx, job, "inner", func(context.Context) (int, error) {
+				cancel()
+				return 1, nil
+			})
+			return 1, nil
+		})
+	})
+	err := harness.Await(t, errs)
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorContains(t, err, "the pool has no free connection")
+	r.Ends(r.id, succeeded)
+}
+
+// The pool is also exhausted here, but only because the write of the other job waits for the database.
+func TestStepsThatWaitForEachOthersConnectionOutlastTheirContexts(t *testing.T) {
+	r := newRig(t)
+	other := r.Enqueue(task, nil)
+	far, _ := r.BehindWith(oneConnection)
+	called, locked := make(chan struct{}, 10), make(chan struct{})
+	far.Handle(task, nil, func(ctx context.Context, job *rebase.Job) error {
+		return finishes(new(atomic.Int64), nil, func(cancel context.CancelFunc) {
+			called <- struct{}{}
+			<-locked
+			cancel()
+		})(ctx, job)
+	})
+	harness.Await(t, called)
+	harness.Await(t, called)
+	r.Rewrite("rebase.steps", "store_step", func() {
+		close(locked)
+		r.Until(func() bool {
+			return harness.Ask[bool](r.Rig, `select exists (select from pg_stat_activity
+				where datname = current_database() and query ~ 'store_step' and query_start < now() - interval '4 s')`)
+		}, "a write has waited for longer than it would for an exhausted pool")
+	})
+	require.Equal(t, 1, r.Ends(r.id, succeeded).Runs)
+	require.Equal(t, 1, r.Ends(other, succeeded).Runs)
 }
 
 func TestARejectedWriteIsNotRepeated(t *testing.T) {
