@@ -12,12 +12,9 @@ import (
 
 // Trip runs the statements in one transaction and one round trip. It waits for locks as long as the session allows.
 func (p Pool) Trip(ctx context.Context, statements ...Statement) error {
-	return p.Pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return p.TripOn(ctx, conn, statements...) })
-}
-
-// TripOn is Trip on a connection that the caller has acquired.
-func (p Pool) TripOn(ctx context.Context, conn *pgxpool.Conn, statements ...Statement) error {
-	return p.commitWith(ctx, conn.Conn(), append([]Statement{{SQL: beginSQL}}, statements...))
+	return p.Pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
+		return p.commitWith(ctx, conn.Conn(), append([]Statement{{SQL: beginSQL}}, statements...))
+	})
 }
 
 // Transact calls f in a transaction, and sends the statement that f returns together with the commit. f must not

@@ -1,9 +1,9 @@
 package details
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/loop"
@@ -13,59 +13,52 @@ import (
 // The function of a step has had its effect when its outcome is written. So that write outlasts an outage, as the write
 // of a job's result does. Each repetition checks the fence, so an attempt that has lost its job stores nothing.
 //
-// The exception is a write that may wait for the handler's own lock or connection, which is not released before the
-// write ends. The step's context and the server's timeouts end such a write, so that it does not block the application.
+// The exception is a write that may wait for the handler's own transaction, which cannot end before the write does. If
+// that transaction has locked the job, the step's context and the server's timeouts end the write, so that the
+// transaction does not keep the application's locks. patience.go limits the other waits.
 
 const (
 	firstPause   = 20 * time.Millisecond // short, because the pool may only have handed out a broken connection
 	longestPause = 500 * time.Millisecond
-	// firstWrite is the time after which a write counts as hanging. It doubles each time that it passes, so that a write that
-	// is only slow also ends.
-	firstWrite = 10 * time.Second
 	// linger is the time for which a write continues after the end of a context. A step that finishes during a shutdown is
 	// then still stored.
 	linger = 3 * time.Second
 )
 
-// persist calls write until an outage is not the cause of its error, or until the handler has ended. again reports that
-// an earlier call may have been committed.
-func (s *Steps) persist(step context.Context, write func(ctx context.Context, again bool) error) error {
+// persist calls write until an outage is not the cause of its error, or until the handler or the step's patience has
+// ended. again reports that an earlier call may have been committed.
+func (s *Steps) persist(ctx context.Context, write func(ctx context.Context, again bool) error) error {
 	mayBlockItself := s.MayLockRow != nil && s.MayLockRow()
+	deadline, _ := ctx.Deadline()
 	ends := []context.Context{s.Handler}
 	if mayBlockItself {
-		ends = append(ends, step)
+		ends = append(ends, ctx)
 	}
-	ctx, stop := lingering(step, ends...)
+	ctx, stop := lingering(ctx, ends...)
 	defer stop()
 	if s.Tx != nil { // no repetition repairs the transaction of a test
 		return write(ctx, false)
 	}
 	defer s.noteEnd()
-	var exhausted atomic.Bool
-	limit := firstWrite
+	patience := patience{deadline: deadline, limit: firstWrite, waiting: time.Now()}
+	var refusal error // the latest error of a write that was not interrupted; it can make the failure a setback
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		limited, cancel := context.WithTimeout(ctx, limit)
-		unwatch := context.AfterFunc(step, func() {
-			if s.Trips.awaitExhaustion(limited, s.Pool) {
-				exhausted.Store(true)
-				cancel()
-			}
-		})
+		began := time.Now()
+		limited, cancel := context.WithDeadline(ctx, patience.nextEnd())
 		err := write(limited, pause > firstPause)
-		unwatch()
 		hung := limited.Err() != nil
 		cancel()
-		if err != nil && exhausted.Load() {
-			return fmt.Errorf("the pool has no free connection: %w", err)
-		}
 		blocked := mayBlockItself && !hung && isServerTimeout(err)
 		if err == nil || blocked || ctx.Err() != nil || !s.IsOutage(err) {
 			return err
 		}
-		if hung {
-			limit *= 2
-		} else {
-			s.outage.Store(&err)
+		if !hung {
+			refusal = err
+			s.outage.Store(new(err))
+		}
+		patience.note(began, err, hung)
+		if patience.isOver() {
+			return fmt.Errorf("the outcome could not be stored in time: %w", cmp.Or(refusal, err))
 		}
 		loop.Sleep(pause, ctx.Done())
 		if ctx.Err() != nil {

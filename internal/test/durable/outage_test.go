@@ -152,8 +152,8 @@ func TestAStepThatItsOwnTransactionBlocksReturnsAnError(t *testing.T) {
 		"CompleteTx": func(ctx context.Context, _ *rebase.Queue, job *rebase.Job, tx pgx.Tx) error {
 			return job.CompleteTx(ctx, tx)
 		},
-		"CancelTx": func(ctx context.Context, q *rebase.Queue, job *rebase.Job, tx pgx.Tx) error {
-			return q.CancelTx(ctx, tx, job.ID, "")
+		"CancelTx": func(_ context.Context, q *rebase.Queue, job *rebase.Job, tx pgx.Tx) error {
+			return q.CancelTx(context.Background(), tx, job.ID, "")
 		},
 	}
 	for call, lock := range locks {
@@ -185,55 +185,34 @@ func TestAStepThatItsOwnTransactionBlocksReturnsAnError(t *testing.T) {
 	}
 }
 
-func oneConnection(c *pgxpool.Config) { c.MaxConns = 1 }
+// An overdue context has a deadline that has just passed. It does not end by itself, so a step still begins with it.
+type overdue struct{ context.Context }
+
+func (overdue) Deadline() (time.Time, bool) { return time.Now().Add(-time.Millisecond), true }
 
 // The write needs the connection that the handler holds. Waiting for it would block each query of the application until
 // the job's Timeout.
-func TestAStepWhoseHandlerHoldsTheWholePoolEndsWithItsContext(t *testing.T) {
+func TestAStepWhoseHandlerHoldsTheWholePoolEndsAfterItsDeadline(t *testing.T) {
 	r := newRig(t)
-	far, _ := r.BehindWith(oneConnection)
+	far, _ := r.BehindWith(func(c *pgxpool.Config) { c.MaxConns = 1 })
 	errs := make(chan error, 1)
 	far.Handle(task, nil, func(ctx context.Context, job *rebase.Job) error {
 		return stepKinds["StepTx"](ctx, job, "outer", func(ctx context.Context) (int, error) {
-			ctx, cancel := context.WithCancel(ctx)
-			defer cancel()
-			errs <- stepKinds["Step"](ctx, job, "inner", func(context.Context) (int, error) {
-				cancel()
-				return 1, nil
-			})
+			errs <- r.step(overdue{ctx}, job, "inner")
 			return 1, nil
 		})
 	})
-	err := harness.Await(t, errs)
-	require.ErrorIs(t, err, context.Canceled)
-	require.ErrorContains(t, err, "the pool has no free connection")
+	require.ErrorIs(t, harness.Await(t, errs), context.DeadlineExceeded)
 	r.Ends(r.id, succeeded)
 }
 
-// The pool is also exhausted here, but only because the write of the other job waits for the database.
-func TestStepsThatWaitForEachOthersConnectionOutlastTheirContexts(t *testing.T) {
+// Guarantee 4.
+func TestAStepThatGivesUpForLackOfConnectionsUsesNoAttempt(t *testing.T) {
 	r := newRig(t)
-	other := r.Enqueue(task, nil)
-	far, _ := r.BehindWith(oneConnection)
-	called, locked := make(chan struct{}, 10), make(chan struct{})
-	far.Handle(task, nil, func(ctx context.Context, job *rebase.Job) error {
-		return finishes(new(atomic.Int64), nil, func(cancel context.CancelFunc) {
-			called <- struct{}{}
-			<-locked
-			cancel()
-		})(ctx, job)
-	})
-	harness.Await(t, called)
-	harness.Await(t, called)
-	r.Rewrite("rebase.steps", "store_step", func() {
-		close(locked)
-		r.Until(func() bool {
-			return harness.Ask[bool](r.Rig, `select exists (select from pg_stat_activity
-				where datname = current_database() and query ~ 'store_step' and query_start < now() - interval '4 s')`)
-		}, "a write has waited for longer than it would for an exhausted pool")
-	})
-	require.Equal(t, 1, r.Ends(r.id, succeeded).Runs)
-	require.Equal(t, 1, r.Ends(other, succeeded).Runs)
+	r.refuseSteps("53300")
+	job := r.run(finishes(new(atomic.Int64), nil, func(context.CancelFunc) {}), pending)
+	require.Equal(t, "setback", job.History[0].Outcome)
+	require.Zero(t, job.Attempts)
 }
 
 func TestARejectedWriteIsNotRepeated(t *testing.T) {

@@ -200,7 +200,7 @@ func (s *staleScene) begin(claims []int) (tokens []int64) {
 		s.old.Begin(h)
 	}
 	s.job = s.holds[0].Job()
-	s.steps = &details.Steps{Job: s.job.ID, Token: tokens[0], Pool: queuePool(s.Rig), Trips: new(details.Trips), Handler: s.T.Context(), IsOutage: outage.MayPass}
+	s.steps = &details.Steps{Job: s.job.ID, Token: tokens[0], Pool: queuePool(s.Rig), Handler: s.T.Context(), IsOutage: outage.MayPass}
 	s.Exec(`insert into rebase.steps (job, kind, name, value, tries)
 		values ($1, 'wait', 'received', '[1]', null), ($1, 'try', 'failed', null, 1)`, s.job.ID)
 	return tokens

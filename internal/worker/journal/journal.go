@@ -28,8 +28,7 @@ const (
 
 // Config contains what a journal needs from its worker.
 type Config struct {
-	Pool  pg.Pool
-	Trips *details.Trips // of all attempts that use Pool
+	Pool pg.Pool
 	// Tx is the transaction of package rebasetest, which replaces the pool; nil in a worker.
 	Tx     pgx.Tx
 	Anchor func(context.Context, pg.Tx) error // is called at the start of a step's transaction
@@ -83,7 +82,7 @@ type Journal struct {
 func New(a *dispatch.Attempt, c Config) *Journal {
 	return &Journal{config: c, attempt: a, db: details.Steps{
 		Job: a.ID, Token: a.Claim.Token, Pool: c.Pool, Tx: c.Tx, Handler: a.Handler, IsOutage: c.IsOutage,
-		MayLockRow: a.MayLockRow, Trips: c.Trips,
+		MayLockRow: a.MayLockRow,
 	}}
 }
 

@@ -56,7 +56,7 @@ func (j *Judge) Refusal(ctx context.Context, err error) Refusal {
 	}
 	code := pg.SQLState(err)
 	switch {
-	case code == "53300":
+	case pg.LacksConnection(err):
 		return NoConnection
 	case j.isOwnConnect(err), j.IsNodeDown != nil && j.IsNodeDown(err):
 		return NoConnect

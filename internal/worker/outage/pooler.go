@@ -14,7 +14,7 @@ import (
 
 // poolerRefusals are parts of the errors with which PgBouncer, up to 1.25, would refuse any job. Its other errors are
 // about one client: a wrong login or packet, and the limits "query timeout", "transaction timeout",
-// "idle transaction timeout" and "client_idle_timeout".
+// "idle transaction timeout" and "client_idle_timeout". pg.LacksConnection recognises a full pool.
 var poolerRefusals = []struct {
 	text    string
 	refusal Refusal
@@ -25,12 +25,6 @@ var poolerRefusals = []struct {
 	{"(server down)", NoConnect},
 	{`" is disabled`, NoConnect}, // DISABLE
 	{"shutting down", NoConnect},
-
-	{"query_wait_timeout", NoConnection},
-	{"query_timeout", NoConnection}, // with the underscore, the query was still waiting for a connection
-	{"max_client_conn", NoConnection},
-	{"max_db_client_connections", NoConnection},
-	{"max_user_client_connections", NoConnection},
 
 	{"server conn crashed", SessionEnded},
 	{"server connection closed", SessionEnded},
