@@ -136,6 +136,9 @@ func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Out
 	if s.HandedOver() && !panicked {
 		return dispatch.Outcome{Kind: history.Released, Err: ErrShutdown.Error(), Cause: ErrShutdown}
 	}
+	if cause == nil && !panicked && s.MissedDeadline() {
+		cause = ErrShutdown
+	}
 	if wait != nil && !panicked {
 		return r.judgeWait(cause, a, s.FailureBesideWait(err), wait)
 	}

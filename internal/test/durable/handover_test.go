@@ -408,25 +408,51 @@ func TestARunIsHandedOverWhenItsFailedStepHasSucceededSince(t *testing.T) {
 	require.Equal(t, map[string]int{"charge": 2}, d.calls)
 }
 
+// failsDuringHandover begins the step "charge", which fails with err as soon as another step waits for the handover.
+func (d *deploy) failsDuringHandover(ctx context.Context, job *rebase.Job, err error) <-chan error {
+	late := make(chan struct{})
+	declined := make(chan error)
+	go func() {
+		declined <- d.do(ctx, job, "charge", func(context.Context) error {
+			d.late()
+			close(late)
+			_, _, steps := dispatch.Claims(d.dispatcher())[0].Attempts[0].Ending()
+			d.Until(journal.Of(steps).HandedOver, "the other step waits")
+			return err
+		})
+	}()
+	<-late
+	return declined
+}
+
 func TestAStepThatFailsWhileAnotherOneWaitsForTheHandoverIsNotRepeated(t *testing.T) {
 	d := newDeploy(t)
 	job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
-		late := make(chan struct{})
-		declined := make(chan error)
-		go func() {
-			declined <- d.do(ctx, job, "charge", func(context.Context) error {
-				d.late()
-				close(late)
-				_, _, steps := dispatch.Claims(d.dispatcher())[0].Attempts[0].Ending()
-				d.Until(journal.Of(steps).HandedOver, "the other step waits")
-				return rebase.Permanent(harness.ErrBoom)
-			})
-		}()
-		<-late
+		declined := d.failsDuringHandover(ctx, job, rebase.Permanent(harness.ErrBoom))
 		return errors.Join(d.do(ctx, job, "mail", nil), <-declined)
 	})
 	require.Equal(t, failed, job.Status)
 	require.Equal(t, map[string]int{"charge": 1, "mail": 1}, d.calls)
+}
+
+func TestADeadlineThatPassesWhileItsStepWaitsForTheHandoverUsesNoAttempt(t *testing.T) {
+	d := newDeploy(t)
+	d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		tolerated := d.failsDuringHandover(ctx, job, harness.ErrBoom)
+		defer func() { <-tolerated }()
+		return d.do(overdue{ctx}, job, "mail", func(context.Context) error { return context.DeadlineExceeded })
+	}))
+}
+
+func TestAFailureWithinTheDeadlineOfAStepThatHasWaitedUsesAnAttempt(t *testing.T) {
+	d := newDeploy(t)
+	job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Hour)
+		defer cancel()
+		declined := d.failsDuringHandover(ctx, job, harness.ErrBoom)
+		return errors.Join(d.do(ctx, job, "mail", nil), <-declined)
+	})
+	require.Equal(t, 1, job.Attempts)
 }
 
 func TestAPermanentErrorOfAnInterruptedStepCountsEvenIfAnotherStepFollows(t *testing.T) {

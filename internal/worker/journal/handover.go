@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
@@ -20,16 +22,18 @@ import (
 //
 // A run in which a step has failed is not handed over, unless that step has succeeded since. Nothing stores the failure,
 // so the next worker would repeat the step, even after a Permanent error. If the failure occurs while a call waits, that
-// call begins its step after all.
+// call begins its step after all. The wait may have used up that step's deadline, which must not cost an attempt.
 
 // A handover counts the steps of a run from their admission until their outcome is stored.
 type handover struct {
-	mu      sync.Mutex // guards the next four fields
+	mu      sync.Mutex // guards the next five fields
 	running int
 	none    chan struct{} // closed when running returns to 0
 	// handlerAlone reports that the handler's own goroutine is in a step that began while no other step was running.
 	handlerAlone bool
 	failed       map[details.Key]bool // the steps whose last call has failed
+	// shortened is the earliest deadline of a step that has waited for a handover in vain, or zero.
+	shortened time.Time
 
 	refused atomic.Int64 // the steps that are left to another worker, including those whose call still waits
 }
@@ -115,11 +119,32 @@ func (s *Journal) handOver(ctx context.Context, none <-chan struct{}) error {
 		}
 	}
 	if s.handover.hasFailedStep() {
-		s.handover.refused.Add(-1)
+		s.handover.withdrawRefusal(ctx)
 		return context.Cause(ctx)
 	}
 	s.attempt.Interrupt()
 	return cmp.Or(context.Cause(s.attempt.Handler), s.config.Errors.Shutdown)
+}
+
+// withdrawRefusal records that a step that has waited stays with this worker.
+func (h *handover) withdrawRefusal(ctx context.Context) {
+	h.refused.Add(-1)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if deadline, ok := ctx.Deadline(); ok {
+		h.shortened = loop.Min(deadline, cmp.Or(h.shortened, deadline))
+	}
+}
+
+// MissedDeadline reports whether the shutdown has delayed a step whose deadline has passed since. s may be nil.
+func (s *Journal) MissedDeadline() bool {
+	if s == nil {
+		return false
+	}
+	h := &s.handover
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return !h.shortened.IsZero() && !time.Now().Before(h.shortened)
 }
 
 // noteRefusal records that a call does not begin because its context has ended. If the shutdown has ended the context
