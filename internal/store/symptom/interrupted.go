@@ -33,7 +33,7 @@ func (in *interruptions) advanced() time.Time {
 	return at
 }
 
-// interruptionsSQL returns the fields of interruptions for the job j and its row f of history.FailedSince. It relies on the
+// interruptionsSQL returns the fields of interruptions for the rows j, f and latest of returnedSQL. It relies on the
 // primary keys.
 //
 // A handler that begins again in each run also reports progress, and only its latest report is stored. So after many
@@ -48,8 +48,7 @@ func interruptionsSQL(a schema.Access) string {
     where d.id = j.id and d.progress is not null and (cardinality(f.interrupted) < ` + strconv.Itoa(manyRuns) + ` or d.saved is not null))`
 	}
 	return `f.interrupted,
-  case when f.interrupted is not null then (
-    select max(s.at) from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind in ('step', 'wait') and s.at <= now()) end,
+  case when f.interrupted is not null then latest.step_or_wait end,
   coalesce(case when f.interrupted is not null then ` + reported + ` end, '')`
 }
 

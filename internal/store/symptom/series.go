@@ -19,19 +19,23 @@ type series struct {
 
 func (s *series) fields() []any { return []any{&s.runs, &s.ends, &s.stored} }
 
-// seriesSQL returns the fields of a series for the job j and its row f of history.FailedSince.
+// seriesSQL returns the fields of a series for the rows j, f and latest of returnedSQL.
 func seriesSQL(a schema.Access) string {
-	return `f.runs, f.ends, case when f.failures > 0 then ` + storedSQL(a, "j.id") + ` end`
+	return `f.runs, f.ends, case when f.failures > 0 then greatest(latest.step, ` + savedSQL(a, "j.id") + `) end`
 }
 
 // storedSQL is the time of a job's latest step or changed checkpoint, or null. It relies on the primary keys.
 func storedSQL(a schema.Access, id string) string {
-	saved := `null`
-	if a.Can("select", schema.Details) {
-		saved = `(select (d.progress ->> 'at')::timestamptz from rebase.details d where d.id = ` + id + ` and d.saved is not null)`
-	}
-	return `greatest(` + saved + `,
+	return `greatest(` + savedSQL(a, id) + `,
     (select max(s.at) from ` + a.Rows(schema.Steps) + ` s where s.job = ` + id + ` and s.kind = 'step' and s.at <= now()))`
+}
+
+// savedSQL is the time of a job's latest changed checkpoint, or null.
+func savedSQL(a schema.Access, id string) string {
+	if !a.Can("select", schema.Details) {
+		return `null`
+	}
+	return `(select (d.progress ->> 'at')::timestamptz from rebase.details d where d.id = ` + id + ` and d.saved is not null)`
 }
 
 // cut returns those of the failures that have followed the job's progress, and the time at which they began.
