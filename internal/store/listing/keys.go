@@ -187,7 +187,7 @@ func (k *Keys) ChooseFirst(ctx context.Context, pool pg.Pool, n int, selection .
 			break
 		}
 	}
-	if read == n && len(c.oldest) > 0 {
+	if read == n && len(first.hashes) > 0 {
 		for j, err := range first.rivals(ctx, pool, selection) {
 			if err != nil {
 				return err

@@ -173,3 +173,16 @@ func TestARedriveWithALimitFindsTheOldestJobWithoutPreparedStatements(t *testing
 		require.Equal(t, []int64{999}, pending(r), mode)
 	}
 }
+
+// An unfinished job keeps its key, whichever dead letter is the oldest.
+func TestARedriveWithALimitSeeksNoRivalsForKeysThatAreTaken(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRigWith(t, pgtest.New(t), &rebase.Options{Logger: harness.Quiet()})
+	deadLetters(r, 1000, `i`, `i`)
+	r.Exec(`insert into rebase.jobs (task, idempotency_key, key_hash) select task, idempotency_key, key_hash from rebase.jobs where id < 1000`)
+	ctx := watching(r, func(st *pg.Statement) { require.NotContains(t, st.SQL, "j.key_hash = any(") })
+	n, err := r.Q.Redrive(ctx, rebase.Filter{}, 1)
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+	require.Equal(t, rebase.StatusPending, r.Job(1000).Status)
+}

@@ -20,6 +20,9 @@ type candidates struct {
 }
 
 func (c *candidates) add(j keyedJob) {
+	if j.holder != 0 { // no rival could get the key
+		return
+	}
 	c.lastID = max(c.lastID, j.id)
 	c.tooMany = len(c.hashes) == stretch
 	if !c.tooMany {
