@@ -88,8 +88,7 @@ func awaitsSignalSQL(a schema.Access) string {
 }
 
 // returnedSQL reads the jobs $1 and their steps by the primary keys. Retry leaves the history, but resets the attempts.
-// After its last try, a step no longer fails if the handler has continued. A job can have a thousand steps, so the
-// fragments share the row "latest".
+// After its last try, a step no longer fails if the handler has continued.
 func returnedSQL(a schema.Access) string {
 	return `
 select j.task, j.id, j.lane, j.status = 'running', z.paused, j.replaced, j.runs, j.updated_at, j.run_at, c.awaits,
@@ -112,9 +111,7 @@ from unnest($1::bigint[]) i (id)
 cross join lateral (select p.*, p.xmax = p.xmin as replaced from rebase.jobs p where p.id = i.id and p.finished_at is null limit 1) j
 cross join lateral (select ` + pausedSQL(a, "j.task", "j.lane") + ` as paused offset 0) z
 left join lateral (select k.awaits from ` + a.Rows(schema.Conditions) + ` k where ` + schema.Detailed + ` and k.id = j.id and k.due = j.run_at limit 1) c on true
-cross join lateral (
-  select max(s.at) as step_or_wait, max(s.at) filter (where s.kind = 'step') as step
-  from ` + a.StepsAndWaits("j.id") + ` and ` + schema.Detailed + `) latest
+cross join lateral ` + latestSQL(a, schema.Detailed) + ` latest
 cross join lateral ` + history.FailedSince(`j.runs - (j.status = 'running')::int`) + ` f`
 }
 

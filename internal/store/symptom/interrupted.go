@@ -33,8 +33,8 @@ func (in *interruptions) advanced() time.Time {
 	return at
 }
 
-// interruptionsSQL returns the fields of interruptions for the rows j, f and latest of returnedSQL. It relies on the
-// primary keys.
+// interruptionsSQL returns the fields of interruptions for the job j, its row f of history.FailedSince, and its row of
+// latestSQL. It relies on the primary keys.
 //
 // A handler that begins again in each run also reports progress, and only its latest report is stored. So after many
 // interruptions, a report counts only if the job has a checkpoint. A report that was stored with the result of a run has

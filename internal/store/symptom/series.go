@@ -19,7 +19,15 @@ type series struct {
 
 func (s *series) fields() []any { return []any{&s.runs, &s.ends, &s.stored} }
 
-// seriesSQL returns the fields of a series for the rows j, f and latest of returnedSQL.
+// latestSQL returns the times of the latest progress of the job j, or nulls unless the condition holds. A job can have a
+// thousand steps, so the fragments of a statement share this row. It relies on the primary key.
+func latestSQL(a schema.Access, needed string) string {
+	return `(
+  select max(s.at) as step_or_wait, max(s.at) filter (where s.kind = 'step') as step
+  from ` + a.StepsAndWaits("j.id") + ` and (` + needed + `))`
+}
+
+// seriesSQL returns the fields of a series for the job j, its row f of history.FailedSince, and its row of latestSQL.
 func seriesSQL(a schema.Access) string {
 	return `f.runs, f.ends, case when f.failures > 0 then greatest(latest.step, ` + savedSQL(a, "j.id") + `) end`
 }
