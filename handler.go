@@ -136,9 +136,6 @@ func (r *run) judge(cause error, a *dispatch.Attempt, err error) (o dispatch.Out
 	if s.HandedOver() && !panicked {
 		return dispatch.Outcome{Kind: history.Released, Err: ErrShutdown.Error(), Cause: ErrShutdown}
 	}
-	if cause == nil && !panicked && s.MissedDeadline() {
-		cause = ErrShutdown
-	}
 	if wait != nil && !panicked {
 		return r.judgeWait(cause, a, s.FailureBesideWait(err), wait)
 	}
@@ -210,7 +207,11 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 	snooze, isSnooze := errors.AsType[*SnoozeError](err)
 	limited, isLimited := errors.AsType[*RateLimitedError](err)
 	_, isPermanent := errors.AsType[*PermanentError](err)
+	_, _, steps := a.Ending()
+	postpones := isSnooze || isLimited
 	switch {
+	case !postpones && journal.Of(steps).Excuses(err):
+		o.Kind = history.Released
 	case isPermanent:
 		o.Kind = history.Dead
 	case isLimited:

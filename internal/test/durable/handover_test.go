@@ -408,8 +408,8 @@ func TestARunIsHandedOverWhenItsFailedStepHasSucceededSince(t *testing.T) {
 	require.Equal(t, map[string]int{"charge": 2}, d.calls)
 }
 
-// failsDuringHandover begins the step "charge", which fails with err as soon as another step waits for the handover.
-func (d *deploy) failsDuringHandover(ctx context.Context, job *rebase.Job, err error) <-chan error {
+// failsDuringHandover begins the step "charge", which calls fail as soon as another step waits for the handover.
+func (d *deploy) failsDuringHandover(ctx context.Context, job *rebase.Job, fail func() error) <-chan error {
 	late := make(chan struct{})
 	declined := make(chan error)
 	go func() {
@@ -418,7 +418,7 @@ func (d *deploy) failsDuringHandover(ctx context.Context, job *rebase.Job, err e
 			close(late)
 			_, _, steps := dispatch.Claims(d.dispatcher())[0].Attempts[0].Ending()
 			d.Until(journal.Of(steps).HandedOver, "the other step waits")
-			return err
+			return fail()
 		})
 	}()
 	<-late
@@ -428,7 +428,7 @@ func (d *deploy) failsDuringHandover(ctx context.Context, job *rebase.Job, err e
 func TestAStepThatFailsWhileAnotherOneWaitsForTheHandoverIsNotRepeated(t *testing.T) {
 	d := newDeploy(t)
 	job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
-		declined := d.failsDuringHandover(ctx, job, rebase.Permanent(harness.ErrBoom))
+		declined := d.failsDuringHandover(ctx, job, func() error { return rebase.Permanent(harness.ErrBoom) })
 		return errors.Join(d.do(ctx, job, "mail", nil), <-declined)
 	})
 	require.Equal(t, failed, job.Status)
@@ -436,23 +436,47 @@ func TestAStepThatFailsWhileAnotherOneWaitsForTheHandoverIsNotRepeated(t *testin
 }
 
 func TestADeadlineThatPassesWhileItsStepWaitsForTheHandoverUsesNoAttempt(t *testing.T) {
-	d := newDeploy(t)
-	d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
-		tolerated := d.failsDuringHandover(ctx, job, harness.ErrBoom)
-		defer func() { <-tolerated }()
-		return d.do(overdue{ctx}, job, "mail", func(context.Context) error { return context.DeadlineExceeded })
-	}))
-}
-
-func TestAFailureWithinTheDeadlineOfAStepThatHasWaitedUsesAnAttempt(t *testing.T) {
-	d := newDeploy(t)
-	job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
-		ctx, cancel := context.WithTimeout(ctx, time.Hour)
-		defer cancel()
-		declined := d.failsDuringHandover(ctx, job, harness.ErrBoom)
-		return errors.Join(d.do(ctx, job, "mail", nil), <-declined)
-	})
-	require.Equal(t, 1, job.Attempts)
+	t.Parallel()
+	ofMail := func(mail, _ error) error { return mail }
+	permanent := func(mail, _ error) error { return rebase.Permanent(mail) }
+	for name, c := range map[string]struct {
+		begins, inTime bool // the step "mail"
+		result         func(mail, charge error) error
+		outcome        string
+	}{
+		"not begun":            {result: ofMail, outcome: "released"},
+		"not begun, Permanent": {result: permanent, outcome: "released"},
+		"begun":                {begins: true, result: ofMail, outcome: "released"},
+		"begun, Permanent":     {begins: true, result: permanent, outcome: "dead"},
+		"failed in time":       {begins: true, inTime: true, result: ofMail, outcome: "failed"},
+		"the other error":      {result: func(_, charge error) error { return charge }, outcome: "failed"},
+		"both errors":          {result: func(mail, charge error) error { return errors.Join(mail, charge) }, outcome: "failed"},
+		"an error of no step":  {result: func(_, _ error) error { return errors.New("own") }, outcome: "failed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newDeploy(t)
+			job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
+				limited, expire := context.WithCancel(ctx)
+				defer expire()
+				if !c.inTime {
+					limited = overdue{limited}
+				}
+				charge := d.failsDuringHandover(ctx, job, func() error {
+					if !c.begins {
+						expire()
+					}
+					return harness.ErrBoom
+				})
+				mail := d.do(limited, job, "mail", func(context.Context) error { return errors.New("no reply") })
+				return c.result(mail, <-charge)
+			})
+			require.Equal(t, c.begins, d.calls["mail"] == 1)
+			require.Equal(t, c.outcome, job.History[0].Outcome)
+			if c.outcome == "released" {
+				d.requireGivenBack(job)
+			}
+		})
+	}
 }
 
 func TestAPermanentErrorOfAnInterruptedStepCountsEvenIfAnotherStepFollows(t *testing.T) {

@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
@@ -22,7 +20,7 @@ import (
 //
 // A run in which a step has failed is not handed over, unless that step has succeeded since. Nothing stores the failure,
 // so the next worker would repeat the step, even after a Permanent error. If the failure occurs while a call waits, that
-// call begins its step after all. The wait may have used up that step's deadline, which must not cost an attempt.
+// call begins its step after all.
 
 // A handover counts the steps of a run from their admission until their outcome is stored.
 type handover struct {
@@ -31,9 +29,8 @@ type handover struct {
 	none    chan struct{} // closed when running returns to 0
 	// handlerAlone reports that the handler's own goroutine is in a step that began while no other step was running.
 	handlerAlone bool
-	failed       map[details.Key]bool // the steps whose last call has failed
-	// shortened is the earliest deadline of a step that has waited for a handover in vain, or zero.
-	shortened time.Time
+	failed       map[details.Key]error // the steps whose last call has failed
+	overdue      map[details.Key]overdueStep
 
 	refused atomic.Int64 // the steps that are left to another worker, including those whose call still waits
 }
@@ -47,19 +44,26 @@ func (s *Journal) Enter(ctx context.Context, key details.Key, step func() error)
 	h.mu.Lock()
 	// A goroutine that a step has started can use the handler's context, and nothing links it to that step.
 	mayBeInside := inside || caller.inStep || h.handlerAlone
-	if !mayBeInside && len(h.failed) == 0 && s.attempt.HandsOver() {
+	waits := !mayBeInside && len(h.failed) == 0 && s.attempt.HandsOver()
+	if waits {
 		none := h.none
 		h.mu.Unlock()
 		if cause := s.handOver(ctx, none); cause != nil {
 			s.forget(key, true)
-			return fmt.Errorf("rebase: %s: %w", CallOf(key), cause)
+			err := fmt.Errorf("rebase: %s: %w", CallOf(key), cause)
+			h.noteIfOverdue(ctx, key, overdueStep{err: err})
+			return err
 		}
 		h.mu.Lock()
 	}
 	leave := h.enterLocked(caller.isHandlers)
 	h.mu.Unlock()
 	defer leave()
-	return step()
+	err := step()
+	if waits && err != nil {
+		h.noteIfOverdue(ctx, key, overdueStep{err: err, began: true})
+	}
+	return err
 }
 
 func (h *handover) enterLocked(onHandlersGoroutine bool) (leave func()) {
@@ -97,9 +101,9 @@ func (s *Journal) NoteStep(ctx context.Context, key details.Key, err error) {
 		return
 	}
 	if h.failed == nil {
-		h.failed = map[details.Key]bool{}
+		h.failed = map[details.Key]error{}
 	}
-	h.failed[key] = true
+	h.failed[key] = err
 }
 
 func (h *handover) hasFailedStep() bool {
@@ -119,32 +123,11 @@ func (s *Journal) handOver(ctx context.Context, none <-chan struct{}) error {
 		}
 	}
 	if s.handover.hasFailedStep() {
-		s.handover.withdrawRefusal(ctx)
+		s.handover.refused.Add(-1)
 		return context.Cause(ctx)
 	}
 	s.attempt.Interrupt()
 	return cmp.Or(context.Cause(s.attempt.Handler), s.config.Errors.Shutdown)
-}
-
-// withdrawRefusal records that a step that has waited stays with this worker.
-func (h *handover) withdrawRefusal(ctx context.Context) {
-	h.refused.Add(-1)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if deadline, ok := ctx.Deadline(); ok {
-		h.shortened = loop.Min(deadline, cmp.Or(h.shortened, deadline))
-	}
-}
-
-// MissedDeadline reports whether the shutdown has delayed a step whose deadline has passed since. s may be nil.
-func (s *Journal) MissedDeadline() bool {
-	if s == nil {
-		return false
-	}
-	h := &s.handover
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return !h.shortened.IsZero() && !time.Now().Before(h.shortened)
 }
 
 // noteRefusal records that a call does not begin because its context has ended. If the shutdown has ended the context
