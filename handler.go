@@ -208,10 +208,7 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 	limited, isLimited := errors.AsType[*RateLimitedError](err)
 	_, isPermanent := errors.AsType[*PermanentError](err)
 	_, _, steps := a.Ending()
-	postpones := isSnooze || isLimited
 	switch {
-	case !postpones && journal.Of(steps).Excuses(err):
-		o.Kind = history.Released
 	case isPermanent:
 		o.Kind = history.Dead
 	case isLimited:
@@ -226,6 +223,8 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 		o.Kind = history.Released
 	case errors.Is(err, ErrCancelled):
 		o.Kind = history.Cancelled
+	case journal.Of(steps).Excuses(err):
+		o.Kind = history.Released
 	case r.isOutage(a, err):
 		o.Kind = history.Setback
 		o.Delay = r.delay(a, a.UsedSetbacks()+1, err)

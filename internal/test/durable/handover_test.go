@@ -440,18 +440,21 @@ func TestADeadlineThatPassesWhileItsStepWaitsForTheHandoverUsesNoAttempt(t *test
 	ofMail := func(mail, _ error) error { return mail }
 	permanent := func(mail, _ error) error { return rebase.Permanent(mail) }
 	for name, c := range map[string]struct {
-		begins, inTime bool // the step "mail"
-		result         func(mail, charge error) error
-		outcome        string
+		begins, inTime, again bool // the step "mail"
+		declined              bool // the step "charge"
+		result                func(mail, charge error) error
+		outcome               string
 	}{
-		"not begun":            {result: ofMail, outcome: "released"},
-		"not begun, Permanent": {result: permanent, outcome: "released"},
-		"begun":                {begins: true, result: ofMail, outcome: "released"},
-		"begun, Permanent":     {begins: true, result: permanent, outcome: "dead"},
-		"failed in time":       {begins: true, inTime: true, result: ofMail, outcome: "failed"},
-		"the other error":      {result: func(_, charge error) error { return charge }, outcome: "failed"},
-		"both errors":          {result: func(mail, charge error) error { return errors.Join(mail, charge) }, outcome: "failed"},
-		"an error of no step":  {result: func(_, _ error) error { return errors.New("own") }, outcome: "failed"},
+		"not begun":                    {result: ofMail, outcome: "released"},
+		"not begun, Permanent":         {result: permanent, outcome: "dead"},
+		"the other step was Permanent": {declined: true, result: ofMail, outcome: "failed"},
+		"called again":                 {begins: true, again: true, result: ofMail, outcome: "failed"},
+		"begun":                        {begins: true, result: ofMail, outcome: "released"},
+		"begun, Permanent":             {begins: true, result: permanent, outcome: "dead"},
+		"failed in time":               {begins: true, inTime: true, result: ofMail, outcome: "failed"},
+		"the other error":              {result: func(_, charge error) error { return charge }, outcome: "failed"},
+		"both errors":                  {result: func(mail, charge error) error { return errors.Join(mail, charge) }, outcome: "failed"},
+		"an error of no step":          {result: func(_, _ error) error { return errors.New("own") }, outcome: "failed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newDeploy(t)
@@ -465,12 +468,18 @@ func TestADeadlineThatPassesWhileItsStepWaitsForTheHandoverUsesNoAttempt(t *test
 					if !c.begins {
 						expire()
 					}
+					if c.declined {
+						return rebase.Permanent(harness.ErrBoom)
+					}
 					return harness.ErrBoom
 				})
 				mail := d.do(limited, job, "mail", func(context.Context) error { return errors.New("no reply") })
+				if c.again {
+					mail = errors.Join(mail, d.do(ctx, job, "mail", nil))
+				}
 				return c.result(mail, <-charge)
 			})
-			require.Equal(t, c.begins, d.calls["mail"] == 1)
+			require.Equal(t, c.begins, d.calls["mail"] > 0)
 			require.Equal(t, c.outcome, job.History[0].Outcome)
 			if c.outcome == "released" {
 				d.requireGivenBack(job)

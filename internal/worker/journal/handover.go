@@ -30,7 +30,7 @@ type handover struct {
 	// handlerAlone reports that the handler's own goroutine is in a step that began while no other step was running.
 	handlerAlone bool
 	failed       map[details.Key]error // the steps whose last call has failed
-	overdue      map[details.Key]overdueStep
+	overdue      map[details.Key]error // the steps whose last call has waited, and has failed after its deadline
 
 	refused atomic.Int64 // the steps that are left to another worker, including those whose call still waits
 }
@@ -51,17 +51,18 @@ func (s *Journal) Enter(ctx context.Context, key details.Key, step func() error)
 		if cause := s.handOver(ctx, none); cause != nil {
 			s.forget(key, true)
 			err := fmt.Errorf("rebase: %s: %w", CallOf(key), cause)
-			h.noteIfOverdue(ctx, key, overdueStep{err: err})
+			h.noteIfOverdue(ctx, key, err)
 			return err
 		}
 		h.mu.Lock()
 	}
+	delete(h.overdue, key)
 	leave := h.enterLocked(caller.isHandlers)
 	h.mu.Unlock()
 	defer leave()
 	err := step()
 	if waits && err != nil {
-		h.noteIfOverdue(ctx, key, overdueStep{err: err, began: true})
+		h.noteIfOverdue(ctx, key, err)
 	}
 	return err
 }
