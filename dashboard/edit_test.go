@@ -193,12 +193,14 @@ func TestAFormThatIsTooLongIsReadOnlyUpToTheLimitThatItsErrorNames(t *testing.T)
 	require.Equal(t, 1<<20-1, form.Len())
 }
 
+// Most of the large payload is one string. With the race detector, half a million numbers can use up the time of an action.
 func TestAPayloadOfTheMaximumSizeCanBeCopied(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []int{1000, 1 << 20} {
 		s := siteOn(t, harness.NewRigWith(t, pgtest.New(t), &rebase.Options{MaxPayload: limit}), ann())
-		open, end := strings.Repeat("[", 10)+"\"\u200b\"", strings.Repeat("]", 10)
-		raw := open + strings.Repeat(",1", (limit-len(open+end))/2) + end
+		open := strings.Repeat("[", 10) + "\"\u200b"
+		end := `"` + strings.Repeat(",1", 480) + strings.Repeat("]", 10)
+		raw := open + strings.Repeat("x", limit-len(open+end)) + end
 		id := harness.Itoa(harness.One(t)(s.Q.Enqueue(t.Context(), "import", json.RawMessage(raw), nil)))
 		page := httptest.NewRecorder()
 		s.ServeHTTP(page, httptest.NewRequest(http.MethodGet, prefix+"copy?id="+id, nil))
@@ -206,6 +208,8 @@ func TestAPayloadOfTheMaximumSizeCanBeCopied(t *testing.T) {
 		_, text, _ = strings.Cut(text, ">")
 		text, _, _ = strings.Cut(text, "</textarea>")
 		typed := strings.ReplaceAll(html.UnescapeString(text), "\n", "\r\n")
+		indented := strings.Contains(typed, "\n  ")
+		require.Equal(t, limit == 1000, indented, "indentation can make a large payload exceed the limit of a form")
 		require.Equal(t, http.StatusOK, s.post("copy?do=copy&id="+id, url.Values{"payload": {typed}}).code, limit)
 		require.Equal(t, 2, s.Count(`payload = (select payload from rebase.jobs where id = `+id+`)`))
 	}
