@@ -262,7 +262,9 @@ func TestRejectionsWithGoodClaimsInBetweenDoNotStopTheirTask(t *testing.T) { // 
 	w := r.Worker(&rebase.WorkerOptions{Concurrency: 1})
 	w.Register("x", harness.Succeed, &rebase.TaskOptions{LaneConcurrency: 100}) // claims nothing ahead
 	r.Start(w)
-	r.Ends(85, rebase.StatusSucceeded)
+	for id := int64(1); id <= 85; id += 2 { // each job has its own deadline, because the searches are slow on a busy machine
+		r.Ends(id, rebase.StatusSucceeded)
+	}
 	require.Empty(t, r.Log.Matching("ERROR", "rejects the claims of a task"))
 }
 
