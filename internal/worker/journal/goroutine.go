@@ -3,6 +3,7 @@ package journal
 import (
 	"reflect"
 	"runtime"
+	"slices"
 )
 
 // A step or a wait can run on the handler's goroutine or on one that the handler has started. Only the former has a
@@ -19,30 +20,27 @@ func RunHandler(handler func() error) error { return handler() }
 //go:noinline
 func runStep(step func() error) error { return step() }
 
-// A goroutine describes the stack of a caller.
-type goroutine struct{ isHandlers, inStep bool }
+// A stack contains the return addresses of a goroutine.
+type stack []uintptr
 
-func callingGoroutine() (g goroutine) {
-	handler := reflect.ValueOf(RunHandler).Pointer()
-	step := reflect.ValueOf(runStep).Pointer()
-	for _, pc := range callers() {
-		if f := runtime.FuncForPC(pc - 1); f != nil { // pc is the address after the call
-			g.isHandlers = g.isHandlers || f.Entry() == handler
-			g.inStep = g.inStep || f.Entry() == step
+// callers returns the whole stack of the calling goroutine.
+func callers() stack {
+	for size := 64; ; size *= 2 {
+		s := make(stack, size)
+		if n := runtime.Callers(0, s); n < size {
+			return s[:n]
 		}
 	}
-	return g
+}
+
+// has reports whether the stack has a frame of mark, which is RunHandler or runStep.
+func (s stack) has(mark func(func() error) error) bool {
+	entry := reflect.ValueOf(mark).Pointer()
+	return slices.ContainsFunc(s, func(pc uintptr) bool {
+		f := runtime.FuncForPC(pc - 1) // pc is the address after the call
+		return f != nil && f.Entry() == entry
+	})
 }
 
 // onHandlersGoroutine reports whether the caller runs inside RunHandler.
-func onHandlersGoroutine() bool { return callingGoroutine().isHandlers }
-
-// callers returns the whole stack of the calling goroutine.
-func callers() []uintptr {
-	for size := 64; ; size *= 2 {
-		stack := make([]uintptr, size)
-		if n := runtime.Callers(0, stack); n < size {
-			return stack[:n]
-		}
-	}
-}
+func onHandlersGoroutine() bool { return callers().has(RunHandler) }

@@ -26,11 +26,10 @@ import (
 type handover struct {
 	mu      sync.Mutex // guards the next five fields
 	running int
-	none    chan struct{} // closed when running returns to 0
-	// handlerAlone reports that the handler's own goroutine is in a step that began while no other step was running.
-	handlerAlone bool
-	failed       map[details.Key]error // the steps whose last call has failed
-	overdue      map[details.Key]error // the steps whose last call has waited, and has failed after its deadline
+	none    chan struct{}         // closed when running returns to 0
+	first   stack                 // of the running step that began while no other step was running; nil if there is none
+	failed  map[details.Key]error // the steps whose last call has failed
+	overdue map[details.Key]error // the steps whose last call has waited, and has failed after its deadline
 
 	refused atomic.Int64 // the steps that are left to another worker, including those whose call still waits
 }
@@ -39,12 +38,9 @@ type handover struct {
 // to another worker, Enter hands the job over instead.
 func (s *Journal) Enter(ctx context.Context, key details.Key, step func() error) error {
 	_, inside := s.Inside(ctx)
-	caller := callingGoroutine()
 	h := &s.handover
 	h.mu.Lock()
-	// A goroutine that a step has started can use the handler's context, and nothing links it to that step.
-	mayBeInside := inside || caller.inStep || h.handlerAlone
-	waits := !mayBeInside && len(h.failed) == 0 && s.attempt.HandsOver()
+	waits := len(h.failed) == 0 && s.attempt.HandsOver() && !inside && !h.mayBeInStepLocked()
 	if waits {
 		none := h.none
 		h.mu.Unlock()
@@ -57,7 +53,7 @@ func (s *Journal) Enter(ctx context.Context, key details.Key, step func() error)
 		h.mu.Lock()
 	}
 	delete(h.overdue, key)
-	leave := h.enterLocked(caller.isHandlers)
+	leave := h.enterLocked()
 	h.mu.Unlock()
 	defer leave()
 	err := step()
@@ -67,19 +63,26 @@ func (s *Journal) Enter(ctx context.Context, key details.Key, step func() error)
 	return err
 }
 
-func (h *handover) enterLocked(onHandlersGoroutine bool) (leave func()) {
+// mayBeInStepLocked reports whether a caller with the handler's context may belong to a running step. Nothing links a
+// step to the goroutines that it starts, so all goroutines count while the handler's own one is in the first step.
+// Searching stacks is slow, so only a stopping worker does it.
+func (h *handover) mayBeInStepLocked() bool {
+	return h.first.has(RunHandler) || callers().has(runStep)
+}
+
+func (h *handover) enterLocked() (leave func()) {
 	first := h.running == 0
 	h.running++
 	if first {
 		h.none = make(chan struct{})
-		h.handlerAlone = onHandlersGoroutine
+		h.first = callers()
 	}
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.running--
 		if first {
-			h.handlerAlone = false
+			h.first = nil
 		}
 		if h.running == 0 {
 			close(h.none)
