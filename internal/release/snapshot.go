@@ -92,9 +92,10 @@ func (s *snapshot) prepare(name string) error {
 	return s.goIn(name, "mod", "edit", "-require="+root+"@"+s.version, "-replace="+root+"="+s.files())
 }
 
-// build compiles a prepared module. With -trimpath, the build cache ignores that the directory is new.
+// build compiles a prepared module. With -trimpath, the build cache ignores that the directory is new. The code
+// never runs, so it is not optimised.
 func (s *snapshot) build(name string) error {
-	return s.goIn(name, "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-o", os.DevNull, "./...")
+	return s.goIn(name, "build", "-trimpath", "-gcflags=all=-N -l -dwarf=false", "-buildvcs=false", "-mod=readonly", "-o", os.DevNull, "./...")
 }
 
 // save makes the temporary go.mod and go.sum the module's own, without the replacement.
