@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -65,7 +64,6 @@ var librarySources = sync.OnceValues(func() ([]byte, error) {
 func CalledNames(t testing.TB) string {
 	t.Helper()
 	var names []string
-	call := regexp.MustCompile(`\b([a-z][a-z0-9_]+)\(`)
 	files, err := librarySources()
 	require.NoError(t, err)
 	for file := range strings.Lines(string(files)) {
@@ -75,13 +73,22 @@ func CalledNames(t testing.TB) string {
 		}
 		source, err := os.ReadFile(file)
 		require.NoError(t, err)
-		for _, match := range call.FindAllSubmatch(source, -1) {
-			names = append(names, string(match[1]))
-		}
+		names = append(names, namesBeforeParentheses(string(source))...)
 	}
 	require.Contains(t, names, "pg_notify")
 	slices.Sort(names)
 	return strings.Join(slices.Compact(names), ",")
+}
+
+// namesBeforeParentheses uses no regular expression, which would take many seconds with the race detector.
+func namesBeforeParentheses(source string) (names []string) {
+	for before := range strings.SplitSeq(source, "(") {
+		rest := strings.TrimRight(before, "abcdefghijklmnopqrstuvwxyz0123456789_")
+		if name := before[len(rest):]; name != "" {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // DecoyTypes makes types that are called like PostgreSQL's and are something else.
