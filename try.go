@@ -159,11 +159,14 @@ func (c *stepCall[T]) makeTry(ctx context.Context, n int, o TryOptions) (v T, fa
 	switch {
 	case !own:
 	case c.usesTry(ctx, err):
+		c.journal.NoteStep(ctx, c.key, nil)
 		failed, err = c.failTry(ctx, n, o, err, took)
+		return v, failed, err
 	case ctx.Err() != nil:
 		err = withoutPermanent(err)
 	}
-	return v, failed, err
+	c.journal.NoteStep(ctx, c.key, err)
+	return v, nil, err
 }
 
 // withoutPermanent returns the error of an interrupted try for the handler. The function's Permanent was meant to end
