@@ -207,7 +207,6 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 	snooze, isSnooze := errors.AsType[*SnoozeError](err)
 	limited, isLimited := errors.AsType[*RateLimitedError](err)
 	_, isPermanent := errors.AsType[*PermanentError](err)
-	_, _, steps := a.Ending()
 	switch {
 	case isPermanent:
 		o.Kind = history.Dead
@@ -223,8 +222,6 @@ func (r *run) judgeError(cause error, a *dispatch.Attempt, err error, text strin
 		o.Kind = history.Released
 	case errors.Is(err, ErrCancelled):
 		o.Kind = history.Cancelled
-	case journal.Of(steps).Excuses(err):
-		o.Kind = history.Released
 	case r.isOutage(a, err):
 		o.Kind = history.Setback
 		o.Delay = r.delay(a, a.UsedSetbacks()+1, err)

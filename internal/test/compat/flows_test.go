@@ -5,6 +5,7 @@ package compat
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -50,7 +51,7 @@ func TestEachReleaseContinuesAWorkflowThatTodaysWorkerHandsOver(t *testing.T) {
 			_, _ = rebase.StepTx(ctx, job, "charge", func(ctx context.Context, tx pgx.Tx) (string, error) {
 				d := bridge.CurrentRun(w).Dispatcher
 				d.Stop()
-				d.EndSteps()
+				d.EndSteps(time.Now().Add(time.Hour))
 				_, err := tx.Exec(ctx, `insert into effects (what) values ('charge')`)
 				return "<payment 7>", err
 			})

@@ -24,8 +24,9 @@ import (
 // A deploy runs the rig's job in a worker whose ShutdownTimeout never passes. Its handler chooses the moment of each phase.
 type deploy struct {
 	*rig
-	worker *rebase.Worker
-	stop   context.CancelFunc
+	options rebase.TaskOptions
+	worker  *rebase.Worker
+	stop    context.CancelFunc
 
 	mu    sync.Mutex
 	calls map[string]int
@@ -37,7 +38,7 @@ func newDeploy(t *testing.T) *deploy { return &deploy{rig: newRig(t), calls: map
 func (d *deploy) stopped(h rebase.Handler) *rebase.Job {
 	d.T.Helper()
 	d.worker = d.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Hour})
-	d.worker.Register(task, h, nil)
+	d.worker.Register(task, h, &d.options)
 	ctx, stop := context.WithCancel(d.T.Context())
 	d.stop = stop
 	done := make(chan error, 1)
@@ -48,6 +49,12 @@ func (d *deploy) stopped(h rebase.Handler) *rebase.Job {
 
 func (d *deploy) dispatcher() *dispatch.Dispatcher { return bridge.CurrentRun(d.worker).Dispatcher }
 
+// handedOver reports whether a step of the running job waits for the handover, or was refused.
+func (d *deploy) handedOver() bool {
+	_, _, steps := dispatch.Claims(d.dispatcher())[0].Attempts[0].Ending()
+	return journal.Of(steps).HandedOver()
+}
+
 // begin begins the shutdown.
 func (d *deploy) begin() {
 	d.dispatcher().Stop() // Run also does this, but later
@@ -57,7 +64,7 @@ func (d *deploy) begin() {
 // late begins the shutdown, and lets its first sixth pass.
 func (d *deploy) late() {
 	d.begin()
-	d.dispatcher().EndSteps()
+	d.dispatcher().EndSteps(time.Now().Add(30 * time.Minute))
 }
 
 // call returns the function of a step that counts its calls, and then calls during, unless that is nil.
@@ -416,8 +423,7 @@ func (d *deploy) failsDuringHandover(ctx context.Context, job *rebase.Job, fail 
 		declined <- d.do(ctx, job, "charge", func(context.Context) error {
 			d.late()
 			close(late)
-			_, _, steps := dispatch.Claims(d.dispatcher())[0].Attempts[0].Ending()
-			d.Until(journal.Of(steps).HandedOver, "the other step waits")
+			d.Until(d.handedOver, "the other step waits")
 			return fail()
 		})
 	}()
@@ -435,55 +441,60 @@ func TestAStepThatFailsWhileAnotherOneWaitsForTheHandoverIsNotRepeated(t *testin
 	require.Equal(t, map[string]int{"charge": 1, "mail": 1}, d.calls)
 }
 
-func TestADeadlineThatPassesWhileItsStepWaitsForTheHandoverUsesNoAttempt(t *testing.T) {
+// If the step waited, and the other one then failed, the job would stay with its worker and miss the deadline.
+func TestAParallelStepWhoseDeadlinePrecedesTheInterruptionDoesNotWaitForTheHandover(t *testing.T) {
 	t.Parallel()
-	ofMail := func(mail, _ error) error { return mail }
-	permanent := func(mail, _ error) error { return rebase.Permanent(mail) }
 	for name, c := range map[string]struct {
-		begins, inTime, again bool // the step "mail"
-		declined              bool // the step "charge"
-		result                func(mail, charge error) error
-		outcome               string
+		ofStep, ofJob time.Duration // the interruption follows after 30 minutes
+		begins        bool
 	}{
-		"not begun":                    {result: ofMail, outcome: "released"},
-		"not begun, Permanent":         {result: permanent, outcome: "dead"},
-		"the other step was Permanent": {declined: true, result: ofMail, outcome: "failed"},
-		"called again":                 {begins: true, again: true, result: ofMail, outcome: "failed"},
-		"begun":                        {begins: true, result: ofMail, outcome: "released"},
-		"begun, Permanent":             {begins: true, result: permanent, outcome: "dead"},
-		"failed in time":               {begins: true, inTime: true, result: ofMail, outcome: "failed"},
-		"the other error":              {result: func(_, charge error) error { return charge }, outcome: "failed"},
-		"both errors":                  {result: func(mail, charge error) error { return errors.Join(mail, charge) }, outcome: "failed"},
-		"an error of no step":          {result: func(_, _ error) error { return errors.New("own") }, outcome: "failed"},
+		"an early deadline":       {ofStep: 10 * time.Minute, ofJob: time.Hour, begins: true},
+		"a late deadline":         {ofStep: 40 * time.Minute, ofJob: time.Hour},
+		"only the job's deadline": {ofStep: time.Hour, ofJob: 10 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newDeploy(t)
-			job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
-				limited, expire := context.WithCancel(ctx)
-				defer expire()
-				if !c.inTime {
-					limited = overdue{limited}
-				}
-				charge := d.failsDuringHandover(ctx, job, func() error {
-					if !c.begins {
-						expire()
-					}
-					if c.declined {
-						return rebase.Permanent(harness.ErrBoom)
-					}
-					return harness.ErrBoom
+			d.options.Timeout = c.ofJob
+			d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+				limited, cancel := context.WithTimeout(ctx, c.ofStep)
+				defer cancel()
+				late := make(chan struct{})
+				mailed := make(chan error, 1)
+				var slow sync.WaitGroup
+				slow.Go(func() {
+					_ = d.do(ctx, job, "slow", func(context.Context) error {
+						d.late()
+						close(late)
+						d.Until(func() bool { return len(mailed) > 0 || d.handedOver() }, "the other step ends or waits")
+						return nil
+					})
 				})
-				mail := d.do(limited, job, "mail", func(context.Context) error { return errors.New("no reply") })
-				if c.again {
-					mail = errors.Join(mail, d.do(ctx, job, "mail", nil))
-				}
-				return c.result(mail, <-charge)
-			})
+				<-late
+				mailed <- d.do(limited, job, "mail", nil)
+				slow.Wait()
+				return errors.Join(<-mailed, d.do(limited, job, "alone", nil))
+			}))
 			require.Equal(t, c.begins, d.calls["mail"] > 0)
-			require.Equal(t, c.outcome, job.History[0].Outcome)
-			if c.outcome == "released" {
-				d.requireGivenBack(job)
-			}
+			require.Zero(t, d.calls["alone"], "a step that need not wait is handed over, whatever its deadline")
+		})
+	}
+}
+
+// A Try stores a failure, but not a cancellation.
+func TestAStepThatCancelsItsJobIsNotRepeatedByAHandover(t *testing.T) {
+	t.Parallel()
+	for kind, step := range stepKinds {
+		t.Run(kind, func(t *testing.T) {
+			d := newDeploy(t)
+			job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
+				err := step(ctx, job, "charge", d.call("charge", func(context.Context) error {
+					d.late()
+					return rebase.ErrCancelled
+				}))
+				return errors.Join(err, d.do(ctx, job, "undo", nil))
+			})
+			require.Equal(t, rebase.StatusCancelled, job.Status)
+			require.Equal(t, map[string]int{"charge": 1, "undo": 1}, d.calls)
 		})
 	}
 }

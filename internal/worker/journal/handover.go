@@ -20,16 +20,16 @@ import (
 //
 // A run in which a step has failed is not handed over, unless that step has succeeded since. Nothing stores the failure,
 // so the next worker would repeat the step, even after a Permanent error. If the failure occurs while a call waits, that
-// call begins its step after all.
+// call begins its step after all. The wait must not use up that step's deadline. So a step whose own deadline precedes
+// the interruption begins instead of waiting: the deadline ends it before the shutdown can.
 
 // A handover counts the steps of a run from their admission until their outcome is stored.
 type handover struct {
-	mu      sync.Mutex // guards the next five fields
+	mu      sync.Mutex // guards the next four fields
 	running int
 	none    chan struct{}         // closed when running returns to 0
 	first   stack                 // of the running step that began while no other step was running; nil if there is none
 	failed  map[details.Key]error // the steps whose last call has failed
-	overdue map[details.Key]error // the steps whose last call has waited, and has failed after its deadline
 
 	refused atomic.Int64 // the steps that are left to another worker, including those whose call still waits
 }
@@ -37,30 +37,32 @@ type handover struct {
 // Enter calls step, which runs a step that Begin has admitted, and stores its value or its failure. If the step belongs
 // to another worker, Enter hands the job over instead.
 func (s *Journal) Enter(ctx context.Context, key details.Key, step func() error) error {
-	_, inside := s.Inside(ctx)
 	h := &s.handover
 	h.mu.Lock()
-	waits := len(h.failed) == 0 && s.attempt.HandsOver() && !inside && !h.mayBeInStepLocked()
-	if waits {
+	if s.handsOverLocked(ctx) {
 		none := h.none
 		h.mu.Unlock()
 		if cause := s.handOver(ctx, none); cause != nil {
 			s.forget(key, true)
-			err := fmt.Errorf("rebase: %s: %w", CallOf(key), cause)
-			h.noteIfOverdue(ctx, key, err)
-			return err
+			return fmt.Errorf("rebase: %s: %w", CallOf(key), cause)
 		}
 		h.mu.Lock()
 	}
-	delete(h.overdue, key)
 	leave := h.enterLocked()
 	h.mu.Unlock()
 	defer leave()
-	err := step()
-	if waits && err != nil {
-		h.noteIfOverdue(ctx, key, err)
+	return step()
+}
+
+// handsOverLocked reports whether the caller's step belongs to another worker.
+func (s *Journal) handsOverLocked(ctx context.Context) bool {
+	h := &s.handover
+	if len(h.failed) > 0 || !s.attempt.HandsOver() {
+		return false
 	}
-	return err
+	_, inside := s.Inside(ctx)
+	cannotWait := h.running > 0 && s.attempt.EndsFirst(ctx)
+	return !inside && !cannotWait && !h.mayBeInStepLocked()
 }
 
 // mayBeInStepLocked reports whether a caller with the handler's context may belong to a running step. Nothing links a
@@ -91,7 +93,7 @@ func (h *handover) enterLocked() (leave func()) {
 	}
 }
 
-// NoteStep records the error of a Step or StepTx, or nil. Call it before Enter returns.
+// NoteStep records the error of a step, or nil if its outcome is stored. Call it before Enter returns.
 func (s *Journal) NoteStep(ctx context.Context, key details.Key, err error) {
 	if _, inside := s.Inside(ctx); inside {
 		return // the outcome of the outer step decides whether this one is repeated
