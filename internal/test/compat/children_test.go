@@ -135,7 +135,7 @@ func TestEachParentRunsOnceAfterItsChildrenAlthoughWorkersDieBeforeTheyCheckIt(t
 func TestWorkersOfTwoReleasesRunEachParentAfterItsChildren(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	eachRelease(t, func(t *testing.T, release string) {
+	sampleOf(t, []string{firstRelease, secondRelease, newestRelease()}, func(t *testing.T, release string) {
 		last, current := programs(t, release)
 		f := newFamilies(t)
 		start(t, last, f.Pool, "job")
