@@ -146,6 +146,9 @@ func (c *stepCall[T]) tryOnce(ctx context.Context, o TryOptions) (v T, failed *S
 	}
 	err = s.Enter(ctx, c.key, func() (err error) {
 		v, failed, err = c.makeTry(ctx, stored.Tries+1, o)
+		if err == nil || c.endsJob(err) { // the other errors ask for another call, which the next worker can make
+			s.NoteStep(ctx, c.key, err)
+		}
 		return err
 	})
 	return v, failed, err
@@ -159,14 +162,17 @@ func (c *stepCall[T]) makeTry(ctx context.Context, n int, o TryOptions) (v T, fa
 	switch {
 	case !own:
 	case c.usesTry(ctx, err):
-		c.journal.NoteStep(ctx, c.key, nil)
 		failed, err = c.failTry(ctx, n, o, err, took)
-		return v, failed, err
 	case ctx.Err() != nil:
 		err = withoutPermanent(err)
 	}
-	c.journal.NoteStep(ctx, c.key, err)
-	return v, nil, err
+	return v, failed, err
+}
+
+// endsJob reports whether the job would not run again if its handler returned err.
+func (c *stepCall[T]) endsJob(err error) (ends bool) {
+	defer c.job.run.guard("a step's error", func() { ends = false })
+	return isPermanent(err) || errors.Is(err, ErrCancelled)
 }
 
 // withoutPermanent returns the error of an interrupted try for the handler. The function's Permanent was meant to end

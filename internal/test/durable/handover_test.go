@@ -64,7 +64,7 @@ func (d *deploy) begin() {
 // late begins the shutdown, and lets its first sixth pass.
 func (d *deploy) late() {
 	d.begin()
-	d.dispatcher().EndSteps(time.Now().Add(30 * time.Minute))
+	d.dispatcher().EndSteps(time.Now().Add(10 * time.Minute)) // before the default Timeout
 }
 
 // call returns the function of a step that counts its calls, and then calls during, unless that is nil.
@@ -445,12 +445,12 @@ func TestAStepThatFailsWhileAnotherOneWaitsForTheHandoverIsNotRepeated(t *testin
 func TestAParallelStepWhoseDeadlinePrecedesTheInterruptionDoesNotWaitForTheHandover(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		ofStep, ofJob time.Duration // the interruption follows after 30 minutes
+		ofStep, ofJob time.Duration // the interruption follows after 10 minutes
 		begins        bool
 	}{
-		"an early deadline":       {ofStep: 10 * time.Minute, ofJob: time.Hour, begins: true},
+		"an early deadline":       {ofStep: 5 * time.Minute, ofJob: time.Hour, begins: true},
 		"a late deadline":         {ofStep: 40 * time.Minute, ofJob: time.Hour},
-		"only the job's deadline": {ofStep: time.Hour, ofJob: 10 * time.Minute},
+		"only the job's deadline": {ofStep: time.Hour, ofJob: 5 * time.Minute, begins: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newDeploy(t)
@@ -497,6 +497,18 @@ func TestAStepThatCancelsItsJobIsNotRepeatedByAHandover(t *testing.T) {
 			require.Equal(t, map[string]int{"charge": 1, "undo": 1}, d.calls)
 		})
 	}
+}
+
+func TestARunIsHandedOverAfterATryThatHasSnoozed(t *testing.T) {
+	d := newDeploy(t)
+	d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		err := stepKinds["Try"](ctx, job, "poll", d.call("poll", func(context.Context) error {
+			d.late()
+			return rebase.Snooze(time.Hour)
+		}))
+		return errors.Join(err, d.do(ctx, job, "next", nil))
+	}))
+	require.Equal(t, map[string]int{"poll": 1}, d.calls)
 }
 
 func TestAPermanentErrorOfAnInterruptedStepCountsEvenIfAnotherStepFollows(t *testing.T) {

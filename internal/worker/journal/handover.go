@@ -20,7 +20,7 @@ import (
 //
 // A run in which a step has failed is not handed over, unless that step has succeeded since. Nothing stores the failure,
 // so the next worker would repeat the step, even after a Permanent error. If the failure occurs while a call waits, that
-// call begins its step after all. The wait must not use up that step's deadline. So a step whose own deadline precedes
+// call begins its step after all. The wait must not use up that step's deadline. So a step whose deadline precedes
 // the interruption begins instead of waiting: the deadline ends it before the shutdown can.
 
 // A handover counts the steps of a run from their admission until their outcome is stored.
@@ -93,7 +93,7 @@ func (h *handover) enterLocked() (leave func()) {
 	}
 }
 
-// NoteStep records the error of a step, or nil if its outcome is stored. Call it before Enter returns.
+// NoteStep records the error of a step that must not be repeated, or nil. Call it before Enter returns.
 func (s *Journal) NoteStep(ctx context.Context, key details.Key, err error) {
 	if _, inside := s.Inside(ctx); inside {
 		return // the outcome of the outer step decides whether this one is repeated
