@@ -101,9 +101,11 @@ insert into rebase.limits (task, lane, paused, reason) select '` + PausingTask +
 
 insert into rebase.subscriptions (topic, task) select 'changed.' || :lane, :task from generate_series(1, :size / 100) i`
 
+// schedulesSQL inserts yearly schedules. Their last slot precedes all jobs, even in January, so a search for its outcome
+// reads the same jobs on each day of the year.
 const schedulesSQL = `
 insert into rebase.schedules (id, task, lane, cron, zone, next_slot, next_run_at, ahead, last_slot)
-select 'report-' || :lane, :task, :lane, '0 0 1 1 *', 'UTC', t, t, t - now(), t - interval '2 years'
+select 'report-' || :lane, :task, :lane, '0 0 1 1 *', 'UTC', t, t, t - now(), t - interval '3 years'
 from generate_series(1, :size / 100) i, lateral (select date_trunc('year', now(), 'UTC') + interval '2 years') e (t);
 
 insert into rebase.schedule_slots (schedule_id, slot, fired_at)
