@@ -35,7 +35,7 @@ func testPreconditions(t *testing.T, url string) {
 	require.Empty(t, warnings("group-2"))
 }
 
-// A clone of a node that had no name yet. The storm in internal/test/citusstorm promotes a real clone.
+// A clone of a node that had no name yet. The storm in internal/test/faults/citusstorm promotes a real clone.
 func testUnnamedCopy(t *testing.T, url string) {
 	c := newCitus(t, url, 1)
 	in, clone := c.migrated(), c.rigs[1]

@@ -1,6 +1,6 @@
 package schema_test
 
-// The script for other migration tools. The module internal/test/migrators gives it to the real ones.
+// The script for other migration tools. The module internal/test/interop/migrators gives it to the real ones.
 
 import (
 	"testing"

@@ -5,7 +5,7 @@
 // also follows a query that exceeded the handler's own time limit. These count as an outage only if the worker's own
 // connection has also broken, which the caller must check.
 //
-// The errors come from the user's driver and pooler. Package internal/test/sick produces them with each of these.
+// The errors come from the user's driver and pooler. Package internal/test/faults/sick produces them with each of these.
 package outage
 
 import (

@@ -1,6 +1,6 @@
 package outage_test
 
-// The errors that the table of internal/test/sick cannot produce with a real server and Debian's PgBouncer.
+// The errors that the table of internal/test/faults/sick cannot produce with a real server and Debian's PgBouncer.
 
 import (
 	"errors"

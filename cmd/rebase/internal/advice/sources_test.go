@@ -53,15 +53,15 @@ var inSource = []struct{ files, source, kind, pattern string }{
 
 // elsewhere lists the advice that does not fit this fixture, with the file that tests it.
 var elsewhere = map[claim]string{
-	{"from-a-ticker.md", "create table feeds"}: "internal/test/repository/docs_ticker_test.go",
-	{"handlers.md", "func expireCodes"}:        "internal/test/repository/docs_expiry_test.go",
+	{"from-a-ticker.md", "create table feeds"}: "internal/test/docs/repository/docs_ticker_test.go",
+	{"handlers.md", "func expireCodes"}:        "internal/test/docs/repository/docs_expiry_test.go",
 	{"rate-limited-apis.md", "providers"}:      "examples/patterns/provider_test.go",
 	{"rate-limited-apis.md", "cancelDocument"}: "examples/patterns/provider_test.go",
 
 	{"cli.md", ""}:                  "cmd/rebase/internal/cli/docs_test.go",
-	{"tutorial.md", ""}:             "internal/test/tutorial/tutorial_test.go",
+	{"tutorial.md", ""}:             "internal/test/docs/tutorial/tutorial_test.go",
 	{"testing.md", ""}:              "rebasetest/guide_test.go",
-	{"workflows.md", "seen_events"}: "internal/test/repository/docs_signals_test.go",
+	{"workflows.md", "seen_events"}: "internal/test/docs/repository/docs_signals_test.go",
 	{"scaling.md", "rebase adopt"}:  "cmd/rebase/internal/cli/cluster_test.go",
 	{"scaling.md", "colocation"}:    "cluster/citus_growth_test.go",
 

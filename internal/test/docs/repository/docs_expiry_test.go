@@ -1,0 +1,97 @@
+package repository_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+func checkAge(job *rebase.Job) error {
+	since := job.CreatedAt
+	if !job.Slot.IsZero() {
+		since = job.Slot // a schedule that catches up creates its job late
+	}
+	if job.UpdatedAt.Sub(since) > 10*time.Minute {
+		return fmt.Errorf("the job has expired: %w", rebase.ErrCancelled)
+	}
+	return nil
+}
+
+const ExpireCodes rebase.Task[struct{}] = "expire-codes"
+
+func expireCodes(queue *rebase.Queue, worker *rebase.Worker) {
+	ExpireCodes.Handle(worker, func(ctx context.Context, job *rebase.Job, _ struct{}) error {
+		old := rebase.Filter{Task: "send-code", Status: rebase.StatusPending, CreatedBefore: job.UpdatedAt.Add(-10 * time.Minute)}
+		_, err := queue.CancelAll(ctx, old, "the login code has expired")
+		return err
+	}, nil)
+	ExpireCodes.Schedule(worker, rebase.Schedule{ID: "expire-codes", Cron: "* * * * *"}, struct{}{})
+}
+
+func TestTheDocumentedExpiryIsTheTestedOne(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	source, err := os.ReadFile("internal/test/docs/repository/docs_expiry_test.go")
+	require.NoError(t, err)
+	recipes := regexp.MustCompile(`(?s)\nfunc (checkAge|expireCodes)\(.*?\n}\n`).FindAll(source, -1)
+	require.Len(t, recipes, 2)
+	for _, recipe := range recipes {
+		require.Contains(t, documents(t)["docs/guides/handlers.md"], string(recipe))
+	}
+}
+
+// On a host whose clock is wrong, all of the database's times seem shifted.
+func TestTheDocumentedExpiryCancelsOnlyOldJobsWhateverTheHostsClock(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	for _, shift := range []time.Duration{-24 * time.Hour, 0, 24 * time.Hour} {
+		old, late, fresh := r.Enqueue("send-code", nil), r.Enqueue("send-code", nil), r.Enqueue("send-code", nil)
+		r.Exec(`update rebase.jobs set created_at = now() - interval '1 hour', updated_at = now() - interval '1 hour' where id = $1`, old)
+		r.Exec(`update rebase.jobs set slot = now() - interval '9 hours', slot_zone = 'UTC' where id = $1`, late)
+		r.Once("send-code", nil, func(_ context.Context, job *rebase.Job) error {
+			seen := rebase.Job{CreatedAt: job.CreatedAt.Add(shift), UpdatedAt: job.UpdatedAt.Add(shift)}
+			if !job.Slot.IsZero() {
+				seen.Slot = job.Slot.Add(shift)
+			}
+			return checkAge(&seen)
+		})
+		require.Equal(t, rebase.StatusCancelled, r.Status(old), shift)
+		require.Equal(t, rebase.StatusCancelled, r.Status(late), shift)
+		require.Equal(t, rebase.StatusSucceeded, r.Status(fresh), shift)
+	}
+}
+
+// The rate allows only one start in this test, so no expired job may get it.
+func TestTheDocumentedScheduleLeavesTheRateToFreshJobs(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.EnqueueMany("send-code", 600, nil)
+	other := r.Enqueue("other", nil)
+	r.Exec(`update rebase.jobs set created_at = now() - interval '1 hour', run_at = now() - interval '1 hour'`)
+	fresh := r.Enqueue("send-code", nil)
+
+	sweeper := r.Worker(nil)
+	expireCodes(r.Q, sweeper)
+	sweep := func() {
+		_, err := sweeper.RunOnce(t.Context())
+		require.NoError(t, err)
+	}
+	sweep() // declares the schedule
+	require.NoError(t, r.Q.FireSchedule(t.Context(), "expire-codes"))
+	sweep()
+
+	sender := r.Worker(nil)
+	send := func(_ context.Context, job *rebase.Job) error { return checkAge(job) }
+	sender.Register("send-code", send, &rebase.TaskOptions{Rate: rebase.Rate{Jobs: 1, Per: time.Hour}})
+	r.Start(sender)
+	r.Ends(fresh, rebase.StatusSucceeded)
+	require.Equal(t, rebase.StatusPending, r.Status(other))
+}

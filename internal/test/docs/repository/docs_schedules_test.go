@@ -1,0 +1,179 @@
+package repository_test
+
+// These tests check the expressions and run the recipes of docs/guides/schedules.md.
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/cron"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+const schedulesPage = "docs/guides/schedules.md"
+
+// slotsFrom is the time after which the page lists slots.
+var slotsFrom = time.Date(2027, time.January, 1, 12, 0, 0, 0, time.UTC)
+
+// firstSlots returns the first n slots of an expression after slotsFrom, in the zone.
+func firstSlots(t *testing.T, expression string, zone *time.Location, n int) (slots []time.Time) {
+	t.Helper()
+	parsed, err := cron.Parse(expression)
+	require.NoError(t, err)
+	slot := slotsFrom
+	for range n {
+		slot = parsed.Next(slot, zone)
+		slots = append(slots, slot.In(zone))
+	}
+	return slots
+}
+
+func berlin(t *testing.T) *time.Location {
+	t.Helper()
+	zone, err := time.LoadLocation("Europe/Berlin")
+	require.NoError(t, err)
+	return zone
+}
+
+// requireScheduleRecipe requires that the page shows a function of this file.
+func requireScheduleRecipe(t *testing.T, name string) {
+	t.Helper()
+	source, err := os.ReadFile("internal/test/docs/repository/docs_schedules_test.go")
+	require.NoError(t, err)
+	recipe := regexp.MustCompile(`(?s)\nfunc ` + name + `\(.*?\n}\n`).Find(source)
+	require.NotEmpty(t, recipe)
+	require.Contains(t, documents(t)[schedulesPage], string(recipe))
+}
+
+func TestEachDocumentedExpressionHasTheDocumentedSlots(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	page := documents(t)[schedulesPage]
+	expression := regexp.MustCompile("[`\"]([0-9*][0-9*/,-]*(?: [0-9A-Z*/,-]+){4})[`\"]")
+	listed := map[string]bool{}
+	for line := range strings.Lines(page) {
+		cells := tableCells(line)
+		if len(cells) != 3 || !expression.MatchString(cells[0]) {
+			continue
+		}
+		text := strings.Trim(cells[0], "`")
+		var slots []string
+		for _, slot := range firstSlots(t, text, time.UTC, 3) {
+			slots = append(slots, slot.Format("Mon 2 Jan 15:04"))
+		}
+		require.Equal(t, strings.Join(slots, ", "), cells[2], text)
+		listed[text] = true
+	}
+	require.NotEmpty(t, listed)
+	for _, m := range expression.FindAllStringSubmatch(page, -1) {
+		require.True(t, listed[m[1]] || m[1] == "* * * * *", "no table has the slots of %s", m[1])
+	}
+}
+
+// Dates fall on the same days of the week again after 28 years.
+func TestTheDocumentedExpressionsForAWeekOfTheMonthFireOnceInEachMonth(t *testing.T) {
+	t.Parallel()
+	for expression, want := range map[string]struct {
+		day  time.Weekday
+		week int
+	}{
+		"0 10 1-7 * */7":      {time.Sunday, 1},
+		"0 10 8-14 * */7":     {time.Sunday, 2},
+		"0 10 */31,1-7 * MON": {time.Monday, 1},
+	} {
+		for i, slot := range firstSlots(t, expression, berlin(t), 28*12) {
+			require.Equal(t, time.Month(i%12+1), slot.Month(), expression)
+			require.Equal(t, want.day, slot.Weekday(), expression)
+			require.Equal(t, want.week, (slot.Day()+6)/7, expression)
+		}
+	}
+}
+
+// The guides for moving replace */2 by 1-31/2, so that a day must match only one field.
+func TestTheDocumentedRangeOfOddDatesAlsoFiresOnEachMonday(t *testing.T) {
+	t.Parallel()
+	var days []int
+	for _, slot := range firstSlots(t, "0 6 1-31/2 * 1", time.UTC, 4) {
+		days = append(days, slot.Day())
+	}
+	require.Equal(t, []int{3, 4, 5, 7}, days)
+}
+
+func isLastDay(slot time.Time) bool {
+	return slot.AddDate(0, 0, 1).Day() == 1
+}
+
+func TestTheDocumentedRecipeSelectsTheLastDayOfEachMonth(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	requireScheduleRecipe(t, "isLastDay")
+	zone := berlin(t)
+	month := time.January
+	for _, slot := range firstSlots(t, "0 18 28-31 * *", zone, 200) {
+		if isLastDay(slot) {
+			month++
+			require.Equal(t, time.Date(2027, month, 0, 18, 0, 0, 0, zone), slot) // day 0 is the last of the month before
+		}
+	}
+	require.Greater(t, int(month), 4*12, "the slots include a leap year")
+}
+
+func isSecondWeek(slot time.Time) bool {
+	first := time.Date(2027, time.January, 4, 0, 0, 0, 0, time.UTC) // any day on which the job must run
+	day := time.Date(slot.Year(), slot.Month(), slot.Day(), 0, 0, 0, 0, time.UTC)
+	return day.Sub(first)%(14*24*time.Hour) == 0
+}
+
+// The slots include changes of the clock, and 2032, which has 53 weeks.
+func TestTheDocumentedRecipeSelectsEverySecondWeek(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	requireScheduleRecipe(t, "isSecondWeek")
+	for i, slot := range firstSlots(t, "0 9 * * MON", berlin(t), 400) {
+		require.Equal(t, i%2 == 0, isSecondWeek(slot), slot)
+	}
+	byInterval := cron.Every(14*24*time.Hour).Next(slotsFrom, nil)
+	require.Equal(t, "Thu 00:00", byInterval.Format("Mon 15:04"))
+}
+
+func setDigest(ctx context.Context, queue *rebase.Queue, customer, zone string) error {
+	return queue.SetSchedule(ctx, rebase.Schedule{
+		ID:      "digest-" + customer,
+		Cron:    "0 9 * * MON",
+		Zone:    zone,
+		Window:  30 * time.Minute,
+		Task:    "send-digest",
+		Payload: customer,
+	})
+}
+
+func TestTheDocumentedSchedulesOfCustomersAreSpreadOverTheirWindow(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	requireScheduleRecipe(t, "setDigest")
+	r := harness.NewRig(t)
+	const customers = 5
+	for n := range 2 * customers { // the second call changes the schedule
+		require.NoError(t, setDigest(t.Context(), r.Q, fmt.Sprint(n%customers), "Europe/Berlin"))
+	}
+	times := map[string]bool{}
+	for s, err := range r.Q.Schedules(t.Context()) {
+		require.NoError(t, err)
+		at := s.NextRunAt.In(berlin(t)).Format("Mon 15:04:05")
+		require.Regexp(t, `^Mon 09:[0-2]`, at)
+		times[at] = true
+	}
+	require.Len(t, times, customers)
+
+	var invalid *rebase.ScheduleError
+	require.ErrorAs(t, setDigest(t.Context(), r.Q, "7", "Europe/Nowhere"), &invalid)
+	require.Equal(t, "zone", invalid.Field)
+}
