@@ -1,7 +1,7 @@
 // Package compat tests that workers of each release and of today's code share one database. Tests that build programs run only in
-// ./check, or if -run chooses them.
+// ./check, or if -run chooses them. They use the oldest release that has the feature, and the newest one. The long form uses all.
 //
-// testdata has the sources of the releases. After a release, add them and the documented grants, and extend commands and releases:
+// testdata has the sources of the releases. After a release, add them and the documented grants, and extend releases:
 //
 //	git archive TAG go.mod go.sum ':(glob)*.go' api migrations internal webhook ':(exclude,glob)**/*_test.go' ':(exclude)internal/test' |
 //	  gzip -9n > internal/test/interop/compat/testdata/TAG.tar.gz
@@ -46,27 +46,32 @@ const (
 	seventhRelease = "b5ab3af6"
 	eighthRelease  = "6b170ad4"
 	ninthRelease   = "ca03cc6f"
+	tenthRelease   = "12acc93e"
 	today          = "today"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-// commands lists the programs that are built with each library.
-var commands = map[string][]string{
-	firstRelease:   {"worker", "fill", "produce", "cancel"},
-	secondRelease:  {"worker", "fill", "produce", "cancel", "features", "operate"},
-	thirdRelease:   {"worker", "fill", "produce", "cancel", "features", "operate", "flows"},
-	fourthRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	fifthRelease:   {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	sixthRelease:   {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	seventhRelease: {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	eighthRelease:  {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	ninthRelease:   {"worker", "fill", "produce", "cancel", "features", "operate", "flows", "tour"},
-	today:          {"worker", "flows", "tour"},
+// releases are in the order of their age.
+var releases = []string{
+	firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease,
+	sixthRelease, seventhRelease, eighthRelease, ninthRelease, tenthRelease,
 }
 
-// releases are in the order of their age.
-var releases = []string{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease, seventhRelease, eighthRelease, ninthRelease}
+// commands returns the programs that are built with a library.
+func commands(library string) []string {
+	switch library {
+	case today:
+		return []string{"worker", "flows", "tour"}
+	case firstRelease:
+		return []string{"worker", "fill", "produce", "cancel"}
+	case secondRelease:
+		return append(commands(firstRelease), "features", "operate")
+	case thirdRelease:
+		return append(commands(secondRelease), "flows")
+	}
+	return append(commands(thirdRelease), "tour")
+}
 
 // built contains the programs by library and name.
 var built = struct {
@@ -107,26 +112,24 @@ func compileLocked(t *testing.T, release string) {
 		require.NoError(t, os.CopyFS(module, released(t, release)))
 	}
 	cmd := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-ldflags=-w", "-o", dir)
-	cmd.Dir, cmd.Env = module, append(os.Environ(), "GOWORK=off")
-	for _, name := range commands[release] {
+	cmd.Dir = module
+	if release != today || harness.Long() { // today's packages are in the build cache, with the versions that go.work selects
+		cmd.Env = append(cmd.Environ(), "GOWORK=off")
+	}
+	for _, name := range commands(release) {
 		cmd.Args = append(cmd.Args, "./internal/test/interop/compat/"+name)
 	}
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, string(out))
-	for _, name := range commands[release] {
+	for _, name := range commands(release) {
 		built.programs[[2]string{release, name}], err = os.ReadFile(filepath.Join(dir, name))
 		require.NoError(t, err)
 	}
 }
 
-// eachRelease runs the test for each release.
+// eachRelease is eachSince for a feature that all releases have.
 func eachRelease(t *testing.T, test func(t *testing.T, release string)) {
 	eachSince(t, firstRelease, test)
-}
-
-// oldestAndNewest runs a slow test for the first and the last release. The long form runs it for each release.
-func oldestAndNewest(t *testing.T, test func(t *testing.T, release string)) {
-	sampleOf(t, []string{firstRelease, newestRelease()}, test)
 }
 
 // sampleOf runs a slow test for some releases. The long form runs it for each release.
@@ -139,19 +142,18 @@ func sampleOf(t *testing.T, sample []string, test func(t *testing.T, release str
 
 func newestRelease() string { return releases[len(releases)-1] }
 
-// eachSince runs the test for a release and for each later one.
+// eachSince runs the test for the result of releasesSince.
 func eachSince(t *testing.T, oldest string, test func(t *testing.T, release string)) {
 	eachOf(t, releasesSince(oldest), test)
 }
 
-// releasesSince returns a release and each later one. Only the long form includes the seventh release, which has the
-// schema version of the eighth.
+// releasesSince returns a release and the newest one, so that a further release does not prolong ./check. The long form
+// adds those between them.
 func releasesSince(oldest string) []string {
-	selected := slices.Clone(releases[slices.Index(releases, oldest):])
-	if !harness.Long() {
-		selected = slices.DeleteFunc(selected, func(release string) bool { return release == seventhRelease })
+	if harness.Long() {
+		return releases[slices.Index(releases, oldest):]
 	}
-	return selected
+	return slices.Compact([]string{oldest, newestRelease()})
 }
 
 func eachOf(t *testing.T, selected []string, test func(t *testing.T, release string)) {
@@ -196,7 +198,7 @@ func released(t testing.TB, release string) fs.FS {
 			files[header.Name] = &fstest.MapFile{Data: content}
 		}
 	}
-	for _, name := range commands[release] {
+	for _, name := range commands(release) {
 		source, err := os.ReadFile(name + "/main.go")
 		require.NoError(t, err)
 		files["internal/test/interop/compat/"+name+"/main.go"] = &fstest.MapFile{Data: source}
@@ -257,7 +259,7 @@ func until(t *testing.T, pool *pgxpool.Pool, condition string) {
 func TestWorkersOfTwoReleasesKeepTheirLongJobs(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	oldestAndNewest(t, func(t *testing.T, release string) {
+	eachRelease(t, func(t *testing.T, release string) {
 		last, current := programs(t, release)
 		pool := pgtest.New(t)
 		q := rebase.New(pool, nil)
@@ -298,7 +300,7 @@ func TestEachReleaseTakesBackTheJobsOfTheOther(t *testing.T) {
 func TestAReleasedWorkerRunsTheJobsOfAWorkerThatIsKnownToBeDead(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	oldestAndNewest(t, func(t *testing.T, release string) {
+	eachRelease(t, func(t *testing.T, release string) {
 		last, current := programs(t, release)
 		for _, proof := range []string{"lock file", "Reclaim"} {
 			t.Run(proof, func(t *testing.T) {
@@ -336,7 +338,7 @@ func TestAReleasedWorkerRunsTheJobsOfAWorkerThatIsKnownToBeDead(t *testing.T) {
 func TestWorkersOfTwoReleasesRunTheJobsOfAnEventOnce(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	oldestAndNewest(t, func(t *testing.T, release string) {
+	eachRelease(t, func(t *testing.T, release string) {
 		last, current := programs(t, release)
 		pool := pgtest.New(t)
 		q := rebase.New(pool, nil)

@@ -36,7 +36,7 @@ create trigger try after update on rebase.jobs for each statement execute functi
 func TestWorkersOfTwoReleasesNeverExceedTheSlotsOfALane(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	oldestAndNewest(t, func(t *testing.T, release string) {
+	eachRelease(t, func(t *testing.T, release string) {
 		r := harness.NewRig(t)
 		shareLanes(t, r, release, pgtest.URL(t, r.Pool))
 	})

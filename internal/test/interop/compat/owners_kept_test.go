@@ -67,7 +67,11 @@ func (s *site) upgradeFrom26(t *testing.T, way string) {
 	require.Equal(t, schema.NewestVersion(), harness.Ask[int](s.Rig, `select max(version) from rebase.migrations`))
 	require.Subset(t, harness.List[string](s.Rig, catalogSQL), before)
 	s.requireNoFunctionIsBroken()
-	for _, library := range []string{eighthRelease, today} {
+	libraries := []string{newestRelease(), today}
+	if harness.Long() {
+		libraries = append(libraries, eighthRelease)
+	}
+	for _, library := range libraries {
 		s.replaceWith(t, library)
 		require.NoError(t, s.tour(s.user, "migrate"), "a service calls Migrate at each start")
 	}

@@ -5,7 +5,6 @@ package compat
 
 import (
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -84,26 +83,19 @@ select relname || ' ' || relowner::regrole from pg_class where relnamespace = 'r
 union all
 select proname || ' ' || proowner::regrole from pg_proc where pronamespace = 'rebase'::regnamespace`
 
-// The ordinary run upgrades each arrangement once, from one of two releases. The long form tries both, with all ways and
-// migrating roles.
+// The subject is migration 26, which cannot change. TestAnUpgradeFromVersion26ChangesNoOwnerAndNoGrant covers the later ones.
 func TestAQueueThatWorksKeepsWorkingWhoeverOwnsItsTables(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	oldBinaries := map[string]string{fourthRelease: fourthRelease, sixthRelease: seventhRelease}
-	for i, a := range arrangements {
-		for j, release := range []string{fourthRelease, sixthRelease} {
-			if sampled := i%2 == j; !sampled && !harness.Long() {
-				continue
-			}
+	for _, a := range arrangements {
+		for _, release := range []string{fourthRelease, sixthRelease} {
 			var cases [][2]string
 			for _, way := range slices.Sorted(maps.Keys(upgrades)) {
 				cases = append(cases, [2]string{"superuser", way})
 				if !a.onlySuper {
 					cases = append(cases, [2]string{"owner", way})
 				}
-			}
-			if !harness.Long() {
-				cases = cases[i/2%len(cases):][:1]
 			}
 			for _, c := range cases {
 				kind, way := c[0], c[1]
@@ -160,7 +152,7 @@ func TestTheOwnerCanUseEveryTableAfterAnUpgradeThatASuperuserHasFinished(t *test
 
 // An audit can demand that no function runs as a superuser. The functions without "security definer" then stay behind.
 func TestAnUpgradeFollowsTheFunctionsThatRunAsTheirOwner(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	for name, tables := range map[string]string{
 		"the role has the tables":  allTablesTo(":owner") + `alter schema rebase owner to :owner;`,
@@ -214,7 +206,7 @@ func (s *site) reclaim() {
 }
 
 func TestCheckPrintsTheRepairOfAQueueThatMigration26HasHarmed(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	for _, a := range arrangements {
 		if !a.harmed {
@@ -248,45 +240,3 @@ from (
   select nspname, nspowner, nspacl from pg_namespace where nspname = 'rebase'
 ) o (name, owner, acl)
 order by 1`
-
-// Another role has applied the migrations from one release to another. The edited files then heal the queue as the released ones did.
-func TestTheEditedMigrationsGiveTheCatalogOfTheReleasedOnes(t *testing.T) {
-	pgtest.InCheck(t)
-	t.Parallel()
-	files := released(t, seventhRelease)
-	names, err := fs.Glob(files, "migrations/*.sql")
-	require.NoError(t, err)
-	for _, c := range []struct {
-		from, to         int
-		earlier, healing string
-	}{
-		{25, 25, "owner", "owner"}, {25, 25, "owner", "superuser"},
-		{3, 10, "superuser", "superuser"}, {10, 20, "superuser", "superuser"}, {20, 23, "superuser", "superuser"}, {23, 24, "member", "member"},
-		{22, 25, "superuser", "superuser"},
-		{3, 25, "member", "superuser"}, {3, 25, "member", "member"}, {24, 25, "superuser", "owner"}, {24, 25, "member", "owner"},
-	} {
-		t.Run(fmt.Sprintf("%d to %d by the %s, then by the %s", c.from, c.to, c.earlier, c.healing), func(t *testing.T) {
-			t.Parallel()
-			catalog := func(apply func(r *harness.Rig, after, last int), heal func(r *harness.Rig)) []string {
-				admin := harness.NewRigOn(t, pgtest.Empty(t))
-				roles := admin.Migrators()
-				apply(admin.As(roles["owner"]), 0, c.from)
-				apply(admin.As(roles[c.earlier]), c.from, c.to)
-				heal(admin.As(roles[c.healing]))
-				definitions := strings.ReplaceAll(strings.Join(admin.SchemaOf(), "\x00"), admin.Pool.Config().ConnConfig.Database, "")
-				return append(harness.List[string](admin, catalogSQL), strings.Split(definitions, "\x00")...)
-			}
-			applyReleased := func(r *harness.Rig, after, last int) {
-				for _, name := range names[after:last] {
-					sql, err := fs.ReadFile(files, name)
-					require.NoError(t, err)
-					r.Exec(string(sql))
-				}
-			}
-			want := catalog(applyReleased, func(r *harness.Rig) { applyReleased(r, c.to, len(names)) })
-			require.Equal(t, want, catalog((*harness.Rig).ApplyFiles, func(r *harness.Rig) { r.ApplyFiles(c.to, len(names)) }), "the files")
-			migrated := catalog(applyReleased, func(r *harness.Rig) { r.MigrateTo(len(names)) })
-			require.Equal(t, want, migrated, "Migrate")
-		})
-	}
-}

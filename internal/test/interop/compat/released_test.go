@@ -30,7 +30,6 @@ func eachFile(t *testing.T, release, pattern string, f func(name, then, now stri
 }
 
 // edited has the checksums of the two files that were edited before the first tag. They must not change again.
-// TestTheEditedMigrationsGiveTheCatalogOfTheReleasedOnes compares their effects.
 var edited = map[string]string{
 	"migrations/0023_repairs_and_endings.sql": "c1fbd4b20c922869692b4413853ffa68fc1eb83e6275e74ab215fd8409386863",
 	"migrations/0026_one_owner.sql":           "ff4d6dd58e791393a7d743ae97031b91c610ea2ad80d35b50c31c0fb92eb7402",

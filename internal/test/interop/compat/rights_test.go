@@ -85,7 +85,7 @@ func oldRoles(r *harness.Rig, release string) (requireRights func() (fresh *harn
 func TestARoleOfEachReleaseHasTheRightsOfANewOneAfterTheUpgrade(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
-	eachRelease(t, func(t *testing.T, release string) {
+	eachOf(t, releases, func(t *testing.T, release string) {
 		r := databaseOf(t, release)
 		requireRights := oldRoles(r, release)
 		require.NoError(t, r.Q.Migrate(t.Context()))

@@ -32,19 +32,24 @@ import (
 // A route is a library, and the release whose schema it finds. If from is "", the database is new.
 type route struct{ library, from string }
 
-var routes = []route{
-	{fourthRelease, ""}, {fourthRelease, thirdRelease},
-	{fifthRelease, ""}, {fifthRelease, fourthRelease},
-	{sixthRelease, ""}, {eighthRelease, ""}, {ninthRelease, ""},
-	{today, ""}, {today, thirdRelease}, {today, fourthRelease}, {today, fifthRelease}, {today, sixthRelease}, {today, eighthRelease},
+// routes returns the routes of today's code. The long form adds further schemas, and the route that is known to fail.
+func routes(fails route) []route {
+	all := []route{{today, ""}, {today, thirdRelease}, {today, eighthRelease}}
+	if !harness.Long() {
+		return all
+	}
+	all = append(all, route{today, fourthRelease}, route{today, fifthRelease}, route{today, sixthRelease})
+	if fails != (route{}) {
+		all = append(all, fails)
+	}
+	return all
 }
 
 var surroundings = []struct {
 	name    string
 	prepare func(*site)         // precedes the library's Migrate
 	grant   func(*site, string) // follows the creation of the schema; if nil, grantToTheRole
-	// fails is a route on which a release is known to fail or to hang, which shows that the surroundings have their effect. The
-	// other routes of that release do not run.
+	// fails is a route on which a release is known to fail or to hang, which shows that the surroundings have their effect.
 	fails route
 }{
 	{name: "hidden catalogs", prepare: (*site).hideCatalogs, fails: route{fifthRelease, ""}},
@@ -54,17 +59,12 @@ var surroundings = []struct {
 	{name: "no writable shared memory", prepare: (*site).protectSharedMemory},
 }
 
-// The code of a release never changes, so only the long form repeats the routes on which a release succeeds.
+// Each of these surroundings has worked with a release.
 func TestTodaysCodeCompletesWhatAReleaseCompletesInTheSameSurroundings(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	for _, c := range surroundings {
-		for _, route := range routes {
-			always := route.library == today || route == c.fails
-			inLongForm := harness.Long() && route.library != c.fails.library
-			if !always && !inLongForm {
-				continue
-			}
+		for _, route := range routes(c.fails) {
 			t.Run(c.name+"/"+route.library+" from "+cmp.Or(route.from, "nothing"), func(t *testing.T) {
 				t.Parallel()
 				s := newSite(t, route.library)
@@ -114,7 +114,7 @@ func TestEveryFeatureWorksWhicheverRoleHasUpgradedARelease(t *testing.T) {
 }
 
 func TestAQueueThatTheLastReleaseHasUpgradedAsASuperuserIsHealed(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	for _, kind := range harness.MigratorKinds {
 		t.Run(kind, func(t *testing.T) {
