@@ -13,11 +13,13 @@ import (
 
 	"github.com/rebasejobs/rebase/bench/internal/results"
 	"github.com/rebasejobs/rebase/bench/internal/systems"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Each queue and loop drains 200 jobs, prints and stores every value, and draws a picture. The values have no meaning in
 // this test, but they must exist.
 func TestASmallDrainOfEverySystemIsMeasuredAndKept(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	dir := t.TempDir()
 	cfg, err := parse([]string{"-n", "1", "-scale", "0.002", "-scenarios", "drain", "-json", filepath.Join(dir, "run.json"), "-plot", dir}, t.Output())

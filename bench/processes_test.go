@@ -14,11 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/bench/internal/results"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // measure runs the program on its own server, and returns the medians by scenario and system.
 func measure(t *testing.T, flags ...string) (medians map[string]float64, dir string) {
 	t.Helper()
+	pgtest.InLong(t) // most scenarios run for a fixed time
 	dir = t.TempDir()
 	cfg, err := parse(append(flags, "-json", filepath.Join(dir, "run.json"), "-plot", dir), t.Output())
 	require.NoError(t, err)
