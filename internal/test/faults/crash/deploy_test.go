@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package crash
 
 // These events are harmless in daily operation: rolling deploys, and rows that another session
 // has locked.

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package crash
 
 // Processes that are frozen for longer than their lease and then go on as if nothing had
 // happened.

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package crash
 
 // Processes that are killed, and jobs that kill them.
 

@@ -1,6 +1,6 @@
 //go:build linux || darwin
 
-package main
+package crash
 
 // Guarantee 5 with default options. The lease of five minutes is longer than any test, so only a lock file can bring a job back.
 

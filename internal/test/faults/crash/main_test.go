@@ -1,9 +1,6 @@
 //go:build unix
 
-package main
-
-// The tests are the short runs: a few hundred jobs each, one kind of harm each. Every one
-// ends with the same checker, so each proves all promises under its harm.
+package crash
 
 import (
 	"context"

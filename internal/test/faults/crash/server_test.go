@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package crash
 
 // The server goes away: restarted, crashed, gone for longer than a lease, or rid of the
 // workers' connections.

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package crash
 
 // The wire between a worker and the server: replies that are lost, packets that vanish.
 

@@ -1,10 +1,10 @@
 //go:build unix
 
-// The long run: a drain during which processes are killed at random. Kills are spread
+// A drain during which processes are killed at random. Kills are spread
 // over the work, not over time, so that each hits processes that are busy, however fast
 // the machine is. A killed process is replaced immediately, as a supervisor would.
 
-package main
+package crash
 
 import (
 	"context"
@@ -14,64 +14,13 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/rebasejobs/rebase/internal/test/child"
-	"github.com/rebasejobs/rebase/internal/test/pgserver"
 )
 
 // A Plan contains the size of a run.
 type Plan struct {
-	Jobs, Kills, Workers     int
-	Concurrency, MaxAttempts int
-	Visibility, Limit        time.Duration
-	Longest                  time.Duration // of the few long jobs
-}
-
-// Run runs one seed on a server of its own.
-func (p Plan) Run(ctx context.Context, seed uint64) (report *Report, err error) {
-	ctx, cancel := context.WithTimeout(ctx, p.Limit)
-	defer cancel()
-	begun := time.Now()
-	err = child.OnServer(ctx, pgserver.Config{}, func(url, dir string) (_ bool, err error) {
-		report, err = p.on(ctx, url, dir, seed)
-		return err == nil && len(report.Violations) == 0, err
-	})
-	if report != nil {
-		report.Seed, report.Took = seed, time.Since(begun)
-	}
-	return report, err
-}
-
-// on runs on an empty database.
-func (p Plan) on(ctx context.Context, url, dir string, seed uint64) (*Report, error) {
-	pool, err := child.NewPool(ctx, url, "harness", 12)
-	if err != nil {
-		return nil, err
-	}
-	defer pool.Close()
-	if err := prepare(ctx, pool); err != nil {
-		return nil, err
-	}
-	fleet := NewFleet(pool, dir, WorkerConfig{URL: url, Concurrency: p.Concurrency, Visibility: p.Visibility})
-	defer fleet.Close()
-	if _, err := fleet.StartAll(ctx, p.Workers); err != nil {
-		return nil, err
-	}
-	r := rand.New(rand.NewPCG(seed, 0))
-	made := make(chan error, 1)
-	var producing sync.WaitGroup
-	defer producing.Wait()
-	producing.Go(func() { made <- p.produce(ctx, NewProducer(pool, p.MaxAttempts), seed) })
-	if err := p.kill(ctx, fleet, r); err != nil {
-		return nil, err
-	}
-	if err := <-made; err != nil {
-		return nil, err
-	}
-	if err := fleet.Drain(ctx); err != nil {
-		return nil, err
-	}
-	return Check(ctx, pool, Expect{})
+	Jobs, Kills, Workers int
+	MaxAttempts          int
+	Longest              time.Duration // of the few long jobs
 }
 
 // produce commits jobs from four goroutines, in transactions of 1 to 50.

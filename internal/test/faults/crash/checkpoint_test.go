@@ -1,11 +1,9 @@
 //go:build unix
 
-// Package resume tests that a job continues from its checkpoint after its process was killed.
-package resume
+package crash
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -18,19 +16,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-func TestMain(m *testing.M) {
-	if child.Is() {
-		os.Exit(child.Main(serve))
-	}
-	pgtest.Proofs(m)
-}
-
 const load rebase.Task[int] = "load"
 
 const batch = 500
 
-// serve imports rows. Each batch commits with a checkpoint.
-func serve(ctx context.Context, url string) error {
+// serveImports imports rows. Each batch commits with a checkpoint.
+func serveImports(ctx context.Context, url string) error {
 	pool, err := child.NewPool(ctx, url, "import", 4)
 	if err != nil {
 		return err
@@ -80,7 +71,7 @@ func TestAnImportWritesEachRowOnceAlthoughItsProcessIsKilled(t *testing.T) {
 		return n
 	}
 	start := func() *child.Process {
-		p, err := child.Start("import", filepath.Join(t.TempDir(), "log"), pgtest.URL(t, pool), nil)
+		p, err := child.Start("import", filepath.Join(t.TempDir(), "log"), WorkerConfig{URL: pgtest.URL(t, pool), Imports: true}, nil)
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, p.Kill()) })
 		return p

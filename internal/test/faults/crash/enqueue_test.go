@@ -4,7 +4,7 @@
 // roll back, and note what became of each. A commit whose reply was lost is noted as
 // unknown: its jobs may be there or not, but nothing else about them may be wrong.
 
-package main
+package crash
 
 import (
 	"context"

@@ -4,7 +4,7 @@
 // that takes a process from its jobs is noted before it is sent, so that the checker can
 // distinguish a lease that was lost for a reason from one that was taken from a live process.
 
-package main
+package crash
 
 import (
 	"context"

@@ -5,7 +5,7 @@
 // also ends when its standard input does, that is with the process that started it, so
 // none survives a run that was interrupted.
 
-package main
+package crash
 
 import (
 	"context"
@@ -33,6 +33,7 @@ type WorkerConfig struct {
 	Shutdown    time.Duration // zero: the library's default
 	LockFile    bool          // off in tests of leases
 	Once        bool          // RunOnce instead of Run
+	Imports     bool          // the process runs serveImports
 	Siblings    int           // more workers in the process
 	Linger      bool          // the process continues when Run has returned
 	Mount       string        // a shell command that prepares a mount namespace for the process
@@ -66,6 +67,9 @@ func (c WorkerConfig) contain() error {
 }
 
 func serve(ctx context.Context, c WorkerConfig) error {
+	if c.Imports {
+		return serveImports(ctx, c.URL)
+	}
 	if err := c.contain(); err != nil {
 		return err
 	}

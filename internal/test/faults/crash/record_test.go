@@ -7,7 +7,7 @@
 // A note is sent again until the server has confirmed it: a record with gaps proves
 // nothing.
 
-package main
+package crash
 
 import (
 	"context"

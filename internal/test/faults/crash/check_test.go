@@ -2,9 +2,9 @@
 
 // The checker holds the queue's tables against the record. It trusts the record: what a
 // handler noted has happened. The queue's own records (status, fence, history) must explain
-// all of it. This file loads both sides; rules.go has the promises.
+// all of it. This file loads both sides; rules_test.go has the promises.
 
-package main
+package crash
 
 import (
 	"context"
@@ -32,7 +32,6 @@ type Expect struct {
 
 // A Report is what a run came to.
 type Report struct {
-	Seed       uint64
 	Jobs       int // committed
 	RolledBack int
 	Runs       int // of handlers
@@ -42,13 +41,12 @@ type Report struct {
 	MaxRuns    int           // of one job
 	Attempts   int           // most that a job used
 	Still      time.Duration // longest time in which no run began
-	Took       time.Duration
 	Violations []string
 }
 
 func (r *Report) String() string {
-	return fmt.Sprintf("seed %d: jobs %d, rolled back %d, runs %d, kills %d, reaped %d, reruns %d, most runs of a job %d, most attempts %d, longest standstill %.1f s, violations %d, %.1f s",
-		r.Seed, r.Jobs, r.RolledBack, r.Runs, r.Kills, r.Reaped, r.Reruns, r.MaxRuns, r.Attempts, r.Still.Seconds(), len(r.Violations), r.Took.Seconds())
+	return fmt.Sprintf("jobs %d, rolled back %d, runs %d, kills %d, reaped %d, reruns %d, most runs of a job %d, most attempts %d, longest standstill %.1f s, violations %d",
+		r.Jobs, r.RolledBack, r.Runs, r.Kills, r.Reaped, r.Reruns, r.MaxRuns, r.Attempts, r.Still.Seconds(), len(r.Violations))
 }
 
 // Shown are the first violations, and how many more there are.

@@ -3,7 +3,7 @@
 // The promises, one function each. All are judged from the outside: from the jobs that were
 // enqueued, the observed runs with their times, and the rows at the end.
 
-package main
+package crash
 
 import (
 	"slices"
