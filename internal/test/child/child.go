@@ -66,8 +66,9 @@ func Command(config any) (*exec.Cmd, error) {
 		return nil, err
 	}
 	cmd := exec.Command(program)
-	// The race detector would make each process wait for a second before it ends.
-	cmd.Env = append(os.Environ(), env+"="+string(raw), "GORACE=atexit_sleep_ms=0")
+	// The race detector would make each process wait for a second before it ends. It must stop at a race, because
+	// a process that is killed later has no exit code with which to report it.
+	cmd.Env = append(os.Environ(), env+"="+string(raw), "GORACE=atexit_sleep_ms=0 halt_on_error=1 "+os.Getenv("GORACE"))
 	return cmd, nil
 }
 
