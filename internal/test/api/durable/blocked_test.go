@@ -204,3 +204,19 @@ func TestTwoWaitsOnTheHandlersGoroutineLeaveNoLastErrorWhileTheJobWaits(t *testi
 	}, pending)
 	require.Empty(t, job.LastError)
 }
+
+// Only the lock of the journal's report orders these calls, so the race detector notices if it is missing.
+func TestOneOfManyCallsThatAreBlockedAtTheSameTimeIsReported(t *testing.T) {
+	r := newRig(t)
+	job := r.run(func(ctx context.Context, job *rebase.Job) error {
+		hook := sync.OnceFunc(func() {
+			var calls sync.WaitGroup
+			for range 8 {
+				calls.Go(func() { _ = awaitRecall(ctx, job) })
+			}
+			calls.Wait()
+		})
+		return awaitApproval(hookedContext{ctx, hook}, job)
+	}, pending)
+	require.Contains(t, job.LastError, `wait "recalled" did not begin`)
+}
