@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Guarantee 19. The outcome of a finished step is written again until an outage is over.
@@ -144,6 +145,7 @@ func TestATimeoutDuringARefusedWriteUsesNoAttempt(t *testing.T) {
 // The write needs the lock that the handler's own transaction holds. Waiting for it would keep the application's locks
 // until the job's Timeout.
 func TestAStepThatItsOwnTransactionBlocksReturnsAnError(t *testing.T) {
+	pgtest.InCheck(t) // each case waits for 10 s
 	t.Parallel()
 	locks := map[string]func(context.Context, *rebase.Queue, *rebase.Job, pgx.Tx) error{
 		"SaveTx": func(ctx context.Context, _ *rebase.Queue, job *rebase.Job, tx pgx.Tx) error {
@@ -193,6 +195,7 @@ func (overdue) Deadline() (time.Time, bool) { return time.Now().Add(-time.Millis
 // The write needs the connection that the handler holds. Waiting for it would block each query of the application until
 // the job's Timeout.
 func TestAStepWhoseHandlerHoldsTheWholePoolEndsAfterItsDeadline(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	far, _ := r.BehindWith(func(c *pgxpool.Config) { c.MaxConns = 1 })
 	errs := make(chan error, 1)
