@@ -409,6 +409,20 @@ func TestARefusalClosesTheProviderEvenIfItsJobIsCancelledAndNeverShortensAClosur
 	s.called()
 }
 
+func TestAProviderThatIsClosedUntilFurtherNoticeMakesItsJobsWait(t *testing.T) {
+	s := newScene(t)
+	s.budget(unlimited)
+	p := NewProvider(t.Context(), s.Pool, "model", time.Hour)
+	s.Exec(`update providers set closed_until = 'infinity'`)
+	var refusal *rebase.RateLimitedError
+	require.ErrorAs(t, harness.Await(t, s.spend(t.Context(), p, 1)), &refusal)
+	require.LessOrEqual(t, refusal.Delay, time.Minute)
+	s.called()
+
+	s.Exec(`update providers set closed_until = '-infinity'`)
+	require.NoError(t, harness.Await(t, s.spend(t.Context(), p, 1)))
+}
+
 func TestAProviderWithoutARowGetsNoCall(t *testing.T) {
 	s := newScene(t)
 	s.budget(unlimited)
