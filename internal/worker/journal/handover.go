@@ -27,9 +27,9 @@ import (
 type handover struct {
 	mu      sync.Mutex // guards the next four fields
 	running int
-	none    chan struct{}         // closed when running returns to 0
-	first   stack                 // of the running step that began while no other step was running; nil if there is none
-	failed  map[details.Key]error // the steps whose last call has failed
+	none    chan struct{}        // closed when running returns to 0
+	first   stack                // of the running step that began while no other step was running; nil if there is none
+	failed  map[details.Key]bool // the steps whose last call has failed
 
 	refused atomic.Int64 // the steps that are left to another worker, including those whose call still waits
 }
@@ -93,7 +93,7 @@ func (h *handover) enterLocked() (leave func()) {
 	}
 }
 
-// NoteStep records the error of a step that must not be repeated, or nil. Call it before Enter returns.
+// NoteStep records whether a step has failed in a way that must not be repeated. Call it before Enter returns.
 func (s *Journal) NoteStep(ctx context.Context, key details.Key, err error) {
 	if _, inside := s.Inside(ctx); inside {
 		return // the outcome of the outer step decides whether this one is repeated
@@ -107,9 +107,15 @@ func (s *Journal) NoteStep(ctx context.Context, key details.Key, err error) {
 		return
 	}
 	if h.failed == nil {
-		h.failed = map[details.Key]error{}
+		h.failed = map[details.Key]bool{}
 	}
-	h.failed[key] = err
+	h.failed[key] = true
+}
+
+func (h *handover) hasRunningStep() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.running > 0
 }
 
 func (h *handover) hasFailedStep() bool {

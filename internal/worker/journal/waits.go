@@ -30,6 +30,7 @@ func (s *Journal) Await(ctx context.Context, key details.Key, timeout time.Durat
 		}
 	}
 	if err != nil {
+		s.omitIfInterrupted(ctx, key, err)
 		return nil, err // if the handler repeats the call, it is the same wait
 	}
 	s.mu.Lock()
@@ -63,7 +64,7 @@ func (s *Journal) dropInvalid(ctx context.Context, key details.Key, invalid erro
 func (s *Journal) wait(ctx context.Context, key details.Key, timeout time.Duration, sleeps bool) ([]byte, error) {
 	outcome, remaining, err := s.db.Await(ctx, key, timeout, sleeps)
 	if err := s.written(ctx, key, err); err != nil {
-		return nil, err
+		return nil, s.omitIfOutage(ctx, key, err)
 	}
 	if outcome == nil {
 		s.blocks.waitBegins()

@@ -17,3 +17,6 @@ func MayPass(err error) bool {
 		return IsCut(err) || pg.IsOutage(code) || pg.IsDiskFull(err)
 	}
 }
+
+// IsUnavailable reports whether one of our own statements has failed for a cause that another run may not have.
+func IsUnavailable(err error) bool { return MayPass(err) || isClosedPool(err) }

@@ -24,9 +24,10 @@ import (
 // A deploy runs the rig's job in a worker whose ShutdownTimeout never passes. Its handler chooses the moment of each phase.
 type deploy struct {
 	*rig
-	options rebase.TaskOptions
-	worker  *rebase.Worker
-	stop    context.CancelFunc
+	options    rebase.TaskOptions
+	middleware []rebase.Middleware
+	worker     *rebase.Worker
+	stop       context.CancelFunc
 
 	mu    sync.Mutex
 	calls map[string]int
@@ -37,7 +38,7 @@ func newDeploy(t *testing.T) *deploy { return &deploy{rig: newRig(t), calls: map
 // stopped runs the handler, which must call begin, and returns the job after the worker's end.
 func (d *deploy) stopped(h rebase.Handler) *rebase.Job {
 	d.T.Helper()
-	d.worker = d.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Hour})
+	d.worker = d.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Hour, Middleware: d.middleware})
 	d.worker.Register(task, h, &d.options)
 	ctx, stop := context.WithCancel(d.T.Context())
 	d.stop = stop

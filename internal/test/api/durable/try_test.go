@@ -149,7 +149,7 @@ func TestNoStepFollowsAFailureThatAFailoverHasLost(t *testing.T) {
 		_, _ = r.try(ctx, job, "deposit", harness.ErrBoom, oneTry)
 		r.note(second(r.Pool.Exec(ctx, `delete from rebase.steps`)), r.step(ctx, job, "refund"))
 		return nil
-	}, succeeded, "deposit", nil, rebase.ErrLeaseLost)
+	}, pending, "deposit", nil, rebase.ErrLeaseLost)
 }
 
 func TestANilStepErrorThatIsReturnedExplainsItself(t *testing.T) {

@@ -72,6 +72,9 @@ var proofs = []planted{
 	{"handover", "a stopping worker begins steps until it cuts them", []swap{
 		{"run.go", "d.EndSteps(soft)", ""},
 	}, "", routineEvents, []string{"calls"}},
+	{"omission", "a job succeeds without the steps that the worker has refused", []swap{
+		{"answer.go", "v.err = s.Omission()", ""},
+	}, "", routineEvents, []string{"items"}},
 	{"persist", "a finished step is written only once", []swap{
 		{"internal/store/details/persist.go", "!s.IsOutage(err)", "true"},
 	}, "", routineEvents, []string{"calls"}},

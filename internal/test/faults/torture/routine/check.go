@@ -1,7 +1,7 @@
 //go:build unix
 
 // The rules compare the record with the scripts. Only the end of each job and the commits of its transactions come from
-// the database. No rule excuses a repetition, because no routine event may cause one.
+// the database. No rule excuses the repetition of a success, because no routine event may cause one.
 
 package routine
 
@@ -24,6 +24,7 @@ var Rules = []string{
 	"calls",    // each function is called as often as its script plans; an outage may repeat only a transaction
 	"commits",  // the transaction of a step commits once, and that of a failed try never
 	"ends",     // each job exists, and ends as its script plans
+	"items",    // a job that only logs its errors succeeds, and has tried each of its steps to its end
 	"stops",    // each Run returns nil in time, and its process ends with 0
 	"progress", // the harness has never waited in vain
 	"coverage", // each event has met running work, each table was rewritten, and each shape has run
@@ -105,7 +106,45 @@ func (c checker) checkJobs(jobs []job) {
 	}
 	c.report.Jobs = len(jobs)
 	for _, j := range jobs {
-		c.checkJob(j, calls[j.ID])
+		if j.Script.Shape.toleratesErrors() {
+			c.checkItems(j)
+		} else {
+			c.checkJob(j, calls[j.ID])
+		}
+	}
+}
+
+// checkItems judges a job that only logs its errors. It may repeat a step that has failed or was interrupted.
+func (c checker) checkItems(j job) {
+	passes := 0 // of the last run
+	finished, commits := map[string]int{}, map[string]int{}
+	for _, n := range c.notes {
+		toItsEnd := n.Text == "" || n.Text == errPlanned.Error()
+		switch {
+		case n.Job != j.ID:
+		case n.Kind == record.End:
+			passes = int(n.N)
+		case n.Kind == returned && toItsEnd:
+			finished[n.Key]++
+		}
+	}
+	for _, name := range j.Effects {
+		commits[name]++
+	}
+	c.report.Used[string(j.Script.Shape)]++
+	c.require(j.Status == rebase.StatusSucceeded, "ends", j.ID, "it is %s; its last error is %q", j.Status, j.LastError)
+	for pass := range passes {
+		for _, f := range slices.Concat(j.Script.Stages...).in(pass) {
+			n := finished[f.Name]
+			if f.Kind.inTx() {
+				n = commits[f.Name]
+			}
+			c.require(n > 0, "items", j.ID, "it has ended without the %s %q", f.Kind, f.Name)
+			c.require(n <= 1 || f.Doomed, "calls", j.ID, "the %s %q has succeeded %d times", f.Kind, f.Name, n)
+			if n == 0 {
+				return // the later steps are no news
+			}
+		}
 	}
 }
 

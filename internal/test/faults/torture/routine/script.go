@@ -23,11 +23,15 @@ const (
 	parallelLoop shape = "parallel loop"
 	parallel     shape = "parallel"
 	saga         shape = "saga"
+	mailing      shape = "mailing" // a loop that only logs the errors of its steps
+	fanOut       shape = "fan-out" // a parallel loop that only logs them
 )
 
-var shapes = []shape{plainJob, loop, parallelLoop, parallel, saga}
+var shapes = []shape{plainJob, loop, parallelLoop, parallel, saga, mailing, fanOut}
 
 func (s shape) loops() bool { return s == loop || s == parallelLoop }
+
+func (s shape) toleratesErrors() bool { return s == mailing || s == fanOut }
 
 // A kind is the way in which the handler makes a call.
 type kind string
@@ -164,7 +168,10 @@ func loopScripts(r *rand.Rand, round int) []script {
 		{Name: "first", Kind: step, Takes: longestCall / 2},
 		{Name: "second", Kind: step, Takes: longestCall / 2},
 	}}
+	bounce := call{Name: "bounce", Kind: step, Doomed: true} // prevents the handover, so each deploy interrupts the run
 	return []script{
+		{Shape: mailing, Round: round, Stages: []stage{{bounce}, {draw(r, "mail", step)}}},
+		{Shape: fanOut, Round: round, Stages: []stage{{bounce, draw(r, "a", step), draw(r, "b", try), draw(r, "c", stepTx)}}},
 		{Shape: loop, Round: round, Stages: []stage{{draw(r, "think", step)}, {draw(r, "act", try)}}},
 		{Shape: loop, Round: round, Stages: []stage{{outer}}},
 		{Shape: loop, Round: round, Stages: []stage{

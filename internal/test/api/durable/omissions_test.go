@@ -1,0 +1,239 @@
+package durable_test
+
+// Guarantee 19. A handler that only logs the errors of its steps does not succeed without a call that the worker has
+// refused or interrupted.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// interruptions end the handler's context, and make the worker stop after this run.
+var interruptions = map[string]func(*deploy, context.Context){
+	"a shutdown": func(d *deploy, _ context.Context) {
+		d.late()
+		d.dispatcher().EndHandlers()
+	},
+	"an outage as long as the lease": func(d *deploy, ctx context.Context) {
+		d.Until(func() bool {
+			d.dispatcher().Suspended(time.Hour)
+			return ctx.Err() != nil
+		}, "the lease has run out")
+		d.begin()
+	},
+}
+
+var waitKinds = map[string]rebase.Handler{
+	"Sleep":         func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "pause", time.Hour) },
+	"Await":         awaitApproval,
+	"AwaitChildren": func(ctx context.Context, job *rebase.Job) error { return job.AwaitChildren(ctx) },
+}
+
+// callKinds returns a handler for each kind of step and wait.
+func callKinds() map[string]rebase.Handler {
+	all := maps.Clone(waitKinds)
+	for kind, step := range stepKinds {
+		all[kind] = func(ctx context.Context, job *rebase.Job) error { return step(ctx, job, "mail", returning(1)) }
+	}
+	return all
+}
+
+func bounce(context.Context) error { return harness.ErrBoom }
+
+func TestAJobDoesNotSucceedWithoutACallThatTheWorkerHasRefused(t *testing.T) {
+	t.Parallel()
+	for cause, interrupt := range interruptions {
+		for kind, call := range callKinds() {
+			t.Run(cause+"/"+kind, func(t *testing.T) {
+				d := newDeploy(t)
+				d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+					_ = d.do(ctx, job, "bounced", bounce) // prevents the handover
+					interrupt(d, ctx)
+					_ = call(ctx, job)
+					return nil
+				}))
+			})
+		}
+	}
+}
+
+func TestAJobDoesNotSucceedWithoutAStepThatTheWorkerHasInterrupted(t *testing.T) {
+	t.Parallel()
+	for cause, interrupt := range interruptions {
+		for kind, step := range stepKinds {
+			t.Run(cause+"/"+kind, func(t *testing.T) {
+				d := newDeploy(t)
+				d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+					_ = step(ctx, job, "last", d.call("last", func(ctx context.Context) error {
+						interrupt(d, ctx)
+						return fmt.Errorf("smtp: %v", ctx.Err())
+					}))
+					return nil
+				}))
+			})
+		}
+	}
+}
+
+func TestAJobDoesNotSucceedWhileItsInterruptedStepStillRuns(t *testing.T) {
+	d := newDeploy(t)
+	d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		go d.do(ctx, job, "slow", func(context.Context) error {
+			interruptions["a shutdown"](d, ctx)
+			return harness.UntilDone(t.Context(), job)
+		})
+		<-ctx.Done()
+		return nil
+	}))
+}
+
+// The next run would skip a stored step with all the steps inside it.
+func TestAStepIsNotStoredWithoutAnInnerStepThatTheWorkerHasRefused(t *testing.T) {
+	d := newDeploy(t)
+	mailing := func(ctx context.Context, job *rebase.Job) error {
+		return d.do(ctx, job, "campaign", func(ctx context.Context) error {
+			_ = d.do(ctx, job, "batch", func(ctx context.Context) error {
+				_ = d.do(ctx, job, "first", func(context.Context) error { interruptions["a shutdown"](d, ctx); return nil })
+				_ = d.do(ctx, job, "second", nil)
+				return nil
+			})
+			return nil
+		})
+	}
+	d.requireGivenBack(d.stopped(mailing))
+	d.run(mailing, succeeded)
+	require.Equal(t, map[string]int{"campaign": 2, "batch": 2, "first": 1, "second": 1}, d.calls)
+}
+
+func ignoringErrors(h rebase.Handler) rebase.Handler {
+	return func(ctx context.Context, job *rebase.Job) error {
+		_ = h(ctx, job)
+		return nil
+	}
+}
+
+// These outages end before the lease does, so the handler's context stays alive.
+func TestAJobDoesNotSucceedWithoutACallThatAShortOutageHasUndone(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"StepTx", "TryTx", "Sleep", "Await", "AwaitChildren"} {
+		t.Run(kind, func(t *testing.T) {
+			r := newRig(t)
+			r.refuseSteps("57P03")
+			require.Zero(t, r.run(ignoringErrors(callKinds()[kind]), pending).Attempts)
+		})
+	}
+	t.Run("the session of a transaction ends", func(t *testing.T) {
+		r := newRig(t)
+		r.Effects()
+		job := r.run(ignoringErrors(func(ctx context.Context, job *rebase.Job) error {
+			return effect(ctx, job, "book", func(tx pgx.Tx) error {
+				return second(tx.Exec(ctx, `select pg_terminate_backend(pg_backend_pid())`))
+			})
+		}), pending)
+		require.Zero(t, job.Attempts)
+	})
+	t.Run("the stored steps cannot be read", func(t *testing.T) {
+		r := newRig(t)
+		r.run(r.flow, pending, "ask")
+		r.send(1)
+		far := r.Another(nil)
+		far.Once(task, &rebase.WorkerOptions{Backoff: harness.At(time.Hour)}, func(ctx context.Context, job *rebase.Job) error {
+			far.Pool.Close()
+			return ignoringErrors(r.flow)(ctx, job)
+		})
+		require.Equal(t, pending, r.Status(r.id))
+		require.Contains(t, r.Job(r.id).LastError, "read the steps")
+	})
+}
+
+func TestAJobSucceedsIfOnlyItsOwnErrorsAreIgnored(t *testing.T) {
+	t.Parallel()
+	shutDown := interruptions["a shutdown"]
+	for name, h := range map[string]func(*deploy, context.Context, *rebase.Job){
+		"no step":            func(d *deploy, ctx context.Context, _ *rebase.Job) { shutDown(d, ctx) },
+		"an earlier failure": func(d *deploy, ctx context.Context, job *rebase.Job) { _ = d.do(ctx, job, "mail", bounce) },
+		"an outage in the function of a Step": func(d *deploy, ctx context.Context, job *rebase.Job) {
+			_ = d.do(ctx, job, "count", func(context.Context) error { return harness.PgError("57P01") })
+		},
+		"the step's deadline": func(d *deploy, ctx context.Context, job *rebase.Job) {
+			late, cancel := context.WithTimeout(ctx, 0)
+			defer cancel()
+			shutDown(d, ctx)
+			_ = d.do(late, job, "mail", nil)
+		},
+		"a deadline that closes the step's connection": func(_ *deploy, ctx context.Context, job *rebase.Job) {
+			_ = effect(ctx, job, "report", func(tx pgx.Tx) error {
+				ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+				defer cancel()
+				return second(tx.Exec(ctx, `select pg_sleep(60)`))
+			})
+		},
+		"Permanent": func(d *deploy, ctx context.Context, job *rebase.Job) {
+			_ = d.do(ctx, job, "mail", func(context.Context) error { shutDown(d, ctx); return rebase.Permanent(nil) })
+		},
+		"an interrupted step that the handler has repeated": func(d *deploy, ctx context.Context, job *rebase.Job) {
+			_ = d.do(ctx, job, "bounced", bounce)
+			_ = d.do(ctx, job, "mail", func(context.Context) error { shutDown(d, ctx); return ctx.Err() })
+			_ = d.do(context.WithoutCancel(ctx), job, "mail", nil)
+		},
+		"a committed CompleteTx": func(d *deploy, ctx context.Context, job *rebase.Job) {
+			_ = d.do(ctx, job, "mail", func(context.Context) error { shutDown(d, ctx); return ctx.Err() })
+			_ = harness.Complete(context.WithoutCancel(ctx), d.Rig, job, true)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newDeploy(t)
+			d.Effects()
+			job := d.stopped(func(ctx context.Context, job *rebase.Job) error {
+				h(d, ctx, job)
+				shutDown(d, ctx)
+				return nil
+			})
+			require.Equal(t, succeeded, job.Status, job.LastError)
+		})
+	}
+}
+
+func TestMiddlewareGetsErrShutdownIfAStepIsLeftToAnotherWorker(t *testing.T) {
+	t.Parallel()
+	own := fmt.Errorf("ship: %w", rebase.ErrShutdown)
+	for name, c := range map[string]struct {
+		bounces      bool
+		answer, want error
+	}{
+		"nil":                     {false, nil, rebase.ErrShutdown},
+		"another error":           {false, errors.New("ship failed"), rebase.ErrShutdown},
+		"the wrapped error":       {false, own, own},
+		"nil after a failed step": {true, nil, rebase.ErrShutdown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newDeploy(t)
+			var got error
+			d.middleware = []rebase.Middleware{func(next rebase.Handler) rebase.Handler {
+				return func(ctx context.Context, job *rebase.Job) error {
+					got = next(ctx, job)
+					return nil // changes nothing
+				}
+			}}
+			d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+				if c.bounces {
+					_ = d.do(ctx, job, "bounced", bounce)
+				}
+				interruptions["a shutdown"](d, ctx)
+				_ = d.do(ctx, job, "ship", nil)
+				return c.answer
+			}))
+			require.Same(t, c.want, got)
+		})
+	}
+}

@@ -1,0 +1,110 @@
+package journal
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/store/details"
+)
+
+// A handler may tolerate the errors of its steps, as a mailing that only logs its bounces does. It then also tolerates
+// the errors that are the worker's, and returns nil without having done its work. So the journal remembers each step
+// and wait that a shutdown or an outage has refused or interrupted. While there is such an omission, its error replaces
+// the nil of the handler, and that of the step around it.
+
+// omissions are the calls of a run that the worker has not let finish, and that have not begun again.
+type omissions struct {
+	mu    sync.Mutex
+	calls []omission
+}
+
+type omission struct {
+	key   details.Key
+	outer string // the step around the call; "" if there is none
+	err   error
+}
+
+// omit records an omission.
+func (s *Journal) omit(ctx context.Context, key details.Key, err error) {
+	s.omissions.remove(key) // a handler may repeat the call in a loop
+	outer := s.around(ctx, key)
+	s.omissions.mu.Lock()
+	defer s.omissions.mu.Unlock()
+	s.omissions.calls = append(s.omissions.calls, omission{key, outer, err})
+}
+
+// remove forgets the omission of a call. The waits of one name follow each other, so their numbers do not matter.
+func (all *omissions) remove(key details.Key) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.calls = slices.DeleteFunc(all.calls, func(o omission) bool { return o.key.Wait == key.Wait && o.key.Name == key.Name })
+}
+
+// inside returns the error of the first omission inside a step, or nil. If step is "", all omissions count.
+func (all *omissions) inside(step string) error {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for _, o := range all.calls {
+		if step == "" || o.outer == step {
+			return o.err
+		}
+	}
+	return nil
+}
+
+// interruption returns the cause with which the worker has ended the handler's context to give the job back, or nil.
+func (s *Journal) interruption() error {
+	cause := context.Cause(s.attempt.Handler)
+	if cause == s.config.Errors.Shutdown || cause == s.config.Errors.LeaseLost {
+		return cause
+	}
+	return nil
+}
+
+// omitIfInterrupted examines the error that the handler gets from a call.
+func (s *Journal) omitIfInterrupted(ctx context.Context, key details.Key, err error) {
+	cause := s.interruption()
+	interrupted := cause != nil && ctx.Err() == context.Canceled // a deadline is the step's own
+	if interrupted && !s.config.Errors.IsPermanent(err) {
+		s.omit(ctx, key, cause)
+	}
+}
+
+// omitIfOutage examines the error of one of the worker's statements, without which a call has no effect. It returns err.
+func (s *Journal) omitIfOutage(ctx context.Context, key details.Key, err error) error {
+	if err != nil && ctx.Err() == nil && s.config.Errors.IsUnavailable(err) {
+		s.omit(ctx, key, err)
+	}
+	return err
+}
+
+// omitIfCut examines the error of a step's function. It is the function's own, unless an outage has ended the step's
+// transaction. The driver also closes a connection if the function's own deadline interrupts a query.
+func (s *Journal) omitIfCut(ctx context.Context, key details.Key, tx pgx.Tx, err error) {
+	if conn := tx.Conn(); conn == nil || !conn.IsClosed() || ctx.Err() != nil {
+		return
+	}
+	loop.Guarded(func() {
+		defer func() { _ = recover() }() // in a method of the user's error
+		own := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || s.config.Errors.IsPermanent(err)
+		if !own && s.config.Errors.IsCut(err) {
+			s.omit(ctx, key, err)
+		}
+	})
+}
+
+// Omission returns the error that replaces the handler's nil, or nil if the job may succeed. s may be nil.
+func (s *Journal) Omission() error {
+	if s == nil {
+		return nil
+	}
+	if cause := s.interruption(); cause != nil && s.handover.hasRunningStep() { // the handler has not waited for it
+		return cause
+	}
+	return s.omissions.inside("")
+}
