@@ -30,7 +30,7 @@ func (t *Telemetry) Middleware(next rebase.Handler) rebase.Handler {
 		defer func() {
 			// The panic continues below with its original stack, which the worker records.
 			v := recover()
-			t.endProcess(ctx, span, job, began, judge(context.Cause(ctx), err, returned, v))
+			t.endProcess(ctx, span, job, began, judge(job, context.Cause(ctx), err, returned, v))
 			if v != nil {
 				panic(v)
 			}
@@ -79,14 +79,14 @@ func (t *Telemetry) endProcess(ctx context.Context, span trace.Span, job *rebase
 	defer span.End()
 	attrs := append(operation("process", semconv.MessagingOperationTypeProcess, job.Schema()), semconv.MessagingDestinationName(job.Task))
 	span.SetAttributes(outcomeKey.String(o.name))
-	if o.err == errRateLimited {
+	if o.rateLimited {
 		span.SetAttributes(rateLimitedKey.Bool(true))
 	}
 	if o.errorType != "" {
 		failure := semconv.ErrorTypeKey.String(o.errorType)
 		attrs = append(attrs, failure)
 		span.SetAttributes(failure)
-		recordError(span, o.err, o.name == "panicked")
+		recordError(span, o.err, o.withStack)
 	}
 	of := metric.WithAttributes(attrs...)
 	t.processing.Record(ctx, seconds(began), of)

@@ -18,7 +18,7 @@ func (t *Telemetry) step(ctx context.Context, name string, step func(context.Con
 	ctx, span := t.tracer.Start(ctx, "step", trace.WithAttributes(stepKey.String(name)))
 	err := errStepPanicked
 	defer func() {
-		o := judge(nil, err, true, nil)
+		o := judge(nil, nil, err, true, nil)
 		if err == errStepPanicked {
 			o.errorType = "panic"
 		}

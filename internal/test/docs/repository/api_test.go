@@ -65,7 +65,7 @@ func TestTheInternalNamesThatNestedModulesUseAreRecordedAndUnchanged(t *testing.
 		}
 		for n := range ast.Preorder(f) {
 			if s, ok := n.(*ast.SelectorExpr); ok && records[types.ExprString(s.X)] != "" {
-				require.Regexp(t, `(?m)^(func |type |\t)`+s.Sel.Name+`\b`, records[types.ExprString(s.X)], "add the name to api/internal_%s.txt", s.X)
+				require.Regexp(t, `(?m)^(func |type |var |\t)`+s.Sel.Name+`\b`, records[types.ExprString(s.X)], "add the name to api/internal_%s.txt", s.X)
 			}
 		}
 	}
