@@ -1,8 +1,8 @@
 package webhook
 
 // An endpoint that never answers holds a slot for the whole timeout in each attempt, so two of them can occupy a worker.
-// After several timeouts in a row, its lane is therefore put on hold. Quick failures delay no other job, and count as
-// answers.
+// After several timeouts in a row, its lane is therefore put on hold, unless the worker still has a free slot for
+// deliveries. Quick failures delay no other job, and count as answers.
 //
 // Requests that hang end later than those that are answered. So the rare timeouts of a healthy endpoint can end one after
 // the other, and a timeout counts only if the endpoint has answered no request since that one began.

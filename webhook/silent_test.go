@@ -49,6 +49,32 @@ func (r *rig) sendMany(d *webhook.Dispatcher, endpoint string, n int) {
 	require.NoError(r.t, err)
 }
 
+// onceWithSlots runs the due deliveries. With one slot, each of them fills the worker.
+func (r *rig) onceWithSlots(d *webhook.Dispatcher, slots int) {
+	w := rebase.NewWorker(r.q, &rebase.WorkerOptions{PollOnly: true, Concurrency: slots})
+	d.Register(w)
+	_, err := w.RunOnce(r.t.Context())
+	require.NoError(r.t, err)
+}
+
+// An endpoint gets four of the five slots, so a hold would help no other job.
+func TestSlowEventsPauseNoEndpointInAWorkerWithAFreeSlot(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	db := harness.NewRigOn(t, r.pool)
+	var requests atomic.Int64
+	d := r.scripted(func(string) int {
+		if requests.Add(1) <= 20 {
+			return 0
+		}
+		return http.StatusOK
+	}, "shop.test")
+	r.sendMany(d, "shop.test", 30)
+	r.once(d)
+	require.GreaterOrEqual(t, db.Count(`status = 'succeeded'`), 10)
+	require.Zero(t, harness.Ask[int](db, `select count(*) from rebase.limits`))
+}
+
 func TestSilentEndpointsArePausedUntilTheyAnswer(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, webhook.Task, schema.DeliveryTask)
@@ -67,10 +93,10 @@ func TestSilentEndpointsArePausedUntilTheyAnswer(t *testing.T) {
 	r.sendMany(d, "a.test", 30)
 	r.sendMany(d, "b.test", 30)
 	r.sendMany(d, "good.test", 20)
-	r.once(d)
+	r.onceWithSlots(d, 1)
 
 	require.Equal(t, 20, db.Count(`status = 'succeeded'`))
-	require.LessOrEqual(t, timeouts.Load(), int64(2*(4+3)), "four, and those that were under way")
+	require.EqualValues(t, 2*4, timeouts.Load())
 	const holds = `select count(*) from rebase.limits where held_until - now() between '1 min' and '5 min'`
 	require.Equal(t, 2, harness.Ask[int](db, holds))
 	db.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', $1, 5, '5 min')`, []string{webhook.Task})
@@ -81,8 +107,8 @@ func TestSilentEndpointsArePausedUntilTheyAnswer(t *testing.T) {
 	// After the pause, the first timeout is enough.
 	timeouts.Store(0)
 	db.Exec(`update rebase.limits set held_until = now()`)
-	r.once(d)
-	require.LessOrEqual(t, timeouts.Load(), int64(2*4))
+	r.onceWithSlots(d, 1)
+	require.EqualValues(t, 2, timeouts.Load())
 	require.Equal(t, 2, harness.Ask[int](db, holds))
 
 	silent.Store(false)
@@ -113,7 +139,7 @@ func TestRareTimeoutsPauseNoEndpointEvenIfTheyEndTogether(t *testing.T) {
 		return 0
 	}, "shop.test")
 	r.sendMany(d, "shop.test", 40)
-	r.once(d)
+	r.onceWithSlots(d, 4)
 	require.Equal(t, 36, db.Count(`status = 'succeeded'`))
 	require.Zero(t, harness.Ask[int](db, `select count(*) from rebase.limits`))
 }
@@ -129,7 +155,7 @@ func TestOnlyTimeoutsInTheEndpointsOwnLanePauseIt(t *testing.T) {
 		d := r.scripted(func(string) int { return c.status }, "shop.test")
 		r.sendMany(d, "shop.test", 12)
 		db.Exec(`update rebase.jobs set lane = $1`, c.lane)
-		r.once(d)
+		r.onceWithSlots(d, 1)
 		require.Zero(t, db.Count(`attempts = 0`), name)
 		require.Zero(t, harness.Ask[int](db, `select count(*) from rebase.limits`), name)
 	}
@@ -150,5 +176,5 @@ func TestJobsOfAnotherTaskRunAlongsideTwoSilentEndpoints(t *testing.T) {
 	w.Register("mail", func(context.Context, *rebase.Job) error { return nil }, nil)
 	r.start(w)
 	db.Until(func() bool { return db.Count(`status = 'succeeded'`) == 200 }, "the mails are sent")
-	db.Until(func() bool { return harness.Ask[int](db, `select count(*) from rebase.limits`) == 2 }, "both endpoints are paused")
+	db.Until(func() bool { return harness.Ask[int](db, `select count(*) from rebase.limits`) > 0 }, "an endpoint is paused")
 }
