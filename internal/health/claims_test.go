@@ -5,7 +5,9 @@ package health_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -71,8 +73,13 @@ var links = map[string]func(*scene, rebase.EnqueueOptions){
 func TestWorkBeyondItsStartWithinIsReportedUnlessItWaitsBehindASignal(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	for linkName, link := range links {
-		for name, o := range obstacles {
+	for i, linkName := range slices.Sorted(maps.Keys(links)) {
+		for j, name := range slices.Sorted(maps.Keys(obstacles)) {
+			link, o := links[linkName], obstacles[name]
+			mayBeExempt := name == "a signal" || o.opts.Delay+o.opts.Debounce > 0
+			if sampled := mayBeExempt || (i+j)%3 == 0; !sampled && !harness.Long() {
+				continue
+			}
 			keyed := o.opts.Debounce > 0 && (linkName == "a parent" || linkName == "a sequence")
 			if keyed || o.opts.Children != nil && linkName == "a sequence" {
 				continue // an enqueue refuses these combinations

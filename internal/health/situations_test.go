@@ -77,7 +77,7 @@ func TestTheVerdictGivesEachSituationItsLevel(t *testing.T) {
 			s, c := newScene(t), &script{now: tuesday(14, 0)}
 			facts := v.write(c)
 			var levels []health.Level
-			for minute := range 3 {
+			for minute := range harness.Rounds(1, 3) {
 				s.play(c, c.now+time.Duration(minute)*time.Minute)
 				report := s.verdict()
 				levels = append(levels, report.Level)
@@ -101,7 +101,7 @@ func TestTheVerdictGivesEachSituationItsLevel(t *testing.T) {
 			} else {
 				require.Equal(t, v.actual, levels[0], "the wanted levels are %v", v.want)
 			}
-			require.Equal(t, slices.Repeat(levels[:1], 3), levels, "the level is steady")
+			require.Equal(t, slices.Repeat(levels[:1], len(levels)), levels, "the level is steady")
 		})
 	}
 }

@@ -273,6 +273,9 @@ func TestFilesAppliedAsGooseDoesGiveTheSameSchema(t *testing.T) {
 	names, err := fs.Glob(migrations.FS, "*.sql")
 	require.NoError(t, err)
 	for applied := range len(names) + 1 { // the first files by goose, the rest by Migrate
+		if sampled := applied == schema.MinVersion || applied >= len(names)-1; !sampled && !harness.Long() {
+			continue
+		}
 		d := harness.NewRigOn(t, pgtest.Empty(t))
 		for _, name := range names[:applied] {
 			sql, err := fs.ReadFile(migrations.FS, name)
@@ -298,15 +301,19 @@ func TestASchemaWithoutItsVersionsIsRecognised(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
 	want := harness.NewRig(t).SchemaOf()
+	d := harness.NewRigOn(t, pgtest.Empty(t))
 	for version := 1; version <= schema.NewestVersion(); version++ {
-		d := harness.NewRigOn(t, pgtest.Empty(t))
 		d.MigrateTo(version)
 		d.Exec(`truncate rebase.migrations`)
 		if version >= schema.MinVersion {
 			require.NoError(t, d.Q.Check(t.Context()), "a service can start before anything is repaired")
 		}
+		if !harness.Long() && version < schema.NewestVersion() {
+			continue // the next round must recognise this version, and applies only one migration
+		}
 		require.NoError(t, d.Q.Migrate(t.Context()), "version %d", version)
 		require.Equal(t, want, d.SchemaOf(), "version %d", version)
+		d = harness.NewRigOn(t, pgtest.Empty(t))
 	}
 }
 

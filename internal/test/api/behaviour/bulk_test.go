@@ -279,13 +279,14 @@ func TestCountStopsAtItsLimit(t *testing.T) {
 	require.ErrorContains(t, err, `unknown status "odd"`)
 }
 
-// While a worker runs short jobs of a task, 100,000 other jobs of the same task are cancelled. The worker loses no job, and nothing
+// While a worker runs short jobs of a task, many other jobs of the same task are cancelled. The worker loses no job, and nothing
 // deadlocks. The log contains the worker's rates before and during the operation.
 func TestALargeCancellationDoesNotDisturbTheWorkersOfItsTask(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
 	r := harness.NewRig(t)
-	const spam, wanted = 100_000, 60_000
+	spam := harness.Rounds(25_000, 100_000)
+	wanted := harness.Rounds(20_000, 60_000)
 	r.Exec(`insert into rebase.jobs (task, lane, run_at) select 't', 'spam', now() + interval '1 hour' from generate_series(1, $1::int)`, spam)
 	r.Exec(`insert into rebase.jobs (task, lane) select 't', 'wanted' || i % 10 from generate_series(1, $1::int) i`, wanted)
 	var done atomic.Int64
@@ -311,7 +312,7 @@ func TestALargeCancellationDoesNotDisturbTheWorkersOfItsTask(t *testing.T) {
 		require.Equal(t, spam, n)
 	})
 	t.Logf("jobs per second: %.0f alone, %.0f during the cancellation", alone, during)
-	runUpTo(wanted)
+	runUpTo(int64(wanted))
 	r.Until(func() bool { return r.Count(`status = 'succeeded'`) == wanted }, "all results are written")
 	require.EqualValues(t, wanted, done.Load())
 	require.Equal(t, spam, r.Count(`status = 'cancelled'`))

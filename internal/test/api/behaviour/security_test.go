@@ -60,7 +60,11 @@ func TestHostileTextsAreDataInEveryInput(t *testing.T) {
 			d.Offer("bystander", harness.Keyed("k"))
 			last := d.Offer("bystander", &rebase.EnqueueOptions{Lane: "l", Meta: map[string]string{"a": "b"}}).ID
 			before := fingerprint(d, last)
-			for _, s := range hostileTexts {
+			for i, s := range hostileTexts {
+				// Only the simple protocol puts the arguments into the statement's text.
+				if sampled := mode == pgx.QueryExecModeSimpleProtocol || i%4 == 0; !sampled && !harness.Long() {
+					continue
+				}
 				if mode == pgx.QueryExecModeSimpleProtocol {
 					s = otherschema.Schema.SQL(s) // the test's own statements contain it, and are translated
 				}

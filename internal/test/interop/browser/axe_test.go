@@ -15,6 +15,8 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 const axeVersion = "4.14.1"
@@ -82,6 +84,9 @@ func TestNoScreenHasFaultsOfAccessibility(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			u := scenes[name](t)
 			for scheme, width := range map[string]int64{"light": 1280, "dark": 390} {
+				if sampled := name == "trouble" || scheme == "dark"; !sampled && !harness.Long() {
+					continue
+				}
 				u.run(chromedp.EmulateViewport(width, 900))
 				u.colours(scheme)
 				for screen, path := range u.screens() {
