@@ -22,8 +22,8 @@ jobs:
   test:
     name: Go ${{ matrix.go }}, PostgreSQL ${{ matrix.postgres }}
     runs-on: ubuntu-24.04
-    # On two cores, .ci/run takes about 70 minutes, and the long form two to three hours. The limits are about twice that.
-    timeout-minutes: ${{ github.event_name == 'schedule' && 330 || 180 }}
+    # On two cores, .ci/run takes about 40 minutes, and the long form two to three hours. The limits are about twice that.
+    timeout-minutes: ${{ github.event_name == 'schedule' && 330 || 90 }}
     strategy:
       fail-fast: false
       matrix:
