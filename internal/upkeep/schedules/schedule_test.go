@@ -327,3 +327,15 @@ func pgtestPool(t *testing.T, r *harness.Rig, conns int32) *pgxpool.Pool {
 	t.Cleanup(pool.Close)
 	return pool
 }
+
+func TestAWindowBeyondTheRangeOfADurationStopsNoSchedule(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`insert into rebase.schedules (id, task, cron, zone, spread, next_slot, next_run_at)
+		select w, 't', '0 0 * * *', 'UTC', w::interval, date_trunc('day', now(), 'UTC'), date_trunc('day', now(), 'UTC')
+		from unnest('{0, 1000 years, -1000 years}'::text[]) w`)
+	all, err := r.Q.Schedules(t.Context())
+	require.NoError(t, err)
+	require.Len(t, all, 3)
+	require.GreaterOrEqual(t, r.Once("t", nil, harness.Succeed), 3)
+}
