@@ -182,7 +182,7 @@ func (s *citus) connect(c *catalog) ([]member, error) {
 	}
 	model := s.coordinator.node.Pool.Config()
 	own := model.ConnConfig
-	members := []member{{Node: s.coordinator.node, address: addressOf(own.Host, own.Port, own.Database), state: c.stateOf(primary{})}}
+	members := []member{{Node: s.coordinator.node, address: poolAddress(s.coordinator.node), state: c.stateOf(primary{})}}
 	for _, p := range c.primaries {
 		srv := s.servers[p.Group]
 		if srv == nil {

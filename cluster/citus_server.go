@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rebasejobs/rebase/internal/pg/dial"
 )
 
 // A server is the pool of one group of Citus. When the catalog names another primary for the group, the pool's new
@@ -23,6 +25,9 @@ type server struct {
 
 // open returns a pool with the coordinator's configuration. It does not wait for a connection.
 func (s *server) open(config *pgxpool.Config, p primary) (*pgxpool.Pool, error) {
+	if err := dial.Check(config); err != nil {
+		return nil, fmt.Errorf("open a pool for %s: %w", nameOf(p.Group), err)
+	}
 	s.at.Store(&p)
 	if err := leaveSocket(config.ConnConfig, p); err != nil {
 		return nil, err
@@ -71,6 +76,8 @@ func leaveSocket(c *pgx.ConnConfig, p primary) error {
 	c.Port = parsed.Port
 	c.TLSConfig = parsed.TLSConfig
 	c.Fallbacks = parsed.Fallbacks
+	dial.CopySettings(parsed, &c.Config) // only parsed knows the files of the client certificate
+	c.Config = *parsed
 	return nil
 }
 
@@ -90,11 +97,11 @@ func redirect(c *pgconn.Config, p primary) {
 }
 
 // forHost expects the certificate of the new host, unless the user has chosen another name than that of the old one.
+// It changes c, which belongs to a copy of the user's configuration. A clone would lose the client certificate.
 func forHost(c *tls.Config, old, host string) *tls.Config {
 	if c == nil || c.ServerName != old {
 		return c
 	}
-	c = c.Clone()
 	c.ServerName = host
 	return c
 }

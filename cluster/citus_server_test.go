@@ -3,11 +3,13 @@ package cluster_test
 import (
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/cluster"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAPoolOfANodeNeverFallsBackToTheCoordinatorAndChecksItsOwnCertificate(t *testing.T) {
@@ -38,4 +40,30 @@ func TestAPoolOfANodeUsesTLSAlthoughTheCoordinatorIsOnASocket(t *testing.T) {
 		require.Empty(t, got.Fallbacks, address)
 		require.Equal(t, "node.example", got.Host)
 	}
+}
+
+func TestAPoolOfANodePresentsTheCoordinatorsCertificate(t *testing.T) {
+	t.Parallel()
+	certificate := pgtest.NewCertificate(t)
+	server := pgtest.ServerWithCertificate(t, certificate)
+	for _, coordinator := range []string{"coordinator.test", "/run/pg"} { // neither is dialled
+		for _, mode := range []string{"allow", "verify-full sslrootcert=" + certificate.Cert} {
+			config, err := pgxpool.ParseConfig("user=postgres host=" + coordinator + " sslmode=" + mode + certificate.Parameters())
+			require.NoError(t, err)
+			config.ConnConfig.RuntimeParams["application_name"] = "shop"
+			pool, err := cluster.OpenNode(config, "127.0.0.1", uint16(server.Port()))
+			require.NoError(t, err)
+			defer pool.Close()
+			var name string
+			require.NoError(t, pool.QueryRow(t.Context(), `show application_name`).Scan(&name), "%s with %s", coordinator, mode)
+			require.Equal(t, "shop", name)
+		}
+	}
+}
+
+func TestNoPoolOfANodeIsDerivedFromAConfigurationWithoutItsSettings(t *testing.T) {
+	t.Parallel()
+	likeNew2 := &pgxpool.Config{ConnConfig: new(pgx.ConnConfig)}
+	_, err := cluster.OpenNode(likeNew2, "node.test", 3)
+	require.ErrorContains(t, err, "pgxpool.New or NewWithConfig")
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/pg/dial"
 )
 
 // A plain is a fixed list of databases that do not know each other. Finding a node needs no database, so it works while
@@ -71,13 +72,22 @@ func (p *plain) add(n *Node) error {
 			return fmt.Errorf("node %d also has the name %q", i, n.Name)
 		}
 	}
-	config := n.Pool.Config().ConnConfig
-	m := member{Node: n, address: addressOf(config.Host, config.Port, config.Database), state: Active}
+	m := member{Node: n, address: poolAddress(n), state: Active}
 	if n.Drained {
 		m.state = Drained
 	}
 	p.list = append(p.list, m)
 	return nil
+}
+
+// poolAddress returns the address of the node's pool. If it is unknown, the result still differs from that of other nodes,
+// because the roster takes equal addresses for one server.
+func poolAddress(n *Node) string {
+	config := n.Pool.Config()
+	if dial.Check(config) != nil {
+		return "unknown/" + n.Name
+	}
+	return addressOf(config.ConnConfig.Host, config.ConnConfig.Port, config.ConnConfig.Database)
 }
 
 func addressOf(host string, port uint16, database string) string {
