@@ -30,7 +30,9 @@ func TestTheRootModuleRaisesNothingAboveWhatPgxRequires(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
 	const pgx = "github.com/jackc/pgx/v5"
-	file, err := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.GoMod}}", pgx).Output()
+	list := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.GoMod}}", pgx)
+	list.Env = append(list.Environ(), "GOWORK=off") // the minimum, and not the version that the command line requires
+	file, err := list.Output()
 	require.NoError(t, err)
 	ofPgx := requirements(t, strings.TrimSpace(string(file)))
 	// The tests of testify's YAML package need these. pgx requires them through github.com/kr/pretty.
