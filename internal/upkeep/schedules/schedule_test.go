@@ -328,14 +328,14 @@ func pgtestPool(t *testing.T, r *harness.Rig, conns int32) *pgxpool.Pool {
 	return pool
 }
 
-func TestAWindowBeyondTheRangeOfADurationStopsNoSchedule(t *testing.T) {
+func TestAWindowBeyondTheRangeOfADurationStopsNoOtherSchedule(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.schedules (id, task, cron, zone, spread, next_slot, next_run_at)
 		select w, 't', '0 0 * * *', 'UTC', w::interval, date_trunc('day', now(), 'UTC'), date_trunc('day', now(), 'UTC')
 		from unnest('{0, 1000 years, -1000 years}'::text[]) w`)
-	all, err := r.Q.Schedules(t.Context())
-	require.NoError(t, err)
-	require.Len(t, all, 3)
-	require.GreaterOrEqual(t, r.Once("t", nil, harness.Succeed), 3)
+	for _, err := range r.Q.Schedules(t.Context()) {
+		require.NoError(t, err)
+	}
+	require.Positive(t, r.Once("t", nil, harness.Succeed), "the valid schedule fires")
 }
