@@ -1,13 +1,17 @@
 package rebase
 
 import (
+	"context"
+
+	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 	"github.com/rebasejobs/rebase/internal/worker/outage"
 )
 
 // This file decides whether a failure of a handler, a step or a try is a setback (guarantee 4). Package outage judges
-// the error, unless the user's IsInfrastructure replaces it or the job has used up its setbacks.
+// the error, unless the user's IsInfrastructure replaces it or the job has used up its setbacks. The file also warns of
+// a pool that is stuck.
 
 // maxSetbacks is the number of setbacks that use no attempt, until the job succeeds or is snoozed.
 const maxSetbacks = 25
@@ -63,4 +67,17 @@ func (r *run) isRefusal(err error) bool {
 func (r *run) isNews(cause outage.Refusal) bool {
 	away := r.connectivity.Results.Away() || r.connectivity.Claims.Away()
 	return !away && r.outages.IsNews(cause)
+}
+
+// watchPool warns if the queue's pool is stuck, until ctx ends.
+func (r *run) watchPool(ctx context.Context) {
+	watch := outage.PoolWatch{Pool: r.w.q.pool.Pool}
+	for ctx.Err() == nil {
+		if watch.Stuck(ctx) && r.isNews(outage.StuckPool) {
+			r.log.Warn("rebase: the pool is stuck: all its connections are in use, and none was released for 30 s; "+
+				"look for a query on the pool inside StepTx or another transaction, or for a missing Close, Rollback or Release",
+				"runbook", "The pool is stuck", "max_conns", watch.Pool.Stat().MaxConns(), "worker", r.id)
+		}
+		loop.Sleep(outage.PoolInterval, ctx.Done())
+	}
 }
