@@ -90,8 +90,8 @@ with space as (
 select p.text, p.repair from problem p order by p.rank, p.repair collate "C"`
 
 // Problems returns the privileges that the queue's functions lack, those of a worker that the pool's role lacks, the
-// functions that every role can call although they need a grant, and the settings that break the order of jobs or hide
-// the application's tables.
+// functions that every role can call although they need a grant, missing triggers and unique indexes, and the settings
+// that break the order of jobs or hide the application's tables.
 func Problems(ctx context.Context, pool pg.Pool) (problems []Problem, err error) {
 	public, private := functionGrants()
 	var names, privileges []string
@@ -110,7 +110,7 @@ func Problems(ctx context.Context, pool pg.Pool) (problems []Problem, err error)
 		SQL: problemsSQL, Args: []any{names, privileges, public, private},
 		Rows: pg.Each(func() { problems = append(problems, p) }, &p.Text, &p.Repair),
 	})
-	return slices.Concat(problems, idProblems(ctx, pool), pathProblems(ctx, pool)), err
+	return slices.Concat(problems, missingParts(ctx, pool), idProblems(ctx, pool), pathProblems(ctx, pool)), err
 }
 
 var (
