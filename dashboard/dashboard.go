@@ -132,7 +132,8 @@ func guarded(next http.Handler) http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cache-Control", "no-store")
 		// Addresses contain keys and errors. With "no-referrer", browsers would send "Origin: null" with each action,
-		// and the protection against other sites would refuse the action if the site has no TLS.
+		// and the protection against other sites would refuse the action if the site has no TLS. A proxy can replace
+		// this header, so layout.html repeats the policy.
 		h.Set("Referrer-Policy", "same-origin")
 		next.ServeHTTP(w, r)
 	})

@@ -305,3 +305,12 @@ func TestAnEmptySelectionIsRejected(t *testing.T) {
 	}
 	require.Equal(t, before, s.fingerprint())
 }
+
+// With a proxy's "Referrer-Policy: no-referrer", a browser would send "Origin: null". The element overrides the header.
+func TestEachPageRepeatsItsReferrerPolicy(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	for _, path := range []string{"", jobPath(s.Enqueue("a", nil)), "confirm?do=cancel&id=1"} {
+		require.Contains(t, s.get(path).body, `<meta name="referrer" content="same-origin">`, path)
+	}
+}
