@@ -3,6 +3,7 @@ package retention
 import (
 	"context"
 	"errors"
+	"runtime/debug"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -209,7 +210,7 @@ func callArchive(ctx context.Context, tx pg.Tx, b Batch) error {
 	loop.Guarded(func() {
 		defer func() {
 			if v := recover(); v != nil {
-				err = &archiveError{"panic: " + payload.PanicText(v)}
+				err = &archiveError{payload.Storable(payload.PanicReport(v, string(debug.Stack())), 500)}
 			}
 		}()
 		if failed := b.Archive(ctx, tx); failed != nil {

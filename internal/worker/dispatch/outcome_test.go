@@ -206,7 +206,7 @@ func TestABackoffThatPanicsFallsBackToTheDefault(t *testing.T) {
 	j := r.Job(id)
 	require.Equal(t, rebase.StatusPending, j.Status)
 	require.GreaterOrEqual(t, j.RunAt.Sub(j.UpdatedAt), time.Second)
-	require.Len(t, r.Log.Matching("ERROR", "Backoff panicked"), 1)
+	require.Len(t, r.Log.Matching("ERROR", "Backoff panicked", "outcome_test.go:"), 1)
 }
 
 // No base, factor, limit or attempt number makes a hot loop or an overflow.

@@ -54,3 +54,13 @@ func TestLineEndingsAroundValuesAreIgnoredButArePartOfAName(t *testing.T) {
 	require.Empty(t, d.ok("list", "--json", "--task", "mail\r\n"))
 	d.fails(2, "list", "--waits-for", "\n")
 }
+
+func TestShowMarksACutErrorOfTheHistoryAndPrintsTheWholeLastOne(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	id := fmt.Sprint(d.enqueue("mail", nil))
+	d.exec(`select rebase.cancel(id, repeat('x', 600) || ' end') from rebase.jobs`)
+	out := d.ok("show", id)
+	require.Contains(t, out, "x…\n")
+	require.Contains(t, out, "x end")
+}

@@ -126,7 +126,7 @@ func TestAnOnEventThatPanicsIsLoggedAndTheNextEventsCome(t *testing.T) {
 	id := r.Enqueue("x", nil)
 	require.Equal(t, 1, r.Once("x", nil, harness.Succeed))
 	r.Until(func() bool { return slices.Contains(d.kinds(id), rebase.EventSucceeded) }, "the last event has come")
-	require.Len(t, r.Log.Matching("ERROR", "OnEvent panicked", "observer"), 1)
+	require.Len(t, r.Log.Matching("ERROR", "OnEvent panicked", "observer", "events_test.go:"), 1)
 }
 
 func TestAnOnEventThatCallsGoexitDoesNotEndTheEvents(t *testing.T) {

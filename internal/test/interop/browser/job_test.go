@@ -5,6 +5,10 @@ package browser_test
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -159,4 +163,41 @@ func TestALargeValueAndAnEndpointOnHoldFitAPhoneAndADesktop(t *testing.T) {
 		u.open("webhooks")
 		inspect("hold", "customer-7 keeps timing out")
 	}
+}
+
+func TestAnOperatorReadsAPanicAndRunsTheJobAgainBehindAProxyThatForbidsReferrers(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, 1280, 800, 1)
+	service, err := url.Parse(strings.TrimSuffix(u.base, "/admin/jobs/"))
+	require.NoError(t, err)
+	proxy := httptest.NewServer(&httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(service)
+			r.Out.Host = r.In.Host
+			r.Out.Header.Del("Sec-Fetch-Site") // without TLS, browsers send it only to localhost
+		},
+		ModifyResponse: func(r *http.Response) error {
+			r.Header.Set("Referrer-Policy", "no-referrer")
+			return nil
+		},
+	})
+	t.Cleanup(proxy.Close)
+	u.base = proxy.URL + "/admin/jobs/"
+	id := u.Enqueue("send-mail", &rebase.EnqueueOptions{MaxAttempts: 1})
+	u.Once("send-mail", nil, writeToNil)
+	for _, width := range []int64{390, 1280} {
+		u.run(chromedp.EmulateViewport(width, 800))
+		u.open(fmt.Sprint("job?id=", id))
+		u.sees("at browser/job_test.go:")
+		eval[bool](u, `document.querySelector(".tries + details").open = true`)
+		u.sees("created by")
+		u.picture(fmt.Sprint("panic-", width))
+	}
+	u.activate(`//button[.="Run again"]`)
+	require.Equal(t, rebase.StatusPending, u.Status(id))
+}
+
+func writeToNil(context.Context, *rebase.Job) error {
+	_, err := fmt.Fprint((*strings.Builder)(nil), "Dear Ann")
+	return err
 }
