@@ -74,7 +74,8 @@ groups:
       - alert: RebaseOldestReadyJobTooOld
         # Jobs of a paused task wait on purpose. So do jobs that wait for a rate, a limit or a
         # hold. For a task with any of these, the verdict determines whether its jobs are too late.
-        # A task with StartWithin may wait for that time.
+        # A task with StartWithin may wait for that time. Only the finding lane-full shows a LaneConcurrency,
+        # and RebaseLimitTooLow reports it.
         expr: |
           max by (job, queue, node, task) (last_over_time(rebase_jobs_oldest_ready_age_seconds[3m])) > 300
           unless max by (job, queue, node, task) (last_over_time(rebase_task_paused[3m])) == 1
@@ -83,6 +84,7 @@ groups:
             max by (job, queue, node, task) (last_over_time(rebase_task_limits[3m])) > 0
             unless max by (job, queue, node, task) (last_over_time(rebase_findings{kind=~"behind|stalled|locked|hung", level="act"}[3m]))
           )
+          unless max by (job, queue, node, task) (last_over_time(rebase_findings{kind="lane-full"}[3m]))
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -90,22 +92,11 @@ groups:
           description: 'There are too few slots, the handlers have become slower, or no worker serves the task. "rebase show ID{{ with $labels.queue }} --schema {{ . }}{{ end }}" reports the reason for a single job.'
 
       - alert: RebaseDeadLettersGrow
-        # The series of a task can begin with its first dead letter. Therefore a value that was
-        # missing 15 minutes ago counts as 0 if the queue was reporting at that time.
-        # The gauge stops at 5,000, and retention lowers it, so the workers' counter also raises the alert.
-        expr: |
-          max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m]))
-            - (
-              max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m] offset 15m))
-              or max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m])) * 0 and on (job, queue, node) max by (job, queue, node) (max_over_time(rebase_up[3m] offset 15m)) == 1
-            )
-            > 0
-          or round(sum by (job, queue, node, task) (increase(rebase_jobs_dead_total[15m]))) > 0
-            unless on (queue, node, task) max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m]))
-              > max by (job, queue, node, task) (last_over_time(rebase_dead_letters[3m] offset 15m))
+        # Counts would miss dead letters: a counter can begin at 1, and retention lowers the gauge.
+        expr: min by (job, queue, node, task) (last_over_time(rebase_dead_letter_age_seconds[3m])) < 900
         labels: {severity: warning}
         annotations:
-          summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Task {{ $labels.task }} has {{ $value }} more dead letters than 15 minutes ago.'
+          summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Task {{ $labels.task }} has new dead letters from the last 15 minutes.'
           description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive{{ with $labels.queue }} --schema {{ . }}{{ end }}".'
 
       - alert: RebaseTaskUnserved
@@ -121,14 +112,27 @@ groups:
       - alert: RebaseNothingStarts
         # The workers can have another job label than the Collector, so only the task connects their series,
         # and the queue and the node if the counters have those labels.
+        # A counter appears with the first event of its task. So a new counter counts with its whole value,
+        # and the last case uses the gauges for a task that has no counter.
         expr: |
           max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) > 0
           and max by (job, queue, node, task) (last_over_time(rebase_task_workers[3m])) > 0
           and (
-            max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) and on (task) sum by (task) (increase(rebase_jobs_claimed_total[15m])) == 0
-            or max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) and on (node, task) sum by (node, task) (increase(rebase_jobs_claimed_total[15m])) == 0
-            or max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) and on (queue, task) sum by (queue, task) (increase(rebase_jobs_claimed_total[15m])) == 0
-            or max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) and on (queue, node, task) sum by (queue, node, task) (increase(rebase_jobs_claimed_total[15m])) == 0
+            max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) and on (task) sum by (task) (
+              last_over_time(rebase_jobs_claimed_total[15m]) unless last_over_time(rebase_jobs_claimed_total[15m] offset 15m) or increase(rebase_jobs_claimed_total[15m])
+            ) == 0
+            or max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) and on (node, task) sum by (node, task) (
+              last_over_time(rebase_jobs_claimed_total[15m]) unless last_over_time(rebase_jobs_claimed_total[15m] offset 15m) or increase(rebase_jobs_claimed_total[15m])
+            ) == 0
+            or max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) and on (queue, task) sum by (queue, task) (
+              last_over_time(rebase_jobs_claimed_total[15m]) unless last_over_time(rebase_jobs_claimed_total[15m] offset 15m) or increase(rebase_jobs_claimed_total[15m])
+            ) == 0
+            or max by (job, queue, node, task) (last_over_time(rebase_jobs_ready[3m])) and on (queue, node, task) sum by (queue, node, task) (
+              last_over_time(rebase_jobs_claimed_total[15m]) unless last_over_time(rebase_jobs_claimed_total[15m] offset 15m) or increase(rebase_jobs_claimed_total[15m])
+            ) == 0
+            or max by (job, queue, node, task) (last_over_time(rebase_jobs_oldest_ready_age_seconds[3m])) > 900
+              and max by (job, queue, node, task) (max_over_time(rebase_jobs_running[15m]) + max_over_time(rebase_jobs_claimed_ahead[15m])) == 0
+              unless on (task) last_over_time(rebase_jobs_claimed_total[15m])
           )
           unless max by (job, queue, node, task) (last_over_time(rebase_task_paused[3m])) == 1
           unless max by (job, queue, node, task) (last_over_time(rebase_task_start_within_seconds[3m])) > max by (job, queue, node, task) (last_over_time(rebase_task_late_seconds[3m]))
@@ -136,6 +140,7 @@ groups:
             max by (job, queue, node, task) (last_over_time(rebase_task_limits[3m])) > 0
             unless max by (job, queue, node, task) (last_over_time(rebase_findings{kind=~"behind|stalled|locked|hung", level="act"}[3m]))
           )
+          unless max by (job, queue, node, task) (last_over_time(rebase_findings{kind="lane-full"}[3m]))
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -199,10 +204,15 @@ groups:
           description: 'No worker declares it, it is not valid, or it has NoOverlap and its last job does not end. The verdict names the schedule.'
 
       - alert: RebaseSlotsMissed
-        expr: max by (job, queue, node) (last_over_time(rebase_schedule_missed_slots[3m])) - max by (job, queue, node) (last_over_time(rebase_schedule_missed_slots[3m] offset 15m)) > 0
+        # A service that is down misses slots and also has no metrics. The rule then uses the value from before the gap.
+        expr: |
+          max by (job, queue, node) (last_over_time(rebase_schedule_missed_slots[3m])) - (
+            max by (job, queue, node) (last_over_time(rebase_schedule_missed_slots[3m] offset 15m))
+            or max by (job, queue, node) (last_over_time(rebase_schedule_missed_slots[1d] offset 15m))
+          ) > 0
         labels: {severity: warning}
         annotations:
-          summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Schedules have missed {{ $value }} slots in the last 15 minutes.'
+          summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Schedules have recently missed {{ $value }} slots.'
           description: 'No worker was running at that time, or the last job of a schedule with NoOverlap had not ended. "rebase schedules{{ with $labels.queue }} --schema {{ . }}{{ end }}" shows the counts.'
 
       - alert: RebaseOnHold
@@ -219,7 +229,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} fail and wait for retries.'
-          description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error, and how to tell them apart.'
+          description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error and the runbook.'
 
       - alert: RebaseLimitTooLow
         expr: max by (job, queue, node, task) (last_over_time(rebase_findings{kind=~"lane-full|task-full"}[3m]))
@@ -283,7 +293,10 @@ groups:
           description: 'These handlers ignore their context. They keep their memory and connections until the process restarts.'
 
       - alert: RebaseLeasesExpire
-        expr: max by (job, queue, node) (increase(rebase_lease_expirations_total[30m])) > 0
+        # The successor of a killed process can have new labels, and its series begins with the higher value.
+        expr: |
+          max by (job, queue, node) (increase(rebase_lease_expirations_total[30m])) > 0
+          or max by (job, queue, node) (last_over_time(rebase_lease_expirations_total[3m])) > max by (job, queue, node) (last_over_time(rebase_lease_expirations_total[1d] offset 30m))
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs were taken back from workers that stopped renewing their leases.'

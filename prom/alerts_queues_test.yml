@@ -74,15 +74,15 @@ tests:
   - name: new dead letters in one queue, and many old ones in the other
     interval: 1m
     input_series:
-      - {series: 'rebase_dead_letters{job="shop", queue="billing", task="send"}', values: '0x19 5x10'}
-      - {series: 'rebase_dead_letters{job="shop", queue="mail", task="send"}', values: '900x30'}
+      - {series: 'rebase_dead_letter_age_seconds{job="shop", queue="billing", task="send"}', values: '_x20 0+60x10'}
+      - {series: 'rebase_dead_letter_age_seconds{job="shop", queue="mail", task="send"}', values: '7200+60x30'}
     alert_rule_test:
       - eval_time: 25m
         alertname: RebaseDeadLettersGrow
         exp_alerts:
           - exp_labels: {severity: warning, job: shop, queue: billing, task: send}
             exp_annotations:
-              summary: 'Queue billing: Task send has 5 more dead letters than 15 minutes ago.'
+              summary: 'Queue billing: Task send has new dead letters from the last 15 minutes.'
               description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive --schema billing".'
 
   - name: an old job in one queue, and a pause in the other

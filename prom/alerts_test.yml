@@ -36,57 +36,23 @@ tests:
               summary: 'The oldest due job of task mail has been waiting for 12m 0s.'
               description: 'There are too few slots, the handlers have become slower, or no worker serves the task. "rebase show ID" reports the reason for a single job.'
 
-  - name: dead letters that grow, that are old, and the first of a task
+  - name: after a deploy, retention deletes three dead letters, and a new one follows
     interval: 1m
     input_series:
-      - series: 'rebase_dead_letters{job="shop", instance="a", task="mail"}'
-        values: '3x29 5x30'
-      - series: 'rebase_dead_letters{job="shop", instance="a", task="old"}'
-        values: '7x60'
-      - series: 'rebase_dead_letters{job="shop", instance="a", task="new"}'
-        values: '_x29 1x30'
-      - series: 'rebase_dead_letters{job="fresh", instance="b", task="old"}'
-        values: '_x29 9x30'
-      - series: 'rebase_up{job="fresh", instance="b"}'
-        values: '_x29 1x30'
-      - series: 'rebase_up{job="shop", instance="a"}'
-        values: '1x60'
+      - {series: 'rebase_dead_letters{job="shop", task="nightly"}', values: '3x26 0x2 1x30'}
+      - {series: 'rebase_jobs_dead_total{job="shop", task="nightly"}', values: '_x30 1x30'}
+      - {series: 'rebase_dead_letter_age_seconds{job="shop", task="nightly"}', values: '_x30 0+60x30'}
+      - {series: 'rebase_dead_letter_age_seconds{job="shop", task="old"}', values: '7200+60x60'}
     alert_rule_test:
       - {eval_time: 28m, alertname: RebaseDeadLettersGrow, exp_alerts: []}
-      - eval_time: 35m
+      - eval_time: 31m
         alertname: RebaseDeadLettersGrow
         exp_alerts:
-          - exp_labels: {severity: warning, job: shop, task: mail}
+          - exp_labels: {severity: warning, job: shop, task: nightly}
             exp_annotations:
-              summary: 'Task mail has 2 more dead letters than 15 minutes ago.'
+              summary: 'Task nightly has new dead letters from the last 15 minutes.'
               description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
-          - exp_labels: {severity: warning, job: shop, task: new}
-            exp_annotations:
-              summary: 'Task new has 1 more dead letters than 15 minutes ago.'
-              description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
-      - {eval_time: 50m, alertname: RebaseDeadLettersGrow, exp_alerts: []}
-
-  - name: new dead letters while the gauge is at its limit, and with a gauge that rises
-    interval: 1m
-    input_series:
-      - {series: 'rebase_dead_letters{job="shop", task="mail"}', values: '5000x60'}
-      - {series: 'rebase_jobs_dead_total{job="workers", task="mail"}', values: '0x29 3x30'}
-      - {series: 'rebase_dead_letters{job="small", task="sms"}', values: '0x29 2x30'}
-      - {series: 'rebase_jobs_dead_total{job="workers", task="sms"}', values: '0x29 2x30'}
-    alert_rule_test:
-      - {eval_time: 28m, alertname: RebaseDeadLettersGrow, exp_alerts: []}
-      - eval_time: 35m
-        alertname: RebaseDeadLettersGrow
-        exp_alerts:
-          - exp_labels: {severity: warning, job: workers, task: mail}
-            exp_annotations:
-              summary: 'Task mail has 3 more dead letters than 15 minutes ago.'
-              description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
-          - exp_labels: {severity: warning, job: small, task: sms}
-            exp_annotations:
-              summary: 'Task sms has 2 more dead letters than 15 minutes ago.'
-              description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
-      - {eval_time: 50m, alertname: RebaseDeadLettersGrow, exp_alerts: []}
+      - {eval_time: 46m, alertname: RebaseDeadLettersGrow, exp_alerts: []}
 
   - name: a task without a worker
     interval: 1m
@@ -423,7 +389,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: shop}
             exp_annotations:
-              summary: 'Schedules have missed 68 slots in the last 15 minutes.'
+              summary: 'Schedules have recently missed 68 slots.'
               description: 'No worker was running at that time, or the last job of a schedule with NoOverlap had not ended. "rebase schedules" shows the counts.'
       - {eval_time: 50m, alertname: RebaseSlotsMissed, exp_alerts: []}
 
@@ -532,11 +498,11 @@ tests:
           - exp_labels: {severity: warning, job: shop, task: sync}
             exp_annotations:
               summary: 'Jobs of task sync fail and wait for retries.'
-              description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error, and how to tell them apart.'
+              description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error and the runbook.'
           - exp_labels: {severity: warning, job: shop, task: webhook-delivery}
             exp_annotations:
               summary: 'Jobs of task webhook-delivery fail and wait for retries.'
-              description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error, and how to tell them apart.'
+              description: 'The cause can be a service, an endpoint of webhooks, a lock or one bad worker. The verdict names the error and the runbook.'
       - {eval_time: 51m, alertname: RebaseRetriesPileUp, exp_alerts: []}
       - {eval_time: 6m, alertname: RebaseLimitTooLow, exp_alerts: []}
       - eval_time: 40m
@@ -652,10 +618,10 @@ tests:
         values: '600x40'
       - series: 'rebase_task_paused{job="shop", instance="a", node="one", task="mail"}'
         values: '1x40'
-      - series: 'rebase_dead_letters{job="shop", instance="a", node="one", task="mail"}'
-        values: '9x40'
-      - series: 'rebase_dead_letters{job="shop", instance="a", node="two", task="mail"}'
-        values: '0x29 2x10'
+      - series: 'rebase_dead_letter_age_seconds{job="shop", instance="a", node="one", task="mail"}'
+        values: '7200+60x40'
+      - series: 'rebase_dead_letter_age_seconds{job="shop", instance="a", node="two", task="mail"}'
+        values: '_x30 0+60x10'
       - series: 'rebase_jobs_ready{job="shop", instance="a", node="two", task="mail"}'
         values: '4x40'
       - series: 'rebase_task_workers{job="shop", instance="a", node="two", task="mail"}'
@@ -683,7 +649,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: shop, node: two, task: mail}
             exp_annotations:
-              summary: 'Node two: Task mail has 2 more dead letters than 15 minutes ago.'
+              summary: 'Node two: Task mail has new dead letters from the last 15 minutes.'
               description: 'These jobs have failed for good. Their last_error contains the cause. Fix it, then run them again with "rebase redrive".'
       - eval_time: 35m
         alertname: RebaseNothingStarts
@@ -890,3 +856,97 @@ tests:
             exp_annotations:
               summary: 'Jobs of task mial are due, and no live worker serves the task.'
               description: 'The code that enqueues the jobs contains a wrong task name, or the service that handles the task is not running.'
+
+  - name: a lane waits for its LaneConcurrency beside free slots
+    interval: 1m
+    input_series:
+      - {series: 'rebase_jobs_ready{job="shop", task="nightly"}', values: '4x60'}
+      - {series: 'rebase_task_workers{job="shop", task="nightly"}', values: '1x60'}
+      - {series: 'rebase_jobs_oldest_ready_age_seconds{job="shop", task="nightly"}', values: '0+60x60'}
+      - {series: 'rebase_jobs_running{job="shop", task="nightly"}', values: '1x60'}
+      - {series: 'rebase_jobs_claimed_ahead{job="shop", task="nightly"}', values: '0x60'}
+      - {series: 'rebase_jobs_claimed_total{job="shop", task="nightly"}', values: '1x60'}
+      - {series: 'rebase_task_limits{job="shop", task="nightly"}', values: '0x60'}
+      - {series: 'rebase_findings{job="shop", kind="lane-full", level="watch", task="nightly"}', values: '_x7 1x53'}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: RebaseOldestReadyJobTooOld, exp_alerts: []}
+      - {eval_time: 30m, alertname: RebaseOldestReadyJobTooOld, exp_alerts: []}
+      - {eval_time: 30m, alertname: RebaseNothingStarts, exp_alerts: []}
+
+  - name: no job has started since the deploy, so the task has no counter
+    interval: 1m
+    input_series:
+      - {series: 'rebase_jobs_ready{job="shop", task="nightly"}', values: '4x60'}
+      - {series: 'rebase_task_workers{job="shop", task="nightly"}', values: '1x60'}
+      - {series: 'rebase_jobs_oldest_ready_age_seconds{job="shop", task="nightly"}', values: '0+60x60'}
+      - {series: 'rebase_jobs_running{job="shop", task="nightly"}', values: '0x60'}
+      - {series: 'rebase_jobs_claimed_ahead{job="shop", task="nightly"}', values: '0x60'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: RebaseNothingStarts, exp_alerts: []}
+      - eval_time: 22m
+        alertname: RebaseNothingStarts
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, task: nightly}
+            exp_annotations:
+              summary: 'Jobs of task nightly are due, and no job of the task has started for 15 minutes.'
+              description: 'The task has live workers. Handlers that hang, or jobs of other tasks, occupy their slots.'
+
+  - name: a task has no counter, but its jobs run
+    interval: 1m
+    input_series:
+      - {series: 'rebase_jobs_ready{job="shop", task="nightly"}', values: '4x60'}
+      - {series: 'rebase_task_workers{job="shop", task="nightly"}', values: '1x60'}
+      - {series: 'rebase_jobs_oldest_ready_age_seconds{job="shop", task="nightly"}', values: '0+60x60'}
+      - {series: 'rebase_jobs_running{job="shop", task="nightly"}', values: '1x60'}
+      - {series: 'rebase_jobs_claimed_ahead{job="shop", task="nightly"}', values: '0x60'}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: RebaseNothingStarts, exp_alerts: []}
+
+  - name: the counter begins with the claim of a long job
+    interval: 1m
+    input_series:
+      - {series: 'rebase_jobs_ready{job="shop", task="nightly"}', values: '0x19 4x40'}
+      - {series: 'rebase_task_workers{job="shop", task="nightly"}', values: '1x60'}
+      - {series: 'rebase_jobs_oldest_ready_age_seconds{job="shop", task="nightly"}', values: '0x19 0+60x40'}
+      - {series: 'rebase_jobs_running{job="shop", task="nightly"}', values: '0x19 1x40'}
+      - {series: 'rebase_jobs_claimed_ahead{job="shop", task="nightly"}', values: '0x60'}
+      - {series: 'rebase_jobs_claimed_total{job="shop", task="nightly"}', values: '_x20 1x40'}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: RebaseNothingStarts, exp_alerts: []}
+      - eval_time: 42m
+        alertname: RebaseNothingStarts
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, task: nightly}
+            exp_annotations:
+              summary: 'Jobs of task nightly are due, and no job of the task has started for 15 minutes.'
+              description: 'The task has live workers. Handlers that hang, or jobs of other tasks, occupy their slots.'
+
+  - name: the only process is killed, and its successor has another name
+    interval: 1m
+    input_series:
+      - {series: 'rebase_lease_expirations_total{job="shop", instance="a"}', values: '0x39'}
+      - {series: 'rebase_lease_expirations_total{job="shop", instance="b"}', values: '_x41 1x40'}
+    alert_rule_test:
+      - {eval_time: 39m, alertname: RebaseLeasesExpire, exp_alerts: []}
+      - eval_time: 43m
+        alertname: RebaseLeasesExpire
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop}
+            exp_annotations:
+              summary: 'Jobs were taken back from workers that stopped renewing their leases.'
+              description: 'Processes were killed, for example because they used too much memory, or could not reach the database. The history of a job that kills its process contains the outcome "crashed".'
+      - {eval_time: 75m, alertname: RebaseLeasesExpire, exp_alerts: []}
+
+  - name: slots are missed while the service has no metrics
+    interval: 1m
+    input_series:
+      - {series: 'rebase_schedule_missed_slots{job="shop", instance="a"}', values: '5x9 _x40 9x30'}
+    alert_rule_test:
+      - eval_time: 52m
+        alertname: RebaseSlotsMissed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop}
+            exp_annotations:
+              summary: 'Schedules have recently missed 4 slots.'
+              description: 'No worker was running at that time, or the last job of a schedule with NoOverlap had not ended. "rebase schedules" shows the counts.'
+      - {eval_time: 70m, alertname: RebaseSlotsMissed, exp_alerts: []}

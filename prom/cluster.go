@@ -6,6 +6,8 @@ package prom
 import (
 	"cmp"
 	"context"
+	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -113,15 +115,27 @@ func (c *ClusterCollector) askLocked() {
 	defer cancel()
 	status, err := c.cluster.Status(ctx)
 	if err != nil && !c.failed {
-		c.opts.Logger.Warn("rebase: reading the queue's metrics failed", "error", err)
+		cmp.Or(c.opts.Logger, c.nodeLoggerLocked(status)).Warn("rebase: reading the queue's metrics failed", "error", err)
 	}
 	c.at = time.Now()
 	c.status = status
 	c.failed = err != nil
 }
 
+// nodeLoggerLocked returns the logger of the first node that has a queue, in a new status or in the last one.
+func (c *ClusterCollector) nodeLoggerLocked(status []cluster.Status) *slog.Logger {
+	for _, s := range slices.Concat(status, c.status) {
+		if s.Node != nil {
+			return loggerOf(s.Node.Queue)
+		}
+	}
+	return slog.Default()
+}
+
 func newNode(of *cluster.Node, opts CollectorOptions) *node {
-	opts.Logger = opts.Logger.With("node", of.Name)
+	if opts.Logger != nil {
+		opts.Logger = opts.Logger.With("node", of.Name)
+	}
 	var r receiver
 	// a receiver returns no error
 	_ = prometheus.WrapRegistererWith(prometheus.Labels{"node": of.Name}, &r).Register(NewCollector(of.Queue, &opts))

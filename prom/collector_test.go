@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
@@ -60,7 +61,7 @@ rebase_jobs_retrying{task="idle"} 0
 rebase_jobs_retrying{task="lost"} 0
 rebase_jobs_retrying{task="mine"} 1
 rebase_jobs_retrying{task="paused"} 0
-# HELP rebase_jobs_running Jobs whose handlers are running.
+# HELP rebase_jobs_running Jobs whose start is recorded. Short jobs run while they count as claimed ahead.
 # TYPE rebase_jobs_running gauge
 rebase_jobs_running{task="idle"} 0
 rebase_jobs_running{task="lost"} 0
@@ -424,5 +425,30 @@ func TestTheCollectorOfANamedSchemaLogsItsName(t *testing.T) {
 		_, err := registry.Gather()
 		require.NoError(t, err)
 		require.Contains(t, log.String(), want)
+	}
+}
+
+func TestTheAgeOfTheNewestDeadLetterNeedsNoEarlierScrape(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.enqueue("healthy", nil)
+	r.exec(`insert into rebase.jobs (task, status, dead, finished_at)
+		select 'nightly', 'failed', true, now() - i * interval '1 hour' from generate_series(1, 2) i`)
+	require.InDelta(t, 3600, r.value("rebase_dead_letter_age_seconds", "nightly"), 600)
+	_, exported := find(t, r.reg, "rebase_dead_letter_age_seconds", "healthy")
+	require.False(t, exported)
+}
+
+func TestCollectorsUseTheLoggerOfTheirQueueByDefault(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.exec(`alter table rebase.jobs rename to gone`)
+	var log strings.Builder
+	q := rebase.New(r.pool, &rebase.Options{Logger: slog.New(slog.NewJSONHandler(&log, nil))})
+	nodes := cluster.New([]*cluster.Node{{Name: "a", Pool: r.pool, Queue: q}}, nil)
+	for _, c := range []prometheus.Collector{prom.NewCollector(q, nil), prom.NewClusterCollector(nodes, nil)} {
+		log.Reset()
+		testutil.CollectAndCount(c)
+		require.Contains(t, log.String(), "reading the queue's metrics failed")
 	}
 }

@@ -2,7 +2,8 @@
 // needs its OnEvent. It has no reference to a queue, so several queues can share it.
 //
 // All counters of a task start together, at 0, when the first event of the task arrives. If a counter started with the
-// first failure, rate and increase would not include that failure.
+// first failure, rate and increase would not include that failure. They still miss the events before the first scrape
+// of these counters, so no alert may rely on increase alone.
 
 package prom
 

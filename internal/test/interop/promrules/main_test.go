@@ -41,6 +41,7 @@ func queueFamilies(t *testing.T) []*dto.MetricFamily {
 	r := harness.NewRig(t)
 	r.Enqueue("x", nil)
 	r.Enqueue("later", &rebase.EnqueueOptions{Delay: time.Hour}) // its time to drain is known
+	r.Exec(`insert into rebase.jobs (task, status, dead, finished_at) values ('x', 'failed', true, now())`)
 	return scrape(t, m, prom.NewCollector(r.Q, patient))
 }
 

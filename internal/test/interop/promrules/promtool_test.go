@@ -77,3 +77,30 @@ func TestPromtoolTakesTheExpressionsOfTheDashboard(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, raw, 0o600))
 	require.Contains(t, promtool(t, "check", "rules", path), "SUCCESS")
 }
+
+// A saturated worker with short jobs has no running job in Stats, and has claimed more jobs ahead than it has slots.
+func TestThePanelsShowAWorkerWithShortJobsAsBusy(t *testing.T) {
+	t.Parallel()
+	type object = map[string]any
+	want := map[string]object{
+		"Running":    {"labels": `{}`, "value": 5},
+		"Slots used": {"labels": `{task="mail"}`, "value": 1},
+	}
+	var checks []object
+	for _, p := range readDashboard(t).Panels {
+		if sample, ok := want[p.Title]; ok {
+			checks = append(checks, object{"expr": grafana.Replace(p.Targets[0].Expr), "exp_samples": []object{sample}})
+		}
+	}
+	require.Len(t, checks, len(want))
+	series := []object{
+		{"series": `rebase_jobs_running{task="mail"}`, "values": "0"},
+		{"series": `rebase_jobs_claimed_ahead{task="mail"}`, "values": "40"},
+		{"series": `rebase_task_slots{task="mail"}`, "values": "5"},
+	}
+	raw, err := yaml.Marshal(object{"tests": []object{{"interval": "1m", "input_series": series, "promql_expr_test": checks}}})
+	require.NoError(t, err)
+	path := filepath.Join(t.TempDir(), "panels_test.yml")
+	require.NoError(t, os.WriteFile(path, raw, 0o600))
+	require.Contains(t, promtool(t, "test", "rules", path), "SUCCESS")
+}

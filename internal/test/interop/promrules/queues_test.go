@@ -52,12 +52,14 @@ func TestEachWayToMergeQueuesIsFound(t *testing.T) {
 func TestEveryAlertKeepsQueuesApart(t *testing.T) {
 	t.Parallel()
 	// The comments in alerts.yml give the reasons, and alerts_queues_test.yml shows that these parts hide no queue.
+	const claims = "last_over_time(rebase_jobs_claimed_total[15m]) unless last_over_time(rebase_jobs_claimed_total[15m] offset 15m) or increase(rebase_jobs_claimed_total[15m])"
 	intended := map[string][]string{
 		"RebaseMetricsAbsent": {"absent(rebase_up)"},
 		"RebaseNoVerdict":     {"max by (job) (max_over_time(rebase_up[3m]))", "absent_over_time(rebase_up[55m])"},
 		"RebaseNothingStarts": {
-			"match (task)", "sum by (task) (increase(rebase_jobs_claimed_total[15m]))",
-			"match (node, task)", "sum by (node, task) (increase(rebase_jobs_claimed_total[15m]))",
+			"match (task)", "sum by (task) (" + claims + ")",
+			"match (node, task)", "sum by (node, task) (" + claims + ")",
+			"match (task)",
 		},
 	}
 	for _, a := range readAlerts(t) {
