@@ -148,7 +148,7 @@ var troubles = []struct {
 		s.Enqueue("report", nil)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
 	}},
-	{"a lane with a limit that was set at run time", "Watch: lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 2 jobs. Other lanes continue. The limit was set at run time", func(s *site) {
+	{"a lane with a limit that was set at run time", "Watch: lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 2 jobs. Other lanes continue. If this lane should be faster, raise or remove its limit, which was set at run time", func(s *site) {
 		ids := s.EnqueueMany("lanes", 3, &rebase.EnqueueOptions{Lane: "acme"})
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 		harness.NewRigOn(s.t, s.Pool).Claimed(ids[0])

@@ -46,7 +46,7 @@ func (st *state) blocked(t rebase.TaskStats) Finding {
 	f.Rest += " In all, " + f.Short + "."
 	if f.Action == RetryJob {
 		f.Action = Redrive
-		f.Next = "Fix the cause, and redrive these dead letters. Each one keeps its place in its sequence." + redriveEffects
+		f.Next = "Fix the cause, and redrive these dead letters." + redriveEffects
 	}
 	return f
 }
@@ -113,13 +113,13 @@ func (st *state) adviseRetry(f *Finding, x *rebase.Explanation) {
 	case needs(action.DropCopy):
 		f.Action = RetryInstead
 		f.Twin = twins[0].ID
-		f.Next = fmt.Sprintf("Job %d cannot be retried, because job %d has its key. Fix the cause, delete job %[2]d, and retry job %[1]d. This keeps the order. "+
+		f.Next = fmt.Sprintf("Job %d cannot be retried, because job %d has its key. Fix the cause, delete job %[2]d, and retry job %[1]d. "+
 			"The payload and the signals of job %[2]d are lost, and jobs that have it in After are cancelled.", j.ID, f.Twin)
 	case strings.Contains(j.LastError, staleStep):
 		f.Next = fmt.Sprintf("A retry would fail again, because a stored value no longer fits the code. Edit job %d to forget that step, and then retry it.", j.ID)
 	default:
 		f.Action = RetryJob
-		f.Next = "Fix the cause, and retry that job. If its payload is wrong, edit it first. To continue without its work, mark it as succeeded."
+		f.Next = "Fix the cause, and retry that job. To continue without its work, mark it as succeeded."
 	}
 	retries := f.Action == RetryJob || f.Action == RetryInstead
 	if retries && len(x.Subscribers) > 0 && len(x.Steps) > 0 {

@@ -36,7 +36,7 @@ func TestJobsThatOnlyWaitForTheirBackoffAfterAnOutageDoNotPage(t *testing.T) {
 			require.Equal(t, health.PauseTask, during.Findings[0].Action)
 
 			s.play(c, c.now+time.Minute)
-			require.Contains(t, s.verdict().Findings[0].Next, "Pause these jobs only if new runs still fail", "a recovery is not yet known")
+			require.Contains(t, s.verdict().Findings[0].Next, "If new runs still fail on all workers, pause", "a recovery is not yet known")
 
 			s.play(c, c.now+20*time.Minute)
 			after := s.verdict()

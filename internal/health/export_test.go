@@ -19,3 +19,6 @@ func Verdict(s *rebase.Stats) (heading string, findings []string) {
 	}
 	return r.Heading, findings
 }
+
+// Runbooks contains the heading of the runbook for each kind.
+var Runbooks = runbooks

@@ -100,7 +100,7 @@ type Finding struct {
 	Level    Level  `json:"level"`
 	Short    string `json:"summary"` // a summary for the heading
 	Sentence string `json:"sentence"`
-	Next     string `json:"next"`             // the next step
+	Next     string `json:"next"`             // the next step, and the name of its runbook
 	Action   Action `json:"action,omitempty"` // the call that Next recommends
 	Command  string `json:"sql,omitempty"`    // SQL for the next step, which only reads
 
@@ -119,11 +119,12 @@ type Finding struct {
 	Text, Strong, Rest string    `json:"-"` // the parts of Sentence; the middle one is the most important
 	Since              time.Time `json:"-"` // when the first dead letter of the sentence failed
 
-	cause string // findings with the same one are one finding; "" if it is unique
-	fault string // the error of the jobs; tasks that fail with the same one have one outage
-	also  string // the sentence that this finding adds to another one with its cause
-	ended bool   // the failures have ended
-	added int    // the number of findings that have added a sentence
+	cause   string // findings with the same one are one finding; "" if it is unique
+	fault   string // the error of the jobs; tasks that fail with the same one have one outage
+	also    string // the sentence that this finding adds to another one with its cause
+	runbook string // if empty, that of the kind
+	ended   bool   // the failures have ended
+	added   int    // the number of findings that have added a sentence
 }
 
 // shown is the maximum number of findings of a kind.
@@ -181,6 +182,7 @@ func (r *Report) conclude(list []Finding) {
 	r.Findings = []Finding{}
 	for _, f := range list {
 		f.Sentence = f.Text + f.Strong + f.Rest
+		f.Next += " See the runbook “" + cmp.Or(f.runbook, runbooks[f.Kind]) + "”."
 		f.cause = "" // it can contain a lane that Redact hides
 		r.Level = list[0].Level
 		r.Findings = append(r.Findings, f)

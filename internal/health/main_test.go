@@ -43,6 +43,10 @@ func (s *scene) verdict() *health.Report {
 	s.t.Helper()
 	report, err := health.Of(s.ctx, s.Q)
 	s.must(err)
+	for _, f := range report.Findings {
+		runbookOf(s.t, f)
+		require.LessOrEqual(s.t, len(strings.Fields(f.Next)), longestAdvice, f.Next)
+	}
 	return report
 }
 

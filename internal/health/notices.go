@@ -61,7 +61,7 @@ func (st *state) silent(w Worker) Finding {
 	f := Finding{Kind: KindWorkerSilent, Short: "a worker has gone silent", Worker: w.ID, cause: "worker " + w.ID, Action: Reclaim,
 		Text: "Worker " + w.ID + " has sent no heartbeat for " + st.age(w.Seen) + ". It holds ", Strong: format.Plural(w.Held, "job"),
 		Rest: ", which other workers take back in " + format.Age(max(w.Until.Sub(st.At), time.Second)) + ".",
-		Next: "Check whether its process was killed, has shut down while handlers were running, or cannot reach the database. " + ReclaimCondition}
+		Next: "Check whether its process has ended, or cannot reach the database. " + ReclaimCondition}
 	overdue := st.At.Sub(*w.Until)
 	if overdue < time.Minute {
 		return f
@@ -71,12 +71,11 @@ func (st *state) silent(w Worker) Finding {
 	established := func(live rebase.WorkerStats) bool { return live.SeenAt.Sub(live.StartedAt) >= probation }
 	if slices.ContainsFunc(st.Workers, established) {
 		f.Action = ""
-		f.Next = "Search the log of the workers for “taking back”. A session may have locked the rows, a trigger may reject the change, " +
-			"or the workers keep losing their connections."
+		f.Next = "Search the log of the workers for “taking back”, and check for locks."
 		return f
 	}
 	f.Rest += " All workers are young, and a new worker waits for up to " + format.Age(probation) + " before it takes jobs back."
-	f.Next = "If the processes keep restarting, find out why. They may run out of memory. " + ReclaimCondition
+	f.Next = "If the processes keep restarting, find out why. " + ReclaimCondition
 	return f
 }
 
@@ -96,8 +95,7 @@ func (st *state) died() (list []Finding) {
 	var deaths int
 	var last time.Time
 	st.read(pg.Statement{SQL: shortLivedSQL, Rows: pg.Scan(&deaths, &last)})
-	const killed = "Check whether processes were killed, for example because they used too much memory. " +
-		"If one job has lost its worker several times in a row, it may be the cause."
+	const killed = "Check whether processes were killed, for example because they used too much memory."
 	if deaths >= crashLoop {
 		list = append(list, Finding{Kind: KindWorkersDied, Level: Act, Short: "workers keep dying",
 			Next:   killed + " This finding lasts until 15 min after the last death.",
@@ -110,7 +108,7 @@ func (st *state) died() (list []Finding) {
 		list = append(list, Finding{
 			Kind: KindAbandoned, Short: "handlers do not stop",
 			Strong: isAre(n, "handler") + " still running", Rest: " after the end of the attempt.",
-			Next: "Check again in a few seconds. If they remain, they ignore their context, and occupy memory until their process restarts. " +
+			Next: "If they remain after a few seconds, they ignore their context and keep memory in their process. " +
 				"Restart it, and pass the context to each call that waits.",
 		})
 	}

@@ -88,7 +88,7 @@ func TestJobsThatAreOnlyRefusedPageAndTheAdviceNamesTheHold(t *testing.T) {
 			f := report.Findings[0]
 			require.Contains(t, f.Sentence, "status 429")
 			require.Contains(t, f.Sentence, "RateLimited has put "+c.held+" on hold")
-			require.NotContains(t, f.Next, "goroutine dump")
+			require.NotContains(t, f.Next, "pause")
 			require.Empty(t, f.Action)
 			require.Contains(t, s.Job(f.Job).LastError, "status 429", "the command shows a refused job")
 		})
@@ -125,7 +125,7 @@ func TestSilentEndpointsPageOnlyIfNoDeliverySucceeds(t *testing.T) {
 					_, err := hooks.Publish(s.ctx, nil, webhook.Delivery{Event: "order.paid", Body: []byte(`{}`)})
 					s.must(err)
 				}
-				w := s.Worker(nil)
+				w := s.Worker(&rebase.WorkerOptions{Concurrency: 1}) // only a full worker puts an endpoint on hold
 				hooks.Register(w)
 				_, err := w.RunOnce(s.ctx)
 				s.must(err)

@@ -72,7 +72,7 @@ func (st *state) snapshot() []Finding {
 	default:
 		f.Text = fmt.Sprintf("%s has held a snapshot for %s.", st.process(h.PID, h.Holder), length)
 		f.Command = showSession(h.PID)
-		f.Next = "It may also hold locks for which handlers wait. If it is a backup, let it finish. " + f.Next + rollsBack
+		f.Next = "If it is a backup, let it finish. " + f.Next + rollsBack
 	}
 	return []Finding{f}
 }

@@ -46,7 +46,8 @@ func (st *state) locksAfterLease(workers []Worker) []rowLock {
 func (st *state) blameLock(f *Finding, w Worker, l rowLock) {
 	overdue := format.Age(max(st.At.Sub(*w.Until), time.Second))
 	f.Rest = fmt.Sprintf(". Its lease ended %s ago, but %s has locked the row of job %d, so workers skip that job.", overdue, st.process(l.PID, ""), l.Job)
-	f.Next = "The session may belong to a lost machine. If the same process still holds the lock when you check again, end it." + rollsBack
+	f.Next = "If the same process still holds the lock when you check again, end it." + rollsBack
+	f.runbook = lostMachineRunbook
 	f.Command = showSession(l.PID)
 	if f.Action == Reclaim {
 		f.Next += " A reclaim does not free a locked job. " + ReclaimCondition

@@ -157,7 +157,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.Exec(`update rebase.workers set started_at = now() - interval '1 hour'`)
 		sick.want.Level = health.Act
 		sick.want.Action = ""
-		sick.want.Next = "A session may have locked the rows"
+		sick.want.Next = "check for locks"
 		return sick
 	},
 	"one of three endpoints answers 400": func(s *scene) sickness {
@@ -282,7 +282,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		s.has(1, started)
 		id := s.due("pdf", "a", 4)[0]
 		return sickness{
-			want:   health.Finding{Kind: health.KindBehind, Level: health.Watch, Task: "pdf", Job: id, Status: pending, Sentence: "4 jobs wait, the oldest for 16 min. No slot is free. Its jobs have 1 of 1.", Next: "more workers can make that worse"},
+			want:   health.Finding{Kind: health.KindBehind, Level: health.Watch, Task: "pdf", Job: id, Status: pending, Sentence: "4 jobs wait, the oldest for 16 min. No slot is free. Its jobs have 1 of 1.", Next: "longer than usual"},
 			repair: func() { s.serve(5, "pdf", harness.Succeed, nil) },
 		}
 	},
@@ -298,7 +298,7 @@ var sicknesses = map[string]func(*scene) sickness{
 		id := s.due("resize", "", 2)[0]
 		return sickness{
 			want: health.Finding{Kind: health.KindBehind, Level: health.Act, Task: "resize", Job: id, Status: pending,
-				Sentence: "No slot of the group “media” is free. Jobs of transcode have 1 of 1.", Next: "all tasks in this group"},
+				Sentence: "No slot of the group “media” is free. Jobs of transcode have 1 of 1.", Next: "first limit that task"},
 			repair: func() { s.serve(5, "resize", harness.Succeed, media) },
 		}
 	},

@@ -52,19 +52,17 @@ func (st *state) holder(task string) holder {
 
 // unlessSlow begins each advice to add slots. Full slots look the same whether more jobs arrive or each job takes
 // longer.
-func (st *state) unlessSlow() string {
-	return "A task's page in “" + st.reader.Pool.Schema.Command("dashboard") + "” shows its run time. " +
-		"If the running jobs take longer than usual, look for a lock or a slow query: more workers can make that worse. Otherwise "
-}
+const unlessSlow = "If the running jobs take longer than usual, find out what they wait for, and read the workers' log. Otherwise "
 
 // noSlot names the holder of the slots, and sets the next step.
 func (st *state) noSlot(f *Finding, h holder, slots int) {
+	f.runbook = busySlotsRunbook
 	if h.Group == "" {
 		f.Rest += "No slot is free."
-		f.Next = st.unlessSlow() + "start more workers, or raise their Concurrency."
+		f.Next = unlessSlow + "start more workers, or raise their Concurrency."
 	} else {
 		f.Rest += "No slot of the group “" + h.Group + "” is free."
-		f.Next = st.unlessSlow() + "start more workers, or raise the Concurrency of all tasks in this group."
+		f.Next = unlessSlow + "start more workers, or raise the Concurrency of all tasks in this group."
 	}
 	if h.Task == "" {
 		return
@@ -73,8 +71,8 @@ func (st *state) noSlot(f *Finding, h holder, slots int) {
 	if h.Task == f.Task {
 		whose = "Its jobs"
 	} else {
-		f.Next += " If " + h.Task + " has a backlog, it also fills the new slots. So first limit that task to fewer slots than exist, with “" +
-			st.reader.Pool.Schema.Command("limit TASK --slots N") + "”. Its running jobs continue, so then add a worker."
+		f.Next = unlessSlow + "start more workers, but if " + h.Task + " has a backlog, first limit that task with “" +
+			st.reader.Pool.Schema.Command("limit TASK --slots N") + "”."
 	}
 	f.Rest += fmt.Sprintf(" %s have %d of %d.", whose, min(h.Jobs, slots), slots)
 	if age := st.At.Sub(h.Started); age >= time.Minute {

@@ -1,13 +1,14 @@
 package health_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
-	"github.com/rebasejobs/rebase/internal/test/otherschema"
 )
 
 // An index was dropped 40 minutes ago. All jobs succeed, but each takes 30 times as long.
@@ -28,5 +29,35 @@ func TestSlowJobsThatFillAllSlotsLeadToTheirRunTimeBeforeMoreWorkers(t *testing.
 	require.Equal(t, health.Act, f.Level)
 	require.Contains(t, f.Sentence, "No slot is free.")
 	require.NotContains(t, f.Next, "--slots", "a limit does not help the task that holds the slots")
-	require.Regexp(t, `^A task's page in “rebase dashboard`+otherschema.Schema.Flag()+`” shows its run time\. If .* slow query: .* worse\. Otherwise start more workers`, f.Next)
+	require.Regexp(t, `^If the running jobs take longer than usual, .* Otherwise start more workers`, f.Next)
+	require.Contains(t, runbookOf(t, f), "#the-pool-is-stuck")
+}
+
+// The same 21 jobs have been waiting for seven minutes. Each case has other runs in the figures.
+func TestABacklogThatStandsStillDoesNotShrink(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		opts    *rebase.EnqueueOptions
+		figures string
+		shrinks bool
+	}{
+		"all runs were before the standstill": {nil, `delete from rebase.activity where start > now() - interval '7 min'`, false},
+		"only new jobs run":                   {nil, `update rebase.activity set waited = 1, longest_wait = 0.05`, false},
+		"each job returns for a retry":        {nil, `update rebase.activity set succeeded = 0, retried = runs`, false},
+		"only other sequences run":            {ledger(), `update rebase.activity set waited = 1, longest_wait = 0.05`, false},
+		"long jobs are no standstill":         {nil, `update rebase.activity set start = start - interval '3 min', ran = 300 * runs`, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t)
+			s.EnqueueMany("post", 21, c.opts)
+			s.moves()
+			s.later("7 min")
+			s.ran("post", 20, 5*time.Minute)
+			s.Exec(c.figures)
+			s.idle("post")
+			require.Equal(t, c.shrinks, s.Stats().Tasks[0].Drain > 0)
+			require.Equal(t, c.shrinks, strings.Contains(s.verdict().Findings[0].Sentence, "shrinks"))
+		})
+	}
 }

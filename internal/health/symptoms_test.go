@@ -344,7 +344,8 @@ var situations = map[string]func(*scene) outcome{
 		s.later("40 min")
 		s.ran("mail", 20, 35*time.Minute)
 		s.idle("mail")
-		return outcome{health.KindBehind, health.Watch, "will be gone in about 5~ min."}
+		require.InDelta(s.t, 55, s.Stats().Tasks[0].Drain.Minutes(), 6)
+		return outcome{health.KindBehind, health.Watch, "The backlog shrinks."}
 	},
 	"jobs have a RunAt in the past": func(s *scene) outcome {
 		s.EnqueueMany("mail", 10, &rebase.EnqueueOptions{RunAt: time.Now().Add(-5 * time.Hour)})

@@ -43,7 +43,7 @@ func (st *state) unserved() (list []Finding) {
 			f.Topic = t.Topics[0]
 			f.Action = Unsubscribe
 			f.Rest += fmt.Sprintf(" The task subscribes to topic “%s”, so new jobs arrive.", f.Topic)
-			f.Next += " If the service of the task has been retired, unsubscribe the task and cancel its jobs." + cancelEffects
+			f.Next = "Start a worker that has a handler for it. If the service of the task has been retired, unsubscribe the task and cancel its jobs." + cancelEffects
 		}
 		list = append(list, f)
 	}

@@ -41,8 +41,6 @@ func (st *state) late(t rebase.TaskStats) Finding {
 	f.Rest += trend(t)
 	if t.StartWithin > 0 {
 		f.Rest += " Its StartWithin is " + format.Age(t.StartWithin) + "."
-	} else if f.Kind == KindBehind && f.Action == "" {
-		f.Next += " If the task may wait this long, set its StartWithin."
 	}
 	return f
 }
@@ -82,7 +80,7 @@ func trend(t rebase.TaskStats) string {
 	case t.Growing:
 		return " The backlog does not shrink."
 	case t.Drain > 0 && !t.Capped:
-		return " The backlog shrinks, and will be gone in about " + format.Age(t.Drain) + "."
+		return " The backlog shrinks."
 	}
 	return ""
 }
@@ -101,6 +99,7 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 	f.Job = j.ID
 	f.also += fmt.Sprintf(" %s job %d.", where, j.ID)
 	f.Next = fmt.Sprintf("Examine job %d. The others continue when it has succeeded.", j.ID)
+	f.runbook = runbooks[KindDependencyFailed]
 	moves := trend(st.task(f.Task)) != ""
 	switch {
 	case j.ID == 0:
@@ -113,10 +112,11 @@ func (st *state) behindJob(f *Finding, x *rebase.Explanation) {
 	case st.interrupted(j):
 		f.Rest += ", which shutdowns keep interrupting."
 		f.Next = outlastShutdowns
+		f.runbook = runbooks[KindRetries]
 		f.cause = failuresOf(j.Task)
 	case failed(j):
 		f.Rest += ", which fails" + with(j.LastError) + "."
-		f.Next = "Fix the cause. The job then continues with its next attempt, or when you run it now. If its payload is wrong, edit it."
+		f.Next = "Fix the cause, or edit the job. It continues with its next attempt, or when you run it now."
 		f.cause = failuresOf(j.Task)
 	case x.Reason == rebase.ReasonScheduled:
 		f.Rest += ", which is due in " + format.Age(x.In) + "."
@@ -165,6 +165,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	case x.Reason == rebase.ReasonChildren:
 		f.Rest += "It waits for its children."
 		f.Next = "Examine the children that have not ended."
+		f.runbook = runbooks[KindDependencyFailed]
 	case x.Job.Parked():
 		f.Rest += "No worker has made it due."
 		f.cause = string(KindNotReleased)
@@ -201,12 +202,13 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Rest += fmt.Sprintf("%s of %s is at its limit of %s.", lane.quoted(), t.Task, format.Plural(x.LaneLimit, "job"))
 		f.Next = "Other lanes continue. If this lane should be faster, raise LaneConcurrency."
 		if st.limits(t.Task, x.Job.Lane).Slots > 0 {
-			f.Next = "Other lanes continue. The limit was set at run time. If this lane should be faster, raise or remove it."
+			f.Next = "Other lanes continue. If this lane should be faster, raise or remove its limit, which was set at run time."
 		}
 	case higherRuns && higherHolds:
 		f.Short = t.Task + " waits for higher priorities"
 		f.Rest += st.higher(x) + " has a higher priority, and its jobs take the slots."
-		f.Next = st.unlessSlow() + "start more workers, or limit the jobs that have the higher priority, if these jobs must not wait."
+		f.Next = unlessSlow + "start more workers, or limit the jobs that have the higher priority."
+		f.runbook = busySlotsRunbook
 		f.cause = st.slotsOf(t.Task, h.Group)
 	case full:
 		st.noSlot(f, h, x.Slots)

@@ -273,6 +273,19 @@ func reads(line, words string) step {
 
 func advised(words string) step { return reads("rebase health", words) }
 
+// inRunbook requires that the runbook of one of the findings gives advice in words.
+func inRunbook(words string) step {
+	return step{run: func(s *shop) {
+		page := files(s.t, "docs/operations/runbooks.md")["runbooks.md"]
+		var sections []string
+		for _, f := range s.findings() {
+			heading := s.match(f.Next, `See the runbook “(.*)”`)
+			sections = append(sections, s.match(page, "## "+heading+"\n(.*?)\n## "))
+		}
+		require.Contains(s.t, strings.Join(sections, "\n"), words)
+	}}
+}
+
 // refused runs a command that the state of its job does not allow, and then the commands of its note.
 func refused(line, words string) step {
 	return step{claim: claim{"refusal", words}, run: func(s *shop) {
@@ -347,7 +360,7 @@ func comparesWorkers(kind, level string, runs int) step {
 	return step{run: func(s *shop) {
 		f := s.findings()[0]
 		require.Equal(s.t, []string{kind, level}, []string{f.Kind, f.Level})
-		require.Regexp(s.t, `^Compare the workers .*rebase show.* stop it\.`, f.Next)
+		inRunbook("Stop that worker, and do not pause the task").run(s)
 		s.command(f.Commands[0])
 		id := s.match(s.printed, `\n *(\d+) +\w+ +other `)
 		s.command("rebase show " + id)
