@@ -65,6 +65,9 @@ var elsewhere = map[claim]string{
 	{"scaling.md", "rebase adopt"}:  "cmd/rebase/internal/cli/cluster_test.go",
 	{"scaling.md", "colocation"}:    "cluster/citus_growth_test.go",
 
+	{"topics.md", "update rebase.subscriptions"}: "internal/test/docs/repository/docs_subscriptions_test.go",
+	{"topics.md", "send-invoice"}:                "internal/test/docs/repository/docs_subscriptions_test.go",
+
 	{"before-the-first-tag.md", "create index concurrently"}: "internal/schema/index_test.go",
 }
 
