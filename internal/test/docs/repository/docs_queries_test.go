@@ -6,6 +6,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -49,7 +51,8 @@ func newAutoscaler(t *testing.T) autoscaler {
 			c.ConnConfig.RuntimeParams[name] = value
 		}
 	})
-	return autoscaler{r, session, markedSQL(t, page, "demand")}
+	oneLine := strings.ReplaceAll(markedSQL(t, page, "demand"), "\n", " ") // YAML can join the lines
+	return autoscaler{r, session, oneLine}
 }
 
 func (a autoscaler) demand() int { return harness.Ask[int](a.session, a.query) }
@@ -104,6 +107,45 @@ func (a autoscaler) crashed(opts *rebase.EnqueueOptions) {
 }
 
 func inLane(lane string) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Lane: lane} }
+
+// The test measures one worker with a full pool, because all of them would take the connections of other tests.
+func TestTheAutoscalersMaximumLeavesConnectionsForTheApplication(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	page := documents(t)["docs/operations/autoscaling.md"]
+	blocks, _ := split("", page)
+	number := func(text, pattern string) int {
+		m := regexp.MustCompile(pattern).FindStringSubmatch(text)
+		require.NotNil(t, m, pattern)
+		n, err := strconv.Atoi(m[1])
+		require.NoError(t, err)
+		return n
+	}
+	maximum := number(blocks[0].text, `maxReplicaCount: (\d+)`)
+	target := number(blocks[0].text, `targetQueryValue: "(\d+)"`)
+	poolSize := number(page, "`MaxConns` of (\\d+)")
+
+	a := newAutoscaler(t)
+	a.EnqueueMany("plain", 1100, nil)
+	process := a.Another(func(c *pgxpool.Config) {
+		c.MaxConns = int32(poolSize)
+		c.ConnConfig.RuntimeParams["application_name"] = "scaled"
+	})
+	for range poolSize {
+		process.Begin(pgx.TxOptions{})
+	}
+	w := process.Worker(&rebase.WorkerOptions{Concurrency: target})
+	w.Register("plain", harness.Succeed, &rebase.TaskOptions{Rate: rebase.Rate{Jobs: 1, Per: time.Hour}})
+	process.Start(w)
+	a.Until(func() bool { return a.Count("status = 'succeeded'") == 1 }, "the first job ends")
+	each := number(page, `uses up to (\d+)`)
+	const sessionsSQL = `select count(*) from pg_stat_activity where datname = current_database() and application_name = 'scaled'`
+	a.Until(func() bool { return harness.Ask[int](a.Rig, sessionsSQL) == each }, "the worker has %d sessions", each)
+
+	require.Equal(t, number(page, `asks for (\d+) workers`), a.demand()/target)
+	require.Equal(t, number(page, `needs (\d+) connections`), maximum*each)
+	require.Less(t, 2*maximum*each, 75, "a deploy leaves a quarter of the default max_connections")
+}
 
 // Each case checks the states in which jobs only wait, and ends with work for a worker.
 func TestTheAutoscalersQueryIsAboveZeroOnlyWhileAWorkerIsNeeded(t *testing.T) {
