@@ -211,16 +211,95 @@ func TestAFailureNamesTheWaitOfEachJob(t *testing.T) {
 	require.Contains(t, b.failure(work), "pending, waits for its children (run those first)")
 }
 
-func twice(next rebase.Handler) rebase.Handler {
+func loseFirstSuccess(next rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
 		err := next(ctx, job)
-		_ = next(ctx, job) // its CompleteTx fails, as in a worker that has lost the job
+		if err == nil && job.Attempts == 1 {
+			return errors.New("the success was not recorded")
+		}
 		return err
 	}
 }
 
+func TestRecipeForASecondRunRevealsAnEffectOutsideTheSteps(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	tx := b.tx
+	for _, c := range []struct{ perStep, sleeps bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
+		var effects []string
+		worker := rebase.NewWorker(b.queue, &rebase.WorkerOptions{Middleware: []rebase.Middleware{loseFirstSuccess}})
+		Fulfil.Handle(worker, func(ctx context.Context, job *rebase.Job, _ string) error {
+			_, err := rebase.Step(ctx, job, "charge", func(context.Context) (any, error) {
+				effects = append(effects, "charge")
+				return nil, nil
+			})
+			if err == nil && c.sleeps {
+				err = job.Sleep(ctx, "cool-off", time.Hour)
+			}
+			if err == nil {
+				effects = append(effects, "mail")
+			}
+			return err
+		}, &rebase.TaskOptions{PerStep: c.perStep})
+		_, err := Fulfil.EnqueueTx(t.Context(), b.queue, tx, "ada@example.org", nil)
+		require.NoError(t, err)
+		if c.sleeps {
+			rebasetest.SkipWait(t, tx, rebasetest.WorkOne(t, tx, worker, Fulfil).Job)
+		}
+
+		first := rebasetest.WorkOne(t, tx, worker, Fulfil)
+		require.Equal(t, rebase.EventFailed, first.Outcome)
+		require.EqualError(t, first.Err, "the success was not recorded")
+		second := rebasetest.WorkJob(t, tx, worker, first.Job)
+		require.Equal(t, rebase.EventSucceeded, second.Outcome)
+
+		require.Equal(t, []string{"charge", "mail", "mail"}, effects, "%+v", c)
+	}
+}
+
+func twice(t testing.TB) rebase.Middleware {
+	return func(next rebase.Handler) rebase.Handler {
+		return func(ctx context.Context, job *rebase.Job) error {
+			if err := next(ctx, job); err != nil {
+				return err
+			}
+			err := next(ctx, job) // its CompleteTx fails, as in a worker that has lost the job
+			if err != nil && !errors.Is(err, rebase.ErrLeaseLost) {
+				t.Errorf("the second call stopped early: %v", err)
+			}
+			return nil
+		}
+	}
+}
+
+// complaints collects the errors that would fail a test.
+type complaints struct {
+	testing.TB
+	text string
+}
+
+func (c *complaints) Errorf(format string, args ...any) { c.text += fmt.Sprintf(format, args...) }
+
+func TestRecipeForCompleteTxDoesNotPassAHandlerWithSteps(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	for _, completes := range []bool{false, true} {
+		test := &complaints{TB: t}
+		worker := b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error {
+			_, err := rebase.Step(ctx, job, "charge", func(context.Context) (any, error) { return nil, nil })
+			if err != nil || !completes {
+				return err
+			}
+			return pgx.BeginFunc(ctx, b.tx, func(tx pgx.Tx) error { return job.CompleteTx(ctx, tx) })
+		}, &rebase.WorkerOptions{Middleware: []rebase.Middleware{twice(test)}})
+		b.mail("ada", nil)
+		rebasetest.WorkOne(t, b.tx, worker, sendMail)
+		require.Contains(t, test.text, "the second call stopped early", "completes: %v", completes)
+	}
+}
+
 // The recipe reveals each effect that is not in the transaction of CompleteTx.
-func TestRecipeForASecondRun(t *testing.T) {
+func TestRecipeForASecondRunWithCompleteTx(t *testing.T) {
 	t.Parallel()
 	for _, commits := range []bool{false, true} {
 		b := newEffects(t)
@@ -233,7 +312,7 @@ func TestRecipeForASecondRun(t *testing.T) {
 			return errors.Join(
 				pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return write(tx, "unsafe") }),
 				pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return errors.Join(write(tx, "safe"), job.CompleteTx(ctx, tx)) }))
-		}, &rebase.WorkerOptions{Middleware: []rebase.Middleware{twice}})
+		}, &rebase.WorkerOptions{Middleware: []rebase.Middleware{twice(t)}})
 		const effectsSQL = "select string_agg(what, ' ' order by what) from effects"
 		if !commits {
 			require.Equal(t, rebase.EventSucceeded, rebasetest.WorkOne(t, b.tx, worker, sendMail).Outcome)
