@@ -53,16 +53,17 @@ type reading struct {
 	at       time.Time
 }
 
-// Citus returns the cluster of the nodes of Citus. It does no I/O. The pool must lead to the coordinator, which is the
-// home node. table is the name of a table that is distributed by hash, for example "orders" or "shop.orders". Node
-// finds keys in its distribution column. Each node's queue gets the options. If they name another schema than "rebase",
-// the cluster's calls return a *rebase.SchemaError.
+// Citus returns a cluster with a queue on each node of Citus. It does no I/O.
 //
-// The pools of the other nodes have the configuration of this pool, with the host and port from pg_dist_node. If the
-// application reaches the nodes under other addresses, change them in the pool's BeforeConnect.
+// The pool must connect to the coordinator, which is the home node. table names a table that is distributed by hash,
+// such as "orders" or "shop.orders". Each node's queue gets opts. If they name a schema other than "rebase", the
+// cluster's calls return a *rebase.SchemaError.
 //
-// Each call of a node's queue that takes a transaction is atomic with the transaction's distributed rows, on whichever
-// nodes they are. That does not apply to the SQL functions, and to queues that you create with rebase.New.
+// The other nodes get pools with the same configuration, and with the host and port from pg_dist_node. To use other
+// addresses, change them in the pool's BeforeConnect.
+//
+// Enqueue through the Queue of a [Node]. Its calls in a transaction are atomic with your rows on any node. The SQL
+// functions and queues from rebase.New are not.
 func Citus(pool *pgxpool.Pool, table string, opts *rebase.Options) *Cluster {
 	if pool == nil {
 		panic("rebase: cluster.Citus: nil pool")

@@ -16,20 +16,7 @@
 //
 // [NewCluster] returns the same pages for each node of a cluster.
 //
-// # Limits
-//
-//   - Counts are capped at 5,000, which is shown as "5,000+". Only the latest 2,000 dead letters are grouped.
-//   - A page queries the database for at most 2 s, on one connection. It then names the parts that it could not load,
-//     or links to the rest of a search. "Try again" allows 20 s. No index serves the tabs "retrying" and "cancelled",
-//     or a search of ended jobs by lane or key.
-//   - The search field compares a job's id only with the keys of unfinished jobs. The job's page links to the slower
-//     search for other keys.
-//   - Lists load only the part of a payload that they show. With Redact, they load whole jobs, about 50 at a time.
-//   - An action takes at most 20 s. If you select ready, retrying or scheduled jobs, or search text with Redact, it
-//     usually stops after 1,000 jobs. If jobs remain, repeat it.
-//   - The preview of an action checks the first 5,000 selected jobs for effects on others.
-//   - The charts lag by about 15 s, and lack attempts that a crash or an operator ended.
-//   - Times are in UTC.
+// Times are in UTC, and counts stop at 5,000. The package's README lists the other limits.
 package dashboard
 
 import (
@@ -55,15 +42,13 @@ type Options struct {
 	// and so on. It returns "" for a user who may only read. The name is in the log line of each
 	// action and in the reason of a cancellation or a marked success. If nil, no user can act.
 	Operator func(*http.Request) string
-	// Redact removes the data that no user may see. It gets a copy of each job before the dashboard
-	// shows it, and can change it. The errors of a job are in LastError and in the Error of each entry
-	// of History, so remove them from both. For pages that show lanes without their jobs, Redact gets
-	// a job that has only a Task, and a Lane or a Sequence. Checkpoints and the values of steps and
-	// signals are not a part of a job, so no user sees them. If nil, operators see everything, and other
+	// Redact removes the data that no user may see from a copy of each job. If nil, operators see everything, and other
 	// users see no payloads, Meta, results, progress notes or errors.
 	//
-	// If the database rejects an action, the operator sees its message, which Redact does not get. The
-	// error of a trigger of yours can quote a value of the payload.
+	// Remove errors from both LastError and History. Some pages pass a job that has only a Task, and a Lane or a
+	// Sequence. With Redact, no user sees checkpoints or the values of steps and signals.
+	//
+	// Redact does not cover the database's error for a rejected action, in which your own trigger may quote a payload.
 	Redact func(*rebase.Job)
 	// Webhooks adds a page with the endpoints of webhooks and their latest deliveries. If nil, the
 	// page has only the deliveries, and exists only while a worker sends webhooks.

@@ -1,11 +1,8 @@
 // Package prom exports the metrics of a rebase queue to Prometheus. There are two collectors:
 //
-//   - [Metrics] counts the events of this process: jobs that were enqueued, claimed, succeeded and so
-//     on. It also measures how long handlers run and how long jobs wait. Each process has its own
-//     values. Add them up.
-//   - [Collector] reads the state of the queue from the database during a scrape: ready jobs, the age
-//     of the oldest one, dead letters, and the verdict of the dashboard. Every process reports the same
-//     values. Use their maximum.
+//   - [Metrics] counts and times the jobs of this process. Add up the values of all processes.
+//   - [Collector] reads the state of the whole queue from the database, such as its backlog and its health. Every
+//     process reports the same values, so use their maximum.
 //
 // A service registers both:
 //
@@ -14,11 +11,9 @@
 //	worker := rebase.NewWorker(queue, &rebase.WorkerOptions{Middleware: []rebase.Middleware{metrics.Middleware}})
 //	prometheus.MustRegister(metrics, prom.NewCollector(queue, nil))
 //
-// The only label is the task, apart from the label le of histograms, and the kind and level of findings.
-// Workers, lanes, sequences and ids are not labels, so the number of series does not grow with the number of
-// processes or jobs.
+// The number of series grows with your tasks, and not with workers, lanes or jobs. For a cluster, register a
+// [ClusterCollector] instead of the Collector.
 //
-// For a cluster, register a [ClusterCollector] instead of the Collector. It adds the label node.
-//
-// The package's directory also contains dashboard.json for Grafana and alerts.yml for Prometheus.
+// The README lists the metrics and their labels. The package's directory also contains dashboard.json for Grafana and
+// alerts.yml for Prometheus.
 package prom

@@ -133,11 +133,8 @@ func (m *Metrics) begin(task, node string) []string {
 	return labels
 }
 
-// Middleware measures the duration of handlers. Add it as the first element of rebase.WorkerOptions.Middleware, so that
-// the duration includes the other middleware.
-//
-// It also measures how long jobs wait until they are claimed. A job that was claimed ahead may wait in the worker for
-// up to another second. And it counts the handlers that return RateLimited.
+// Middleware measures how long jobs wait and how long handlers run, and counts the handlers that return RateLimited.
+// Add it as the first element of rebase.WorkerOptions.Middleware, so that the duration includes the other middleware.
 func (m *Metrics) Middleware(next rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
 		labels := m.begin(job.Task, bridge.NodeOf(job))

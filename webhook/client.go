@@ -66,14 +66,11 @@ type ClientOptions struct {
 	Logger *slog.Logger
 }
 
-// NewClient returns a client for deliveries. The client connects only to public addresses, over http or https. It uses
-// no proxy, requests no compression and uses HTTP/1.1. It does not follow redirects: it returns the 3xx response,
-// without its Location. It reads at most 64 KiB of headers and 64 KiB of body. A longer body ends there without an
-// error. Share one client between all deliveries, and call CloseIdleConnections when you no longer need it.
+// NewClient returns an HTTP client for untrusted URLs. It connects only to public addresses, uses no proxy and follows
+// no redirects. It reads at most 64 KiB of headers and 64 KiB of body. A longer body is cut without an error.
 //
-// The client returns the errors of net/http, which contain the URL. Pass them to [Outcome] before you log them. If an
-// endpoint sends bytes after its response, net/http writes the first of them, quoted, to the standard logger. This
-// message cannot be switched off.
+// Share one client between all deliveries, and call CloseIdleConnections when you no longer need it. Its errors contain
+// the URL, which may be secret, so pass them to [Outcome] before you log them.
 func NewClient(opts *ClientOptions) *http.Client {
 	o := ClientOptions{}
 	if opts != nil {

@@ -12,15 +12,16 @@ import (
 	"github.com/rebasejobs/rebase/webhook/internal/syntax"
 )
 
-// Publish sends the delivery to every enabled endpoint whose Events match delivery.Event. Like [Dispatcher.SendAll], it
-// enqueues all deliveries with one statement in the transaction tx or, if tx is nil, in its own. Each endpoint gets a
-// delivery with an ID of its own. The Key applies to each endpoint separately. The results are in the order in which
-// the store lists the endpoints. If no endpoint matches, Publish returns no results and no error.
+// Publish sends the delivery to every enabled endpoint whose Events match delivery.Event:
 //
-// delivery.Endpoint must be "". Event must have 1 to 255 bytes, and no control character, no asterisk, and no white
-// space at its beginning or end. If the delivery is invalid, Publish sends nothing and returns a *rebase.PayloadError,
-// and the transaction stays usable. The store must be a [Lister]. If it is not, Publish returns an error before it
-// sends any SQL.
+//	_, err = dispatcher.Publish(ctx, tx, webhook.Delivery{Event: "order.paid", Body: body})
+//
+// If tx is nil, Publish uses its own transaction. Each endpoint gets a delivery with its own ID, and the Key applies to
+// each endpoint separately. The results are in the store's order. It is not an error if no endpoint matches.
+//
+// delivery.Endpoint must be "". Event must have 1 to 255 bytes, without control characters, asterisks or surrounding
+// white space. Publish returns a *rebase.PayloadError for an invalid delivery, and an error if the store is not a
+// [Lister]. In both cases, it sends nothing, and the transaction stays usable.
 func (d *Dispatcher) Publish(ctx context.Context, tx pgx.Tx, delivery Delivery) ([]Sent, error) {
 	store, ok := d.store.(Lister)
 	if !ok {

@@ -86,11 +86,12 @@ func FromContext(ctx context.Context) (Verified, bool) {
 	return got, ok
 }
 
-// Middleware returns a handler that passes only verified deliveries to next. next can read the body as usual, and can
-// get the [Verified] from the request's context with [FromContext]. Other requests get the status 401 (no signature
-// matches, or the timestamp is too old or too new), 413 (the body is too large) or 400 (headers are missing or
-// malformed, or the body cannot be read). The response contains only the text of the status. Middleware panics if the
-// Verifier has no usable secret.
+// Middleware returns a handler that passes only verified deliveries to next, which can read the body as usual or call
+// [FromContext]. It panics if the Verifier has no usable secret. Other requests get only a status and its text:
+//
+//   - 400 if headers are missing or malformed, or the body cannot be read
+//   - 401 if no signature matches, or the timestamp is too old or too new
+//   - 413 if the body is too large
 func (v *Verifier) Middleware(next http.Handler) http.Handler {
 	if err := v.checkSecrets(); err != nil {
 		panic(err)
