@@ -18,7 +18,8 @@ import (
 // errNotRunning is the result before and after Run.
 var errNotRunning = errors.New("rebase: worker is not running")
 
-// Live returns nil while the worker's loops continue, even if the database cannot be reached.
+// Live returns an error if the worker is not running, or if its own loop hangs. An unreachable database is not an
+// error.
 func (w *Worker) Live() error {
 	r := w.current()
 	if r == nil {
@@ -31,9 +32,9 @@ func (w *Worker) Live() error {
 	return nil
 }
 
-// Ready returns nil while the worker can take jobs and finish them, even if all its slots are busy. It returns an error
-// if the worker is not running or is shutting down, if the database cannot be reached or rejects the worker's
-// statements, and if its handlers hang: as many handlers as there are slots are still running after their timeouts.
+// Ready returns nil while the worker can take jobs and finish them, however busy it is. It returns an error if Live
+// does, during a shutdown, and if the database cannot be reached or rejects the worker's statements. It also returns an
+// error if at least Concurrency handlers are still running after their timeouts.
 func (w *Worker) Ready(ctx context.Context) error {
 	r := w.current()
 	if r == nil {
