@@ -16,23 +16,22 @@ import (
 // A Topic combines the name of an event with the type of its payload. Publishing inserts one job for each task that
 // subscribes.
 
-// Failed returns the topic of the task's dead letters: "failed:" and the task's name. When a job fails permanently,
-// each subscribed task gets a job with the same payload, lane and Meta. Its IdempotencyKey contains the topic, the id
-// of the failed job and the number of its runs, for example "failed:charge:17:3". The transaction that records the
-// failure also creates these jobs, so none is lost. During a rolling deploy, workers of a version without topics record
-// failures without creating such jobs.
+// Failed returns the topic of the task's dead letters, whose name is "failed:" and the task's name.
 //
-// [Job].Source is the id of the failed job, which retention keeps until the subscribers have succeeded. The job of a
-// subscriber can also fail and be published. Such a chain ends after ten events, with a log message.
+//	Checkout.Failed().Subscribe(worker, Release)
+//
+// When a job fails permanently, each subscribed task gets a job with the same payload, Lane and Meta, and with the id
+// of the failed job in [Job].Source. These jobs are created in the transaction that records the failure, so no crash
+// can lose them. See docs/reference/dependencies.md for the rare cases.
 func (t Task[T]) Failed() Topic[T] { return Topic[T](insert.FailedTopic + string(t)) }
 
-// Cancelled returns the topic of the task's cancellations: "cancelled:" and the task's name. The transaction that
-// cancels a job also creates a job for each subscribed task, as described at [Task.Failed]. This applies to every way
-// of cancelling, including SQL, After and a handler's ErrCancelled. Delete publishes nothing.
+// Cancelled returns the topic of the task's cancellations, whose name is "cancelled:" and the task's name. It works
+// like [Task.Failed]. Every cancellation is published, including those by SQL, After and ErrCancelled. Delete publishes
+// nothing.
 //
 // The subscriber can read the steps of the cancelled job with [StoredStep] and [Job].Source. The cancelled handler may
-// still be inside a [Step], whose value is then not stored, so undo an effect by its idempotency key. A Retry of the
-// cancelled job skips its stored steps, even if they were undone, so its last step must check your own data.
+// still be running, and a Retry skips its stored steps even if you have undone them. docs/guides/topics.md shows how to
+// clean up safely.
 func (t Task[T]) Cancelled() Topic[T] { return Topic[T](insert.CancelledTopic + string(t)) }
 
 func isCancelledTopic(topic string) bool {
@@ -56,20 +55,14 @@ func checkedName(topic string) string {
 type Topic[T any] string
 
 // PublishTx creates a job for each subscribed task, with one statement in the caller's transaction, and returns the
-// number of jobs. If no task subscribes to the topic, it returns 0 and no error.
+// number of jobs. Without subscribers, it returns 0 and no error.
 //
-// The options apply to each job. With an IdempotencyKey, there is one unfinished job for each subscribed task, and a
-// further event of the topic with the key creates no second one. The IdempotencyKey of these jobs is the topic, a colon
-// and the event's key, so the topic "a" with the key "b:c" collides with the topic "a:b" with the key "c". An event
-// cannot have the options Replace, Debounce, UniqueFor, Children and Parent.
+// The options apply to each job. An IdempotencyKey allows one unfinished job for each topic and subscriber. With a
+// Sequence, each subscriber receives its events in order, even those of different topics, and a subscriber that fails
+// does not stop the others. Replace, Debounce, UniqueFor, Children and Parent are not allowed.
 //
-// With a Sequence, each subscribed task receives the events of that sequence in order, also those of different topics.
-// The Sequence of its jobs is the task's name, a colon and the event's Sequence, so a subscriber that fails stops no
-// other. With AnyOutcome, a subscriber also receives the event if an earlier one has become a dead letter.
-//
-// In REPEATABLE READ and SERIALIZABLE, only the subscriptions in the transaction's snapshot get a job.
-//
-// If the event cannot be stored, PublishTx returns a *PayloadError, and the transaction remains usable.
+// If the event is invalid, PublishTx returns a *PayloadError, and the transaction remains usable. See
+// docs/reference/dependencies.md for the rare cases.
 func (t Topic[T]) PublishTx(ctx context.Context, q *Queue, tx pgx.Tx, payload T, opts *EnqueueOptions) (int, error) {
 	return q.publish(ctx, tx, string(t), payload, opts)
 }

@@ -30,22 +30,13 @@ const (
 	pollLimit = 10 * time.Second
 )
 
-// Wait waits until the job has ended, and returns it. The job may have failed: check its Status. If ctx ends first,
-// Wait returns the cause, and the job continues. It returns ErrNotFound if the job does not exist.
+// Wait blocks until the job has ended, and returns it. The job may have failed, so check its Status. Wait returns
+// ErrNotFound if the job does not exist. If ctx ends first, it returns the cause, and the job continues. An outage of
+// the database does not end the wait.
 //
-// If a worker of this process ends the job, Wait returns immediately. Otherwise it polls every 20 to 80 ms, with one
-// statement for all calls of the Queue. If the database cannot be reached, Wait continues until ctx ends.
-//
-// If an enqueue with Replace or Debounce finds a running job, it returns the id of that job. Wait then returns the run
-// with the old payload, and not the job that follows it.
-//
-// In a handler, Wait returns an error for a job of the handler's own task, because such jobs could occupy all slots and
-// wait for each other. It also returns an error for a job that waits for such a job through its Children, at any depth,
-// for example for the parent of the handler's job, and for a job that waits for other jobs by Sequence or After,
-// because the handler's job may be among them. These rules do not apply to a queue in another schema.
-//
-// A handler keeps its slot while it waits. If all slots of a worker wait, only other processes can run the awaited
-// jobs, and the worker logs a warning. A job with Children waits without a slot.
+// In a handler, prefer Children or [Job.AwaitChildren], because a blocked handler counts towards the worker's
+// Concurrency. Wait returns an error if a handler waits for a job of its own task, or for a job that may depend on one.
+// docs/reference/dependencies.md has the exact rules.
 func (q *Queue) Wait(ctx context.Context, id int64) (*Job, error) {
 	ended, forget := q.waiters.add(id)
 	defer forget()

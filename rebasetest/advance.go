@@ -16,21 +16,14 @@ import (
 // of a worker's claims. TestEachStoredTimeMovesOrStays lists the columns. In the statements, $1 is the time that
 // passes, and $2 are the locked jobs.
 
-// Advance lets the time d pass for all jobs that db sees. db is the test's transaction, or the pool of a database that
-// the test has to itself. If the queue has another schema than "rebase", pass the result of [In]. In a cluster, call
-// Advance for each node. If d is negative or longer than ten years, Advance fails the test.
+// Advance lets the time d pass for all jobs that db sees. It shortens delays, backoffs and other waits that have
+// already begun, so call it when the job is pending. It runs no job, fires no schedule, and does not change time.Now.
+// docs/reference/testing.md lists all that it changes.
 //
-// The time passes for delays, backoffs, snoozes, Sleep, the timeout of Await, the next try of a Try, Debounce,
-// UniqueFor, rates and RateLimited. Job.CreatedAt moves back by d. Jobs become due in the order of their times, and
-// jobs that wait for other jobs keep waiting. Schedules, retention, time.Now, and the leases and timeouts of running
-// jobs follow the real clock.
+// db is the test's transaction, or the pool of a database that the test has to itself. Its role must be allowed to
+// change all tables of the queue. If the queue's schema is not "rebase", pass the result of [In].
 //
-// Advance runs no job. Call [WorkOne] or Worker.RunOnce, or let a running worker start the jobs. That worker is
-// notified; if it has PollOnly, call Queue.Wake. A wait that begins later has its full length, so call Advance only
-// when the job is pending again.
-//
-// The role must be allowed to change all tables of the schema. A transaction keeps the committed jobs and keys locked
-// until it ends.
+// If d is negative or longer than ten years, Advance fails the test.
 func Advance(t TB, db interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, d time.Duration) {

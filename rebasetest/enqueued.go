@@ -45,9 +45,8 @@ func Payloads[T any](t TB, tx pgx.Tx, task rebase.Task[T]) []T {
 	return payloads
 }
 
-// RequireEnqueued returns the task's first job for whose payload all match functions return true.
-// It returns a job that has ended only if no unfinished job matches. If no job matches, it fails the
-// test and lists the enqueued jobs.
+// RequireEnqueued returns the task's first job whose payload satisfies all match functions. It returns a job that has
+// ended only if no unfinished job matches. If no job matches, it fails the test and lists the enqueued jobs.
 func RequireEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(payload T) bool) *rebase.Job {
 	t.Helper()
 	db := own(tx)
@@ -68,11 +67,9 @@ func RequireEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(
 	return nil
 }
 
-// RequireNotEnqueued fails the test if the task has a job for whose payload all match functions
-// return true. Without match functions, it fails if the task has any job. Jobs that have ended also count.
-//
-// Without [In], it reads the schema "rebase". It logs a warning if that queue has never been used, and the database has
-// another.
+// RequireNotEnqueued fails the test if the task has a job whose payload satisfies all match functions. Without match
+// functions, it fails if the task has any job. Jobs that have ended also count. If the queue's schema is not "rebase",
+// pass the result of [In].
 func RequireNotEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...func(payload T) bool) {
 	t.Helper()
 	db := own(tx)

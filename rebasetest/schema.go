@@ -12,13 +12,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// In returns the transaction for the functions of this package, if the queue has another schema than "rebase". The
-// functions that take a worker do not need it. The result is still tx, and does not change your own statements.
+// In wraps tx so that this package finds a queue whose schema is not "rebase". The functions that take a worker do not
+// need it. Your own statements in the transaction are not affected.
 //
 //	tx = rebasetest.In(queue, tx)
 //	rebasetest.RequireEnqueued(t, tx, SendWelcome)
 //
-// If tx is nil, the result serves only [Advance], which then uses the queue's pool.
+// If tx is nil, the result works only with [Advance], which then uses the queue's pool.
 func In(queue *rebase.Queue, tx pgx.Tx) pgx.Tx {
 	pool, _ := bridge.Queue(queue)
 	return inQueue{tx, pool}
