@@ -46,28 +46,18 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 	return l, from, now, nil
 }
 
-// Redrive makes dead letters pending again, as Retry does with a single job, and returns their number. An empty filter
-// selects all dead letters, unlike in CancelAll; so does a filter whose IDs are nil. Redrive takes the oldest ones, at
-// most limit or f.Limit, whichever is smaller. A limit that is zero or negative does not apply.
+// Redrive retries the dead letters that the filter selects, and returns their number; see [Queue.Retry]. An empty
+// filter selects all dead letters, and so does Filter{IDs: nil}. With StatusCancelled, Redrive takes cancelled jobs
+// instead. A Status other than failed or cancelled is a *PayloadError.
 //
-// If the filter's Status is StatusCancelled, Redrive takes cancelled jobs instead. Any Status other than these two is a
-// *PayloadError.
+// Redrive begins with the oldest jobs, and takes at most limit or f.Limit, whichever is smaller. A limit that is zero
+// or negative does not apply.
 //
-// Parents follow the other jobs, so that they wait for their children again. Cancelled jobs with Sequence or After, and
-// dead letters that have left their sequences, come last, in the order of their ids. A limit takes the first jobs of
-// this order.
+// If several selected jobs have one idempotency key, Redrive takes only the oldest. Call it again when that job has
+// ended. It does not check whether a newer job with the key has succeeded.
 //
-// Of the selected jobs with one idempotency key, a call takes only the job with the smallest id. The others stay, and
-// so do the selected jobs that would wait for them. Call Redrive again when that job has ended. If jobs have keys, the
-// database searches the whole selection for older ones, even with a limit. If that takes more than half of the time
-// until the deadline of ctx, Redrive logs a warning, and takes the jobs of a key in the order in which they ended. It
-// does not check whether a newer job with the key has succeeded.
-//
-// Redrive takes only jobs that had ended before it began, and each of them once. It skips a job if an unfinished job
-// has its idempotency key, or if another transaction keeps the row or the key locked; see CancelAll. If the database
-// rejects the change of a job, the others are still redriven, and the error names the job. A locked or rejected job
-// also holds back the selected jobs that would wait for it. Redrive logs a warning with the reason for each of the
-// first 100 jobs that it leaves. If ctx ends, committed changes remain.
+// Redrive skips a job, and logs a warning, if the job stays locked or an unfinished job has its key. After an error,
+// committed changes remain. See docs/reference/job-operations.md for the exact order and the skipped jobs.
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
 	f.Status = cmp.Or(f.Status, StatusFailed)
 	if f.Status != StatusFailed && f.Status != StatusCancelled {
@@ -97,25 +87,17 @@ func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err er
 	return bulk.Redrive(q.bulk(limit, q.Wake), q.reopen(access, listing.Locked)).Run(ctx, l, from)
 }
 
-// CancelAll cancels the unfinished jobs that the filter selects, as Cancel does with a single job, and returns their
-// number. It cancels at most f.Limit jobs, or all of them if f.Limit is zero. Count returns a preview. An empty filter
-// is a *PayloadError.
+// CancelAll cancels the unfinished jobs that the filter selects, and returns their number; see [Queue.Cancel]. It
+// cancels at most f.Limit jobs, or all of them if f.Limit is zero. An empty filter is a *PayloadError. [Queue.Count]
+// returns a preview.
 //
-// The filter applies to the fields that a job has after all enqueues with Replace. If such an enqueue waits for a
-// running job, CancelAll cancels both, provided that the filter selects the enqueue's Lane and Meta. A filter by
-// status, error, payload, family, sequence or wait, or by ids alone, selects only the running job, unless it also has
-// an IdempotencyKey.
+//	n, err := queue.CancelAll(ctx, rebase.Filter{Task: "send-receipt", Lane: "customer-7"}, "sent twice")
 //
-// CancelAll ends each job before the jobs that it waits for, so it releases none of the selected jobs: a sequence ends
-// from its last job, and a parent ends before its children. Such jobs follow all others, and change only after
-// CancelAll has listed all jobs. A Limit takes the first jobs of this order. Among the jobs that it takes, running
-// ones end last, so that their slots start no other. The exception is a running parent, which must precede its
-// children: its slot can start one selected job for each 500.
+// CancelAll takes only jobs that existed when it began. It commits in batches, which remain committed if ctx ends. It
+// skips jobs that stay locked, and logs a warning. If the database rejects the change of a job, CancelAll continues,
+// and the error names the job.
 //
-// CancelAll takes only jobs that existed when it began. It returns to jobs that another transaction has locked, and
-// logs a warning if some stay locked for a second. If the database rejects the change of a job, CancelAll continues,
-// and the error names the job. In both cases, the jobs that such a job waits for also stay. Each commit covers at most
-// 500 jobs. If ctx ends, committed changes remain.
+// See docs/reference/job-operations.md for the order of the cancellations, and for jobs with Replace or Debounce.
 func (q *Queue) CancelAll(ctx context.Context, f Filter, reason string) (int, error) {
 	l, from, _, err := q.selected(ctx, "cancel", f, StatusPending, StatusRunning)
 	if err != nil {
@@ -137,11 +119,9 @@ func (q *Queue) DeleteAll(ctx context.Context, f Filter) (int, error) {
 	return bulk.Delete(q.bulk(f.Limit, q.ended)).Run(ctx, l, from)
 }
 
-// RunNow makes the pending jobs that the filter selects due immediately, even if they wait for their Children, and
-// wakes the workers. It does not start a job that is parked for Sequence or After. It returns the number of jobs that
-// it has made due. A later enqueue with Debounce postpones a job again if it has not started. After Restart, a job
-// still waits for its old attempt.
-// In other respects, RunNow works like CancelAll.
+// RunNow makes the pending jobs that the filter selects due immediately, and returns the number that it has changed. A
+// parent stops waiting for its Children, but a job that waits for its Sequence or After keeps waiting. Filters, limits
+// and errors work as in [Queue.CancelAll].
 func (q *Queue) RunNow(ctx context.Context, f Filter) (int, error) {
 	l, from, now, err := q.selected(ctx, "run now", f, StatusPending)
 	if err != nil {
