@@ -91,10 +91,15 @@ func files(t *testing.T, patterns string) map[string]string {
 		for _, name := range names {
 			raw, err := os.ReadFile(name)
 			require.NoError(t, err)
-			if !strings.HasSuffix(name, "_test.go") {
-				require.NotContains(t, texts, filepath.Base(name), "two sources have one name")
-				texts[filepath.Base(name)] = string(raw)
+			if strings.HasSuffix(name, "_test.go") {
+				continue
 			}
+			key := filepath.Base(name)
+			if texts[key] != "" && filepath.Base(filepath.Dir(name)) == "reference" { // it has the name of its guide
+				key = "reference/" + key
+			}
+			require.NotContains(t, texts, key, "two sources have one name")
+			texts[key] = string(raw)
 		}
 	}
 	return texts
