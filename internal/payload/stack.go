@@ -7,7 +7,6 @@ package payload
 import (
 	"path"
 	"reflect"
-	"regexp"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -60,13 +59,23 @@ func shortStack(stack string) string {
 	for start+2 < len(frames) && frames[start+1].inQueue() && frames[start+2].unwinds() {
 		start += 2
 	}
-	return callDetails.ReplaceAllString(stack[frames[start].end:], "")
+	var short strings.Builder
+	for line := range strings.Lines(stack[frames[start].end:]) {
+		short.WriteString(withoutDetails(line) + "\n")
+	}
+	return short.String()
 }
 
-var (
-	callLines   = regexp.MustCompile(`(?m)^(\S+)\([^()\n]*\)\n\t(.*:\d+).*\n`)
-	callDetails = regexp.MustCompile(`(?m)(\([^()\n]*\)| \+0x[0-9a-f]+| in goroutine \d+)$`)
-)
+// withoutDetails returns a line of a stack without its arguments, its offset or the number of its goroutine.
+func withoutDetails(line string) string {
+	line = strings.TrimSuffix(line, "\n")
+	if i := strings.LastIndex(line, "("); i >= 0 && strings.HasSuffix(line, ")") {
+		return line[:i]
+	}
+	line, _, _ = strings.Cut(line, " +0x")
+	line, _, _ = strings.Cut(line, " in goroutine ")
+	return line
+}
 
 // A frame is a call in the text of a stack.
 type frame struct {
@@ -75,9 +84,16 @@ type frame struct {
 	end      int    // the position of the next frame in the text
 }
 
+// framesOf returns the calls of a stack. Each has a line with its arguments, and an indented one with its file.
 func framesOf(stack string) (frames []frame) {
-	for _, m := range callLines.FindAllStringSubmatchIndex(stack, -1) {
-		frames = append(frames, frame{function: stack[m[2]:m[3]], file: stack[m[4]:m[5]], end: m[1]})
+	previous, end := "", 0
+	for line := range strings.Lines(stack) {
+		end += len(line)
+		file, indented := strings.CutPrefix(line, "\t")
+		if indented && strings.Contains(file, ":") && strings.HasSuffix(previous, ")\n") {
+			frames = append(frames, frame{function: withoutDetails(previous), file: withoutDetails(file), end: end})
+		}
+		previous = line
 	}
 	return frames
 }
