@@ -178,3 +178,17 @@ func TestJobsOfAnotherTaskRunAlongsideTwoSilentEndpoints(t *testing.T) {
 	db.Until(func() bool { return db.Count(`status = 'succeeded'`) == 200 }, "the mails are sent")
 	db.Until(func() bool { return harness.Ask[int](db, `select count(*) from rebase.limits`) > 0 }, "an endpoint is paused")
 }
+
+// The worker has free slots, but the silent endpoint uses up the limit that all endpoints share.
+func TestASilentEndpointIsPausedIfAnOperatorHasLimitedTheDeliveries(t *testing.T) {
+	t.Parallel()
+	for _, limits := range []rebase.Limits{{Slots: 3}, {Rate: rebase.Rate{Jobs: 20, Per: time.Hour, Burst: 20}}} {
+		r := newRig(t)
+		limits.Task = webhook.Task
+		require.NoError(t, r.q.SetLimits(t.Context(), limits))
+		d := r.scripted(func(string) int { return 0 }, "shop.test")
+		r.sendMany(d, "shop.test", 12)
+		r.once(d)
+		require.Equal(t, 1, harness.Ask[int](harness.NewRigOn(t, r.pool), `select count(held_until) from rebase.limits`), "%+v", limits)
+	}
+}
