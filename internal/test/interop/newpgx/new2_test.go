@@ -27,10 +27,9 @@ import (
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-const (
-	mail   rebase.Task[int] = "mail"
-	advice                  = "create the pool with pgxpool.New or NewWithConfig"
-)
+const mail rebase.Task[int] = "mail"
+
+const advice = "create the pool with pgxpool.New or NewWithConfig"
 
 // newRigs returns a rig on a pool of New2, and an ordinary one on the same database.
 func newRigs(t *testing.T) (r, ordinary *harness.Rig) {
