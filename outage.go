@@ -38,6 +38,16 @@ func (r *run) mayBeOutage(a *dispatch.Attempt, err error) bool {
 	return err == dispatch.ErrNotCommitted || r.outages.MayBeCut(err)
 }
 
+// awaitCut reports whether the worker's own connection has broken during the attempt. That session may be the last that
+// a crashing server ends, so awaitCut first waits for a heartbeat.
+func (r *run) awaitCut(ctx context.Context, a *dispatch.Attempt) bool {
+	if !a.WasCut() && r.tx == nil {
+		r.recorder.Renew.Now()
+		loop.Sleep(r.dispatcher.FailureDelay, ctx.Done())
+	}
+	return a.WasCut()
+}
+
 // repeatsWrite reports whether the write of a finished step is repeated after err. The handler does not get that error,
 // so it logs the cause.
 func (r *run) repeatsWrite(err error) bool {

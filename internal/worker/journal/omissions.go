@@ -3,12 +3,16 @@ package journal
 import (
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
@@ -21,6 +25,8 @@ import (
 type omissions struct {
 	mu    sync.Mutex
 	calls []omission
+
+	shown atomic.Bool
 }
 
 type omission struct {
@@ -83,20 +89,40 @@ func (s *Journal) omitIfOutage(ctx context.Context, key details.Key, err error) 
 	return err
 }
 
+// omitIfUndone examines the error of a transaction in which the step's function has run. That function may itself have
+// made the transaction read-only or ended it. The driver also closes the connection if the function's own deadline
+// interrupts a query, so a connection that was already closed proves nothing.
+func (s *Journal) omitIfUndone(ctx context.Context, key details.Key, err error) {
+	if pg.SQLState(err) == "25006" || errors.Is(err, pgx.ErrTxClosed) || ctx.Err() != nil {
+		return
+	}
+	_, fromNetwork := errors.AsType[*net.OpError](err)
+	unusable := pgconn.SafeToRetry(err) && !fromNetwork // closed, or busy with rows that the function has left open
+	if !unusable || s.config.WasCut(ctx) {
+		_ = s.omitIfOutage(ctx, key, err) // it returns err
+	}
+}
+
 // omitIfCut examines the error of a step's function. It is the function's own, unless an outage has ended the step's
-// transaction. The driver also closes a connection if the function's own deadline interrupts a query.
+// transaction.
 func (s *Journal) omitIfCut(ctx context.Context, key details.Key, tx pgx.Tx, err error) {
-	if conn := tx.Conn(); conn == nil || !conn.IsClosed() || ctx.Err() != nil {
+	if conn := tx.Conn(); conn == nil || !conn.IsClosed() {
 		return
 	}
 	loop.Guarded(func() {
 		defer func() { _ = recover() }() // in a method of the user's error
 		own := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || s.config.Errors.IsPermanent(err)
 		if !own && s.config.Errors.IsCut(err) {
-			s.omit(ctx, key, err)
+			s.omitIfUndone(ctx, key, err)
 		}
 	})
 }
+
+// ShowOmission records that Middleware gets the result of Omission instead of the handler's nil.
+func (s *Journal) ShowOmission() { s.omissions.shown.Store(true) }
+
+// OmissionShown reports whether ShowOmission was called. s may be nil.
+func (s *Journal) OmissionShown() bool { return s != nil && s.omissions.shown.Load() }
 
 // Omission returns the error that replaces the handler's nil, or nil if the job may succeed. s may be nil.
 func (s *Journal) Omission() error {

@@ -156,6 +156,13 @@ func TestAJobDoesNotSucceedWithoutACallThatAShortOutageHasUndone(t *testing.T) {
 	})
 }
 
+// timeOut interrupts a query, after which the driver closes the connection.
+func timeOut(ctx context.Context, tx pgx.Tx) error {
+	ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+	defer cancel()
+	return second(tx.Exec(ctx, `select pg_sleep(60)`))
+}
+
 func TestAJobSucceedsIfOnlyItsOwnErrorsAreIgnored(t *testing.T) {
 	t.Parallel()
 	shutDown := interruptions["a shutdown"]
@@ -172,11 +179,19 @@ func TestAJobSucceedsIfOnlyItsOwnErrorsAreIgnored(t *testing.T) {
 			_ = d.do(late, job, "mail", nil)
 		},
 		"a deadline that closes the step's connection": func(_ *deploy, ctx context.Context, job *rebase.Job) {
-			_ = effect(ctx, job, "report", func(tx pgx.Tx) error {
-				ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
-				defer cancel()
-				return second(tx.Exec(ctx, `select pg_sleep(60)`))
-			})
+			_ = effect(ctx, job, "report", func(tx pgx.Tx) error { return timeOut(ctx, tx) })
+		},
+		"an ignored deadline that has closed that connection": func(_ *deploy, ctx context.Context, job *rebase.Job) {
+			_ = effect(ctx, job, "report", func(tx pgx.Tx) error { timeOut(ctx, tx); return nil })
+		},
+		"a statement after that deadline": func(_ *deploy, ctx context.Context, job *rebase.Job) {
+			_ = effect(ctx, job, "report", func(tx pgx.Tx) error { timeOut(ctx, tx); return second(tx.Exec(ctx, `select 1`)) })
+		},
+		"a transaction that the step has made read-only": func(_ *deploy, ctx context.Context, job *rebase.Job) {
+			_ = effect(ctx, job, "report", func(tx pgx.Tx) error { return second(tx.Exec(ctx, `set transaction read only`)) })
+		},
+		"rows that the step has left open": func(_ *deploy, ctx context.Context, job *rebase.Job) {
+			_ = effect(ctx, job, "report", func(tx pgx.Tx) error { return second(tx.Query(ctx, `select 1`)) })
 		},
 		"Permanent": func(d *deploy, ctx context.Context, job *rebase.Job) {
 			_ = d.do(ctx, job, "mail", func(context.Context) error { shutDown(d, ctx); return rebase.Permanent(nil) })
@@ -222,7 +237,7 @@ func TestMiddlewareGetsErrShutdownIfAStepIsLeftToAnotherWorker(t *testing.T) {
 			d.middleware = []rebase.Middleware{func(next rebase.Handler) rebase.Handler {
 				return func(ctx context.Context, job *rebase.Job) error {
 					got = next(ctx, job)
-					return nil // changes nothing
+					return rebase.Permanent(got) // changes nothing
 				}
 			}}
 			d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
