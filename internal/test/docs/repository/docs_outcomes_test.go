@@ -23,7 +23,7 @@ func countFailures(next rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
 		err := next(ctx, job)
 		_, permanent := errors.AsType[*rebase.PermanentError](err)
-		_, snoozed := errors.AsType[*rebase.SnoozeError](err) // also Sleep, Await, AwaitChildren, and Try between tries
+		_, snoozed := errors.AsType[*rebase.SnoozeError](err) // also matches a workflow that must wait
 		_, limited := errors.AsType[*rebase.RateLimitedError](err)
 		switch {
 		case permanent, context.Cause(ctx) == rebase.ErrTimeout:
