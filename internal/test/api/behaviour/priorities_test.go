@@ -157,7 +157,10 @@ func TestEachOfSeveralWorkersStartsHigherPrioritiesFirst(t *testing.T) {
 	jobs = append(jobs, log.take(t, 300-workers)...)
 	byWorker := map[string][]*rebase.Job{}
 	for _, j := range jobs {
-		byWorker[j.LockedBy] = append(byWorker[j.LockedBy], j)
+		// A worker that stalls gives back its prefetched jobs. The others have rightly started lower priorities meanwhile.
+		if givenBack := j.Runs > 1; !givenBack {
+			byWorker[j.LockedBy] = append(byWorker[j.LockedBy], j)
+		}
 	}
 	require.Len(t, byWorker, workers)
 	priority := func(j *rebase.Job) int { return tasks[j.Task].Priority + tasks[j.Task].LanePriorities[j.Lane] }
