@@ -60,8 +60,10 @@ func TestPagesDoNotLoadThePayloadsOfABacklog(t *testing.T) {
 		{s, "schedules", 5000},
 		{s, "schedule?schedule=s99", 3000},
 		{redacted, "jobs?status=pending&state=retrying", 3000},
-		{redacted, "jobs?status=pending&state=ready", 10_000}, // Redact gets the whole jobs of the page
-		{redacted, cancel("status=pending&state=ready"), 10_000},
+		// Redact gets the whole jobs of the page, which have 5 MB. The race detector makes sync.Pool
+		// drop buffers at random, so the driver may also allocate one for each row.
+		{redacted, "jobs?status=pending&state=ready", 15_000},
+		{redacted, cancel("status=pending&state=ready"), 8000},
 	} {
 		kB := c.site.allocated(c.path) / 1000
 		t.Logf("%6d kB  %s", kB, c.path)
