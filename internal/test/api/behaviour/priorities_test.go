@@ -154,6 +154,7 @@ func TestEachOfSeveralWorkersStartsHigherPrioritiesFirst(t *testing.T) {
 	}
 	jobs := log.take(t, workers)
 	close(all)
+	require.Equal(t, []string{"3 b/urgent"}, streaks(jobs), "the first job of each worker")
 	jobs = append(jobs, log.take(t, 300-workers)...)
 	byWorker := map[string][]*rebase.Job{}
 	for _, j := range jobs {
