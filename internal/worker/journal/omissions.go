@@ -118,7 +118,7 @@ func (s *Journal) omitIfCut(ctx context.Context, key details.Key, tx pgx.Tx, err
 	})
 }
 
-// ShowOmission records that Middleware gets the result of Omission instead of the handler's nil.
+// ShowOmission records that the user's code gets an omission instead of the nil of a handler or of a step's function.
 func (s *Journal) ShowOmission() { s.omissions.shown.Store(true) }
 
 // OmissionShown reports whether ShowOmission was called. s may be nil.

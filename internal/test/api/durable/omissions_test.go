@@ -115,6 +115,25 @@ func TestAStepIsNotStoredWithoutAnInnerStepThatTheWorkerHasRefused(t *testing.T)
 	require.Equal(t, map[string]int{"campaign": 2, "batch": 2, "first": 1, "second": 1}, d.calls)
 }
 
+// The outer step's function has returned nil, so its caller may not expect any error.
+func TestTheErrorOfAStepAroundARefusedOneMakesNoDeadLetter(t *testing.T) {
+	t.Parallel()
+	for cause, interrupt := range interruptions {
+		for kind, step := range stepKinds {
+			t.Run(cause+"/"+kind, func(t *testing.T) {
+				d := newDeploy(t)
+				d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+					return rebase.Permanent(step(ctx, job, "campaign", d.call("campaign", func(ctx context.Context) error {
+						interrupt(d, ctx)
+						_ = d.do(ctx, job, "mail", nil)
+						return nil
+					})))
+				}))
+			})
+		}
+	}
+}
+
 func ignoringErrors(h rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
 		_ = h(ctx, job)
