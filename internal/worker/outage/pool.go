@@ -60,13 +60,14 @@ func (w *PoolWatch) restart() {
 }
 
 // workingSQL counts the transactions that are older than $1, and have run a statement within that time. A pool does not
-// reveal the sessions that are in use, so it counts all those with this role and address.
+// reveal the sessions that are in use, so it counts all those with this role and address. A statement that waits for
+// its client also counts, because a long export or COPY does that most of the time.
 const workingSQL = `
 select count(*)::int
 from pg_stat_activity a
 where a.datname = current_database() and a.usename = session_user and a.client_addr is not distinct from inet_client_addr()
 and a.backend_type = 'client backend' and a.xact_start < now() - $1::interval
-and (a.state_change > now() - $1::interval or a.state = 'active' and coalesce(a.wait_event_type, '') not in ('Lock', 'Client'))`
+and (a.state_change > now() - $1::interval or a.state = 'active' and a.wait_event_type is distinct from 'Lock')`
 
 // working returns the number of long transactions that advance, or 0 if the server does not report it. It opens a
 // connection, so that it delays neither claims nor results.

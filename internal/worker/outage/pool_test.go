@@ -89,3 +89,23 @@ func TestAPoolFullOfLongStatementsIsStuckOnlyIfTheyWaitForLocks(t *testing.T) {
 		})
 	}
 }
+
+func TestAPoolIsNotStuckWhileItsConnectionsSendOrReceiveRows(t *testing.T) {
+	t.Parallel()
+	for wait, statement := range map[string]string{
+		"ClientRead":  `copy rebase.jobs from stdin`,
+		"ClientWrite": `select repeat('x', 10000), generate_series(1, 1000000)`,
+	} {
+		t.Run(wait, func(t *testing.T) {
+			d := harness.NewRig(t)
+			r := d.Another(oneConnection)
+			conn, err := r.Pool.Acquire(t.Context())
+			require.NoError(t, err)
+			defer conn.Release()
+			conn.Conn().PgConn().Exec(t.Context(), statement) // does not wait for the reply
+			const waits = `select exists (select from pg_stat_activity where datname = current_database() and query = $1 and wait_event = $2)`
+			d.Until(func() bool { return harness.Ask[bool](d, waits, statement, wait) }, "the server waits for the client")
+			require.False(t, staysStuck(r, func() {}))
+		})
+	}
+}
