@@ -121,8 +121,14 @@ func (s *Journal) omitIfCut(ctx context.Context, key details.Key, tx pgx.Tx, err
 // ShowOmission records that the user's code gets an omission instead of the nil of a handler or of a step's function.
 func (s *Journal) ShowOmission() { s.omissions.shown.Store(true) }
 
-// OmissionShown reports whether ShowOmission was called. s may be nil.
-func (s *Journal) OmissionShown() bool { return s != nil && s.omissions.shown.Load() }
+// ShownOmission returns the result of Omission after ShowOmission, and otherwise nil. The user's code may react to that
+// error, for example with a refund that the next run would not make. So the run must store nothing new. s may be nil.
+func (s *Journal) ShownOmission() error {
+	if s == nil || !s.omissions.shown.Load() {
+		return nil
+	}
+	return s.Omission()
+}
 
 // Omission returns the error that replaces the handler's nil, or nil if the job may succeed. s may be nil.
 func (s *Journal) Omission() error {

@@ -134,6 +134,42 @@ func TestTheErrorOfAStepAroundARefusedOneMakesNoDeadLetter(t *testing.T) {
 	}
 }
 
+// The next run repeats the outer step, so this run must not take its error for a failure.
+func TestNothingIsStoredInReactionToAStepAroundAnUndoneOne(t *testing.T) {
+	t.Parallel()
+	for kind, step := range stepKinds {
+		t.Run(kind, func(t *testing.T) {
+			d := newDeploy(t)
+			d.Effects()
+			statement := `select pg_terminate_backend(pg_backend_pid())`
+			var saveErr error
+			order := func(ctx context.Context, job *rebase.Job) error {
+				charge := func(ctx context.Context) error {
+					_ = effect(ctx, job, "audit", func(tx pgx.Tx) error { return second(tx.Exec(ctx, statement)) })
+					return nil
+				}
+				pay := func(ctx context.Context) error {
+					if err := d.do(ctx, job, "charge", charge); err != nil {
+						return rebase.Permanent(err)
+					}
+					return nil
+				}
+				if step(ctx, job, "pay", d.call("pay", pay)) != nil {
+					saveErr = job.Save(ctx, "refunded")
+					return errors.Join(d.do(ctx, job, "refund", nil), harness.Complete(ctx, d.Rig, job, true))
+				}
+				return d.do(ctx, job, "ship", nil)
+			}
+			require.Zero(t, d.run(order, pending).Attempts)
+			require.ErrorContains(t, saveErr, "57P01")
+			statement = `select 1`
+			d.Exec(`update rebase.jobs set run_at = now()`)
+			d.run(order, succeeded)
+			require.Equal(t, map[string]int{"pay": 2, "charge": 2, "ship": 1}, d.calls)
+		})
+	}
+}
+
 func ignoringErrors(h rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
 		_ = h(ctx, job)
