@@ -24,20 +24,23 @@ func PanicReport(value any, stack string) string {
 	if value != nil {
 		prefix, text = "panic: ", PanicText(value)
 	}
-	switch origin := PanicOrigin(stack); {
+	frames := framesOf(stack)
+	switch origin := originOf(frames); {
 	case origin == "":
 	case len(text) > longValue:
 		text = "at " + origin + ": " + text + "\n"
 	default:
 		text += "\nat " + origin + "\n"
 	}
-	return prefix + text + "\n" + shortStack(stack)
+	return prefix + text + "\n" + shortStack(stack, frames)
 }
 
 // PanicOrigin returns the application's innermost call before a panic, such as "mail/send.go:41 in mail.Send". It
 // returns "" if the stack has no such call.
-func PanicOrigin(stack string) (origin string) {
-	for _, f := range slices.Backward(framesOf(stack)) {
+func PanicOrigin(stack string) string { return originOf(framesOf(stack)) }
+
+func originOf(frames []frame) (origin string) {
+	for _, f := range slices.Backward(frames) {
 		if f.unwinds() { // the first panic; middleware may have repeated it
 			break
 		}
@@ -50,8 +53,7 @@ func PanicOrigin(stack string) (origin string) {
 }
 
 // shortStack removes arguments, offsets, and the frames with which the queue has recovered or repeated the panic.
-func shortStack(stack string) string {
-	frames := framesOf(stack)
+func shortStack(stack string, frames []frame) string {
 	start := slices.IndexFunc(frames, frame.unwinds)
 	if start < 0 {
 		return stack
