@@ -170,6 +170,40 @@ func TestNothingIsStoredInReactionToAStepAroundAnUndoneOne(t *testing.T) {
 	}
 }
 
+// No repetition can succeed in this run, so the loop must not keep the job until its Timeout.
+func TestALoopThatRepeatsAStepAroundAnUndoneOneEnds(t *testing.T) {
+	t.Parallel()
+	for kind, step := range stepKinds {
+		t.Run(kind, func(t *testing.T) {
+			d := newDeploy(t)
+			d.Effects()
+			statement := `select pg_terminate_backend(pg_backend_pid())`
+			var ends []error // of the context, after each failed call
+			order := func(ctx context.Context, job *rebase.Job) error {
+				charge := d.call("charge", func(ctx context.Context) error {
+					_ = effect(ctx, job, "audit", func(tx pgx.Tx) error { return second(tx.Exec(ctx, statement)) })
+					return nil
+				})
+				for step(ctx, job, "charge", charge) != nil {
+					ends = append(ends, ctx.Err())
+					if ctx.Err() != nil || len(ends) == 5 {
+						return ctx.Err()
+					}
+				}
+				return d.do(ctx, job, "ship", nil)
+			}
+			job := d.run(order, pending)
+			require.Equal(t, []error{nil, context.Canceled}, ends)
+			require.Zero(t, job.Attempts)
+			require.Contains(t, job.LastError, "57P01")
+			statement = `select 1`
+			d.Exec(`update rebase.jobs set run_at = now()`)
+			d.run(order, succeeded)
+			require.Equal(t, map[string]int{"charge": 2, "ship": 1}, d.calls)
+		})
+	}
+}
+
 func ignoringErrors(h rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
 		_ = h(ctx, job)
