@@ -26,7 +26,8 @@ type omissions struct {
 	mu    sync.Mutex
 	calls []omission
 
-	shown atomic.Bool
+	shown    atomic.Bool
+	refusals atomic.Int64 // of calls after an omission was shown
 }
 
 type omission struct {
@@ -35,23 +36,20 @@ type omission struct {
 	err   error
 }
 
-// omit records an omission, and reports whether it replaces an earlier one of the same call.
-func (s *Journal) omit(ctx context.Context, key details.Key, err error) (repeated bool) {
-	repeated = s.omissions.remove(key)
+// omit records an omission.
+func (s *Journal) omit(ctx context.Context, key details.Key, err error) {
+	s.omissions.remove(key) // a handler may repeat the call in a loop
 	outer := s.around(ctx, key)
 	s.omissions.mu.Lock()
 	defer s.omissions.mu.Unlock()
 	s.omissions.calls = append(s.omissions.calls, omission{key, outer, err})
-	return repeated
 }
 
 // remove forgets the omission of a call. The waits of one name follow each other, so their numbers do not matter.
-func (all *omissions) remove(key details.Key) (found bool) {
+func (all *omissions) remove(key details.Key) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	before := len(all.calls)
 	all.calls = slices.DeleteFunc(all.calls, func(o omission) bool { return o.key.Wait == key.Wait && o.key.Name == key.Name })
-	return len(all.calls) < before
 }
 
 // inside returns the error of the first omission inside a step, or nil. If step is "", all omissions count.
@@ -133,14 +131,20 @@ func (s *Journal) ShownOmission() error {
 	return s.Omission()
 }
 
-// refuseAfterShownOmission returns the result of ShownOmission for a new call. A handler that repeats a refused call may
-// be in a loop that cannot succeed in this run, so its context ends.
+// maxRefusals is more than a handler with a few retries needs to give up by itself.
+const maxRefusals = 5
+
+// refuseAfterShownOmission returns the result of ShownOmission for a new call. A handler that keeps calling may be in a
+// loop that cannot succeed in this run, so its context ends. That must not interrupt a step, which could then be stored
+// without a part of its work.
 func (s *Journal) refuseAfterShownOmission(ctx context.Context, key details.Key) error {
 	err := s.ShownOmission()
 	if err == nil {
 		return nil
 	}
-	if repeated := s.omit(ctx, key, err); repeated {
+	s.omit(ctx, key, err)
+	refusals := s.omissions.refusals.Add(1)
+	if refusals >= maxRefusals && !s.handover.hasRunningStep() {
 		s.attempt.Interrupt(err)
 	}
 	return err

@@ -186,14 +186,14 @@ func TestALoopThatRepeatsAStepAroundAnUndoneOneEnds(t *testing.T) {
 				})
 				for step(ctx, job, "charge", charge) != nil {
 					ends = append(ends, ctx.Err())
-					if ctx.Err() != nil || len(ends) == 5 {
+					if ctx.Err() != nil || len(ends) == 20 {
 						return ctx.Err()
 					}
 				}
 				return d.do(ctx, job, "ship", nil)
 			}
 			job := d.run(order, pending)
-			require.Equal(t, []error{nil, context.Canceled}, ends)
+			require.Equal(t, []error{nil, nil, nil, nil, nil, context.Canceled}, ends)
 			require.Zero(t, job.Attempts)
 			require.Contains(t, job.LastError, "57P01")
 			statement = `select 1`
@@ -202,6 +202,33 @@ func TestALoopThatRepeatsAStepAroundAnUndoneOneEnds(t *testing.T) {
 			require.Equal(t, map[string]int{"charge": 2, "ship": 1}, d.calls)
 		})
 	}
+}
+
+// An interrupted step that tolerates errors would be stored without a part of its work.
+func TestALoopOfRefusedStepsEndsOnlyAfterAParallelStep(t *testing.T) {
+	d := newDeploy(t)
+	d.Effects()
+	var during, after error
+	d.run(func(ctx context.Context, job *rebase.Job) error {
+		charge := func(ctx context.Context) error {
+			_ = effect(ctx, job, "audit", func(tx pgx.Tx) error {
+				return second(tx.Exec(ctx, `select pg_terminate_backend(pg_backend_pid())`))
+			})
+			return nil
+		}
+		_ = d.do(ctx, job, "mails", func(mails context.Context) error {
+			for i := range 20 { // with the handler's context, these steps are parallel and not nested
+				_ = d.do(ctx, job, fmt.Sprint("charge ", i), charge)
+			}
+			during = mails.Err()
+			return nil
+		})
+		err := d.do(ctx, job, "last charge", charge)
+		after = context.Cause(ctx)
+		return err
+	}, pending)
+	require.NoError(t, during)
+	require.ErrorContains(t, after, "57P01")
 }
 
 func ignoringErrors(h rebase.Handler) rebase.Handler {
