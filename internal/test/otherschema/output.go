@@ -20,7 +20,8 @@ func AsDefault(t interface{ Errorf(string, ...any) }, output string) string {
 	if Schema.IsDefault() {
 		return output
 	}
-	if name := defaultObject.FindString(output); name != "" {
+	withoutFunctions := strings.ReplaceAll(output, "github.com/rebasejobs/rebase.", "") // in the stack of a panic
+	if name := defaultObject.FindString(withoutFunctions); name != "" {
 		t.Errorf("the output names %s: %s", name, output)
 	}
 	commands := command.FindAllString(syntax.ReplaceAllString(output, ""), -1)
