@@ -24,23 +24,20 @@ func PanicReport(value any, stack string) string {
 	if value != nil {
 		prefix, text = "panic: ", PanicText(value)
 	}
-	frames := framesOf(stack)
-	switch origin := originOf(frames); {
+	switch origin := PanicOrigin(stack); {
 	case origin == "":
 	case len(text) > longValue:
 		text = "at " + origin + ": " + text + "\n"
 	default:
 		text += "\nat " + origin + "\n"
 	}
-	return prefix + text + "\n" + shortStack(stack, frames)
+	return prefix + text + "\n" + shortStack(stack)
 }
 
 // PanicOrigin returns the application's innermost call before a panic, such as "mail/send.go:41 in mail.Send". It
 // returns "" if the stack has no such call.
-func PanicOrigin(stack string) string { return originOf(framesOf(stack)) }
-
-func originOf(frames []frame) (origin string) {
-	for _, f := range slices.Backward(frames) {
+func PanicOrigin(stack string) (origin string) {
+	for _, f := range slices.Backward(framesOf(stack)) {
 		if f.unwinds() { // the first panic; middleware may have repeated it
 			break
 		}
@@ -53,7 +50,8 @@ func originOf(frames []frame) (origin string) {
 }
 
 // shortStack removes arguments, offsets, and the frames with which the queue has recovered or repeated the panic.
-func shortStack(stack string, frames []frame) string {
+func shortStack(stack string) string {
+	frames := framesOf(stack)
 	start := slices.IndexFunc(frames, frame.unwinds)
 	if start < 0 {
 		return stack

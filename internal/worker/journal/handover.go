@@ -138,7 +138,7 @@ func (s *Journal) handOver(ctx context.Context, none <-chan struct{}) error {
 		s.handover.refused.Add(-1)
 		return context.Cause(ctx)
 	}
-	s.attempt.Interrupt(s.config.Errors.Shutdown)
+	s.attempt.Interrupt()
 	return cmp.Or(context.Cause(s.attempt.Handler), s.config.Errors.Shutdown)
 }
 

@@ -26,8 +26,7 @@ type omissions struct {
 	mu    sync.Mutex
 	calls []omission
 
-	shown    atomic.Bool
-	refusals atomic.Int64 // of calls after an omission was shown
+	shown atomic.Bool
 }
 
 type omission struct {
@@ -129,25 +128,6 @@ func (s *Journal) ShownOmission() error {
 		return nil
 	}
 	return s.Omission()
-}
-
-// maxRefusals is more than a handler with a few retries needs to give up by itself.
-const maxRefusals = 5
-
-// refuseAfterShownOmission returns the result of ShownOmission for a new call. A handler that keeps calling may be in a
-// loop that cannot succeed in this run, so its context ends. That must not interrupt a step, which could then be stored
-// without a part of its work.
-func (s *Journal) refuseAfterShownOmission(ctx context.Context, key details.Key) error {
-	err := s.ShownOmission()
-	if err == nil {
-		return nil
-	}
-	s.omit(ctx, key, err)
-	refusals := s.omissions.refusals.Add(1)
-	if refusals >= maxRefusals && !s.handover.hasRunningStep() {
-		s.attempt.Interrupt(err)
-	}
-	return err
 }
 
 // Omission returns the error that replaces the handler's nil, or nil if the job may succeed. s may be nil.

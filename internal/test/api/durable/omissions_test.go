@@ -16,6 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 // interruptions end the handler's context, and make the worker stop after this run.
@@ -170,65 +171,35 @@ func TestNothingIsStoredInReactionToAStepAroundAnUndoneOne(t *testing.T) {
 	}
 }
 
-// No repetition can succeed in this run, so the loop must not keep the job until its Timeout.
-func TestALoopThatRepeatsAStepAroundAnUndoneOneEnds(t *testing.T) {
-	t.Parallel()
-	for kind, step := range stepKinds {
-		t.Run(kind, func(t *testing.T) {
-			d := newDeploy(t)
-			d.Effects()
-			statement := `select pg_terminate_backend(pg_backend_pid())`
-			var ends []error // of the context, after each failed call
-			order := func(ctx context.Context, job *rebase.Job) error {
-				charge := d.call("charge", func(ctx context.Context) error {
-					_ = effect(ctx, job, "audit", func(tx pgx.Tx) error { return second(tx.Exec(ctx, statement)) })
-					return nil
-				})
-				for step(ctx, job, "charge", charge) != nil {
-					ends = append(ends, ctx.Err())
-					if ctx.Err() != nil || len(ends) == 20 {
-						return ctx.Err()
-					}
-				}
-				return d.do(ctx, job, "ship", nil)
-			}
-			job := d.run(order, pending)
-			require.Equal(t, []error{nil, nil, nil, nil, nil, context.Canceled}, ends)
-			require.Zero(t, job.Attempts)
-			require.Contains(t, job.LastError, "57P01")
-			statement = `select 1`
-			d.Exec(`update rebase.jobs set run_at = now()`)
-			d.run(order, succeeded)
-			require.Equal(t, map[string]int{"charge": 2, "ship": 1}, d.calls)
-		})
-	}
-}
-
-// An interrupted step that tolerates errors would be stored without a part of its work.
-func TestALoopOfRefusedStepsEndsOnlyAfterAParallelStep(t *testing.T) {
+// Parallel work and deferred cleanups need the context, so a refusal must not end it.
+func TestALoopOfRefusedStepsKeepsItsContextAndRecoversAfterItsTimeout(t *testing.T) {
 	d := newDeploy(t)
 	d.Effects()
-	var during, after error
-	d.run(func(ctx context.Context, job *rebase.Job) error {
+	statement := `select pg_terminate_backend(pg_backend_pid())`
+	cause := make(chan error, 1)
+	order := func(ctx context.Context, job *rebase.Job) error {
 		charge := func(ctx context.Context) error {
-			_ = effect(ctx, job, "audit", func(tx pgx.Tx) error {
-				return second(tx.Exec(ctx, `select pg_terminate_backend(pg_backend_pid())`))
-			})
+			_ = effect(ctx, job, "audit", func(tx pgx.Tx) error { return second(tx.Exec(ctx, statement)) })
 			return nil
 		}
-		_ = d.do(ctx, job, "mails", func(mails context.Context) error {
-			for i := range 20 { // with the handler's context, these steps are parallel and not nested
-				_ = d.do(ctx, job, fmt.Sprint("charge ", i), charge)
+		for n := 1; d.do(ctx, job, "charge", charge) != nil; n++ {
+			if n == 20 {
+				dispatch.HastenTimeouts(d.dispatcher())
 			}
-			during = mails.Err()
-			return nil
-		})
-		err := d.do(ctx, job, "last charge", charge)
-		after = context.Cause(ctx)
-		return err
-	}, pending)
-	require.NoError(t, during)
-	require.ErrorContains(t, after, "57P01")
+			if ctx.Err() != nil {
+				d.begin()
+				cause <- context.Cause(ctx)
+				return ctx.Err()
+			}
+		}
+		return d.do(ctx, job, "ship", nil)
+	}
+	require.Equal(t, pending, d.stopped(order).Status)
+	require.Equal(t, rebase.ErrTimeout, harness.Await(t, cause))
+	statement = `select 1`
+	d.Exec(`update rebase.jobs set run_at = now()`)
+	d.run(order, succeeded)
+	require.Equal(t, map[string]int{"charge": 2, "ship": 1}, d.calls)
 }
 
 func ignoringErrors(h rebase.Handler) rebase.Handler {
