@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 	"go.opentelemetry.io/otel/codes"
 
@@ -74,6 +75,12 @@ var events = map[string]func(attempt) error{
 	"an outage before a step": func(a attempt) error {
 		_ = a.outlastLease()
 		return a.step("next", nil)
+	},
+	"an outage that undoes a step": func(a attempt) error {
+		_, err := rebase.StepTx(a.ctx, a.job, "book", func(ctx context.Context, tx pgx.Tx) (any, error) {
+			return tx.Exec(ctx, `select pg_terminate_backend(pg_backend_pid())`)
+		})
+		return err
 	},
 	"a committed CompleteTx":   func(a attempt) error { return cmp.Or(harness.Complete(a.ctx, a.Rig, a.job, true), errBoom) },
 	"a rolled back CompleteTx": func(a attempt) error { return cmp.Or(harness.Complete(a.ctx, a.Rig, a.job, false), errBoom) },

@@ -56,3 +56,22 @@ func fromTryToTry(t *testing.T, b *bench) {
 	require.Equal(t, 3, failed.Tries)
 	require.Equal(t, failed.Error(), result.Job.LastError, "the refund has worked")
 }
+
+// Guarantee 19.
+func TestAnOutageThatUndoesAStepEndsTheContextAsInAWorker(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	_, err := b.tx.Exec(t.Context(), `
+		create function refuse() returns trigger language plpgsql as $$ begin raise exception 'refused' using errcode = '57P03'; end $$;
+		create trigger refuse before insert on rebase.steps for each row execute function refuse()`)
+	require.NoError(t, err)
+	b.mail("ada", nil)
+	var cause error
+	w := b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error {
+		_, err := rebase.StepTx(ctx, job, "book", func(context.Context, pgx.Tx) (int, error) { return 1, nil })
+		cause = context.Cause(ctx)
+		return rebase.Permanent(err)
+	}, nil)
+	require.Equal(t, rebase.EventSetback, rebasetest.WorkOne(t, b.tx, w, sendMail).Outcome)
+	require.ErrorContains(t, cause, "57P03")
+}

@@ -154,6 +154,7 @@ func runTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt) 
 	}
 	handlerCtx, cancel := context.WithCancelCause(a.Context())
 	defer cancel(nil)
+	run.Dispatcher.Attach(a, cancel)
 	returned := run.Call(run.UnderTest(handlerCtx, reader(tx)), a)
 	cause := context.Cause(handlerCtx)
 	if _, failed := tx.Exec(ctx, `select 1`); failed != nil { // database/sql does not report the state of a transaction

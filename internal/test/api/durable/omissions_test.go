@@ -4,10 +4,14 @@ package durable_test
 // refused or interrupted.
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,7 +20,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 // interruptions end the handler's context, and make the worker stop after this run.
@@ -162,7 +165,7 @@ func TestNothingIsStoredInReactionToAStepAroundAnUndoneOne(t *testing.T) {
 				return d.do(ctx, job, "ship", nil)
 			}
 			require.Zero(t, d.run(order, pending).Attempts)
-			require.ErrorContains(t, saveErr, "57P01")
+			require.ErrorIs(t, saveErr, context.Canceled)
 			statement = `select 1`
 			d.Exec(`update rebase.jobs set run_at = now()`)
 			d.run(order, succeeded)
@@ -171,35 +174,127 @@ func TestNothingIsStoredInReactionToAStepAroundAnUndoneOne(t *testing.T) {
 	}
 }
 
-// Parallel work and deferred cleanups need the context, so a refusal must not end it.
-func TestALoopOfRefusedStepsKeepsItsContextAndRecoversAfterItsTimeout(t *testing.T) {
+func TestALoopAroundAnUndoneStepEndsWithItsContext(t *testing.T) {
 	d := newDeploy(t)
 	d.Effects()
 	statement := `select pg_terminate_backend(pg_backend_pid())`
-	cause := make(chan error, 1)
+	var cause error
 	order := func(ctx context.Context, job *rebase.Job) error {
 		charge := func(ctx context.Context) error {
 			_ = effect(ctx, job, "audit", func(tx pgx.Tx) error { return second(tx.Exec(ctx, statement)) })
 			return nil
 		}
-		for n := 1; d.do(ctx, job, "charge", charge) != nil; n++ {
-			if n == 20 {
-				dispatch.HastenTimeouts(d.dispatcher())
-			}
-			if ctx.Err() != nil {
-				d.begin()
-				cause <- context.Cause(ctx)
+		for d.do(ctx, job, "charge", charge) != nil {
+			if cause = context.Cause(ctx); cause != nil {
 				return ctx.Err()
 			}
 		}
 		return d.do(ctx, job, "ship", nil)
 	}
-	require.Equal(t, pending, d.stopped(order).Status)
-	require.Equal(t, rebase.ErrTimeout, harness.Await(t, cause))
+	job := d.run(order, pending)
+	require.Equal(t, "setback", job.History[0].Outcome)
+	require.Equal(t, "audit", job.History[0].Step)
+	require.ErrorContains(t, cause, "57P01")
 	statement = `select 1`
 	d.Exec(`update rebase.jobs set run_at = now()`)
 	d.run(order, succeeded)
 	require.Equal(t, map[string]int{"charge": 2, "ship": 1}, d.calls)
+}
+
+// Guarantee 4.
+func TestAStepThatAnOutageUndoesInEveryRunUsesItsSetbacksAndThenItsAttempts(t *testing.T) {
+	t.Parallel()
+	for name, answer := range map[string]func(error) error{
+		"the error": func(err error) error { return fmt.Errorf("order: %w", err) },
+		"nil":       func(error) error { return nil },
+		"Permanent": rebase.Permanent,
+		"Snooze":    func(err error) error { return errors.Join(err, rebase.Snooze(0)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.Effects()
+			r.refuseSteps("57P03")
+			var mu sync.Mutex
+			var delays []int
+			backoff := func(n int) time.Duration {
+				mu.Lock()
+				defer mu.Unlock()
+				delays = append(delays, n)
+				return 0
+			}
+			r.Handle(task, &rebase.WorkerOptions{Backoff: backoff}, func(ctx context.Context, job *rebase.Job) error {
+				for {
+					if err := effect(ctx, job, "book", nil); ctx.Err() != nil {
+						return answer(err)
+					}
+				}
+			})
+			job := r.Ends(r.id, failed)
+			require.Equal(t, 25+3, job.Runs)
+			require.Equal(t, job.Runs, harness.Ask[int](r.Rig, `select last_value from refusals`), "one call in each run")
+			require.Equal(t, name == "the error", strings.HasPrefix(job.LastError, "order: "), job.LastError)
+			mu.Lock()
+			defer mu.Unlock()
+			require.Len(t, delays, job.Runs)
+			require.Equal(t, []int{24, 25, 1, 2, 3}, delays[23:])
+		})
+	}
+}
+
+func TestAnOutageEndsTheContextOnlyAfterTheOtherStepsAreStored(t *testing.T) {
+	d := newDeploy(t)
+	d.Effects()
+	order := func(ctx context.Context, job *rebase.Job) error {
+		running, undone := make(chan struct{}), make(chan struct{})
+		var all sync.WaitGroup
+		all.Go(func() {
+			<-running
+			_ = effect(ctx, job, "book", func(tx pgx.Tx) error {
+				defer close(undone)
+				return second(tx.Exec(ctx, `select pg_terminate_backend(pg_backend_pid())`))
+			})
+			d.note(ctx.Err())
+		})
+		all.Go(func() {
+			_ = d.do(ctx, job, "charge", func(ctx context.Context) error {
+				close(running)
+				<-undone
+				d.Until(d.handedOver, "the step is undone")
+				return ctx.Err()
+			})
+		})
+		all.Wait()
+		d.begin()
+		return nil
+	}
+	require.Equal(t, pending, d.stopped(order).Status)
+	require.Equal(t, []any{context.Canceled}, d.seen)
+	require.Equal(t, []string{"charge"}, harness.Ask[[]string](d.Rig, `select array(select name from rebase.steps)`))
+}
+
+// Inside a step, the handler gets the error before the handover, and can repeat the call.
+func TestARepeatedStepReturnsTheValueOfACommitWhoseReplyWasLost(t *testing.T) {
+	r := newRig(t)
+	r.Effects()
+	far, proxy := r.BehindWith(harness.ExecMode)
+	var dropped atomic.Bool
+	proxy.DropReplies(func(sent []byte) bool {
+		return bytes.Contains(sent, []byte(".store_step(")) && dropped.CompareAndSwap(false, true)
+	})
+	far.Once(task, nil, func(ctx context.Context, job *rebase.Job) error {
+		return second(rebase.Step(ctx, job, "order", func(ctx context.Context) (int, error) {
+			for n := range 2 {
+				v, err := rebase.StepTx(ctx, job, "book", func(ctx context.Context, tx pgx.Tx) (int, error) {
+					return 7 + n, second(tx.Exec(ctx, `insert into public.effects values (1)`))
+				})
+				r.note(v, err == nil)
+			}
+			return 0, nil
+		}))
+	})
+	require.Equal(t, []any{0, false, 7, true}, r.seen)
+	require.Equal(t, 1, r.Ends(r.id, succeeded).Runs)
+	require.Equal(t, 1, r.rows("effects"))
 }
 
 func ignoringErrors(h rebase.Handler) rebase.Handler {
@@ -209,7 +304,7 @@ func ignoringErrors(h rebase.Handler) rebase.Handler {
 	}
 }
 
-// These outages end before the lease does, so the handler's context stays alive.
+// These outages end before the lease does.
 func TestAJobDoesNotSucceedWithoutACallThatAShortOutageHasUndone(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"StepTx", "TryTx", "Sleep", "Await", "AwaitChildren"} {
@@ -283,11 +378,6 @@ func TestAJobSucceedsIfOnlyItsOwnErrorsAreIgnored(t *testing.T) {
 		"Permanent": func(d *deploy, ctx context.Context, job *rebase.Job) {
 			_ = d.do(ctx, job, "mail", func(context.Context) error { shutDown(d, ctx); return rebase.Permanent(nil) })
 		},
-		"an interrupted step that the handler has repeated": func(d *deploy, ctx context.Context, job *rebase.Job) {
-			_ = d.do(ctx, job, "bounced", bounce)
-			_ = d.do(ctx, job, "mail", func(context.Context) error { shutDown(d, ctx); return ctx.Err() })
-			_ = d.do(context.WithoutCancel(ctx), job, "mail", nil)
-		},
 		"a committed CompleteTx": func(d *deploy, ctx context.Context, job *rebase.Job) {
 			_ = d.do(ctx, job, "mail", func(context.Context) error { shutDown(d, ctx); return ctx.Err() })
 			_ = harness.Complete(context.WithoutCancel(ctx), d.Rig, job, true)
@@ -304,6 +394,17 @@ func TestAJobSucceedsIfOnlyItsOwnErrorsAreIgnored(t *testing.T) {
 			require.Equal(t, succeeded, job.Status, job.LastError)
 		})
 	}
+}
+
+// Such a step may be a reaction to the interruption.
+func TestNoStepBeginsAfterAnInterruptedOneEvenWithAContextOfItsOwn(t *testing.T) {
+	d := newDeploy(t)
+	d.requireGivenBack(d.stopped(func(ctx context.Context, job *rebase.Job) error {
+		_ = d.do(ctx, job, "bounced", bounce) // prevents the handover
+		_ = d.do(ctx, job, "mail", func(context.Context) error { interruptions["a shutdown"](d, ctx); return ctx.Err() })
+		return d.do(context.WithoutCancel(ctx), job, "apologise", nil)
+	}))
+	require.Equal(t, map[string]int{"bounced": 1, "mail": 1}, d.calls)
 }
 
 func TestMiddlewareGetsErrShutdownIfAStepIsLeftToAnotherWorker(t *testing.T) {
