@@ -1,0 +1,249 @@
+package durable_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+// This file generates workflows. An ordinary one returns each error, or logs, retries and wraps errors as the manual
+// allows. Each other one has one odd shape, which the manual warns of.
+//
+// The ending of an undisturbed run must not depend on timing. So no tolerated step fails only once, no parallel try
+// waits, and no step of an errgroup returns a failure.
+
+// A program is the handler of a generated workflow.
+type program struct {
+	seed        uint64
+	calls       []*call
+	completes   bool   // the handler ends with CompleteTx
+	onlyAttempt bool   // the job has MaxAttempts 1
+	odd         string // the key in oddShapes; "" in an ordinary program
+}
+
+// A call is a step, a wait, or a group of goroutines.
+type call struct {
+	kind     callKind
+	name     string
+	function function  // of a step
+	heedless bool      // the function does not check its context
+	inside   []*call   // the calls of the function, before its effect
+	branches [][]*call // of a group
+	reaction reaction  // to the call's error
+	onFailed reaction  // to the stored failure of a try
+}
+
+type callKind string
+
+const (
+	plainStep callKind = "Step"
+	txStep    callKind = "StepTx"
+	plainTry  callKind = "Try"
+	txTry     callKind = "TryTx"
+	sleep     callKind = "Sleep"
+	signal    callKind = "Await"
+	waitGroup callKind = "WaitGroup" // joins the errors of its goroutines
+	alongside callKind = "alongside" // the same, but the last branch stays on the caller's goroutine
+	errGroup  callKind = "errgroup"  // cancels the other branches after the first error
+	deferred  callKind = "defer a clean-up with the handler's context"
+)
+
+type function string
+
+const (
+	succeeds     function = "succeeds"
+	fails        function = "fails"
+	failsOnce    function = "fails once"
+	declines     function = "returns Permanent"
+	queries      function = "queries the database"
+	swallows     function = "returns nil when interrupted"
+	awaitsBranch function = "waits for the first branch"
+)
+
+type reaction string
+
+const (
+	returned    reaction = "return err"
+	wrapped     reaction = "wrap with %w"
+	flattened   reaction = "wrap with %v"
+	logged      reaction = "log and continue"
+	retried     reaction = "try three times"
+	looped      reaction = "retry until the context ends"
+	guarded     reaction = "return Permanent unless the context has ended"
+	refunded    reaction = "refund in a step"
+	undone      reaction = "refund outside any step"
+	permanent   reaction = "return Permanent"
+	loopedBlind reaction = "retry indefinitely"
+)
+
+// oddShapes return a call that may end wrongly after a fault.
+var oddShapes = map[string]func(*generator) *call{
+	"undoing work after a step's error, in a step":  func(g *generator) *call { return g.working(refunded) },
+	"undoing work after a step's error, in no step": func(g *generator) *call { return g.working(undone) },
+	"Permanent without checking the context":        func(g *generator) *call { return g.working(permanent) },
+	"unlimited retry without checking the context":  func(g *generator) *call { return g.working(loopedBlind) },
+	"not returning the err of a wait or a Try": func(g *generator) *call {
+		return g.named(&call{kind: pick(g, sleep, signal, plainTry, txTry), function: succeeds, reaction: logged, onFailed: refunded})
+	},
+	"cleaning up with the handler's context": func(*generator) *call { return &call{kind: deferred} },
+	"a function that returns nil when interrupted": func(g *generator) *call {
+		return g.named(&call{kind: plainStep, function: swallows, reaction: returned})
+	},
+	"a function that waits for another step": func(g *generator) *call {
+		waiter := g.named(&call{kind: plainStep, function: awaitsBranch, reaction: returned})
+		return &call{kind: waitGroup, branches: [][]*call{{g.working(returned)}, {waiter}}, reaction: returned}
+	},
+	"tolerating the error of the function's own query": func(g *generator) *call {
+		return g.named(&call{kind: plainStep, function: queries, reaction: logged})
+	},
+	"flattening an error with %v in the only attempt": func(g *generator) *call {
+		g.onlyAttempt = true
+		return g.working(flattened)
+	},
+}
+
+type generator struct {
+	*rand.Rand
+	program
+	names int
+}
+
+// A position restricts the calls that may be generated.
+type position struct {
+	depth      int  // the number of steps around the call
+	parallel   bool // it is in a group
+	mustReturn bool // without a fault, it must return nil
+}
+
+func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
+
+func (g *generator) chance(percent int) bool { return g.IntN(100) < percent }
+
+func generate(seed uint64) *program {
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+	g.seed = seed
+	g.completes = g.chance(30)
+	g.onlyAttempt = g.chance(30)
+	g.calls = g.sequence(position{}, 3)
+	if g.chance(25) {
+		g.odd = pick(g, sortedKeys(oddShapes)...)
+		g.calls = slices.Insert(g.calls, g.IntN(len(g.calls)+1), oddShapes[g.odd](g))
+	}
+	return &g.program
+}
+
+func (g *generator) named(c *call) *call {
+	g.names++
+	c.name = fmt.Sprint("s", g.names)
+	return c
+}
+
+func (g *generator) sequence(at position, most int) (calls []*call) {
+	for range 1 + g.IntN(most) {
+		calls = append(calls, g.call(at))
+	}
+	return calls
+}
+
+func (g *generator) call(at position) *call {
+	switch {
+	case !at.parallel && g.chance(20):
+		return g.group(at)
+	case at.depth == 0 && g.chance(20):
+		return g.try(at)
+	case at == position{} && g.chance(15):
+		return g.named(&call{kind: pick(g, sleep, signal), reaction: pick(g, returned, wrapped)})
+	case at == position{} && g.chance(5):
+		return g.named(&call{kind: plainStep, function: queries, reaction: wrapped})
+	}
+	return g.step(at)
+}
+
+func (g *generator) group(at position) *call {
+	c := &call{kind: pick(g, waitGroup, alongside, errGroup), reaction: pick(g, returned, wrapped, logged, guarded)}
+	at.parallel = true
+	at.mustReturn = at.mustReturn || c.kind == errGroup
+	for range 2 {
+		c.branches = append(c.branches, g.sequence(at, 2))
+	}
+	if at.depth == 0 && slices.ContainsFunc(slices.Concat(c.branches...), (*call).isTry) {
+		c.reaction = returned
+	}
+	return c
+}
+
+func (g *generator) try(at position) *call {
+	c := g.named(&call{kind: pick(g, plainTry, txTry), heedless: g.chance(30), reaction: pick(g, returned, wrapped)})
+	c.function = pick(g, succeeds, succeeds, declines)
+	if !at.parallel && g.chance(40) {
+		c.function = pick(g, fails, failsOnce)
+	}
+	c.onFailed = pick(g, refunded, refunded, logged)
+	if !at.mustReturn && g.chance(20) {
+		c.onFailed = returned
+	}
+	return c
+}
+
+func (g *generator) step(at position) *call {
+	c := g.named(&call{kind: pick(g, plainStep, txStep), function: succeeds, heedless: g.chance(30)})
+	c.reaction = pick(g, returned, returned, wrapped, flattened, logged, logged, retried, retried, looped, guarded)
+	if c.reaction == flattened && g.onlyAttempt {
+		c.reaction = wrapped
+	}
+	repeats := c.reaction == retried || c.reaction == looped
+	mayFail := c.reaction == logged || !at.mustReturn && c.reaction != looped
+	switch {
+	case repeats && at == position{} && g.chance(20):
+		c.function = failsOnce
+	case mayFail && g.chance(15):
+		c.function = pick(g, fails, declines)
+	}
+	if at.depth < 2 && g.chance(25) {
+		c.inside = g.sequence(position{depth: at.depth + 1, parallel: at.parallel, mustReturn: !mayFail || c.function == failsOnce}, 2)
+	}
+	return c
+}
+
+// working returns a step that succeeds. It may tolerate the error of a step inside it.
+func (g *generator) working(r reaction) *call {
+	c := g.named(&call{kind: pick(g, plainStep, txStep), function: succeeds, reaction: r})
+	if g.chance(50) {
+		c.heedless = true
+		c.inside = []*call{g.named(&call{kind: txStep, function: succeeds, reaction: logged})}
+	}
+	return c
+}
+
+func (c *call) isTry() bool { return c.kind == plainTry || c.kind == txTry }
+
+func (p *program) String() string {
+	var b strings.Builder
+	printCalls(&b, p.calls, "\t")
+	if p.completes {
+		b.WriteString("\tCompleteTx\n")
+	}
+	if p.onlyAttempt {
+		b.WriteString("\t(MaxAttempts 1)\n")
+	}
+	return b.String()
+}
+
+func printCalls(b *strings.Builder, calls []*call, indent string) {
+	for _, c := range calls {
+		b.WriteString(indent + strings.TrimSpace(fmt.Sprint(c.kind, " ", c.name, " ", c.function)))
+		if c.heedless {
+			b.WriteString(", ignores its context")
+		}
+		if c.isTry() {
+			fmt.Fprint(b, "; if failed: ", c.onFailed)
+		}
+		fmt.Fprintln(b, "; if err:", c.reaction)
+		printCalls(b, c.inside, indent+"\t")
+		for _, branch := range c.branches {
+			b.WriteString(indent + "\tgo\n")
+			printCalls(b, branch, indent+"\t\t")
+		}
+	}
+}
