@@ -15,6 +15,9 @@ import (
 // and not in the past: no worker could have run it earlier, so it is not late, and it does not appear below the floor
 // of a worker's claims. TestEachStoredTimeMovesOrStays lists the columns. In the statements, $1 is the time that
 // passes, and $2 are the locked jobs.
+//
+// Because no clock moves, a RunAt from a test's fake clock is late by all the time that the test has skipped. Code with
+// such a clock must enqueue with Delay.
 
 // Advance lets the time d pass for all jobs that db sees. It shortens delays, backoffs and other waits that have
 // already begun, so call it when the job is pending. It runs no job, fires no schedule, and does not change time.Now.

@@ -22,6 +22,7 @@ const Parked = `'9999-12-31 00:00Z'`
 const BlockedSuffix = "; a job has one wait at a time"
 
 // DefaultMaxAttempts is the max_attempts of a job whose enqueue set none. The options of a worker override it.
+// A higher MaxAttempts of a task therefore applies to a dead letter only if that job still has this number.
 const DefaultMaxAttempts = 3
 
 // ChosenAttempts is the slot_zone of a job whose enqueue set MaxAttempts to DefaultMaxAttempts, so that no worker

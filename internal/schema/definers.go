@@ -3,6 +3,9 @@ package schema
 // A function with "security definer" has the privileges of its owner, and so do the functions that it calls. If a
 // migration has left an object with another role, such a function fails, whatever the grants of its caller are. This
 // file finds these functions.
+//
+// An administrator who transfers these functions must give all of them to the same role. Only that role, a member of it
+// or a superuser can then apply a migration that replaces one of them.
 
 import (
 	"context"

@@ -24,6 +24,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
+// Without a limit, an operation keeps an entry in memory for each job that waits for other jobs or that others wait
+// for. A redrive then also needs about 80 bytes for each idempotency key.
+
 // batchRows is the maximum number of jobs in one transaction.
 const batchRows = 500
 
