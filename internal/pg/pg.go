@@ -13,6 +13,17 @@
 //     the newest jobs.
 //   - A rejection is an ERROR after the round has begun, whatever its SQLSTATE, because a trigger that queries another
 //     server can raise the code of an outage. All other errors end the connection.
+//
+// These forms keep the plans of statements stable:
+//
+//   - A statement that changes many rows selects them with `ctid = any(array(select … for no key update skip locked))`.
+//     This form is planned with an index and a Tid Scan in every state of the table. A plain join reads a whole index of
+//     a new table. `id in (select … limit n)` can run the subquery more than once, and can change a row that has become
+//     live since.
+//   - A lookup by id has no condition that fits a partial index. With old statistics, such an index seems empty, and the
+//     planner would read all of it for each job. Other conditions are outside a subquery with `limit 1`.
+//   - A statement that waits for a lock, such as that of Retry or Cancel, selects by id. The ctid of a new row version is
+//     unknown to the statement's snapshot.
 package pg
 
 import (

@@ -7,6 +7,10 @@
 // is released. Therefore the head of the lane is checked, for a small part of the time. If there is a job below the
 // floor, the next claim starts there. A lane whose head is cheap to check has no floor.
 //
+// Under an old snapshot, a job that commits more than 50 ms after its enqueue can therefore start late: by up to 1 s for
+// each 100,000 jobs of its lane that have ended since the snapshot, and by at most 30 s. Stats uses no floors, because it
+// must not miss a job.
+//
 // Measured: after 60,000 jobs under a snapshot, a drain without floors reads eight times the buffers, and takes 3.5
 // times the CPU time.
 package floor

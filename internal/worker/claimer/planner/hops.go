@@ -7,6 +7,8 @@ import "time"
 //
 // Hops also meet the tasks of other services, and the dead and uncommitted entries of all tasks. If they do not pay,
 // the worker rarely tries them.
+//
+// Hops pay only while at most one task has unfinished jobs for every eight tasks of the worker.
 
 const (
 	// manyTasks is the number of tasks from which hops can be cheaper.

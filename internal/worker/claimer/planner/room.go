@@ -11,6 +11,7 @@ import (
 // The room of a claim is the number of free slots, plus the jobs that it takes ahead: as many as the slots can finish
 // while the next claim is under way. A job that is claimed ahead counts as running, so nothing is claimed ahead for a
 // task with limits. The same applies in a group, where the buffer of one task would leave no room for the others.
+// While a task with a rate has due jobs, the worker may also stop claiming the jobs of its other tasks ahead.
 //
 // Measured: without jobs ahead, a drain takes three times as long, and 44 times if the server is 20 ms away.
 
