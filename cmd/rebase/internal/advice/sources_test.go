@@ -54,7 +54,6 @@ var inSource = []struct{ files, source, kind, pattern string }{
 // elsewhere lists the advice that does not fit this fixture, with the file that tests it.
 var elsewhere = map[claim]string{
 	{"from-a-ticker.md", "create table feeds"}: "internal/test/docs/repository/docs_ticker_test.go",
-	{"handlers.md", "func expireCodes"}:        "internal/test/docs/repository/docs_expiry_test.go",
 	{"rate-limited-apis.md", "providers"}:      "examples/patterns/provider_test.go",
 	{"rate-limited-apis.md", "cancelDocument"}: "examples/patterns/provider_test.go",
 

@@ -25,24 +25,13 @@ func checkAge(job *rebase.Job) error {
 	return nil
 }
 
-const ExpireCodes rebase.Task[struct{}] = "expire-codes"
-
-func expireCodes(queue *rebase.Queue, worker *rebase.Worker) {
-	ExpireCodes.Handle(worker, func(ctx context.Context, job *rebase.Job, _ struct{}) error {
-		old := rebase.Filter{Task: "send-code", Status: rebase.StatusPending, CreatedBefore: job.UpdatedAt.Add(-10 * time.Minute)}
-		_, err := queue.CancelAll(ctx, old, "the login code has expired")
-		return err
-	}, nil)
-	ExpireCodes.Schedule(worker, rebase.Schedule{ID: "expire-codes", Cron: "* * * * *"}, struct{}{})
-}
-
 func TestTheDocumentedExpiryIsTheTestedOne(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
 	source, err := os.ReadFile("internal/test/docs/repository/docs_expiry_test.go")
 	require.NoError(t, err)
-	recipes := regexp.MustCompile(`(?s)\nfunc (checkAge|expireCodes)\(.*?\n}\n`).FindAll(source, -1)
-	require.Len(t, recipes, 2)
+	recipes := regexp.MustCompile(`(?s)\nfunc checkAge\(.*?\n}\n`).FindAll(source, -1)
+	require.Len(t, recipes, 1)
 	for _, recipe := range recipes {
 		require.Contains(t, documents(t)["docs/guides/handlers.md"], string(recipe))
 	}
@@ -67,31 +56,4 @@ func TestTheDocumentedExpiryCancelsOnlyOldJobsWhateverTheHostsClock(t *testing.T
 		require.Equal(t, rebase.StatusCancelled, r.Status(late), shift)
 		require.Equal(t, rebase.StatusSucceeded, r.Status(fresh), shift)
 	}
-}
-
-// The rate allows only one start in this test, so no expired job may get it.
-func TestTheDocumentedScheduleLeavesTheRateToFreshJobs(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	r.EnqueueMany("send-code", 600, nil)
-	other := r.Enqueue("other", nil)
-	r.Exec(`update rebase.jobs set created_at = now() - interval '1 hour', run_at = now() - interval '1 hour'`)
-	fresh := r.Enqueue("send-code", nil)
-
-	sweeper := r.Worker(nil)
-	expireCodes(r.Q, sweeper)
-	sweep := func() {
-		_, err := sweeper.RunOnce(t.Context())
-		require.NoError(t, err)
-	}
-	sweep() // declares the schedule
-	require.NoError(t, r.Q.FireSchedule(t.Context(), "expire-codes"))
-	sweep()
-
-	sender := r.Worker(nil)
-	send := func(_ context.Context, job *rebase.Job) error { return checkAge(job) }
-	sender.Register("send-code", send, &rebase.TaskOptions{Rate: rebase.Rate{Jobs: 1, Per: time.Hour}})
-	r.Start(sender)
-	r.Ends(fresh, rebase.StatusSucceeded)
-	require.Equal(t, rebase.StatusPending, r.Status(other))
 }

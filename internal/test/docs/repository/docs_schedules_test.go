@@ -126,24 +126,6 @@ func TestTheDocumentedRecipeSelectsTheLastDayOfEachMonth(t *testing.T) {
 	require.Greater(t, int(month), 4*12, "the slots include a leap year")
 }
 
-func isSecondWeek(slot time.Time) bool {
-	first := time.Date(2027, time.January, 4, 0, 0, 0, 0, time.UTC) // any day on which the job must run
-	day := time.Date(slot.Year(), slot.Month(), slot.Day(), 0, 0, 0, 0, time.UTC)
-	return day.Sub(first)%(14*24*time.Hour) == 0
-}
-
-// The slots include changes of the clock, and 2032, which has 53 weeks.
-func TestTheDocumentedRecipeSelectsEverySecondWeek(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	requireScheduleRecipe(t, "isSecondWeek")
-	for i, slot := range firstSlots(t, "0 9 * * MON", berlin(t), 400) {
-		require.Equal(t, i%2 == 0, isSecondWeek(slot), slot)
-	}
-	byInterval := cron.Every(14*24*time.Hour).Next(slotsFrom, nil)
-	require.Equal(t, "Thu 00:00", byInterval.Format("Mon 15:04"))
-}
-
 func setDigest(ctx context.Context, queue *rebase.Queue, customer, zone string) error {
 	return queue.SetSchedule(ctx, rebase.Schedule{
 		ID:      "digest-" + customer,

@@ -150,7 +150,7 @@ func (p Plan) On(ctx context.Context, pool *pgxpool.Pool, url, dir string, shape
 }
 
 const (
-	// moveSQL is the statement for an operator who wants a slot to fire again; see docs/guides/schedules.md.
+	// moveSQL is the statement for an operator who wants a slot to fire again.
 	moveSQL = `
 update rebase.schedules set next_slot = $2, next_run_at = $2::timestamptz + run_offset
 where id = $1`

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"regexp"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -37,15 +35,8 @@ func countFailures(next rebase.Handler) rebase.Handler {
 }
 
 // The cases share the counter, so they run one after the other.
-func TestTheDocumentedMiddlewareCountsTheAttemptsThatTheWorkerRecordsAsFailed(t *testing.T) {
-	inRoot(t)
+func TestAMiddlewareCanCountTheAttemptsThatTheWorkerRecordsAsFailed(t *testing.T) {
 	t.Parallel()
-	source, err := os.ReadFile("internal/test/docs/repository/docs_outcomes_test.go")
-	require.NoError(t, err)
-	recipe := regexp.MustCompile(`(?s)\nfunc countFailures\(.*?\n}\n`).Find(source)
-	require.NotEmpty(t, recipe)
-	require.Contains(t, documents(t)["docs/guides/handlers.md"], string(recipe))
-
 	r := harness.NewRig(t)
 	var worker *rebase.Worker
 	boom := errors.New("boom")
