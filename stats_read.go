@@ -166,7 +166,7 @@ order by live.task`
 func taskWorkersSQL(task string) string {
 	return `
 left join lateral (
-  select count(*)::int as workers, sum(` + schema.Slots(task) + `)::int as slots
+  select count(*)::int as workers, sum(` + schema.Slots(task) + ` + ` + schema.SpareSlots(task) + `)::int as slots
   from rebase.workers w
   where ` + schema.Serving(task) + `
 ) s on true`

@@ -20,7 +20,8 @@ type holder struct {
 }
 
 // holderSQL reads at most 500 held jobs of the workers of the task $1, by the ids in rebase.claims. If the task or its
-// group is at its own limit in a worker, the other jobs of that worker do not count.
+// group is at its own limit in a worker, the other jobs of that worker do not count. A job that has left its slot counts
+// only against its own task's limit.
 var holderSQL = `
 select h.task, coalesce(min(h.group_name) filter (where h.at_limit), ''), count(*)::int, (sum(count(*)) over ())::int,
   coalesce(percentile_disc(0.5) within group (order by h.started_at), now())
@@ -30,11 +31,12 @@ from (
     select k.worker, w.slots, w.group_name, x.task = any(w.sharing) as shares, x.task, x.started_at
     from ` + schema.Held + `
     join (
-      select w.id, ` + schema.Slots("$1::text") + ` as slots, ` + schema.Group("$1::text") + ` as group_name, ` + schema.SharingSlots("$1::text") + ` as sharing
+      select w.id, w.limits, ` + schema.Slots("$1::text") + ` as slots, ` + schema.Group("$1::text") + ` as group_name, ` + schema.SharingSlots("$1::text") + ` as sharing
       from rebase.workers w
       where ` + schema.Serving("$1::text") + `
       offset 0
     ) w on w.id = k.worker
+    where not ` + schema.Slotless + ` or x.task = $1 and w.limits -> x.task -> 'spare' is null
     limit 500
   ) j
 ) h

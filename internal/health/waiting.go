@@ -8,6 +8,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/store/symptom"
+	"github.com/rebasejobs/rebase/webhook"
 )
 
 // The explanation of late jobs. It follows a late job to the job that keeps it waiting. If another finding describes
@@ -155,6 +156,7 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 	// for long.
 	higherRuns := x.HigherTask != "" && (x.Busy > 0 || st.At.Sub(x.HigherSince) < stalled)
 	higherHolds := h.Task == "" || h.Task == x.HigherTask
+	atLimit := x.Reason == rebase.ReasonLaneBusy || x.Reason == rebase.ReasonSlotsBusy && (!full || h.Task == t.Task)
 	hasLeft := x.Job.Status != rebase.StatusPending // since Stats has read it
 	leftWithRoom := hasLeft && !full
 	hasSlot := x.Reason == rebase.ReasonWaiting || leftWithRoom
@@ -193,6 +195,8 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.also = fmt.Sprintf("No slot is free for %s, of which %s, the oldest for %s.", t.Task, f.Strong, format.Age(t.Behind))
 		f.Rest += "Jobs of " + hanging + " hang in the slots."
 		f.cause = stuckOf(hanging)
+	case atLimit && st.timesOut(x.Job):
+		st.silentEndpoint(f, x)
 	case x.Reason == rebase.ReasonLaneBusy:
 		lane := st.lane(t.Task, x.Job.Lane)
 		f.Kind = KindLaneFull
@@ -201,6 +205,9 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.Job = 0
 		f.Rest += fmt.Sprintf("%s of %s is at its limit of %s.", lane.quoted(), t.Task, format.Plural(x.LaneLimit, "job"))
 		f.Next = "Other lanes continue. If this lane should be faster, raise LaneConcurrency."
+		if t.Task == webhook.Task {
+			f.Next = "Other endpoints continue. If this one can take more requests at the same time, raise EndpointConcurrency."
+		}
 		if st.limits(t.Task, x.Job.Lane).Slots > 0 {
 			f.Next = "Other lanes continue. If this lane should be faster, raise or remove its limit, which was set at run time."
 		}
@@ -212,6 +219,9 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		f.cause = st.slotsOf(t.Task, h.Group)
 	case full:
 		st.noSlot(f, h, x.Slots)
+		if t.Task == webhook.Task && h.Task == t.Task {
+			f.Next += " If you have set Concurrency in webhook.Options, raise that instead."
+		}
 		f.cause = st.slotsOf(t.Task, h.Group)
 	case x.Reason == rebase.ReasonSlotsBusy:
 		f.Kind = KindTaskFull

@@ -23,13 +23,14 @@ type Worker struct {
 	Seen     time.Time // the last heartbeat; after a shutdown, the last renewal
 	Alive    bool
 	Held     int
+	Slotless int        // those of the held jobs that have left their slots
 	IDs      []int64    // the first jobs that it holds, the oldest first
 	Since    *time.Time // the start of the first one; nil if it has not started
 	Until    *time.Time // the end of the last lease
 }
 
 // Busy returns the number of occupied slots. A worker can hold more jobs, because it claims some ahead.
-func (w Worker) Busy() int { return min(w.Held, w.Slots) }
+func (w Worker) Busy() int { return min(w.Held-w.Slotless, w.Slots) }
 
 // Jobs returns the address of the jobs that the worker holds.
 func (w Worker) Jobs() string {
@@ -39,10 +40,10 @@ func (w Worker) Jobs() string {
 // knownSQL returns the rows of rebase.workers, and the workers that only have claims, because a shutdown deletes the
 // row. A new worker can claim before its first heartbeat, so such claims count only after a few seconds.
 const knownSQL = `(
-  select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, ` + schema.Alive + ` as alive
+  select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.limits, ` + schema.Alive + ` as alive
   from rebase.workers w
   union all
-  select c.worker, '', '{}', 0, min(c.locked_until - c.lease), max(c.locked_until - c.lease), false
+  select c.worker, '', '{}', 0, min(c.locked_until - c.lease), max(c.locked_until - c.lease), null, false
   from rebase.claims c
   where c.worker not in (select p.id from rebase.workers p)
   group by c.worker
@@ -53,14 +54,15 @@ const knownSQL = `(
 // silent worker also holds the restarted jobs that wait for its leases, because Reclaim also frees them.
 func workersSQL(where string) string {
 	return `
-select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.alive, h.n, h.ids, h.since, h.until
+select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.alive, h.n, h.slotless, h.ids, h.since, h.until
 from ` + knownSQL + ` w
 cross join lateral (
-  select count(*)::int as n, coalesce((array_agg(x.id order by x.started_at nulls last, x.id))[1:50], '{}') as ids, min(x.started_at) as since, max(k.locked_until) as until
+  select count(*)::int as n, (count(*) filter (where ` + schema.Slotless + `))::int as slotless,
+    coalesce((array_agg(x.id order by x.started_at nulls last, x.id))[1:50], '{}') as ids, min(x.started_at) as since, max(k.locked_until) as until
   from rebase.claims k
   cross join lateral unnest(k.ids) i (id)
   cross join lateral (
-    select p.id, p.started_at from rebase.jobs p
+    select p.id, p.task, p.started_at from rebase.jobs p
     where p.id = i.id and (p.fence = k.token or not w.alive and ` + schema.AwaitsAttempt("k.token") + `)
     offset 0) x
   where k.worker = w.id

@@ -60,6 +60,16 @@ func Slots(task string) string {
 	return `least(w.concurrency, (w.limits -> ` + task + ` ->> 'slots')::int)`
 }
 
+// Slotless is the condition that the running job x has left its slot in the worker w, as a delivery does that waits for
+// its answer.
+const Slotless = `coalesce(x.started_at < now() - (w.limits -> x.task ->> 'leaves')::float8 * interval '1 s', false)`
+
+// SpareSlots is the number of a task's jobs that run in the worker w in addition to its Slots.
+func SpareSlots(task string) string {
+	return `case when w.limits -> ` + task + ` ? 'leaves' then least(coalesce((w.limits -> ` + task + ` ->> 'spare')::int, 0), (
+    select count(*) from ` + Held + ` where k.worker = w.id and x.task = ` + task + ` and ` + Slotless + `)) else 0 end`
+}
+
 // Group is the ConcurrencyGroup of a task in the worker w, or null.
 func Group(task string) string { return `(w.limits -> ` + task + ` ->> 'group')` }
 

@@ -5,6 +5,9 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // Counts the lanes that suffer from any symptom, and those that work. The verdict decides from both whose problem it
@@ -39,9 +42,15 @@ func (e *examination) setLanes(t *Task) {
 		}
 	}
 	// The sample has hardly any job of a rare task. Its lanes are then assumed to be equally busy.
-	if sampled > t.WorkingLanes || sampled > 4*len(troubled) {
-		return
+	if sampled <= t.WorkingLanes && sampled <= 4*len(troubled) {
+		e.estimateWorking(t, began)
 	}
+	e.excuseSilent(t, troubled)
+}
+
+// estimateWorking raises WorkingLanes by the successes since the trouble began, which the sample lacks.
+func (e *examination) estimateWorking(t *Task, began time.Time) {
+	s := e.of(t.Name)
 	successes := 0
 	for _, p := range e.past[t.Name] {
 		if p.Start.After(began) {
@@ -50,7 +59,32 @@ func (e *examination) setLanes(t *Task) {
 	}
 	if successes > 10*len(s.ended) {
 		jobs := max(s.harms.jobs()+len(s.deadLanes), 1)
-		t.WorkingLanes = max(t.WorkingLanes, successes*len(troubled)/jobs, 1)
+		t.WorkingLanes = max(t.WorkingLanes, successes*t.TroubledLanes/jobs, 1)
+	}
+}
+
+// silentSQL returns those of the first 200 endpoints of the task $1 whose requests time out.
+var silentSQL = LanesSQL("$1", "200", false) + `
+select $1, l.lane from lanes l where l.lane is not null and ` + schema.TimesOut("l.lane")
+
+func (e *examination) readSilent() []pg.Statement {
+	if e.tasksWith(func(t *Task) bool { return t.Name == schema.DeliveryTask && (len(t.Returned) > 0 || t.Capped) }) == nil {
+		return nil
+	}
+	return collect(e, func(s *signs) *[]string { return &s.silent }, func(lane *string) []any { return []any{lane} }, silentSQL, schema.DeliveryTask)
+}
+
+// excuseSilent counts all endpoints that time out as one, if another endpoint works. Our network then works too, and a
+// wrong secret or proxy would cause an answer.
+func (e *examination) excuseSilent(t *Task, troubled map[string]time.Time) {
+	silent := 0
+	for _, lane := range e.of(t.Name).silent {
+		if _, suffers := troubled[lane]; suffers {
+			silent++
+		}
+	}
+	if t.WorkingLanes > 0 {
+		t.TroubledLanes -= max(silent-1, 0)
 	}
 }
 

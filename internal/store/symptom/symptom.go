@@ -96,6 +96,7 @@ type signs struct {
 	dead    deadLetters
 	ended   []endedJob // the oldest first
 
+	silent    []string // the endpoints of webhooks whose requests time out
 	deadLanes []harm
 	harms     harms // of all other symptoms
 }
@@ -136,7 +137,7 @@ func Examine(ctx context.Context, pool pg.Pool, access schema.Access, q *Queue) 
 	e := &examination{Queue: q, access: access, past: map[string]activity.Past{}, signs: map[string]*signs{}, represents: map[int64]float64{}}
 	var all []pg.Statement
 	for _, read := range []func() []pg.Statement{
-		e.readRunning, e.readReturned, e.readEnded, e.readDead, e.readAwaited, e.readLanes, e.readParked, e.readSchedules, e.readPast,
+		e.readRunning, e.readReturned, e.readEnded, e.readDead, e.readAwaited, e.readLanes, e.readParked, e.readSilent, e.readSchedules, e.readPast,
 	} {
 		all = append(all, read()...)
 	}
