@@ -125,6 +125,13 @@ var situations = map[string]func(*scene) outcome{
 		s.idle("post")
 		return outcome{health.KindLooping, health.Watch, "job 1 has made no progress for 40 min, and awaits the signal “approved”."}
 	},
+	"the jobs of an old sequence await signals, and come and go": func(s *scene) outcome {
+		s.EnqueueMany("post", 40, ledger())
+		s.later("40 min")
+		s.once("post", awaits, nil)
+		s.idle("post")
+		return outcome{}
+	},
 	"one job follows a job that awaits a signal": func(s *scene) outcome {
 		s.EnqueueMany("post", 2, ledger())
 		s.once("post", awaits, nil)
