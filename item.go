@@ -1,7 +1,9 @@
 package rebase
 
 import (
+	"context"
 	"fmt"
+	"maps"
 
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/store/insert"
@@ -69,7 +71,7 @@ func (q *Queue) firstTooLarge(items []Item, room *int) int {
 
 // encode checks and encodes the items, followed by their descendants, generation by generation. noKeyOptions is the
 // reason why the items cannot have the options Replace, Debounce and UniqueFor; it is "" if they can.
-func (q *Queue) encode(items []Item, noKeyOptions string) ([]*insert.Job, error) {
+func (q *Queue) encode(ctx context.Context, items []Item, noKeyOptions string) ([]*insert.Job, error) {
 	left := maxDescendants
 	for i, item := range items {
 		if reason := countDescendants(item, 1, &left); reason != "" {
@@ -83,6 +85,10 @@ func (q *Queue) encode(items []Item, noKeyOptions string) ([]*insert.Job, error)
 			return nil, refuseItem(items, i, "payload", insert.OverBatch(q.maxBatch))
 		}
 	}
+	var meta map[string]string
+	if q.meta != nil {
+		meta = q.meta(ctx)
+	}
 	jobs := make([]*insert.Job, 0, total)
 	size := 0
 	for lists := []siblings{{items: items}}; len(lists) > 0; lists = lists[1:] {
@@ -91,6 +97,7 @@ func (q *Queue) encode(items []Item, noKeyOptions string) ([]*insert.Job, error)
 		for i, item := range l.items {
 			j := &encoded[i]
 			s := item.spec()
+			s.Meta = merged(meta, s.Meta)
 			s.ChildOf = l.parent
 			s.NoKeyOptions = noKeyOptions
 			field, reason := j.Encode(&s, q.maxPayload)
@@ -108,6 +115,19 @@ func (q *Queue) encode(items []Item, noKeyOptions string) ([]*insert.Job, error)
 		}
 	}
 	return jobs, nil
+}
+
+// merged returns the entries of both maps, and changes neither. Those of own take precedence.
+func merged(shared, own map[string]string) map[string]string {
+	switch {
+	case len(shared) == 0:
+		return own
+	case len(own) == 0:
+		return shared
+	}
+	all := maps.Clone(shared)
+	maps.Copy(all, own)
+	return all
 }
 
 func (item Item) spec() insert.Spec {

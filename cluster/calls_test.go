@@ -47,6 +47,15 @@ var calls = map[string]call{
 	"SaveTx": func(ctx context.Context, _ *rebase.Queue, tx pgx.Tx, job *rebase.Job, _ int64) error {
 		return job.SaveTx(ctx, tx, 1)
 	},
+	"SetScheduleTx": func(ctx context.Context, q *rebase.Queue, tx pgx.Tx, _ *rebase.Job, _ int64) error {
+		return q.SetScheduleTx(ctx, tx, rebase.Schedule{ID: "new", Cron: "@yearly", Task: "new"})
+	},
+	"DeleteScheduleTx": func(ctx context.Context, q *rebase.Queue, tx pgx.Tx, _ *rebase.Job, _ int64) error {
+		if err := q.SetSchedule(ctx, rebase.Schedule{ID: "old", Cron: "@yearly", Task: "old"}); err != nil {
+			return err
+		}
+		return q.DeleteScheduleTx(ctx, tx, "old")
+	},
 	"webhook.Send": func(ctx context.Context, q *rebase.Queue, tx pgx.Tx, _ *rebase.Job, _ int64) error {
 		return second(webhook.New(q, webhook.Static(nil), nil).Send(ctx, tx, webhook.Delivery{Endpoint: "e", Event: "x", Body: []byte(`{}`)}))
 	},

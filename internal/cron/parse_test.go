@@ -75,7 +75,8 @@ var refused = []struct{ expr, field, reason string }{
 	{"0 0 * * \u017fun", "day of week", ""}, // a long s, whose upper case is S
 	{"0 0 * * \u017fu", "day of week", ""},
 	{"0 0 * * \xff\xfe\xfd", "day of week", ""},
-	{"0 0 ? * *", "day of month", `"?"`},
+	{"0 0 1,? * *", "day of month", `"?"`},
+	{"0 0 * ? *", "month", `"?"`},
 	{"0 0 L * *", "day of month", `"L"`},
 	{"0 0 15W * *", "day of month", `"15W"`},
 	{"0 0 * * 5L", "day of week", `"5L"`},

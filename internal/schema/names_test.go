@@ -199,6 +199,10 @@ func inTransactions(t *testing.T, q *rebase.Queue, pool *pgxpool.Pool, taken int
 	t.Helper()
 	ctx := t.Context()
 	require.NoError(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+		for _, cron := range []string{"0 3 * * *", "0 3 * * *", "0 4 * * *"} {
+			require.NoError(t, q.SetScheduleTx(ctx, tx, rebase.Schedule{ID: `tx\'`, Cron: cron, Window: time.Minute, Task: "nightly"}))
+		}
+		require.NoError(t, q.DeleteScheduleTx(ctx, tx, `tx\'`))
 		a, err := q.EnqueueTx(ctx, tx, "u", nil, &rebase.EnqueueOptions{Delay: time.Hour})
 		require.NoError(t, err)
 		b, err := q.EnqueueManyTx(ctx, tx, []rebase.Item{{Task: "u"}, {Task: "t", Options: harness.Keyed(`k\'"`)}})

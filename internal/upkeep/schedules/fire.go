@@ -179,6 +179,7 @@ type Firer struct {
 
 	mu      sync.Mutex
 	firedAt time.Time // when the schedules were last queried
+	setAt   time.Time // see Expect
 }
 
 // NewFirer returns a firer that is due immediately.
@@ -259,6 +260,9 @@ func (f *Firer) run(ctx context.Context, now time.Time) (wait time.Duration, err
 	wait = firePeriod
 	if f.Listening() {
 		wait = Period
+	}
+	if since := f.sinceSet(); since < firePeriod {
+		wait = min(wait, max(since, fireGap))
 	}
 	if found.next >= 0 {
 		wait = min(wait, max(found.next-time.Since(queried), 0)+time.Millisecond)
@@ -445,6 +449,24 @@ func (f *Firer) Notified() {
 	at := f.firedAt.Add(fireGap)
 	f.mu.Unlock()
 	f.By(at)
+}
+
+// Expect reports that an open transaction of this process has set a schedule. Unless its commit will cause a
+// notification, the firer queries for a minute, at intervals that double.
+func (f *Firer) Expect() {
+	if f.Listening() && f.Dispatcher.Notifies {
+		return
+	}
+	f.mu.Lock()
+	f.setAt = time.Now()
+	f.mu.Unlock()
+	f.Notified()
+}
+
+func (f *Firer) sinceSet() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return time.Since(f.setAt)
 }
 
 // Changed makes the firer query for due schedules immediately.

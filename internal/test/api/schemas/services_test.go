@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
@@ -50,9 +51,9 @@ func serve(ctx context.Context, s service) error {
 }
 
 // newService returns a service whose role has the documented grants on its schema, and connects through PgBouncer.
-func newService(t *testing.T, owner *harness.Rig) service {
+func newService(t *testing.T, owner *harness.Rig, roles ...string) service {
 	schema, _ := pg.NewSchema(owner.Q.Schema())
-	role := harness.RoleIn(t, owner.Pool, schema, "worker")
+	role := harness.RoleIn(t, owner.Pool, schema, roles...)
 	password := rand.Text() // the server may be open to the network
 	owner.Exec("alter role " + role + " login password '" + password + "'")
 	address, err := url.Parse(pgtest.URL(t, owner.Pool))
@@ -83,7 +84,7 @@ func TestTwoServicesBehindPgBouncerCannotReadOrTakeEachOthersJobs(t *testing.T) 
 	var services []service
 	var processes []*child.Process
 	for i, owner := range owners {
-		s := newService(t, owner)
+		s := newService(t, owner, "worker")
 		services = append(services, s)
 		processes = append(processes, s.start(t))
 
@@ -108,4 +109,32 @@ func TestTwoServicesBehindPgBouncerCannotReadOrTakeEachOthersJobs(t *testing.T) 
 	owners[0].Ends(1, rebase.StatusSucceeded)
 	after := owners[1].Job(1)
 	require.Equal(t, []any{rebase.StatusRunning, 1, before.LockedBy}, []any{after.Status, after.Runs, after.LockedBy})
+}
+
+// producer returns the queue of a service behind PgBouncer that has only the given roles.
+func producer(t *testing.T, owner *harness.Rig, opts rebase.Options, roles ...string) *harness.Rig {
+	s := newService(t, owner, roles...)
+	pool, err := pgxpool.New(t.Context(), s.URL)
+	require.NoError(t, err)
+	t.Cleanup(pool.Close)
+	opts.Schema = s.Schema
+	return harness.NewRigWith(t, pool, &opts)
+}
+
+func TestAProducerBehindPgBouncerSetsSchedulesInItsTransaction(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	owner := rigIn(t, pgtest.Empty(t), "billing")
+	tenant := func(context.Context) map[string]string { return map[string]string{"tenant": "7"} }
+	p := producer(t, owner, rebase.Options{Meta: tenant}, "producer", "scheduler")
+	require.NoError(t, pgx.BeginFunc(ctx, p.Pool, func(tx pgx.Tx) error {
+		for _, id := range []string{"kept", "kept", "gone"} {
+			require.NoError(t, p.Q.SetScheduleTx(ctx, tx, rebase.Schedule{ID: id, Cron: "@daily", Task: "t"}))
+		}
+		require.NoError(t, p.Q.DeleteScheduleTx(ctx, tx, "gone"))
+		_, err := p.Q.EnqueueTx(ctx, tx, "t", nil, nil)
+		return err
+	}))
+	require.Equal(t, []string{"kept"}, harness.List[string](owner, `select id from billing.schedules`))
+	require.Equal(t, "7", owner.Job(1).Meta["tenant"])
 }

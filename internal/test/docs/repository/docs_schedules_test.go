@@ -4,6 +4,7 @@ package repository_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -126,25 +128,93 @@ func TestTheDocumentedRecipeSelectsTheLastDayOfEachMonth(t *testing.T) {
 	require.Greater(t, int(month), 4*12, "the slots include a leap year")
 }
 
-func setDigest(ctx context.Context, queue *rebase.Queue, customer, zone string) error {
-	return queue.SetSchedule(ctx, rebase.Schedule{
-		ID:      "digest-" + customer,
-		Cron:    "0 9 * * MON",
-		Zone:    zone,
+type DigestPlan struct {
+	ID                   int64
+	Customer, Cron, Zone string
+	EndsAt               *time.Time
+}
+
+func saveDigest(ctx context.Context, queue *rebase.Queue, tx pgx.Tx, d DigestPlan) error {
+	_, err := tx.Exec(ctx, `insert into digests (id, customer, ends_at) values ($1, $2, $3)
+		on conflict (id) do update set ends_at = excluded.ends_at`, d.ID, d.Customer, d.EndsAt)
+	if err != nil {
+		return err
+	}
+	return queue.SetScheduleTx(ctx, tx, rebase.Schedule{
+		ID:      fmt.Sprint("digest-", d.ID),
+		Cron:    d.Cron,
+		Zone:    d.Zone,
 		Window:  30 * time.Minute,
 		Task:    "send-digest",
-		Payload: customer,
+		Payload: d.ID,
+		Meta:    map[string]string{"tenant": d.Customer},
 	})
+}
+
+func isWanted(ctx context.Context, queue *rebase.Queue, tx pgx.Tx, id int64, slot time.Time) (bool, error) {
+	var endsAt *time.Time
+	err := tx.QueryRow(ctx, `select ends_at from digests where id = $1 for share`, id).Scan(&endsAt)
+	if err == nil && (endsAt == nil || slot.Before(*endsAt)) {
+		return true, nil
+	}
+	if err == nil || errors.Is(err, pgx.ErrNoRows) {
+		err = queue.DeleteScheduleTx(ctx, tx, fmt.Sprint("digest-", id))
+	}
+	if errors.Is(err, rebase.ErrNotFound) { // an earlier job has deleted it
+		return false, nil
+	}
+	return false, err
+}
+
+// digests has the tables of the recipes.
+type digests struct{ *harness.Rig }
+
+func newDigests(t *testing.T) digests {
+	r := harness.NewRig(t)
+	r.Exec(`create table customers (id text primary key); insert into customers values ('ada'), ('bob');
+		create table digests (id bigint primary key, customer text references customers on delete cascade, ends_at timestamptz)`)
+	return digests{r}
+}
+
+func (r digests) save(d DigestPlan) error {
+	return pgx.BeginFunc(r.T.Context(), r.Pool, func(tx pgx.Tx) error { return saveDigest(r.T.Context(), r.Q, tx, d) })
+}
+
+func TestTheDocumentedHandlerDeletesTheScheduleOfAnEndedOrDeletedRow(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	requireScheduleRecipe(t, "isWanted")
+	r := newDigests(t)
+	for id, d := range []DigestPlan{{Customer: "ada"}, {Customer: "ada", EndsAt: new(time.Now().Add(time.Hour))}, {Customer: "ada", EndsAt: &slotsFrom}, {Customer: "bob"}} {
+		d.ID = int64(id)
+		d.Cron = "@yearly"
+		require.NoError(t, r.save(d))
+	}
+	r.Exec(`delete from customers where id = 'bob'`)
+	for id, want := range []bool{true, true, false, false} {
+		for range 2 {
+			require.NoError(t, pgx.BeginFunc(t.Context(), r.Pool, func(tx pgx.Tx) error {
+				slot := time.Now()
+				if id == 2 {
+					slot = slotsFrom
+				}
+				wanted, err := isWanted(t.Context(), r.Q, tx, int64(id), slot)
+				require.Equal(t, want, wanted, id)
+				return err
+			}))
+		}
+	}
+	require.Equal(t, []string{"digest-0", "digest-1"}, harness.List[string](r.Rig, `select id from rebase.schedules order by id`))
 }
 
 func TestTheDocumentedSchedulesOfCustomersAreSpreadOverTheirWindow(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	requireScheduleRecipe(t, "setDigest")
-	r := harness.NewRig(t)
+	requireScheduleRecipe(t, "saveDigest")
+	r := newDigests(t)
 	const customers = 5
 	for n := range 2 * customers { // the second call changes the schedule
-		require.NoError(t, setDigest(t.Context(), r.Q, fmt.Sprint(n%customers), "Europe/Berlin"))
+		require.NoError(t, r.save(DigestPlan{ID: int64(n % customers), Customer: "ada", Cron: "0 9 ? * MON", Zone: "Europe/Berlin"}))
 	}
 	times := map[string]bool{}
 	for s, err := range r.Q.Schedules(t.Context()) {
@@ -156,6 +226,7 @@ func TestTheDocumentedSchedulesOfCustomersAreSpreadOverTheirWindow(t *testing.T)
 	require.Len(t, times, customers)
 
 	var invalid *rebase.ScheduleError
-	require.ErrorAs(t, setDigest(t.Context(), r.Q, "7", "Europe/Nowhere"), &invalid)
+	require.ErrorAs(t, r.save(DigestPlan{ID: 7, Customer: "ada", Cron: "@daily", Zone: "Europe/Nowhere"}), &invalid)
 	require.Equal(t, "zone", invalid.Field)
+	require.Equal(t, customers, harness.Ask[int](r.Rig, `select count(*) from digests`), "no row is without its schedule")
 }

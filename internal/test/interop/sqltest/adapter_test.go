@@ -52,6 +52,15 @@ func TestAServiceOnDatabaseSQLCanUseEverything(t *testing.T) {
 		require.Equal(t, []rebase.Enqueued{keyed[0], {ID: keyed[0].ID, Duplicate: true}, keyed[2]}, keyed)
 		require.NoError(t, q.CancelTx(ctx, tx, many[0].ID, "no"))
 		require.ErrorIs(t, q.CancelTx(ctx, tx, 4711, "no"), rebase.ErrNotFound)
+		full := rebase.Schedule{ID: "kept", Cron: "0 3 ? * MON", Zone: "Europe/Berlin", Window: time.Minute, Task: "report",
+			Payload: "é", Meta: map[string]string{"k": "v"}, MaxAttempts: 4, NoOverlap: true}
+		require.NoError(t, q.SetScheduleTx(ctx, tx, full))
+		require.NoError(t, q.SetScheduleTx(ctx, tx, rebase.Schedule{ID: "gone", Every: time.Hour, Task: "report"}))
+		require.NoError(t, q.DeleteScheduleTx(ctx, tx, "gone"))
+		require.ErrorIs(t, q.DeleteScheduleTx(ctx, tx, "gone"), rebase.ErrNotFound)
+		var stored string
+		require.NoError(t, tx.QueryRow(ctx, `select concat_ws(' ', id, cron, payload, meta, spread, no_overlap, next_run_at > now()) from rebase.schedules`).Scan(&stored))
+		require.Equal(t, `kept 0 3 * * MON "é" {"k": "v"} 00:01:00 t t`, stored)
 		n, err := saidHello.PublishTx(ctx, q, tx, "hi", nil)
 		require.NoError(t, err)
 		require.Equal(t, 1, n)
