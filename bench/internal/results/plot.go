@@ -22,7 +22,7 @@ var throughputPanels = []panel{
 	{"work1ms", "Jobs of 1 ms, 64 slots"},
 	{"work100ms", "Jobs of 100 ms, 64 slots"},
 	{"insert", "Bulk inserts, 1,000 a call"},
-	{"enqueue.64", "Single enqueues, 64 connections"},
+	{"enqueue.64", "Single enqueues, 64 callers (rebase shares commits)"},
 }
 
 var latencyPanels = []panel{

@@ -47,7 +47,7 @@ type Client interface {
 	Unfinished() string
 	// Insert enqueues jobs with the system's fastest call.
 	Insert(ctx context.Context, b Batch) error
-	// Enqueue enqueues one job in its own transaction.
+	// Enqueue enqueues one job, and commits it.
 	Enqueue(ctx context.Context, sent int64) error
 	// Work starts a worker. stop returns when the worker has ended.
 	Work(ctx context.Context, w Worker, h Handler) (stop func() error, err error)
