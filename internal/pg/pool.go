@@ -52,6 +52,26 @@ func (p Pool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	return p.Pool.QueryRow(ctx, p.Schema.SQL(sql), args...)
 }
 
+// WithConn calls f with a connection of the pool, on which each statement commits by itself.
+func (p Pool) WithConn(ctx context.Context, f func(Querier) error) error {
+	return p.Pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return f(poolConn{conn, p.Schema}) })
+}
+
+type poolConn struct {
+	conn   *pgxpool.Conn
+	schema Schema
+}
+
+func (c poolConn) Translates() Schema { return c.schema }
+
+func (c poolConn) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	return c.conn.Query(ctx, c.schema.SQL(sql), args...)
+}
+
+func (c poolConn) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	return c.conn.QueryRow(ctx, c.schema.SQL(sql), args...)
+}
+
 // Same reports whether both are the same queue on the same pool.
 func (p Pool) Same(other Pool) bool { return p.key() == other.key() }
 

@@ -3,9 +3,12 @@ package schemas
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"net/url"
 	"os"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -137,4 +140,31 @@ func TestAProducerBehindPgBouncerSetsSchedulesInItsTransaction(t *testing.T) {
 	}))
 	require.Equal(t, []string{"kept"}, harness.List[string](owner, `select id from billing.schedules`))
 	require.Equal(t, "7", owner.Job(1).Meta["tenant"])
+}
+
+func TestConcurrentEnqueuesOfAProducerShareCommitsBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	owner := rigIn(t, pgtest.Empty(t), "billing")
+	var begun atomic.Int64
+	count := func(context.Context) map[string]string { begun.Add(1); return nil }
+	p := producer(t, owner, rebase.Options{Meta: count}, "producer")
+	lock, err := owner.Pool.Begin(t.Context())
+	require.NoError(t, err)
+	defer lock.Rollback(context.Background())
+	_, err = lock.Exec(t.Context(), `lock table billing.jobs`)
+	require.NoError(t, err)
+
+	errs := make([]error, 200)
+	var all sync.WaitGroup
+	for i := range errs {
+		all.Go(func() {
+			_, errs[i] = p.Q.Enqueue(t.Context(), "t", i, []*rebase.EnqueueOptions{nil, {Lane: "l", MaxAttempts: 3}}[i%2])
+		})
+	}
+	owner.Until(func() bool { return int(begun.Load()) == len(errs) }, "the calls have begun")
+	require.NoError(t, lock.Rollback(t.Context()))
+	all.Wait()
+	require.NoError(t, errors.Join(errs...))
+	require.Equal(t, len(errs), harness.Ask[int](owner, `select count(distinct payload) from billing.jobs`))
+	require.Less(t, harness.Ask[int](owner, `select count(distinct xmin::text) from billing.jobs`), len(errs)/2)
 }

@@ -1,0 +1,268 @@
+package insert
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/pg"
+)
+
+// A statement costs the server ten times as much as a further row, and needs a connection of the application's pool. So
+// in a crowd of concurrent calls, a call waits for a place, and shares its statement with the others that wait. Each
+// call still returns after its job's commit. A shared statement has no job with a key, so it waits for no other
+// transaction.
+//
+// A few calls go alone, because they would only lose the time of that wait. In a crowd, two statements keep the server
+// busy if commits are quick. If they are slow, further statements begin at short intervals, on up to half of the pool.
+
+const (
+	fewCalls = 8 // that go alone, if the pool has room for them
+	// crowdLasts bridges the moments in which the calls of a statement have returned, and the next ones have not begun.
+	crowdLasts = 20 * time.Millisecond
+
+	quickPlaces = 2                     // statements that begin without a pause
+	slowGap     = 2 * time.Millisecond  // between the starts of further statements
+	hangingGap  = 50 * time.Millisecond // the same beyond half of the pool, so that a hanging statement stops no other
+
+	maxShared     = 500      // jobs of one statement
+	maxSharedSize = 16 << 10 // bytes of a job that shares
+)
+
+// A Sharer commits the single jobs of concurrent calls together.
+type Sharer struct {
+	pool       pg.Pool
+	few        int // calls that go alone; zero if the pool never shares
+	slowPlaces int
+	freed      loop.Signal // a statement has ended
+
+	mu         sync.Mutex // guards the following fields, and those of each share
+	calls      int        // that have not returned
+	crowdUntil time.Time
+	statements int       // that have a place
+	began      time.Time // when the latest of them took it
+	last       *share    // the latest share, until it has a connection
+}
+
+// A share is a statement for several calls. Its goroutine ends before the last of them returns.
+type share struct {
+	jobs   []*Job
+	sealed bool // it has a connection, so no job can join or leave
+	calls  int  // that wait for it
+	cancel context.CancelFunc
+
+	placed chan struct{} // closed when it has a place, or needs none any more
+	done   chan struct{} // closed when the following fields are set
+	err    error
+	panic  any // of a tracer or a hook of the pool
+}
+
+// NewSharer returns a Sharer for the pool.
+func NewSharer(pool pg.Pool) *Sharer {
+	conns := sharedConns(pool)
+	return &Sharer{pool: pool, few: min(conns, fewCalls), slowPlaces: min(conns/2, fewCalls), freed: loop.NewSignal()}
+}
+
+// sharedConns returns the size of the pool, or zero if a connection may depend on the caller's context: applications set
+// a tenant or a role in these hooks.
+func sharedConns(pool pg.Pool) int {
+	defer func() { _ = recover() }() // a pool that its constructor has not made has no configuration
+	c := pool.Pool.Config()
+	//lint:ignore SA1019 pgx still calls BeforeAcquire
+	if c.PrepareConn != nil || c.BeforeAcquire != nil {
+		return 0
+	}
+	return int(c.MaxConns)
+}
+
+func (j *Job) mayShare() bool {
+	return !j.hasKey() && !j.parked && !j.isLinked() && j.after == nil && j.Size() <= maxSharedSize
+}
+
+// Commit is the function Commit, for the jobs of one item.
+func (s *Sharer) Commit(ctx context.Context, jobs []*Job) error {
+	if s.few == 0 || len(jobs) > 1 || !jobs[0].mayShare() || ctx.Err() != nil {
+		return Commit(ctx, s.pool, jobs, s.pool.Notify)
+	}
+	sh := s.enter(ctx, jobs[0])
+	defer s.leave(sh == nil)
+	if sh == nil {
+		return Commit(ctx, s.pool, jobs, s.pool.Notify)
+	}
+	if !s.await(ctx, sh, jobs[0]) {
+		return Error(s.pool.Schema, ctx.Err())
+	}
+	if sh.panic != nil {
+		panic(sh.panic)
+	}
+	if isUndone(sh.err) { // perhaps because of another call's job
+		return Commit(ctx, s.pool, jobs, s.pool.Notify)
+	}
+	return Error(s.pool.Schema, sh.err)
+}
+
+// isUndone reports whether err proves that the statement has inserted nothing.
+func isUndone(err error) bool {
+	const completionUnknown = "40003"
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && pg.IsRejected(err) && e.SeverityUnlocalized == "ERROR" && e.Code != completionUnknown
+}
+
+// enter counts a call. It returns the share that the job has joined, or nil if the call has a place of its own.
+func (s *Sharer) enter(ctx context.Context, j *Job) *share {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	s.calls++
+	if s.calls > s.few {
+		s.crowdUntil = now.Add(crowdLasts)
+	}
+	crowded := now.Before(s.crowdUntil)
+	if !crowded || s.last == nil && s.pauseLocked(now) <= 0 {
+		s.beginLocked(now)
+		return nil
+	}
+	if sh := s.last; sh == nil || sh.calls == 0 || len(sh.jobs) == maxShared {
+		s.last = s.newShare(ctx, sh)
+	}
+	s.last.jobs = append(s.last.jobs, j)
+	s.last.calls++
+	return s.last
+}
+
+func (s *Sharer) leave(hadPlace bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.calls--
+	if hadPlace {
+		s.endLocked()
+	}
+}
+
+// pauseLocked returns the time until the next statement of a crowd may begin.
+func (s *Sharer) pauseLocked(now time.Time) time.Duration {
+	switch {
+	case s.statements < quickPlaces:
+		return 0
+	case s.statements < s.slowPlaces:
+		return slowGap - now.Sub(s.began)
+	}
+	return hangingGap - now.Sub(s.began)
+}
+
+func (s *Sharer) beginLocked(now time.Time) {
+	s.statements++
+	s.began = now
+}
+
+func (s *Sharer) endLocked() {
+	s.statements--
+	s.freed.Set()
+}
+
+// await reports whether the share has ended before ctx. Otherwise the job leaves it, unless it has been sent. The last
+// call that leaves interrupts the statement.
+func (s *Sharer) await(ctx context.Context, sh *share, j *Job) bool {
+	select {
+	case <-sh.done:
+		return true
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	if !sh.sealed {
+		sh.jobs = slices.DeleteFunc(sh.jobs, func(other *Job) bool { return other == j })
+	}
+	sh.calls--
+	deserted := sh.calls == 0
+	s.mu.Unlock()
+	if deserted {
+		sh.cancel()
+		<-sh.done
+	}
+	return false
+}
+
+// newShare starts a share, whose turn follows that of before. A tracer gets the values of ctx.
+func (s *Sharer) newShare(ctx context.Context, before *share) *share {
+	sh := &share{placed: make(chan struct{}), done: make(chan struct{})}
+	ctx, sh.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	var turn <-chan struct{}
+	if before != nil {
+		turn = before.placed
+	}
+	go func() {
+		defer close(sh.done)
+		defer sh.cancel()
+		defer s.seal(sh) // also without a connection
+		defer func() { sh.panic = recover() }()
+		sh.err = s.send(ctx, sh, turn)
+	}()
+	return sh
+}
+
+func (s *Sharer) send(ctx context.Context, sh *share, turn <-chan struct{}) error {
+	placed := s.takePlace(ctx, turn)
+	close(sh.placed)
+	if !placed {
+		return ctx.Err()
+	}
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.endLocked()
+	}()
+	// A call that ends while the pool is exhausted must not leave a job behind, so the connection comes first.
+	return s.pool.WithConn(ctx, func(conn pg.Querier) error {
+		jobs := s.seal(sh)
+		if err := (sender{conn, s.pool.Notify}).insert(ctx, jobs); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(jobs, func(j *Job) bool { return j.ID == 0 && !j.Duplicate }) {
+			return errSkippedRow
+		}
+		return nil
+	})
+}
+
+// The ids of a statement belong to its jobs only by their order.
+var errSkippedRow = errors.New("a trigger has skipped one of several jobs that shared a statement, so their ids are unknown; use EnqueueTx")
+
+// takePlace waits for the turn, which may be nil, and for a place. It reports false if ctx has ended first.
+func (s *Sharer) takePlace(ctx context.Context, turn <-chan struct{}) bool {
+	if turn != nil {
+		select {
+		case <-turn:
+		case <-ctx.Done():
+		}
+	}
+	for ctx.Err() == nil {
+		s.mu.Lock()
+		now := time.Now()
+		pause := s.pauseLocked(now)
+		if pause <= 0 {
+			s.beginLocked(now)
+		}
+		s.mu.Unlock()
+		if pause <= 0 {
+			return true
+		}
+		s.freed.Wait(pause, ctx.Done())
+	}
+	return false
+}
+
+// seal returns the jobs of the share. Later calls get another one.
+func (s *Sharer) seal(sh *share) []*Job {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sh.sealed = true
+	if s.last == sh {
+		s.last = nil
+	}
+	return sh.jobs
+}

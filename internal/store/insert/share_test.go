@@ -1,0 +1,358 @@
+package insert_test
+
+// Guarantee 1. Concurrent calls of Enqueue share a statement, and nothing else changes for a caller.
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+// A crowd calls Enqueue on a pool of four connections, which it holds until release. The payload of each job is the
+// number of its call.
+type crowd struct {
+	*harness.Rig
+	q       *rebase.Queue
+	release func()
+	begun   atomic.Int64
+	calls   []chan answer
+}
+
+type answer struct {
+	id  int64
+	err error
+}
+
+const crowdConns = 4
+
+func newCrowd(r *harness.Rig, configure func(*pgxpool.Config)) *crowd {
+	far, _ := r.BehindWith(func(config *pgxpool.Config) {
+		config.MaxConns = crowdConns
+		if configure != nil {
+			configure(config)
+		}
+	})
+	c := &crowd{Rig: r}
+	c.q = rebase.New(far.Pool, &rebase.Options{Meta: func(context.Context) map[string]string {
+		c.begun.Add(1)
+		return nil
+	}})
+	var held []*pgxpool.Conn
+	for range crowdConns {
+		conn, err := far.Pool.Acquire(r.T.Context())
+		require.NoError(r.T, err)
+		held = append(held, conn)
+	}
+	c.release = sync.OnceFunc(func() {
+		for _, conn := range held {
+			conn.Release()
+		}
+	})
+	r.T.Cleanup(c.release)
+	return c
+}
+
+// call begins n calls, and returns when they wait.
+func (c *crowd) call(ctx context.Context, n int, opts func(call int) *rebase.EnqueueOptions) {
+	for range n {
+		i, done := len(c.calls), make(chan answer, 1)
+		c.calls = append(c.calls, done)
+		go func() {
+			var o *rebase.EnqueueOptions
+			if opts != nil {
+				o = opts(i)
+			}
+			enqueued, err := c.q.Enqueue(context.WithValue(ctx, callKey{}, i), "t", i, o)
+			done <- answer{enqueued.ID, err}
+		}()
+	}
+	c.Until(func() bool { return int(c.begun.Load()) == len(c.calls) }, "the calls have begun")
+}
+
+type callKey struct{}
+
+// answers lets the calls go on, and requires that each one without an error has got the id of its own job.
+func (c *crowd) answers() (errs map[int]error) {
+	c.release()
+	errs = map[int]error{}
+	var ids []int64
+	var want []int
+	for i, done := range c.calls {
+		if a := harness.Await(c.T, done); a.err != nil {
+			errs[i] = a.err
+		} else {
+			ids = append(ids, a.id)
+			want = append(want, i)
+		}
+	}
+	const payloads = `select j.payload::int from unnest($1::bigint[]) with ordinality i (id, n) join rebase.jobs j using (id) order by i.n`
+	require.True(c.T, slices.Equal(want, harness.List[int](c.Rig, payloads, ids)))
+	return errs
+}
+
+func (c *crowd) commits() int {
+	return harness.Ask[int](c.Rig, `select count(distinct xmin::text) from rebase.jobs`)
+}
+
+func TestACrowdSharesCommitsAndEachJobKeepsItsOptions(t *testing.T) {
+	t.Parallel()
+	c := newCrowd(harness.NewRig(t), nil)
+	c.call(t.Context(), 200, func(i int) *rebase.EnqueueOptions {
+		return &rebase.EnqueueOptions{Lane: strconv.Itoa(i), Delay: time.Duration(i) * time.Hour, MaxAttempts: i + 1, Meta: map[string]string{"n": strconv.Itoa(i)}}
+	})
+	require.Empty(t, c.answers())
+	require.Less(t, c.commits(), 100)
+	require.Equal(t, 200, c.Count(`lane = payload::text and meta ->> 'n' = lane and max_attempts = payload::int + 1
+		and run_at = created_at + payload::int * interval '1 hour'`))
+}
+
+func TestJobsWithKeysOrSequencesShareNoCommit(t *testing.T) {
+	t.Parallel()
+	c := newCrowd(harness.NewRig(t), nil)
+	c.call(t.Context(), 40, func(i int) *rebase.EnqueueOptions {
+		return []*rebase.EnqueueOptions{harness.Keyed(strconv.Itoa(i)), {Sequence: "s"}}[i%2]
+	})
+	require.Empty(t, c.answers())
+	require.Equal(t, 40, c.commits())
+}
+
+func TestARejectedJobFailsOnlyItsOwnCall(t *testing.T) {
+	t.Parallel()
+	c := newCrowd(harness.NewRig(t), nil)
+	c.Exec(`alter table rebase.jobs add check (payload <> '30')`)
+	c.call(t.Context(), 20, nil)
+	c.call(t.Context(), 20, nil)
+	errs := c.answers()
+	require.Len(t, errs, 1)
+	harness.RequireState(t, errs[30], "23514")
+	require.Equal(t, 39, c.Count(`true`))
+}
+
+func TestACallThatEndsWhileItWaitsLeavesNoJobAndHarmsNoOther(t *testing.T) {
+	t.Parallel()
+	c := newCrowd(harness.NewRig(t), nil)
+	impatient, cancel := context.WithCancel(t.Context())
+	c.call(impatient, 20, nil) // one of these has begun the shared statement
+	c.call(t.Context(), 20, nil)
+	cancel()
+	c.Until(func() bool {
+		return !slices.ContainsFunc(c.calls[:20], func(done chan answer) bool { return len(done) == 0 })
+	}, "the cancelled calls have returned")
+	errs := c.answers()
+	require.Len(t, errs, 20)
+	for i := range 20 {
+		require.ErrorIs(t, errs[i], context.Canceled)
+	}
+	require.Equal(t, 20, c.Count(`true`))
+}
+
+func TestHangingInsertsStopNoOtherCall(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`create function hang() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return new; end $$;
+		create trigger hang before insert on rebase.jobs for each row when (new.task = 'hangs') execute function hang()`)
+	lock, err := r.Pool.Begin(t.Context())
+	require.NoError(t, err)
+	defer lock.Rollback(context.Background())
+	_, err = lock.Exec(t.Context(), `select pg_advisory_xact_lock(1)`)
+	require.NoError(t, err)
+
+	far, _ := r.BehindWith(func(c *pgxpool.Config) { c.MaxConns = 12 })
+	impatient, cancel := context.WithCancel(t.Context())
+	errs := make(chan error, 10)
+	for n := range cap(errs) {
+		go func() {
+			_, err := far.Q.Enqueue(impatient, "hangs", nil, nil)
+			errs <- err
+		}()
+		r.Until(func() bool {
+			return harness.Ask[int](r, `select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'advisory'`) > n
+		}, "the insert hangs")
+	}
+	for range 3 {
+		far.Enqueue("t", nil)
+	}
+	cancel()
+	for range cap(errs) {
+		require.ErrorIs(t, harness.Await(t, errs), context.Canceled)
+	}
+	r.Until(func() bool { return far.Pool.Stat().AcquiredConns() == 0 }, "the statements have ended with their calls")
+}
+
+func TestAPoolWhoseHookReadsTheContextInsertsEachJobAsItsOwnTenant(t *testing.T) {
+	t.Parallel()
+	setTenant := func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		_, err := conn.Exec(ctx, `select set_config('app.tenant', $1, false)`, fmt.Sprint(ctx.Value(callKey{})))
+		return err == nil, err
+	}
+	for name, hook := range map[string]func(*pgxpool.Config){
+		"PrepareConn": func(c *pgxpool.Config) { c.PrepareConn = setTenant },
+		"BeforeAcquire": func(c *pgxpool.Config) {
+			//lint:ignore SA1019 applications still use it
+			c.BeforeAcquire = func(ctx context.Context, conn *pgx.Conn) bool {
+				ok, _ := setTenant(ctx, conn)
+				return ok
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newCrowd(harness.NewRig(t), hook)
+			c.Exec(`alter table rebase.jobs add tenant text default current_setting('app.tenant', true)`)
+			c.call(t.Context(), 40, nil)
+			require.Empty(t, c.answers())
+			require.Equal(t, 40, c.Count(`tenant = payload::text`))
+		})
+	}
+}
+
+func TestAPoolWithoutAConfigurationDoesNotStopNew(t *testing.T) {
+	t.Parallel()
+	require.NotPanics(t, func() { rebase.New(new(pgxpool.Pool), nil) })
+}
+
+// A callTracer counts the statements whose context belongs to no call.
+type callTracer struct{ all, orphans atomic.Int64 }
+
+func (c *callTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	c.all.Add(1)
+	if ctx.Value(callKey{}) == nil {
+		c.orphans.Add(1)
+	}
+	return ctx
+}
+
+func (*callTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestATracerGetsTheValuesOfOneOfTheCalls(t *testing.T) {
+	t.Parallel()
+	tracer := new(callTracer)
+	c := newCrowd(harness.NewRig(t), func(c *pgxpool.Config) { c.ConnConfig.Tracer = tracer })
+	c.call(t.Context(), 100, nil)
+	require.Empty(t, c.answers())
+	require.EqualValues(t, c.commits(), tracer.all.Load())
+	require.Zero(t, tracer.orphans.Load())
+}
+
+func TestNoCallGetsTheIDOfAnotherIfATriggerSkipsARow(t *testing.T) {
+	t.Parallel()
+	c := newCrowd(harness.NewRig(t), nil)
+	c.Exec(`create function skip() returns trigger language plpgsql as $$ begin return null; end $$;
+		create trigger skip before insert on rebase.jobs for each row when (new.payload = '30') execute function skip()`)
+	c.call(t.Context(), 20, nil)
+	c.call(t.Context(), 20, nil)
+	c.release()
+	for i, done := range c.calls {
+		if a := harness.Await(t, done); a.id != 0 {
+			require.Equal(t, strconv.Itoa(i), string(c.Job(a.id).Payload))
+		}
+	}
+}
+
+// The calls that go alone have jobs of another task, so only a shared statement can wake the worker.
+func TestASharedStatementWakesASleepingWorker(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	s := r.Sleeper(nil, "t")
+	c := newCrowd(r, nil)
+	var others sync.WaitGroup
+	for range 20 {
+		others.Go(func() { _, _ = c.q.Enqueue(t.Context(), "other", nil, nil) })
+	}
+	r.Until(func() bool { return c.begun.CompareAndSwap(20, 0) }, "the other calls have begun")
+	c.call(t.Context(), 30, nil)
+	require.Empty(t, c.answers())
+	others.Wait()
+	for range 30 {
+		harness.AwaitWithoutHeartbeats(r, s.Began)
+	}
+}
+
+func TestWaitingCallsNeedMemoryOnlyForThemselves(t *testing.T) {
+	pgtest.InCheck(t) // not parallel, because it measures the whole process
+	c := newCrowd(harness.NewRig(t), nil)
+	used := func() (bytes, goroutines int) {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc), runtime.NumGoroutine()
+	}
+	const calls = 10_000
+	bytesBefore, goroutinesBefore := used()
+	c.call(t.Context(), calls, nil)
+	bytes, goroutines := used()
+	t.Logf("%d bytes of heap for each waiting call", (bytes-bytesBefore)/calls)
+	require.Less(t, bytes-bytesBefore, calls*3000)
+	require.Less(t, goroutines-goroutinesBefore, calls+100)
+	require.Empty(t, c.answers())
+	require.Less(t, c.commits(), 100)
+}
+
+func TestEachCallHasAtMostOneJobAmongCancellationsRejectionsAndCutConnections(t *testing.T) {
+	t.Parallel()
+	seed := rand.Uint64()
+	t.Log("seed", seed)
+	r := harness.NewRig(t)
+	const callers, rounds, rejected = 40, 15, 97
+	r.Exec(fmt.Sprintf(`alter table rebase.jobs add check (payload::int %% %d <> 0)`, rejected))
+	far, proxy := r.BehindWith(harness.ExecMode)
+	replies := rand.New(rand.NewPCG(seed, callers))
+	proxy.DropReplies(func(sent []byte) bool { return bytes.Contains(sent, []byte("unnest")) && replies.IntN(10) == 0 })
+
+	answers := make([]answer, callers*rounds)
+	impatient := make([]bool, len(answers))
+	var all sync.WaitGroup
+	for caller := range callers {
+		all.Go(func() {
+			random := rand.New(rand.NewPCG(seed, uint64(caller)))
+			for n := caller; n < len(answers); n += callers {
+				patience := time.Hour
+				if impatient[n] = random.IntN(5) == 0; impatient[n] {
+					patience = time.Duration(random.IntN(5000)) * time.Microsecond
+				}
+				if random.IntN(200) == 0 {
+					proxy.Cut()
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				enqueued, err := far.Q.Enqueue(ctx, "t", n, nil)
+				cancel()
+				answers[n] = answer{enqueued.ID, err}
+			}
+		})
+	}
+	all.Wait()
+
+	require.Zero(t, harness.Ask[int](r, `select count(*) - count(distinct payload) from rebase.jobs`), "no call has two jobs")
+	jobs := harness.Ask[map[string]int64](r, `select coalesce(jsonb_object_agg(payload::text, id), '{}') from rebase.jobs`)
+	require.NotEmpty(t, jobs)
+	for n, a := range answers {
+		if a.err == nil {
+			require.Equal(t, jobs[strconv.Itoa(n)], a.id, "call %d", n)
+			require.NotZero(t, a.id, "call %d", n)
+		}
+		if pg.SQLState(a.err) == "23514" {
+			require.Zero(t, n%rejected, "call %d has got the rejection of another job", n)
+		}
+		if errors.Is(a.err, context.DeadlineExceeded) || errors.Is(a.err, context.Canceled) {
+			require.True(t, impatient[n], "call %d has got the end of another context: %v", n, a.err)
+		}
+	}
+}
