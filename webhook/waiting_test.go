@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +30,7 @@ type waiting struct {
 	worker *rebase.Worker
 	answer func()
 	open   chan struct{}
+	begun  atomic.Int32 // all requests
 
 	mu        sync.Mutex
 	now, most int // requests that wait
@@ -54,6 +56,7 @@ func newWaiting(t *testing.T, slots int, opts webhook.Options) *waiting {
 
 func (w *waiting) RoundTrip(req *http.Request) (*http.Response, error) {
 	w.count(1)
+	w.begun.Add(1)
 	defer w.count(-1)
 	select {
 	case <-w.open:
@@ -167,11 +170,11 @@ func TestAWaitingRequestIsRenewedCancelledTimedOutAndGivenBackLikeAnyJob(t *test
 	w.RenewUntil(w.worker, func() bool { return w.Job(ids[0]).LockedUntil.After(lease) }, "the lease is renewed")
 
 	require.NoError(t, w.Q.Cancel(t.Context(), ids[0], ""))
-	w.RenewUntil(w.worker, func() bool { return w.Status(ids[1]) == rebase.StatusRunning }, "the next delivery has begun")
+	w.RenewUntil(w.worker, func() bool { return w.begun.Load() == 2 }, "the next request has begun")
 	w.await(1, 0)
 
 	harness.TimeOut(w.worker)
-	w.Ends(ids[2], rebase.StatusRunning)
+	w.Until(func() bool { return w.begun.Load() == 3 }, "the last request has begun")
 	require.Contains(t, w.Job(ids[1]).LastError, "timed out")
 	w.await(1, 0)
 
