@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -151,19 +153,24 @@ func saveDigest(ctx context.Context, queue *rebase.Queue, tx pgx.Tx, d DigestPla
 	})
 }
 
-func isWanted(ctx context.Context, queue *rebase.Queue, tx pgx.Tx, id int64, slot time.Time) (bool, error) {
-	var endsAt *time.Time
-	err := tx.QueryRow(ctx, `select ends_at from digests where id = $1 for share`, id).Scan(&endsAt)
-	if err == nil && (endsAt == nil || slot.Before(*endsAt)) {
-		return true, nil
+func isWanted(ctx context.Context, queue *rebase.Queue, pool *pgxpool.Pool, job *rebase.Job, id int64) (wanted bool, err error) {
+	const query = `select exists (select from digests where id = $1 and (ends_at is null or ends_at > $2))`
+	tx, err := pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+	if err != nil {
+		return false, err
 	}
-	if err == nil || errors.Is(err, pgx.ErrNoRows) {
-		err = queue.DeleteScheduleTx(ctx, tx, fmt.Sprint("digest-", id))
+	defer tx.Rollback(ctx)
+	if err := tx.QueryRow(ctx, query, id, job.CreatedAt).Scan(&wanted); err != nil || wanted {
+		return wanted, err
 	}
-	if errors.Is(err, rebase.ErrNotFound) { // an earlier job has deleted it
-		return false, nil
+	if err := queue.DeleteScheduleTx(ctx, tx, fmt.Sprint("digest-", id)); err != nil && !errors.Is(err, rebase.ErrNotFound) {
+		return false, err
 	}
-	return false, err
+	// The customer may have saved the digest again. The rollback then keeps its schedule.
+	if err := tx.QueryRow(ctx, query, id, job.CreatedAt).Scan(&wanted); err != nil || wanted {
+		return wanted, err
+	}
+	return false, tx.Commit(ctx)
 }
 
 // digests has the tables of the recipes.
@@ -180,12 +187,47 @@ func (r digests) save(d DigestPlan) error {
 	return pgx.BeginFunc(r.T.Context(), r.Pool, func(tx pgx.Tx) error { return saveDigest(r.T.Context(), r.Q, tx, d) })
 }
 
+// isWanted makes the check for a job of FireSchedule, which has no slot.
+func (r digests) isWanted(id int64) bool {
+	wanted, err := isWanted(r.T.Context(), r.Q, r.Pool, &rebase.Job{CreatedAt: time.Now()}, id)
+	assert.NoError(r.T, err)
+	return wanted
+}
+
+func TestTheDocumentedHandlerDoesNotWaitForACustomerWhoSavesTheDigest(t *testing.T) {
+	t.Parallel()
+	r := newDigests(t)
+	d := DigestPlan{ID: 1, Customer: "ada", Cron: "@yearly"}
+	require.NoError(t, r.save(d))
+	require.NoError(t, saveDigest(t.Context(), r.Q, r.Begin(pgx.TxOptions{}), d))
+	wanted := make(chan bool, 1)
+	go func() { wanted <- r.isWanted(1) }()
+	require.True(t, harness.Await(t, wanted))
+}
+
+func TestTheDocumentedHandlerKeepsTheScheduleOfARowThatIsCreatedAgain(t *testing.T) {
+	t.Parallel()
+	for _, expression := range []string{"@yearly", "@monthly"} {
+		r := newDigests(t)
+		require.NoError(t, r.save(DigestPlan{ID: 1, Customer: "ada", Cron: "@yearly"}))
+		r.Exec(`delete from digests`)
+		tx := r.Begin(pgx.TxOptions{})
+		require.NoError(t, saveDigest(t.Context(), r.Q, tx, DigestPlan{ID: 1, Customer: "ada", Cron: expression}))
+		wanted := make(chan bool, 1)
+		go func() { wanted <- r.isWanted(1) }()
+		r.LockWaits(1)
+		require.NoError(t, tx.Commit(t.Context()))
+		require.True(t, harness.Await(t, wanted))
+		require.Equal(t, []string{expression}, harness.List[string](r.Rig, `select cron from rebase.schedules`))
+	}
+}
+
 func TestTheDocumentedHandlerDeletesTheScheduleOfAnEndedOrDeletedRow(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
 	requireScheduleRecipe(t, "isWanted")
 	r := newDigests(t)
-	for id, d := range []DigestPlan{{Customer: "ada"}, {Customer: "ada", EndsAt: new(time.Now().Add(time.Hour))}, {Customer: "ada", EndsAt: &slotsFrom}, {Customer: "bob"}} {
+	for id, d := range []DigestPlan{{Customer: "ada"}, {Customer: "ada", EndsAt: new(time.Now().Add(time.Hour))}, {Customer: "ada", EndsAt: new(time.Now().Add(-time.Hour))}, {Customer: "bob"}} {
 		d.ID = int64(id)
 		d.Cron = "@yearly"
 		require.NoError(t, r.save(d))
@@ -193,15 +235,7 @@ func TestTheDocumentedHandlerDeletesTheScheduleOfAnEndedOrDeletedRow(t *testing.
 	r.Exec(`delete from customers where id = 'bob'`)
 	for id, want := range []bool{true, true, false, false} {
 		for range 2 {
-			require.NoError(t, pgx.BeginFunc(t.Context(), r.Pool, func(tx pgx.Tx) error {
-				slot := time.Now()
-				if id == 2 {
-					slot = slotsFrom
-				}
-				wanted, err := isWanted(t.Context(), r.Q, tx, int64(id), slot)
-				require.Equal(t, want, wanted, id)
-				return err
-			}))
+			require.Equal(t, want, r.isWanted(int64(id)), id)
 		}
 	}
 	require.Equal(t, []string{"digest-0", "digest-1"}, harness.List[string](r.Rig, `select id from rebase.schedules order by id`))
