@@ -69,9 +69,10 @@ func (q *Queue) firstTooLarge(items []Item, room *int) int {
 	return -1
 }
 
-// encode checks and encodes the items, followed by their descendants, generation by generation. noKeyOptions is the
-// reason why the items cannot have the options Replace, Debounce and UniqueFor; it is "" if they can.
-func (q *Queue) encode(ctx context.Context, items []Item, noKeyOptions string) ([]*insert.Job, error) {
+// encode checks and encodes the items, followed by their descendants, generation by generation. topic is "" unless
+// the item is an event. noKeyOptions is the reason why the items cannot have the options Replace, Debounce and UniqueFor;
+// it is "" if they can.
+func (q *Queue) encode(ctx context.Context, items []Item, topic, noKeyOptions string) ([]*insert.Job, error) {
 	left := maxDescendants
 	for i, item := range items {
 		if reason := countDescendants(item, 1, &left); reason != "" {
@@ -108,6 +109,11 @@ func (q *Queue) encode(ctx context.Context, items []Item, noKeyOptions string) (
 			}
 			if reason != "" {
 				return nil, l.locate(refuseItem(l.items, i, field, reason))
+			}
+			if topic == "" {
+				q.warnIfEmptied(q.log, loss{value: "payload", owner: "task", name: item.Task}, item.Payload)
+			} else {
+				q.warnIfEmptied(q.log, loss{value: "event", owner: "topic", name: topic}, item.Payload)
 			}
 			if jobs = append(jobs, j); s.HasChildren {
 				lists = append(lists, l.children(i, j))

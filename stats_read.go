@@ -190,7 +190,7 @@ from (
   select null, n.key, n.value::bigint
   from rebase.workers w
   cross join lateral jsonb_each_text(w.counters) n
-  where n.key <> 'abandoned'
+  where ` + schema.IsTotal + `
 ) c
 group by c.name`
 

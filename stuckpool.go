@@ -9,7 +9,7 @@ import (
 
 // This file warns of a pool that is stuck. Package outage watches the pool.
 
-// watchPool warns if the queue's pool is stuck, until ctx ends.
+// watchPool reports a stuck pool in the log and in the worker's row, until ctx ends.
 func (r *run) watchPool(ctx context.Context) {
 	watch := outage.PoolWatch{Pool: r.w.q.pool.Pool}
 	for ctx.Err() == nil {
@@ -18,6 +18,7 @@ func (r *run) watchPool(ctx context.Context) {
 				"look for a query on the pool inside StepTx or another transaction, or for a missing Close, Rollback or Release",
 				"runbook", "The pool is stuck", "max_conns", watch.Pool.Stat().MaxConns(), "worker", r.id)
 		}
+		r.recorder.SetStuckPool(watch.StaysStuck())
 		loop.Sleep(outage.PoolInterval, ctx.Done())
 	}
 }

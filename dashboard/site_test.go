@@ -178,6 +178,9 @@ func requirePlain(t *testing.T, page string) {
 
 var addresses = regexp.MustCompile(`(href|action|formaction)="([^"]*)"`)
 
+// runbookAddress matches the only links that leave the site.
+var runbookAddress = regexp.MustCompile(`^https://github\.com/rebasejobs/rebase/blob/main/docs/operations/runbooks\.md#[a-z-]+$`)
+
 // crawl reads every page that links and forms lead to, and returns the pages by address. It sends no form.
 func (s *site) crawl() map[string]answer {
 	s.t.Helper()
@@ -191,6 +194,9 @@ func (s *site) crawl() map[string]answer {
 		a := s.do(httptest.NewRequest(http.MethodGet, todo[0], nil))
 		pages[todo[0]] = a
 		for _, m := range addresses.FindAllStringSubmatch(a.body, -1) {
+			if m[1] == "href" && runbookAddress.MatchString(m[2]) {
+				continue
+			}
 			to, err := url.Parse(html.UnescapeString(m[2]))
 			require.NoError(s.t, err, "on %s", here)
 			require.Empty(s.t, to.Scheme+to.Host, "on %s", here)

@@ -300,7 +300,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs were taken back from workers that stopped renewing their leases.'
-          description: 'Processes were killed, for example because they used too much memory, or could not reach the database. The history of a job that kills its process contains the outcome "crashed".'
+          description: 'Processes were killed, for example because they used too much memory, or could not reach the database. A handler may also have outlasted a shutdown. The history of a job that kills its process contains the outcome "crashed".'
 
       - alert: RebaseHorizonHeld
         expr: max by (job, queue, node) (last_over_time(rebase_horizon_age_seconds[3m])) > 3600

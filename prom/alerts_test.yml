@@ -200,7 +200,7 @@ tests:
           - exp_labels: {severity: warning, job: shop}
             exp_annotations:
               summary: 'Jobs were taken back from workers that stopped renewing their leases.'
-              description: 'Processes were killed, for example because they used too much memory, or could not reach the database. The history of a job that kills its process contains the outcome "crashed".'
+              description: 'Processes were killed, for example because they used too much memory, or could not reach the database. A handler may also have outlasted a shutdown. The history of a job that kills its process contains the outcome "crashed".'
       - {eval_time: 110m, alertname: RebaseLeasesExpire, exp_alerts: []}
 
   - name: a snapshot that is held, a full notification queue, and locks
@@ -934,7 +934,7 @@ tests:
           - exp_labels: {severity: warning, job: shop}
             exp_annotations:
               summary: 'Jobs were taken back from workers that stopped renewing their leases.'
-              description: 'Processes were killed, for example because they used too much memory, or could not reach the database. The history of a job that kills its process contains the outcome "crashed".'
+              description: 'Processes were killed, for example because they used too much memory, or could not reach the database. A handler may also have outlasted a shutdown. The history of a job that kills its process contains the outcome "crashed".'
       - {eval_time: 75m, alertname: RebaseLeasesExpire, exp_alerts: []}
 
   - name: slots are missed while the service has no metrics

@@ -95,7 +95,9 @@ func TestTheNamesInJSONAreStable(t *testing.T) {
 	s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: webhook.Task, Lane: "b", Paused: true}))
 	require.JSONEq(t, `{"level": "watch", "headline": "Watch: lane b is paused", "at": "0001-01-01T00:00:00Z", "findings": [{
 		"kind": "lane-paused", "level": "watch", "summary": "lane b is paused", "sentence": "Lane “b” of webhook-delivery is paused.",
-		"next": "Resume the lane when the reason for the pause is gone. See the runbook “A task or a lane is paused”.", "action": "resume-lane", "task": "webhook-delivery", "lane": "b", "endpoint": "b"}]}`, asJSON())
+		"next": "Resume the lane when the reason for the pause is gone. See the runbook “A task or a lane is paused”.",
+		"runbook": "https://github.com/rebasejobs/rebase/blob/main/docs/operations/runbooks.md#a-task-or-a-lane-is-paused",
+		"action": "resume-lane", "task": "webhook-delivery", "lane": "b", "endpoint": "b"}]}`, asJSON())
 }
 
 func TestAVerdictThatRunsOutOfTimeKeepsWhatStatsShows(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -46,9 +47,25 @@ func (st *state) blocked(t rebase.TaskStats) Finding {
 	f.Rest += " In all, " + f.Short + "."
 	if f.Action == RetryJob {
 		f.Action = Redrive
-		f.Next = "Fix the cause, and redrive these dead letters." + redriveEffects
+		f.Next = "Fix the cause, and redrive these dead letters."
+		if st.haveKeys(sequences) {
+			f.Next += redriveEffects
+		}
 	}
 	return f
+}
+
+// keyedSQL relies on the primary key.
+const keyedSQL = `select exists (select from rebase.jobs j where j.id = any($1::bigint[]) and j.key_hash is not null)`
+
+// haveKeys reports whether one of the dead letters has an idempotency key.
+func (st *state) haveKeys(sequences []rebase.BlockedSequence) (keyed bool) {
+	var ids []int64
+	for _, b := range sequences {
+		ids = append(ids, b.ID)
+	}
+	st.read(pg.Statement{SQL: keyedSQL, Args: []any{ids}, Rows: pg.Scan(&keyed)})
+	return keyed
 }
 
 // sequence names the sequence of a job that this user may see, for the start of a sentence. It adds a whole name to the

@@ -57,6 +57,7 @@ const (
 	KindWorkerSilent     Kind = "worker-silent"
 	KindWorkersDied      Kind = "workers-died"
 	KindAbandoned        Kind = "abandoned"
+	KindStuckPool        Kind = "stuck-pool"
 	KindTaskPaused       Kind = "task-paused"
 	KindLanePaused       Kind = "lane-paused"
 	KindNotifications    Kind = "notifications"
@@ -101,6 +102,7 @@ type Finding struct {
 	Short    string `json:"summary"` // a summary for the heading
 	Sentence string `json:"sentence"`
 	Next     string `json:"next"`             // the next step, and the name of its runbook
+	Runbook  string `json:"runbook"`          // the address of that runbook
 	Action   Action `json:"action,omitempty"` // the call that Next recommends
 	Command  string `json:"sql,omitempty"`    // SQL for the next step, which only reads
 
@@ -182,7 +184,9 @@ func (r *Report) conclude(list []Finding) {
 	r.Findings = []Finding{}
 	for _, f := range list {
 		f.Sentence = f.Text + f.Strong + f.Rest
-		f.Next += " See the runbook “" + cmp.Or(f.runbook, runbooks[f.Kind]) + "”."
+		runbook := cmp.Or(f.runbook, runbooks[f.Kind])
+		f.Next += " See the runbook “" + runbook + "”."
+		f.Runbook = addressOf(runbook)
 		f.cause = "" // it can contain a lane that Redact hides
 		r.Level = list[0].Level
 		r.Findings = append(r.Findings, f)

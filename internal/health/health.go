@@ -43,7 +43,7 @@ type Report struct {
 // notices come first, so a symptom with the same cause adds to their text.
 var notices = []func(*state) []Finding{
 	(*state).unserved, (*state).rejected, (*state).unreleased, (*state).haltedSchedules, (*state).notifications, (*state).holds,
-	(*state).silentWorkers, (*state).died, (*state).ceased, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks, (*state).pausedSchedules,
+	(*state).stuckPools, (*state).silentWorkers, (*state).died, (*state).ceased, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks, (*state).pausedSchedules,
 	(*state).orphanedSchedules,
 }
 

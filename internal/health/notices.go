@@ -53,6 +53,22 @@ func (st *state) silentWorkers() (list []Finding) {
 	return list
 }
 
+// stuckPools returns the workers whose handlers may all wait for a connection. Long transactions look the same, so the
+// finding alone needs no operator.
+func (st *state) stuckPools() (list []Finding) {
+	for _, w := range st.Workers {
+		if hasStuckPool(w) {
+			list = append(list, Finding{Kind: KindStuckPool, Short: "a worker's pool is stuck", Worker: w.ID,
+				cause: string(KindStuckPool), also: "So is that of worker " + w.ID + ".",
+				Text: "Worker " + w.ID + " reports that ", Strong: "its pool is stuck", Rest: ": all connections are in use, and none has been released for at least 30 s.",
+				Next: "Search the code for a query or an Enqueue on the pool inside a transaction, and for a missing Close, Rollback or Release."})
+		}
+	}
+	return list
+}
+
+func hasStuckPool(w rebase.WorkerStats) bool { return w.Counters["stuck_pool"] > 0 }
+
 // probation is the longest time for which a worker of any release must run before it takes back jobs whose default
 // lease has ended.
 const probation = 2 * time.Minute
@@ -95,7 +111,7 @@ func (st *state) died() (list []Finding) {
 	var deaths int
 	var last time.Time
 	st.read(pg.Statement{SQL: shortLivedSQL, Rows: pg.Scan(&deaths, &last)})
-	const killed = "Check whether processes were killed, for example because they used too much memory."
+	const killed = "Check whether processes were killed, for example because they used too much memory, or whether a handler has outlasted a shutdown. The log of that worker then names it."
 	if deaths >= crashLoop {
 		list = append(list, Finding{Kind: KindWorkersDied, Level: Act, Short: "workers keep dying",
 			Next:   killed + " This finding lasts until 15 min after the last death.",

@@ -1,5 +1,7 @@
 package health
 
+import "strings"
+
 // A finding gives its cause and the next step, and warns of any harm that this step can do. Advice that does not follow
 // from the facts of the finding is in its runbook.
 
@@ -33,6 +35,7 @@ var runbooks = map[Kind]string{
 	KindWorkerSilent:     "Workers die",
 	KindWorkersDied:      "Workers die",
 	KindAbandoned:        "Handlers do not stop",
+	KindStuckPool:        "The pool is stuck",
 	KindTaskPaused:       "A task or a lane is paused",
 	KindLanePaused:       "A task or a lane is paused",
 	KindNotifications:    "The notification queue is full",
@@ -45,3 +48,8 @@ const (
 	busySlotsRunbook   = "All slots are busy"
 	lostMachineRunbook = "A lost machine holds locks"
 )
+
+// addressOf returns the address of the runbook with the heading, which consists of words.
+func addressOf(heading string) string {
+	return "https://github.com/rebasejobs/rebase/blob/main/docs/operations/runbooks.md#" + strings.ReplaceAll(strings.ToLower(heading), " ", "-")
+}

@@ -1,6 +1,7 @@
 package health_test
 
 import (
+	"context"
 	"os"
 	"regexp"
 	"strings"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
@@ -33,7 +35,10 @@ func runbook(t *testing.T, heading string) string {
 func runbookOf(t *testing.T, f health.Finding) string {
 	_, heading, found := strings.Cut(f.Next, ". See the runbook “")
 	require.True(t, found, "%s lacks a step or a runbook: %s", f.Kind, f.Next)
-	return runbook(t, strings.TrimSuffix(heading, "”."))
+	heading = strings.TrimSuffix(heading, "”.")
+	require.Regexp(t, `^[\w -]+$`, heading, "the anchor of other characters needs more rules")
+	require.True(t, strings.HasSuffix(f.Runbook, "/docs/operations/runbooks.md#"+strings.ToLower(strings.ReplaceAll(heading, " ", "-"))), f.Runbook)
+	return runbook(t, heading)
 }
 
 func TestEachKindOfFindingHasARunbook(t *testing.T) {
@@ -42,5 +47,19 @@ func TestEachKindOfFindingHasARunbook(t *testing.T) {
 	require.Len(t, health.Runbooks, len(kinds))
 	for _, heading := range health.Runbooks {
 		require.NotEmpty(t, runbook(t, heading))
+	}
+}
+
+func TestTheAdviceForDeadLettersMentionsKeysOnlyIfAJobHasOne(t *testing.T) {
+	t.Parallel()
+	for _, key := range []string{"", "order-7"} {
+		for _, sequence := range []string{"", "account-7"} {
+			s := newScene(t)
+			s.Enqueue("mail", &rebase.EnqueueOptions{IdempotencyKey: key, Sequence: sequence, MaxAttempts: 1})
+			s.Once("mail", nil, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+			findings := s.verdict().Findings
+			require.Len(t, findings, 1)
+			require.Equal(t, key != "", strings.Contains(findings[0].Next, " key"), findings[0].Next)
+		}
 	}
 }

@@ -222,6 +222,10 @@ func (st *state) obstacle(f *Finding, t rebase.TaskStats, x *rebase.Explanation)
 		if t.Task == webhook.Task && h.Task == t.Task {
 			f.Next += " If you have set Concurrency in webhook.Options, raise that instead."
 		}
+		if slices.ContainsFunc(st.Workers, func(w rebase.WorkerStats) bool { return hasStuckPool(w) && slices.Contains(w.Tasks, t.Task) }) {
+			f.Next = "The pool of a worker is stuck, so more slots do not help. Repair that first."
+			f.runbook = runbooks[KindStuckPool]
+		}
 		f.cause = st.slotsOf(t.Task, h.Group)
 	case x.Reason == rebase.ReasonSlotsBusy:
 		f.Kind = KindTaskFull

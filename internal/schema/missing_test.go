@@ -60,6 +60,17 @@ func TestAMissingTriggerIsOnlyAWarningThatNamesItsSchema(t *testing.T) {
 	require.Empty(t, repairs(r), "the other queue is complete")
 }
 
+func TestADisabledTriggerIsAWarningWithARepair(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`alter table rebase.jobs disable trigger user`)
+	require.NoError(t, r.Q.Check(t.Context()))
+	require.Len(t, r.Log.Matching("rebase.jobs has its trigger free_key disabled"), 1)
+	r.Exec(strings.Join(repairs(r), " "))
+	require.Zero(t, harness.Ask[int](r, `select count(*) from pg_trigger where tgenabled = 'D'`))
+	require.Empty(t, repairs(r))
+}
+
 func TestANewerSchemaMayLackATrigger(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

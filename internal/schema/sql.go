@@ -180,13 +180,16 @@ const Over = `not exists (
     ) j
   )`
 
+// IsTotal selects those entries n of a worker's counters that count events. The others describe its present state.
+const IsTotal = `n.key not in ('abandoned', 'stuck_pool')`
+
 // Fold adds the counters of the workers that the common table expression "gone" returns to those that stay.
 const Fold = `
 insert into rebase.counters as c (hour, name, value)
 select date_trunc('hour', now(), 'UTC'), n.key, sum(n.value::bigint)
 from gone
 cross join lateral jsonb_each_text(gone.counters) n
-where n.value <> '0' and n.key <> 'abandoned'
+where n.value <> '0' and ` + IsTotal + `
 group by n.key
 on conflict (hour, name) do update
 set value = c.value + excluded.value`

@@ -219,6 +219,30 @@ func TestATaskThatNobodyServesIsWarnedOfOnce(t *testing.T) {
 	require.Len(t, r.Log.Matching("INFO", "served again"), 1)
 }
 
+func TestAScheduleWithoutAHandlerIsReportedBeforeItsFirstSlot(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	for _, id := range []string{"stored", "paused"} {
+		require.NoError(t, r.Q.SetSchedule(t.Context(), rebase.Schedule{ID: id, Task: id + "-task", Cron: harness.DistantCron()}))
+	}
+	require.NoError(t, r.Q.PauseSchedule(t.Context(), "paused"))
+	r.Handle("elsewhere", nil, harness.Succeed)
+	r.Until(func() bool { return len(r.Stats().Workers) == 1 }, "another worker serves a task")
+
+	w := r.Worker(nil)
+	w.Register("here", harness.Succeed, nil)
+	for _, task := range []string{"here", "elsewhere", "misspelt"} {
+		w.Schedule(rebase.Schedule{ID: "nightly-" + task, Task: task, Cron: harness.DistantCron()})
+	}
+	r.Start(w)
+	const warning = "a schedule will enqueue jobs, and no live worker serves their task"
+	r.Logged(1, "WARN", warning, "task=misspelt", "schedule=nightly-misspelt")
+	r.Logged(2, "WARN", warning, "task=stored-task") // by each worker
+	require.Len(t, r.Log.Matching(warning), 3)
+	require.Zero(t, r.Jobs())
+}
+
 // Taking back the jobs of many dead workers doesn't keep the reaper's own leases from being
 // renewed, and none is forgotten, even after those whose rows are locked.
 func TestTheReaperTakesTurns(t *testing.T) {

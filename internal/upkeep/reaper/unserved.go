@@ -38,20 +38,34 @@ and case
 end
 limit 100`
 
+// unservedSchedulesSQL finds the tasks of schedules that have no live worker, each with one of its schedules. It examines
+// the schedules $1 and, if $2 is true, those that were set at run time. It reads the whole table.
+const unservedSchedulesSQL = `
+select t.task, t.id
+from (
+  select s.task, min(s.id) as id
+  from rebase.schedules s
+  where not s.paused and (s.id in (select unnest($1::text[])) or $2::boolean and not s.declared)
+  group by s.task
+) t
+where not exists (select from rebase.workers w where w.tasks @> array[t.task] and ` + schema.Alive + `)
+limit 100`
+
 // UnservedPeriod is the time between two queries for tasks that no worker serves.
 const UnservedPeriod = 2 * time.Minute
 
-// Unserved logs the tasks that have due jobs and no live worker. The name of such a task may be mistyped, or its
-// workers may not run yet.
+// Unserved logs the tasks that have due jobs or a schedule, and no live worker. The name of such a task may be mistyped,
+// or its workers may not run yet.
 type Unserved struct {
 	*loop.Timer
 	Config
-	known map[string]bool
+	declared []string // the ids of the worker's schedules
+	known    map[string]bool
 }
 
 // NewUnserved returns a duty that is first due at the given time.
-func NewUnserved(c Config, at time.Time) *Unserved {
-	return &Unserved{Timer: loop.NewTimer(c.Dispatcher.Record, at), Config: c}
+func NewUnserved(c Config, at time.Time, declared []string) *Unserved {
+	return &Unserved{Timer: loop.NewTimer(c.Dispatcher.Record, at), Config: c, declared: declared}
 }
 
 // Do logs what has changed since the last query. At the first one, this worker's own row may not exist yet, so its
@@ -59,18 +73,26 @@ func NewUnserved(c Config, at time.Time) *Unserved {
 func (u *Unserved) Do(ctx context.Context, now time.Time) error {
 	u.Set(now.Add(UnservedPeriod))
 	var tasks []string
-	err := u.Session.Round(ctx, u.Lease.Round(), pg.Statement{SQL: unservedSQL, Rows: pg.Column(&tasks)})
+	var task, id string
+	scheduled := map[string]string{}
+	// The other tasks of a program that calls RunOnce have no live worker most of the time.
+	err := u.Session.Round(ctx, u.Lease.Round(), pg.Statement{SQL: unservedSQL, Rows: pg.Column(&tasks)},
+		pg.Statement{SQL: unservedSchedulesSQL, Args: []any{u.declared, !u.Once}, Rows: pg.Each(func() { scheduled[task] = id }, &task, &id)})
 	if err != nil {
 		return err
 	}
 	seen := map[string]bool{}
-	for _, t := range tasks {
-		if u.Dispatcher.Task(t) != nil {
+	for _, t := range slices.Concat(tasks, slices.Sorted(maps.Keys(scheduled))) {
+		if u.Dispatcher.Task(t) != nil || seen[t] {
 			continue
 		}
 		seen[t] = true
-		if !u.known[t] {
+		switch {
+		case u.known[t]:
+		case slices.Contains(tasks, t):
 			u.Log.Warn("rebase: jobs are due and no live worker serves their task", "task", t, "worker", u.Worker)
+		default:
+			u.Log.Warn("rebase: a schedule will enqueue jobs, and no live worker serves their task", "task", t, "schedule", scheduled[t], "worker", u.Worker)
 		}
 	}
 	for _, t := range slices.Sorted(maps.Keys(u.known)) {

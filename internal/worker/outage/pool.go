@@ -31,11 +31,13 @@ type PoolWatch struct {
 	acquires int64     // the pool's count at since
 	since    time.Time // the last change of the pool, or the last query of the server
 	still    int       // the samples after since
+	stuck    bool      // the last query of the server has found no cause, and the pool has not changed since
 }
 
 // Stuck takes a sample. While the pool is stuck, it reports true once in stillSamples calls.
 func (w *PoolWatch) Stuck(ctx context.Context) bool {
 	if w.moved() {
+		w.stuck = false
 		w.restart()
 		return false
 	}
@@ -45,8 +47,12 @@ func (w *PoolWatch) Stuck(ctx context.Context) bool {
 	}
 	defer w.restart()
 	busy := w.working(ctx) >= w.Pool.Stat().MaxConns()
-	return !busy && !w.moved() && ctx.Err() == nil
+	w.stuck = !busy && !w.moved() && ctx.Err() == nil
+	return w.stuck
 }
+
+// StaysStuck reports whether the pool has not recovered since Stuck has reported true.
+func (w *PoolWatch) StaysStuck() bool { return w.stuck }
 
 func (w *PoolWatch) moved() bool {
 	s := w.Pool.Stat()

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/worker/outage"
@@ -35,6 +36,12 @@ func staysStuck(r *harness.Rig, between func()) bool {
 	return false
 }
 
+func findings(r *harness.Rig) []health.Finding {
+	report, err := health.Of(r.T.Context(), r.Q)
+	require.NoError(r.T, err)
+	return report.Findings
+}
+
 func TestAWorkerWarnsOnceIfAQueryInsideStepTxWaitsForThePool(t *testing.T) {
 	t.Parallel()
 	d := harness.NewRig(t)
@@ -52,8 +59,13 @@ func TestAWorkerWarnsOnceIfAQueryInsideStepTxWaitsForThePool(t *testing.T) {
 	const sessions = `select sessions from pg_stat_database where datname = current_database()`
 	before := harness.Ask[int](d, sessions)
 	d.Until(func() bool { return harness.Ask[int](d, sessions) > before+8 }, "the watch queries the server again")
+	d.Until(func() bool { return len(findings(d)) == 1 }, "the verdict has a finding")
+	require.Equal(t, health.KindStuckPool, findings(d)[0].Kind)
+	require.Equal(t, health.Watch, findings(d)[0].Level)
+	require.NotContains(t, d.Stats().Totals, "stuck_pool")
 	giveUp()
 	d.Ends(id, rebase.StatusSucceeded)
+	d.UntilWithoutHeartbeats(func() bool { return len(findings(d)) == 0 }, "the finding ends")
 	require.NoError(t, worker.Stop())
 	require.Len(t, r.Log.Matching("the pool is stuck"), 1)
 }

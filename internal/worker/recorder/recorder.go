@@ -13,6 +13,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/lease"
@@ -70,9 +71,10 @@ type Recorder struct {
 	session         *pg.Session
 	most            pg.Bound // the maximum number of results in a round
 	last            workKind
-	rejectionLogged bool      // the rejection of a heartbeat has been logged
-	abandoned       int       // the number of abandoned handlers in the last heartbeat
-	recount         time.Time // when a heartbeat counts the abandoned handlers again
+	rejectionLogged bool         // the rejection of a heartbeat has been logged
+	stuckPool       atomic.Int32 // 1 while the queue's pool is stuck
+	abandoned       int          // the number of abandoned handlers in the last heartbeat
+	recount         time.Time    // when a heartbeat counts the abandoned handlers again
 
 	free      fallback
 	restarted []*dispatch.Attempt // ended attempts whose jobs still wait for the lease

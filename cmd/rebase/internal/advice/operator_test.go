@@ -214,7 +214,8 @@ func verdict(kinds, action string) step {
 			s.psql(f.SQL)
 			return
 		}
-		item := s.match(s.open("GET", ""), regexp.QuoteMeta(f.Next)+`(.*?)</li>`)
+		advice, _, _ := strings.Cut(f.Next, "See the runbook") // a link follows
+		item := s.match(s.open("GET", ""), regexp.QuoteMeta(advice)+`(.*?)</li>`)
 		if !strings.Contains(item, "<form") {
 			item = s.open("GET", s.match(item, `href="([^"]*)">[^<]*…`))
 			s.said += item

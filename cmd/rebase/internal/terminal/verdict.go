@@ -35,6 +35,9 @@ func (p *Printer) PrintVerdict(r *health.Report) error {
 				fmt.Fprintln(p.Out, indent+"  "+p.paint(cyan, command))
 			}
 		}
+		if f.Runbook != "" { // not wrapped, so that a terminal can open it
+			fmt.Fprintln(p.Out, indent+f.Runbook)
+		}
 	}
 	return nil
 }

@@ -283,3 +283,18 @@ func TestEventsOfWhatIsNoFailureHaveNoError(t *testing.T) {
 		}
 	}
 }
+
+// A program that a timer starts exits when RunOnce returns.
+func TestRunOnceReturnsAfterOnEventHasReportedItsLastFailure(t *testing.T) {
+	t.Parallel()
+	var d diary
+	r := harness.Observed(t, func(ev rebase.Event) {
+		if ev.Kind == rebase.EventDead {
+			harness.Pause(300 * time.Millisecond) // a slow error tracker
+		}
+		d.note(ev)
+	})
+	id := r.Enqueue("mail", &rebase.EnqueueOptions{MaxAttempts: 1})
+	r.Once("mail", nil, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+	require.Contains(t, d.kinds(id), rebase.EventDead)
+}

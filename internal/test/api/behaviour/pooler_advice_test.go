@@ -23,6 +23,7 @@ func TestCallsNameAPoolerThatLosesPreparedStatements(t *testing.T) {
 			_, err := q.Count(t.Context(), rebase.Filter{})
 			return err
 		},
+		"Migrate":   func(t *testing.T, q *rebase.Queue) error { return q.Migrate(t.Context()) },
 		"PauseTask": func(t *testing.T, q *rebase.Queue) error { return q.PauseTask(t.Context(), "mail") },
 	} {
 		t.Run(name, func(t *testing.T) {

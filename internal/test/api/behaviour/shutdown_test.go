@@ -93,6 +93,26 @@ func TestShutdownEndsHandlersAfterTwoThirds(t *testing.T) {
 	require.Zero(t, j.Attempts)
 	require.Equal(t, 1, j.Runs)
 	require.Equal(t, "released", j.History[0].Outcome)
+	require.Len(t, r.Log.Matching("WARN", "the shutdown interrupts handlers"), 2)
+	require.Len(t, r.Log.Matching("the shutdown interrupts handlers", "task=bad", "job_ids="+harness.Itoa(bad)), 1)
+	require.Empty(t, r.Log.Matching("outlasted the shutdown"))
+}
+
+func TestAShutdownThatInterruptsNothingLogsNoWarning(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	begun, finish := make(chan struct{}), make(chan struct{})
+	r.Enqueue("mail", nil)
+	s := r.Handle("mail", &rebase.WorkerOptions{ShutdownTimeout: time.Hour}, func(context.Context, *rebase.Job) error {
+		close(begun)
+		<-finish
+		return nil
+	})
+	harness.Await(t, begun)
+	s.Cancel()
+	close(finish)
+	require.NoError(t, s.Stop())
+	require.Empty(t, r.Log.Matching("WARN"))
 }
 
 // A handler that ignores its context → Run returns in time and names it; its job
@@ -115,6 +135,7 @@ func TestShutdownNamesTheHandlersThatDoNotReturn(t *testing.T) {
 	require.Empty(t, left.Unrecorded)
 	require.ErrorContains(t, left, "still running: jobs 1")
 	require.Equal(t, rebase.StatusRunning, r.Job(id).Status)
+	r.Logged(1, "WARN", "outlasted the shutdown", "task=deaf", "job_ids=1")
 }
 
 // Results that can't be written before the time is up are named separately; a row that refuses

@@ -214,6 +214,23 @@ func TestAPhoneShowsAllColumnsOfTasksAndWorkers(t *testing.T) {
 	}
 }
 
+func TestALaptopShowsAllButtonsBesideLongNames(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, 1280, 800, 1)
+	u.Exec(shopSQL + troubleSQL + activitySQL)
+	const customer = "0198c5f2-7b1e-7c3a-9d44-5be0a1f6c2d7"
+	require.NoError(t, u.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "weekly-report:" + customer, Task: "send-weekly-usage-report",
+		Cron: "30 7 * * MON-FRI", Zone: "America/Argentina/Buenos_Aires"}))
+	u.Enqueue("send-weekly-usage-report", &rebase.EnqueueOptions{Lane: customer, IdempotencyKey: "report:" + customer})
+	for screen, path := range u.screens() {
+		u.show(path)
+		require.Empty(t, eval[[]string](u, `[...document.querySelectorAll("button, .button")].filter(b => {
+			const right = b.closest(".scroll")?.getBoundingClientRect().right ?? innerWidth
+			return b.getBoundingClientRect().right > right + 1
+		}).map(b => b.textContent)`), screen)
+	}
+}
+
 func TestAnEmptyFilterDoesNotLookFilled(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, 1280, 800, 1)
