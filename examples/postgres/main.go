@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime"
 	"syscall"
 
 	"github.com/rebasejobs/rebase/examples/internal/exampledb"
@@ -30,7 +31,11 @@ func run(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	defer closeDB()
-	fmt.Fprintf(out, "PostgreSQL runs until you press Ctrl-C. Use it in another terminal:\n\nexport DATABASE_URL='%s'\n", url)
+	variable := "export DATABASE_URL"
+	if runtime.GOOS == "windows" {
+		variable = "$env:DATABASE_URL" // PowerShell
+	}
+	fmt.Fprintf(out, "PostgreSQL runs until you press Ctrl-C. Use it in another terminal:\n\n%s='%s'\n", variable, url)
 	<-ctx.Done()
 	return nil
 }

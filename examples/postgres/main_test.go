@@ -25,7 +25,7 @@ func TestPrintedAddressLeadsToADatabase(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- run(ctx, out) }()
 	for lines := bufio.NewScanner(in); lines.Scan(); {
-		if url, found := strings.CutPrefix(lines.Text(), "export DATABASE_URL="); found {
+		if _, url, found := strings.Cut(lines.Text(), "DATABASE_URL="); found {
 			conn, err := pgx.Connect(ctx, strings.Trim(url, "'"))
 			require.NoError(t, err)
 			require.NoError(t, conn.Close(ctx))

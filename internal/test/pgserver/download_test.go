@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/fstest"
 
 	"github.com/stretchr/testify/require"
 
@@ -29,7 +30,7 @@ PATH=/usr/bin:/bin
 printf '%s ' "$8" >>"$CALLS"
 case "$8 ${12}" in
 '--download-only postgresql=18.0=h1_0') mkdir "$CONDA_PKGS_DIRS" && printf package >"$CONDA_PKGS_DIRS/postgresql-18.0-h1_0.conda" ;;
---offline*) mkdir -p "$7/bin" && ln -s /bin/sh "$7/bin/initdb" && ln -s /bin/sh "$7/bin/postgres" ;;
+--offline* | --override-channels*) mkdir -p "$7/bin" && ln -s /bin/sh "$7/bin/initdb" && ln -s /bin/sh "$7/bin/postgres" ;;
 esac
 `
 
@@ -39,7 +40,7 @@ type bareMachine struct {
 	announced       *strings.Builder
 }
 
-// newBareMachine pins a version of micromamba, and the hashes of the two contents.
+// newBareMachine pins a version of micromamba, and the hashes of the two contents. If pkg is "", it pins no package.
 func newBareMachine(t *testing.T, version, micromamba, pkg string) bareMachine {
 	tools := t.TempDir()
 	m := bareMachine{cache: t.TempDir(), callFile: filepath.Join(tools, "calls")}
@@ -52,8 +53,11 @@ func newBareMachine(t *testing.T, version, micromamba, pkg string) bareMachine {
 	mux.HandleFunc("/1/micromamba", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, fakeMicromamba) })
 	releases := httptest.NewServer(mux)
 	t.Cleanup(releases.Close)
-	m.announced = pgserver.DownloadFrom(t, m.cache, releases.URL, fmt.Sprintf("%x %s/micromamba\n%x postgresql-18.0-h1_0.conda\n",
-		sha256.Sum256([]byte(micromamba)), version, sha256.Sum256([]byte(pkg))))
+	pins := fmt.Sprintf("%x %s/micromamba\n", sha256.Sum256([]byte(micromamba)), version)
+	if pkg != "" {
+		pins += fmt.Sprintf("%x postgresql-18.0-h1_0.conda\n", sha256.Sum256([]byte(pkg)))
+	}
+	m.announced = pgserver.DownloadFrom(t, m.cache, releases.URL, pins)
 	return m
 }
 
@@ -77,6 +81,21 @@ func TestParallelCallersShareOneDownload(t *testing.T) {
 	require.Regexp(t, "conda-forge.*/1/micromamba", m.announced.String())
 }
 
+func TestThePinnedInstallerChoosesThePackagesIfNoneIsPinned(t *testing.T) {
+	m := newBareMachine(t, "1", fakeMicromamba, "")
+	bin, err := pgserver.Binaries(t.Context())
+	require.NoError(t, err)
+	require.FileExists(t, filepath.Join(bin, "postgres"))
+	require.Equal(t, "--override-channels", m.calls())
+}
+
+func TestOnlyASystemWithoutGlibcIsRefusedForItsMusl(t *testing.T) {
+	t.Parallel()
+	require.True(t, pgserver.HasOnlyMusl(fstest.MapFS{"lib/ld-musl-x86_64.so.1": {}}))
+	require.False(t, pgserver.HasOnlyMusl(fstest.MapFS{"lib/ld-musl-x86_64.so.1": {}, "etc/ld.so.cache": {}}))
+	require.False(t, pgserver.HasOnlyMusl(fstest.MapFS{}), "macOS")
+}
+
 func TestAnInterruptedDownloadIsRepeated(t *testing.T) {
 	m := newBareMachine(t, "1", fakeMicromamba, "package")
 	for range 2 {
@@ -91,6 +110,7 @@ func TestAFailedDownloadInstallsNothingAndNamesTheAlternatives(t *testing.T) {
 	for _, c := range []struct{ want, version, micromamba, pkg, calls string }{
 		{"404 Not Found", "2", fakeMicromamba, "package", ""},
 		{"micromamba has the SHA-256 hash", "1", "another program", "package", ""},
+		{"micromamba has the SHA-256", "1", "another program", "", ""},
 		{"h1_0.conda has the SHA-256 hash", "1", fakeMicromamba, "another package", "--download-only"},
 	} {
 		t.Run(c.want, func(t *testing.T) {

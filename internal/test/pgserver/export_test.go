@@ -38,3 +38,5 @@ func DownloadFrom(t *testing.T, cache, releases, pins string) *strings.Builder {
 	}
 	return &lines
 }
+
+var HasOnlyMusl = hasOnlyMusl

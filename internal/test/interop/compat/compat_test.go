@@ -11,6 +11,7 @@ import (
 	"archive/tar"
 	"compress/gzip"
 	"context"
+	"errors"
 	"io"
 	"io/fs"
 	"os"
@@ -37,17 +38,18 @@ import (
 )
 
 const (
-	firstRelease   = "1374a41"
-	secondRelease  = "4046b22"
-	thirdRelease   = "2c15613"
-	fourthRelease  = "a0b0c80"
-	fifthRelease   = "e7812694"
-	sixthRelease   = "f13b6484"
-	seventhRelease = "b5ab3af6"
-	eighthRelease  = "6b170ad4"
-	ninthRelease   = "ca03cc6f"
-	tenthRelease   = "12acc93e"
-	today          = "today"
+	firstRelease    = "1374a41"
+	secondRelease   = "4046b22"
+	thirdRelease    = "2c15613"
+	fourthRelease   = "a0b0c80"
+	fifthRelease    = "e7812694"
+	sixthRelease    = "f13b6484"
+	seventhRelease  = "b5ab3af6"
+	eighthRelease   = "6b170ad4"
+	ninthRelease    = "ca03cc6f"
+	tenthRelease    = "12acc93e"
+	eleventhRelease = "d8a5d186"
+	today           = "today"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
@@ -55,7 +57,7 @@ func TestMain(m *testing.M) { pgtest.Main(m) }
 // releases are in the order of their age.
 var releases = []string{
 	firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease,
-	sixthRelease, seventhRelease, eighthRelease, ninthRelease, tenthRelease,
+	sixthRelease, seventhRelease, eighthRelease, ninthRelease, tenthRelease, eleventhRelease,
 }
 
 // commands returns the programs that are built with a library.
@@ -171,6 +173,13 @@ func programs(t *testing.T, release string) (last, current string) {
 	return build(t, release, "worker"), build(t, today, "worker")
 }
 
+// skipInADownloadedModule lets a user's "go test all" pass. Only a clone has testdata.
+func skipInADownloadedModule(t testing.TB) {
+	if _, err := os.Stat("testdata"); errors.Is(err, fs.ErrNotExist) && os.Getenv("REBASE_TEST_REQUIRE_ALL") == "" {
+		t.Skip("needs a clone of the repository")
+	}
+}
+
 // archives contains the results of released.
 var archives sync.Map
 
@@ -180,6 +189,7 @@ func released(t testing.TB, release string) fs.FS {
 	if files, ok := archives.Load(release); ok {
 		return files.(fs.FS)
 	}
+	skipInADownloadedModule(t)
 	file, err := os.Open("testdata/" + release + ".tar.gz")
 	require.NoError(t, err)
 	defer file.Close()
