@@ -57,7 +57,7 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 // ended. It does not check whether a newer job with the key has succeeded.
 //
 // Redrive skips a job, and logs a warning, if the job stays locked or an unfinished job has its key. After an error,
-// committed changes remain. See docs/reference/job-operations.md for the exact order and the skipped jobs.
+// committed changes remain. See docs/reference/job-operations.md for the skipped jobs.
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
 	f.Status = cmp.Or(f.Status, StatusFailed)
 	if f.Status != StatusFailed && f.Status != StatusCancelled {

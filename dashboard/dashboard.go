@@ -81,6 +81,8 @@ type board struct {
 // New returns the dashboard of a queue. All links are relative, so it works under any path that ends with a slash, if
 // http.StripPrefix removes the path. Every user who can reach the handler can read. The handler rejects actions that
 // come from other sites. It uses the pool of the queue. New panics if one of the TrustedOrigins is not an origin.
+//
+// Middleware that removes the final slash, such as chi's RedirectSlashes, causes a redirect loop.
 func New(queue *rebase.Queue, opts *Options) http.Handler { return guarded(newBoard(queue, opts)) }
 
 func newBoard(queue *rebase.Queue, opts *Options) *board {

@@ -72,6 +72,8 @@ type ClientOptions struct {
 // Share one client between all deliveries, and call CloseIdleConnections when you no longer need it. Its errors contain
 // the URL, which may be secret, so pass them to [Outcome] before you log them.
 func NewClient(opts *ClientOptions) *http.Client {
+	// If an endpoint sends bytes after its response, net/http quotes the first of them in the standard log. That
+	// message cannot be turned off.
 	o := ClientOptions{}
 	if opts != nil {
 		o = *opts

@@ -23,6 +23,7 @@ import (
 // white space. Publish returns a *rebase.PayloadError for an invalid delivery, and an error if the store is not a
 // [Lister]. In both cases, it sends nothing, and the transaction stays usable.
 func (d *Dispatcher) Publish(ctx context.Context, tx pgx.Tx, delivery Delivery) ([]Sent, error) {
+	// Each endpoint gets a copy of the body, and the call needs about nine times the size of these copies in memory.
 	store, ok := d.store.(Lister)
 	if !ok {
 		return nil, fmt.Errorf("webhook: publish: the store %T is not a Lister: it needs the method Endpoints", d.store)

@@ -9,7 +9,8 @@ import (
 )
 
 // Tasks that catch up after a pause or an outage. Neither leaves a record when it ends, but the figures of the charts
-// have a gap. If the figures are missing, the whole wait counts.
+// have a gap. If the figures are missing, the whole wait counts. The figures are coarse, so a catch-up time of up to 30
+// minutes can end a minute early, and a longer one up to 30 minutes early.
 
 // runsSinceSQL returns the start of each task's oldest run that the figures may still lack. It reads running jobs by
 // the ids in rebase.claims, and those that have just ended by jobs_finished_at.

@@ -41,7 +41,8 @@ func (st *state) notifications() []Finding {
 	}}
 }
 
-// snapshot reports a session that keeps vacuum from removing rows.
+// snapshot reports a session that keeps vacuum from removing rows. On Aurora, it cannot see the sessions of reader
+// instances. It is also the only finding for a handler that waits for a row that a lost machine has written.
 func (st *state) snapshot() []Finding {
 	h := st.Horizon
 	if h == nil {

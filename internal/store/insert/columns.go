@@ -8,7 +8,8 @@ import (
 )
 
 // Each statement, except for the fast paths, reads its jobs from a relation u. One list of columns gives both the text
-// of u and the arguments, for one job or for many, so the two cannot disagree.
+// of u and the arguments, for one job or for many, so the two cannot disagree. In pgx's modes exec and simple_protocol,
+// the arrays for many jobs are sent as text, so they need the server's default array_nulls = on.
 //
 // Never extend jobColumns: old schemas, rebase.replacements and the producers' grants on single columns depend on it. A
 // new option gets a list of its own, like linkColumns, and Job.isPlain must exclude it.
