@@ -21,26 +21,12 @@ type loss struct {
 // warnIfEmptied logs once for each loss if JSON stores v, or a struct inside it, as {}.
 func (q *Queue) warnIfEmptied(log *slog.Logger, l loss, v any) {
 	l.goType = reflect.TypeOf(v)
-	q.warnOfLoss(log, l, payload.Emptied(l.goType))
-}
-
-// warnOfLoss logs once for each loss, unless reason is "".
-func (q *Queue) warnOfLoss(log *slog.Logger, l loss, reason string) {
+	reason := payload.Emptied(l.goType)
 	if reason == "" {
 		return
 	}
 	if _, warned := q.losses.LoadOrStore(l, true); !warned {
-		log.Warn(`rebase: JSON does not preserve a value; export the fields that you need`,
+		log.Warn("rebase: JSON does not preserve a value; export the fields that you need",
 			"value", l.value, l.owner, l.name, "type", l.goType.String(), "reason", reason)
 	}
-}
-
-// warnOfCheckpoint also examines the value itself. Only a retry reads a checkpoint, so few tests notice a lost field.
-func (j *Job) warnOfCheckpoint(v any) {
-	l := loss{value: "checkpoint", owner: "task", name: j.attempt.Task, goType: reflect.TypeOf(v)}
-	reason := payload.Emptied(l.goType)
-	if reason == "" {
-		reason = payload.LossOfAny(v)
-	}
-	j.run.w.q.warnOfLoss(j.run.log, l, reason)
 }

@@ -3,6 +3,7 @@ package payload_test
 import (
 	"encoding/json"
 	"math/big"
+	"net/url"
 	"reflect"
 	"sync"
 	"testing"
@@ -43,7 +44,7 @@ func TestEmptiedAcceptsOrdinaryTypes(t *testing.T) {
 	t.Parallel()
 	for _, v := range []any{
 		nil, 1, "text", struct{}{}, map[string]struct{}{}, map[string]any{}, json.RawMessage(`{}`), time.Time{}, big.NewInt(1), recursive{},
-		&encodesByPointer{}, []encodesByPointer{}, &struct{ Reached encodesByPointer }{},
+		&url.URL{}, &struct{ Mutex sync.Mutex }{}, &encodesByPointer{}, []encodesByPointer{}, &struct{ Reached encodesByPointer }{},
 		struct {
 			ID    int
 			cache lowerCase

@@ -159,13 +159,13 @@ func TestNothingIsStoredInReactionToAStepAroundAnUndoneOne(t *testing.T) {
 					return nil
 				}
 				if step(ctx, job, "pay", d.call("pay", pay)) != nil {
-					saveErr = job.Save(ctx, "refunded")
+					saveErr = job.Save(context.WithoutCancel(ctx), "refunded")
 					return errors.Join(d.do(ctx, job, "refund", nil), harness.Complete(ctx, d.Rig, job, true))
 				}
 				return d.do(ctx, job, "ship", nil)
 			}
 			require.Zero(t, d.run(order, pending).Attempts)
-			require.ErrorIs(t, saveErr, context.Canceled)
+			require.ErrorContains(t, saveErr, "57P01")
 			statement = `select 1`
 			d.Exec(`update rebase.jobs set run_at = now()`)
 			d.run(order, succeeded)
