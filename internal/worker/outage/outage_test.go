@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"path/filepath"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -59,15 +60,16 @@ func TestOnlyAFailedDialOfTheQueuesServersMayBeACut(t *testing.T) {
 	judge := &outage.Judge{Pool: pool}
 	dial := func(to net.Addr) error { return &net.OpError{Op: "dial", Addr: to, Err: errors.New("refused")} }
 	lookup := func(name string) error { return &net.OpError{Op: "dial", Err: &net.DNSError{Name: name}} }
+	socket := filepath.FromSlash("/run/db/.s.PGSQL.5434")
 	for err, want := range map[error]bool{
-		dial(&net.TCPAddr{Port: 5432}):                     true,
-		dial(&net.TCPAddr{Port: 5433}):                     true,
-		dial(&net.TCPAddr{Port: 25}):                       false,
-		dial(&net.UnixAddr{Name: "/run/db/.s.PGSQL.5434"}): true,
-		dial(&net.UnixAddr{Name: "/run/mail"}):             false,
-		lookup("db1"):                                      true,
-		lookup("mail"):                                     false,
-		&url.Error{Err: lookup("db1")}:                     false,
+		dial(&net.TCPAddr{Port: 5432}):         true,
+		dial(&net.TCPAddr{Port: 5433}):         true,
+		dial(&net.TCPAddr{Port: 25}):           false,
+		dial(&net.UnixAddr{Name: socket}):      true,
+		dial(&net.UnixAddr{Name: "/run/mail"}): false,
+		lookup("db1"):                          true,
+		lookup("mail"):                         false,
+		&url.Error{Err: lookup("db1")}:         false,
 	} {
 		require.Equal(t, want, judge.MayBeCut(err), "%v", err)
 		require.Empty(t, judge.Refusal(t.Context(), err), "%v", err)
