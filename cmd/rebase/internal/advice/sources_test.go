@@ -61,6 +61,7 @@ var elsewhere = map[claim]string{
 	{"tutorial.md", ""}:             "internal/test/docs/tutorial/tutorial_test.go",
 	{"testing.md", ""}:              "rebasetest/guide_test.go",
 	{"workflows.md", "seen_events"}: "internal/test/docs/repository/docs_signals_test.go",
+	{"schedules.md", "isWanted"}:    "internal/test/docs/repository/docs_schedules_test.go",
 	{"scaling.md", "rebase adopt"}:  "cmd/rebase/internal/cli/cluster_test.go",
 	{"scaling.md", "colocation"}:    "cluster/citus_growth_test.go",
 
