@@ -263,6 +263,14 @@ groups:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}A worker holds jobs and sends no heartbeat.'
           description: 'Its process was killed, or cannot reach the database. Other workers take the jobs back when the lease ends.'
 
+      - alert: RebasePoolStuck
+        expr: max by (job, queue, node) (last_over_time(rebase_findings{kind="stuck-pool"}[3m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}The pool of a worker is stuck.'
+          description: 'All its connections are in use, and none is released. Search the code for a query on the pool inside a transaction.'
+
       - alert: RebaseVerdictIncomplete
         expr: max by (job, queue, node) (last_over_time(rebase_findings{kind="unchecked"}[3m]))
         for: 15m

@@ -426,6 +426,8 @@ tests:
         values: '_x5 1x40 stale'
       - series: 'rebase_findings{job="shop", instance="a", kind="worker-silent", level="watch"}'
         values: '_x5 1x40 stale'
+      - series: 'rebase_findings{job="shop", instance="a", kind="stuck-pool", level="watch"}'
+        values: '_x5 1x40 stale'
       - series: 'rebase_findings{job="shop", instance="a", kind="unchecked", level="unknown"}'
         values: '_x5 1x40 stale'
     alert_rule_test:
@@ -535,6 +537,15 @@ tests:
               summary: 'A worker holds jobs and sends no heartbeat.'
               description: 'Its process was killed, or cannot reach the database. Other workers take the jobs back when the lease ends.'
       - {eval_time: 51m, alertname: RebaseWorkerSilent, exp_alerts: []}
+      - {eval_time: 6m, alertname: RebasePoolStuck, exp_alerts: []}
+      - eval_time: 40m
+        alertname: RebasePoolStuck
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop}
+            exp_annotations:
+              summary: 'The pool of a worker is stuck.'
+              description: 'All its connections are in use, and none is released. Search the code for a query on the pool inside a transaction.'
+      - {eval_time: 51m, alertname: RebasePoolStuck, exp_alerts: []}
       - {eval_time: 6m, alertname: RebaseVerdictIncomplete, exp_alerts: []}
       - eval_time: 40m
         alertname: RebaseVerdictIncomplete

@@ -39,13 +39,17 @@ end
 limit 100`
 
 // unservedSchedulesSQL finds the tasks of schedules that have no live worker, each with one of its schedules. It examines
-// the schedules $1 and, if $2 is true, those that were set at run time. It reads the whole table.
+// the schedules $1 and, if $2 is true, those that were set at run time. Only then does it read the whole table.
 const unservedSchedulesSQL = `
 select t.task, t.id
 from (
   select s.task, min(s.id) as id
-  from rebase.schedules s
-  where not s.paused and (s.id in (select unnest($1::text[])) or $2::boolean and not s.declared)
+  from (
+    select d.id, d.task, d.paused from rebase.schedules d where d.id = any($1::text[])
+    union all
+    select r.id, r.task, r.paused from rebase.schedules r where $2::boolean and not r.declared
+  ) s
+  where not s.paused
   group by s.task
 ) t
 where not exists (select from rebase.workers w where w.tasks @> array[t.task] and ` + schema.Alive + `)

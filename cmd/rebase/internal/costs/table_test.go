@@ -228,6 +228,14 @@ var table = []row{
 	call("PauseSchedule", func(q *queue) { q.ok(q.Q.PauseSchedule(q.ctx, schedule)) }),
 	call("ResumeSchedule", func(q *queue) { q.ok(q.Q.ResumeSchedule(q.ctx, schedule)) }),
 	call("FireSchedule", func(q *queue) { q.ok(q.Q.FireSchedule(q.ctx, schedule)) }),
+	call("SetScheduleTx", func(q *queue) {
+		q.inTx(func(tx pgx.Tx) {
+			q.ok(q.Q.SetScheduleTx(q.ctx, tx, rebase.Schedule{ID: "newer", Cron: "@yearly", Task: task}))
+		})
+	}),
+	call("DeleteScheduleTx", func(q *queue) {
+		q.inTx(func(tx pgx.Tx) { q.ok(q.Q.DeleteScheduleTx(q.ctx, tx, "report-"+oldqueue.Lane(5))) })
+	}),
 	call("DeleteSchedule", func(q *queue) { q.ok(q.Q.DeleteSchedule(q.ctx, "report-"+oldqueue.Lane(4))) }),
 	call("Schedules", func(q *queue) { all(q, q.Q.Schedules(q.ctx)) }).grows(everySchedule),
 	call("Unsubscribe", func(q *queue) { q.ok(q.Q.Unsubscribe(q.ctx, "changed.h-1", task)) }),
