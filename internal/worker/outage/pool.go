@@ -31,7 +31,7 @@ type PoolWatch struct {
 	acquires int64     // the pool's count at since
 	since    time.Time // the last change of the pool, or the last query of the server
 	still    int       // the samples after since
-	stuck    bool      // the last query of the server has found no cause, and the pool has not changed since
+	stuck    bool      // a query of the server has found no cause, and the pool has not changed since
 }
 
 // Stuck takes a sample. While the pool is stuck, it reports true once in stillSamples calls.
@@ -47,8 +47,9 @@ func (w *PoolWatch) Stuck(ctx context.Context) bool {
 	}
 	defer w.restart()
 	busy := w.working(ctx) >= w.Pool.Stat().MaxConns()
-	w.stuck = !busy && !w.moved() && ctx.Err() == nil
-	return w.stuck
+	stuck := !busy && !w.moved() && ctx.Err() == nil
+	w.stuck = w.stuck || stuck // other sessions can make one query report the pool as busy
+	return stuck
 }
 
 // StaysStuck reports whether the pool has not recovered since Stuck has reported true.
