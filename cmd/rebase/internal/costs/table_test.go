@@ -234,7 +234,9 @@ var table = []row{
 		})
 	}),
 	call("DeleteScheduleTx", func(q *queue) {
-		q.inTx(func(tx pgx.Tx) { q.ok(q.Q.DeleteScheduleTx(q.ctx, tx, "report-"+oldqueue.Lane(5))) })
+		q.ok(q.Q.SetSchedule(q.ctx, rebase.Schedule{ID: "brief", Cron: "@yearly", Task: task}))
+		q.start()
+		q.inTx(func(tx pgx.Tx) { q.ok(q.Q.DeleteScheduleTx(q.ctx, tx, "brief")) })
 	}),
 	call("DeleteSchedule", func(q *queue) { q.ok(q.Q.DeleteSchedule(q.ctx, "report-"+oldqueue.Lane(4))) }),
 	call("Schedules", func(q *queue) { all(q, q.Q.Schedules(q.ctx)) }).grows(everySchedule),
