@@ -160,7 +160,7 @@ func TestNothingIsStoredInReactionToAStepAroundAnUndoneOne(t *testing.T) {
 				}
 				if step(ctx, job, "pay", d.call("pay", pay)) != nil {
 					saveErr = job.Save(context.WithoutCancel(ctx), "refunded")
-					return errors.Join(d.do(ctx, job, "refund", nil), harness.Complete(ctx, d.Rig, job, true))
+					return errors.Join(d.do(ctx, job, "refund", nil), harness.Complete(context.WithoutCancel(ctx), d.Rig, job, true))
 				}
 				return d.do(ctx, job, "ship", nil)
 			}
