@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -110,7 +111,8 @@ func (s *Sharer) Commit(ctx context.Context, jobs []*Job) error {
 func isUndone(err error) bool {
 	const completionUnknown = "40003"
 	e, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pg.IsRejected(err) && e.SeverityUnlocalized == "ERROR" && e.Code != completionUnknown
+	rejected := ok && pg.IsRejected(err) && e.SeverityUnlocalized == "ERROR" && e.Code != completionUnknown
+	return rejected || errors.Is(err, errAllSkipped)
 }
 
 // enter counts a call. It returns the share that the job has joined, or nil if the call has a place of its own.
@@ -218,19 +220,29 @@ func (s *Sharer) send(ctx context.Context, sh *share, turn <-chan struct{}) erro
 	}()
 	// A call that ends while the pool is exhausted must not leave a job behind, so the connection comes first.
 	return s.pool.WithConn(ctx, func(conn pg.Querier) error {
-		jobs := s.seal(sh)
-		if err := (sender{conn, s.pool.Notify}).insert(ctx, jobs); err != nil {
-			return err
-		}
-		if slices.ContainsFunc(jobs, func(j *Job) bool { return j.ID == 0 && !j.Duplicate }) {
-			return errSkippedRow
-		}
-		return nil
+		return sender{conn, s.pool.Notify}.insertAllOrNone(ctx, s.seal(sh))
 	})
 }
 
-// The ids of a statement belong to its jobs only by their order.
-var errSkippedRow = errors.New("a trigger has skipped one of several jobs that shared a statement, so their ids are unknown; use EnqueueTx")
+// insertAllOrNone inserts jobs that may share. The ids belong to the jobs only by their order. So if a trigger of the
+// application skips a row, the statement undoes itself with a division by zero, and each call goes alone.
+func (s sender) insertAllOrNone(ctx context.Context, jobs []*Job) error {
+	if len(jobs) <= 1 {
+		return s.insert(ctx, jobs)
+	}
+	st := manyStatement(jobs, s.notify)
+	st.Args = append(st.Args, len(jobs))
+	complete := `pg_catalog.count(*) over () operator(pg_catalog.=) $` + strconv.Itoa(len(st.Args)) + `::bigint`
+	st.SQL = `
+with made (id, asked) as (` + st.SQL + `)
+select id, asked operator(pg_catalog./) (` + complete + `)::integer from made`
+	if err := s.run(ctx, st); err != nil || jobs[0].ID != 0 {
+		return err
+	}
+	return errAllSkipped
+}
+
+var errAllSkipped = errors.New("a trigger has skipped all rows")
 
 // takePlace waits for the turn, which may be nil, and for a place. It reports false if ctx has ended first.
 func (s *Sharer) takePlace(ctx context.Context, turn <-chan struct{}) bool {

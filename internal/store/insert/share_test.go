@@ -252,18 +252,37 @@ func TestATracerGetsTheValuesOfOneOfTheCalls(t *testing.T) {
 	require.Zero(t, tracer.orphans.Load())
 }
 
-func TestNoCallGetsTheIDOfAnotherIfATriggerSkipsARow(t *testing.T) {
+func TestATriggerThatSkipsARowHarmsNoOtherCall(t *testing.T) {
 	t.Parallel()
-	c := newCrowd(harness.NewRig(t), nil)
-	c.Exec(`create function skip() returns trigger language plpgsql as $$ begin return null; end $$;
-		create trigger skip before insert on rebase.jobs for each row when (new.payload = '30') execute function skip()`)
-	c.call(t.Context(), 20, nil)
-	c.call(t.Context(), 20, nil)
-	c.release()
-	for i, done := range c.calls {
-		if a := harness.Await(t, done); a.id != 0 {
-			require.Equal(t, strconv.Itoa(i), string(c.Job(a.id).Payload))
-		}
+	for name, c := range map[string]struct {
+		skipped func(call int) bool
+		when    string
+		opts    *rebase.EnqueueOptions
+	}{
+		"one job":             {func(call int) bool { return call == 30 }, `new.payload = '30'`, nil},
+		"one job with a lane": {func(call int) bool { return call == 30 }, `new.payload = '30'`, &rebase.EnqueueOptions{Lane: "a"}},
+		"all jobs":            {func(int) bool { return true }, `true`, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			crowd := newCrowd(harness.NewRig(t), nil)
+			crowd.Exec(`create function skip() returns trigger language plpgsql as $$ begin return null; end $$;
+				create trigger skip before insert on rebase.jobs for each row when (` + c.when + `) execute function skip()`)
+			for range 2 {
+				crowd.call(t.Context(), 20, func(int) *rebase.EnqueueOptions { return c.opts })
+			}
+			crowd.release()
+			made := 0
+			for i, done := range crowd.calls {
+				a := harness.Await(t, done)
+				require.NoError(t, a.err)
+				require.Equal(t, c.skipped(i), a.id == 0)
+				if a.id != 0 {
+					made++
+					require.Equal(t, strconv.Itoa(i), string(crowd.Job(a.id).Payload))
+				}
+			}
+			require.Equal(t, made, crowd.Jobs())
+		})
 	}
 }
 
