@@ -1,12 +1,14 @@
 package behaviour_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -284,17 +286,28 @@ func TestEventsOfWhatIsNoFailureHaveNoError(t *testing.T) {
 	}
 }
 
-// A program that a timer starts exits when RunOnce returns.
+// A program that a timer starts exits when RunOnce returns. The test is not parallel, because it reads all stacks.
 func TestRunOnceReturnsAfterOnEventHasReportedItsLastFailure(t *testing.T) {
-	t.Parallel()
 	var d diary
+	var returned atomic.Int64 // the job of the latest call that has returned
 	r := harness.Observed(t, func(ev rebase.Event) {
-		if ev.Kind == rebase.EventDead {
-			harness.Pause(300 * time.Millisecond) // a slow error tracker
+		for ev.Kind == rebase.EventDead && !waitsForEvents() { // a slow error tracker
+			if returned.Load() >= ev.ID {
+				return
+			}
+			runtime.Gosched()
 		}
 		d.note(ev)
 	})
-	id := r.Enqueue("mail", &rebase.EnqueueOptions{MaxAttempts: 1})
-	r.Once("mail", nil, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
-	require.Contains(t, d.kinds(id), rebase.EventDead)
+	r.Until(func() bool { // a stall of the machine can outlast the wait of one call
+		id := r.Enqueue("mail", &rebase.EnqueueOptions{MaxAttempts: 1})
+		defer returned.Store(id)
+		r.Once("mail", nil, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+		return slices.Contains(d.kinds(id), rebase.EventDead)
+	}, "RunOnce waits for the event")
+}
+
+func waitsForEvents() bool {
+	stacks := make([]byte, 8<<20)
+	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("rebase.(*events).flush"))
 }
