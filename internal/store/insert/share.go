@@ -16,7 +16,7 @@ import (
 
 // A statement costs the server ten times as much as a further row, and needs a connection of the application's pool. So
 // in a crowd of concurrent calls, a call waits for a place, and shares its statement with the others that wait. Each
-// call still returns after its job's commit. A shared statement has no job with a key, so it waits for no other
+// call still returns after its job's commit. A job with a key never shares, because its insert can wait for another
 // transaction.
 //
 // A few calls go alone, because they would only lose the time of that wait. In a crowd, two statements keep the server
@@ -224,8 +224,12 @@ func (s *Sharer) send(ctx context.Context, sh *share, turn <-chan struct{}) erro
 	})
 }
 
-// insertAllOrNone inserts jobs that may share. The ids belong to the jobs only by their order. So if a trigger of the
-// application skips a row, the statement undoes itself with a division by zero, and each call goes alone.
+// insertAllOrNone inserts jobs that may share. In two cases, a trigger of the application makes the statement undo
+// itself, and each call then goes alone:
+//
+//   - The trigger skips a row. The ids belong to the jobs only by their order, so the statement divides by zero.
+//   - The trigger waits for a lock, which may concern only one of the jobs. The server evaluates "where" before it
+//     reads made, so the lock_timeout applies to the insert, and it ends with the transaction.
 func (s sender) insertAllOrNone(ctx context.Context, jobs []*Job) error {
 	if len(jobs) <= 1 {
 		return s.insert(ctx, jobs)
@@ -235,7 +239,9 @@ func (s sender) insertAllOrNone(ctx context.Context, jobs []*Job) error {
 	complete := `pg_catalog.count(*) over () operator(pg_catalog.=) $` + strconv.Itoa(len(st.Args)) + `::bigint`
 	st.SQL = `
 with made (id, asked) as (` + st.SQL + `)
-select id, asked operator(pg_catalog./) (` + complete + `)::integer from made`
+select id, asked operator(pg_catalog./) (` + complete + `)::integer
+from made
+where (select pg_catalog.set_config('lock_timeout', '200ms', true)) is not null`
 	if err := s.run(ctx, st); err != nil || jobs[0].ID != 0 {
 		return err
 	}

@@ -30,6 +30,7 @@ import (
 // number of its call.
 type crowd struct {
 	*harness.Rig
+	pool    *pgxpool.Pool
 	q       *rebase.Queue
 	release func()
 	begun   atomic.Int64
@@ -50,7 +51,7 @@ func newCrowd(r *harness.Rig, configure func(*pgxpool.Config)) *crowd {
 			configure(config)
 		}
 	})
-	c := &crowd{Rig: r}
+	c := &crowd{Rig: r, pool: far.Pool}
 	c.q = rebase.New(far.Pool, &rebase.Options{Meta: func(context.Context) map[string]string {
 		c.begun.Add(1)
 		return nil
@@ -195,6 +196,54 @@ func TestHangingInsertsStopNoOtherCall(t *testing.T) {
 		require.ErrorIs(t, harness.Await(t, errs), context.Canceled)
 	}
 	r.Until(func() bool { return far.Pool.Stat().AcquiredConns() == 0 }, "the statements have ended with their calls")
+}
+
+func TestAJobWhoseTriggerWaitsForALockStopsNoOtherCall(t *testing.T) {
+	t.Parallel()
+	const blocked = 30
+	for name, trigger := range map[string]string{
+		"before the insert": `create trigger hang before insert on rebase.jobs`,
+		"at the commit":     `create constraint trigger hang after insert on rebase.jobs initially deferred`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newCrowd(harness.NewRig(t), nil)
+			c.Exec(`create function hang() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return new; end $$;
+				` + trigger + ` for each row when (new.payload = '` + strconv.Itoa(blocked) + `') execute function hang()`)
+			lock, err := c.Pool.Begin(t.Context())
+			require.NoError(t, err)
+			defer lock.Rollback(context.Background())
+			_, err = lock.Exec(t.Context(), `select pg_advisory_xact_lock(1)`)
+			require.NoError(t, err)
+
+			c.call(t.Context(), 20, nil)
+			c.call(t.Context(), 20, nil)
+			c.release()
+			c.Until(func() bool { return c.Jobs() == 39 }, "the other jobs exist")
+			require.Empty(t, c.calls[blocked])
+			require.NoError(t, lock.Rollback(t.Context()))
+			require.Empty(t, c.answers())
+			require.Equal(t, 40, c.Jobs())
+		})
+	}
+}
+
+func TestASharedStatementChangesNoSettingOfItsConnection(t *testing.T) {
+	t.Parallel()
+	c := newCrowd(harness.NewRig(t), nil)
+	c.call(t.Context(), 100, nil)
+	require.Empty(t, c.answers())
+	require.Less(t, c.commits(), 100)
+	conns := c.pool.AcquireAllIdle(t.Context())
+	for _, conn := range conns {
+		defer conn.Release()
+	}
+	require.Len(t, conns, crowdConns)
+	for _, conn := range conns {
+		var timeout string
+		require.NoError(t, conn.QueryRow(t.Context(), `show lock_timeout`).Scan(&timeout))
+		require.Equal(t, "0", timeout)
+	}
 }
 
 func TestAPoolWhoseHookReadsTheContextInsertsEachJobAsItsOwnTenant(t *testing.T) {
