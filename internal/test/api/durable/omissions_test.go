@@ -201,6 +201,34 @@ func TestALoopAroundAnUndoneStepEndsWithItsContext(t *testing.T) {
 	require.Equal(t, map[string]int{"charge": 2, "ship": 1}, d.calls)
 }
 
+// Guarantee 19.
+func TestIsInfrastructureJudgesAnOutageOnlyIfTheHandlerReturnsIt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		answer  func(error) error
+		outcome string
+	}{
+		"the error": {func(err error) error { return fmt.Errorf("order: %w", err) }, "failed"},
+		"nil":       {func(error) error { return nil }, "setback"},
+		"Snooze":    {func(error) error { return rebase.Snooze(time.Second) }, "setback"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.Effects()
+			r.refuseSteps("57P03")
+			opts := &rebase.WorkerOptions{
+				IsInfrastructure: func(error) bool { return false },
+				Backoff:          func(int) time.Duration { return time.Hour },
+			}
+			r.Handle(task, opts, func(ctx context.Context, job *rebase.Job) error {
+				return c.answer(effect(ctx, job, "book", nil))
+			})
+			r.Until(func() bool { return len(r.Job(r.id).History) > 0 }, "the run has ended")
+			require.Equal(t, c.outcome, r.Job(r.id).History[0].Outcome)
+		})
+	}
+}
+
 // Guarantee 4.
 func TestAStepThatAnOutageUndoesInEveryRunUsesItsSetbacksAndThenItsAttempts(t *testing.T) {
 	t.Parallel()
