@@ -70,21 +70,42 @@ order by u.ord`
 
 var insertManySQL = keyedBatch{columns: keyedColumns, id: nextID, targets: keyedTargets, values: keyedValues}.sql()
 
-// insertPlainManySQL is for batches without keys. They have no conflicts and need no join, which makes them two fifths
+// plainManySQL is for batches without keys. They have no conflicts and need no join, which makes them two fifths
 // faster. The ids are in the order of the jobs, because "insert ... select ... order by" keeps it, but the rows may
 // return in another order. Workers are notified once for each task.
-var insertPlainManySQL = `
+func plainManySQL(where string) string {
+	return `
 insert into rebase.jobs (task, ` + jobTargets + `)
 select u.task, ` + jobValues + `
-from ` + jobColumns.rows() + `
+from ` + jobColumns.rows() + where + `
 order by u.ord
 returning id, ` + jobColumns.wakeEach(allTasks)
+}
 
-// insertDefaultManySQL is for the usual batch: jobs of one task without options. It needs only one array.
-const insertDefaultManySQL = `
+// defaultManySQL is for the usual batch: jobs of one task without options. It needs only one array.
+func defaultManySQL(where string) string {
+	return `
 insert into rebase.jobs (task, payload)
-select $1::pg_catalog.text, pg_catalog.unnest($2::pg_catalog.text[])::pg_catalog.jsonb
+select $1::pg_catalog.text, pg_catalog.unnest($2::pg_catalog.text[])::pg_catalog.jsonb` + where + `
 returning id, (select pg_catalog.count(rebase.wake($1, 0)))`
+}
+
+// A keylessBatch has the two statements for many jobs without keys.
+type keylessBatch struct{ plainSQL, defaultSQL string }
+
+// newKeylessBatch returns statements that insert nothing unless the clause where, which may be "", is true.
+func newKeylessBatch(where string) keylessBatch {
+	return keylessBatch{plainManySQL(where), defaultManySQL(where)}
+}
+
+var keyless = newKeylessBatch("")
+
+func (b keylessBatch) statement(jobs []*Job, notify int32) pg.Statement {
+	if slices.ContainsFunc(jobs, func(j *Job) bool { return !j.isDefault(notify) || j.Task != jobs[0].Task }) {
+		return pg.Statement{SQL: b.plainSQL, Args: jobColumns.arrays(jobs, notify), Rows: readPlain(jobs)}
+	}
+	return pg.Statement{SQL: b.defaultSQL, Args: []any{jobs[0].Task, payloadColumn.many(jobs)}, Rows: readPlain(jobs)}
+}
 
 // insert makes those jobs that are not known to be duplicates, with one statement.
 func (s sender) insert(ctx context.Context, jobs []*Job) error {
@@ -141,10 +162,8 @@ func manyStatement(jobs []*Job, notify int32) pg.Statement {
 		return pg.Statement{SQL: familySQL, Args: linkColumns.arrays(jobs, notify), Rows: readKeyed(jobs)}
 	case slices.ContainsFunc(jobs, (*Job).hasKey):
 		return pg.Statement{SQL: insertManySQL, Args: keyedColumns.arrays(jobs, notify), Rows: readKeyed(jobs)}
-	case slices.ContainsFunc(jobs, func(j *Job) bool { return !j.isDefault(notify) || j.Task != jobs[0].Task }):
-		return pg.Statement{SQL: insertPlainManySQL, Args: jobColumns.arrays(jobs, notify), Rows: readPlain(jobs)}
 	}
-	return pg.Statement{SQL: insertDefaultManySQL, Args: []any{jobs[0].Task, payloadColumn.many(jobs)}, Rows: readPlain(jobs)}
+	return keyless.statement(jobs, notify)
 }
 
 // readOne reads the result of a statement for one job. A duplicate has no row, or the id 0.

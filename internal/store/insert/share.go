@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -41,6 +41,7 @@ type Sharer struct {
 	few        int // calls that go alone; zero if the pool never shares
 	slowPlaces int
 	freed      loop.Signal // a statement has ended
+	hasTrigger atomic.Bool // see shared
 
 	mu         sync.Mutex // guards the following fields, and those of each share
 	calls      int        // that have not returned
@@ -87,7 +88,8 @@ func (j *Job) mayShare() bool {
 
 // Commit is the function Commit, for the jobs of one item.
 func (s *Sharer) Commit(ctx context.Context, jobs []*Job) error {
-	if s.few == 0 || len(jobs) > 1 || !jobs[0].mayShare() || ctx.Err() != nil {
+	never := s.few == 0 || s.hasTrigger.Load()
+	if never || len(jobs) > 1 || !jobs[0].mayShare() || ctx.Err() != nil {
 		return Commit(ctx, s.pool, jobs, s.pool.Notify)
 	}
 	sh := s.enter(ctx, jobs[0])
@@ -112,7 +114,7 @@ func isUndone(err error) bool {
 	const completionUnknown = "40003"
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	rejected := ok && pg.IsRejected(err) && e.SeverityUnlocalized == "ERROR" && e.Code != completionUnknown
-	return rejected || errors.Is(err, errAllSkipped)
+	return rejected || errors.Is(err, errTrigger)
 }
 
 // enter counts a call. It returns the share that the job has joined, or nil if the call has a place of its own.
@@ -220,35 +222,32 @@ func (s *Sharer) send(ctx context.Context, sh *share, turn <-chan struct{}) erro
 	}()
 	// A call that ends while the pool is exhausted must not leave a job behind, so the connection comes first.
 	return s.pool.WithConn(ctx, func(conn pg.Querier) error {
-		return sender{conn, s.pool.Notify}.insertAllOrNone(ctx, s.seal(sh))
+		return s.insert(ctx, sender{conn, s.pool.Notify}, s.seal(sh))
 	})
 }
 
-// insertAllOrNone inserts jobs that may share. In two cases, a trigger of the application makes the statement undo
-// itself, and each call then goes alone:
-//
-//   - The trigger skips a row. The ids belong to the jobs only by their order, so the statement divides by zero.
-//   - The trigger waits for a lock, which may concern only one of the jobs. The server evaluates "where" before it
-//     reads made, so the lock_timeout applies to the insert, and it ends with the transaction.
-func (s sender) insertAllOrNone(ctx context.Context, jobs []*Job) error {
+// shared inserts nothing if the application has an insert trigger or a foreign key on the jobs. Such a trigger can skip
+// a row, although the ids belong to the jobs only by their order. It can also wait for a lock that concerns only one
+// job. The queue has no insert trigger of its own on that table. In tgtype, the bit 4 means insert.
+var shared = newKeylessBatch(`
+where not exists (
+  select from pg_catalog.pg_trigger t
+  where t.tgrelid operator(pg_catalog.=) 'rebase.jobs'::pg_catalog.regclass::pg_catalog.oid
+  and (t.tgtype operator(pg_catalog.&) 4::pg_catalog.int2) operator(pg_catalog.<>) 0)`)
+
+var errTrigger = errors.New("the table of jobs has an insert trigger")
+
+// insert inserts the jobs of a share. After errTrigger, no further call shares.
+func (s *Sharer) insert(ctx context.Context, to sender, jobs []*Job) error {
 	if len(jobs) <= 1 {
-		return s.insert(ctx, jobs)
+		return to.insert(ctx, jobs)
 	}
-	st := manyStatement(jobs, s.notify)
-	st.Args = append(st.Args, len(jobs))
-	complete := `pg_catalog.count(*) over () operator(pg_catalog.=) $` + strconv.Itoa(len(st.Args)) + `::bigint`
-	st.SQL = `
-with made (id, asked) as (` + st.SQL + `)
-select id, asked operator(pg_catalog./) (` + complete + `)::integer
-from made
-where (select pg_catalog.set_config('lock_timeout', '200ms', true)) is not null`
-	if err := s.run(ctx, st); err != nil || jobs[0].ID != 0 {
+	if err := to.run(ctx, shared.statement(jobs, to.notify)); err != nil || jobs[0].ID != 0 {
 		return err
 	}
-	return errAllSkipped
+	s.hasTrigger.Store(true)
+	return errTrigger
 }
-
-var errAllSkipped = errors.New("a trigger has skipped all rows")
 
 // takePlace waits for the turn, which may be nil, and for a place. It reports false if ctx has ended first.
 func (s *Sharer) takePlace(ctx context.Context, turn <-chan struct{}) bool {

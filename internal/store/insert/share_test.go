@@ -30,7 +30,6 @@ import (
 // number of its call.
 type crowd struct {
 	*harness.Rig
-	pool    *pgxpool.Pool
 	q       *rebase.Queue
 	release func()
 	begun   atomic.Int64
@@ -51,7 +50,7 @@ func newCrowd(r *harness.Rig, configure func(*pgxpool.Config)) *crowd {
 			configure(config)
 		}
 	})
-	c := &crowd{Rig: r, pool: far.Pool}
+	c := &crowd{Rig: r}
 	c.q = rebase.New(far.Pool, &rebase.Options{Meta: func(context.Context) map[string]string {
 		c.begun.Add(1)
 		return nil
@@ -168,8 +167,7 @@ func TestACallThatEndsWhileItWaitsLeavesNoJobAndHarmsNoOther(t *testing.T) {
 func TestHangingInsertsStopNoOtherCall(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	r.Exec(`create function hang() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return new; end $$;
-		create trigger hang before insert on rebase.jobs for each row when (new.task = 'hangs') execute function hang()`)
+	r.Exec(`alter table rebase.jobs add check (case when task = 'hangs' then pg_advisory_xact_lock(1)::text = '' end)`)
 	lock, err := r.Pool.Begin(t.Context())
 	require.NoError(t, err)
 	defer lock.Rollback(context.Background())
@@ -228,21 +226,18 @@ func TestAJobWhoseTriggerWaitsForALockStopsNoOtherCall(t *testing.T) {
 	}
 }
 
-func TestASharedStatementChangesNoSettingOfItsConnection(t *testing.T) {
+func TestATableWithAnInsertTriggerSharesNoCommit(t *testing.T) {
 	t.Parallel()
-	c := newCrowd(harness.NewRig(t), nil)
-	c.call(t.Context(), 100, nil)
-	require.Empty(t, c.answers())
-	require.Less(t, c.commits(), 100)
-	conns := c.pool.AcquireAllIdle(t.Context())
-	for _, conn := range conns {
-		defer conn.Release()
-	}
-	require.Len(t, conns, crowdConns)
-	for _, conn := range conns {
-		var timeout string
-		require.NoError(t, conn.QueryRow(t.Context(), `show lock_timeout`).Scan(&timeout))
-		require.Equal(t, "0", timeout)
+	for event, shares := range map[string]bool{"insert": false, "update or delete": true} {
+		t.Run(event, func(t *testing.T) {
+			t.Parallel()
+			c := newCrowd(harness.NewRig(t), nil)
+			c.Exec(`create function audit() returns trigger language plpgsql as $$ begin return null; end $$;
+				create trigger audit after ` + event + ` on rebase.jobs for each row execute function audit()`)
+			c.call(t.Context(), 100, nil)
+			require.Empty(t, c.answers())
+			require.Equal(t, shares, c.commits() < 100)
+		})
 	}
 }
 
