@@ -230,6 +230,32 @@ func TestIsInfrastructureJudgesAnOutageOnlyIfTheHandlerReturnsIt(t *testing.T) {
 }
 
 // Guarantee 4.
+func TestABrokenConnectionOfAStepUsesAnAttemptOnlyIfTheHandlerReturnsIt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		answer  func(error) error
+		outcome string
+	}{
+		"the error": {func(err error) error { return err }, "failed"},
+		"nil":       {func(error) error { return nil }, "setback"},
+		"Snooze":    {func(error) error { return rebase.Snooze(time.Second) }, "setback"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.Effects()
+			opts := &rebase.WorkerOptions{Backoff: func(int) time.Duration { return time.Hour }}
+			r.Handle(task, opts, func(ctx context.Context, job *rebase.Job) error {
+				return c.answer(effect(ctx, job, "book", func(tx pgx.Tx) error {
+					return errors.Join(tx.Conn().PgConn().Conn().Close(), second(tx.Exec(ctx, `select 1`)))
+				}))
+			})
+			r.Until(func() bool { return len(r.Job(r.id).History) > 0 }, "the run has ended")
+			require.Equal(t, c.outcome, r.Job(r.id).History[0].Outcome)
+		})
+	}
+}
+
+// Guarantee 4.
 func TestAStepThatAnOutageUndoesInEveryRunUsesItsSetbacksAndThenItsAttempts(t *testing.T) {
 	t.Parallel()
 	for name, answer := range map[string]func(error) error{
