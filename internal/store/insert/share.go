@@ -229,6 +229,9 @@ func (s *Sharer) send(ctx context.Context, sh *share, turn <-chan struct{}) erro
 // shared inserts nothing if the application has an insert trigger or a foreign key on the jobs. Such a trigger can skip
 // a row, although the ids belong to the jobs only by their order. It can also wait for a lock that concerns only one
 // job. The queue has no insert trigger of its own on that table. In tgtype, the bit 4 means insert.
+//
+// Two rare cases remain. A wait at a unique index of the application delays all calls of the share. Above READ
+// COMMITTED, a statement that has waited for "create trigger" does not see that trigger.
 var shared = newKeylessBatch(`
 where not exists (
   select from pg_catalog.pg_trigger t
