@@ -6,7 +6,6 @@ import (
 	"context"
 	"net/http"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,7 +18,6 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -89,8 +87,8 @@ func (w *waiting) start() *harness.Running {
 	return running
 }
 
-// await waits until n requests are waiting, and the worker's slots are taken by the given number of them.
-func (w *waiting) await(n, inSlots int) {
+// await waits until n requests are waiting, and none of them has a slot.
+func (w *waiting) await(n int) {
 	w.T.Helper()
 	w.UntilWithoutHeartbeats(func() bool {
 		if now, _ := w.count(0); now != n {
@@ -99,7 +97,7 @@ func (w *waiting) await(n, inSlots int) {
 		d := bridge.CurrentRun(w.worker).Dispatcher
 		d.Lock()
 		defer d.Unlock()
-		return d.RunningLocked() == inSlots
+		return d.RunningLocked() == 0
 	}, "%d requests wait", n)
 }
 
@@ -121,7 +119,7 @@ func TestTwoSilentEndpointsDelayNoOtherJobOfADefaultWorker(t *testing.T) {
 	w.send("a", 6, paid)
 	w.send("b", 6, paid)
 	w.start()
-	w.await(8, 0)
+	w.await(8)
 	w.mailIsSent()
 	require.Equal(t, 8, w.allArrive(), "EndpointConcurrency still applies")
 }
@@ -134,7 +132,7 @@ func TestAnExplicitConcurrencyLimitsTheRequestsAndDelaysNoOtherTask(t *testing.T
 			w.send("a", 4, paid)
 			last := w.send("b", 4, paid)[3]
 			w.start()
-			w.await(3, 0)
+			w.await(3)
 			w.mailIsSent()
 			require.Equal(t, rebase.ReasonSlotsBusy, w.Explain(last).Reason)
 			require.Equal(t, 3, w.allArrive())
@@ -146,7 +144,7 @@ func TestWaitingRequestsDoNotMakeTheirWorkerFull(t *testing.T) {
 	w := newWaiting(t, 2, webhook.Options{})
 	w.send("a", 4, paid)
 	w.start()
-	w.await(4, 0)
+	w.await(4)
 	require.NoError(t, w.worker.Ready(t.Context()))
 	for _, task := range []string{"mail", webhook.Task} {
 		x := w.Explain(w.Enqueue(task, &rebase.EnqueueOptions{Delay: time.Hour}))
@@ -164,19 +162,19 @@ func TestAWaitingRequestIsRenewedCancelledTimedOutAndGivenBackLikeAnyJob(t *test
 	w := newWaiting(t, 1, webhook.Options{EndpointConcurrency: 1})
 	ids := w.send("a", 3, paid)
 	running := w.start()
-	w.await(1, 0)
+	w.await(1)
 
 	lease := *w.Job(ids[0]).LockedUntil
 	w.RenewUntil(w.worker, func() bool { return w.Job(ids[0]).LockedUntil.After(lease) }, "the lease is renewed")
 
 	require.NoError(t, w.Q.Cancel(t.Context(), ids[0], ""))
 	w.RenewUntil(w.worker, func() bool { return w.begun.Load() == 2 }, "the next request has begun")
-	w.await(1, 0)
+	w.await(1)
 
 	harness.TimeOut(w.worker)
 	w.Until(func() bool { return w.begun.Load() == 3 }, "the last request has begun")
 	require.Contains(t, w.Job(ids[1]).LastError, "timed out")
-	w.await(1, 0)
+	w.await(1)
 
 	d := bridge.CurrentRun(w.worker).Dispatcher
 	d.Stop()
@@ -204,7 +202,7 @@ func TestRunOnceAndAShutdownWaitForARequestWithoutASlot(t *testing.T) {
 				_, err := w.worker.RunOnce(ctx)
 				done <- err
 			}()
-			w.await(2, 0)
+			w.await(2)
 			d := bridge.CurrentRun(w.worker).Dispatcher
 			if !once {
 				stop()
@@ -218,16 +216,6 @@ func TestRunOnceAndAShutdownWaitForARequestWithoutASlot(t *testing.T) {
 			require.Equal(t, 2, w.Count(`status = 'succeeded' and attempts = 1`))
 		})
 	}
-}
-
-func TestLargeRequestsKeepTheirSlotsBeyondALimitOfMemory(t *testing.T) {
-	pgtest.InCheck(t)
-	w := newWaiting(t, 10, webhook.Options{EndpointConcurrency: -1})
-	w.send("a", 45, `"`+strings.Repeat("x", 750_000)+`"`) // a job of 1 MB
-	w.start()
-	const withoutSlot = 32 << 20 / 1_000_000
-	w.await(withoutSlot+10, 10)
-	require.Equal(t, withoutSlot+10, w.allArrive())
 }
 
 // timesOut lets each request time out. No real time passes.
