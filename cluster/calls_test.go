@@ -51,9 +51,6 @@ var calls = map[string]call{
 		return q.SetScheduleTx(ctx, tx, rebase.Schedule{ID: "new", Cron: "@yearly", Task: "new"})
 	},
 	"DeleteScheduleTx": func(ctx context.Context, q *rebase.Queue, tx pgx.Tx, _ *rebase.Job, _ int64) error {
-		if err := q.SetSchedule(ctx, rebase.Schedule{ID: "old", Cron: "@yearly", Task: "old"}); err != nil {
-			return err
-		}
 		return q.DeleteScheduleTx(ctx, tx, "old")
 	},
 	"webhook.Send": func(ctx context.Context, q *rebase.Queue, tx pgx.Tx, _ *rebase.Job, _ int64) error {
@@ -61,8 +58,10 @@ var calls = map[string]call{
 	},
 }
 
-// inHandler calls f in the handler of a job of the queue, and returns its error.
+// inHandler calls f in the handler of a job of the queue, and returns its error. The schedule "old" exists before f
+// takes a snapshot.
 func inHandler(t *testing.T, q *rebase.Queue, f func(ctx context.Context, job *rebase.Job, other int64) error) (err error) {
+	require.NoError(t, q.SetSchedule(t.Context(), rebase.Schedule{ID: "old", Cron: harness.DistantCron(), Task: "old"}))
 	other, err := q.Enqueue(t.Context(), "other", nil, nil)
 	require.NoError(t, err)
 	_, err = q.Enqueue(t.Context(), "call", nil, &rebase.EnqueueOptions{MaxAttempts: 1})
