@@ -15,6 +15,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -39,9 +40,6 @@ func TestEachWayToEnqueueAddsTheEntriesOfItsContextOnce(t *testing.T) {
 		calls.Add(1)
 		return metaOf(ctx)
 	}})
-	c := cluster.New([]*cluster.Node{{Name: "a", Pool: r.Pool, Queue: r.Q}}, nil)
-	node, err := c.Named(t.Context(), "a")
-	require.NoError(t, err)
 	const topic rebase.Topic[int] = "topic"
 	w := r.Worker(nil)
 	topic.Subscribe(w, "first")
@@ -56,7 +54,6 @@ func TestEachWayToEnqueueAddsTheEntriesOfItsContextOnce(t *testing.T) {
 		enqueue func(context.Context, pgx.Tx) error
 	}{
 		"Enqueue":  {1, func(ctx context.Context, _ pgx.Tx) error { return errorOf(r.Q.Enqueue(ctx, "t", 1, nil)) }},
-		"a node":   {1, func(ctx context.Context, tx pgx.Tx) error { return errorOf(node.Queue.EnqueueTx(ctx, tx, "t", 1, nil)) }},
 		"children": {3, func(ctx context.Context, tx pgx.Tx) error { return errorOf(r.Q.EnqueueTx(ctx, tx, "t", 1, family)) }},
 		"an event": {2, func(ctx context.Context, tx pgx.Tx) error { return errorOf(topic.PublishTx(ctx, r.Q, tx, 1, nil)) }},
 		"a batch": {2, func(ctx context.Context, _ pgx.Tx) error {
@@ -76,6 +73,17 @@ func TestEachWayToEnqueueAddsTheEntriesOfItsContextOnce(t *testing.T) {
 		require.EqualValues(t, 1, calls.Load(), name)
 	}
 	require.Zero(t, r.Count(`meta is null`))
+}
+
+func TestANodeOfAClusterAddsTheEntriesOfTheContext(t *testing.T) {
+	otherschema.SkipCluster(t)
+	t.Parallel()
+	r := harness.NewRigWith(t, pgtest.New(t), &rebase.Options{Meta: metaOf})
+	node, err := cluster.New([]*cluster.Node{{Name: "a", Pool: r.Pool, Queue: r.Q}}, nil).Named(t.Context(), "a")
+	require.NoError(t, err)
+	ctx := withMeta(t.Context(), map[string]string{"tenant": "7"})
+	require.NoError(t, pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error { return errorOf(node.Queue.EnqueueTx(ctx, tx, "t", 1, nil)) }))
+	require.Equal(t, 1, r.Count(`meta ->> 'tenant' = '7'`))
 }
 
 func TestAJobsOwnEntryTakesPrecedenceAndNeitherMapChanges(t *testing.T) {
