@@ -255,6 +255,37 @@ func TestABrokenConnectionOfAStepUsesAnAttemptOnlyIfTheHandlerReturnsIt(t *testi
 	}
 }
 
+// Guarantee 4. The handler wants to go on, and only the worker prevents that.
+func TestAStepThatTheHandlerRepeatsAfterABrokenConnectionUsesNoAttempt(t *testing.T) {
+	t.Parallel()
+	for name, isInfrastructure := range map[string]func(error) bool{
+		"by default":            nil,
+		"with IsInfrastructure": func(error) bool { return false },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.Effects()
+			var broken atomic.Bool
+			book := func(tx pgx.Tx) error {
+				if broken.Swap(true) {
+					return nil
+				}
+				return errors.Join(tx.Conn().PgConn().Conn().Close(), second(tx.Exec(t.Context(), `select 1`)))
+			}
+			opts := &rebase.WorkerOptions{IsInfrastructure: isInfrastructure, Backoff: func(int) time.Duration { return 0 }}
+			r.Handle(task, opts, func(ctx context.Context, job *rebase.Job) (err error) {
+				for range 3 {
+					if err = effect(ctx, job, "book", book); err == nil {
+						break
+					}
+				}
+				return err
+			})
+			require.Equal(t, "setback", r.Ends(r.id, succeeded).History[0].Outcome)
+		})
+	}
+}
+
 // Guarantee 4.
 func TestAStepThatAnOutageUndoesInEveryRunUsesItsSetbacksAndThenItsAttempts(t *testing.T) {
 	t.Parallel()
