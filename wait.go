@@ -36,7 +36,7 @@ const (
 //
 // In a handler, prefer Children or [Job.AwaitChildren], because a blocked handler counts towards the worker's
 // Concurrency. Wait returns an error if a handler waits for a job of its own task, directly or through that job's
-// Children. A handler also cannot wait for a job that is held back by its Sequence or After.
+// Children. It also returns an error if a handler waits for any job that is parked because of Sequence or After.
 func (q *Queue) Wait(ctx context.Context, id int64) (*Job, error) {
 	ended, forget := q.waiters.add(id)
 	defer forget()
