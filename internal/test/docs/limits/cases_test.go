@@ -61,7 +61,7 @@ func (r *rig) refusals() map[string][]way {
 				return r.measure(func() error { return r.q.Edit(r.ctx, id, edit) })
 			},
 		),
-		"payload with the largest MaxPayload": {{costly: true, try: func(n int) error {
+		"payload, however large MaxPayload is": {{costly: true, try: func(n int) error {
 			q, v := rebase.New(r.pool, &rebase.Options{MaxPayload: -1}), times(parts(n), text(part))
 			return r.measure(func() error { return errorOf(q.EnqueueTx(r.ctx, r.tx, "t", v, nil)) })
 		}}},
