@@ -128,6 +128,7 @@ func TestThePanicOfALoggerEndsTheProcessUnlessTheRunHasEnded(t *testing.T) {
 	close(h.gate)
 	log.Flush(time.Hour)
 	if os.Getenv("RELAY_TEST_CHILD") != "" {
+		<-time.After(time.Minute) // Flush can return while the panic is still on its way
 		return
 	}
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
