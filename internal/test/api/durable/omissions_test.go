@@ -229,60 +229,70 @@ func TestIsInfrastructureJudgesAnOutageOnlyIfTheHandlerReturnsIt(t *testing.T) {
 	}
 }
 
+// breakConnection breaks only the connection of tx.
+func breakConnection(ctx context.Context, tx pgx.Tx) error {
+	return errors.Join(tx.Conn().PgConn().Conn().Close(), second(tx.Exec(ctx, `select 1`)))
+}
+
 // Guarantee 4.
-func TestABrokenConnectionOfAStepUsesAnAttemptOnlyIfTheHandlerReturnsIt(t *testing.T) {
+func TestAStepThatAlwaysBreaksItsConnectionUsesAttemptsIfTheHandlerReturnsItsError(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		answer  func(error) error
-		outcome string
+		answer   func(error) error
+		outcomes []string
 	}{
-		"the error": {func(err error) error { return err }, "failed"},
-		"nil":       {func(error) error { return nil }, "setback"},
-		"Snooze":    {func(error) error { return rebase.Snooze(time.Second) }, "setback"},
+		"the error": {func(err error) error { return err }, []string{"setback", "failed"}},
+		"nil":       {func(error) error { return nil }, []string{"setback", "setback"}},
+		"Snooze":    {func(error) error { return rebase.Snooze(time.Second) }, []string{"setback", "setback"}},
+		"a panic":   {func(err error) error { panic(err) }, []string{"failed", "failed"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			r.Effects()
-			opts := &rebase.WorkerOptions{Backoff: func(int) time.Duration { return time.Hour }}
-			r.Handle(task, opts, func(ctx context.Context, job *rebase.Job) error {
-				return c.answer(effect(ctx, job, "book", func(tx pgx.Tx) error {
-					return errors.Join(tx.Conn().PgConn().Conn().Close(), second(tx.Exec(ctx, `select 1`)))
-				}))
+			var runs atomic.Int32
+			backoff := func(int) time.Duration { return time.Duration(runs.Load()-1) * time.Hour }
+			r.Handle(task, &rebase.WorkerOptions{Backoff: backoff}, func(ctx context.Context, job *rebase.Job) error {
+				runs.Add(1)
+				return c.answer(effect(ctx, job, "book", func(tx pgx.Tx) error { return breakConnection(ctx, tx) }))
 			})
-			r.Until(func() bool { return len(r.Job(r.id).History) > 0 }, "the run has ended")
-			require.Equal(t, c.outcome, r.Job(r.id).History[0].Outcome)
+			r.Until(func() bool { return len(r.Job(r.id).History) == 2 }, "two runs have ended")
+			history := r.Job(r.id).History
+			require.Equal(t, c.outcomes, []string{history[0].Outcome, history[1].Outcome})
 		})
 	}
 }
 
-// Guarantee 4. The handler wants to go on, and only the worker prevents that.
-func TestAStepThatTheHandlerRepeatsAfterABrokenConnectionUsesNoAttempt(t *testing.T) {
-	t.Parallel()
-	for name, isInfrastructure := range map[string]func(error) bool{
-		"by default":            nil,
-		"with IsInfrastructure": func(error) bool { return false },
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			r.Effects()
-			var broken atomic.Bool
-			book := func(tx pgx.Tx) error {
-				if broken.Swap(true) {
+// Guarantee 4. The worker ends the context, so the loop cannot repeat the step itself.
+func TestARetryLoopLosesNoAttemptIfTheConnectionOfEachStepBreaksOnce(t *testing.T) {
+	r := newRig(t)
+	r.Effects()
+	steps := []string{"book", "charge", "ship"}
+	var broken sync.Map
+	retry := func(ctx context.Context, job *rebase.Job, name string) error {
+		for {
+			err := effect(ctx, job, name, func(tx pgx.Tx) error {
+				if _, before := broken.LoadOrStore(name, true); before {
 					return nil
 				}
-				return errors.Join(tx.Conn().PgConn().Conn().Close(), second(tx.Exec(t.Context(), `select 1`)))
-			}
-			opts := &rebase.WorkerOptions{IsInfrastructure: isInfrastructure, Backoff: func(int) time.Duration { return 0 }}
-			r.Handle(task, opts, func(ctx context.Context, job *rebase.Job) (err error) {
-				for range 3 {
-					if err = effect(ctx, job, "book", book); err == nil {
-						break
-					}
-				}
-				return err
+				return breakConnection(ctx, tx)
 			})
-			require.Equal(t, "setback", r.Ends(r.id, succeeded).History[0].Outcome)
-		})
+			if err == nil || ctx.Err() != nil {
+				return err
+			}
+		}
+	}
+	r.Handle(task, &rebase.WorkerOptions{Backoff: func(int) time.Duration { return 0 }}, func(ctx context.Context, job *rebase.Job) error {
+		for _, name := range steps {
+			if err := retry(ctx, job, name); err != nil {
+				return fmt.Errorf("order: %w", err)
+			}
+		}
+		return nil
+	})
+	history := r.Ends(r.id, succeeded).History
+	for i, name := range steps {
+		require.Equal(t, "setback", history[i].Outcome, name)
+		require.Contains(t, history[i].Error, "order: ")
 	}
 }
 
