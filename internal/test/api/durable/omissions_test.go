@@ -210,6 +210,7 @@ func TestIsInfrastructureJudgesAnOutageOnlyIfTheHandlerReturnsIt(t *testing.T) {
 	}{
 		"the error": {func(err error) error { return fmt.Errorf("order: %w", err) }, "failed"},
 		"nil":       {func(error) error { return nil }, "setback"},
+		"ctx.Err()": {func(error) error { return context.Canceled }, "setback"},
 		"Snooze":    {func(error) error { return rebase.Snooze(time.Second) }, "setback"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -243,6 +244,7 @@ func TestAStepThatAlwaysBreaksItsConnectionUsesAttemptsIfTheHandlerReturnsItsErr
 	}{
 		"the error": {func(err error) error { return err }, []string{"setback", "failed"}},
 		"nil":       {func(error) error { return nil }, []string{"setback", "setback"}},
+		"ctx.Err()": {func(error) error { return context.Canceled }, []string{"setback", "setback"}},
 		"Snooze":    {func(error) error { return rebase.Snooze(time.Second) }, []string{"setback", "setback"}},
 		"a panic":   {func(err error) error { panic(err) }, []string{"failed", "failed"}},
 	} {
