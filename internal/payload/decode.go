@@ -81,7 +81,7 @@ func declaredPath(path string, t reflect.Type) string {
 	if path == "" {
 		return ""
 	}
-	names := fieldNames(t, map[reflect.Type]bool{})
+	names := appendFieldNames(nil, t, map[reflect.Type]bool{})
 	parts := strings.Split(path, ".")
 	for i, part := range parts {
 		if !slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, part) }) {
@@ -91,19 +91,19 @@ func declaredPath(path string, t reflect.Type) string {
 	return strings.Join(parts, ".")
 }
 
-// fieldNames returns the JSON names of the fields in t and in the types that t contains.
-func fieldNames(t reflect.Type, seen map[reflect.Type]bool) (names []string) {
+// appendFieldNames appends the JSON names of the fields in t and in the types that t contains.
+func appendFieldNames(names []string, t reflect.Type, seen map[reflect.Type]bool) []string {
 	if seen[t] {
-		return nil
+		return names
 	}
 	seen[t] = true
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return fieldNames(t.Elem(), seen)
+		return appendFieldNames(names, t.Elem(), seen)
 	case reflect.Struct:
 		for f := range t.Fields() {
 			names = append(names, jsonName(f))
-			names = append(names, fieldNames(f.Type, seen)...)
+			names = appendFieldNames(names, f.Type, seen)
 		}
 	}
 	return names

@@ -50,6 +50,14 @@ type walkVisit struct {
 	t   reflect.Type
 }
 
+func visitOf(v reflect.Value) walkVisit {
+	visit := walkVisit{p: v.Pointer(), t: v.Type()}
+	if v.Kind() == reflect.Slice {
+		visit.len = v.Len()
+	}
+	return visit
+}
+
 // value checks one value in the order of encoding/json: first its methods, then its kind. It also reports the faults
 // that json.Marshal finds itself, because the walk knows their place.
 func (w *valueWalk) value(v reflect.Value, depth int) string {
@@ -88,10 +96,7 @@ func (w *valueWalk) value(v reflect.Value, depth int) string {
 // thousand times costs no more than one.
 func (w *valueWalk) contents(v reflect.Value, depth int) string {
 	if v.Kind() != reflect.Array {
-		here := walkVisit{p: v.Pointer(), t: v.Type()}
-		if v.Kind() == reflect.Slice {
-			here.len = v.Len()
-		}
+		here := visitOf(v)
 		if v.IsNil() || w.seen[here] {
 			return ""
 		}
