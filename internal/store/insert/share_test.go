@@ -196,6 +196,36 @@ func TestHangingInsertsStopNoOtherCall(t *testing.T) {
 	r.Until(func() bool { return far.Pool.Stat().AcquiredConns() == 0 }, "the statements have ended with their calls")
 }
 
+func TestHangingConnectsStopNoLaterCall(t *testing.T) {
+	t.Parallel()
+	const hanging = 10 // more than go alone, so the last ones are those of shares
+	var connects atomic.Int64
+	far, _ := harness.NewRig(t).BehindWith(func(c *pgxpool.Config) {
+		c.MaxConns = hanging + 2
+		c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+			if connects.Add(1) <= hanging {
+				<-t.Context().Done()
+			}
+			return nil
+		}
+	})
+	impatient, cancel := context.WithCancel(t.Context())
+	errs := make(chan error, hanging)
+	for n := range int64(hanging) {
+		go func() {
+			_, err := far.Q.Enqueue(impatient, "hangs", nil, nil)
+			errs <- err
+		}()
+		far.Until(func() bool { return connects.Load() > n }, "call %d has a connect of its own", n)
+	}
+	far.Enqueue("t", nil)
+	cancel()
+	for range hanging {
+		require.ErrorIs(t, harness.Await(t, errs), context.Canceled)
+	}
+	require.Equal(t, 1, far.Jobs())
+}
+
 func TestAJobWhoseTriggerWaitsForALockStopsNoOtherCall(t *testing.T) {
 	t.Parallel()
 	const blocked = 30
