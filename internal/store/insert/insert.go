@@ -93,12 +93,7 @@ returning id, (select pg_catalog.count(rebase.wake($1, 0)))`
 // A keylessBatch has the two statements for many jobs without keys.
 type keylessBatch struct{ plainSQL, defaultSQL string }
 
-// newKeylessBatch returns statements that insert nothing unless the clause where, which may be "", is true.
-func newKeylessBatch(where string) keylessBatch {
-	return keylessBatch{plainManySQL(where), defaultManySQL(where)}
-}
-
-var keyless = newKeylessBatch("")
+var keyless = keylessBatch{plainManySQL(""), defaultManySQL("")}
 
 func (b keylessBatch) statement(jobs []*Job, notify int32) pg.Statement {
 	if slices.ContainsFunc(jobs, func(j *Job) bool { return !j.isDefault(notify) || j.Task != jobs[0].Task }) {

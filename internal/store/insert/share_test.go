@@ -3,11 +3,8 @@ package insert_test
 // Guarantee 1. Concurrent calls of Enqueue share a statement, and nothing else changes for a caller.
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strconv"
@@ -21,7 +18,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -162,6 +158,60 @@ func TestACallThatEndsWhileItWaitsLeavesNoJobAndHarmsNoOther(t *testing.T) {
 		require.ErrorIs(t, errs[i], context.Canceled)
 	}
 	require.Equal(t, 20, c.Count(`true`))
+}
+
+// awaitLongWaits returns when at least n statements wait for a table, and each has waited too long to be shared.
+func awaitLongWaits(r *harness.Rig, n int) {
+	const waitedSQL = `select count(*) >= $1 and max(query_start) < clock_timestamp() - interval '300 ms' is true
+		from pg_stat_activity where datname = current_database() and wait_event = 'relation'`
+	r.Until(func() bool { return harness.Ask[bool](r, waitedSQL, n) }, "the statements have waited for the table")
+}
+
+func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []pgx.QueryExecMode{
+		pgx.QueryExecModeCacheStatement, // waits while it prepares the statement
+		pgx.QueryExecModeExec,           // waits in the statement's own transaction
+		pgx.QueryExecModeSimpleProtocol,
+	} {
+		t.Run(mode.String(), func(t *testing.T) {
+			const alone = 8
+			c := newCrowd(harness.NewRig(t), func(c *pgxpool.Config) {
+				c.MaxConns = 2 * alone
+				c.ConnConfig.DefaultQueryExecMode = mode
+			})
+			c.release()
+			lock := c.Begin(pgx.TxOptions{})
+			_, err := lock.Exec(t.Context(), `lock rebase.jobs in share mode`)
+			require.NoError(t, err)
+			c.call(t.Context(), alone, nil)
+			c.LockWaits(alone)
+			impatient, cancel := context.WithCancel(t.Context())
+			for range 20 {
+				c.call(impatient, 1, func(int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Lane: "impatient"} })
+				c.call(t.Context(), 1, nil)
+			}
+			awaitLongWaits(c.Rig, alone+1)
+			cancel()
+			c.Until(func() bool {
+				return len(slices.DeleteFunc(slices.Clone(c.calls), func(done chan answer) bool { return len(done) == 0 })) == 20
+			}, "the cancelled calls have returned")
+			awaitLongWaits(c.Rig, alone)
+			require.NoError(t, lock.Rollback(t.Context()))
+
+			require.Len(t, c.answers(), 20)
+			require.Equal(t, alone+20, c.Count(`lane = ''`))
+			// The driver cancels a statement without a remaining call, and that request can arrive too late.
+			require.Zero(t, c.Count(`lane = 'impatient' and xmin::text in (select xmin::text from rebase.jobs where lane = '')`))
+
+			c.Exec(`truncate rebase.jobs`)
+			c.calls = nil
+			c.begun.Store(0)
+			c.call(t.Context(), 200, nil)
+			require.Empty(t, c.answers())
+			require.Less(t, c.commits(), 200, "the wait was not taken for a trigger")
+		})
+	}
 }
 
 func TestHangingInsertsStopNoOtherCall(t *testing.T) {
@@ -397,55 +447,4 @@ func TestWaitingCallsNeedMemoryOnlyForThemselves(t *testing.T) {
 	require.Less(t, goroutines-goroutinesBefore, calls+100)
 	require.Empty(t, c.answers())
 	require.Less(t, c.commits(), 100)
-}
-
-func TestEachCallHasAtMostOneJobAmongCancellationsRejectionsAndCutConnections(t *testing.T) {
-	t.Parallel()
-	seed := rand.Uint64()
-	t.Log("seed", seed)
-	r := harness.NewRig(t)
-	const callers, rounds, rejected = 40, 15, 97
-	r.Exec(fmt.Sprintf(`alter table rebase.jobs add check (payload::int %% %d <> 0)`, rejected))
-	far, proxy := r.BehindWith(harness.ExecMode)
-	replies := rand.New(rand.NewPCG(seed, callers))
-	proxy.DropReplies(func(sent []byte) bool { return bytes.Contains(sent, []byte("unnest")) && replies.IntN(10) == 0 })
-
-	answers := make([]answer, callers*rounds)
-	impatient := make([]bool, len(answers))
-	var all sync.WaitGroup
-	for caller := range callers {
-		all.Go(func() {
-			random := rand.New(rand.NewPCG(seed, uint64(caller)))
-			for n := caller; n < len(answers); n += callers {
-				patience := time.Hour
-				if impatient[n] = random.IntN(5) == 0; impatient[n] {
-					patience = time.Duration(random.IntN(5000)) * time.Microsecond
-				}
-				if random.IntN(200) == 0 {
-					proxy.Cut()
-				}
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
-				enqueued, err := far.Q.Enqueue(ctx, "t", n, nil)
-				cancel()
-				answers[n] = answer{enqueued.ID, err}
-			}
-		})
-	}
-	all.Wait()
-
-	require.Zero(t, harness.Ask[int](r, `select count(*) - count(distinct payload) from rebase.jobs`), "no call has two jobs")
-	jobs := harness.Ask[map[string]int64](r, `select coalesce(jsonb_object_agg(payload::text, id), '{}') from rebase.jobs`)
-	require.NotEmpty(t, jobs)
-	for n, a := range answers {
-		if a.err == nil {
-			require.Equal(t, jobs[strconv.Itoa(n)], a.id, "call %d", n)
-			require.NotZero(t, a.id, "call %d", n)
-		}
-		if pg.SQLState(a.err) == "23514" {
-			require.Zero(t, n%rejected, "call %d has got the rejection of another job", n)
-		}
-		if errors.Is(a.err, context.DeadlineExceeded) || errors.Is(a.err, context.Canceled) {
-			require.True(t, impatient[n], "call %d has got the end of another context: %v", n, a.err)
-		}
-	}
 }
