@@ -43,6 +43,7 @@ func TestLargeJobsKeepTheirSlotsBeyondALimitOfMemory(t *testing.T) {
 	inSlots := d.RunningLocked()
 	d.Unlock()
 	require.Equal(t, slots, inSlots)
+	require.Len(t, d.RunningByTask()["t"], slots, "a shutdown warns only of the handlers in slots")
 	require.EqualValues(t, withoutSlot+slots, waiting.Load())
 
 	answer()
