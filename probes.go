@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/worker/outage"
 )
 
 // Health checks for orchestrators and alerts. Live reports whether the worker's own loops continue. An unreachable
@@ -93,4 +95,18 @@ func (w *Worker) Health() http.Handler {
 		}
 		_, _ = rw.Write([]byte(text + "\n")) // the client may have gone
 	})
+}
+
+// watchPool reports a stuck pool in the log and in the worker's row, until ctx ends. Package outage has the rule.
+func (r *run) watchPool(ctx context.Context) {
+	watch := outage.PoolWatch{Pool: r.w.q.pool.Pool}
+	for ctx.Err() == nil {
+		if watch.Stuck(ctx) && r.isNews(outage.StuckPool) {
+			r.log.Warn("rebase: the pool is stuck: all its connections are in use, and none was released for 30 s; "+
+				"look for a query on the pool inside StepTx or another transaction, or for a missing Close, Rollback or Release",
+				"runbook", "The pool is stuck", "max_conns", watch.Pool.Stat().MaxConns(), "worker", r.id)
+		}
+		r.recorder.SetStuckPool(watch.StaysStuck())
+		loop.Sleep(outage.PoolInterval, ctx.Done())
+	}
 }
