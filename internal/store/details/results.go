@@ -29,7 +29,8 @@ select held.id, held.result::jsonb, held.progress::jsonb from held
 on conflict (id) do update
 set result = excluded.result, progress = coalesce(excluded.progress, d.progress)`
 
-// waitsSQL stores the names $3 for which the jobs $1 wait, whose snoozes are recorded. A trigger inserts their nudges.
+// waitsSQL stores that each job of $1 waits for its name in $3, such as "approved". It skips a job unless its
+// snooze is recorded. A trigger inserts the nudges.
 // The rows of the jobs are already locked, unless the result is sent a second time.
 const waitsSQL = `
 insert into rebase.conditions (id, awaits, due)

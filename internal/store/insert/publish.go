@@ -94,7 +94,8 @@ func Publish(ctx context.Context, tx pg.Querier, event *Job, notify int32) (jobs
 }
 
 // ownRowSQL selects the rows p that this transaction has written. In a savepoint, xmin is a later id than that of the
-// transaction. If the writer of a visible row is still in progress, it is such a savepoint.
+// transaction. Other transactions' uncommitted rows are invisible, so a visible row whose xmin is still in progress
+// belongs to this transaction or to one of its savepoints.
 const ownRowSQL = `(
       select case when x.ahead < 2147483648 then pg_xact_status((t.id + x.ahead)::text::xid8) = 'in progress' end
       from (select pg_current_xact_id()::text::bigint) t (id), lateral (select (p.xmin::text::bigint - t.id) & 4294967295) x (ahead))`

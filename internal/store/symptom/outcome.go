@@ -72,8 +72,8 @@ func (e *examination) excess(t *Task, list harms, many func(jobs, successes floa
 	return nil
 }
 
-// lingers reports whether a job without an error needs far longer than is usual. The time for which it has been due
-// counts as late instead.
+// lingers reports whether a job without an error needs far longer than is usual. The age excludes the time for which the
+// job has waited for a slot, because the symptom of late jobs reports that wait.
 func (e *examination) lingers(t *Task, j returnedJob) bool {
 	if t.Usual == 0 || j.paused || j.failures > 0 || j.planned() {
 		return false

@@ -59,8 +59,9 @@ func (p Past) Failing() (failing Past, fineUntil time.Time) {
 	return p, time.Time{}
 }
 
-// Resumed returns about when the latest gap between two runs ended that lasted at least as long as least. It returns
-// zero if there is none. running is the start of the oldest run that the periods may lack, or zero.
+// Resumed returns the approximate end of the latest gap in which no job ran. It ignores gaps that are shorter than least.
+// If jobs ran until 9:00 and again from 11:00, it returns about 11:00. Without such a gap, it returns zero.
+// running is the start of the oldest run that the periods may lack, or zero.
 func (p Past) Resumed(running time.Time, least time.Duration) time.Time {
 	since := running
 	for i := range p {

@@ -19,7 +19,8 @@ func (r *rescues) foundJobs() {
 	}
 }
 
-// recheck records an expired timer. Without room, the claim waits for the end of a job, and that event finds the jobs.
+// recheck records that the timer of a task's blocked jobs has expired. If all slots are busy, it is no rescue: the next
+// job that ends would have caused the same claim.
 func (r *rescues) recheck(t *task, hasRoom bool) {
 	if r.rechecked == nil {
 		r.rechecked = map[*task]bool{}
