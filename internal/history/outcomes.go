@@ -3,29 +3,42 @@
 // change. The comment of rebase.Attempt describes them for users.
 package history
 
+// An Outcome describes how one run has ended. The table in answer.go of package rebase gives the cause of each.
+type Outcome string
+
 // The outcomes with which a worker ends a run.
 const (
-	Succeeded = "succeeded"
-	Failed    = "failed"   // a dead letter if no attempt is left
-	Dead      = "dead"     // a dead letter, although attempts may be left
-	Snoozed   = "snoozed"  // runs again later; no attempt used
-	Setback   = "setback"  // an outage; runs again later; no attempt used
-	Released  = "released" // not started, or interrupted by a shutdown; no attempt used
-	Cancelled = "cancelled"
-	Broken    = "broken" // the row cannot be read; the job is postponed like after a setback
+	Succeeded Outcome = "succeeded"
+	Failed    Outcome = "failed"   // uses an attempt; the job runs again if one is left
+	Dead      Outcome = "dead"     // a dead letter, although attempts may be left
+	Snoozed   Outcome = "snoozed"  // runs again later; no attempt used
+	Setback   Outcome = "setback"  // an outage; runs again later; no attempt used
+	Released  Outcome = "released" // not started, or interrupted by a shutdown; no attempt used
+	Cancelled Outcome = "cancelled"
+	Broken    Outcome = "broken" // the row cannot be read; the job is postponed like after a setback
 )
 
 // The outcomes of the other entries.
 const (
-	Tried     = "tried"     // a try of a step has failed, and the run may have continued
-	Crashed   = "crashed"   // the reaper has taken the job back
-	Marked    = "marked"    // by Queue.MarkSucceeded
-	Edited    = "edited"    // by Queue.Edit
-	Restarted = "restarted" // by Queue.Restart
+	Tried     Outcome = "tried"     // a try of a step has failed, and the run may have continued
+	Crashed   Outcome = "crashed"   // the reaper has taken the job back
+	Marked    Outcome = "marked"    // by Queue.MarkSucceeded
+	Edited    Outcome = "edited"    // by Queue.Edit
+	Restarted Outcome = "restarted" // by Queue.Restart
+)
+
+// A Status is the state in which an outcome leaves a job: rebase.Status, for the packages that cannot import it.
+type Status string
+
+const (
+	StatusPending    Status = "pending"
+	StatusSucceeded  Status = "succeeded"
+	StatusDeadLetter Status = "failed"
+	StatusCancelled  Status = "cancelled"
 )
 
 // LastEntry is the SQL for the latest entry in the history of a job that is not an edit, or null. job is an alias of
 // rebase.jobs.
 func LastEntry(job string) string {
-	return `(jsonb_path_query_array(` + job + `.history, '$[*] ? (@.outcome != "` + Edited + `")') -> -1)`
+	return `(jsonb_path_query_array(` + job + `.history, '$[*] ? (@.outcome != "` + string(Edited) + `")') -> -1)`
 }

@@ -14,8 +14,8 @@ import "slices"
 // an alias of rebase.jobs, and outcome is that of its LastEntry.
 func AwaitsRetry(job, outcome string) string {
 	return `case ` + outcome + `
-        when '` + Tried + `' then true
-        when '` + Snoozed + `' then false
+        when '` + string(Tried) + `' then true
+        when '` + string(Snoozed) + `' then false
         else ` + job + `.attempts > 0 or ` + job + `.crashes <> 0 or ` + job + `.setbacks > 0
       end`
 }
@@ -24,15 +24,15 @@ func AwaitsRetry(job, outcome string) string {
 // adds no entry, but has the number of a run. job is an alias of rebase.jobs, and last is its LastEntry.
 func RetriesItsError(job, last string) string {
 	outcome := last + ` ->> 'outcome'`
-	hasFailed := job + `.attempts > 0 or ` + outcome + ` in ('` + Tried + `', '` + Setback + `')`
-	nothingSince := last + ` is null or ` + outcome + ` <> '` + Snoozed + `' and ` + last + ` ->> 'run' = ` + job + `.runs::text`
+	hasFailed := job + `.attempts > 0 or ` + outcome + ` in ('` + string(Tried) + `', '` + string(Setback) + `')`
+	nothingSince := last + ` is null or ` + outcome + ` <> '` + string(Snoozed) + `' and ` + last + ` ->> 'run' = ` + job + `.runs::text`
 	return `(` + hasFailed + `) and (` + nothingSince + `)`
 }
 
 // An Entry is the part of an entry that LatestRunFailed reads.
 type Entry struct {
 	Run     int
-	Outcome string
+	Outcome Outcome
 }
 
 // LatestRunFailed reports whether the latest run of an unfinished job has failed. runs is the job's number of runs. If
@@ -66,10 +66,10 @@ func FailedSince(run string) string {
   from (
     select v.entry -> 'run' as run, v.entry ->> 'started_at' as started, v.entry ->> 'ended_at' as ended, o.outcome,
       dense_rank() over (order by v.entry -> 'run' desc) as back,
-      o.outcome = '` + Released + `' as released, o.outcome <> '` + Released + `' and v.entry ->> 'error' <> '' as failed
+      o.outcome = '` + string(Released) + `' as released, o.outcome <> '` + string(Released) + `' and v.entry ->> 'error' <> '' as failed
     from jsonb_array_elements(case when jsonb_typeof(j.history) = 'array' then j.history end) v (entry)
     cross join lateral (select v.entry ->> 'outcome' as outcome) o
-    where o.outcome not in ('` + Edited + `', '` + Cancelled + `') and v.entry -> 'run' <= to_jsonb(` + run + `)
+    where o.outcome not in ('` + string(Edited) + `', '` + string(Cancelled) + `') and v.entry -> 'run' <= to_jsonb(` + run + `)
   ) h
   where h.run = to_jsonb(` + run + ` - h.back + 1))`
 }

@@ -159,7 +159,7 @@ func AnnounceOverdue(notify string) string {
 // edit has set.
 const Reopened = `status = 'pending', dead = false, fence = 0, attempts = 0, crashes = 0, setbacks = 0, finished_at = null,
     started_at = null, locked_until = null, updated_at = now(),
-    run_at = case when j.dead and j.history -> -1 ->> 'outcome' = '` + history.Edited + `' then greatest(j.run_at, now()) else now() end`
+    run_at = case when j.dead and j.history -> -1 ->> 'outcome' = '` + string(history.Edited) + `' then greatest(j.run_at, now()) else now() end`
 
 // PausedUntil is the time before which the row o of rebase.limits lets no job start: an operator has paused the lane,
 // or a service refuses calls. It can be null.

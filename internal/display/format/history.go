@@ -23,7 +23,7 @@ type Step struct {
 }
 
 // outcomes are the entries of a history in words, with their marks. See rebase.Attempt.
-var outcomes = map[string]Step{
+var outcomes = map[history.Outcome]Step{
 	history.Succeeded: {Mark: "succeeded", Text: "succeeded"},
 	history.Failed:    {Mark: "failed", Text: "failed"},
 	history.Dead:      {Mark: "failed", Text: "failed for good"},
@@ -42,8 +42,8 @@ var outcomes = map[string]Step{
 // Cause returns the error of an attempt. A crash is stored as "lease expired", even if a lock file or Reclaim has ended
 // the lease.
 func Cause(a rebase.Attempt) string {
-	if a.Outcome == history.Crashed && !a.StartedAt.IsZero() {
-		return outcomes[a.Outcome].Note
+	if history.Outcome(a.Outcome) == history.Crashed && !a.StartedAt.IsZero() {
+		return outcomes[history.Crashed].Note
 	}
 	return a.Error
 }
@@ -51,38 +51,38 @@ func Cause(a rebase.Attempt) string {
 // Steps returns the history of a job, from its enqueue to its next attempt.
 func Steps(j *rebase.Job, now time.Time) []Step {
 	list := []Step{{At: j.CreatedAt, Mark: "pending", Text: "enqueued"}}
-	last := ""
+	var last history.Outcome
 	snoozes := 0
 	for _, a := range j.History {
-		s, known := outcomes[a.Outcome]
+		s, known := outcomes[history.Outcome(a.Outcome)]
 		if !known {
 			s = Step{Mark: "pending", Text: a.Outcome}
 		}
 		snoozes++
-		if a.Outcome != history.Snoozed {
+		if history.Outcome(a.Outcome) != history.Snoozed {
 			snoozes = 0
 		} else if snoozes > 1 { // the latest of them stands for all
 			list = list[:len(list)-1]
 			s.Text = fmt.Sprintf("was snoozed %d times, most recently", snoozes)
 		}
-		last = a.Outcome
+		last = history.Outcome(a.Outcome)
 		s.At = a.EndedAt
 		s.Worker = a.Worker
 		s.Error = a.Error
 		switch {
-		case a.Outcome == history.Marked, a.Outcome == history.Edited:
+		case history.Outcome(a.Outcome) == history.Marked, history.Outcome(a.Outcome) == history.Edited:
 			s.Note = a.Error
 			s.Error = ""
-		case a.Outcome == history.Cancelled && a.StartedAt.IsZero():
+		case history.Outcome(a.Outcome) == history.Cancelled && a.StartedAt.IsZero():
 			s.Text = "cancelled"
-		case a.Outcome == history.Tried:
+		case history.Outcome(a.Outcome) == history.Tried:
 			s.Text = fmt.Sprintf("a try of step %q failed", a.Step)
 		case a.Step != "":
 			s.Text = fmt.Sprintf("attempt %d, in step %q, %s", a.Attempt, a.Step, s.Text)
 		default:
 			s.Text = fmt.Sprintf("attempt %d %s", a.Attempt, s.Text)
 		}
-		if a.Outcome == history.Crashed {
+		if history.Outcome(a.Outcome) == history.Crashed {
 			s.Note = "The job was taken back at " + a.EndedAt.UTC().Format(time.TimeOnly) + " UTC. " + s.Note
 		}
 		if Cause(a) != a.Error {
@@ -127,6 +127,6 @@ const RanBeforeTheMark = "had already run and succeeded, so it is not marked. If
 
 // SucceededByRunning reports whether the job has succeeded because its handler did, and not because it was marked.
 func SucceededByRunning(j *rebase.Job) bool {
-	marked := len(j.History) > 0 && j.History[len(j.History)-1].Outcome == history.Marked
+	marked := len(j.History) > 0 && history.Outcome(j.History[len(j.History)-1].Outcome) == history.Marked
 	return j.Status == rebase.StatusSucceeded && !marked
 }

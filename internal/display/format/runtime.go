@@ -24,7 +24,7 @@ func (s Style) RunTime(j *rebase.Job) string {
 	}
 	for _, a := range slices.Backward(j.History) {
 		// These entries can be written long after the run has ended, or cover only one step.
-		inexact := a.Outcome == history.Crashed || a.Outcome == history.Cancelled || a.Outcome == history.Tried
+		inexact := history.Outcome(a.Outcome) == history.Crashed || history.Outcome(a.Outcome) == history.Cancelled || history.Outcome(a.Outcome) == history.Tried
 		if a.Run == j.Runs && !a.StartedAt.IsZero() && !inexact {
 			return took(a.StartedAt, a.EndedAt)
 		}

@@ -79,7 +79,7 @@ func (d *Dispatcher) Suspended(gap time.Duration) {
 }
 
 // lose ends an attempt that no longer holds its job.
-func (d *Dispatcher) lose(a *Attempt, event string) {
+func (d *Dispatcher) lose(a *Attempt, event Event) {
 	switch {
 	case a.state == running && !a.abandoned:
 		a.lost = event == LeaseLost
@@ -91,7 +91,7 @@ func (d *Dispatcher) lose(a *Attempt, event string) {
 	d.reportLost(a, event)
 }
 
-func (c *Causes) of(event string) error {
+func (c *Causes) of(event Event) error {
 	if event == history.Cancelled {
 		return c.Cancelled
 	}
@@ -99,7 +99,7 @@ func (c *Causes) of(event string) error {
 }
 
 // reportLost counts and reports an attempt that no longer holds its job.
-func (d *Dispatcher) reportLost(a *Attempt, event string) {
+func (d *Dispatcher) reportLost(a *Attempt, event Event) {
 	cause := d.Causes.of(event)
 	switch event {
 	case history.Cancelled:

@@ -261,12 +261,12 @@ func (p *Printer) history(j *rebase.Job) {
 }
 
 func outcomeCell(outcome string) cell {
-	styles := map[string]style{
+	styles := map[history.Outcome]style{
 		history.Succeeded: green, history.Marked: green,
 		history.Failed: red, history.Dead: red, history.Crashed: red,
 		history.Setback: yellow, history.Tried: yellow, history.Snoozed: yellow, history.Restarted: yellow,
 	}
-	return cell{Clean(outcome), styles[outcome]}
+	return cell{Clean(outcome), styles[history.Outcome(outcome)]}
 }
 
 // wrap breaks a sentence into lines that fit the terminal. The further lines begin with indent, and the first one

@@ -154,21 +154,21 @@ func (w *world) notify(payload string) {
 }
 
 // end writes the result of an attempt, and returns the job's status.
-func (w *world) end(a *dispatch.Attempt) (status string) {
+func (w *world) end(a *dispatch.Attempt) history.Status {
 	j := a.Job.(*job)
 	j.task.running[j.lane]--
 	j.task.active = slices.DeleteFunc(j.task.active, func(other *job) bool { return other == j })
 	w.trace("job %d is %s", j.id, a.Outcome.Kind)
 	if a.Outcome.Kind == history.Succeeded {
 		w.unfinished--
-		return history.Succeeded
+		return history.StatusSucceeded
 	}
 	if a.Outcome.Kind == history.Failed {
 		j.runAt = w.now.Add(a.Outcome.Delay)
 		j.isolated = false
 	}
 	j.task.insert(j)
-	return "pending"
+	return history.StatusPending
 }
 
 func (w *world) started(k *worker, j *job) {
