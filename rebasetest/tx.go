@@ -170,7 +170,7 @@ func runTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt) 
 
 // recordTx writes the outcome, unless CompleteTx has already ended the job or the handler has lost it.
 func recordTx(ctx context.Context, tx pg.Tx, a *dispatch.Attempt, notify int32) (*Result, error) {
-	round := &dispatch.Round{Others: []*dispatch.Attempt{a}, Ended: map[int]string{}}
+	round := &dispatch.Round{Others: []*dispatch.Attempt{a}, Ended: map[int]history.Status{}}
 	if err := exec(ctx, tx, recorder.Record(round, notify)); err != nil {
 		return nil, err
 	}
