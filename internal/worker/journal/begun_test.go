@@ -1,4 +1,4 @@
-package durable_test
+package journal_test
 
 // The recipes of "Finish begun jobs first" in docs/guides/limits-and-priorities.md, word for word. Each test also runs without its recipe.
 

@@ -1,4 +1,4 @@
-package durable_test
+package journal_test
 
 // Signal.SendOrStartTx. schema/signals.sql has the argument that these tests follow.
 

@@ -1,11 +1,11 @@
-package durable_test
+package journal_test
 
 // Guarantee 19. A workflow ends after a fault as it does without it. The generator_*_test.go files have the grammar of
 // the programs, their handler, and the faults. This file has the oracle, which is the undisturbed run.
 //
 // A failure prints its seed. To repeat it, or to try new seeds:
 //
-//	go test ./internal/test/api/durable -v -run Generated -seed 4711 -programs 1
+//	go test ./internal/worker/journal -v -run Generated -seed 4711 -programs 1
 
 import (
 	"cmp"
