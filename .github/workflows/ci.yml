@@ -35,7 +35,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # ./check builds the nested modules with an earlier commit
+          fetch-depth: 0 # the tests build earlier releases, and ./check builds the nested modules with an earlier commit
       - uses: actions/setup-go@v6
         with:
           go-version: ${{ matrix.go }}
@@ -95,6 +95,8 @@ jobs:
     steps:
       - run: brew install postgresql@18
       - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # the tests read earlier releases from git
       - uses: actions/setup-go@v6
         with:
           go-version: stable
@@ -109,6 +111,8 @@ jobs:
     steps:
       - run: sudo apt-get -qq update && sudo apt-get -qq -y install --no-install-recommends postgresql
       - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # the tests read earlier releases from git
       - uses: actions/setup-go@v6
         with:
           go-version: stable
@@ -125,6 +129,8 @@ jobs:
     steps:
       - run: Get-Service postgresql* | Set-Service -StartupType Manual -Status Running
       - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # the tests read earlier releases from git
       - uses: actions/setup-go@v6
         with:
           go-version: stable

@@ -1,7 +1,7 @@
 package compat
 
 // What a release completes in unfriendly but ordinary surroundings, today's code completes too. Each library runs the program tour: it
-// migrates as an owner that is no superuser, and uses the queue with the documented grants. The archives have no command line, so
+// migrates as an owner that is no superuser, and uses the queue with the documented grants. No test here builds a command line, so
 // the case of a terminal is in TestBuiltProgram of cmd/rebase. An upgrade can also come from a member of the owner or from a superuser.
 // owners_test.go has the surroundings in which the tables have other owners.
 
