@@ -16,7 +16,7 @@ import (
 
 // generations makes a family of three levels. In the order of the tasks, children precede their parents.
 func generations(r *harness.Rig, leaves int) (root, middle int64) {
-	root = r.Enqueue("c", above(rebase.Item{Task: "b", Options: above(slices.Repeat([]rebase.Item{{Task: "a"}}, leaves)...)}))
+	root = r.Enqueue("c", harness.Above(rebase.Item{Task: "b", Options: harness.Above(slices.Repeat([]rebase.Item{{Task: "a"}}, leaves)...)}))
 	return root, r.Listed(rebase.Filter{Parent: root})[0]
 }
 
@@ -40,7 +40,7 @@ func TestNoCommitEndsAChildBeforeItsParent(t *testing.T) {
 	other, _ := generations(r, 1)
 	for _, deletes := range []bool{false, true} {
 		root, middle := generations(r, 600)
-		q := tracingRounds(r, func(*pgx.Conn, []*pgx.QueuedQuery) {
+		q := r.TracingRounds(func(*pgx.Conn, []*pgx.QueuedQuery) {
 			if r.Count(`finished_at is null and task = 'a'`) < 601 {
 				require.Zero(t, r.Count(`finished_at is null and id in ($1, $2)`, root, middle))
 			}

@@ -20,7 +20,7 @@ func TestCancelAllReturnsToAJobThatWasLocked(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	release, batches := r.Hold(r.EnqueueMany("t", 3, nil)[1]), 0
-	traced := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+	traced := r.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 		if strings.Contains(round[2].SQL, otherschema.Schema.SQL("set_config('rebase.locked'")) {
 			if batches++; batches == 2 {
 				release()
@@ -38,10 +38,10 @@ func TestCancelAllFollowsTheReplacementOfAJobThatWasLocked(t *testing.T) {
 	t.Parallel()
 	for _, lockedBatches := range []int{0, 1} {
 		r := harness.NewRig(t)
-		id := replaceWith(r, 1)
-		replaceWith(r, 2)
+		id := r.ReplaceWith(1)
+		r.ReplaceWith(2)
 		release, batches := r.Hold(id), 0
-		traced := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+		traced := r.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 			if strings.Contains(round[2].SQL, otherschema.Schema.SQL("set_config('rebase.locked'")) {
 				if batches++; batches > lockedBatches {
 					release()
@@ -60,10 +60,10 @@ func TestCancelAllFollowsTheReplacementOfAJobThatWasLocked(t *testing.T) {
 func TestAnOperationSelectsABrieflyLockedJobByTheFieldsOfItsReplacement(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := replaceWith(r, 1)
+	id := r.ReplaceWith(1)
 	r.Offer("a", &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true, Lane: "new"})
 	release, tried := r.Hold(id), false
-	traced := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+	traced := r.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 		if tried {
 			release()
 		}

@@ -64,8 +64,8 @@ func TestDeleteAllDoesNotCancelAJobThatItSkips(t *testing.T) {
 func TestADeleteThatWaitsForALockAlsoEndsTheEnqueuesOfItsJob(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := enqueueIndex(r, 1, replaced("k")).ID
-	enqueueIndex(r, 2, replaced("k"))
+	id := r.EnqueueIndex(1, harness.Replaced("k")).ID
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	release, done := r.Hold(id), make(chan error, 1)
 	go func() {
 		err := r.Q.Delete(t.Context(), id)
@@ -79,7 +79,7 @@ func TestADeleteThatWaitsForALockAlsoEndsTheEnqueuesOfItsJob(t *testing.T) {
 	}, "Delete waits")
 	release()
 	require.NoError(t, harness.Await(t, done))
-	require.Empty(t, ranOnce(r))
+	require.Empty(t, r.RanOnce())
 }
 
 // The commit of the first batch changes jobs 3 and 4, which are already listed. Only their status shows the change.
@@ -105,11 +105,11 @@ func TestRunNowStartsADebouncedJobUnlessALaterEnqueuePostponesIt(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	quiet := &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour}
-	enqueueIndex(r, 1, quiet)
+	r.EnqueueIndex(1, quiet)
 	require.NoError(t, second(r.Q.RunNow(t.Context(), rebase.Filter{Task: "index"})))
-	enqueueIndex(r, 2, quiet)
-	require.Empty(t, ranOnce(r))
-	enqueueIndex(r, 3, quiet)
+	r.EnqueueIndex(2, quiet)
+	require.Empty(t, r.RanOnce())
+	r.EnqueueIndex(3, quiet)
 	require.NoError(t, second(r.Q.RunNow(t.Context(), rebase.Filter{Task: "index"})))
-	require.Equal(t, []int{3}, ranOnce(r))
+	require.Equal(t, []int{3}, r.RanOnce())
 }

@@ -48,16 +48,10 @@ func delayedChildren(n int) []rebase.Item {
 	return slices.Repeat([]rebase.Item{{Task: "a", Options: &rebase.EnqueueOptions{Lane: "shape", Delay: time.Hour}}}, n)
 }
 
-// passAll does what a worker does after each commit.
-func passAll(r *harness.Rig) {
-	for harness.Ask[int](r, `select taken - put_off from rebase.pass(5000, '{}', 2, false)`) > 0 {
-	}
-}
-
 // passing returns a rig that runs passes before each of its transactions, and requires that no job has become due.
 func passing(r *harness.Rig) *harness.Rig {
-	return tracingRounds(r, func(*pgx.Conn, []*pgx.QueuedQuery) {
-		passAll(r)
+	return r.TracingRounds(func(*pgx.Conn, []*pgx.QueuedQuery) {
+		r.PassAll()
 		require.Zero(r.T, r.Count(`status = 'pending' and run_at <= now()`), "jobs that were released")
 	})
 }
@@ -116,7 +110,7 @@ func TestRedrivingCancelledJobsStartsNoneOfThemEarly(t *testing.T) {
 			shapes[shape](r)
 			require.NoError(t, second(r.Q.CancelAll(t.Context(), inShape, "")))
 			for r.Count(`status = 'cancelled'`) > 0 {
-				passAll(r)
+				r.PassAll()
 				require.NoError(t, second(r.Q.Redrive(t.Context(), rebase.Filter{Lane: "shape", Status: rebase.StatusCancelled}, 200)))
 				require.Zero(t, r.Count(early))
 			}
@@ -127,7 +121,7 @@ func TestRedrivingCancelledJobsStartsNoneOfThemEarly(t *testing.T) {
 func TestRedriveTakesADeadChildBeforeItsDeadParent(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	parent := r.Enqueue("b", above(rebase.Item{Task: "a"}))
+	parent := r.Enqueue("b", harness.Above(rebase.Item{Task: "a"}))
 	child := r.Listed(rebase.Filter{Parent: parent})[0]
 	r.Ended(parent, rebase.StatusFailed)
 	r.Ended(child, rebase.StatusFailed)
@@ -157,7 +151,7 @@ func TestTheJobsStayForWhichALockedOrRejectedJobWaits(t *testing.T) {
 			child := r.Listed(rebase.Filter{Parent: parent})[0]
 			r.Enqueue("b", &rebase.EnqueueOptions{Lane: "shape", Children: delayedChildren(1)})
 			r.Enqueue("a", delayed)
-			passAll(r)
+			r.PassAll()
 			obstruct(r, next)
 			obstruct(r, parent)
 			n, _ := r.Q.CancelAll(t.Context(), inShape, "")
@@ -174,10 +168,10 @@ func TestCancelAllFindsAJobThatIsReleasedDuringItsListing(t *testing.T) {
 	head := r.Enqueue("other", &rebase.EnqueueOptions{Sequence: "s"})
 	r.EnqueueMany("a", 500, &rebase.EnqueueOptions{Lane: "shape", Delay: time.Hour})
 	r.EnqueueMany("a", 2, &rebase.EnqueueOptions{Lane: "shape", Sequence: "s"})
-	q := tracingRounds(r, func(*pgx.Conn, []*pgx.QueuedQuery) {
+	q := r.TracingRounds(func(*pgx.Conn, []*pgx.QueuedQuery) {
 		if r.Count(`status = 'cancelled'`) == 500 {
 			require.NoError(t, r.Q.Cancel(t.Context(), head, ""))
-			passAll(r)
+			r.PassAll()
 		}
 	}).Q
 	n, err := q.CancelAll(t.Context(), inShape, "")

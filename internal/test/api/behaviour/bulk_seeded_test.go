@@ -259,7 +259,7 @@ func (m *crowdModel) operator() *rebase.Queue {
 	passes := m.chance(0.7)
 	tries := 0
 	asOperator := harness.NewRigOn(m.T, harness.PoolAs(m.T, m.Pool, "operator"))
-	return tracingRounds(asOperator, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+	return asOperator.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 		if !strings.Contains(round[2].SQL, otherschema.Schema.SQL("set_config('rebase.locked'")) {
 			return
 		}

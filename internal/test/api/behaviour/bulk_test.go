@@ -71,7 +71,7 @@ func TestAnOperationRejectsAStatusThatItCannotChange(t *testing.T) {
 func TestCancelAllCancelsTheUnfinishedJobsThatTheFilterSelects(t *testing.T) {
 	t.Parallel()
 	d := harness.NewRig(t)
-	states(d)
+	d.FillStates()
 	one := rebase.Filter{Task: "task1"}
 	counts, err := d.Q.Count(t.Context(), one)
 	require.NoError(t, err)
@@ -151,7 +151,7 @@ func TestAnOperationContinuesFromTheCursorOfAListing(t *testing.T) {
 func TestDeleteAllLeavesRunningJobs(t *testing.T) {
 	t.Parallel()
 	d := harness.NewRig(t)
-	states(d)
+	d.FillStates()
 	n, err := d.Q.DeleteAll(t.Context(), rebase.Filter{Task: "task1"})
 	require.NoError(t, err)
 	require.Equal(t, 4, n)

@@ -141,7 +141,7 @@ func TestAParentWaitsForARetriedChildOnlyUntilItIsDue(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	eachRetry(t, func(t *testing.T, r *harness.Rig, retry func(int64) error) {
-		r.Enqueue("report", above(part.Item(1, nil), index.Item(2, nil)))
+		r.Enqueue("report", harness.Above(part.Item(1, nil), index.Item(2, nil)))
 		id := harness.Ask[int64](r, `select id from rebase.jobs where task = 'part'`)
 		r.Once("part", nil, failWithResult)
 		require.NoError(t, retry(id))

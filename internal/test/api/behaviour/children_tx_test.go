@@ -23,7 +23,7 @@ func TestAChildThatUsesCompleteTxReleasesItsParentWhenItsHandlerReturns(t *testi
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Effects()
-	parent := r.Enqueue("report", above(part.Item(1, nil)))
+	parent := r.Enqueue("report", harness.Above(part.Item(1, nil)))
 	s, h := handling(r)
 	require.NoError(t, s.Keep())
 	require.NoError(t, harness.Complete(t.Context(), r, h.Job(), true))
@@ -37,7 +37,7 @@ func TestAChildThatUsesCompleteTxReleasesItsParentWhenItsHandlerReturns(t *testi
 func TestASiblingThatIsCommittedAfterTheLastChildHasEndedRunsWithoutItsParent(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	r.Enqueue("report", above(part.Item(1, nil)))
+	r.Enqueue("report", harness.Above(part.Item(1, nil)))
 	tx := openTx(t, r)
 	r.Once("part", nil, func(ctx context.Context, job *rebase.Job) error {
 		return second(part.EnqueueTx(ctx, r.Q, tx, 2, &rebase.EnqueueOptions{Parent: job.Parent}))

@@ -53,7 +53,7 @@ func TestExplainDecidesFromAllFacts(t *testing.T) {
 func TestExplainCountsTheChildrenThatAreLeft(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := r.Enqueue("report", above(slices.Repeat([]rebase.Item{{Task: "part"}}, 1001)...))
+	id := r.Enqueue("report", harness.Above(slices.Repeat([]rebase.Item{{Task: "part"}}, 1001)...))
 	require.Contains(t, r.Explain(id).String(), "at least 1000 children left")
 	r.Exec(`update rebase.jobs set status = 'cancelled', finished_at = now() where task = 'part'`)
 	require.Contains(t, r.Explain(id).String(), "its children have ended, and the next worker that starts")

@@ -93,7 +93,7 @@ func TestAWorkerThatMeetsAnotherServerResetsThePoolAndGivesBackJobsWithLostResul
 	t.Parallel()
 	r := harness.NewRig(t)
 	start := "pg_postmaster_start_time()"
-	service := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+	service := r.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 		for _, statement := range round {
 			statement.SQL = strings.ReplaceAll(statement.SQL, "pg_postmaster_start_time()", start)
 		}

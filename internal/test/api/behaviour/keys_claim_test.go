@@ -17,14 +17,14 @@ import (
 func TestAReplacementThatNoWorkerHasSeenStopsTheClaim(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, replaced("k"))
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(1, harness.Replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	s := harness.NewStepper(t, r.Pool, nil, "index")
 	require.NoError(t, s.ReadSchema())
 	holds, err := s.Claim("index", 1, false, false)
 	require.NoError(t, err)
 	require.Zero(t, len(holds))
-	require.Equal(t, []int{2}, ranOnce(r))
+	require.Equal(t, []int{2}, r.RanOnce())
 }
 
 func TestAReplacementRunsAloneWhenASlotBecomesFree(t *testing.T) {
@@ -35,7 +35,7 @@ func TestAReplacementRunsAloneWhenASlotBecomesFree(t *testing.T) {
 			r := harness.NewRig(t)
 			began, release := make(chan string, 10), make(chan struct{})
 			for range workers {
-				enqueueIndex(r, 0, nil)
+				r.EnqueueIndex(0, nil)
 				r.Handle("index", &rebase.WorkerOptions{Concurrency: 1}, func(_ context.Context, job *rebase.Job) error {
 					began <- string(job.Payload)
 					<-release
@@ -70,8 +70,8 @@ func TestAReplacementAfterEachTakeOverDoesNotStarveTheJob(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := harness.NewRig(t)
-			enqueueIndex(r, 1, &rebase.EnqueueOptions{IdempotencyKey: "k", Lane: c.lane})
-			enqueueIndex(r, 2, replaced("k"))
+			r.EnqueueIndex(1, &rebase.EnqueueOptions{IdempotencyKey: "k", Lane: c.lane})
+			r.EnqueueIndex(2, harness.Replaced("k"))
 			r.Exec(`create function again() returns trigger language plpgsql as $$ begin perform rebase.replace('index', 'k', '3'); return null; end $$`)
 			r.Exec(`create trigger again after update of payload on rebase.jobs for each row execute function again()`)
 			for range c.workers {
@@ -87,9 +87,9 @@ func TestAReplacementAfterEachTakeOverDoesNotStarveTheJob(t *testing.T) {
 func TestAReplacementDoesNotStartAParentBeforeItsChildren(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, &rebase.EnqueueOptions{IdempotencyKey: "k", Children: []rebase.Item{{Task: "child"}}})
-	enqueueIndex(r, 2, replaced("k"))
-	require.Empty(t, ranOnce(r))
+	r.EnqueueIndex(1, &rebase.EnqueueOptions{IdempotencyKey: "k", Children: []rebase.Item{{Task: "child"}}})
+	r.EnqueueIndex(2, harness.Replaced("k"))
+	require.Empty(t, r.RanOnce())
 	r.Once("child", nil, harness.Succeed)
-	require.Equal(t, []int{2}, ranOnce(r))
+	require.Equal(t, []int{2}, r.RanOnce())
 }

@@ -13,24 +13,24 @@ import (
 
 // overtaken leaves an enqueue with the payload 2 that no worker has taken over, and a job that was made directly for the payload 3.
 func overtaken(r *harness.Rig) {
-	enqueueIndex(r, 1, replaced("k"))
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(1, harness.Replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	r.Exec(`update rebase.jobs set status = 'succeeded', finished_at = now()`)
-	require.False(r.T, enqueueIndex(r, 3, replaced("k")).Duplicate)
+	require.False(r.T, r.EnqueueIndex(3, harness.Replaced("k")).Duplicate)
 }
 
 func TestAnOlderEnqueueDoesNotOverwriteAWaitingJob(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	overtaken(r)
-	require.Equal(t, []int{3}, ranOnce(r))
+	require.Equal(t, []int{3}, r.RanOnce())
 }
 
 func TestOnlyOneWorkerAtATimeTakesOverEnqueues(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, replaced("k"))
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(1, harness.Replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	tx, err := r.Pool.Begin(t.Context())
 	require.NoError(t, err)
 	defer tx.Rollback(t.Context())
@@ -50,12 +50,12 @@ func TestOnlyOneWorkerAtATimeTakesOverEnqueues(t *testing.T) {
 func TestTheEnqueuesOfARunningJobBecomeOneWithTheEarliestTimes(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, replaced("k"))
+	r.EnqueueIndex(1, harness.Replaced("k"))
 	r.Exec(`update rebase.jobs set status = 'running', fence = 7, attempts = 1`)
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	const times = `select array[created_at, run_at] from rebase.replacements`
 	first := harness.Ask[[]time.Time](r, times)
-	enqueueIndex(r, 3, inAnHour("k"))
+	r.EnqueueIndex(3, inAnHour("k"))
 	require.NoError(t, r.Stepper().TakeOver())
 	require.Equal(t, "3", harness.Ask[string](r, `select payload::text from rebase.replacements`))
 	require.Equal(t, first, harness.Ask[[]time.Time](r, times))
@@ -65,9 +65,9 @@ func TestTheEnqueuesOfARunningJobBecomeOneWithTheEarliestTimes(t *testing.T) {
 func TestAnIsolatedJobKeepsItsAttemptsAndItsTimeWhenItIsReplaced(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, inAnHour("k"))
+	r.EnqueueIndex(1, inAnHour("k"))
 	r.Exec(`update rebase.jobs set crashes = 2, attempts = 2`)
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	require.NoError(t, r.Stepper().TakeOver())
 	require.Equal(t, 1, r.Count(`payload = '2' and attempts = 2 and run_at > now()`))
 }
@@ -77,8 +77,8 @@ func TestATakeOverChangesJobsAndMakesJobsInSeparateTransactions(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	for n := range 2 {
-		enqueueIndex(r, n, replaced("waits"))
-		enqueueIndex(r, n, replaced("ends"))
+		r.EnqueueIndex(n, harness.Replaced("waits"))
+		r.EnqueueIndex(n, harness.Replaced("ends"))
 	}
 	r.Exec(`update rebase.jobs set status = 'succeeded', finished_at = now() where idempotency_key = 'ends'`)
 	require.NoError(t, r.Stepper().TakeOver())
@@ -88,9 +88,9 @@ func TestATakeOverChangesJobsAndMakesJobsInSeparateTransactions(t *testing.T) {
 func TestAWorkerThatEndsAJobTakesOverTheEnqueuesOfItsKeyWithoutAPoll(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, replaced("k"))
+	r.EnqueueIndex(1, harness.Replaced("k"))
 	s, h := begun(r, "index")
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	require.NoError(t, s.TakeOver())
 	require.False(t, s.TakeOverIsDue(), "the job is running")
 	s.Finish(h, nil)

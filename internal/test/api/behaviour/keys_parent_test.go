@@ -14,13 +14,13 @@ import (
 func TestAReplacementMovesTheTimeOfAParentThatRunNowHasStarted(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := enqueueIndex(r, 1, &rebase.EnqueueOptions{IdempotencyKey: "k", Children: []rebase.Item{{Task: "child"}}}).ID
+	id := r.EnqueueIndex(1, &rebase.EnqueueOptions{IdempotencyKey: "k", Children: []rebase.Item{{Task: "child"}}}).ID
 	n, err := r.Q.RunNow(t.Context(), rebase.Filter{IDs: []int64{id}})
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
 	later := time.Now().Add(24 * time.Hour).Truncate(time.Second)
-	enqueueIndex(r, 2, &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true, RunAt: later})
-	require.Empty(t, ranOnce(r))
+	r.EnqueueIndex(2, &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true, RunAt: later})
+	require.Empty(t, r.RanOnce())
 	job := r.Job(id)
 	require.Equal(t, "2", string(job.Payload))
 	require.WithinDuration(t, later, job.RunAt, 0)

@@ -28,7 +28,7 @@ func TestAReplacementMovesTheJobToTheLastLaneThatWasNamed(t *testing.T) {
 		for _, lane := range lanes {
 			o := inAnHour("k")
 			o.Lane = lane
-			enqueueIndex(r, 1, o)
+			r.EnqueueIndex(1, o)
 		}
 		require.NoError(t, r.Stepper().TakeOver())
 		require.Equal(t, 1, r.Count(`lane = 'b'`))
@@ -38,13 +38,13 @@ func TestAReplacementMovesTheJobToTheLastLaneThatWasNamed(t *testing.T) {
 func TestAReplacementPostponesAnIsolatedJob(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	o := replaced("k")
-	id := enqueueIndex(r, 1, o).ID
+	o := harness.Replaced("k")
+	id := r.EnqueueIndex(1, o).ID
 	r.Exec(`update rebase.jobs set crashes = 2, attempts = 2`)
 	for _, days := range []int{7, 1} {
 		o.RunAt = time.Now().AddDate(0, 0, days).Truncate(time.Second).UTC()
-		enqueueIndex(r, 2, o)
-		require.Empty(t, ranOnce(r))
+		r.EnqueueIndex(2, o)
+		require.Empty(t, r.RanOnce())
 		require.Equal(t, o.RunAt, r.Job(id).RunAt)
 	}
 }
@@ -52,11 +52,11 @@ func TestAReplacementPostponesAnIsolatedJob(t *testing.T) {
 func TestAReplacementByAFailingHandlerDoesNotRenewItsAttempts(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := enqueueIndex(r, 1, replaced("k")).ID
+	id := r.EnqueueIndex(1, harness.Replaced("k")).ID
 	for range 3 {
 		r.Exec(`update rebase.jobs set run_at = now() where id = $1`, id)
 		r.Once("index", nil, func(context.Context, *rebase.Job) error {
-			enqueueIndex(r, 1, inAnHour("k"))
+			r.EnqueueIndex(1, inAnHour("k"))
 			return rebase.RetryAfter(time.Minute, errors.New("down"))
 		})
 	}
@@ -67,11 +67,11 @@ func TestAReplacementByAFailingHandlerDoesNotRenewItsAttempts(t *testing.T) {
 func TestAReplacementByAHandlerRunsInTheSameRunOnce(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, inAnHour("k"))
-	enqueueIndex(r, 0, nil)
+	r.EnqueueIndex(1, inAnHour("k"))
+	r.EnqueueIndex(0, nil)
 	require.Equal(t, 2, r.Once("index", nil, func(_ context.Context, job *rebase.Job) error {
 		if job.IdempotencyKey == "" {
-			enqueueIndex(r, 2, replaced("k"))
+			r.EnqueueIndex(2, harness.Replaced("k"))
 		}
 		return nil
 	}))
@@ -82,7 +82,7 @@ func TestAReplacementWithAHugeMaxWaitIsTakenOver(t *testing.T) {
 	r := harness.NewRig(t)
 	for _, wait := range []string{"1000000 years", "1000000 years -359999999 days"} {
 		for n := range 2 {
-			enqueueIndex(r, n, &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour})
+			r.EnqueueIndex(n, &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour})
 		}
 		r.Exec(`update rebase.replacements set max_wait = $1::text::interval`, wait)
 		r.Exec(`update rebase.jobs set run_at = now()`)
@@ -91,7 +91,7 @@ func TestAReplacementWithAHugeMaxWaitIsTakenOver(t *testing.T) {
 		holds, err := s.Claim("index", 1, false, false)
 		require.NoError(t, err)
 		require.Empty(t, holds)
-		require.Empty(t, ranOnce(r))
+		require.Empty(t, r.RanOnce())
 		require.Zero(t, replacements(r))
 	}
 }
@@ -101,20 +101,20 @@ func TestAReplacementAfterThousandsOfOthersIsReachedInSteps(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 0, inAnHour("k"))
+	r.EnqueueIndex(0, inAnHour("k"))
 	r.Exec(`insert into rebase.replacements (task, key, key_hash, payload, max_attempts, run_at, postpones)
 		select task, 'k', key_hash, to_jsonb(n), 3, now(), false from rebase.jobs, generate_series(1, 11000) n order by n`)
 	r.Exec(`create function few() returns trigger language plpgsql as $$ begin assert (select count(*) from gone) <= 5000; return null; end $$`)
 	r.Exec(`create trigger few after delete on rebase.replacements referencing old table as gone execute function few()`)
-	require.Equal(t, []int{11000}, ranOnce(r))
+	require.Equal(t, []int{11000}, r.RanOnce())
 }
 
 // The claim also contains a job that continues, so its row remains.
 func TestAReplacementWaitsUntilTheCancelledAttemptHasEnded(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := enqueueIndex(r, 1, replaced("k")).ID
-	enqueueIndex(r, 0, nil)
+	id := r.EnqueueIndex(1, harness.Replaced("k")).ID
+	r.EnqueueIndex(0, nil)
 	s := harness.NewStepper(t, r.Pool, nil, "index")
 	require.NoError(t, s.ReadSchema())
 	holds, err := s.Claim("index", 2, false, false)
@@ -122,14 +122,14 @@ func TestAReplacementWaitsUntilTheCancelledAttemptHasEnded(t *testing.T) {
 	for _, h := range holds {
 		s.Begin(h)
 	}
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	require.NoError(t, r.Q.Cancel(t.Context(), id, ""))
 	require.NoError(t, s.TakeOver())
-	require.Empty(t, ranOnce(r))
+	require.Empty(t, r.RanOnce())
 	require.NoError(t, s.Renew())
 	require.True(t, s.TakeOverIsDue())
 	require.NoError(t, s.TakeOver())
-	require.Equal(t, []int{2}, ranOnce(r))
+	require.Equal(t, []int{2}, r.RanOnce())
 }
 
 func TestAReplacementIsTakenOverOnOlderSchemas(t *testing.T) {
@@ -140,14 +140,14 @@ func TestAReplacementIsTakenOverOnOlderSchemas(t *testing.T) {
 			r := harness.NewRig(t)
 			r.Exec(`drop schema rebase cascade`)
 			r.MigrateTo(version)
-			enqueueIndex(r, 1, inAnHour("k"))
-			enqueueIndex(r, 2, replaced("k"))
-			require.Equal(t, []int{2}, ranOnce(r))
+			r.EnqueueIndex(1, inAnHour("k"))
+			r.EnqueueIndex(2, harness.Replaced("k"))
+			require.Equal(t, []int{2}, r.RanOnce())
 			for n := range 2 {
-				enqueueIndex(r, n, &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour})
+				r.EnqueueIndex(n, &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour})
 			}
 			require.NoError(t, second(r.Q.RunNow(t.Context(), rebase.Filter{Task: "index"})))
-			require.Equal(t, []int{1}, ranOnce(r))
+			require.Equal(t, []int{1}, r.RanOnce())
 		})
 	}
 }

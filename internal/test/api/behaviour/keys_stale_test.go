@@ -25,5 +25,5 @@ func TestAnOlderPayloadDoesNotRunAfterANewerOne(t *testing.T) {
 		s.Finish(h, nil)
 	}
 	require.NoError(t, s.Record())
-	require.Equal(t, []int{3}, append(ran, ranOnce(r)...))
+	require.Equal(t, []int{3}, append(ran, r.RanOnce()...))
 }

@@ -21,7 +21,7 @@ import (
 
 // inAnHour are the options of a reminder that Replace changes.
 func inAnHour(key string) *rebase.EnqueueOptions {
-	o := replaced(key)
+	o := harness.Replaced(key)
 	o.Delay = time.Hour
 	return o
 }
@@ -36,19 +36,19 @@ func pending(r *harness.Rig) string {
 func TestTheNewestPayloadSurvivesATakeOverBeforeItsCommit(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, replaced("k"))
+	r.EnqueueIndex(1, harness.Replaced("k"))
 	r.Exec(`update rebase.jobs set status = 'running', fence = 7, attempts = 1`)
-	enqueueIndex(r, 2, inAnHour("k"))
+	r.EnqueueIndex(2, inAnHour("k"))
 	tx, err := r.Pool.Begin(t.Context())
 	require.NoError(t, err)
 	last, err := index.EnqueueTx(t.Context(), r.Q, tx, 3, inAnHour("k"))
 	require.NoError(t, err)
 	require.True(t, last.Duplicate)
 	r.Exec(`update rebase.jobs set status = 'succeeded', fence = -7, finished_at = now()`)
-	require.Empty(t, ranOnce(r))
+	require.Empty(t, r.RanOnce())
 	require.Equal(t, "2", pending(r))
 	require.NoError(t, tx.Commit(t.Context()))
-	require.Empty(t, ranOnce(r))
+	require.Empty(t, r.RanOnce())
 	require.Equal(t, "3", pending(r))
 }
 
@@ -64,10 +64,10 @@ func TestAWaitingJobThatAnOperatorEndsDoesNotRunForALaterEnqueue(t *testing.T) {
 		"delete all": func(id int64) error { return second(r.Q.DeleteAll(t.Context(), rebase.Filter{Task: "index"})) },
 		"sql":        func(id int64) error { return second(r.Pool.Exec(t.Context(), `select rebase.cancel($1)`, id)) },
 	} {
-		first := enqueueIndex(r, 1, inAnHour(name))
-		require.Equal(t, first.ID, enqueueIndex(r, 2, replaced(name)).ID)
+		first := r.EnqueueIndex(1, inAnHour(name))
+		require.Equal(t, first.ID, r.EnqueueIndex(2, harness.Replaced(name)).ID)
 		require.NoError(t, end(first.ID), name)
-		require.Empty(t, ranOnce(r), name)
+		require.Empty(t, r.RanOnce(), name)
 		require.Zero(t, r.Count(`finished_at is null`), name)
 	}
 }
@@ -87,9 +87,9 @@ func TestCancelAllEndsTheEnqueueAfterARunningJobOnlyIfTheFilterSelectsIt(t *test
 		{rebase.Filter{Status: rebase.StatusRunning, IdempotencyKey: "k"}, 0},
 	} {
 		r.Exec(`delete from rebase.replacements`)
-		r.Claimed(enqueueIndex(r, 1, replaced("k")).ID)
+		r.Claimed(r.EnqueueIndex(1, harness.Replaced("k")).ID)
 		r.Exec(`update rebase.jobs set last_error = 'boom'`)
-		enqueueIndex(r, 2, replaced("k"))
+		r.EnqueueIndex(2, harness.Replaced("k"))
 		n, err := r.Q.CancelAll(t.Context(), c.filter, "")
 		require.NoError(t, err)
 		require.Equal(t, 1, n, "%+v", c.filter)
@@ -101,8 +101,8 @@ func TestCancelAllEndsTheEnqueueAfterARunningJobOnlyIfTheFilterSelectsIt(t *test
 func TestAWorkerReturnsWithinASecondToAnEnqueueThatItCouldNotTakeOver(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := enqueueIndex(r, 1, inAnHour("k")).ID
-	enqueueIndex(r, 2, replaced("k"))
+	id := r.EnqueueIndex(1, inAnHour("k")).ID
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	r.Hold(id)
 	s := r.Stepper()
 	require.NoError(t, s.ReadSchema())
@@ -120,13 +120,13 @@ func second[T any](_ T, err error) error { return err }
 func TestAPostponedReminderDoesNotRunAtItsOldTime(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	o := replaced("k")
+	o := harness.Replaced("k")
 	o.RunAt = time.Now().Add(time.Hour)
-	enqueueIndex(r, 1, o)
+	r.EnqueueIndex(1, o)
 	o.RunAt = time.Now().Add(3 * time.Hour)
-	enqueueIndex(r, 2, o)
+	r.EnqueueIndex(2, o)
 	r.Exec(`update rebase.jobs set run_at = now() - interval '1 minute'`)
-	require.Empty(t, ranOnce(r))
+	require.Empty(t, r.RanOnce())
 	require.Equal(t, "2", pending(r))
 }
 
@@ -141,11 +141,11 @@ func TestABusyWorkerDoesNotRunAPostponedReminderAtItsOldTime(t *testing.T) {
 	r.Start(w)
 	r.Enqueue("long", nil)
 	harness.Await(t, began)
-	o := replaced("k")
+	o := harness.Replaced("k")
 	o.RunAt = time.Now().Add(time.Hour)
-	enqueueIndex(r, 1, o)
+	r.EnqueueIndex(1, o)
 	o.RunAt = time.Now().Add(3 * time.Hour)
-	enqueueIndex(r, 2, o)
+	r.EnqueueIndex(2, o)
 	r.Exec(`update rebase.jobs set run_at = now() - interval '1 minute' where status = 'pending'`)
 	close(release)
 	r.Until(func() bool { return harness.Ask[int](r, `select count(*) from rebase.replacements`) == 0 }, "the enqueue is taken over")
@@ -158,10 +158,10 @@ func TestAJobThatWasGivenBackKeepsItsMaxWait(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	o := &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour, MaxWait: time.Hour}
-	enqueueIndex(r, 1, o)
+	r.EnqueueIndex(1, o)
 	r.Exec(`update rebase.jobs set run_at = now() + interval '1 min', created_at = created_at - interval '61 min', runs = 1, updated_at = now()`)
-	enqueueIndex(r, 2, o)
-	require.Equal(t, []int{2}, ranOnce(r))
+	r.EnqueueIndex(2, o)
+	require.Equal(t, []int{2}, r.RanOnce())
 }
 
 func TestANewPayloadDoesNotContinueFromTheCheckpointOfTheOldOne(t *testing.T) {
@@ -177,9 +177,9 @@ func TestANewPayloadDoesNotContinueFromTheCheckpointOfTheOldOne(t *testing.T) {
 		}
 		return nil
 	}
-	enqueueIndex(r, 1, replaced("k"))
+	r.EnqueueIndex(1, harness.Replaced("k"))
 	r.Once("index", nil, h)
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	r.Once("index", nil, h)
 	require.Equal(t, []string{"1 from 0", "2 from 0"}, found)
 }
@@ -188,10 +188,10 @@ func TestANewPayloadDoesNotContinueFromTheCheckpointOfTheOldOne(t *testing.T) {
 func TestRunOnceReturnsAlthoughTheDatabaseRefusesAPayload(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	enqueueIndex(r, 1, inAnHour("k"))
-	enqueueIndex(r, 666, replaced("k"))
+	r.EnqueueIndex(1, inAnHour("k"))
+	r.EnqueueIndex(666, harness.Replaced("k"))
 	r.Exec(`alter table rebase.jobs add constraint mine check (payload <> '666')`)
-	enqueueIndex(r, 3, nil)
+	r.EnqueueIndex(3, nil)
 	w := r.Worker(nil)
 	w.Register("index", harness.Succeed, nil)
 	require.Equal(t, 1, onceInTime(t, w))
@@ -212,8 +212,8 @@ func TestAThousandLockedJobsDoNotHideTheEnqueueOfAnotherTask(t *testing.T) {
 		_, err := r.Q.EnqueueMany(t.Context(), items)
 		require.NoError(t, err)
 	}
-	enqueueIndex(r, 1, inAnHour("k"))
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(1, inAnHour("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	tx, err := r.Pool.Begin(t.Context())
 	require.NoError(t, err)
 	defer func() { _ = tx.Rollback(context.WithoutCancel(t.Context())) }()
@@ -227,9 +227,9 @@ func TestAThousandLockedJobsDoNotHideTheEnqueueOfAnotherTask(t *testing.T) {
 func TestAnOpenTransactionWithManyKeysStopsNoRenewalAndNoOtherKey(t *testing.T) { // not parallel, because it sends 80 refused rounds
 	pgtest.InCheck(t)
 	r := harness.NewRig(t)
-	items := []rebase.Item{{Task: "aaa", Options: replaced("k")}} // halving reaches the first key last
+	items := []rebase.Item{{Task: "aaa", Options: harness.Replaced("k")}} // halving reaches the first key last
 	for i := range 40 {
-		items = append(items, index.Item(i, replaced(fmt.Sprint(i))))
+		items = append(items, index.Item(i, harness.Replaced(fmt.Sprint(i))))
 	}
 	for range 2 {
 		_, err := r.Q.EnqueueMany(t.Context(), items)
@@ -249,5 +249,5 @@ func TestAnOpenTransactionWithManyKeysStopsNoRenewalAndNoOtherKey(t *testing.T) 
 	}, "the other key has its job")
 	require.Greater(t, turns, 1, "the worker waited for all keys in one turn")
 	require.NoError(t, tx.Rollback(t.Context()))
-	require.Len(t, ranOnce(r), 40)
+	require.Len(t, r.RanOnce(), 40)
 }

@@ -20,39 +20,17 @@ import (
 
 const index rebase.Task[int] = "index"
 
-func replaced(key string) *rebase.EnqueueOptions {
-	return &rebase.EnqueueOptions{IdempotencyKey: key, Replace: true}
-}
-
-func enqueueIndex(r *harness.Rig, n int, opts *rebase.EnqueueOptions) rebase.Enqueued {
-	r.T.Helper()
-	made, err := index.Enqueue(r.T.Context(), r.Q, n, opts)
-	require.NoError(r.T, err)
-	return made
-}
-
-// ranOnce runs everything that is due, and returns the payloads in the order in which their handlers began.
-func ranOnce(r *harness.Rig) (payloads []int) {
-	r.T.Helper()
-	r.Once("index", &rebase.WorkerOptions{Concurrency: 1}, func(_ context.Context, job *rebase.Job) error {
-		var n int
-		defer func() { payloads = append(payloads, n) }()
-		return json.Unmarshal(job.Payload, &n)
-	})
-	return payloads
-}
-
 // A waiting job gets the newest payload, a new count of attempts, and the earlier time.
 func TestReplaceChangesAWaitingJob(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	later := replaced("k")
+	later := harness.Replaced("k")
 	later.Delay, later.Meta = time.Hour, map[string]string{"n": "1"}
-	first := enqueueIndex(r, 1, later)
+	first := r.EnqueueIndex(1, later)
 	r.Exec(`update rebase.jobs set attempts = 2`)
-	require.Equal(t, rebase.Enqueued{ID: first.ID, Duplicate: true}, enqueueIndex(r, 2, replaced("k")))
-	require.Equal(t, rebase.Enqueued{ID: first.ID, Duplicate: true}, enqueueIndex(r, 3, replaced("k")))
-	require.Equal(t, []int{3}, ranOnce(r))
+	require.Equal(t, rebase.Enqueued{ID: first.ID, Duplicate: true}, r.EnqueueIndex(2, harness.Replaced("k")))
+	require.Equal(t, rebase.Enqueued{ID: first.ID, Duplicate: true}, r.EnqueueIndex(3, harness.Replaced("k")))
+	require.Equal(t, []int{3}, r.RanOnce())
 	job := r.Job(first.ID)
 	require.Equal(t, 1, job.Attempts)
 	require.Nil(t, job.Meta)
@@ -76,10 +54,10 @@ func TestReplaceFollowsARunningJob(t *testing.T) {
 		<-release
 		return err
 	})
-	first := enqueueIndex(r, 1, replaced("k"))
+	first := r.EnqueueIndex(1, harness.Replaced("k"))
 	require.Equal(t, run{1, 1}, harness.Await(t, runs))
 	for n := 2; n <= 4; n++ {
-		require.Equal(t, rebase.Enqueued{ID: first.ID, Duplicate: true}, enqueueIndex(r, n, replaced("k")))
+		require.Equal(t, rebase.Enqueued{ID: first.ID, Duplicate: true}, r.EnqueueIndex(n, harness.Replaced("k")))
 	}
 	x, err := r.Q.Explain(t.Context(), first.ID)
 	require.NoError(t, err)
@@ -97,11 +75,11 @@ func TestReplaceFollowsARunningJob(t *testing.T) {
 func TestReplaceDoesNotChangeAJobThatHasEnded(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	first := enqueueIndex(r, 1, replaced("k"))
+	first := r.EnqueueIndex(1, harness.Replaced("k"))
 	r.Exec(`update rebase.jobs set status = 'running', fence = 7, attempts = 1`)
-	enqueueIndex(r, 2, replaced("k"))
+	r.EnqueueIndex(2, harness.Replaced("k"))
 	r.Exec(`update rebase.jobs set status = 'failed', dead = true, fence = -7, finished_at = now()`)
-	require.Equal(t, []int{2}, ranOnce(r))
+	require.Equal(t, []int{2}, r.RanOnce())
 	require.Equal(t, rebase.StatusFailed, r.Job(first.ID).Status)
 	require.Equal(t, 1, r.Count(`status = 'succeeded' and id <> $1`, first.ID))
 }
@@ -113,14 +91,14 @@ func TestDebounceWaitsUntilNoMoreEnqueuesCome(t *testing.T) {
 	quiet := &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour}
 	limited := &rebase.EnqueueOptions{IdempotencyKey: "l", Debounce: time.Hour, MaxWait: 90 * time.Minute}
 	for n := range 3 {
-		enqueueIndex(r, n, quiet)
-		enqueueIndex(r, n, limited)
-		require.Empty(t, ranOnce(r))
+		r.EnqueueIndex(n, quiet)
+		r.EnqueueIndex(n, limited)
+		require.Empty(t, r.RanOnce())
 		r.Exec(`update rebase.jobs set run_at = run_at - interval '40 min', created_at = created_at - interval '40 min'`) // time passes
 	}
 	due := harness.Ask[map[string]float64](r, `select jsonb_object_agg(idempotency_key, round(extract(epoch from run_at - now()) / 60)) from rebase.jobs`)
 	require.Equal(t, map[string]float64{"k": 20, "l": -30}, due, "minutes")
-	require.Equal(t, []int{2}, ranOnce(r), "the limited one")
+	require.Equal(t, []int{2}, r.RanOnce(), "the limited one")
 }
 
 // RunAt moves a reminder with its appointment, also to a later time.
@@ -128,10 +106,10 @@ func TestReplaceWithARunTimeMovesAWaitingJob(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	for _, at := range []time.Duration{time.Hour, 3 * time.Hour, 2 * time.Hour} {
-		opts := replaced("k")
+		opts := harness.Replaced("k")
 		opts.RunAt = time.Now().Add(at).Truncate(time.Millisecond)
-		id := enqueueIndex(r, 1, opts).ID
-		require.Empty(t, ranOnce(r))
+		id := r.EnqueueIndex(1, opts).ID
+		require.Empty(t, r.RanOnce())
 		require.Equal(t, opts.RunAt.UTC(), r.Job(id).RunAt)
 	}
 }
@@ -141,18 +119,18 @@ func TestUniqueForKeepsAKeyTakenAfterItsJobHasEnded(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	hour := &rebase.EnqueueOptions{IdempotencyKey: "k", UniqueFor: time.Hour}
-	require.False(t, enqueueIndex(r, 1, hour).Duplicate)
-	require.Equal(t, []int{1}, ranOnce(r))
-	require.True(t, enqueueIndex(r, 2, hour).Duplicate)
+	require.False(t, r.EnqueueIndex(1, hour).Duplicate)
+	require.Equal(t, []int{1}, r.RanOnce())
+	require.True(t, r.EnqueueIndex(2, hour).Duplicate)
 	done, err := r.Q.EnqueueMany(t.Context(), []rebase.Item{
 		index.Item(3, hour), index.Item(4, &rebase.EnqueueOptions{IdempotencyKey: "other", UniqueFor: time.Minute}), index.Item(5, nil),
-		index.Item(6, &rebase.EnqueueOptions{IdempotencyKey: "other", UniqueFor: time.Minute}), index.Item(7, replaced("r")),
+		index.Item(6, &rebase.EnqueueOptions{IdempotencyKey: "other", UniqueFor: time.Minute}), index.Item(7, harness.Replaced("r")),
 	})
 	require.NoError(t, err)
 	require.Equal(t, []bool{true, false, false, true, false}, []bool{done[0].Duplicate, done[1].Duplicate, done[2].Duplicate, done[3].Duplicate, done[4].Duplicate})
-	require.ElementsMatch(t, []int{4, 5, 7}, ranOnce(r))
+	require.ElementsMatch(t, []int{4, 5, 7}, r.RanOnce())
 	r.Exec(`update rebase.keys set until = now() - interval '1 second'`)
-	require.False(t, enqueueIndex(r, 8, hour).Duplicate)
+	require.False(t, r.EnqueueIndex(8, hour).Duplicate)
 }
 
 // Options that exclude each other are an error that names the field, before any SQL is sent.
@@ -185,7 +163,7 @@ func TestReplaceInADatabaseHandleWithoutATransactionIsRefused(t *testing.T) {
 	db := stdlib.OpenDBFromPool(r.Pool)
 	defer func() { require.NoError(t, db.Close()) }()
 	for _, opts := range []*rebase.EnqueueOptions{
-		replaced("k"), replaced("k"), {IdempotencyKey: "k", Debounce: time.Hour}, {IdempotencyKey: "k", UniqueFor: time.Hour},
+		harness.Replaced("k"), harness.Replaced("k"), {IdempotencyKey: "k", Debounce: time.Hour}, {IdempotencyKey: "k", UniqueFor: time.Hour},
 		{Children: []rebase.Item{{Task: "index"}}},
 	} {
 		_, err := r.Q.EnqueueSQL(t.Context(), db, "index", 1, opts)
@@ -202,12 +180,12 @@ func TestSQLReplacesDebouncesAndKeepsKeys(t *testing.T) {
 	r := harness.NewRig(t)
 	id := harness.Ask[int64](r, `select rebase.replace('index', 'k', '1', delay => '1 hour')`)
 	require.Equal(t, id, harness.Ask[int64](r, `select rebase.replace('index', 'k', '2')`))
-	require.Equal(t, []int{2}, ranOnce(r))
+	require.Equal(t, []int{2}, r.RanOnce())
 	id = harness.Ask[int64](r, `select rebase.debounce('index', 'd', '1 hour', '3', max_wait => '2 hours')`)
 	require.Equal(t, id, harness.Ask[int64](r, `select rebase.debounce('index', 'd', '0', '4')`))
-	require.Equal(t, []int{4}, ranOnce(r))
+	require.Equal(t, []int{4}, r.RanOnce())
 	require.Positive(t, harness.Ask[int64](r, `select rebase.enqueue_for('index', 'u', '1 hour', '5')`))
-	require.Equal(t, []int{5}, ranOnce(r))
+	require.Equal(t, []int{5}, r.RanOnce())
 	require.True(t, harness.Ask[bool](r, `select rebase.enqueue_for('index', 'u', '1 hour', '6') is null`))
 	for _, call := range []string{`replace('index', '')`, `replace('index', null)`, `debounce('index', '', '1 s')`, `enqueue_for('index', '', '1 s')`} {
 		_, err := r.Pool.Exec(t.Context(), `select rebase.`+call)

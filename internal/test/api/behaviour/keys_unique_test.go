@@ -17,10 +17,6 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-func forAnHour(key string) *rebase.EnqueueOptions {
-	return &rebase.EnqueueOptions{IdempotencyKey: key, UniqueFor: time.Hour}
-}
-
 // openTx begins a transaction that ends with the test, if not before.
 func openTx(t *testing.T, r *harness.Rig) pgx.Tx {
 	return harness.NewRigOn(t, r.Pool).Begin(pgx.TxOptions{})
@@ -38,7 +34,7 @@ func TestConcurrentEnqueuesWithUniqueForMakeOneJobForEachKey(t *testing.T) {
 		enqueuers.Go(func() {
 			for n := range keys {
 				err := pgx.BeginFunc(t.Context(), r.Pool, func(tx pgx.Tx) error {
-					items := []rebase.Item{index.Item(n, forAnHour(strconv.Itoa(n))), index.Item(n, forAnHour(strconv.Itoa(n/2)))}
+					items := []rebase.Item{index.Item(n, harness.ForAnHour(strconv.Itoa(n))), index.Item(n, harness.ForAnHour(strconv.Itoa(n/2)))}
 					if _, err := r.Q.EnqueueManyTx(t.Context(), tx, items); err != nil || (n+i)%10 != 0 {
 						return err
 					}
@@ -59,14 +55,14 @@ func TestABatchThatWaitsForOneKeyMakesNoSecondJobForAnother(t *testing.T) {
 	t.Parallel()
 	d := harness.NewRig(t)
 	tx, done := d.Begin(pgx.TxOptions{}), make(chan error, 1)
-	harness.One(t)(d.Q.EnqueueTx(t.Context(), tx, "a", nil, forAnHour("k")))
+	harness.One(t)(d.Q.EnqueueTx(t.Context(), tx, "a", nil, harness.ForAnHour("k")))
 	go func() {
 		done <- pgx.BeginFunc(t.Context(), d.Pool, func(tx pgx.Tx) error {
-			return second(d.Q.EnqueueManyTx(t.Context(), tx, []rebase.Item{{Task: "a", Options: forAnHour("k")}, {Task: "b", Options: forAnHour("k")}}))
+			return second(d.Q.EnqueueManyTx(t.Context(), tx, []rebase.Item{{Task: "a", Options: harness.ForAnHour("k")}, {Task: "b", Options: harness.ForAnHour("k")}}))
 		})
 	}()
 	d.LockWaits(1)
-	d.Ended(d.Offer("b", forAnHour("k")).ID, rebase.StatusSucceeded)
+	d.Ended(d.Offer("b", harness.ForAnHour("k")).ID, rebase.StatusSucceeded)
 	require.NoError(t, tx.Rollback(t.Context()))
 	require.NoError(t, harness.Await(t, done))
 	require.Equal(t, []string{"a", "b"}, harness.List[string](d, `select task from rebase.jobs order by task`))
@@ -76,9 +72,9 @@ func TestABatchThatWaitsForOneKeyMakesNoSecondJobForAnother(t *testing.T) {
 func TestADuplicateWithUniqueForDoesNotLockItsKey(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	r.Enqueue("index", forAnHour("k"))
+	r.Enqueue("index", harness.ForAnHour("k"))
 	tx := openTx(t, r)
-	made, err := index.EnqueueTx(t.Context(), r.Q, tx, 2, forAnHour("k"))
+	made, err := index.EnqueueTx(t.Context(), r.Q, tx, 2, harness.ForAnHour("k"))
 	require.NoError(t, err)
 	require.True(t, made.Duplicate)
 	require.NoError(t, second(tx.Exec(t.Context(), `select rebase.enqueue_for('index', 'k', '1 hour')`)))
@@ -87,15 +83,15 @@ func TestADuplicateWithUniqueForDoesNotLockItsKey(t *testing.T) {
 
 func TestADuplicateOfAnUnfinishedJobStartsTheTimeOfUniqueFor(t *testing.T) {
 	t.Parallel()
-	for name, first := range map[string]*rebase.EnqueueOptions{"the job had no time": harness.Keyed("k"), "its time has ended": forAnHour("k")} {
+	for name, first := range map[string]*rebase.EnqueueOptions{"the job had no time": harness.Keyed("k"), "its time has ended": harness.ForAnHour("k")} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := harness.NewRig(t)
-			enqueueIndex(r, 1, first)
+			r.EnqueueIndex(1, first)
 			r.Exec(`update rebase.keys set until = now() - interval '1 second'`)
-			require.True(t, enqueueIndex(r, 2, forAnHour("k")).Duplicate)
-			require.Equal(t, []int{1}, ranOnce(r))
-			require.True(t, enqueueIndex(r, 3, forAnHour("k")).Duplicate)
+			require.True(t, r.EnqueueIndex(2, harness.ForAnHour("k")).Duplicate)
+			require.Equal(t, []int{1}, r.RanOnce())
+			require.True(t, r.EnqueueIndex(3, harness.ForAnHour("k")).Duplicate)
 		})
 	}
 }

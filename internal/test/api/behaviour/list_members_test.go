@@ -56,7 +56,7 @@ func TestListingsByIDsAndByParentHandleEachJobAFewTimes(t *testing.T) {
 	r := harness.NewRig(t)
 	parent, ids := fillChildren(r, n)
 	sent := 0
-	traced := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+	traced := r.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 		for _, arg := range round[2].Arguments {
 			list, _ := arg.([]int64)
 			sent += len(list)

@@ -65,7 +65,7 @@ func TestAnOperationLeavesAJobWhosePayloadHasChangedSinceItWasListed(t *testing.
 	tx := r.Begin(pgx.TxOptions{})
 	_, err := tx.Exec(t.Context(), `update rebase.jobs set payload = '"new"' where id = 2`)
 	require.NoError(t, err)
-	q := tracingRounds(r, func(*pgx.Conn, []*pgx.QueuedQuery) {
+	q := r.TracingRounds(func(*pgx.Conn, []*pgx.QueuedQuery) {
 		if r.Status(1) == rebase.StatusCancelled {
 			_ = tx.Commit(t.Context()) // fails in later rounds
 		}

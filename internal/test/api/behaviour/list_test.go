@@ -21,24 +21,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// states makes one job of each status and task, 1 to 10, created and finished at hours past
-// the first of January that are their ids.
-func states(d *harness.Rig) {
-	d.Exec(`insert into rebase.jobs (id, task, lane, status, dead, fence, crashes, idempotency_key, key_hash, last_error, meta, created_at, finished_at)
-		select (t - 1) * 5 + s, 'task' || t, 'lane' || t, v, v = 'failed', case v when 'running' then s else 0 end, case when v = 'pending' then t - 1 else 0 end,
-			'key' || s, substring(sha256(convert_to('key' || s, 'UTF8')) from 1 for 16), 'Error ' || s, jsonb_build_object('n', s::text, 't', t::text),
-			'2026-01-01Z'::timestamptz + ((t - 1) * 5 + s) * interval '1 hour',
-			case when v not in ('pending', 'running') then '2026-01-01Z'::timestamptz + ((t - 1) * 5 + s) * interval '1 hour' end
-		from unnest(array['pending', 'running', 'succeeded', 'failed', 'cancelled']) with ordinality u (v, s), generate_series(1, 2) t`)
-}
-
 func hour(n int) time.Time { return time.Date(2026, 1, 1, n, 0, 0, 0, time.UTC) }
 
 // Every field, alone and with others.
 func TestJobsSelectsByEveryFieldOfAFilter(t *testing.T) {
 	t.Parallel()
 	d := harness.NewRig(t)
-	states(d)
+	d.FillStates()
 	all := []int64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
 	for _, c := range []struct {
 		f    rebase.Filter

@@ -303,7 +303,7 @@ func TestAnOperationOutlastsAShortLock(t *testing.T) {
 	_, err := tx.Exec(t.Context(), "select from rebase.jobs where id = $1 for update", id)
 	require.NoError(t, err)
 	tries := 0
-	traced := tracingRounds(d, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+	traced := d.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 		if strings.Contains(round[2].SQL, ".cancel(") {
 			if tries++; tries == 2 {
 				require.NoError(t, tx.Rollback(t.Context()))

@@ -28,7 +28,7 @@ func newModelTracer(t *testing.T, operator *pgxpool.Pool) *modelTracer {
 	tracer := new(modelTracer)
 	config := operator.Config()
 	harness.ExecMode(config)
-	config.ConnConfig.Tracer = roundTracer(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+	config.ConnConfig.Tracer = harness.RoundTracer(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 		var sql strings.Builder
 		for _, q := range round {
 			sql.WriteString(q.SQL)

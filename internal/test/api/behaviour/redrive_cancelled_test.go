@@ -44,7 +44,7 @@ func TestRedriveUndoesACancellationInReverse(t *testing.T) {
 	for last, f := range map[int64]rebase.Filter{sequence[599]: {Sequence: "s"}, root: {Family: root}} {
 		_, err := r.Q.CancelAll(t.Context(), f, "")
 		require.NoError(t, err)
-		q := tracingRounds(r, func(*pgx.Conn, []*pgx.QueuedQuery) {
+		q := r.TracingRounds(func(*pgx.Conn, []*pgx.QueuedQuery) {
 			if r.Count(`status = 'cancelled'`) > 0 {
 				require.Equal(t, rebase.StatusCancelled, r.Status(last))
 			}

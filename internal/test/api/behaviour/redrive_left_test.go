@@ -51,7 +51,7 @@ func TestWithUniqueForARepeatedEventLeavesItsDeadLetterRepairable(t *testing.T) 
 	t.Parallel()
 	r := harness.NewRig(t)
 	submit := func() []int64 {
-		invoice, mail := forAnHour("invoice"), forAnHour("mail")
+		invoice, mail := harness.ForAnHour("invoice"), harness.ForAnHour("mail")
 		invoice.Sequence = "s"
 		mail.After = []int64{r.Offer("a", invoice).ID}
 		return append(mail.After, r.Offer("a", mail).ID)
@@ -75,16 +75,16 @@ func TestADuplicateWithUniqueForReturnsTheIDOfItsJobWhileThatIsStored(t *testing
 		return done.ID
 	}
 	ways := map[string]func(key string) int64{
-		"one": func(key string) int64 { return idOf(q.Enqueue(ctx, "a", nil, forAnHour(key))) },
+		"one": func(key string) int64 { return idOf(q.Enqueue(ctx, "a", nil, harness.ForAnHour(key))) },
 		"in a transaction": func(key string) (id int64) {
 			require.NoError(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-				id = idOf(q.EnqueueTx(ctx, tx, "a", nil, forAnHour(key)))
+				id = idOf(q.EnqueueTx(ctx, tx, "a", nil, harness.ForAnHour(key)))
 				return nil
 			}))
 			return id
 		},
 		"many": func(key string) int64 {
-			done, err := q.EnqueueMany(ctx, []rebase.Item{{Task: "b", Options: harness.Keyed("k")}, {Task: "a", Options: forAnHour(key)}})
+			done, err := q.EnqueueMany(ctx, []rebase.Item{{Task: "b", Options: harness.Keyed("k")}, {Task: "a", Options: harness.ForAnHour(key)}})
 			require.NoError(t, err)
 			require.NotZero(t, done[0].ID)
 			return done[1].ID
@@ -127,11 +127,11 @@ func TestALockedOrRejectedJobHoldsBackTheJobsThatWouldWaitForIt(t *testing.T) {
 			sequence := r.EnqueueMany("a", 3, &rebase.EnqueueOptions{Sequence: "s"})
 			awaited := r.Enqueue("a", nil)
 			dependent := r.Enqueue("a", &rebase.EnqueueOptions{After: []int64{awaited}})
-			parent := r.Enqueue("a", above(rebase.Item{Task: "a"}))
+			parent := r.Enqueue("a", harness.Above(rebase.Item{Task: "a"}))
 			child := r.Listed(rebase.Filter{Parent: parent})[0]
 			other := r.Enqueue("a", nil)
 			require.NoError(t, second(r.Q.CancelAll(t.Context(), rebase.Filter{Task: "a"}, "")))
-			passAll(r)
+			r.PassAll()
 			var want, left listing.Report
 			for id, held := range map[int64]int64{sequence[1]: sequence[2], awaited: dependent, child: parent} {
 				obstruct(r, id)

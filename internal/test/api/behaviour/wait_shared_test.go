@@ -17,36 +17,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// A roundTracer calls a function with the statements of each round, before they are sent.
-type roundTracer func(*pgx.Conn, []*pgx.QueuedQuery)
-
-func (f roundTracer) TraceBatchStart(ctx context.Context, c *pgx.Conn, d pgx.TraceBatchStartData) context.Context {
-	f(c, d.Batch.QueuedQueries)
-	return ctx
-}
-
-func (roundTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
-	return ctx
-}
-func (roundTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData)     {}
-func (roundTracer) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
-func (roundTracer) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
-
-// tracingRounds returns a second queue with one connection, which sends each round as one batch.
-func tracingRounds(r *harness.Rig, f roundTracer) *harness.Rig {
-	return r.Another(func(c *pgxpool.Config) {
-		harness.ExecMode(c)
-		c.MaxConns, c.ConnConfig.Tracer = 1, f
-	})
-}
-
 func TestTheStatementsOfWaitDoNotGrowWithTheCalls(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	const calls = 100
 	r := harness.NewRig(t)
 	var single, shared atomic.Int32
-	q := tracingRounds(r, func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+	q := r.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
 		if _, ok := round[2].Arguments[0].([]int64); ok {
 			shared.Add(1)
 		} else {
@@ -70,7 +47,7 @@ func TestAnotherCallOfWaitPollsWhenThePollingOneReturns(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	var rounds atomic.Int32
-	q := tracingRounds(r, func(*pgx.Conn, []*pgx.QueuedQuery) { rounds.Add(1) }).Q
+	q := r.TracingRounds(func(*pgx.Conn, []*pgx.QueuedQuery) { rounds.Add(1) }).Q
 	id, errs := r.Enqueue("t", nil), make(chan error, 2)
 	first, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -91,7 +68,7 @@ func TestWaitContinuesAfterABrokenConnection(t *testing.T) {
 	r := harness.NewRig(t)
 	for broken := 1; broken <= 4; broken++ {
 		id, round := r.Enqueue("t", nil), 0
-		q := tracingRounds(r, func(c *pgx.Conn, _ []*pgx.QueuedQuery) {
+		q := r.TracingRounds(func(c *pgx.Conn, _ []*pgx.QueuedQuery) {
 			if round++; round == 2 {
 				r.Ended(id, rebase.StatusSucceeded)
 			}
@@ -110,7 +87,7 @@ func TestWaitContinuesAfterAConflictWithTheRecoveryOfAStandby(t *testing.T) {
 	r := harness.NewRig(t)
 	id, round := r.Enqueue("t", nil), 0
 	r.Ended(id, rebase.StatusSucceeded)
-	q := tracingRounds(r, func(_ *pgx.Conn, statements []*pgx.QueuedQuery) {
+	q := r.TracingRounds(func(_ *pgx.Conn, statements []*pgx.QueuedQuery) {
 		if round++; round == 1 {
 			statements[2].SQL = `do $$ begin raise using errcode = '40001'; end $$`
 			statements[2].Arguments = nil
@@ -125,7 +102,7 @@ func TestWaitContinuesIfTheJobIsRetriedBeforeItIsRead(t *testing.T) {
 	r := harness.NewRig(t)
 	id, round := r.Enqueue("t", nil), 0
 	r.Ended(id, rebase.StatusFailed)
-	q := tracingRounds(r, func(*pgx.Conn, []*pgx.QueuedQuery) {
+	q := r.TracingRounds(func(*pgx.Conn, []*pgx.QueuedQuery) {
 		switch round++; round {
 		case 2:
 			require.NoError(t, r.Q.Retry(t.Context(), id))
@@ -142,7 +119,7 @@ func TestWaitReturnsAnErrorThatIsNotAnOutage(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	id, round := r.Enqueue("t", nil), 0
-	q := tracingRounds(r, func(*pgx.Conn, []*pgx.QueuedQuery) {
+	q := r.TracingRounds(func(*pgx.Conn, []*pgx.QueuedQuery) {
 		if round++; round == 2 {
 			r.Exec(`alter table rebase.jobs rename to gone`)
 		}

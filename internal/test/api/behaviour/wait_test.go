@@ -14,15 +14,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-func above(children ...rebase.Item) *rebase.EnqueueOptions {
-	return &rebase.EnqueueOptions{Children: children}
-}
-
 func TestAHandlerCannotWaitForAJobThatWaitsForItsTask(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	grandparent := r.Enqueue("report", above(report.Item(1, above(part.Item(1, nil)))))
-	unrelated := r.Enqueue("report", above(report.Item(2, above(part.Item(2, &rebase.EnqueueOptions{Delay: time.Hour})))))
+	grandparent := r.Enqueue("report", harness.Above(report.Item(1, harness.Above(part.Item(1, nil)))))
+	unrelated := r.Enqueue("report", harness.Above(report.Item(2, harness.Above(part.Item(2, &rebase.EnqueueOptions{Delay: time.Hour})))))
 	errs := make(chan error, 3)
 	r.Handle("part", nil, func(ctx context.Context, job *rebase.Job) error {
 		for _, id := range []int64{job.Parent, grandparent, unrelated} {
@@ -51,7 +47,7 @@ func requireWaits(r *harness.Rig, id int64) {
 func TestAHandlerCanWaitForAParentThatNoLongerWaitsForItsTask(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	id := r.Enqueue("report", above(part.Item(1, nil), index.Item(1, above(part.Item(2, &rebase.EnqueueOptions{Delay: time.Hour})))))
+	id := r.Enqueue("report", harness.Above(part.Item(1, nil), index.Item(1, harness.Above(part.Item(2, &rebase.EnqueueOptions{Delay: time.Hour})))))
 	require.NoError(t, second(r.Q.CancelAll(t.Context(), rebase.Filter{Task: "part", Parent: id}, "")))
 	require.NoError(t, second(r.Q.RunNow(t.Context(), rebase.Filter{Task: "index"})))
 	requireWaits(r, id)
