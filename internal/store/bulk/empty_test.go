@@ -1,4 +1,4 @@
-package behaviour_test
+package bulk_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package behaviour_test
+package bulk_test
 
 // Operations on many jobs, of which other transactions have locked some.
 

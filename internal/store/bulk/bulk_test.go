@@ -1,4 +1,4 @@
-package behaviour_test
+package bulk_test
 
 // Operations on the jobs that a filter selects. redrive_test.go has those on dead letters.
 

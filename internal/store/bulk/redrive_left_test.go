@@ -1,4 +1,4 @@
-package behaviour_test
+package bulk_test
 
 // The jobs that Redrive leaves, and events that their senders repeat.
 

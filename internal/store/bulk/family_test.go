@@ -1,4 +1,4 @@
-package behaviour_test
+package bulk_test
 
 // Filter.Family and Filter.Unfinished.
 

@@ -1,6 +1,6 @@
-package behaviour_test
+package bulk_test
 
-// Redriving many dead letters. manage_test.go shows a taken key and two dead
+// Redriving many dead letters. internal/test/api/behaviour/manage_test.go shows a taken key and two dead
 // letters with one key; here are the filter, the limit, and everything that can be in the
 // way of one job and must not end the sweep.
 

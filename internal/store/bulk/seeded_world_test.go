@@ -1,4 +1,4 @@
-package behaviour_test
+package bulk_test
 
 // The jobs of the seeded test of bulk operations. A seed fills a queue with more jobs than a batch. They wait in every way: for a time, a
 // retry, a signal, their children, their sequence, other jobs, or an operator. A trigger records each change of a status.

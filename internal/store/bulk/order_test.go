@@ -1,4 +1,4 @@
-package behaviour_test
+package bulk_test
 
 // The order in which an operation changes jobs that wait for each other. No commit may release a job that the filter selects.
 

@@ -1,4 +1,4 @@
-package behaviour_test
+package bulk_test
 
 // Operations on jobs that other transactions change or lock at the same time.
 
