@@ -1,4 +1,4 @@
-package behaviour_test
+package listing_test
 
 // Listing many jobs, page by page: every field of a filter, in every walk; the end, a
 // limit and a break; and no connection held while the caller thinks.
@@ -163,7 +163,7 @@ func TestJobsRejectsACursorOfAnotherListing(t *testing.T) {
 func TestNewestListsAllPendingChildrenOfAParent(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	made, err := report.Enqueue(t.Context(), r.Q, 1, &rebase.EnqueueOptions{Children: parts(3, nil)})
+	made, err := r.Q.Enqueue(t.Context(), "report", 1, harness.Above(slices.Repeat([]rebase.Item{{Task: "part"}}, 3)...))
 	require.NoError(t, err)
 	r.EnqueueMany("other", 300, nil)
 	for _, newest := range []bool{false, true} {

@@ -1,4 +1,4 @@
-package behaviour_test
+package listing_test
 
 // Listings by IDs and by Parent.
 

@@ -1,4 +1,4 @@
-package behaviour_test
+package listing_test
 
 // Filter.PayloadContains and Filter.EventKey.
 
