@@ -115,14 +115,6 @@ func (s *scene) has(n int, where string) {
 
 const started = `status = 'running' and started_at is not null`
 
-// passes moves everything that has happened to jobs into the past. Their run times stay.
-func (s *scene) passes(interval string) {
-	s.Exec(`update rebase.jobs set created_at = created_at - $1::interval, updated_at = updated_at - $1::interval,
-		started_at = started_at - $1::interval, finished_at = finished_at - $1::interval`, interval)
-	s.Exec(`update rebase.details set progress = progress || jsonb_build_object('at', (progress ->> 'at')::timestamptz - $1::interval)`, interval)
-	s.Exec(`update rebase.steps set at = at - $1::interval`, interval)
-}
-
 // reported waits until a worker has stored the progress of n jobs within the last minute.
 func (s *scene) reported(n int) {
 	s.Until(func() bool {

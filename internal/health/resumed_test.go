@@ -22,7 +22,7 @@ func TestAResumeDoesNotPageUntilStartWithinHasPassedAgain(t *testing.T) {
 	s.once("index", harness.Succeed, opts)
 	s.must(s.Q.PauseTask(s.ctx, "index"))
 	s.EnqueueMany("index", 5, nil)
-	s.later("3 hours")
+	s.Later("3 hours")
 	s.serve(1, "index", harness.UntilDone, opts)
 	require.Equal(t, health.Watch, s.verdict().Level)
 
@@ -32,7 +32,7 @@ func TestAResumeDoesNotPageUntilStartWithinHasPassedAgain(t *testing.T) {
 	require.Equal(t, "Watch: index is behind", report.Heading)
 	require.Regexp(t, pattern("the oldest for 3 h~The task had stood still, and runs again."), report.Findings[0].Sentence)
 
-	s.passes("11 min")
+	s.AgeJobs("11 min")
 	require.Equal(t, "Act now: index is behind", s.verdict().Heading)
 }
 
@@ -45,7 +45,7 @@ func TestAResumeDoesNotPageBetweenTwoShortJobs(t *testing.T) {
 	s.once("index", harness.Succeed, &opts)
 	s.must(s.Q.PauseTask(s.ctx, "index"))
 	s.EnqueueMany("index", 5, nil)
-	s.later("3 hours")
+	s.Later("3 hours")
 	opts.Rate = rebase.Rate{Jobs: 1, Per: 5 * time.Minute}
 	s.serve(1, "index", harness.Succeed, &opts)
 

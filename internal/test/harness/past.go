@@ -1,0 +1,55 @@
+package harness
+
+// Gives a queue a past with SQL, for the tests of the symptoms and of the verdict.
+
+import (
+	"time"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// AgeJobs moves everything that has happened to jobs into the past. Their run times stay.
+func (r *Rig) AgeJobs(interval string) {
+	r.Exec(`update rebase.jobs set created_at = created_at - $1::interval, updated_at = updated_at - $1::interval,
+		started_at = started_at - $1::interval, finished_at = finished_at - $1::interval`, interval)
+	r.Exec(`update rebase.details set progress = progress || jsonb_build_object('at', (progress ->> 'at')::timestamptz - $1::interval)`, interval)
+	r.Exec(`update rebase.steps set at = at - $1::interval`, interval)
+}
+
+// Later moves all times into the past. No worker may be running.
+func (r *Rig) Later(interval string) {
+	r.AgeJobs(interval)
+	r.Exec(`update rebase.jobs set run_at = run_at - $1::interval where run_at < `+schema.Parked, interval)
+	r.Exec(`update rebase.jobs set slot = slot - $1::interval, history = (
+		select jsonb_agg(e || jsonb_build_object('started_at', (e ->> 'started_at')::timestamptz - $1::interval,
+			'ended_at', (e ->> 'ended_at')::timestamptz - $1::interval)) from jsonb_array_elements(history) e)`, interval)
+	r.Exec(`update rebase.conditions set due = due - $1::interval`, interval)
+	r.Exec(`update rebase.steps set deadline = deadline - $1::interval`, interval)
+	r.Exec(`update rebase.schedules set last_slot = last_slot - $1::interval`, interval)
+	r.Exec(`update rebase.activity set start = start - $1::interval, slot = nextval('rebase.jobs_id_seq') + 100 where span > 0`, interval)
+}
+
+// IdleWorker adds a live worker that claims nothing, so that the state stays as it is.
+func (r *Rig) IdleWorker(tasks ...string) {
+	r.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', $1, 5, '5 min')`, tasks)
+}
+
+// Ran adds the figures of 15 minutes in each of which n jobs have succeeded after a wait.
+func (r *Rig) Ran(task string, n int, waited time.Duration) {
+	r.Exec(`insert into rebase.activity select 60, $1, 1000 + i, now() - i * interval '1 min', $2::int, $2::int, 0, 0, $2::int * $3::float8, 60, $3::float8, 1
+		from generate_series(1, 15) i`, task, n, waited.Seconds())
+}
+
+// Arrive enqueues jobs as if they had arrived evenly during an interval.
+func (r *Rig) Arrive(task string, n int, interval string, opts *rebase.EnqueueOptions) {
+	ids := r.EnqueueMany(task, n, opts)
+	const ago = `$2::interval * (1 - (array_position($1::bigint[], id) - 1.0) / cardinality($1::bigint[]))`
+	r.Exec(`update rebase.conditions set due = due - `+ago+` where id = any($1)`, ids, interval)
+	r.Exec(`update rebase.jobs set created_at = created_at - `+ago+`, run_at = case when detailed then run_at else run_at - `+ago+` end where id = any($1)`, ids, interval)
+}
+
+// MoveSequences lets a sequence look as if its first job had just got the turn.
+func (r *Rig) MoveSequences() {
+	r.Exec(`select from rebase.pass(10000, '{}', 2, true)`)
+}
