@@ -1,8 +1,7 @@
 package bulk_test
 
-// Redriving many dead letters. internal/test/api/behaviour/manage_test.go shows a taken key and two dead
-// letters with one key; here are the filter, the limit, and everything that can be in the
-// way of one job and must not end the sweep.
+// Redriving many dead letters. internal/test/api/behaviour/manage_test.go shows a taken key and two dead letters with
+// one key; here are the filter, the limit, and everything that can be in the way of one job and must not end the sweep.
 
 import (
 	"context"
