@@ -1,0 +1,97 @@
+package symptom_test
+
+// The symptoms of jobs that wait, and of schedules.
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+)
+
+func TestABacklogFromWhichNoJobStartsIsStalled(t *testing.T) {
+	r := newRig(t)
+	ids := r.EnqueueMany(task, 5, nil)
+	require.False(t, r.symptoms().Stalled, "the jobs are new")
+
+	r.Later("40 min")
+	s := r.symptoms()
+	r.lasts(40, s.Late)
+	r.lasts(40, s.Behind)
+	require.True(t, s.Stalled)
+	require.Contains(t, ids, s.LateJob)
+
+	require.NoError(t, r.Q.PauseTask(t.Context(), task))
+	require.Zero(t, r.symptoms().Late, "a pause does not count")
+}
+
+func TestABacklogWithoutArrivalsDrainsAtTheSpeedOfItsRuns(t *testing.T) {
+	r := newRig(t)
+	r.EnqueueMany(task, 200, nil)
+	r.Later("40 min")
+	r.Ran(task, 20, 35*time.Minute)
+	s := r.symptoms()
+	r.lasts(11, s.Drain)
+	require.False(t, s.Stalled)
+	require.False(t, s.Growing)
+}
+
+func TestABacklogGrowsIfJobsArriveFasterThanTheyStart(t *testing.T) {
+	for name, opts := range map[string]*rebase.EnqueueOptions{"ready": nil, "in a sequence": {Sequence: "s"}} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.Arrive(task, 480, "70 min", opts)
+			r.MoveSequences()
+			r.Ran(task, 3, 65*time.Minute)
+			s := r.symptoms()
+			r.lasts(70, s.Behind)
+			require.True(t, s.Growing)
+			require.Zero(t, s.Drain)
+		})
+	}
+}
+
+func TestASequenceIsStalledWhileItsFirstJobKeepsFailing(t *testing.T) {
+	r := newRig(t)
+	r.run(3, &rebase.EnqueueOptions{Sequence: "s"}, fails)
+	r.Later("40 min")
+	r.work(fails)
+	s := r.symptoms()
+	r.lasts(40, s.Behind)
+	require.True(t, s.Stalled)
+}
+
+func TestJobsAfterAJobThatAwaitsASignalAreLateButNotBehind(t *testing.T) {
+	r := newRig(t)
+	ids := r.run(15, &rebase.EnqueueOptions{Sequence: "s"}, awaits)
+	r.Later("40 min")
+	s := r.symptoms()
+	r.lasts(40, s.Late)
+	require.Zero(t, s.Behind)
+	require.Equal(t, ids[0], s.StuckJob, "more than ten jobs wait for it")
+}
+
+func TestADeadLetterBlocksTheJobsThatWaitForIt(t *testing.T) {
+	r := newRig(t)
+	first := r.Enqueue(task, nil)
+	next := r.Enqueue(task, &rebase.EnqueueOptions{After: []int64{first}})
+	r.work(dies)
+	s := r.symptoms()
+	require.Equal(t, first, s.AwaitedDeadLetter)
+	require.True(t, s.Blocked)
+
+	require.NoError(t, r.Q.Cancel(t.Context(), next, ""))
+	require.Zero(t, r.symptoms().AwaitedDeadLetter)
+}
+
+func TestAScheduleThatNoWorkerFiresIsMissed(t *testing.T) {
+	r := newRig(t)
+	require.NoError(t, r.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "digest", Task: task, Every: time.Hour}))
+	r.Exec(`update rebase.schedules set next_run_at = now() - interval '20 min'`)
+	s := r.symptoms()
+	r.lasts(20, s.Missed)
+	require.Equal(t, "digest", s.MissedSchedule)
+	require.Zero(t, s.MissedJob)
+}
