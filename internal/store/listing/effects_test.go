@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -43,7 +44,7 @@ func TestTheForeseenEffectsAreThoseThatFollow(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			r := harness.NewRig(t)
-			operator := pg.Pool{Pool: harness.PoolAs(t, r.Pool, "operator")}
+			operator := pg.Pool{Pool: harness.PoolAs(t, r.Pool, "operator"), Schema: otherschema.Schema}
 			r.Exec(`insert into rebase.subscriptions (topic, task) values ('cancelled:t', 'undo')`)
 			random := rand.New(rand.NewPCG(seed, 0))
 			tangle(r, random)
@@ -94,7 +95,7 @@ func TestEffectsCanBeReadOnOlderSchemas(t *testing.T) {
 	for _, version := range []int{8, 12, 20} {
 		r := harness.NewRigOn(t, pgtest.Empty(t))
 		r.MigrateTo(version)
-		e, err := listing.EffectsOf(t.Context(), pg.Pool{Pool: r.Pool}, listing.Cancel, []int64{r.Enqueue("t", nil)})
+		e, err := listing.EffectsOf(t.Context(), poolOf(r), listing.Cancel, []int64{r.Enqueue("t", nil)})
 		require.NoError(t, err, version)
 		require.Zero(t, e)
 	}
