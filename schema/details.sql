@@ -11,7 +11,8 @@ create table rebase.details (
   waits    boolean not null default false, -- for a parent: it is due when all its children have ended
   result   jsonb,
   saved    jsonb,
-  progress jsonb
+  progress jsonb,
+  started  boolean             -- null except for a child of Workflow.Start; see children.sql
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 
 create index details_parent on rebase.details (parent, id) where parent is not null;

@@ -142,7 +142,7 @@ revoke all on function rebase.wake_waiters from public;
 --
 -- The job loses its result and its progress. If it had succeeded, it also loses its checkpoint and its steps. Otherwise
 -- its steps get new tries. It is parked if it has a sequence, dependencies or unfinished children, and keeps the turn
--- if it has it. "parked" means that its run_at is already that of a parked job.
+-- if it has it. The children of Workflow.Start do not park it. "parked" means that its run_at is already that of a parked job.
 create or replace function rebase.reopen(job bigint, succeeded boolean, parked boolean) returns void
   language plpgsql
 as $$
@@ -150,7 +150,7 @@ declare
   -- The same statement may have reopened children whose details do not show this yet.
   children constant boolean := exists (
     select from rebase.details c
-    where c.parent = job and (select j.finished_at is null from rebase.jobs j where j.id = c.id));
+    where c.parent = job and c.started is null and (select j.finished_at is null from rebase.jobs j where j.id = c.id));
   its_parent bigint; parks boolean;
 begin
   update rebase.conditions c
@@ -161,7 +161,8 @@ begin
   where c.id = job
   returning c.parked into parks;
   update rebase.details d
-  set ended = false, result = null, progress = null, saved = case when not succeeded then d.saved end, waits = children or d.waits and parked
+  set ended = false, result = null, progress = null, saved = case when not succeeded then d.saved end, waits = children or d.waits and parked,
+    started = case when d.started is not null then (select j.finished_at is null or j.dead from rebase.jobs j where j.id = d.parent) is true end
   where d.id = job
   returning d.parent into its_parent;
   if (parks or found and children) and not parked then
@@ -171,6 +172,8 @@ begin
     delete from rebase.steps e where e.job = reopen.job and e.item is null; -- see signals.sql
   else
     perform rebase.reset_tries(job);
+    update rebase.details c set started = true
+    where (select true from rebase.steps e where e.job = reopen.job limit 1) and c.parent = job and not c.ended and not c.started;
   end if;
   perform from rebase.details d where d.id = its_parent for key share; -- see rebase.release
 end
@@ -238,6 +241,7 @@ as $$
 declare
   ids bigint[]; pending bigint[]; over bigint[]; dead bigint[]; deleted bigint[]; unmarked bigint[];
   heads bigint[]; candidates bigint[]; later bigint[]; places tid[];
+  parents bigint[]; -- those of "over" that have unfinished children of Workflow.Start
   linked boolean; -- a nudged job has more than a sequence
   others integer := 0; -- the tasks and keys that have got a job in another way than by a release
 begin
@@ -258,10 +262,14 @@ begin
   )
   select coalesce(sum(i.nudges), 0), array_agg(i.id), array_agg(i.id) filter (where j.status = 'pending'),
     array_agg(i.id) filter (where j.status is null or j.status in ('succeeded', 'cancelled')), array_agg(i.id) filter (where j.status = 'failed'),
-    array_agg(i.id) filter (where j.status is null), array_agg(i.id) filter (where j.status is not null and j.detailed is null)
+    array_agg(i.id) filter (where j.status is null), array_agg(i.id) filter (where j.status is not null and j.detailed is null),
+    array_agg(i.id) filter (where case when j.status is null or j.status in ('succeeded', 'cancelled') then (
+      select true from rebase.details k -- as in rebase.ready
+      where k.parent between i.id and i.id and not k.ended and k.started
+      order by k.parent desc, k.id desc limit 1) end)
   from (select gone.job, count(*) from gone group by gone.job) i (id, nudges)
   left join lateral (select p.status, p.detailed from rebase.jobs p where p.id = i.id limit 1) j on true
-  into taken, ids, pending, over, dead, deleted, unmarked;
+  into taken, ids, pending, over, dead, deleted, unmarked, parents;
   if taken = 0 then
     return;
   end if;
@@ -286,6 +294,9 @@ begin
   end if;
   if candidates is not null then
     others := rebase.wake_subscribers(candidates, mode);
+  end if;
+  if parents is not null then
+    select others + c.woken, later || c.locked from rebase.end_children(parents, most, mode) c into others, later;
   end if;
   if linked and over || unmarked is not null then
     select others + f.moved, later || f.locked from rebase.forward_signals(over || unmarked, mode) f into others, later;
@@ -322,6 +333,7 @@ grant execute on function rebase.pass to public;
 --   dependencies  each id of "after" has a row, and all of them have succeeded
 --   children      all of them have ended, in any way
 --   signal        a signal with the awaited name is stored
+--   events        one of the wait's signals is stored, or one of its children has ended; see children.sql
 -- A job that waits for a signal is not parked. It is waiting while its run_at is still the deadline that conditions.due
 -- records.
 create or replace function rebase.ready(ids bigint[]) returns bigint[]
@@ -347,8 +359,10 @@ begin
         select k.id from rebase.details k
         where k.parent between i.id and i.id and not k.ended
         order by k.parent desc, k.id desc limit 1) is null
-      when w.awaits is not null then (
-        select e.n from rebase.steps e where e.job = i.id and e.kind = 'signal' and e.name = w.awaits limit 1) is not null
+      when w.awaits is not null then coalesce(
+        (select case when e.children is not null then (rebase.first_event(i.id, e.signals, e.children)).happened is not null end
+          from rebase.steps e where e.job = i.id and e.kind = 'wait' and e.name = w.awaits order by e.n desc limit 1),
+        (select e.n from rebase.steps e where e.job = i.id and e.kind = 'signal' and e.name = w.awaits limit 1) is not null)
       else true
       end);
 end

@@ -17,6 +17,7 @@ create table rebase.repairs (
 --   deleted       the job does not exist
 --   foreign       the rows belong to an earlier job with the same id
 --   status        its sequence or its parent does not know its status
+--   orphan        it is an unfinished child of Workflow.Start, and its parent was cancelled or deleted
 --   place         it was retried, but has not returned to its sequence
 --   dependencies  some of them have no row
 --   outcome       its dependencies do not know the status of their jobs
@@ -39,6 +40,8 @@ begin
       when j.detailed is null and j.run_at <> '9999-12-31 00:00Z' and (c.id is not null or d.id is not null) then 'foreign'
       when c.place is not null and (j.status in ('succeeded', 'cancelled') or c.failed <> (j.status = 'failed')) then 'status'
       when d.parent is not null and d.ended <> (j.finished_at is not null) then 'status'
+      when d.started and not d.ended and d.parent not in (select unnest(nudged))
+        and (select p.status <> 'cancelled' from rebase.jobs p where p.id = d.parent) is not true then 'orphan'
       when j.status = 'pending' and c.parked and c.sequence is not null and c.place is null then 'place'
       when j.status = 'pending' and c.parked and c.after is not null and i.id <> all(ready) then (
         select case
@@ -53,7 +56,7 @@ begin
     from unnest(ids) i (id)
     left join lateral (select p.status, p.run_at, p.finished_at, p.detailed from rebase.jobs p where p.id = i.id limit 1) j on true
     left join lateral (select p.id, p.place, p.parked, p.failed, p.sequence, p.after from rebase.conditions p where p.id = i.id limit 1) c on true
-    left join lateral (select p.id, p.parent, p.ended from rebase.details p where p.id = i.id limit 1) d on true
+    left join lateral (select p.id, p.parent, p.ended, p.started from rebase.details p where p.id = i.id limit 1) d on true
     where i.id not in (select unnest(covered))
     and (c.id is not null or d.id is not null or (select true from rebase.steps p where p.job = i.id limit 1))
   )

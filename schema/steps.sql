@@ -34,6 +34,8 @@ create table rebase.steps (
   tries    integer,                        -- the number of failed tries
   error    text,                           -- of the latest try
   kept     boolean,                        -- true if a retry of the job must not delete the failure; otherwise null
+  signals  text[] collate "C",             -- these two are null except in the waits of children.sql
+  children bigint[],
   primary key (job, kind, name, n)
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 

@@ -40,6 +40,7 @@ var (
 	ForEdit       = declare(Feature{since: 23, function: "forget_steps", needs: "MarkSucceeded and Edit need"})
 	ForRunAt      = declare(Feature{since: 24, function: "set_due", needs: "Edit.RunAt needs"})
 	ForReclaim    = declare(Feature{since: 24, calls: "reclaim", needs: "Reclaim needs"})
+	ForChildren   = declare(Feature{since: 28, tables: []Table{Details, Steps, Conditions}, calls: "await_first", needs: "Start, Call and Select need"})
 )
 
 // A Feature is a part of the library that needs more than the oldest supported schema.

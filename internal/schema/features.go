@@ -14,7 +14,7 @@ import (
 // Features caches Access.Allows for the features that a worker checks in its rounds. Other features need no field.
 type Features struct {
 	Topics, Replacements, Limits, Details, Nudges, LaneRates, Conditions bool
-	Steps, Tries, Activity, DueIndex, Floors, Sources, Repairs           bool
+	Steps, Tries, Activity, DueIndex, Floors, Sources, Repairs, Children bool
 
 	// Missing lists the privileges that the role lacks on tables that exist.
 	Missing string
@@ -52,6 +52,7 @@ func (a Access) Features() Features {
 		Tries:        a.Allows(ForTries),
 		Sources:      a.Allows(ForSources),
 		Repairs:      a.Allows(ForRepairs),
+		Children:     a.Allows(ForChildren),
 		Missing:      strings.Join(missing, "; "),
 	}
 }

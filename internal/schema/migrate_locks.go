@@ -53,6 +53,7 @@ var migrationLocks = map[int][]Lock{
 		handOverLocks("subscriptions", "replacements", "keys", "details", "conditions", "dependencies", "steps", "nudges", "limits",
 			"buckets", "lane_buckets", "activity", "repairs", "node", "schedules", "schedule_slots"),
 		Lock{Table: "limits", Mode: StopsWriters}),
+	28: {{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders}},
 }
 
 const (
