@@ -142,7 +142,7 @@ func (v *view) confirm(ctx context.Context) (page, error) {
 // offerFamily adds the children of a job to its preview.
 func (v *view) offerFamily(ctx context.Context, p *confirmPage, id int64) error {
 	children, err := listing.CountChildren(ctx, v.Pool, id)
-	p.Children = children.Describe(format.Number)
+	p.Children = children.Staying(p.does.Ends).Describe(format.Number)
 	if p.does.Ends != "" {
 		p.Family = selection.Link("confirm", url.Values{"do": {p.Do}, "of": {fmt.Sprint("family=", id)}})
 	}

@@ -9,6 +9,8 @@ import (
 
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
 var errStepPanicked = errors.New("the step panicked or called runtime.Goexit")
@@ -28,5 +30,5 @@ func (t *Telemetry) step(ctx context.Context, name string, step func(context.Con
 		}
 		span.End()
 	}()
-	err = step(ctx)
+	err = step(bridge.WithChildMeta(ctx, t.Meta))
 }

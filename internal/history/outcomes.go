@@ -27,11 +27,12 @@ const (
 	Restarted Outcome = "restarted" // by Queue.Restart
 )
 
-// A Status is the state in which an outcome leaves a job: rebase.Status, for the packages that cannot import it.
+// A Status is the state of a job. It is rebase.Status, for the packages that cannot import it.
 type Status string
 
 const (
 	StatusPending    Status = "pending"
+	StatusRunning    Status = "running"
 	StatusSucceeded  Status = "succeeded"
 	StatusDeadLetter Status = "failed"
 	StatusCancelled  Status = "cancelled"

@@ -26,11 +26,13 @@ func Effects(e listing.Effects) (clauses []string) {
 		bound = "at least "
 	}
 	add("also cancels "+bound+"%s that can only run after a success", e.Cancels)
+	add("also cancels "+bound+"%s among the children that were started with Start or Call", e.Children)
 	add("also ends the enqueues with Replace or Debounce that wait for %s, so their payloads never run", e.Absorbs)
 	add("discards the newer payload of %s, although the job that was retried with the same key is older", e.Newer)
 	add("starts %s whose turn in a sequence comes next", e.Next)
 	add("starts %s whose wait with After then ends", e.Dependents)
 	add("starts %s whose children have then all ended", e.Parents)
+	add("continues %s whose awaited child has then ended, without a result", e.Awaiting)
 	for _, s := range e.Subscribers {
 		clauses = append(clauses, fmt.Sprintf("enqueues %s%s of task %q, which subscribes to cancellations", bound, Plural(s.Jobs, "job"), s.Task))
 	}

@@ -2,6 +2,7 @@ package format
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -39,6 +40,13 @@ func (s Style) When(now time.Time, j *rebase.Job, w listing.Wait) string {
 		return "due for " + s.Age(now.Sub(j.RunAt))
 	}
 	in := "in " + s.Age(j.RunAt.Sub(now))
+	if w.Children != nil {
+		text := "after " + s.Events(w.Signals, w.Children)
+		if Endless(now, j) {
+			return text
+		}
+		return text + ", or " + in
+	}
 	switch kindOf(j, w) {
 	case listing.ForRetry:
 		return "retry " + in
@@ -60,6 +68,37 @@ func (s Style) When(now time.Time, j *rebase.Job, w listing.Wait) string {
 		return "when its wait ends"
 	}
 	return "due " + in
+}
+
+// namedEvents is the number of events that Events names.
+const namedEvents = 4
+
+// Events names the events of Child.Await or Job.Select: "signal paid or child 17".
+func (s Style) Events(signals []string, children []int64) string {
+	var events []string
+	for _, name := range signals {
+		events = append(events, "signal "+s.Name(name))
+	}
+	for _, id := range children {
+		events = append(events, fmt.Sprint("child ", id))
+	}
+	if more := len(events) - namedEvents; more > 1 {
+		events = append(events[:namedEvents], "one of "+Number(more)+" more")
+	}
+	return strings.Join(events, " or ")
+}
+
+// WaitOf returns the wait that the handler of an explained job has begun, or the zero value.
+func WaitOf(x *rebase.Explanation) listing.Wait {
+	if x.Awaits == nil {
+		return listing.Wait{}
+	}
+	kinds := map[rebase.Reason]string{rebase.ReasonSignal: listing.ForSignal, rebase.ReasonChildren: listing.ForChildren}
+	w := listing.Wait{Kind: kinds[x.Reason], Name: &x.Awaits.Name, Signals: x.Awaits.Signals, Children: x.Awaits.Children}
+	if x.Awaits.Kind == rebase.KindSleep {
+		w.Kind = listing.ForSleep
+	}
+	return w
 }
 
 // Unreceived returns the warning for a job that was sent a signal that it does not await, or "".

@@ -12,27 +12,45 @@ import (
 type Children struct {
 	Counts map[string]int // the number of children with each status
 	Capped bool           // the counts are those of the first 5,000 children
+
+	started map[string]int // the part of Counts that is unfinished, and ends with the job
 }
 
 // CountChildren counts the children of a job. On a schema without children, there are none.
 func CountChildren(ctx context.Context, pool pg.Pool, id int64) (Children, error) {
-	c := Children{Counts: map[string]int{}}
+	c := Children{Counts: map[string]int{}, started: map[string]int{}}
 	access, err := schema.AccessOf(ctx, pool)
 	if err != nil || !access.Can("select", schema.Details) {
 		return c, err
 	}
 	var status string
-	var n, total int
+	var n, started, total int
 	err = pool.Read(ctx, pg.Statement{SQL: `
-select coalesce((select j.status from rebase.jobs j where j.id = d.id), ''), count(*)
+select coalesce((select j.status from rebase.jobs j where j.id = d.id), ''), count(*),
+  count(*) filter (where (select ` + access.Started("k") + ` from rebase.details k where k.id = d.id))
 from (` + nextChildrenSQL + `) d
 group by 1`, Args: []any{id, 0, stretch}, Rows: pg.Each(func() {
 		c.Counts[status] = n
+		if status == "pending" || status == "running" {
+			c.started[status] = started
+		}
 		total += n
-	}, &status, &n)})
+	}, &status, &n, &started)})
 	delete(c.Counts, "") // deleted jobs
 	c.Capped = total == stretch
 	return c, err
+}
+
+// Staying returns the children that the action on their parent does not cancel.
+func (c Children) Staying(how Action) Children {
+	if how != Cancel && how != Delete {
+		return c
+	}
+	staying := Children{Counts: map[string]int{}, Capped: c.Capped}
+	for status, n := range c.Counts {
+		staying.Counts[status] = n - c.started[status]
+	}
+	return staying
 }
 
 // Unfinished reports whether a child may be unfinished.

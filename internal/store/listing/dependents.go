@@ -7,8 +7,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A worker cancels a job if one of the jobs of its After is cancelled or deleted. Previews read the same edges, to name
-// these jobs.
+// A worker cancels a job if one of the jobs of its After, or the parent that has started it, is cancelled or deleted.
+// Previews read the same edges, to name these jobs.
 
 // dependentsSQL returns at most $2 pending jobs that still need the success of the jobs $1. It relies on
 // dependencies_awaited.
@@ -19,9 +19,17 @@ cross join lateral (select p.job from rebase.dependencies p where p.awaited = i.
 where (select j.status = 'pending' from rebase.jobs j where j.id = e.job)
 limit $2`
 
+// startedSQL returns at most $2 unfinished children that end with the jobs $1. It relies on details_open.
+const startedSQL = `
+select d.id
+from unnest($1::bigint[]) i (id)
+cross join lateral (select p.id from rebase.details p where p.parent = i.id and not p.ended and p.started offset 0) d
+where (select j.finished_at is null from rebase.jobs j where j.id = d.id)
+limit $2`
+
 // doomed returns the other jobs that a worker cancels, directly or indirectly, if the given jobs are cancelled or
-// deleted. The result is sorted. If capped, there may be more.
-func doomed(ctx context.Context, pool pg.Pool, ids []int64) (dependents []int64, capped bool, err error) {
+// deleted. sql is one of the two statements. The result is sorted. If capped, there may be more.
+func doomed(ctx context.Context, pool pg.Pool, sql string, ids []int64) (dependents []int64, capped bool, err error) {
 	seen := map[int64]bool{}
 	for _, id := range ids {
 		seen[id] = true
@@ -33,7 +41,7 @@ func doomed(ctx context.Context, pool pg.Pool, ids []int64) (dependents []int64,
 		}
 		n := min(len(open), stretch)
 		limit := len(seen) + stretch
-		found, err := readIDs(ctx, pool, dependentsSQL, open[:n], limit)
+		found, err := readIDs(ctx, pool, sql, open[:n], limit)
 		if err != nil {
 			return nil, false, err
 		}

@@ -26,13 +26,16 @@ const (
 
 // Effects are the consequences that the end of some jobs has for other jobs. The lists are sorted.
 type Effects struct {
-	Cancels []int64 // they need the success of one of the jobs, directly or indirectly
-	Capped  bool    // more jobs may be cancelled
+	Cancels  []int64 // they need the success of one of the jobs, directly or indirectly
+	Children []int64 // Workflow.Start has started them, and they end with one of the jobs
+	Capped   bool    // more jobs may be cancelled
 
 	// Jobs that then wait for no other job. A job can be in several lists.
 	Next       []int64 // they get the turn in their sequences
 	Dependents []int64 // they wait with After
 	Parents    []int64
+
+	Awaiting []int64 // they wait for one of the jobs in Child.Await or Job.Select, and continue
 
 	Subscribers []Subscriber
 
@@ -58,18 +61,20 @@ func EffectsOf(ctx context.Context, pool pg.Pool, how Action, ids []int64) (e Ef
 	if err != nil {
 		return e, err
 	}
-	if how != Mark && access.Can("select", schema.Dependencies) {
-		e.Cancels, e.Capped, err = doomed(ctx, pool, ids)
-		if err != nil {
+	if how != Mark {
+		if err := e.readCancelled(ctx, pool, access, ids); err != nil {
 			return e, err
 		}
 	}
-	over := slices.Concat(ids, e.Cancels)
+	over := slices.Concat(ids, e.Children, e.Cancels)
 	if len(over) > maxForeseen {
 		return e, errTooMany
 	}
 	round := []pg.Statement{{SQL: releasedSQL(access), Args: []any{over}, Rows: pg.Scan(&e.Next, &e.Dependents, &e.Parents)}}
-	cancelled := e.Cancels
+	if access.Migrated(schema.ForChildren) && access.Can("select", schema.Details) && CanReadWaits(access) {
+		round = append(round, pg.Statement{SQL: awaitingSQL(access), Args: []any{over}, Rows: pg.Scan(&e.Awaiting)})
+	}
+	cancelled := slices.Concat(e.Children, e.Cancels)
 	if how == Cancel {
 		cancelled = over
 	}
@@ -86,6 +91,35 @@ func EffectsOf(ctx context.Context, pool pg.Pool, how Action, ids []int64) (e Ef
 	}
 	err = pool.Read(ctx, round...)
 	return e, err
+}
+
+// readCancelled reads the jobs that are cancelled together with the given ones.
+func (e *Effects) readCancelled(ctx context.Context, pool pg.Pool, access schema.Access, ids []int64) (err error) {
+	if access.Migrated(schema.ForChildren) && access.Can("select", schema.Details) {
+		e.Children, e.Capped, err = doomed(ctx, pool, startedSQL, ids)
+	}
+	if err != nil || !access.Can("select", schema.Dependencies) {
+		return err
+	}
+	var capped bool
+	e.Cancels, capped, err = doomed(ctx, pool, dependentsSQL, slices.Concat(ids, e.Children))
+	e.Capped = e.Capped || capped
+	return err
+}
+
+// awaitingSQL returns the other jobs whose waits one of the jobs $1 ends. It relies on the primary keys.
+func awaitingSQL(a schema.Access) string {
+	return `
+with ending as materialized (
+  select unnest((select $1::bigint[])) as id
+)
+select array_agg(distinct d.parent order by d.parent)
+from ending i
+cross join lateral (select p.parent from rebase.details p where p.id = i.id and p.started limit 1) d
+cross join lateral (select p.awaits, p.due from rebase.conditions p where p.id = d.parent limit 1) c
+cross join lateral ` + a.LatestWait("d.parent", "c.awaits") + ` w
+where i.id = any(w.children) and d.parent not in (select id from ending)
+and (select j.status = 'pending' and j.run_at = c.due from rebase.jobs j where j.id = d.parent)`
 }
 
 // newerSQL searches the unfinished jobs by jobs_key, and the last $2 finished ones by jobs_finished_at. A dead letter

@@ -18,10 +18,11 @@ import (
 type Summary struct {
 	Kinds     map[string]int // the number of jobs, by Wait.Kind
 	Signals   []Awaited      // those with unreceived signals first, and then the largest
+	Children  []AwaitedChild // the largest first
 	Sequences []Sequence     // the longest first
 	Capped    bool           // there are more jobs than were counted
-	// Omitted counts the signals and the sequences that were found and are not listed.
-	Omitted struct{ Signals, Sequences int }
+	// Omitted counts the signals, the children and the sequences that were found and are not listed.
+	Omitted struct{ Signals, Children, Sequences int }
 }
 
 // An Awaited counts the jobs of a task that await a signal, and have the same Wait.Unreceived.
@@ -29,6 +30,13 @@ type Awaited struct {
 	Task, Signal, Unreceived string
 	Jobs                     int
 	Capped                   bool // the task has more jobs than were counted
+}
+
+// An AwaitedChild counts the jobs of a task that await a child with the task Child, in Child.Await or Job.Select.
+type AwaitedChild struct {
+	Task, Child string
+	Jobs        int
+	Capped      bool // the task has more jobs than were counted
 }
 
 // A Sequence is a sequence in which jobs wait for their turn.
@@ -64,10 +72,13 @@ func samplePathSQL(condition, order string) string {
   limit $2)`
 }
 
-// summarySQL counts the waiting jobs of the tasks $1. The last part of the sample relies on jobs_reaped.
+// summarySQL counts the waiting jobs of the tasks $1, by the names of their signals or their sequence, and by the tasks of
+// their first awaited children. The last part of the sample relies on jobs_reaped.
 func summarySQL(a schema.Access) string {
 	return `
-select t.task, w.kind, coalesce(case w.kind when '` + ForSignal + `' then w.name when '` + ForTurn + `' then w.sequence end, ''),
+select t.task, w.kind, case w.kind when '` + ForSignal + `' then coalesce(w.signals, array[w.name]) when '` + ForTurn + `' then array[coalesce(w.sequence, '')] end,
+  case when cardinality(w.children) > 0 then array(
+    select distinct (select p.task from rebase.jobs p where p.id = c.id) from unnest(w.children[:10]) c (id) order by 1) end,
   ` + oldestUnreceivedSQL(a) + `, count(*)::int, bool_or(j.n = $2)
 from unnest($1::text[]) t (task)
 cross join lateral (` + samplePartSQL(`p.run_at >= `+schema.Parked) + `
@@ -75,7 +86,7 @@ cross join lateral (` + samplePartSQL(`p.run_at >= `+schema.Parked) + `
   union all` + samplePathSQL(`p.crashes <> 0 and p.lane = '' and p.run_at > now()`, `p.run_at desc, p.id desc`) + `
 ) j
 cross join lateral ` + waitSQL(a) + ` w
-group by 1, 2, 3, 4`
+group by 1, 2, 3, 4, 5`
 }
 
 // sequencesSQL returns the first job of each of the sequences $1, and counts at most $2 jobs behind it. It relies on
@@ -107,6 +118,9 @@ func Summarize(ctx context.Context, pool pg.Pool, tasks []string) (*Summary, err
 	sequences := map[string]int{}
 	var row Awaited
 	var kind string
+	var names []string
+	var childTasks []*string // nil for a deleted child
+	signals, children := map[Awaited]int{}, map[AwaitedChild]int{}
 	var capped bool
 	cappedTasks := map[string]bool{}
 	count := pg.Each(func() {
@@ -114,22 +128,32 @@ func Summarize(ctx context.Context, pool pg.Pool, tasks []string) (*Summary, err
 		if capped {
 			cappedTasks[row.Task] = true
 		}
-		switch kind {
-		case ForSignal:
-			s.Signals = append(s.Signals, row)
-		case ForTurn:
-			sequences[row.Signal] += row.Jobs
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+			if kind == ForTurn {
+				sequences[name] += row.Jobs
+			} else {
+				signals[Awaited{Task: row.Task, Signal: name, Unreceived: row.Unreceived}] += row.Jobs
+			}
 		}
-	}, &row.Task, &kind, &row.Signal, &row.Unreceived, &row.Jobs, &capped)
+		for _, child := range childTasks {
+			if child != nil {
+				children[AwaitedChild{Task: row.Task, Child: *child}] += row.Jobs
+			}
+		}
+	}, &row.Task, &kind, &names, &childTasks, &row.Unreceived, &row.Jobs, &capped)
 	share := max(sampled/len(tasks), sampledOfTask)
 	if err := pool.Read(ctx, pg.Statement{SQL: summarySQL(access), Args: []any{tasks, share}, Rows: count}); err != nil {
 		return nil, err
 	}
 	s.Capped = len(cappedTasks) > 0
-	for i, signal := range s.Signals {
-		s.Signals[i].Capped = cappedTasks[signal.Task]
+	for g, jobs := range signals {
+		s.Signals = append(s.Signals, Awaited{g.Task, g.Signal, g.Unreceived, jobs, cappedTasks[g.Task]})
+	}
+	for g, jobs := range children {
+		s.Children = append(s.Children, AwaitedChild{g.Task, g.Child, jobs, cappedTasks[g.Task]})
 	}
 	s.sortSignals()
+	s.sortChildren()
 	if err := s.readSequences(ctx, pool, sequences); err != nil {
 		return nil, err
 	}
@@ -143,6 +167,14 @@ func (s *Summary) sortSignals() {
 	})
 	s.Omitted.Signals = max(len(s.Signals)-shownSignals, 0)
 	s.Signals = s.Signals[:min(len(s.Signals), shownSignals)]
+}
+
+func (s *Summary) sortChildren() {
+	slices.SortFunc(s.Children, func(x, y AwaitedChild) int {
+		return cmp.Or(cmp.Compare(y.Jobs, x.Jobs), cmp.Compare(x.Task, y.Task), cmp.Compare(x.Child, y.Child))
+	})
+	s.Omitted.Children = max(len(s.Children)-shownSignals, 0)
+	s.Children = s.Children[:min(len(s.Children), shownSignals)]
 }
 
 // readSequences reads the sequences that have the most jobs in the sample.

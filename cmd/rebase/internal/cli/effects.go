@@ -107,7 +107,7 @@ func (a *app) noteJob(ctx context.Context, d *database.DB, c *change, j *rebase.
 			return
 		}
 	}
-	if children, err := listing.CountChildren(ctx, d.Pool, j.ID); err == nil && children.Unfinished() {
+	if children, err := listing.CountChildren(ctx, d.Pool, j.ID); err == nil && children.Staying(c.Ends).Unfinished() {
 		a.noteParents(c, j.ID)
 	}
 }

@@ -26,11 +26,7 @@ func (w Waits) Begun() []int64 {
 
 // waitOf returns the wait that the handler of an explained job has begun.
 func waitOf(x *rebase.Explanation) Waits {
-	if x.Awaits == nil {
-		return nil
-	}
-	kinds := map[rebase.StepKind]string{rebase.KindAwait: listing.ForSignal, rebase.KindSleep: listing.ForSleep, rebase.KindChildren: listing.ForChildren}
-	return Waits{x.Job.ID: {Kind: kinds[x.Awaits.Kind], Name: &x.Awaits.Name}}
+	return Waits{x.Job.ID: format.WaitOf(x)}
 }
 
 // when returns the most important time of a job, or what it waits for.
@@ -61,6 +57,10 @@ func (p *Printer) PrintWaiting(w *selection.Waiting, now time.Time) error {
 	for _, s := range w.Signals {
 		signals.add(Label(s.Signal), Label(s.Task), format.AtLeast(s.Jobs, s.Capped), cell{Label(s.Unreceived), yellow})
 	}
+	children := p.table("CHILD'S TASK", "TASK", ">JOBS")
+	for _, c := range w.Children {
+		children.add(Label(c.Child), Label(c.Task), format.AtLeast(c.Jobs, c.Capped))
+	}
 	sequences := p.table("SEQUENCE", ">WAITING", ">FIRST JOB", "TASK", "STATUS", "WHEN", "LAST ERROR")
 	for _, s := range w.Longest {
 		j := s.First
@@ -68,6 +68,7 @@ func (p *Printer) PrintWaiting(w *selection.Waiting, now time.Time) error {
 	}
 	kinds.Flush()
 	p.printFirst(signals, w.Omitted.Signals)
+	p.printFirst(children, w.Omitted.Children)
 	p.printFirst(sequences, w.Omitted.Sequences)
 	return nil
 }
@@ -87,6 +88,7 @@ type waitingRecord struct {
 	WaitsFor  map[string]int   `json:"waits_for"`
 	Capped    bool             `json:"capped"`
 	Signals   []awaitedRecord  `json:"signals"`
+	Children  []childRecord    `json:"children,omitempty"`
 	Sequences []sequenceRecord `json:"sequences"`
 }
 
@@ -95,6 +97,12 @@ type awaitedRecord struct {
 	Task       string  `json:"task"`
 	Jobs       int     `json:"jobs"`
 	Unreceived *string `json:"unreceived"`
+}
+
+type childRecord struct {
+	Child string `json:"child_task"`
+	Task  string `json:"task"`
+	Jobs  int    `json:"jobs"`
 }
 
 type sequenceRecord struct {
@@ -110,6 +118,9 @@ func waitingOf(w *selection.Waiting) waitingRecord {
 	}
 	for _, s := range w.Signals {
 		r.Signals = append(r.Signals, awaitedRecord{s.Signal, s.Task, s.Jobs, OrNull(s.Unreceived)})
+	}
+	for _, c := range w.Children {
+		r.Children = append(r.Children, childRecord{c.Child, c.Task, c.Jobs})
 	}
 	for _, s := range w.Longest {
 		r.Sequences = append(r.Sequences, sequenceRecord{s.Name, s.Behind, recordOf(s.First, w.Waits)})

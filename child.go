@@ -1,0 +1,207 @@
+package rebase
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/details"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
+)
+
+// A child of a workflow is two steps of its parent: a StepTx enqueues it, and a Try with one try stores its outcome.
+// Between them, the parent waits. So children need no rules of their own for deploys, outages and retries.
+// schema/children.sql wakes the parent, and cancels its children.
+
+// A Child is a job that [Workflow.Start] has started. It is also a [Case] of [Job.Select]. It is valid only in the run
+// that has called Start, so do not store it in a step.
+type Child[R any] struct {
+	ID    int64 // of the child's job
+	start *childStart[R]
+}
+
+// A childStart is what one run knows about a child.
+type childStart[R any] struct {
+	id      int64
+	step    string // that stores the outcome
+	parent  *dispatch.Attempt
+	outcome atomic.Pointer[childOutcome[R]] // nil until Await has returned it
+}
+
+type childOutcome[R any] struct {
+	result R
+	failed *StepError
+}
+
+// The name of the step that stores a child's outcome begins with resultStep, and can have 255 bytes.
+const (
+	resultStep   = "result of "
+	maxChildName = 255 - len(resultStep)
+)
+
+// Start enqueues a child of the job, and does not wait for it. It is a [StepTx] with the name, so later runs get the
+// same child. The name has 1 to 245 bytes.
+//
+// If the job is cancelled or deleted, the child is cancelled. If the job fails or succeeds, the child continues.
+//
+// The options cannot have Parent, Sequence, After, Replace or Debounce. Start returns a Permanent *PayloadError for an
+// invalid name, payload or option, and a *KeyTakenError if another job has the IdempotencyKey. The other errors are
+// those of StepTx.
+func (f Workflow[T, R]) Start(ctx context.Context, job *Job, name string, input T, opts *EnqueueOptions) (Child[R], error) {
+	if err := job.checkChildren("Start"); err != nil {
+		return Child[R]{}, err
+	}
+	if reason := payload.CheckText(name, maxChildName); reason != "" {
+		return Child[R]{}, Permanent(invalidStep(job.Task, details.Key{Name: name}, "name", reason))
+	}
+	id, err := StepTx(ctx, job, name, func(ctx context.Context, tx pgx.Tx) (int64, error) {
+		return job.startChild(ctx, tx, name, f.Task().Item(input, opts))
+	})
+	if err != nil {
+		return Child[R]{}, err
+	}
+	return Child[R]{ID: id, start: &childStart[R]{id: id, step: resultStep + name, parent: job.attempt}}, nil
+}
+
+// checkChildren returns an error if the job cannot have children or a Select here.
+func (j *Job) checkChildren(method string) error {
+	if j.journal() == nil {
+		return notRunning(method)
+	}
+	if !j.run.schema.Features().Children {
+		return j.run.w.q.lacks(schema.ForChildren)
+	}
+	return nil
+}
+
+// startChild enqueues the item in the transaction of the step with the name.
+func (j *Job) startChild(ctx context.Context, tx pgx.Tx, name string, item Item) (int64, error) {
+	refuse := func(field, reason string) error {
+		return Permanent(invalidStep(item.Task, details.Key{Name: name}, field, reason))
+	}
+	opts := *cmp.Or(item.Options, new(EnqueueOptions))
+	if field := opts.unfitForChild(); field != "" {
+		return 0, refuse(field, "a child of Start cannot have this option")
+	}
+	opts.Parent = j.attempt.ID
+	opts.Meta = merged(bridge.ChildMeta(ctx), opts.Meta)
+	q := j.run.w.q
+	child, err := q.EnqueueTx(ctx, tx, item.Task, item.Payload, &opts)
+	invalid, _ := errors.AsType[*PayloadError](err)
+	switch {
+	case invalid != nil && invalid.Field == "parent": // the job itself has ended
+		return 0, ErrLeaseLost
+	case invalid != nil:
+		return 0, refuse(invalid.Field, invalid.Reason)
+	case err != nil:
+		return 0, err
+	case child.Duplicate:
+		return 0, takenByOther{name, &KeyTakenError{ID: child.ID}}
+	}
+	_, err = q.pool.Join(tx).Exec(ctx, details.StartedSQL, child.ID)
+	return child.ID, err
+}
+
+// unfitForChild returns the field of an option that a child of Start cannot have, or "".
+func (o *EnqueueOptions) unfitForChild() (field string) {
+	switch {
+	case o.Parent != 0:
+		return "parent"
+	case o.Replace:
+		return "replace"
+	case o.Debounce != 0:
+		return "debounce"
+	}
+	return "" // each enqueue with a Parent refuses Sequence and After
+}
+
+// takenByOther is a *KeyTakenError with the text for Start. It is not Permanent, because the key can become free.
+type takenByOther struct {
+	step string
+	err  *KeyTakenError
+}
+
+func (e takenByOther) Unwrap() error { return e.err }
+func (e takenByOther) Error() string {
+	return fmt.Sprintf("rebase: step %q: the child's idempotency key is taken by job %d", e.step, e.err.ID)
+}
+
+// Await returns the child's result when the child has ended. Until then, it returns a [Snooze] error, which the handler
+// must return, as with [Signal.Await]. Other children run in the meantime, so await them one after the other.
+//
+// failed is set if the child is a dead letter, was cancelled or deleted, or has no result of the type R. The outcome is
+// stored like that of a [Try], in the step "result of NAME". If the handler returns failed before it begins anything
+// else, a retry of the job reads the child again. The other errors are those of Signal.Await.
+func (c Child[R]) Await(ctx context.Context, job *Job) (v R, failed *StepError, err error) {
+	if err := job.checkChildren("Await"); err != nil {
+		return v, nil, err
+	}
+	if reason := c.foreignTo(job); reason != "" {
+		return v, nil, Permanent(&PayloadError{Task: payload.Storable(job.Task, 100), Field: "child", Reason: reason, call: "Await"})
+	}
+	if o := c.start.outcome.Load(); o != nil {
+		return o.result, o.failed, nil
+	}
+	var end details.End
+	call := plainCall(job, c.start.step, func(context.Context) (R, error) { return resultOf[R](c.start.id, end) })
+	if err := call.journal.CheckWait(ctx, details.Key{Wait: true, Name: call.key.Name}); err != nil {
+		return v, nil, err
+	}
+	call.prepare = func(ctx context.Context) (err error) {
+		end, err = call.journal.AwaitChild(ctx, call.key, c.start.id)
+		return err
+	}
+	v, failed, err = call.try(ctx, &TryOptions{MaxAttempts: 1})
+	if err == nil {
+		c.start.outcome.Store(&childOutcome[R]{v, failed})
+	}
+	return v, failed, err
+}
+
+// foreignTo returns the reason why the job cannot wait for the child, or "".
+func (c Child[R]) foreignTo(job *Job) (reason string) {
+	if c.start == nil || c.start.parent != job.attempt {
+		return fmt.Sprintf("the child with the id %d is not a result of Start in this run", c.ID)
+	}
+	return ""
+}
+
+// resultOf returns the result of a child that has ended. Its error is Permanent, so it is never taken for an outage.
+func resultOf[R any](id int64, end details.End) (v R, err error) {
+	var reason string
+	switch Status(end.Status) {
+	case StatusSucceeded:
+		v, reason = decodeResult[R](id, end.Result)
+	case StatusFailed:
+		reason = fmt.Sprintf("job %d failed for good", id) + because(end.Error)
+	case StatusCancelled:
+		reason = fmt.Sprintf("job %d was cancelled", id) + because(end.Error)
+	default:
+		reason = fmt.Sprintf("job %d was deleted", id)
+	}
+	if reason != "" {
+		return v, Permanent(errors.New(reason))
+	}
+	return v, nil
+}
+
+// Call starts a child, and returns its result. It is [Workflow.Start] followed by [Child.Await], and returns the child's
+// failure as a *StepError. Return each error of Call, because it can also mean that the job must wait.
+func (f Workflow[T, R]) Call(ctx context.Context, job *Job, name string, input T, opts *EnqueueOptions) (v R, err error) {
+	child, err := f.Start(ctx, job, name, input, opts)
+	if err != nil {
+		return v, err
+	}
+	v, failed, err := child.Await(ctx, job)
+	if failed != nil {
+		return v, failed
+	}
+	return v, err
+}

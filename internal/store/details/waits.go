@@ -1,0 +1,96 @@
+package details
+
+import (
+	"context"
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/history"
+	"github.com/rebasejobs/rebase/internal/pg"
+)
+
+// The statements of a handler's waits: for a signal, a time or all children (schema/steps.sql), and for one child or the
+// first of several events (schema/children.sql).
+
+// A Wait describes what ends a wait.
+type Wait struct {
+	Timeout time.Duration
+	Sleeps  bool
+	Events  []Event // nil if the signal with the wait's name ends it
+}
+
+// An Event is a signal, or the end of a child.
+type Event struct {
+	Signal string
+	Child  int64
+}
+
+const (
+	awaitSQL = `
+select outcome, remaining
+from rebase.await($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8, $5::pg_catalog.interval, $6::pg_catalog.bool)`
+
+	awaitFirstSQL = `
+select outcome, remaining
+from rebase.await_first($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8, $5::pg_catalog.interval,
+  $6::pg_catalog.text[], $7::pg_catalog.int8[])`
+)
+
+// Await begins or continues a wait. The outcome is [v] after a signal or an event, and [] after the timeout. It is nil
+// if the job must wait.
+func (s *Steps) Await(ctx context.Context, k Key, w Wait) (outcome []byte, remaining time.Duration, err error) {
+	var us *int64
+	st := pg.Statement{SQL: awaitSQL, Args: []any{s.Job, s.Token, k.Name, k.N, pg.Interval(w.Timeout)}, Rows: pg.Scan(&outcome, &us)}
+	if w.Events == nil {
+		st.Args = append(st.Args, w.Sleeps)
+	} else {
+		signals, children := split(w.Events)
+		st.SQL = awaitFirstSQL
+		st.Args = append(st.Args, signals, children)
+	}
+	if s.Renews.Load() {
+		st.SQL += ` where case when outcome is null then true else ` + renewSQL + ` end`
+	}
+	err = s.run(ctx, st)
+	return outcome, pg.Microseconds(us), err
+}
+
+func split(events []Event) (signals []string, children []int64) {
+	for _, e := range events {
+		if e.Child != 0 {
+			children = append(children, e.Child)
+		} else {
+			signals = append(signals, e.Signal)
+		}
+	}
+	return signals, children
+}
+
+const reopenWaitSQL = `select rebase.reopen_wait($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8)`
+
+// Reopen removes the outcome of a wait.
+func (s *Steps) Reopen(ctx context.Context, k Key) error {
+	return s.run(ctx, pg.Statement{SQL: reopenWaitSQL, Args: []any{s.Job, s.Token, k.Name, k.N}})
+}
+
+// StartedSQL makes the new child $1 end with its parent. It runs under the application's settings, and relies on the
+// primary key.
+const StartedSQL = `update rebase.details set started = true where id operator(pg_catalog.=) $1::pg_catalog.int8 and ` + pg.Replan
+
+// An End is the state of a child.
+type End struct {
+	Status history.Status // "" if the child was deleted
+	Error  string
+	Result []byte // nil if there is none
+}
+
+const awaitChildSQL = `
+select status, error, result
+from rebase.await_child($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8)`
+
+// AwaitChild reports whether a child has ended. If it has not, the job has an open wait with the name.
+func (s *Steps) AwaitChild(ctx context.Context, name string, child int64) (e End, ended bool, err error) {
+	var status string
+	err = s.run(ctx, pg.Statement{SQL: awaitChildSQL, Args: []any{s.Job, s.Token, name, child}, Rows: pg.Scan(&status, &e.Error, &e.Result)})
+	e.Status = history.Status(status)
+	return e, e.Status != history.StatusPending && e.Status != history.StatusRunning, err
+}
