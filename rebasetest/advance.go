@@ -108,6 +108,13 @@ update rebase.steps e
 set at = e.at - $1::interval, deadline = e.deadline - $1::interval
 where e.job = any($2::bigint[])`
 
+// childrenSQL moves the ends of the children of Start, because Select compares them with its deadline and its signals.
+// With to_jsonb, it also runs on a schema without that column.
+const childrenSQL = `
+update rebase.jobs j
+set finished_at = j.finished_at - $1::interval
+where j.finished_at is not null and j.id in (select d.id from rebase.details d where d.parent = any($2::bigint[]) and to_jsonb(d) -> 'started' = 'true')`
+
 // itemsSQL moves the start of the job that SendOrStart makes if its signal is left over.
 const itemsSQL = `
 update rebase.steps e
@@ -134,8 +141,7 @@ func advance(ctx context.Context, tx pg.Tx, d string) error {
 	if err := exec(ctx, tx, all(keysSQL)); err != nil { // an enqueue also locks its key before its job
 		return err
 	}
-	err := eachTask(ctx, tx, `select distinct task from rebase.replacements`, func(task string) error { return applyReplacements(ctx, tx, task) })
-	if err != nil {
+	if err := applyAllReplacements(ctx, tx); err != nil {
 		return err
 	}
 	ids, err := column[int64](ctx, tx, `select id from rebase.jobs where status in ('pending', 'failed') order by id for no key update`)
@@ -152,6 +158,7 @@ func advance(ctx context.Context, tx pg.Tx, d string) error {
 		all(itemsSQL),
 		locked(historySQL),
 		locked(stepsSQL),
+		locked(childrenSQL),
 		locked(`update rebase.conditions set `+sooner(`due`)+` where id = any($2::bigint[]) and awaits is null and due is not null`),
 		// the trigger of schema/moves.sql would move a try a second time
 		pg.Statement{SQL: `set local rebase.releasing = 'true'`},
@@ -163,6 +170,10 @@ func advance(ctx context.Context, tx pg.Tx, d string) error {
 	return eachTask(ctx, tx, `select task from rebase.jobs where finished_at is null union select task from rebase.buckets
 		union select task from rebase.lane_buckets union select task from rebase.limits`,
 		func(task string) error { return exec(ctx, tx, bridge.LimitsChanged(task)) })
+}
+
+func applyAllReplacements(ctx context.Context, tx pg.Tx) error {
+	return eachTask(ctx, tx, `select distinct task from rebase.replacements`, func(task string) error { return applyReplacements(ctx, tx, task) })
 }
 
 // eachTask calls f for the tasks that the query returns.

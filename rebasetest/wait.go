@@ -27,7 +27,7 @@ with next as (
 update rebase.jobs set run_at = statement_timestamp() where id in (select job from skipped)
 returning id`
 
-// SkipWait skips the time for which the job waits in a Sleep, in an Await, or for the next try of a Try. The job is
+// SkipWait skips the time for which the job waits in a Sleep, an Await or a Select, or for the next try of a Try. The job is
 // then due, and [WorkOne] continues it: the Sleep returns, the Await times out unless its signal has been sent, or the
 // try runs. If the job is in no such wait, SkipWait fails the test.
 func SkipWait(t TB, tx pgx.Tx, job *rebase.Job) {

@@ -1,0 +1,172 @@
+package rebasetest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/pg"
+)
+
+// These functions run a whole family in the test's transaction, one attempt after the other, as WorkOne does.
+
+const (
+	maxRuns = 5000 // of one call; a parent with 500 children needs about 1,000
+	// endless is the time from which a wait counts as one without a timeout. Its deadline is ten years after its start.
+	endless = pg.MaxDelay / 2
+)
+
+// WorkAll runs the due jobs of all the worker's tasks in the transaction, including those that the handlers enqueue,
+// until each job has ended or waits. It lets no time pass, so a test can then send a signal, and call [Finish]. It fails
+// the test after 5,000 runs.
+func WorkAll(t TB, tx pgx.Tx, w *rebase.Worker) {
+	t.Helper()
+	f := newFleet(t, tx, w)
+	for f.workOne() {
+		if f.runs == maxRuns {
+			t.Fatalf("rebasetest: jobs are still due after %d runs:%s", maxRuns, f.unfinished())
+		}
+	}
+}
+
+// Finish is [WorkAll] until the job with the id has ended, and returns that job, even if it has failed. Whenever all
+// jobs wait, Finish calls [Advance] until the next one is due. So a wait for a signal that was not sent times out.
+//
+// If only waits without a timeout are left, or after 5,000 runs, Finish fails the test, and lists what the jobs wait for.
+func Finish[T any](t TB, tx pgx.Tx, w *rebase.Worker, task rebase.Task[T], id int64) *rebase.Job {
+	t.Helper()
+	f := newFleet(t, tx, w)
+	for range 2 * maxRuns { // each Advance makes a job due
+		job := f.job(string(task), id)
+		if job.FinishedAt != nil {
+			return job
+		}
+		if f.runs == maxRuns {
+			break
+		}
+		if f.workOne() {
+			continue
+		}
+		i := slices.IndexFunc(f.next, func(n nextJob) bool { return n.In > 0 && n.In < endless })
+		if i < 0 {
+			t.Fatalf("rebasetest: job %d cannot end, because no job of the worker's tasks will become due:%s", id, f.unfinished())
+		}
+		Advance(t, inQueue{tx, f.pool}, f.next[i].In)
+	}
+	t.Fatalf("rebasetest: job %d has not ended after %d runs:%s", id, f.runs, f.unfinished())
+	return nil
+}
+
+// A fleet runs the jobs of a worker's tasks.
+type fleet struct {
+	t    TB
+	w    *rebase.Worker
+	pool pg.Pool
+	tx   pg.Tx
+
+	runs  int
+	tasks []string
+	next  []nextJob // as of the latest call of workOne
+}
+
+// A nextJob is the first pending job of a task.
+type nextJob struct {
+	Task string
+	In   time.Duration // until it is due
+}
+
+func newFleet(t TB, tx pgx.Tx, w *rebase.Worker) *fleet {
+	t.Helper()
+	if w == nil {
+		t.Fatalf("rebasetest: nil worker")
+	}
+	pool, _ := bridge.Queue(bridge.QueueOf(w))
+	f := &fleet{t: t, w: w, pool: pool, tx: pool.Join(tx)}
+	if err := reader(f.tx)(t.Context(), pg.Statement{SQL: probeSQL}); err != nil {
+		t.Fatalf("rebasetest: read the jobs: %v%s", err, whichQueue(t, tx, pool.Schema))
+	}
+	return f
+}
+
+// nextSQL leaves out paused tasks, and the jobs that a schedule has made in advance, which Advance does not move.
+const nextSQL = `
+select j.task, min(j.run_at) - statement_timestamp()
+from rebase.jobs j
+where j.task = any($1) and j.status = 'pending' and j.run_at < statement_timestamp() + interval '20 years'
+and (j.run_at <= statement_timestamp() or j.slot is null or j.runs > 0)
+and not exists (select from rebase.paused p where p.task = j.task)
+group by j.task
+order by 2, 1`
+
+// workOne runs the job that has been due longest. It reports false if none is due.
+func (f *fleet) workOne() bool {
+	f.t.Helper()
+	if err := f.readNext(f.t.Context()); err != nil {
+		f.t.Fatalf("rebasetest: find the next job: %v", err)
+	}
+	for _, next := range f.next {
+		if next.In <= 0 && work(f.t, f.tx, f.w, next.Task, 0) != nil {
+			f.runs++
+			return true
+		}
+	}
+	return false
+}
+
+// readNext first makes the jobs due whose signals have been sent, or whose keys were enqueued again.
+func (f *fleet) readNext(ctx context.Context) error {
+	run := bridge.NewRun(ctx, f.w, true)
+	defer run.Close()
+	f.tasks = run.Recorder.Tasks
+	if err := run.Use(ctx, f.tx.Raw); err != nil {
+		return err
+	}
+	if err := execAll(ctx, f.tx, run.Releaser.InTx()...); err != nil {
+		return err
+	}
+	if err := applyAllReplacements(ctx, f.tx); err != nil {
+		return err
+	}
+	rows, _ := f.tx.Query(ctx, nextSQL, f.tasks) // CollectRows returns the error
+	var err error
+	f.next, err = pgx.CollectRows(rows, pgx.RowToStructByPos[nextJob])
+	return err
+}
+
+func (f *fleet) job(task string, id int64) *rebase.Job {
+	f.t.Helper()
+	jobs, err := readJobs(f.t.Context(), f.tx, `j.id = $1 and j.task = $2`, id, task)
+	if err != nil {
+		f.t.Fatalf("rebasetest: read job %d: %v", id, err)
+	}
+	if len(jobs) == 0 {
+		f.t.Fatalf("rebasetest: this transaction sees no job %d of task %q; %s", id, task, others(f.t, f.tx, ""))
+	}
+	return jobs[0]
+}
+
+// unfinished lists the jobs that have not ended, by their tasks.
+func (f *fleet) unfinished() (text string) {
+	f.t.Helper()
+	tasks, err := column[string](f.t.Context(), f.tx, `select task from rebase.jobs where finished_at is null group by task order by min(id)`)
+	if err != nil {
+		f.t.Fatalf("rebasetest: list the unfinished jobs: %v", err)
+	}
+	for _, task := range tasks {
+		text += fmt.Sprintf("\ntask %q", task)
+		switch {
+		case !slices.Contains(f.tasks, task):
+			text += ", for which the worker has no handler"
+		case paused(f.t, f.tx, task):
+			text += ", which is paused"
+		}
+		open := slices.DeleteFunc(jobs(f.t, f.tx, task), func(j *rebase.Job) bool { return j.FinishedAt != nil })
+		text += ":" + list(f.t, f.tx, open)
+	}
+	return text
+}
