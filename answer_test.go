@@ -40,7 +40,7 @@ type cause struct {
 	handler func(context.Context, *ending, *rebase.Job) error
 	then    func(*ending) // runs alongside the handler; may be nil
 	last    bool          // no attempt is left
-	delayed bool          // the next run is about an hour later
+	hours   int           // until the next run; the nth backoff is n hours
 }
 
 func returns(err error) func(context.Context, *ending, *rebase.Job) error {
@@ -56,6 +56,14 @@ func untilDone(ctx context.Context, e *ending, _ *rebase.Job) error {
 func (e *ending) shutDown() {
 	harness.Await(e.T, e.waits)
 	require.NoError(e.T, e.StopNow(e.worker, e.running))
+}
+
+func (e *ending) crash() {
+	harness.Await(e.T, e.waits)
+	harness.Kill(e.proxy)
+	e.Expire()
+	e.Reap()
+	e.proxy.Refuse(false)
 }
 
 func stepOf(ctx context.Context, job *rebase.Job, f func(context.Context) error) error {
@@ -89,14 +97,9 @@ var causes = map[string]cause{
 		harness.Await(e.T, e.waits)
 		require.NoError(e.T, e.Q.Restart(e.T.Context(), e.id, 0))
 	}},
-	"crash": {handler: untilDone, then: func(e *ending) {
-		harness.Await(e.T, e.waits)
-		harness.Kill(e.proxy)
-		e.Expire()
-		e.Reap()
-		e.proxy.Refuse(false)
-	}},
-	"broken": {before: `update rebase.jobs set slot = now(), slot_zone = 'Nowhere/Town'`, handler: returns(nil)},
+	"crash":       {handler: untilDone, then: (*ending).crash},
+	"crash-again": {before: `update rebase.jobs set crashes = 1`, handler: untilDone, then: (*ending).crash},
+	"broken":      {before: `update rebase.jobs set slot = now(), slot_zone = 'Nowhere/Town'`, handler: returns(nil)},
 	"unstored": {
 		before: `create sequence writes;
 			create function full_disk() returns trigger language plpgsql as $$
@@ -110,16 +113,16 @@ var causes = map[string]cause{
 			e.Until(func() bool { return harness.Ask[bool](e.Rig, `select last_value > 1 from writes`) }, "the write is repeated")
 			harness.TimeOut(e.worker)
 		},
-		delayed: true,
+		hours: 1,
 	},
-	"timeout": {handler: untilDone, delayed: true, then: func(e *ending) {
+	"timeout": {handler: untilDone, hours: 1, then: func(e *ending) {
 		harness.Await(e.T, e.waits)
 		harness.TimeOut(e.worker)
 	}},
-	"panic": {delayed: true, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
+	"panic": {hours: 1, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
 		panic(job.Sleep(ctx, "nap", time.Minute))
 	}},
-	"step-panic": {delayed: true, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
+	"step-panic": {hours: 1, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
 		var parallel sync.WaitGroup
 		parallel.Go(func() { _ = stepOf(ctx, job, func(context.Context) error { panic("boom") }) })
 		parallel.Wait()
@@ -132,38 +135,38 @@ var causes = map[string]cause{
 		_ = interruptedStep(ctx, e, job)
 		return nil
 	}},
-	"hidden": {before: `update rebase.jobs set setbacks = 1`, delayed: true, handler: func(ctx context.Context, e *ending, job *rebase.Job) error {
+	"hidden": {before: `update rebase.jobs set setbacks = 1`, hours: 2, handler: func(ctx context.Context, e *ending, job *rebase.Job) error {
 		_ = undoneStep(ctx, e, job)
 		return rebase.Permanent(harness.ErrBoom)
 	}},
-	"undone": {handler: undoneStep, delayed: true},
-	"stuck":  {before: `update rebase.jobs set setbacks = 1`, handler: undoneStep, delayed: true},
-	"beside-wait": {delayed: true, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
+	"undone": {handler: undoneStep, hours: 1},
+	"stuck":  {before: `update rebase.jobs set setbacks = 1`, handler: undoneStep, hours: 1},
+	"beside-wait": {hours: 1, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
 		return errors.Join(stepOf(ctx, job, func(context.Context) error { return harness.ErrBoom }), job.Sleep(ctx, "nap", time.Minute))
 	}},
-	"wait": {delayed: true, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
+	"wait": {hours: 1, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
 		_ = job.Sleep(ctx, "nap", time.Hour)
 		return rebase.Permanent(harness.ErrBoom)
 	}},
 	"permanent":   {handler: returns(rebase.Permanent(errors.Join(rebase.RateLimited(time.Hour, nil), errDiskFull)))},
-	"limited":     {handler: returns(errors.Join(rebase.Snooze(time.Minute), rebase.RateLimited(time.Hour, nil))), delayed: true},
-	"snooze":      {handler: returns(errors.Join(rebase.ErrCancelled, rebase.Snooze(time.Hour))), delayed: true},
+	"limited":     {handler: returns(errors.Join(rebase.Snooze(time.Minute), rebase.RateLimited(time.Hour, nil)))},
+	"snooze":      {handler: returns(errors.Join(rebase.ErrCancelled, rebase.Snooze(time.Hour))), hours: 1},
 	"self-cancel": {handler: returns(errors.Join(errDiskFull, rebase.ErrCancelled))},
 	"shutdown": {then: (*ending).shutDown, handler: func(ctx context.Context, e *ending, job *rebase.Job) error {
 		return errors.Join(untilDone(ctx, e, job), rebase.ErrCancelled)
 	}},
-	"exhausted": {before: `update rebase.jobs set setbacks = 25`, handler: returns(errDiskFull), delayed: true},
-	"refusal":   {before: `update rebase.jobs set setbacks = 24, max_attempts = 1`, handler: returns(errDiskFull), delayed: true},
-	"cut": {delayed: true, handler: func(_ context.Context, e *ending, _ *rebase.Job) error {
+	"exhausted": {before: `update rebase.jobs set setbacks = 25`, handler: returns(errDiskFull), hours: 1},
+	"refusal":   {before: `update rebase.jobs set setbacks = 24, max_attempts = 1`, handler: returns(errDiskFull), hours: 25},
+	"cut": {before: `update rebase.jobs set setbacks = 2`, hours: 3, handler: func(_ context.Context, e *ending, _ *rebase.Job) error {
 		e.proxy.Cut()
 		connectivity := bridge.CurrentRun(e.worker).Connectivity
 		e.RenewUntil(e.worker, func() bool { return !connectivity.Cut().IsZero() }, "the worker has noticed the cut")
 		return context.DeadlineExceeded
 	}},
-	"doubtful": {handler: returns(context.DeadlineExceeded), delayed: true},
+	"doubtful": {handler: returns(context.DeadlineExceeded), hours: 1},
 	"last":     {before: `update rebase.jobs set max_attempts = 1`, handler: returns(harness.ErrBoom), last: true},
-	"error":    {before: `update rebase.jobs set max_attempts = 2`, handler: returns(harness.ErrBoom), delayed: true},
-	"rolled-back": {delayed: true, handler: func(ctx context.Context, e *ending, job *rebase.Job) error {
+	"error":    {before: `update rebase.jobs set max_attempts = 2`, handler: returns(harness.ErrBoom), hours: 1},
+	"rolled-back": {hours: 1, handler: func(ctx context.Context, e *ending, job *rebase.Job) error {
 		return harness.Complete(ctx, e.Rig, job, false)
 	}},
 	"success": {handler: returns(nil)},
@@ -204,7 +207,9 @@ func TestEachCauseEndsAnAttemptAsTheTableSays(t *testing.T) {
 			require.Equal(t, c.status(row.outcome), job.Status)
 			held := harness.Ask[bool](e.Rig, `select exists (select from rebase.limits where held_until > now() + '30 min')`)
 			require.Equal(t, name == "limited", held)
-			require.Equal(t, c.delayed, held || time.Until(job.RunAt) > 30*time.Minute)
+			if !held {
+				require.InDelta(t, c.hours, time.Until(job.RunAt).Hours(), 0.4, "hours until the next run")
+			}
 		})
 	}
 }
@@ -219,7 +224,8 @@ func (c cause) run(t *testing.T) *ending {
 	}
 	var far *harness.Rig
 	far, e.proxy = e.Behind()
-	e.worker = far.Worker(&rebase.WorkerOptions{Backoff: harness.At(time.Hour), ShutdownTimeout: harness.Patience})
+	backoff := func(n int) time.Duration { return time.Duration(n) * time.Hour }
+	e.worker = far.Worker(&rebase.WorkerOptions{Backoff: backoff, ShutdownTimeout: harness.Patience})
 	e.worker.Register("t", func(ctx context.Context, job *rebase.Job) error {
 		if err := e.Q.PauseTask(ctx, "t"); err != nil { // so that no second run follows
 			return err
