@@ -86,6 +86,9 @@ func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int
 		return nil, err
 	}
 	a.Outcome = o
+	if err := execAll(ctx, tx, run.Output.InTx()...); err != nil {
+		return nil, fmt.Errorf("store the output of job %d: %w", a.ID, err)
+	}
 	if o.Kind == history.Cancelled { // the statement that records this also publishes it
 		if err := run.Subscribe(ctx, tx, insert.CancelledTopic+task); err != nil {
 			return nil, fmt.Errorf("record the result of job %d: %w", a.ID, err)

@@ -32,6 +32,7 @@ const (
 	Dependencies  Table = "dependencies"
 	Steps         Table = "steps"
 	Activity      Table = "activity"
+	Output        Table = "output"
 
 	AnyOutcome Table = "any_outcome" // a column of Conditions; only Has applies to it
 )
@@ -61,6 +62,7 @@ var tables = []tableEntry{
 	{name: Dependencies, worker: "select"},
 	{name: Steps, worker: allPrivileges, columns: `job bigint, n bigint, at timestamptz, sleeps boolean, kind text, name text, value jsonb`},
 	{name: Activity, worker: allPrivileges},
+	{name: Output}, // a worker writes it through a function
 }
 
 // A Function is a function that not every supported schema has, and that came without a table.

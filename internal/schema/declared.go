@@ -41,6 +41,8 @@ var (
 	ForRunAt      = declare(Feature{since: 24, function: "set_due", needs: "Edit.RunAt needs"})
 	ForReclaim    = declare(Feature{since: 24, calls: "reclaim", needs: "Reclaim needs"})
 	ForChildren   = declare(Feature{since: 28, tables: []Table{Details, Steps, Conditions}, calls: "await_first", needs: "Start, Call and Select need"})
+	ForOutput     = declare(Feature{since: 29, tables: []Table{Output}, calls: "append_output", needs: "the output of jobs needs",
+		Options: "Job.Output"})
 )
 
 // A Feature is a part of the library that needs more than the oldest supported schema.

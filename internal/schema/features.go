@@ -15,6 +15,7 @@ import (
 type Features struct {
 	Topics, Replacements, Limits, Details, Nudges, LaneRates, Conditions bool
 	Steps, Tries, Activity, DueIndex, Floors, Sources, Repairs, Children bool
+	Output                                                               bool
 
 	// Missing lists the privileges that the role lacks on tables that exist.
 	Missing string
@@ -53,6 +54,7 @@ func (a Access) Features() Features {
 		Sources:      a.Allows(ForSources),
 		Repairs:      a.Allows(ForRepairs),
 		Children:     a.Allows(ForChildren),
+		Output:       a.Allows(ForOutput),
 		Missing:      strings.Join(missing, "; "),
 	}
 }

@@ -54,6 +54,7 @@ var migrationLocks = map[int][]Lock{
 			"buckets", "lane_buckets", "activity", "repairs", "node", "schedules", "schedule_slots"),
 		Lock{Table: "limits", Mode: StopsWriters}),
 	28: {{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders}},
+	29: {{Table: "jobs", Mode: StopsWriters}},
 }
 
 const (
