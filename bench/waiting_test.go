@@ -31,3 +31,16 @@ func TestStepsAreMeasured(t *testing.T) {
 		require.Positive(t, got["steps."+part+" rebase"], part)
 	}
 }
+
+func TestCallsOfChildrenAreMeasured(t *testing.T) {
+	t.Parallel()
+	got, _ := measure(t, "-n", "1", "-scale", "0.002", "-scenarios", "steps.child",
+		"-rebase-slots", "4", "-dbos-slots", "4", "-dbosdirect-slots", "4")
+	for _, system := range []string{"rebase", "dbos", "dbosdirect"} {
+		require.Positive(t, got["steps.child "+system], system)
+		require.Contains(t, got, "steps.child.client "+system)
+	}
+	for _, part := range []string{"recipe", "share"} {
+		require.Positive(t, got["steps.child."+part+" rebase"], part)
+	}
+}

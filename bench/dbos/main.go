@@ -26,6 +26,8 @@ import (
 const (
 	name = "bench" // of the application, its version, the queue and the workflow
 
+	parentName, childName = "parent", "child" // of the workflows that measure the call of a child
+
 	pollEvery   = 10 * time.Millisecond // the default of one second would leave the slots idle
 	reportEvery = 2 * time.Millisecond  // the child collects handled workflows for this time before it reports them
 )
@@ -43,6 +45,7 @@ type command struct {
 	Cmd   string `json:"cmd"`
 	N     int    `json:"n"`
 	Steps int    `json:"steps"`
+	Child bool   `json:"child"`
 	Slots int    `json:"slots"`
 }
 
@@ -53,6 +56,7 @@ type peer struct {
 
 	app     dbos.Context // nil after stop, because a context of DBOS cannot be launched again
 	steps   int
+	child   bool         // the direct workflows are parents
 	left    atomic.Int64 // direct workflows that have not started
 	slots   sync.WaitGroup
 	handled atomic.Int64
@@ -89,7 +93,7 @@ func (p *peer) obey(c command) error {
 	case "migrate":
 		return p.open()
 	case "insert":
-		return p.insert(c.N, c.Steps)
+		return p.insert(c.N, c.Steps, c.Child)
 	case "work":
 		return p.work(c.Slots)
 	case "stop", "close":
@@ -120,6 +124,8 @@ func (p *peer) open() error {
 		return err
 	}
 	dbos.RegisterWorkflow(p.app, p.workflow, dbos.WithWorkflowName(name))
+	dbos.RegisterWorkflow(p.app, p.parent, dbos.WithWorkflowName(parentName))
+	dbos.RegisterWorkflow(p.app, double, dbos.WithWorkflowName(childName))
 	for range p.conns {
 		conn, err := pool.Acquire(ctx)
 		if err != nil {
@@ -136,27 +142,57 @@ func (p *peer) workflow(ctx dbos.Context, steps int) (any, error) {
 			fail(err)
 		}
 	}
-	if p.handled.Add(1) == 1 {
-		time.AfterFunc(reportEvery, p.flush)
-	}
+	p.count()
 	return nil, nil
 }
 
-func (p *peer) insert(n, steps int) error {
+// parent calls one child and checks its result. As is usual in DBOS, the child has no queue, and runs in this process.
+func (p *peer) parent(ctx dbos.Context, _ int) (any, error) {
+	const input = 21
+	child, err := dbos.RunWorkflow(ctx, double, input)
+	if err != nil {
+		fail(err)
+	}
+	result, err := child.GetResult()
+	if err != nil {
+		fail(err)
+	}
+	if result != 2*input {
+		fail(fmt.Errorf("the child has returned %d", result))
+	}
+	p.count()
+	return nil, nil
+}
+
+func double(_ dbos.Context, n int) (int, error) { return 2 * n, nil }
+
+// count records a handled workflow. The first one after a report starts the timer for the next report.
+func (p *peer) count() {
+	if p.handled.Add(1) == 1 {
+		time.AfterFunc(reportEvery, p.flush)
+	}
+}
+
+func (p *peer) insert(n, steps int, child bool) error {
 	if err := p.open(); err != nil {
 		return err
 	}
 	if p.direct {
 		p.steps = steps
+		p.child = child
 		p.left.Store(max(p.left.Load(), 0) + int64(n)) // each slot has counted one too many
 		return nil
+	}
+	workflow := name
+	if child {
+		workflow = parentName
 	}
 	errs := make([]error, p.conns) // DBOS has no bulk insert, so all connections enqueue
 	var all sync.WaitGroup
 	for conn := range errs {
 		all.Go(func() {
 			for i := conn; i < n && errs[conn] == nil; i += p.conns {
-				_, errs[conn] = dbos.Enqueue[any](p.app, name, name, steps)
+				_, errs[conn] = dbos.Enqueue[any](p.app, name, workflow, steps)
 			}
 		})
 	}
@@ -183,8 +219,12 @@ func (p *peer) work(slots int) error {
 }
 
 func (p *peer) runDirectly() {
+	workflow := p.workflow
+	if p.child {
+		workflow = p.parent
+	}
 	for p.left.Add(-1) >= 0 {
-		handle, err := dbos.RunWorkflow(p.app, p.workflow, p.steps)
+		handle, err := dbos.RunWorkflow(p.app, workflow, p.steps)
 		if err == nil {
 			_, err = handle.GetResult()
 		}

@@ -73,13 +73,22 @@ func buildDBOS(ctx context.Context, program string) (err error) {
 type dbosClient struct {
 	*remoteClient
 	steps int
+	child bool // each workflow calls a child, and has no steps
 }
 
-func (c dbosClient) WithSteps(n int) Client { return dbosClient{c.remoteClient, n} }
+func (c dbosClient) WithSteps(n int) Client {
+	return dbosClient{remoteClient: c.remoteClient, steps: n}
+}
 
 func (c dbosClient) StoredSteps() string { return "select count(*) from dbos.operation_outputs" }
 
+func (c dbosClient) WithChild() Client { return dbosClient{remoteClient: c.remoteClient, child: true} }
+
+func (c dbosClient) Succeeded() string {
+	return "select count(*) from dbos.workflow_status where status = 'SUCCESS'"
+}
+
 func (c dbosClient) Insert(ctx context.Context, b Batch) error {
-	_, err := c.do(ctx, map[string]any{"cmd": "insert", "n": b.N, "steps": c.steps})
+	_, err := c.do(ctx, map[string]any{"cmd": "insert", "n": b.N, "steps": c.steps, "child": c.child})
 	return err
 }

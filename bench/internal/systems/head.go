@@ -6,6 +6,8 @@ package systems
 // to the library belongs here, and its substitute in head_base.go.
 
 import (
+	"context"
+
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/worker/claimer"
 	"github.com/rebasejobs/rebase/internal/worker/recorder"
@@ -15,5 +17,14 @@ const rebaseName = "rebase"
 
 // urgentTask returns the options of a task that goes before the others.
 func urgentTask() (*rebase.TaskOptions, error) { return &rebase.TaskOptions{Priority: 1}, nil }
+
+// handleWorkflowChild registers the child of a workflow, and returns its Call.
+func handleWorkflowChild(w *rebase.Worker) (childCall, error) {
+	const double rebase.Workflow[int, int] = secondTask
+	double.Handle(w, func(_ context.Context, _ *rebase.Job, n int) (int, error) { return 2 * n, nil }, nil)
+	return func(ctx context.Context, parent *rebase.Job, n int) (int, error) {
+		return double.Call(ctx, parent, "double", n, nil)
+	}, nil
+}
 
 var claimSQL, succeedSQL, overSQL = claimer.Statements["claimSQL"], recorder.Statements["succeedRangeSQL"], recorder.Statements["overSQL"]

@@ -14,6 +14,8 @@ const rebaseName = baseName
 
 func urgentTask() (*rebase.TaskOptions, error) { return nil, ErrUnsupported }
 
+func handleWorkflowChild(*rebase.Worker) (childCall, error) { return nil, ErrUnsupported }
+
 func (Service) fillOld(context.Context, Client) error { return ErrUnsupported }
 
 // The ceiling never runs with another commit, whose internal packages can have other paths.
