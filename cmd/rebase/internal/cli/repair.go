@@ -24,6 +24,8 @@ const markLong = `Ends dead letters or pending jobs as succeeded, without runnin
 their work by hand. The next job of a sequence and the jobs that wait with After then run, as after
 any success. The history of each job gets an entry with the reason.
 
+A marked job gets no result, so a parent that awaits its result gets a failure.
+
 With --force, the command also takes a running job: it restarts the job with a delay of an hour, and
 then marks it. If there is more than one job, the command asks for confirmation.` + effectsLong
 
