@@ -34,7 +34,7 @@ const (
 // ErrNotFound if the job does not exist. If ctx ends first, it returns the cause, and the job continues. An outage of
 // the database does not end the wait.
 //
-// In a handler, prefer Children or [Job.AwaitChildren], because a blocked handler counts towards the worker's
+// In a handler, prefer [Workflow.Call] or Children, because a blocked handler counts towards the worker's
 // Concurrency. Wait returns an error if a handler waits for a job of its own task, directly or through that job's
 // Children. It also returns an error if a handler waits for any job that is parked because of Sequence or After.
 func (q *Queue) Wait(ctx context.Context, id int64) (*Job, error) {

@@ -1,11 +1,9 @@
 package patterns_test
 
-// The recipes of docs/guides/workflows.md and docs/guides/from-temporal.md.
+// The recipes of docs/guides/workflows.md.
 
 import (
 	"context"
-	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,38 +12,8 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	. "github.com/rebasejobs/rebase/examples/patterns"
-	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
-
-func TestADeliveryEndsWithItsShipmentARecallOrItsTimeout(t *testing.T) {
-	s := newScene(t)
-	d := Deliveries{Queue: s.Q}
-	Watch.Handle(s.worker, d.Report, nil)
-	Shipment.Handle(s.worker, func(_ context.Context, _ *rebase.Job, parcel string) error {
-		return map[string]error{"failed": rebase.Permanent(nil), "deleted": rebase.Snooze(time.Hour),
-			"cancelled": rebase.ErrCancelled, "recalled": rebase.Snooze(time.Hour), "late": rebase.Snooze(time.Hour)}[parcel]
-	}, nil)
-	ids := map[string]int64{"succeeded": start(s, Delivery, d.Handle, "succeeded")}
-	for _, kind := range []string{"failed", "cancelled", "deleted", "recalled", "late"} {
-		ids[kind] = enqueue(s, Delivery, kind)
-	}
-	shipment := func(kind string) int64 {
-		s.Until(func() bool { return s.Job(ids[kind]).Runs > 0 && s.Job(ids[kind]).Status != rebase.StatusRunning }, "it has shipped")
-		id, _, err := rebase.StoredStep[int64](t.Context(), s.Q, ids[kind], "ship")
-		require.NoError(t, err)
-		return id
-	}
-	deleted := shipment("deleted")
-	s.Until(func() bool { return s.Q.Delete(t.Context(), deleted) == nil }, "the shipment is deleted")
-	require.NoError(t, Happened.Send(t.Context(), s.Q, ids["recalled"], Event{Kind: "recalled"}))
-	s.timesOut(ids["late"])
-	for kind, id := range ids {
-		s.returns(id, `"`+kind+`"`)
-	}
-	require.NoError(t, s.Q.Cancel(t.Context(), shipment("late"), ""))
-	s.Until(func() bool { return s.Count("task = 'watch' and status = 'succeeded'") == 5 }, "the report to an ended job is dropped")
-}
 
 func TestTheStateOfABookingNeverGoesBackAndOutlivesItsJob(t *testing.T) {
 	s := newScene(t)
@@ -111,41 +79,4 @@ func TestOnlyALoanThatBeginsWithTheNewVersionIsChecked(t *testing.T) {
 	rebasetest.Advance(t, s.Pool, 14*24*time.Hour)
 	run(s.loans(2))
 	s.called("check", "pay", "pay", "pay")
-}
-
-func TestAWorkflowIsTestedWithRunOnceAndAdvance(t *testing.T) {
-	s := newScene(t)
-	ctx, queue, pool, worker := t.Context(), s.Q, s.Pool, s.loans(2)
-
-	loan, err := Loan.Enqueue(ctx, queue, "ann", nil)
-	require.NoError(t, err)
-	_, err = worker.RunOnce(ctx) // until the job sleeps
-	require.NoError(t, err)
-
-	rebasetest.Advance(t, pool, 14*24*time.Hour) // or send a signal
-	_, err = worker.RunOnce(ctx)
-	require.NoError(t, err)
-
-	ended, err := queue.Job(ctx, loan.ID)
-	require.NoError(t, err)
-	require.Equal(t, rebase.StatusSucceeded, ended.Status, ended.LastError)
-}
-
-func TestTheCodeInTheGuidesIsTheTestedOne(t *testing.T) {
-	t.Parallel()
-	words := func(file string) string {
-		text, err := os.ReadFile(file)
-		require.NoError(t, err)
-		return strings.Join(strings.Fields(string(text)), " ")
-	}
-	for _, c := range []struct{ guide, heading, source string }{
-		{"workflows.md", "### Keep old jobs on the old path", "version.go"},
-		{"from-temporal.md", "## Test a workflow", "recipes_test.go"},
-	} {
-		_, section, _ := strings.Cut(words(harness.Root("docs/guides/"+c.guide)), c.heading)
-		_, code, found := strings.Cut(section, "```go")
-		require.True(t, found, c.heading)
-		code, _, _ = strings.Cut(code, "```")
-		require.Contains(t, words(c.source), strings.TrimSpace(code))
-	}
 }

@@ -139,6 +139,18 @@ func (r *rig) refusals() map[string][]way {
 			func(n int) error { return r.inHandler(step(text(n), "")) },
 			func(n int) error { return r.signal(r.newJob(), text(n), nil) },
 		),
+		"name of a child": ways(func(n int) error {
+			name := text(n)
+			return r.inHandler(func(ctx context.Context, job *rebase.Job) error {
+				return errorOf(rebase.Workflow[any, any]("child").Start(ctx, job, name, nil, nil))
+			})
+		}),
+		"cases of a Select": ways(func(n int) error {
+			cases := times[rebase.Case](n, rebase.Signal[any]("s"))
+			return r.inHandler(func(ctx context.Context, job *rebase.Job) error {
+				return errorOf(job.Select(ctx, "first", -1, cases...))
+			})
+		}),
 		"value of a step":              ways(func(n int) error { return r.inHandler(step("s", jsonText(n))) }),
 		"steps and waits of a job":     ways(func(n int) error { return r.steps(n, 995, "") }),
 		"values of all steps of a job": ways(func(n int) error { return r.steps(parts(n), 127, jsonText(part)) }),
