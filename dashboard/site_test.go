@@ -69,6 +69,7 @@ type answer struct {
 	code     int
 	body     string
 	location string // the absolute path after a redirect
+	refresh  string // the header that makes the page reload itself
 }
 
 // text returns the text of the page without its markup.
@@ -105,7 +106,7 @@ func (s *site) do(r *http.Request) answer {
 	s.ServeHTTP(w, r)
 	body, err := io.ReadAll(w.Result().Body)
 	require.NoError(s.t, err)
-	a := answer{code: w.Code, body: otherschema.AsDefault(s.t, string(body))}
+	a := answer{code: w.Code, refresh: w.Header().Get("Refresh"), body: otherschema.AsDefault(s.t, string(body))}
 	if to := w.Header().Get("Location"); to != "" {
 		next, err := url.Parse(to)
 		require.NoError(s.t, err)

@@ -42,6 +42,7 @@ type view struct {
 	Dead     int  // dead letters, at most rebase.StatsCap
 	delivers bool // a worker sends webhooks
 
+	follows bool                   // the page shows the output of a running job
 	waits   map[int64]listing.Wait // of the jobs that the page lists
 	unknown []string               // the parts that could not be read in time
 
@@ -242,6 +243,20 @@ var templates = template.Must(template.New("").Funcs(format.Funcs).Funcs(templat
 	"deadLetters": func(n int) string { return format.Capped(n, rebase.StatsCap) },
 }).ParseFS(files, "*.html"))
 
+// Reloads reports whether the page reloads itself every 5 s.
+func (v *view) Reloads() bool {
+	every := v.Query.Get("every")
+	return every == "5" || v.follows && every != "0"
+}
+
+// Still returns the address of the page without these reloads.
+func (v *view) Still() string {
+	if v.follows {
+		return v.Self("every", "0")
+	}
+	return v.Self("every", "")
+}
+
 func (v *view) write(w http.ResponseWriter) {
 	if v.next != "" {
 		w.Header().Set("Location", v.next)
@@ -254,7 +269,7 @@ func (v *view) write(w http.ResponseWriter) {
 		http.Error(w, "This page cannot be shown. The log of the service contains the reason.", http.StatusInternalServerError)
 		return
 	}
-	if v.Query.Get("every") == "5" && v.status == 0 {
+	if v.Reloads() && v.status == 0 {
 		w.Header().Set("Refresh", "5")
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")

@@ -20,7 +20,9 @@ type Parents struct {
 func (r *Rig) Parents() Parents {
 	r.T.Helper()
 	const ship rebase.Workflow[any, string] = "ship"
-	child := func(parent int64) int64 { return Ask[int64](r, `select id from rebase.details where parent = $1`, parent) }
+	child := func(parent int64) int64 {
+		return Ask[int64](r, `select id from rebase.details where parent = $1`, parent)
+	}
 	p := Parents{Calls: r.Enqueue("check", nil), Selects: r.Enqueue("order", nil)}
 	r.Once("check", nil, func(ctx context.Context, job *rebase.Job) error {
 		_, err := ship.Call(ctx, job, "parcel", nil, nil)
