@@ -22,16 +22,21 @@ type program struct {
 	odd         string // the key in oddShapes; "" in an ordinary program
 }
 
-// A call is a step, a wait, or a group of goroutines.
+// A call is a step, a wait, a child, a loop, or a group of goroutines.
 type call struct {
 	kind     callKind
 	name     string
-	function function  // of a step
+	function function  // of a step, or the end of a child
 	heedless bool      // the function does not check its context
-	inside   []*call   // the calls of the function, before its effect
+	inside   []*call   // the calls of the function, before its effect; the items of a loop
 	branches [][]*call // of a group
 	reaction reaction  // to the call's error
-	onFailed reaction  // to the stored failure of a try
+	onFailed reaction  // to the stored failure of a try or a child
+
+	child  []*call // the calls of a child's handler
+	of     []*call // the starts of the children for which the call waits
+	winner string  // of a Select: bySignal, byTimeout, or the name of a child
+	after  string  // the Select of the parent before which this wait does not end
 }
 
 type callKind string
@@ -47,6 +52,15 @@ const (
 	alongside callKind = "alongside" // the same, but the last branch stays on the caller's goroutine
 	errGroup  callKind = "errgroup"  // cancels the other branches after the first error
 	deferred  callKind = "defer a clean-up with the handler's context"
+
+	startChild callKind = "Start"
+	awaitChild callKind = "Child.Await"
+	callChild  callKind = "Call"
+	selects    callKind = "Select"
+
+	savingLoop callKind = "loop from Saved, with a Save after each item"
+	bareEffect callKind = "an effect outside any step"
+	savesTx    callKind = "a transaction with SaveTx"
 )
 
 type function string
@@ -59,6 +73,8 @@ const (
 	queries      function = "queries the database"
 	swallows     function = "returns nil when interrupted"
 	awaitsBranch function = "waits for the first branch"
+	cancels      function = "returns ErrCancelled"
+	completes    function = "calls CompleteTx"
 )
 
 type reaction string
@@ -126,11 +142,28 @@ func generate(seed uint64) *program {
 	g.completes = g.chance(30)
 	g.onlyAttempt = g.chance(30)
 	g.calls = g.sequence(position{}, 3)
+	i := g.IntN(len(g.calls))
+	g.calls = slices.Replace(g.calls, i, i+1, g.replace(g.calls[i])...)
 	if g.chance(25) {
 		g.odd = pick(g, sortedKeys(oddShapes)...)
 		g.calls = slices.Insert(g.calls, g.IntN(len(g.calls)+1), oddShapes[g.odd](g))
 	}
 	return &g.program
+}
+
+// replace returns c, or one of the shapes that a program has at most once.
+func (g *generator) replace(c *call) []*call {
+	switch n := g.IntN(100); {
+	case n < 20:
+		return g.fanOut()
+	case n < 28:
+		return []*call{g.child(callChild, true)}
+	case n < 31:
+		return []*call{g.selection(nil)}
+	case n < 43:
+		return []*call{g.checkpointed()}
+	}
+	return []*call{c}
 }
 
 func (g *generator) named(c *call) *call {
@@ -218,6 +251,19 @@ func (g *generator) working(r reaction) *call {
 
 func (c *call) isTry() bool { return c.kind == plainTry || c.kind == txTry }
 
+// find returns the call with the name, or nil. It also searches the handlers of children.
+func find(calls []*call, name string) *call {
+	for _, c := range calls {
+		if c.name == name {
+			return c
+		}
+		if found := find(slices.Concat(c.inside, c.child, slices.Concat(c.branches...)), name); found != nil {
+			return found
+		}
+	}
+	return nil
+}
+
 func (p *program) String() string {
 	var b strings.Builder
 	printCalls(&b, p.calls, "\t")
@@ -236,11 +282,17 @@ func printCalls(b *strings.Builder, calls []*call, indent string) {
 		if c.heedless {
 			b.WriteString(", ignores its context")
 		}
-		if c.isTry() {
+		if c.winner != "" {
+			b.WriteString(", won by " + c.winner)
+		}
+		if c.after != "" {
+			b.WriteString(", ends after " + c.after)
+		}
+		if c.isTry() || c.hasChild() {
 			fmt.Fprint(b, "; if failed: ", c.onFailed)
 		}
 		fmt.Fprintln(b, "; if err:", c.reaction)
-		printCalls(b, c.inside, indent+"\t")
+		printCalls(b, slices.Concat(c.inside, c.child), indent+"\t")
 		for _, branch := range c.branches {
 			b.WriteString(indent + "\tgo\n")
 			printCalls(b, branch, indent+"\t\t")

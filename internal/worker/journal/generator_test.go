@@ -1,7 +1,8 @@
 package journal_test
 
 // Guarantee 19. A workflow ends after a fault as it does without it. The generator_*_test.go files have the grammar of
-// the programs, their handler, and the faults. This file has the oracle, which is the undisturbed run.
+// the programs, their handler, children, checkpoints and the faults. This file has the oracle, which is the undisturbed
+// run.
 //
 // A failure prints its seed. To repeat it, or to try new seeds:
 //
@@ -27,7 +28,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("seed", 0, "the seed of the first generated workflow; the long form draws one")
-	programs  = flag.Int("programs", harness.Rounds(42*batch, 250*batch), "the number of generated workflows")
+	programs  = flag.Int("programs", harness.Rounds(35*batch, 250*batch), "the number of generated workflows")
 )
 
 const (
@@ -66,8 +67,15 @@ type ending struct {
 	effects []string // sorted; a transaction that was committed twice occurs twice
 }
 
+// effectsSQL returns the committed effects of the trace $1. The end of each child also counts as one.
+const effectsSQL = `
+select array(
+  select name from committed where trace = $1::int
+  union all
+  select (payload ->> 'Child') || ' is ' || status from rebase.jobs where task = 'member' and payload -> 'Trace' = to_jsonb($1::int))`
+
 func (r *trial) ending(t *trace) ending {
-	effects := harness.Ask[[]string](r.Rig, `select array(select name from committed where job = $1)`, t.id)
+	effects := harness.Ask[[]string](r.Rig, effectsSQL, t.index)
 	effects = append(effects, sortedKeys(t.effects)...)
 	slices.Sort(effects)
 	return ending{r.Status(t.id), effects}
@@ -85,6 +93,12 @@ type verdict struct {
 	wrong  string // describes the program and its ending; "" if that is right
 }
 
+// doubledSQL returns the calls of the trace $1 that have created more than one child.
+const doubledSQL = `
+select array(
+  select payload ->> 'Child' from rebase.jobs where task = 'member' and payload -> 'Trace' = to_jsonb($1::int)
+  group by 1 having count(*) > 1)`
+
 func (r *trial) judge(calm, disturbed *trace) verdict {
 	v := verdict{shape: cmp.Or(calm.odd, ordinary), faults: disturbed.faults}
 	want, got := r.ending(calm), r.ending(disturbed)
@@ -98,6 +112,12 @@ func (r *trial) judge(calm, disturbed *trace) verdict {
 			v.shape = permanentStands
 		}
 		wrongs = append(wrongs, fmt.Sprintf("want %v, got %v; last error: %s", want, got, r.Job(disturbed.id).LastError))
+	}
+	for _, t := range []*trace{calm, disturbed} {
+		if doubled := harness.Ask[[]string](r.Rig, doubledSQL, t.index); len(doubled) > 0 {
+			v.shape = ordinary // no shape excuses it
+			wrongs = append(wrongs, fmt.Sprintf("the children %q were created more than once", doubled))
+		}
 	}
 	if len(wrongs) > 0 {
 		v.wrong = fmt.Sprintf("seed %d, %q:\n%s%s", calm.seed, r.faults, calm.program, strings.Join(wrongs, "\n"))
