@@ -60,6 +60,10 @@ create function mixed.spoil() returns trigger language plpgsql as 'begin return 
 create trigger spoil before insert on rebase.jobs for each row when (new.task = 'unwind' and random() < 0.3) execute function mixed.spoil()`,
 	// A signal to a key stays with a job that has succeeded.
 	"mailbox": `create or replace function rebase.left_over(task text, hash bytea) returns bigint[] language sql return '{}'::bigint[]`,
+	// The children of a cancelled parent continue.
+	"orphan": `
+create function mixed.spoil() returns trigger language plpgsql as 'begin new.started := new.started and false; return new; end';
+create trigger spoil before update of started on rebase.details for each row execute function mixed.spoil()`,
 	// Some steps commit their effects without their values.
 	"step": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';

@@ -39,7 +39,7 @@ func TestTortureBreaksNoPromise(t *testing.T) {
 	for _, rule := range []string{"committed", "rows", "results", "attempts", "leases", "effects", "keys", "lanes", "wakes", "drains", "processes"} {
 		require.NotZero(t, report.Counts[rule], "the rule %q had nothing to judge", rule)
 	}
-	for _, feature := range []string{"Sequence", "Step and StepTx"} { // a short run can miss the rarer features
+	for _, feature := range []string{"Sequence", "Step and StepTx", "Select"} { // a short run can miss the rarer features
 		require.NotZero(t, report.Used[feature], "no job has used %s", feature)
 	}
 	require.Greater(t, len(report.Faults), 5, "the adversary did hardly anything: %v", report.Faults)

@@ -1,7 +1,7 @@
 //go:build unix
 
-// Package mixed combines keys, families, topics, sequences, dependencies, steps, limits and bulk operations under the
-// documented roles.
+// Package mixed combines keys, families, topics, sequences, dependencies, steps, children, limits and bulk operations
+// under the documented roles.
 //
 // Its queue is in a second database, and shares the server, the links and the worker processes with
 // the first. All evidence commits with the change that it describes, so a lost reply or a failover
@@ -35,7 +35,8 @@ import (
 // Rules are the names of the rules.
 var Rules = []string{
 	"families", "latest", "replaced", "exclusive", "unique", "topics", "turn", "order", "after", "cascades", "rates", "lane_rates", "slot_limits",
-	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "sagas", "cleanups", "key_signals", "roles", "leftovers",
+	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "sagas", "cleanups", "key_signals",
+	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "roles", "leftovers",
 }
 
 //go:embed *.sql
@@ -97,7 +98,7 @@ func (l *Load) prepare(ctx context.Context, plant string) error {
 	for _, m := range grants.FindAllStringSubmatch(string(page), -1) {
 		script = append(script, "create role "+m[1]+" login", m[2])
 	}
-	for _, name := range []string{"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "repair.sql", "summary.sql"} {
+	for _, name := range []string{"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "children.sql", "repair.sql", "summary.sql"} {
 		sql, err := scripts.ReadFile(name)
 		if err != nil {
 			return err
@@ -134,6 +135,7 @@ func (l *Load) Settle(ctx context.Context) (err error) {
 		_, _ = l.owner.Exec(ctx, deleteDisplacedSQL)
 		for range 10 {
 			_, _ = l.signal(ctx, random)
+			_ = l.award(ctx, random)
 		}
 		l.left = verdict.NewReport()
 		if err = l.judge(ctx, "mixed.leftovers", l.left); err == nil && len(l.left.Broken) < fewest {

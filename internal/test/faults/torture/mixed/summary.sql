@@ -1,6 +1,6 @@
 create view mixed.checked as
 table mixed.checked_keys union all table mixed.checked_order union all table mixed.checked_limits union all table mixed.checked_steps
-union all table mixed.checked_repairs union all table mixed.checked_ends;
+union all table mixed.checked_repairs union all table mixed.checked_ends union all table mixed.checked_children;
 
 create view mixed.leftovers (rule, job, wrong, text) as
 select 'leftovers', id, finished_at is null, format('%s is %s, due at %s, with key %L: %s; dead letters: %s', task, status, run_at, idempotency_key, payload,
@@ -29,6 +29,12 @@ union all
 select 'Task.Cancelled', count(*) from ran where task = 'unwind'
 union all
 select 'SendOrStartTx', count(*) from ran where task = 'inbox'
+union all
+select 'Workflow.Start', count(distinct parent) from mixed.audit where task = 'bid'
+union all
+select 'Select', count(distinct job) from mixed.choices
+union all
+select 'Select, and a timeout', count(distinct job) from mixed.choices where event = 'timeout'
 union all
 select 'Sequence', count(*) from ran join mixed.members using (id) where sequence is not null
 union all
