@@ -1,0 +1,15 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestOutputIsMeasured(t *testing.T) {
+	t.Parallel()
+	got, _ := measure(t, "-n", "1", "-scale", "0.01", "-scenarios", "output")
+	require.Positive(t, got["output.p50 rebase"])
+	require.Contains(t, got, "output.worker rebase")
+	require.Contains(t, got, "output.followers rebase")
+}
