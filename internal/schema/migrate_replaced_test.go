@@ -3,6 +3,7 @@ package schema_test
 // Migration 27 only replaces a function. So it needs that function's owner, and leaves no new object as its marker.
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -55,7 +56,8 @@ func TestReplacingAFunctionWaitsForNoTransaction(t *testing.T) {
 	_, err := admin.Begin(pgx.TxOptions{}).Exec(t.Context(),
 		`lock table rebase.jobs, rebase.replacements; select rebase.apply_replacements('{t}', '{k}', 0, false)`)
 	require.NoError(t, err)
-	admin.Exec(schema.Script(pg.Schema{}, 26)) // it sets a lock timeout
+	only27, _, _ := strings.Cut(schema.Script(pg.Schema{}, 26), "-- 0028_")
+	admin.Exec(only27) // it sets a lock timeout
 }
 
 func TestAQueueWhoseFunctionsCannotBeReadIsCheckedAndUpgraded(t *testing.T) {
@@ -66,6 +68,8 @@ func TestAQueueWhoseFunctionsCannotBeReadIsCheckedAndUpgraded(t *testing.T) {
 	owner := admin.As(roles["owner"])
 	require.NoError(t, owner.Q.Check(t.Context()))
 	owner.ApplyFiles(26, 27)
+	require.NoError(t, owner.Q.Check(t.Context()))
+	owner.ApplyFiles(27, schema.NewestVersion())
 	require.NoError(t, owner.Q.Check(t.Context()))
 }
 
