@@ -27,7 +27,8 @@ begin
   if current_user <> all(able) then
     raise exception 'the role % may not change rebase.steps, rebase.details and the functions of a pass; migrate as a superuser, or as %',
       quote_ident(current_user),
-      coalesce('the role ' || quote_ident(able[1]), format('a member of %s with CREATE on the schema %s', array_to_string(holders, ' and '), space))
+      coalesce('the role ' || quote_ident(able[1]), format('a member of %s with CREATE on the schema %s, and SELECT and INSERT on rebase.migrations',
+        array_to_string(holders, ' and '), space))
       using errcode = 'insufficient_privilege';
   end if;
 end $$;
@@ -377,6 +378,8 @@ declare
   f record;
 begin
   if not has_table_privilege('pg_proc', 'select') then
+    -- The owner of rebase.pass is hidden, and must call this function, which has only the privileges of its caller.
+    grant execute on function rebase.end_children to public;
     return;
   end if;
   for f in
@@ -386,7 +389,11 @@ begin
     join pg_proc model on model.oid = n.model
     join pg_proc own on own.oid = n.id and own.proowner <> model.proowner
   loop
-    execute format('alter function %s owner to %s', f.id, f.heir);
+    begin
+      execute format('alter function %s owner to %s', f.id, f.heir);
+    exception when insufficient_privilege then -- the migrating role may not become the owner, or the owner may not create objects
+      execute format('grant execute on function %s to %s', f.id, f.heir);
+    end;
   end loop;
 end $$;
 -- +goose StatementEnd

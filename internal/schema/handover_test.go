@@ -24,6 +24,12 @@ func ownedAt(t *testing.T, version int) (admin *harness.Rig, roles map[string]st
 	return admin, roles
 }
 
+// requireNewest is needed after Migrate, which also succeeds if it leaves a migration to another role.
+func requireNewest(r *harness.Rig) {
+	r.T.Helper()
+	require.Equal(r.T, schema.NewestVersion(), harness.Ask[int](r, `select max(version) from rebase.migrations`))
+}
+
 // A new migration that fails here does not set the owner of a new object; see schema/README.md.
 func TestAnUpgradeByAnotherRoleLeavesAllObjectsWithTheOwner(t *testing.T) {
 	t.Parallel()
@@ -41,6 +47,7 @@ func TestAnUpgradeByAnotherRoleLeavesAllObjectsWithTheOwner(t *testing.T) {
 				}
 				admin, roles := ownedAt(t, from)
 				upgrade(admin.As(roles[kind]))
+				requireNewest(admin)
 				require.Equal(t, []string{roles["owner"]}, admin.Owners("rebase"))
 				require.Empty(t, repairs(admin))
 			})
@@ -135,6 +142,7 @@ func TestAnOwnerThatMayNotCreateObjectsGetsGrantsOnTheNewOnes(t *testing.T) {
 	admin.Exec(`alter schema rebase owner to current_user;
 		grant usage on schema rebase to ` + roles["owner"] + `; grant create on schema rebase to ` + roles["member"])
 	require.NoError(t, admin.As(roles["member"]).Q.Migrate(t.Context()))
+	requireNewest(admin)
 	require.Empty(t, repairs(admin.As(roles["owner"])))
 }
 

@@ -33,10 +33,12 @@ func Script(s pg.Schema, after int) string {
 			}
 			b.WriteString(checkHidingSQL())
 		}
+		roleCheck, changes := m.split()
+		b.WriteString(annotation.ReplaceAllString(roleCheck, ""))
 		if locks := migrationLocks[m.version]; locks != nil {
 			b.WriteString(stopVacuumSQL(locks) + lockSQL(locks, longestTry))
 		}
-		b.WriteString(shortTimeoutSQL + annotation.ReplaceAllString(m.sql, ""))
+		b.WriteString(shortTimeoutSQL + annotation.ReplaceAllString(changes, ""))
 		if after > 0 { // otherwise one role creates all objects
 			b.WriteString(m.handOver())
 		}
