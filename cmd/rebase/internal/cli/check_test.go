@@ -6,6 +6,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A row in the catalog takes the place of the extension.
@@ -39,16 +42,22 @@ func TestCheckFailsIfAFunctionOfTheQueueLacksAPrivilege(t *testing.T) {
 
 func TestMigrateNamesTheRoleThatMayReplaceAFunction(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newDeskOn(t, pgtest.Empty(t))
+	r := harness.NewRigOn(t, d.pool)
+	r.MigrateTo(26)
 	role, address := d.role()
-	d.exec(`grant all on schema rebase to ` + role + `; grant all on all tables in schema rebase to ` + role + `;
-		delete from rebase.migrations where version >= 27;
-		do $$ begin execute replace(pg_get_functiondef('rebase.apply_keys'::regproc), 'seen_until', 'older'); end $$`)
-	require.Equal(t, "the schema is at version 26; another role must apply migration 27\n", d.ok("migrate", "--database-url", address))
-	require.Regexp(t, `the role `+role+` may not replace the function rebase.apply_keys; migrate as a superuser, or as the role \S+ \(`,
-		d.run("migrate", "--database-url", address).err)
-	require.Contains(t, d.ok("check"), "ok: the schema is at version 26, and a worker can run as this role\nwarning: migration 27 is missing")
-	require.Contains(t, d.ok("migrate"), "updated the schema from version 26")
+	d.exec(`grant all on schema rebase to ` + role + `; grant all on all tables in schema rebase to ` + role)
+	refused := d.run("migrate", "--database-url", address)
+	require.Zero(t, refused.code)
+	require.Equal(t, fmt.Sprintf("the schema is at version 26; another role must apply migrations 27 to %d\n", newest), refused.out)
+	require.Regexp(t, `the role `+role+` may not replace the function rebase.apply_keys; migrate as a superuser, or as the role \S+ \(`, refused.err)
+	require.Contains(t, d.ok("check"),
+		fmt.Sprintf("ok: the schema is at version 26, and a worker can run as this role\nwarning: migrations 27 to %d are missing", newest))
+
+	r.MigrateTo(newest - 1)
+	require.Equal(t, fmt.Sprintf("the schema is at version %d; another role must apply migration %d\n", newest-1, newest),
+		d.ok("migrate", "--database-url", address))
+	require.Equal(t, fmt.Sprintf("updated the schema from version %d to %d\n", newest-1, newest), d.ok("migrate"))
 }
 
 func TestCheckFailsIfTheSequenceOfIDsIsBehindTheTable(t *testing.T) {
