@@ -3,13 +3,19 @@ package compat
 // From migration 27 on, a migration changes no owner and no grant of an existing object.
 
 import (
+	"cmp"
+	"context"
+	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
@@ -28,7 +34,7 @@ func TestAnUpgradeFromVersion26ChangesNoOwnerAndNoGrant(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	for i, a := range slices.Concat(arrangements, ofFunctions) {
-		ways := slices.Sorted(maps.Keys(upgrades))
+		ways := slices.Sorted(maps.Keys(singleUpgrades))
 		if !harness.Long() {
 			ways = ways[i%len(ways):][:1]
 		}
@@ -52,21 +58,22 @@ func TestAnUpgradeWorksWhereMigration26HasInlinedAHelper(t *testing.T) {
 	s.upgradeFrom26(t, "Migrate")
 }
 
-// upgradeFrom26 lets the workers' role try the upgrade, and then upgrades as the role that the warning names.
+// upgradeFrom26 upgrades as the roles that the warnings name. Between two migrations, the queue must work.
 func (s *site) upgradeFrom26(t *testing.T, way string) {
 	before := harness.List[string](s.Rig, catalogSQL)
-	able := harness.Ask[string](s.Rig, `select proowner::regrole::text from pg_proc where oid = 'rebase.apply_keys'::regproc`)
-	service := s.As(s.user)
-	require.NoError(t, service.Q.Migrate(t.Context()))
-	service.Logged(1, "or as the role "+able+" (SQLSTATE 42501)")
-	require.NoError(t, service.Q.Check(t.Context()))
-	s.requireNoFunctionIsBroken()
-	s.replaceWith(t, today)
-
-	upgrades[way](s, able, 26)
-	require.Equal(t, schema.NewestVersion(), harness.Ask[int](s.Rig, `select max(version) from rebase.migrations`))
+	definer := harness.Ask[string](s.Rig, `select proowner::regrole::text from pg_proc where oid = 'rebase.apply_keys'::regproc`)
+	require.Equal(t, definer, s.namedRole(t))
+	for version := 27; version <= schema.NewestVersion(); version++ {
+		able := s.namedRole(t)
+		require.NoError(t, s.As(s.user).Q.Check(t.Context()))
+		s.requireNoFunctionIsBroken()
+		s.replaceWith(t, today)
+		singleUpgrades[way](s.As(able), version)
+		require.Equal(t, version, harness.Ask[int](s.Rig, `select max(version) from rebase.migrations`))
+	}
 	require.Subset(t, harness.List[string](s.Rig, catalogSQL), before)
 	s.requireNoFunctionIsBroken()
+	s.cancelAFamily(t)
 	libraries := []string{newestRelease(), today}
 	if harness.Long() {
 		libraries = append(libraries, eighthRelease)
@@ -75,6 +82,46 @@ func (s *site) upgradeFrom26(t *testing.T, way string) {
 		s.replaceWith(t, library)
 		require.NoError(t, s.tour(s.user, "migrate"), "a service calls Migrate at each start")
 	}
+}
+
+// singleUpgrades are the ways to apply one migration, because the next one can need another role.
+var singleUpgrades = map[string]func(r *harness.Rig, version int){
+	"Migrate":   (*harness.Rig).MigrateTo,
+	"the files": func(r *harness.Rig, version int) { r.ApplyFiles(version-1, version) },
+	"the script": func(r *harness.Rig, version int) {
+		script, _, _ := strings.Cut(schema.Script(pg.Schema{}, version-1), fmt.Sprintf("-- %04d_", version+1))
+		r.Exec(script)
+	},
+}
+
+var advice = regexp.MustCompile(`; migrate as a superuser, or as (?:the role (\w+) \(SQLSTATE 42501\)|a member of \w+ and )`)
+
+// namedRole lets the workers' role try the upgrade, and returns the role that the warning names. That is the superuser if the
+// objects of the next migration have unrelated owners.
+func (s *site) namedRole(t *testing.T) string {
+	service := s.As(s.user)
+	require.NoError(t, service.Q.Migrate(t.Context()))
+	const warning = "a migration was left to another role"
+	service.Logged(1, warning)
+	line := service.Log.Matching(warning)[0]
+	require.Regexp(t, advice, line)
+	return cmp.Or(advice.FindStringSubmatch(line)[1], s.migrators["superuser"])
+}
+
+// cancelAFamily calls each function of migration 28, as the workers' role or through a pass.
+func (s *site) cancelAFamily(t *testing.T) {
+	service := s.As(s.user)
+	w := service.Worker(nil)
+	sale.Handle(w, handleSale, nil)
+	render.Handle(w, func(context.Context, *rebase.Job, string) (string, error) { return "label", nil }, nil)
+	running := service.Start(w)
+	id := s.enqueueEach("sale", "withdrawn")["withdrawn"]
+	s.Until(func() bool { return s.Count(`task = 'shipment'`) == 1 }, "the sale has started its shipment")
+	s.untilAll(waits, "sale")
+	require.NoError(t, s.Q.Cancel(t.Context(), id, ""))
+	s.Ends(s.jobWith("shipment", "withdrawn"), rebase.StatusCancelled)
+	require.NoError(t, running.Stop())
+	s.Exec(`delete from rebase.jobs`)
 }
 
 // replaceWith requires that a program with the library runs only the newest payload of a key.
