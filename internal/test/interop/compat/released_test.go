@@ -76,7 +76,7 @@ func TestReleasedStructsStayOpenAndComparable(t *testing.T) {
 			structs++
 		}
 		for _, m := range structType.FindAllStringSubmatch(then, -1) {
-			for _, fields := range []string{`unexported fields`, `\t(\[\]|map\[|func\()`} {
+			for _, fields := range []string{`unexported fields`, `\t(\[\]|map\[|func\(|json\.RawMessage)`} {
 				if !regexp.MustCompile(fields).MatchString(m[2]) {
 					require.NotRegexp(t, fields, today[m[1]], "%s: %s", name, m[1])
 				}
