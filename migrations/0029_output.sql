@@ -26,7 +26,8 @@ begin
   if current_user <> all(able) then
     raise exception 'the role % may not add a table beside rebase.steps, and its triggers on rebase.jobs; migrate as a superuser, or as %',
       quote_ident(current_user),
-      coalesce('the role ' || quote_ident(able[1]), format('a member of %s with CREATE on the schema %s', array_to_string(holders, ' and '), space))
+      coalesce('the role ' || quote_ident(able[1]), format('a member of %s with CREATE on the schema %s, and SELECT and INSERT on rebase.migrations',
+        array_to_string(holders, ' and '), space))
       using errcode = 'insufficient_privilege';
   end if;
 end $$;
@@ -152,14 +153,22 @@ begin
     end if;
   end loop;
   if pg_get_userbyid(heir) <> current_user then
-    execute format('alter table rebase.output owner to %s', heir);
+    begin
+      execute format('alter table rebase.output owner to %s', heir);
+    exception when insufficient_privilege then -- the migrating role may not become the owner, or the owner may not create objects
+      execute format('grant all on rebase.output to %s', heir);
+    end;
   end if;
   if definer <> heir then
     execute format('grant select, insert, delete on rebase.output to %s', definer);
   end if;
   if pg_get_userbyid(definer) <> current_user then
-    execute format('alter function rebase.append_output owner to %s', definer);
-    execute format('alter function rebase.delete_output owner to %s', definer);
+    begin
+      execute format('alter function rebase.append_output owner to %s', definer);
+      execute format('alter function rebase.delete_output owner to %s', definer);
+    exception when insufficient_privilege then -- they run as the migrating role, which has the privileges of that owner
+      execute format('grant execute on function rebase.append_output, rebase.delete_output to %s', definer);
+    end;
   end if;
 end $$;
 -- +goose StatementEnd
