@@ -1,9 +1,9 @@
 // Demo runs a small shop with live traffic, and shows its queue in the dashboard.
 //
 // Each order sends a mail, makes an invoice, and is copied to a CRM that is down for one minute in five. Now and then,
-// a refund waits for your approval, a report waits for its parts, an import shows its progress, and an entry of the
-// ledger fails and blocks its account. A schedule counts the stock each minute, and two partners get webhooks. The
-// program prints the address of the dashboard, and runs until you press Ctrl-C.
+// a refund waits for your approval, a report waits for its parts, an import shows its progress and its log, and an
+// entry of the ledger fails and blocks its account. A schedule counts the stock each minute, and two partners get
+// webhooks. The program prints the address of the dashboard, and runs until you press Ctrl-C.
 //
 //	go run ./examples/demo
 package main

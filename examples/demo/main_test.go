@@ -44,6 +44,9 @@ func TestTheDashboardShowsLiveTraffic(t *testing.T) {
 	r.Until(func() bool { return r.Count(`task = 'demo-make-invoice' and status = 'succeeded'`) > 0 }, "an order has its invoice")
 	refund := "job?id=" + harness.Itoa(harness.Ask[int64](r, `select min(id) from rebase.jobs where task = 'demo-refund'`))
 	r.Until(func() bool { return strings.Contains(get(refund, ""), "Value of the signal") }, "a refund waits for its approval")
+	r.Until(func() bool {
+		return harness.Ask[bool](r, `select exists (select from rebase.output where step = 'open ticket')`)
+	}, "the refund has output")
 	r.Until(func() bool { return strings.Contains(get("", ""), "demo-sync-crm") }, "the overview has the tasks")
 	r.Until(func() bool { return strings.Contains(get("schedules", ""), "demo-stock") }, "there is a schedule")
 	r.Until(func() bool { return strings.Contains(get("webhooks", ""), "delivered") }, "a partner has received a webhook")
