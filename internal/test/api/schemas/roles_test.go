@@ -91,11 +91,13 @@ func TestTheOwnerOfANamedQueueGetsTheObjectsThatASuperuserAdds(t *testing.T) {
 	t.Parallel()
 	admin := harness.NewRigOn(t, pgtest.Empty(t))
 	owner := admin.Migrators()["owner"]
-	options := &rebase.Options{Schema: "billing_jobs"}
-	require.NoError(t, rebase.New(admin.As(owner).Pool, options).Migrate(t.Context()))
-	admin.Exec(`alter function billing_jobs.restarted_at owner to current_user; drop index billing_jobs.limits_held`) // as after migration 25
+	name, _ := pg.NewSchema("billing_jobs")
+	upTo25, _, found := strings.Cut(schema.Script(name, 0), "-- 0026_")
+	require.True(t, found)
+	admin.As(owner).Exec(upTo25)
+	admin.Exec(`alter function billing_jobs.restarted_at owner to current_user`) // as if a superuser had applied migration 25
 
-	q := rebase.New(admin.Pool, options)
+	q := rebase.New(admin.Pool, &rebase.Options{Schema: "billing_jobs"})
 	require.NoError(t, q.Migrate(t.Context()))
 	require.NoError(t, webhook.NewQueueStore(q, unsealed{}).Migrate(t.Context()))
 	require.Equal(t, []string{owner}, admin.Owners("billing_jobs"))
