@@ -62,6 +62,8 @@ with job as (
   insert into rebase.details (id, progress) select id, '{"done": 1, "total": 2}' from job
 ), step as (
   insert into rebase.steps (job, kind, name, value, size) select id, 'step', 'step ' || n, '"done"', 6 from job, generate_series(1, 5) n
+), output as (
+  insert into rebase.output (job, n, position, at, run, nth, step, text) select id, 1, 0, now(), 1, 1, '', 'done' from job
 ), wait as (
   insert into rebase.steps (job, kind, name, n, deadline) select id, 'wait', 'approved', 1, run_at from job
 )
