@@ -201,6 +201,7 @@ func TestManualNamesEveryExitCodeAndField(t *testing.T) {
 	require.NoError(t, d.q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: "@daily", Task: "t"}))
 	d.exec(`insert into rebase.subscriptions (topic, task) values ('paid', 't')`)
 	d.exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', '{t}', 5, '5 min')`)
+	d.exec(`insert into rebase.output (job, n, position, at, run, nth, step, text) values (1, 1, 0, now(), 1, 1, '', 'a line')`)
 	for _, args := range everything {
 		if args[0] == "retry" || args[0] == "delete" || slices.Contains(args, "runs") {
 			continue // these are the fields of cancel and list
