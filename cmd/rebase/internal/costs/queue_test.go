@@ -76,6 +76,7 @@ func (q *queue) measure(t *testing.T, run func(*queue)) cost {
 		q.steppers = nil
 		q.Exec(`delete from rebase.jobs where id > $1`, q.last)
 		q.Exec(`delete from rebase.claims; delete from rebase.replacements; select rebase.pass(10000, '{}', 0, false)`)
+		q.Exec(`vacuum rebase.claims`) // otherwise the table grows with each row, and later rows pay for that
 	}()
 	q.Exec(`update rebase.workers set seen_at = now() where id = 'live'`)
 	q.start()
