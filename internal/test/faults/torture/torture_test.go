@@ -34,12 +34,14 @@ var short = plan{Duration: 18 * time.Second, Workers: 3, Concurrency: 6, Visibil
 // and its tables, no promise is broken.
 func TestTortureBreaksNoPromise(t *testing.T) {
 	t.Parallel()
-	report := tortured(t, short, 1)
+	p := short
+	p.Needs = []string{"Sequence", "Step and StepTx", "Select"} // the rarer features would need a long run
+	report := tortured(t, p, 1)
 	require.Zero(t, len(report.Broken), report.String())
 	for _, rule := range []string{"committed", "rows", "results", "attempts", "leases", "effects", "keys", "lanes", "wakes", "drains", "processes"} {
 		require.NotZero(t, report.Counts[rule], "the rule %q had nothing to judge", rule)
 	}
-	for _, feature := range []string{"Sequence", "Step and StepTx", "Select"} { // a short run can miss the rarer features
+	for _, feature := range p.Needs {
 		require.NotZero(t, report.Used[feature], "no job has used %s", feature)
 	}
 	require.Greater(t, len(report.Faults), 5, "the adversary did hardly anything: %v", report.Faults)

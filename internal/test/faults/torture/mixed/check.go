@@ -184,6 +184,16 @@ func (l *Load) Check(ctx context.Context, r *verdict.Report) error {
 	return l.judge(ctx, "mixed.leftovers", r)
 }
 
+// HasUsed reports whether jobs have run with each of the features, by their names in the view mixed.used.
+func (l *Load) HasUsed(ctx context.Context, features []string) bool {
+	if len(features) == 0 {
+		return true
+	}
+	used := map[string]int{}
+	_ = l.tally(ctx, "table mixed.used", used) // after an error, the features count as unused
+	return !slices.ContainsFunc(features, func(f string) bool { return used[f] == 0 })
+}
+
 // deleteAllSQL deletes all jobs, and runs the passes in place of the workers.
 const deleteAllSQL = `
 delete from rebase.jobs;
