@@ -7,14 +7,16 @@ import (
 
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
+	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 )
 
 // The command output prints the text that a job has written. As with watch, an interrupt is a normal end of --follow.
 
 const outputLong = `Prints the text that a job's handler has written with Job.Output. A job keeps about its newest MiB.
 
-Standard output gets only that text, with escapes instead of control characters. The run, the step and
-the size of dropped text go to standard error. With --json, each piece is an object on one line.`
+Standard output gets only that text, with escapes instead of control characters. The run, the step, the size
+of dropped text and the end of a followed job go to standard error.
+With --json, each piece is an object on one line.`
 
 func (a *app) outputCommand() *cobra.Command {
 	follow := false
@@ -53,5 +55,17 @@ func (a *app) output(ctx context.Context, d *database.DB, follow bool) error {
 			return err
 		}
 	}
+	if follow {
+		a.printEnd(ctx, d, printer, id)
+	}
 	return nil
+}
+
+// printEnd prints how a followed job has ended. It prints nothing if the job cannot be read, or was already retried.
+func (a *app) printEnd(ctx context.Context, d *database.DB, printer *terminal.OutputPrinter, id int64) {
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	if job, err := d.Queue.Job(ctx, id); err == nil && job.FinishedAt != nil {
+		printer.PrintEnd(job.Status)
+	}
 }

@@ -36,5 +36,5 @@ func TestOutputFollowsAJobUntilItHasEnded(t *testing.T) {
 		fmt.Fprint(job.Output(ctx), "last")
 		return nil
 	})
-	require.Equal(t, result{out: "first, last\n", err: "-- run 1\n"}, harness.Await(t, followed))
+	require.Equal(t, result{out: "first, last\n", err: "-- run 1\n-- succeeded\n"}, harness.Await(t, followed))
 }

@@ -49,6 +49,14 @@ func (o *OutputPrinter) Print(piece rebase.Output) error {
 	return o.p.Out.Flush()
 }
 
+// PrintEnd prints the status in which the job has ended, as a last heading.
+func (o *OutputPrinter) PrintEnd(status rebase.Status) {
+	if !o.p.JSON {
+		o.Close()
+		fmt.Fprintln(o.headings, "-- "+string(status))
+	}
+}
+
 // Close ends an unfinished line.
 func (o *OutputPrinter) Close() {
 	if o.inLine {
