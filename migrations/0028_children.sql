@@ -67,6 +67,10 @@ begin
     delete from rebase.steps e where e.job = reopen.job and e.item is null; -- see signals.sql
   else
     perform rebase.reset_tries(job);
+    update rebase.steps e set value = null
+    where e.job = reopen.job and e.kind = 'wait' and case when e.children is not null and e.value::text like '[{"child":%' then
+      (select j.status <> 'succeeded' from rebase.jobs j where j.id = (e.value -> 0 ->> 'child')::bigint)
+      and not exists (select from rebase.steps l where l.job = reopen.job and l.kind in ('step', 'try', 'wait') and l.at > e.at) end;
     update rebase.details c set started = true
     where (select true from rebase.steps e where e.job = reopen.job limit 1) and c.parent = job and not c.ended and not c.started;
   end if;
@@ -180,10 +184,10 @@ begin
     select i.id
     from unnest(ids) i (id)
     cross join lateral (select p.status, p.run_at from rebase.jobs p where p.id = i.id limit 1) j
-    left join lateral (select p.waits from rebase.details p where p.id = i.id limit 1) d on true
+    left join lateral (select p.waits from rebase.details p where p.id = i.id and j.run_at = '9999-12-31 00:00Z' limit 1) d on true
     left join lateral (select p.parked, p.sequence, p.after, p.awaits, p.due from rebase.conditions p where p.id = i.id limit 1) c on true
     cross join lateral (
-      select d.waits and j.run_at = '9999-12-31 00:00Z' as parent, case when c.due = j.run_at and c.due > statement_timestamp() then c.awaits end as awaits
+      select d.waits is true as parent, case when c.due = j.run_at and c.due > statement_timestamp() then c.awaits end as awaits
     ) w
     where j.status = 'pending' and (c.parked or w.parent or w.awaits is not null) and case
       when c.parked and c.sequence is not null and i.id is distinct from (select h.id from rebase.head(c.sequence) h) then false
