@@ -55,7 +55,7 @@ const (
 // invalid name, payload or option, and a *KeyTakenError if another job has the IdempotencyKey. The other errors are
 // those of StepTx.
 func (f Workflow[T, R]) Start(ctx context.Context, job *Job, name string, input T, opts *EnqueueOptions) (Child[R], error) {
-	if err := job.checkChildren("Start"); err != nil {
+	if err := job.checkChildren(ctx, "Start"); err != nil {
 		return Child[R]{}, err
 	}
 	if reason := payload.CheckText(name, maxChildName); reason != "" {
@@ -71,9 +71,12 @@ func (f Workflow[T, R]) Start(ctx context.Context, job *Job, name string, input 
 }
 
 // checkChildren returns an error if the job cannot have children or a Select here.
-func (j *Job) checkChildren(method string) error {
+func (j *Job) checkChildren(ctx context.Context, method string) error {
 	if j.journal() == nil {
 		return notRunning(method)
+	}
+	if !j.run.schema.Features().Children {
+		j.run.rereadFeatures(ctx)
 	}
 	if !j.run.schema.Features().Children {
 		return j.run.w.q.lacks(schema.ForChildren)
@@ -140,7 +143,7 @@ func (e takenByOther) Error() string {
 // stored like that of a [Try], in the step "result of NAME". If the handler returns failed before it begins anything
 // else, a retry of the job reads the child again. The other errors are those of Signal.Await.
 func (c Child[R]) Await(ctx context.Context, job *Job) (v R, failed *StepError, err error) {
-	if err := job.checkChildren("Await"); err != nil {
+	if err := job.checkChildren(ctx, "Await"); err != nil {
 		return v, nil, err
 	}
 	if reason := c.foreignTo(job); reason != "" {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -54,6 +55,17 @@ func (r *run) warnOfFeatures() {
 	case options != "":
 		r.log.Warn("rebase: the schema is not migrated; some options have no effect", "options", options, "worker", r.id)
 	}
+}
+
+// rereadFeatures is for a call that would otherwise fail its attempt. The run's features can be a minute old, and three
+// attempts take only seconds. The wait is short, because the handler may hold the pool's last connection.
+func (r *run) rereadFeatures(ctx context.Context) {
+	if r.tx != nil { // rebasetest has just read them
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	_ = r.schema.Read(ctx, r.w.q.pool) // after an error, the old reading stands
 }
 
 // readable returns the role's access for a call that only reads. It warns once if the answer omits a table that exists.
