@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // compactJSON returns exactly size bytes, which grow in PostgreSQL and in encoding/json.
@@ -22,6 +23,7 @@ func compactJSON(size int) json.RawMessage {
 }
 
 func TestAReceivedValueOfTheMaximumSizeCanBeStoredAgain(t *testing.T) {
+	pgtest.InCheck(t) // and thus without the race detector, which makes it eight times as slow
 	t.Parallel()
 	r := harness.NewRig(t)
 	ctx := t.Context()

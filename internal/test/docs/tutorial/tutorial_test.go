@@ -121,7 +121,7 @@ func (r *reader) shell(command string) *exec.Cmd {
 	cmd := exec.CommandContext(r.t.Context(), "sh", "-c", command)
 	cmd.Dir = r.dir
 	cmd.Env = append(cmd.Environ(), "DATABASE_URL="+r.url, "DATABASE_DIRECT_URL=", "GOWORK=",
-		"GOFLAGS=-buildvcs=false "+os.Getenv("GOFLAGS"), // with other flags, the build cache would not serve
+		"GOFLAGS=-buildvcs=false -ldflags=-s "+os.Getenv("GOFLAGS"), // with other flags of the compiler, the build cache would not serve
 		"GOBIN="+r.bin, "PATH="+r.bin+":"+os.Getenv("PATH"))
 	return cmd
 }

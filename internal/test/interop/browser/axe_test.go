@@ -55,11 +55,11 @@ type fault struct {
 	Elements   []string
 }
 
-// faults returns the faults that axe-core finds on the page.
+// faults returns the faults that axe-core finds on the page. Without resultTypes, it would also describe each element that passes.
 func (u *user) faults(source string) []fault {
 	u.t.Helper()
 	eval[bool](u, "%s; true", source)
-	return evalLater[[]fault](u, `axe.run().then(r => r.violations.map(v => ({Rule: v.id, Help: v.help, Elements: v.nodes.slice(0, 5).map(n => n.html)})))`)
+	return evalLater[[]fault](u, `axe.run({resultTypes: ['violations']}).then(r => r.violations.map(v => ({Rule: v.id, Help: v.help, Elements: v.nodes.slice(0, 5).map(n => n.html)})))`)
 }
 
 func evalLater[T any](u *user, expression string) T {

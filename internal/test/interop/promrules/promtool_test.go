@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,29 +32,70 @@ func TestPromtoolTakesTheAlerts(t *testing.T) {
 	require.Contains(t, promtool(t, "check", "rules", inProm("alerts.yml")), "SUCCESS")
 }
 
+// A testFile is the input of "promtool test rules".
+type testFile struct {
+	RuleFiles []string `yaml:"rule_files"`
+	Interval  string   `yaml:"evaluation_interval"`
+	Tests     []yaml.Node
+}
+
+func readYAML(t *testing.T, path string, into any) {
+	raw, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.NoError(t, yaml.Unmarshal(raw, into))
+}
+
+func writeYAML(t *testing.T, v any) (path string) {
+	raw, err := yaml.Marshal(v)
+	require.NoError(t, err)
+	path = filepath.Join(t.TempDir(), "file.yml")
+	require.NoError(t, os.WriteFile(path, raw, 0o644))
+	return path
+}
+
+// rulesOf returns a copy of alerts.yml with only these alerts. promtool evaluates all rules in each minute of a history, also
+// those that the history does not check. No rule reads another one.
+func rulesOf(t *testing.T, alerts map[string]bool) (path string) {
+	var file struct {
+		Groups []struct {
+			Name  string
+			Rules []map[string]any
+		}
+	}
+	readYAML(t, inProm("alerts.yml"), &file)
+	for i, group := range file.Groups {
+		file.Groups[i].Rules = slices.DeleteFunc(group.Rules, func(rule map[string]any) bool { return !alerts[rule["alert"].(string)] })
+	}
+	return writeYAML(t, file)
+}
+
 func TestPromtoolSeesEveryAlertFireWhenItShould(t *testing.T) {
 	t.Parallel()
 	fires, rests := map[string]bool{}, map[string]bool{}
+	var files []string
 	for _, name := range []string{"alerts_test.yml", "alerts_day_test.yml", "alerts_queues_test.yml"} {
-		raw, err := os.ReadFile(inProm(name))
-		require.NoError(t, err)
-		var file struct {
-			Tests []struct {
+		var file testFile
+		readYAML(t, inProm(name), &file)
+		for _, history := range file.Tests {
+			var checks struct {
 				AlertRuleTest []struct {
 					Alertname string
 					ExpAlerts []any `yaml:"exp_alerts"`
 				} `yaml:"alert_rule_test"`
 			}
-		}
-		require.NoError(t, yaml.Unmarshal(raw, &file))
-		for _, test := range file.Tests {
-			for _, a := range test.AlertRuleTest {
+			require.NoError(t, history.Decode(&checks))
+			checked := map[string]bool{}
+			for _, a := range checks.AlertRuleTest {
+				checked[a.Alertname] = true
 				fires[a.Alertname] = fires[a.Alertname] || len(a.ExpAlerts) > 0
 				rests[a.Alertname] = rests[a.Alertname] || len(a.ExpAlerts) == 0
 			}
+			alone := testFile{RuleFiles: []string{rulesOf(t, checked)}, Interval: file.Interval, Tests: []yaml.Node{history}}
+			files = append(files, writeYAML(t, alone))
 		}
-		require.Contains(t, promtool(t, "test", "rules", inProm(name)), "SUCCESS")
 	}
+	out := promtool(t, append([]string{"test", "rules"}, files...)...)
+	require.Equal(t, len(files), strings.Count(out, "SUCCESS"), out)
 	for _, a := range readAlerts(t) {
 		require.True(t, fires[a.Alert], "%s is never seen to fire", a.Alert)
 		require.True(t, rests[a.Alert], "%s is never seen at rest", a.Alert)
