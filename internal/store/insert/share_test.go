@@ -120,6 +120,21 @@ func TestACrowdSharesCommitsAndEachJobKeepsItsOptions(t *testing.T) {
 		and run_at = created_at + payload::int * interval '1 hour'`))
 }
 
+// A slow disk keeps the pool full in the same way. If each few calls queued with a statement of their own, that queue would
+// grow until all calls time out.
+func TestCallsThatArriveWhileThePoolIsFullShareFewCommits(t *testing.T) {
+	t.Parallel()
+	c := newCrowd(harness.NewRig(t), nil)
+	began := time.Now()
+	for range 40 {
+		c.call(t.Context(), 1, nil)
+		harness.Pause(60 * time.Millisecond) // longer than the gap between two statements on a pool with room
+	}
+	require.Empty(t, c.answers())
+	seconds := int(time.Since(began) / time.Second) // in each, one further share may queue
+	require.LessOrEqual(t, c.commits(), crowdConns+seconds+4)
+}
+
 func TestJobsWithKeysOrSequencesShareNoCommit(t *testing.T) {
 	t.Parallel()
 	c := newCrowd(harness.NewRig(t), nil)
