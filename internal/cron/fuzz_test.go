@@ -17,12 +17,12 @@ import (
 
 // grammar accepts any values, because Parse checks them, but only the correct form.
 var grammar = regexp.MustCompile(`^[ \t]*(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|` +
-	`((\*|[0-9A-Za-z]+(-[0-9A-Za-z]+)?)(/[0-9]+)?(,(\*|[0-9A-Za-z]+(-[0-9A-Za-z]+)?)(/[0-9]+)?)*([ \t]+|$)){5})[ \t]*$`)
+	`((\?|(\*|[0-9A-Za-z]+(-[0-9A-Za-z]+)?)(/[0-9]+)?(,(\*|[0-9A-Za-z]+(-[0-9A-Za-z]+)?)(/[0-9]+)?)*)([ \t]+|$)){5})[ \t]*$`)
 
 var seeds = []string{"* * * * *", "30 2 * * *", "5 2,3 * * *", "*/10 * * * *", "0 0 29 2 *", "0 0 31 4,6 *", "0 0 */2 * 5",
 	"0 0 * * 5-7", "0 0 * jan-DEC sun", "10-40/15 1 1 1 */7", "@hourly", "@reboot", "", ", , , , ,", "0,", "*-5", "1-2-3", "*/0", "*/90",
 	"60", "+5", "5-1", "99999999999999999999 * * * *", "0 * * * * *", "\x00", "٣ * * * *", "CRON_TZ=UTC", "TZ=", "5,* 1/3 *,5 2 7",
-	"* 2 8-14 3 */7"}
+	"* 2 8-14 3 */7", "0 0 1 1 ?", "0 0 ? * 1"}
 
 // Parse never panics. It returns a ParseError, or an expression that has a next slot.
 func FuzzParse(f *testing.F) {

@@ -33,7 +33,7 @@ func newOracle(t testing.TB, expr string) *oracle {
 		expr = map[string]string{"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *",
 			"@weekly": "0 0 * * 7", "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *"}[expr]
 	}
-	f := strings.Fields(expr)
+	f := strings.Fields(strings.ReplaceAll(expr, "?", "*"))
 	require.Len(t, f, 5, expr)
 	o := &oracle{
 		fixed: !strings.HasPrefix(f[0], "*") && !strings.HasPrefix(f[1], "*"),
