@@ -16,6 +16,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -46,19 +47,28 @@ and not ` + hasTriggerSQL
 
 var shared = keylessBatch{plainManySQL(whereShareable(len(jobColumns) + 2)), defaultManySQL(whereShareable(3))}
 
-// A timeLeft is sent as the time until its end. pgx encodes it after it has prepared the statement, which also waits for
-// the table.
-type timeLeft struct{ end time.Time }
+// A timeLeft is the time that a statement may still wait for the table. pgx encodes it after it has prepared the
+// statement, which also waits for the table. That time counts only if a call has ended, because a distant server makes
+// every preparation slow.
+type timeLeft struct {
+	end       time.Time
+	callEnded *atomic.Bool
+}
 
-func (t timeLeft) Value() (driver.Value, error) { return pg.Interval(time.Until(t.end)), nil }
+func (t timeLeft) Value() (driver.Value, error) {
+	if t.callEnded.Load() {
+		return pg.Interval(time.Until(t.end)), nil
+	}
+	return pg.Interval(maxTableWait), nil
+}
 
 // insert inserts the jobs of a share. After errTrigger, no further call shares.
-func (s *Sharer) insert(ctx context.Context, to sender, jobs []*Job) error {
+func (s *Sharer) insert(ctx context.Context, to sender, jobs []*Job, callEnded *atomic.Bool) error {
 	if len(jobs) <= 1 {
 		return to.insert(ctx, jobs)
 	}
 	st := shared.statement(jobs, to.notify)
-	st.Args = append(st.Args, timeLeft{time.Now().Add(maxTableWait)})
+	st.Args = append(st.Args, timeLeft{time.Now().Add(maxTableWait), callEnded})
 	if err := to.run(ctx, st); err != nil || jobs[0].ID != 0 {
 		return err
 	}

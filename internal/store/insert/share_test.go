@@ -229,6 +229,44 @@ func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.
 	}
 }
 
+// A repeatTracer counts the shared statements that have inserted nothing.
+type repeatTracer struct{ empty atomic.Int64 }
+
+func (*repeatTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	return ctx
+}
+
+func (r *repeatTracer) TraceQueryEnd(_ context.Context, _ *pgx.Conn, data pgx.TraceQueryEndData) {
+	if data.CommandTag.Insert() && data.CommandTag.RowsAffected() == 0 {
+		r.empty.Add(1)
+	}
+}
+
+// The lock makes the preparation slow, as a distant server does. There, each repetition would be equally slow.
+func TestASlowlyPreparedStatementIsNotRepeatedIfAllItsCallsStillWait(t *testing.T) {
+	t.Parallel()
+	const alone = 8
+	tracer := new(repeatTracer)
+	c := newCrowd(harness.NewRig(t), func(c *pgxpool.Config) {
+		c.MaxConns = 2 * alone
+		c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheStatement
+		c.ConnConfig.Tracer = tracer
+	})
+	c.release()
+	lock := c.Begin(pgx.TxOptions{})
+	_, err := lock.Exec(t.Context(), `lock rebase.jobs in share mode`)
+	require.NoError(t, err)
+	c.call(t.Context(), alone, nil)
+	c.LockWaits(alone)
+	c.call(t.Context(), 40, nil)
+	awaitLongWaits(c.Rig, alone+1)
+	require.NoError(t, lock.Rollback(t.Context()))
+
+	require.Empty(t, c.answers())
+	require.Less(t, c.commits(), alone+40)
+	require.Zero(t, tracer.empty.Load())
+}
+
 func TestHangingInsertsStopNoOtherCall(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
