@@ -20,7 +20,7 @@ func TestEnqueueManyWithReplaceReadsAsManyPagesForEachItemOfALargerBatch(t *test
 			r.Exec(`select pg_stat_force_next_flush()`)
 			return harness.Ask[int](r, `select sum(pg_stat_get_blocks_fetched(oid))::int from pg_class where relnamespace = 'rebase'::regnamespace`)
 		}
-		r.Exec(`alter table rebase.jobs set (autovacuum_enabled = off)`)
+		r.StopAutovacuum()
 		r.Exec(`select rebase.enqueue('other') from generate_series(1, 10)`)
 		r.Exec(`vacuum analyze rebase.jobs`)
 		before := pages()

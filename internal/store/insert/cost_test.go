@@ -75,7 +75,7 @@ func TestLookupsStayCheapWhenTheTablesOutgrowTheirStatistics(t *testing.T) {
 		}
 		return cost
 	}
-	r.Exec(`alter table rebase.jobs set (autovacuum_enabled = off); alter table rebase.keys set (autovacuum_enabled = off)`)
+	r.StopAutovacuum()
 	r.Exec(`select rebase.enqueue_for('t', i::text, '1 hour') from generate_series(1, 10) i`)
 	r.Exec(`vacuum analyze rebase.jobs, rebase.keys`)
 	measure(8)

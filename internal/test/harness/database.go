@@ -83,6 +83,16 @@ func (r *Rig) Jobs() int {
 	return Ask[int](r, `select count(*) from rebase.jobs`)
 }
 
+// StopAutovacuum turns off autovacuum for all tables of the queue. The server counts its pages like those of statements,
+// and it can analyze a table even after a manual analyze, because sessions report their inserts late.
+func (r *Rig) StopAutovacuum() {
+	r.T.Helper()
+	const tablesSQL = `select oid::regclass::text from pg_class where relnamespace = 'rebase'::regnamespace and relkind = 'r'`
+	for _, table := range List[string](r, tablesSQL) {
+		r.Exec(`alter table ` + table + ` set (autovacuum_enabled = off, toast.autovacuum_enabled = off)`)
+	}
+}
+
 // OnLockRead makes each read of pg_locks in this database run a statement of PL/pgSQL first. It needs a superuser, so
 // the rig must be Private.
 func (r *Rig) OnLockRead(statement string) {

@@ -28,6 +28,7 @@ func pagesOf(r *harness.Rig, f func()) int {
 		}, "the sessions have ended")
 		return harness.Ask[int](r, `select sum(heap_blks_hit + heap_blks_read + coalesce(idx_blks_hit + idx_blks_read, 0))::int from pg_statio_user_tables`)
 	}
+	r.StopAutovacuum()
 	before := read()
 	f()
 	return read() - before

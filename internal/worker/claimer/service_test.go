@@ -31,7 +31,6 @@ func runService(t *testing.T, tasks, workers int, options func(i int) *rebase.En
 	}
 	var counter statementCounter
 	r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.Tracer = &counter }))
-	r.Exec(`alter table rebase.jobs set (autovacuum_enabled = off)`)
 	producer := r.Elsewhere(rebase.Gated)
 	run := func(jobs int) (pages, statements int) {
 		pages = pagesOf(r, func() {

@@ -59,19 +59,13 @@ func TestAStepIsOneTripAndALaterRunReadsAllValuesInOne(t *testing.T) {
 	r.run(h, succeeded, "1/1", "0/0", "0/0", "0/0", "1/1")
 }
 
-func withoutAutovacuum(r *harness.Rig) {
-	for _, table := range []string{"jobs", "details", "nudges", "conditions", "steps", "claims"} {
-		r.Exec(`alter table rebase.` + table + ` set (autovacuum_enabled = false)`)
-	}
-}
-
 func TestThePagesOfAStepDoNotGrowWithItsJob(t *testing.T) {
 	pgtest.InCheck(t)
 	pgtest.Alone(t)
 	for _, statistics := range []string{"old", "fresh"} {
 		t.Run(statistics, func(t *testing.T) {
 			r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
-			withoutAutovacuum(r)
+			r.StopAutovacuum()
 			pages := func(sql string, args ...any) int {
 				plan := harness.Ask[[]struct{ Plan harness.PlanNode }](r, `explain (analyze, buffers, format json) `+sql, args...)[0].Plan
 				return plan.Hit + plan.Read
@@ -128,7 +122,7 @@ func TestWaitingJobsAddNothingToAnIdleWorker(t *testing.T) {
 	pgtest.InCheck(t)
 	pgtest.Alone(t)
 	r := harness.NewRig(t)
-	withoutAutovacuum(r)
+	r.StopAutovacuum()
 	waiting := 0
 	cost := func(n int) (pagesPerTrip float64, tripsPerHour int) {
 		r.EnqueueMany(task, n-waiting, nil)
