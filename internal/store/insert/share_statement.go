@@ -48,8 +48,8 @@ and not ` + hasTriggerSQL
 var shared = keylessBatch{plainManySQL(whereShareable(len(jobColumns) + 2)), defaultManySQL(whereShareable(3))}
 
 // A timeLeft is the time that a statement may still wait for the table. pgx encodes it after it has prepared the
-// statement, which also waits for the table. That time counts only if a call has ended, because a distant server makes
-// every preparation slow.
+// statement, which also waits for the table. The preparation counts only if a call has ended, because a distant server
+// makes every preparation slow.
 type timeLeft struct {
 	end       time.Time
 	callEnded *atomic.Bool

@@ -4,6 +4,7 @@ package insert_test
 
 import (
 	"context"
+	"database/sql/driver"
 	"fmt"
 	"runtime"
 	"slices"
@@ -182,6 +183,24 @@ func awaitLongWaits(r *harness.Rig, n int) {
 	r.Until(func() bool { return harness.Ask[bool](r, waitedSQL, n) }, "the statements have waited for the table")
 }
 
+const alone = 8 // calls that do not share
+
+// newLockedCrowd returns a crowd whose first calls wait for the table, so that further calls share. lock holds the table.
+func newLockedCrowd(t *testing.T, mode pgx.QueryExecMode, tracer pgx.QueryTracer) (c *crowd, lock pgx.Tx) {
+	c = newCrowd(harness.NewRig(t), func(c *pgxpool.Config) {
+		c.MaxConns = 2 * alone
+		c.ConnConfig.DefaultQueryExecMode = mode
+		c.ConnConfig.Tracer = tracer
+	})
+	c.release()
+	lock = c.Begin(pgx.TxOptions{})
+	_, err := lock.Exec(t.Context(), `lock rebase.jobs in share mode`)
+	require.NoError(t, err)
+	c.call(t.Context(), alone, nil)
+	c.LockWaits(alone)
+	return c, lock
+}
+
 func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{
@@ -190,17 +209,7 @@ func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.
 		pgx.QueryExecModeSimpleProtocol,
 	} {
 		t.Run(mode.String(), func(t *testing.T) {
-			const alone = 8
-			c := newCrowd(harness.NewRig(t), func(c *pgxpool.Config) {
-				c.MaxConns = 2 * alone
-				c.ConnConfig.DefaultQueryExecMode = mode
-			})
-			c.release()
-			lock := c.Begin(pgx.TxOptions{})
-			_, err := lock.Exec(t.Context(), `lock rebase.jobs in share mode`)
-			require.NoError(t, err)
-			c.call(t.Context(), alone, nil)
-			c.LockWaits(alone)
+			c, lock := newLockedCrowd(t, mode, nil)
 			impatient, cancel := context.WithCancel(t.Context())
 			for range 20 {
 				c.call(impatient, 1, func(int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Lane: "impatient"} })
@@ -229,42 +238,43 @@ func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.
 	}
 }
 
-// A repeatTracer counts the shared statements that have inserted nothing.
-type repeatTracer struct{ empty atomic.Int64 }
+// A timeLeftTracer counts the shared statements whose time for the table has shrunk while they ran. It does not count
+// repetitions, because a server that stands still also causes them.
+type timeLeftTracer struct{ shrunk atomic.Int64 }
 
-func (*repeatTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+type shrunkKey struct{}
+
+func (*timeLeftTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	for _, arg := range data.Args {
+		if timeLeft, ok := arg.(driver.Valuer); ok {
+			before, _ := timeLeft.Value()
+			return context.WithValue(ctx, shrunkKey{}, func() bool {
+				after, _ := timeLeft.Value()
+				return after != before
+			})
+		}
+	}
 	return ctx
 }
 
-func (r *repeatTracer) TraceQueryEnd(_ context.Context, _ *pgx.Conn, data pgx.TraceQueryEndData) {
-	if data.CommandTag.Insert() && data.CommandTag.RowsAffected() == 0 {
-		r.empty.Add(1)
+func (l *timeLeftTracer) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryEndData) {
+	if hasShrunk, ok := ctx.Value(shrunkKey{}).(func() bool); ok && hasShrunk() {
+		l.shrunk.Add(1)
 	}
 }
 
 // The lock makes the preparation slow, as a distant server does. There, each repetition would be equally slow.
-func TestASlowlyPreparedStatementIsNotRepeatedIfAllItsCallsStillWait(t *testing.T) {
+func TestASlowlyPreparedStatementKeepsItsTimeIfAllItsCallsStillWait(t *testing.T) {
 	t.Parallel()
-	const alone = 8
-	tracer := new(repeatTracer)
-	c := newCrowd(harness.NewRig(t), func(c *pgxpool.Config) {
-		c.MaxConns = 2 * alone
-		c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheStatement
-		c.ConnConfig.Tracer = tracer
-	})
-	c.release()
-	lock := c.Begin(pgx.TxOptions{})
-	_, err := lock.Exec(t.Context(), `lock rebase.jobs in share mode`)
-	require.NoError(t, err)
-	c.call(t.Context(), alone, nil)
-	c.LockWaits(alone)
+	tracer := new(timeLeftTracer)
+	c, lock := newLockedCrowd(t, pgx.QueryExecModeCacheStatement, tracer)
 	c.call(t.Context(), 40, nil)
 	awaitLongWaits(c.Rig, alone+1)
 	require.NoError(t, lock.Rollback(t.Context()))
 
 	require.Empty(t, c.answers())
 	require.Less(t, c.commits(), alone+40)
-	require.Zero(t, tracer.empty.Load())
+	require.Zero(t, tracer.shrunk.Load())
 }
 
 func TestHangingInsertsStopNoOtherCall(t *testing.T) {
