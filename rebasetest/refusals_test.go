@@ -63,7 +63,7 @@ func TestDatabaseWithoutTheSchemaIsToldSo(t *testing.T) {
 		"WorkOne":         func(tb rebasetest.TB, b *bench) { rebasetest.WorkOne(tb, b.tx, b.worker(fine, nil), sendMail) },
 	} {
 		b := newBenchOn(t, pgtest.Empty(t))
-		require.Contains(t, b.failure(func(tb rebasetest.TB) { f(tb, b) }), `the schema "rebase" is missing: `, name)
+		require.Contains(t, b.failure(func(tb rebasetest.TB) { f(tb, b) }), `the schema "rebase" is missing or too old: `, name)
 	}
 }
 

@@ -162,7 +162,7 @@ func (s Schema) AdviseCaller(err error) error {
 	}
 	missing := pgErr.Code == "42P01" || pgErr.Code == "3F000" // undefined_table, invalid_schema_name
 	if missing && pgErr.Where == "" {                         // otherwise a trigger of the user names it
-		return fmt.Errorf("the schema %q is missing: call Queue.Migrate%s: %w", s.Name(), OrChoose, err)
+		return fmt.Errorf("the schema %q is missing or too old: call Queue.Migrate%s: %w", s.Name(), OrChoose, err)
 	}
 	if pgErr.Code == "55P03" { // lock_not_available
 		return fmt.Errorf("another transaction has a lock on it, try again: %w", err)

@@ -311,7 +311,7 @@ func TestAnUpgradeLetsOnlyTheReadersOfPayloadsAndStepsReadOutput(t *testing.T) {
 	_, err := collect(r.Q.Follow(t.Context(), 1))
 	_, unmigrated := errors.AsType[*rebase.SchemaError](err)
 	require.True(t, unmigrated, "%v", err)
-	require.NotContains(t, err.Error(), "is missing", "the schema is only too old")
+	require.ErrorContains(t, err, "or too old: call Queue.Migrate")
 	both, steps := r.NewRole("both"), r.NewRole("steps")
 	r.Exec(`grant select on rebase.steps, rebase.jobs to ` + both + `; grant select on rebase.steps to ` + steps)
 	require.NoError(t, r.Q.Migrate(t.Context()))

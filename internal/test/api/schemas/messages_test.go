@@ -23,9 +23,14 @@ func TestErrorsNameTheSchemaAndItsOption(t *testing.T) {
 	_, enqueueTx := r.Q.EnqueueTx(ctx, r.Begin(pgx.TxOptions{}), "t", nil, nil)
 	_, job := r.Q.Job(ctx, 1)
 	cancelTx := r.Q.CancelTx(ctx, r.Begin(pgx.TxOptions{}), 1, "")
-	for _, err := range []error{r.Q.Check(ctx), r.Worker(nil).Run(ctx), enqueue, enqueueTx, job, cancelTx} {
-		require.ErrorContains(t, err, `the schema "biling" is missing: call Queue.Migrate, or set Options.Schema if`)
-		require.NotContains(t, err.Error(), "package migrations", `those files create only "rebase"`)
+	for state, errs := range map[string][]error{
+		"missing":            {r.Q.Check(ctx), r.Worker(nil).Run(ctx)},
+		"missing or too old": {enqueue, enqueueTx, job, cancelTx}, // these know only that a table is missing
+	} {
+		for _, err := range errs {
+			require.ErrorContains(t, err, `the schema "biling" is `+state+`: call Queue.Migrate, or set Options.Schema if`)
+			require.NotContains(t, err.Error(), "package migrations", `those files create only "rebase"`)
+		}
 	}
 
 	r = rigIn(t, pgtest.Empty(t), "billing")
