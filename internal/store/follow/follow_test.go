@@ -164,6 +164,20 @@ func TestAFollowerEndsWithItsContextOrWithTheDeletionOfItsJob(t *testing.T) {
 	deleted.ends(rebase.ErrNotFound)
 }
 
+func TestAnEndCountsOnlyWhenTheLastTextHasHadTimeToArrive(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("t", nil)
+	pool, _ := bridge.Queue(r.Q)
+	for ended := false; !ended; {
+		r.Exec(`update rebase.jobs set status = 'succeeded', finished_at = coalesce(finished_at, now())`)
+		pages, err := follow.Read(t.Context(), pool, follow.Cursor{Job: id})
+		require.NoError(t, err)
+		ended = pages[0].Ended
+	}
+	require.Equal(t, 1, r.Count(`finished_at < now() - interval '300 ms'`))
+}
+
 func TestManyCursorsShareTheSizeOfOneStatement(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

@@ -8,7 +8,10 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -66,28 +69,65 @@ func keepEnds(r *harness.Rig) {
 
 func TestTheTextIsStoredBeforeTheEndOfItsJob(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(context.Context, *harness.Rig, *rebase.Job) error{
-		"nil":       func(context.Context, *harness.Rig, *rebase.Job) error { return nil },
-		"Permanent": func(context.Context, *harness.Rig, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) },
-		"a panic":   func(context.Context, *harness.Rig, *rebase.Job) error { panic("boom") },
-		"CompleteTx": func(ctx context.Context, r *harness.Rig, job *rebase.Job) error {
-			return harness.Complete(ctx, r, job, true)
-		},
+	for name, end := range map[string]func() error{
+		"nil":       func() error { return nil },
+		"Permanent": func() error { return rebase.Permanent(harness.ErrBoom) },
+		"a panic":   func() error { panic("boom") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := harness.NewRig(t)
-			r.Effects()
 			keepEnds(r)
 			r.Enqueue("t", &rebase.EnqueueOptions{MaxAttempts: 1})
 			text := strings.Repeat("größer ", 100_000) // more than one statement
 			r.Once("t", nil, func(ctx context.Context, job *rebase.Job) error {
 				fmt.Fprint(job.Output(ctx), text, "\xe2\x82")
-				return end(ctx, r, job)
+				return end()
 			})
 			require.True(t, harness.Ask[string](r, `select text from ends`) == text+"\ufffd\ufffd")
 		})
 	}
+}
+
+// Behind a pooler, the handler's transaction may have the connection that the worker needs for the text.
+func TestCompleteTxDoesNotWaitForOutput(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("t", nil)
+	sending, committed := make(chan struct{}), make(chan struct{})
+	var first sync.Once
+	worker := r.TracingRounds(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+		if storesOutput(round) {
+			first.Do(func() { close(sending) })
+			<-committed
+		}
+	})
+	worker.Once("t", nil, func(ctx context.Context, job *rebase.Job) error {
+		defer close(committed)
+		fmt.Fprint(job.Output(ctx), "text")
+		<-sending
+		return pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error { return job.CompleteTx(unwatched{ctx, t}, tx) })
+	})
+	require.Equal(t, rebase.StatusSucceeded, r.Status(id))
+	require.Equal(t, "text", textOf(stored(r, id)))
+}
+
+// An unwatched context fails the test if the package waits with it.
+type unwatched struct {
+	context.Context
+	t *testing.T
+}
+
+func (u unwatched) Done() <-chan struct{} {
+	caller, _, _, _ := runtime.Caller(1)
+	if name := runtime.FuncForPC(caller).Name(); strings.Contains(name, "rebasejobs") {
+		u.t.Errorf("%s waits in the handler's transaction", name)
+	}
+	return u.Context.Done()
+}
+
+func storesOutput(round []*pgx.QueuedQuery) bool {
+	return slices.ContainsFunc(round, func(q *pgx.QueuedQuery) bool { return strings.Contains(q.SQL, ".append_output(") })
 }
 
 func TestPiecesNameTheirRunAndTheirStep(t *testing.T) {

@@ -30,6 +30,7 @@ type author struct {
 
 	mu    sync.Mutex
 	texts map[runOf]string
+	early map[runOf]bool // CompleteTx has ended the job, perhaps before its text was stored
 }
 
 func (a *author) handle(ctx context.Context, job *rebase.Job) error {
@@ -50,6 +51,9 @@ func (a *author) handle(ctx context.Context, job *rebase.Job) error {
 	case 0:
 		return harness.ErrBoom
 	case 1:
+		a.mu.Lock()
+		a.early[runOf{job.ID, job.Runs}] = true
+		a.mu.Unlock()
 		return harness.Complete(ctx, a.Rig, job, true)
 	}
 	return nil
@@ -62,7 +66,7 @@ func TestFollowersGetNoByteTwiceAndMissNoEnd(t *testing.T) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	r := harness.NewRig(t)
 	r.Effects()
-	a := &author{Rig: r, seed: seed, texts: map[runOf]string{}}
+	a := &author{Rig: r, seed: seed, texts: map[runOf]string{}, early: map[runOf]bool{}}
 	workers, toWorkers := r.BehindWith(harness.ExecMode)
 	readers, toReaders := r.Behind()
 	lostReplies := 2 // more could exhaust the patience of one result
@@ -113,7 +117,10 @@ func TestFollowersGetNoByteTwiceAndMissNoEnd(t *testing.T) {
 	require.NoError(t, running.Stop())
 	require.GreaterOrEqual(t, len(a.texts), waves*jobs)
 	for run, text := range a.texts {
-		require.True(t, got[run] == text, "%+v: %d of %d bytes", run, len(got[run]), len(text))
+		whole := got[run] == text
+		cut := a.early[run] && strings.HasPrefix(text, got[run])
+		require.True(t, whole || cut, "%+v: %d of %d bytes", run, len(got[run]), len(text))
+		delete(got, run)
 	}
-	require.Len(t, got, len(a.texts))
+	require.Empty(t, got)
 }
