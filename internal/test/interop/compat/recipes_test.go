@@ -1,6 +1,6 @@
 package compat
 
-// Before Call and Select, users copied recipes for a child's result and for the first of several events. The program recipes has them.
+// The deprecated recipes of examples/patterns, which users have imported or copied. The program recipes runs them.
 
 import (
 	"testing"

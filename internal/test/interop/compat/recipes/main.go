@@ -1,8 +1,10 @@
-// Command recipes is a worker for the recipes that examples/patterns had at commit 52063534. Users have copied them, so child.go,
-// first.go and watch.go must not change. Tests build it with the library of the releases and with today's.
+// Command recipes is a worker for the deprecated recipes of examples/patterns. Tests build it with the library and the
+// recipes of the releases, and with today's.
 //
 // It has the role in the variable ROLE, and ends when its standard input does.
 package main
+
+//lint:file-ignore SA1019 Deprecated functions must keep working.
 
 import (
 	"context"
@@ -15,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/examples/patterns"
 )
 
 func main() {
@@ -34,13 +37,13 @@ func main() {
 	}
 	q := rebase.New(pool, nil)
 	w := rebase.NewWorker(q, nil)
-	Publish.Handle(w, Publisher{Queue: q}.Handle, nil)
-	Render.Handle(w, render, nil)
-	Offer.Handle(w, HandleOffer, nil)
-	deliveries := Deliveries{Queue: q}
-	Delivery.Handle(w, deliveries.Handle, nil)
-	Watch.Handle(w, deliveries.Report, nil)
-	Shipment.Handle(w, ship, nil)
+	patterns.Publish.Handle(w, patterns.Publisher{Queue: q}.Handle, nil)
+	patterns.Render.Handle(w, render, nil)
+	patterns.Offer.Handle(w, patterns.HandleOffer, nil)
+	deliveries := patterns.Deliveries{Queue: q}
+	patterns.Delivery.Handle(w, deliveries.Handle, nil)
+	patterns.Watch.Handle(w, deliveries.Report, nil)
+	patterns.Shipment.Handle(w, ship, nil)
 	if err := w.Run(ctx); err != nil {
 		log.Fatal(err)
 	}

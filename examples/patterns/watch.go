@@ -1,4 +1,4 @@
-package main
+package patterns
 
 // A delivery ends when its shipment has ended, the customer recalls it, or a week has passed. A job has one wait at a
 // time, so a small job waits for the child, and turns its end into the signal.
@@ -16,6 +16,9 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
+// The tasks and the signal of [Deliveries].
+//
+// Deprecated: Use [rebase.Workflow.Start] and [rebase.Job.Select]. They keep working.
 const (
 	Delivery rebase.Task[string]  = "delivery"
 	Shipment rebase.Task[string]  = "shipment"
@@ -23,11 +26,17 @@ const (
 	Happened rebase.Signal[Event] = "happened"
 )
 
+// An Event is the value of Happened.
+//
+// Deprecated: Use [rebase.Workflow.Start] and [rebase.Job.Select]. Event keeps working.
 type Event struct {
 	Kind  string // "recalled", or how the child has ended: "succeeded", "failed", "cancelled" or "deleted"
 	Child int64
 }
 
+// Deliveries has the handlers of Delivery and Watch.
+//
+// Deprecated: Use [rebase.Workflow.Start] and [rebase.Job.Select]. Deliveries keeps working.
 type Deliveries struct{ Queue *rebase.Queue }
 
 func (d Deliveries) Handle(ctx context.Context, job *rebase.Job, parcel string) error {
