@@ -14,6 +14,8 @@ import (
 	"go/printer"
 	"go/token"
 	"go/types"
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -25,8 +27,37 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
-// packages are those that users import, by the names of their files.
-var packages = map[string]string{"rebase": ".", "rebasetest": "rebasetest", "webhook": "webhook", "prom": "prom", "otel": "otel", "dashboard": "dashboard", "cluster": "cluster"}
+// packages are those that users can import, by the names of their files.
+var packages = map[string]string{
+	"rebase": ".", "rebasetest": "rebasetest", "webhook": "webhook", "prom": "prom", "otel": "otel", "dashboard": "dashboard",
+	"cluster": "cluster", "migrations": "migrations", "patterns": "examples/patterns",
+}
+
+// The promise covers each package that a program can import, even an example.
+func TestEachImportablePackageIsRecorded(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	importable := map[string]bool{}
+	require.NoError(t, filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || path == "." {
+			return err
+		}
+		name := entry.Name()
+		private := name == "internal" || name == "testdata" || strings.HasPrefix(name, ".")
+		if entry.IsDir() && private {
+			return fs.SkipDir
+		}
+		if !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
+			return nil
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.PackageClauseOnly)
+		if err == nil && file.Name.Name != "main" {
+			importable[filepath.ToSlash(filepath.Dir(path))] = true
+		}
+		return err
+	}))
+	require.ElementsMatch(t, slices.Collect(maps.Values(packages)), slices.Collect(maps.Keys(importable)))
+}
 
 func TestTheExportedAPIIsTheRecordedOne(t *testing.T) {
 	inRoot(t)
