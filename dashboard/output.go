@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
@@ -19,7 +20,7 @@ const shownOutput = 64 << 10
 
 type output struct {
 	Parts   []*outputPart
-	Omitted int // bytes that are stored before the first part
+	Omitted int // bytes of readable text before the first part
 }
 
 // An outputPart is a stretch of text from one run and one step.
@@ -29,15 +30,14 @@ type outputPart struct {
 	text    strings.Builder
 }
 
-func (p *outputPart) Text() string { return strings.ReplaceAll(p.text.String(), "\r\n", "\n") }
+func (p *outputPart) Text() string { return p.text.String() }
 
 // readOutput shows nothing if the schema or the role cannot provide the output.
 func (v *view) readOutput(ctx context.Context, p *jobPage) error {
 	if !v.SeesAll() || p.Runs == 0 {
 		return nil
 	}
-	var pieces []rebase.Output
-	size := 0
+	var log format.Log
 	for piece, err := range v.Queue.Output(ctx, p.ID) {
 		if _, unmigrated := errors.AsType[*rebase.SchemaError](err); unmigrated || pg.IsForbidden(err) {
 			return nil
@@ -45,16 +45,12 @@ func (v *view) readOutput(ctx context.Context, p *jobPage) error {
 		if err != nil {
 			return err
 		}
-		pieces = append(pieces, piece)
-		size += len(piece.Text)
+		log.Add(piece)
 	}
+	log.End()
 	o := &p.Output
-	for len(pieces) > 1 && size-o.Omitted-len(pieces[0].Text) >= shownOutput {
-		o.Omitted += len(pieces[0].Text)
-		pieces = pieces[1:]
-	}
 	var previous rebase.Output
-	for _, piece := range pieces {
+	for _, piece := range o.newest(log.Take()) {
 		if heading := format.Page.OutputHeading(previous, piece); heading != "" || o.Parts == nil {
 			o.Parts = append(o.Parts, &outputPart{Heading: heading, At: piece.At})
 		}
@@ -63,4 +59,30 @@ func (v *view) readOutput(ctx context.Context, p *jobPage) error {
 	}
 	v.follows = p.State.Running && o.Parts != nil
 	return nil
+}
+
+// newest returns the pieces that the page shows, and counts the rest.
+func (o *output) newest(pieces []rebase.Output) []rebase.Output {
+	size := 0
+	for _, piece := range pieces {
+		size += len(piece.Text)
+	}
+	for len(pieces) > 1 && size-o.Omitted-len(pieces[0].Text) >= shownOutput {
+		o.omit(&pieces[0], len(pieces[0].Text))
+		pieces = pieces[1:]
+	}
+	if len(pieces) > 0 && len(pieces[0].Text) > shownOutput { // a Log keeps even a huge line in one piece
+		n := len(pieces[0].Text) - shownOutput
+		for !utf8.RuneStart(pieces[0].Text[n]) {
+			n--
+		}
+		o.omit(&pieces[0], n)
+	}
+	return pieces
+}
+
+// omit removes the first n bytes of a piece.
+func (o *output) omit(piece *rebase.Output, n int) {
+	o.Omitted += n
+	piece.Text = piece.Text[n:]
 }

@@ -21,7 +21,7 @@ func TestOnlyAnOperatorWithoutRedactSeesTheOutputByRunAndStep(t *testing.T) {
 	id := s.WithOutput()
 	page := s.get(jobPath(id))
 	require.Regexp(t, `(?s)Output.*run 1\s*hush\s.*run 1, step “ask”.*run 2\s*hush\s.*run 2, step “ask”`, page.text())
-	require.Contains(t, page.body, `&lt;script&gt;\x1b[2J`)
+	require.Contains(t, page.body, "&lt;script&gt;\n</pre>")
 	require.Empty(t, page.refresh, "the job has ended")
 
 	redacting := ann()
@@ -47,4 +47,34 @@ func TestThePageOfARunningJobShowsItsNewestOutputAndReloadsItself(t *testing.T) 
 	require.Equal(t, "5", page.refresh)
 	require.Contains(t, page.body, "every=0")
 	require.Empty(t, s.get(jobPath(id)+"&every=0").refresh)
+}
+
+// withPieces returns a job whose first run has stored the texts, after it has dropped some bytes.
+func (s *site) withPieces(dropped int, texts ...string) int64 {
+	id := s.Enqueue("build", nil)
+	s.Exec(`update rebase.jobs set runs = 1 where id = $1`, id)
+	position := dropped
+	for n, text := range texts {
+		s.Exec(`insert into rebase.output values ($1, $2::int, $3, now(), 1, $2, '', $4)`, id, n+1, position, text)
+		position += len(text)
+	}
+	return id
+}
+
+func TestThePageMakesABuildLogReadable(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := s.withPieces(0, "\x1b[32mok\x1b[", "0m\a\r", "\n", strings.Repeat("1%\r", 30_000), "100%")
+	page := s.get(jobPath(id))
+	require.Contains(t, page.body, ">ok\\x07\n100%\n</pre>")
+	require.NotContains(t, page.text(), "leaves out", "only readable text counts")
+}
+
+func TestThePageShowsOnlyTheEndOfAHugeLine(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	part := strings.Repeat("é", 15_000)
+	page := s.get(jobPath(s.withPieces(0, part, part, part)))
+	require.Contains(t, page.body, ">"+strings.Repeat("é", 32<<10)+"\n</pre>")
+	require.Contains(t, page.text(), "leaves out the first 24,464 bytes")
 }

@@ -14,9 +14,10 @@ import (
 
 const outputLong = `Prints the text that a job's handler has written with Job.Output. A job keeps about its newest MiB.
 
-Standard output gets only that text, with escapes instead of control characters. The run, the step, the size
-of dropped text and the end of a followed job go to standard error.
-With --json, each piece is an object on one line.`
+Standard output gets only that text, without colour codes and other terminal sequences. A progress bar shows its
+last state; --follow prints its updates as lines. Other control characters become escapes. The run, the step,
+the size of dropped text and the end of a followed job go to standard error.
+With --json, each piece is an object on one line, with the exact text.`
 
 func (a *app) outputCommand() *cobra.Command {
 	follow := false
@@ -42,7 +43,7 @@ func (a *app) output(ctx context.Context, d *database.DB, follow bool) error {
 		}
 		pieces = d.Queue.Follow(ctx, id)
 	}
-	printer := a.OutputPrinter(a.Err)
+	printer := a.OutputPrinter(a.Err, follow)
 	defer printer.Close()
 	for piece, err := range pieces {
 		if err != nil && follow && ctx.Err() != nil {
