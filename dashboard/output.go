@@ -21,6 +21,7 @@ const shownOutput = 64 << 10
 type output struct {
 	Parts   []*outputPart
 	Omitted int // bytes of readable text before the first part
+	Dropped int // bytes that are missing before or within the omitted text
 }
 
 // An outputPart is a stretch of text from one run and one step.
@@ -81,8 +82,10 @@ func (o *output) newest(pieces []rebase.Output) []rebase.Output {
 	return pieces
 }
 
-// omit removes the first n bytes of a piece.
+// omit removes the first n bytes of a piece, and its report of dropped bytes.
 func (o *output) omit(piece *rebase.Output, n int) {
 	o.Omitted += n
+	o.Dropped += int(piece.Dropped)
 	piece.Text = piece.Text[n:]
+	piece.Dropped = 0
 }

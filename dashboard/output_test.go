@@ -78,3 +78,17 @@ func TestThePageShowsOnlyTheEndOfAHugeLine(t *testing.T) {
 	require.Contains(t, page.body, ">"+strings.Repeat("é", 32<<10)+"\n</pre>")
 	require.Contains(t, page.text(), "leaves out the first 24,464 bytes")
 }
+
+func TestThePageNamesTheDroppedBytesAmongTheTextThatItLeavesOut(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	rows := strings.Repeat("row\n", 8<<10)
+	line := strings.Repeat("x", 32<<10)
+	for _, texts := range [][]string{{rows, rows, rows}, {line, line, line[1:]}} {
+		text := s.get(jobPath(s.withPieces(18_800_000, texts...))).text()
+		require.Contains(t, text, "leaves out the first 32,768 bytes")
+		require.Contains(t, text, "The queue has dropped another 18,800,000 bytes")
+		require.Equal(t, 1, strings.Count(text, "18,800,000"))
+	}
+	require.Contains(t, s.get(jobPath(s.withPieces(7, "short"))).text(), "7 bytes dropped before this")
+}
