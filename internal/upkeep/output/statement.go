@@ -8,10 +8,11 @@ import (
 
 // A statement has the pieces of several buffers, as the columns of rebase.append_output.
 type statement struct {
-	parts []part
-	cost  int
-	now   time.Time
-	later []int32 // the numbers of the pieces that the database has not stored, from 1
+	parts    []part
+	unserved []*Buffer // for which it has no room
+	cost     int
+	now      time.Time
+	later    []int32 // the numbers of the pieces that the database has not stored, from 1
 }
 
 type part struct {
@@ -19,20 +20,38 @@ type part struct {
 	pieces []piece
 }
 
-// newStatement takes pieces from the buffers until their cost reaches room.
+// newStatement takes pieces from the buffers until their cost reaches room. Floods get only the room that the others
+// leave, so that they delay no result and no ordinary log.
 func newStatement(buffers []*Buffer, room int, now time.Time) *statement {
-	s := &statement{now: now}
-	for _, b := range byRank(buffers) {
-		if s.cost >= room {
-			break
+	var ordinary, floods []*Buffer
+	for _, b := range buffers {
+		if b.floods() {
+			floods = append(floods, b)
+		} else {
+			ordinary = append(ordinary, b)
 		}
-		pieces := b.take(room-s.cost, now)
+	}
+	s := &statement{now: now}
+	for _, b := range append(ordinary, floods...) {
+		if s.cost >= room {
+			s.unserved = append(s.unserved, b)
+			continue
+		}
+		pieces := b.take(room - s.cost)
 		for _, p := range pieces {
 			s.cost += p.cost()
 		}
 		s.parts = append(s.parts, part{b, pieces})
 	}
 	return s
+}
+
+// served returns the buffers that have a part.
+func (s *statement) served() (buffers []*Buffer) {
+	for _, part := range s.parts {
+		buffers = append(buffers, part.buffer)
+	}
+	return buffers
 }
 
 const appendSQL = `
