@@ -55,9 +55,9 @@ type Operation struct {
 	ends    bool           // the operation ends the jobs, and therefore their replacements
 	reopens bool           // the operation makes finished jobs pending
 	first   []pg.Statement // statements between the lock and sql, in their transaction
-	sql     string         // changes the jobs listing.Locked, and returns their number and another value
+	sql     string         // changes the jobs listing.Locked; without count, it returns their number and another value
 	args    []any          // the arguments of sql
-	count   string         // a statement that follows sql and corrects its number; may be ""
+	count   string         // a statement that follows sql and returns the number of changed jobs; may be ""
 	also    []pg.Statement // statements that follow sql in its transaction
 
 	order     *listing.Order
@@ -403,13 +403,13 @@ func (b *Operation) change(ctx context.Context, f *listing.Filter, ids []int64) 
 		return nil
 	}
 	waiters := b.order.Waiters(ids)
-	skipped, err := b.commit(ctx, f, ids, waiters)
+	skipped, unreached, err := b.commit(ctx, f, ids, waiters)
 	if err == nil {
 		b.skip(skipped...)
 		if slices.ContainsFunc(waiters, b.remainder.Has) { // the transaction has changed nothing
 			return b.change(ctx, f, ids)
 		}
-		return nil
+		return b.change(ctx, f, unreached)
 	}
 	switch {
 	case !isTaken(err) && !isOfRow(err):
@@ -477,25 +477,25 @@ func (b *Operation) reject(id int64, err error) {
 	b.rejection = cmp.Or(b.rejection, fmt.Errorf("rebase: %s: job %d: %w", b.call, id, err))
 }
 
-// commit changes the jobs in one transaction, and returns those that were locked. If one of the waiters is locked, it
-// changes no job.
-func (b *Operation) commit(ctx context.Context, f *listing.Filter, ids, waiters []int64) (skipped []int64, err error) {
+// commit changes the jobs in one transaction, and returns those that were locked, and those for which a deletion had no
+// time. If one of the waiters is locked, it changes no job.
+func (b *Operation) commit(ctx context.Context, f *listing.Filter, ids, waiters []int64) (skipped, unreached []int64, err error) {
 	var n, asked int
 	began := time.Now()
 	all := append([]pg.Statement{f.Lock(ids, waiters, b.stale, b.changes, b.deletes, &skipped)}, b.first...)
-	if b.deletes {
-		all = append(all, pg.Statement{SQL: cancelKeyedSQL})
-	}
 	all = append(all, pg.Statement{SQL: b.sql, Args: b.args, Rows: pg.Scan(&n, &asked)})
 	if b.count != "" {
 		all = append(all, pg.Statement{SQL: b.count, Rows: pg.Scan(&n)})
+	}
+	if b.deletes {
+		all = append(all, schema.Unreached(&unreached))
 	}
 	var keyless listing.Report
 	if b.reopens {
 		all = append(all, findKeyless(b.inSequence, &keyless))
 	}
 	if err := b.Pool.Try(ctx, append(all, b.also...)...); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	b.n += n
 	for _, l := range keyless {
@@ -503,7 +503,7 @@ func (b *Operation) commit(ctx context.Context, f *listing.Filter, ids, waiters 
 	}
 	b.AfterCommit()
 	loop.Sleep(time.Since(began)/2, ctx.Done()) // leaves the server to the workers
-	return skipped, nil
+	return skipped, unreached, nil
 }
 
 // isTaken reports whether another transaction has the row or the key of a job. The codes are lock_not_available and

@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"strconv"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -66,19 +67,21 @@ func Redrive(c Config, reopen []pg.Statement) *Operation {
 	return &Operation{Config: c, call: "redrive", changes: `j.finished_at is not null`, reopens: true, sql: redriveSQL, args: []any{c.Notify}, also: reopen}
 }
 
-// keyedSQL selects those of the locked jobs that are waiting and have keys. It relies on the primary key.
-const keyedSQL = `
+// keyedSQL selects those of the jobs in the array ids that are waiting and have keys. It relies on the primary key.
+func keyedSQL(ids string) string {
+	return `
 select x.id
 from rebase.jobs x
-where x.id = any(` + listing.Locked + `) and x.status = 'pending' and x.key_hash is not null
+where x.id = any(` + ids + `) and x.status = 'pending' and x.key_hash is not null
 offset 0`
+}
 
 // cancelAllSQL does the same as the function rebase.cancel, and calls it for the few waiting jobs with keys, which may
 // have replacements.
-const cancelAllSQL = `
+var cancelAllSQL = `
 with keyed as materialized (
   select c.done
-  from (` + keyedSQL + `) k
+  from (` + keyedSQL(listing.Locked) + `) k
   cross join lateral rebase.cancel(k.id, $1::text, $2::int) c
 ), old as materialized (
   select x.id, x.status
@@ -108,24 +111,27 @@ func Cancel(c Config, reason string) *Operation {
 	return &Operation{Config: c, call: "cancel", changes: `j.finished_at is null`, ends: true, sql: cancelAllSQL, args: []any{reason, c.Notify}}
 }
 
-// cancelKeyedSQL cancels the jobs of keyedSQL. A deletion begins with it, because only a cancellation drops
-// replacements that no worker has applied.
-const cancelKeyedSQL = `
-select count(c.done)
-from (` + keyedSQL + `) k
-cross join lateral rebase.cancel(k.id, '', ` + pg.NotifyNever + `) c`
+// deleteAllSQL deletes the locked jobs in their order, for a limited time. It first cancels those of keyedSQL, because
+// only a cancellation drops replacements that no worker has applied.
+var deleteAllSQL = `
+do $$
+declare
+  deleted bigint := 0;
+  n bigint;
+begin` + schema.DeleteInParts(listing.Locked, strconv.Itoa(schema.DeletionRows), `
+    perform from (`+keyedSQL(`part`)+`) k
+    cross join lateral rebase.cancel(k.id, '', `+pg.NotifyNever+`) c;
+    delete from rebase.jobs j where j.id = any(part) and j.status <> 'running';
+    get diagnostics n = row_count;
+    deleted := deleted + n;`) + `
+  perform set_config('rebase.deleted', deleted::text, true);
+end $$`
 
-const deleteAllSQL = `
-with w as (
-  delete from rebase.jobs j
-  where j.id = any(` + listing.Locked + `) and j.status <> 'running'
-  returning j.id
-)
-select count(*), 0 from w`
+const deletedSQL = `select current_setting('rebase.deleted')::bigint`
 
 // Delete returns the operation that deletes jobs that are not running.
 func Delete(c Config) *Operation {
-	return &Operation{Config: c, call: "delete", changes: `j.status <> 'running'`, deletes: true, ends: true, sql: deleteAllSQL}
+	return &Operation{Config: c, call: "delete", changes: `j.status <> 'running'`, deletes: true, ends: true, sql: deleteAllSQL, count: deletedSQL}
 }
 
 // runNowSQL leaves out jobs whose status has changed since $1: a job that fails again must not run again immediately.

@@ -32,7 +32,7 @@ type Batch interface {
 }
 
 // purgeArchived runs p and passes the jobs to the user's function, in the same transaction. The jobs for which the
-// batch has no room become the next part of the phase.
+// batch has no room or no time become the next part of the phase.
 func (s *Sweep) purgeArchived(ctx context.Context, of *phase, p *purge, b Batch) error {
 	limit := s.Lease.Round()
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -59,7 +59,7 @@ func (s *Sweep) purgeArchived(ctx context.Context, of *phase, p *purge, b Batch)
 	}
 	s.Session.Return(lent)
 	of.budget = h.budget
-	of.postpone(h.unread)
+	of.postpone(slices.Concat(p.unreached, h.unread))
 	return h.err
 }
 
@@ -118,11 +118,11 @@ func (h *handover) delete(ctx context.Context, tx pg.Tx) (deleted int, err error
 		return 0, err
 	}
 	err = tx.Batch(ctx, h.purge.statements()...)
-	stuck := make([]int64, len(h.purge.stuck))
-	for i, j := range h.purge.stuck {
-		stuck[i] = j.id
+	kept := slices.Clone(h.purge.unreached)
+	for _, j := range h.purge.stuck {
+		kept = append(kept, j.id)
 	}
-	return h.batch.Without(stuck), err
+	return h.batch.Without(kept), err
 }
 
 // sampleRows is the number of jobs that a phase reads first, to learn their size. A statement for a whole part could

@@ -25,10 +25,11 @@ type Manual struct {
 	Cutoff time.Time // the jobs ended before this time
 	At     time.Time // the end of the last job that was read
 
-	pool   pg.Pool
-	id     int64  // the id of the last job that was read
-	phases []bool // the values of the column dead that remain
-	purge  purge
+	pool     pg.Pool
+	id       int64  // the id of the last job that was read
+	phases   []bool // the values of the column dead that remain
+	lastPage bool   // of the current phase
+	purge    purge
 }
 
 // NewManual prepares the deletion of the jobs with these statuses that ended more than keep ago.
@@ -93,15 +94,14 @@ func (m *Manual) Count(ctx context.Context) (counts map[string]int, capped bool,
 // Done reports whether Step has read all jobs.
 func (m *Manual) Done() bool { return len(m.phases) == 0 }
 
-// Step deletes the next 1,000 jobs in one transaction. It must not be called after an error, or when Done reports true.
+// Step deletes up to 1,000 jobs in one short transaction. It must not be called after an error, or when Done reports true.
 func (m *Manual) Step(ctx context.Context) error {
 	p := &m.purge
-	p.ids = []int64{}
-	p.dead = m.phases[0]
-	page := m.next(p.dead, pageRows)
-	page.Rows = pg.Each(func() { p.ids = append(p.ids, m.id) }, &m.id, &m.At, nil)
-	if err := m.pool.Read(ctx, page); err != nil {
-		return err
+	p.ids = p.unreached
+	if len(p.ids) == 0 {
+		if err := m.readPage(ctx); err != nil {
+			return err
+		}
 	}
 	if err := m.pool.Try(ctx, p.statements()...); err != nil {
 		return err
@@ -110,13 +110,25 @@ func (m *Manual) Step(ctx context.Context) error {
 	if p.few && m.Stuck == 0 {
 		m.Rejection = fmt.Sprintf("job %d: %s", p.stuck[0].id, p.stuck[0].reason)
 	}
-	m.Deleted += p.locked - len(p.stuck)
+	m.Deleted += p.deleted()
 	m.Skipped += len(p.ids) - p.locked
 	m.Stuck += len(p.stuck)
-	if len(p.ids) < pageRows {
+	if m.lastPage && len(p.unreached) == 0 {
 		m.phases = m.phases[1:]
 		m.At = time.Time{}
 		m.id = 0
 	}
 	return nil
+}
+
+// readPage reads the ids of the next jobs.
+func (m *Manual) readPage(ctx context.Context) error {
+	p := &m.purge
+	p.ids = []int64{}
+	p.dead = m.phases[0]
+	page := m.next(p.dead, pageRows)
+	page.Rows = pg.Each(func() { p.ids = append(p.ids, m.id) }, &m.id, &m.At, nil)
+	err := m.pool.Read(ctx, page)
+	m.lastPage = len(p.ids) < pageRows
+	return err
 }

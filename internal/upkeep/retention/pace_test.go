@@ -4,14 +4,19 @@ package retention_test
 
 import (
 	"context"
+	"strconv"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/upkeep/retention"
 )
 
 // expire inserts jobs that have just become old enough, and that ended after all earlier ones.
@@ -58,6 +63,57 @@ func TestASweepEndsAlthoughMoreJobsKeepExpiring(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.False(t, more, "the sweep deletes a few jobs in each transaction indefinitely")
+}
+
+// A deletion takes long if its job has much output. The trigger makes one part in the middle of a page that slow.
+func TestATransactionDeletesNoFurtherJobsAfterASlowPart(t *testing.T) {
+	t.Parallel()
+	const jobs, slow = 300, 120
+	for name, remove := range map[string]func(*harness.Rig) (reported int){
+		"the sweep": func(r *harness.Rig) int {
+			r.Once("none", nil, harness.Succeed)
+			return jobs
+		},
+		"the sweep with Archive": func(r *harness.Rig) (archived int) {
+			archive := func(_ context.Context, _ pgx.Tx, batch []*rebase.Job) error {
+				archived += len(batch)
+				return nil
+			}
+			r.Once("none", &rebase.WorkerOptions{Retention: rebase.Retention{Archive: archive}}, harness.Succeed)
+			return archived
+		},
+		"purge": func(r *harness.Rig) int {
+			pool, _ := bridge.Queue(r.Q)
+			m, err := retention.NewManual(r.T.Context(), pool, time.Hour, []string{"succeeded"})
+			for err == nil && !m.Done() {
+				err = m.Step(r.T.Context())
+			}
+			require.NoError(r.T, err)
+			require.Zero(r.T, m.Skipped)
+			return m.Deleted
+		},
+		"DeleteAll": func(r *harness.Rig) int {
+			n, err := r.Q.DeleteAll(r.T.Context(), rebase.Filter{Task: "old", Status: rebase.StatusSucceeded})
+			require.NoError(r.T, err)
+			return n
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			expire(r, jobs)
+			r.Exec(`create table deletions (job bigint, tx xid8);
+				create function note() returns trigger language plpgsql as $$ begin
+					insert into public.deletions values (old.id, pg_current_xact_id());
+					if old.id = ` + strconv.Itoa(slow) + ` then perform pg_sleep(0.3); end if;
+					return old; end $$;
+				create trigger note before delete on rebase.jobs for each row execute function note()`)
+			require.Equal(t, jobs, remove(r))
+			require.Zero(t, r.Jobs())
+			const laterSQL = `select count(*) from deletions d join deletions s using (tx) where s.job = $1 and d.ctid > s.ctid`
+			require.Less(t, harness.Ask[int](r, laterSQL, slow), schema.DeletionRows)
+		})
+	}
 }
 
 func TestRunOnceFinishesTheSweep(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
@@ -13,17 +14,18 @@ import (
 // key or a trigger, stay, and do not slow down the others: the server itself finds them, with savepoints. Triggers run
 // under the search_path of the application.
 type purge struct {
-	ids      []int64
-	keep     time.Duration
-	dead     bool
-	statuses []string // if nil, any status
-	few      bool     // some of the jobs probably cannot be deleted
-	settings string   // the settings of the application's sessions; see pg.ApplicationSQL
-	details  bool     // the schema has rebase.details
-	awaited  bool     // the schema has rebase.conditions
-	cautious bool     // the role cannot read a table that shows which jobs are needed, so all jobs with details stay
-	stuck    []stuckJob
-	locked   int // number of jobs that may be deleted
+	ids       []int64
+	keep      time.Duration
+	dead      bool
+	statuses  []string // if nil, any status
+	few       bool     // some of the jobs probably cannot be deleted
+	settings  string   // the settings of the application's sessions; see pg.ApplicationSQL
+	details   bool     // the schema has rebase.details
+	awaited   bool     // the schema has rebase.conditions
+	cautious  bool     // the role cannot read a table that shows which jobs are needed, so all jobs with details stay
+	stuck     []stuckJob
+	unreached []int64 // jobs that may be deleted, but for which the time was not enough
+	locked    int     // number of jobs that may be deleted
 }
 
 // A stuckJob cannot be deleted.
@@ -71,37 +73,6 @@ select cardinality(set_config('rebase.purge', array(select j.id%s)::text, true):
   set_config('rebase.purge_step', $4::int::text, true),
   set_config('search_path', $5::json ->> 'search_path', true)`
 
-	// purgeSQL deletes the jobs in steps. If a step is rejected, it deletes the jobs of the step one by one. It runs
-	// under the search_path of the application, so all names and operators have their schema.
-	purgeSQL = `
-do $$
-declare
-  step constant int := pg_catalog.current_setting('rebase.purge_step');
-  ids constant bigint[] := pg_catalog.current_setting('rebase.purge');
-  part bigint[];
-  one bigint;
-  stuck bigint[] := '{}';
-  reasons pg_catalog.text[] := '{}';
-begin
-  set constraints all immediate;
-  for i in 1 .. pg_catalog.cardinality(ids) by step loop
-    part := ids[i : i operator(pg_catalog.+) step operator(pg_catalog.-) 1];
-    begin
-      delete from rebase.jobs j where j.id operator(pg_catalog.=) any (part);
-    exception when others then
-      foreach one in array part loop
-        begin
-          delete from rebase.jobs j where j.id operator(pg_catalog.=) one;
-        exception when others then
-          stuck := pg_catalog.array_append(stuck, one);
-          reasons := pg_catalog.array_append(reasons, sqlerrm);
-        end;
-      end loop;
-    end;
-  end loop;
-  perform pg_catalog.set_config('rebase.purge', stuck::pg_catalog.text, true), pg_catalog.set_config('rebase.purge_reasons', reasons::pg_catalog.text, true);
-end $$`
-
 	// stuckSQL returns the jobs that purgeSQL could not delete.
 	stuckSQL = `
 select s.id, s.reason
@@ -114,12 +85,45 @@ from rows from (
 	restoreSQL = `select pg_catalog.set_config(s.key, s.value, true) from pg_catalog.json_each_text($1::pg_catalog.json) s`
 )
 
-// purge runs p, the first part of a phase, with Archive if there is one.
+// purgeSQL deletes the jobs in parts. If a part is rejected, it deletes its jobs one by one. It runs under the
+// search_path of the application, so all names and operators have their schema.
+var purgeSQL = `
+do $$
+declare
+  one bigint;
+  stuck bigint[] := '{}';
+  reasons pg_catalog.text[] := '{}';
+begin
+  set constraints all immediate;` + schema.DeleteInParts(`pg_catalog.current_setting('rebase.purge')`, `pg_catalog.current_setting('rebase.purge_step')`, `
+    begin
+      delete from rebase.jobs j where j.id operator(pg_catalog.=) any (part);
+    exception when others then
+      foreach one in array part loop
+        begin
+          delete from rebase.jobs j where j.id operator(pg_catalog.=) one;
+        exception when others then
+          stuck := pg_catalog.array_append(stuck, one);
+          reasons := pg_catalog.array_append(reasons, sqlerrm);
+        end;
+      end loop;
+    end;`) + `
+  perform pg_catalog.set_config('rebase.purge', stuck::pg_catalog.text, true), pg_catalog.set_config('rebase.purge_reasons', reasons::pg_catalog.text, true);
+end $$`
+
+// deleted returns the number of jobs that the purge has deleted.
+func (p *purge) deleted() int { return p.locked - len(p.stuck) - len(p.unreached) }
+
+// purge runs p, the first part of a phase, with Archive if there is one. The jobs for which it has no time become
+// the next part.
 func (s *Sweep) purge(ctx context.Context, of *phase, p *purge) error {
 	if s.NewBatch != nil {
 		return s.purgeArchived(ctx, of, p, s.NewBatch())
 	}
-	return s.Session.Round(ctx, s.Lease.Round(), append(p.statements(), p.rest()...)...)
+	err := s.Session.Round(ctx, s.Lease.Round(), append(p.statements(), p.rest()...)...)
+	if err == nil {
+		of.postpone(p.unreached)
+	}
+	return err
 }
 
 // lockable returns the part of a statement that locks the jobs that may be deleted.
@@ -159,7 +163,7 @@ func (p *purge) args() []any { return []any{p.ids, pg.Interval(p.keep), p.dead} 
 
 // statements delete the jobs. They must run in one transaction.
 func (p *purge) statements() []pg.Statement {
-	step := pageRows
+	step := schema.DeletionRows
 	if p.few {
 		step = fewRows
 	}
@@ -172,6 +176,7 @@ func (p *purge) statements() []pg.Statement {
 	return []pg.Statement{
 		{SQL: fmt.Sprintf(lockOldSQL, p.lockable()), Args: args, Rows: pg.Scan(&p.locked, new(string), new(string))},
 		{SQL: purgeSQL},
+		schema.Unreached(&p.unreached),
 		{SQL: stuckSQL, Rows: pg.Each(func() { p.stuck = append(p.stuck, j) }, &j.id, &j.reason)},
 	}
 }

@@ -73,9 +73,10 @@ func TestASweepRestsNineTimesAsLongAsABatchTook(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '4 days' - i * interval '1 ms' from generate_series(1, 2000) i`)
-	r.Exec(`create table batches (at timestamptz)`)
+	r.Exec(`create table batches (at timestamptz, tx xid8 primary key)`)
 	r.Exec(`create function slow() returns trigger language plpgsql as $$ begin
-		if exists (select from gone) then insert into public.batches values (clock_timestamp()); perform pg_sleep(0.05); end if;
+		insert into public.batches select clock_timestamp(), pg_current_xact_id() from gone limit 1 on conflict do nothing;
+		if found then perform pg_sleep(0.05); end if;
 		return null;
 	end $$`)
 	r.Exec(`create trigger slow after delete on rebase.jobs referencing old table as gone for each statement execute function slow()`)

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
@@ -282,7 +283,11 @@ func TestRetentionDeletesTheJobsBetweenReferencedOnesInFullBatches(t *testing.T)
 	s := purger(r, nil, nil)
 	turns := 0
 	for ; r.Count("true") > 1050 && turns < 12; turns++ {
+		began := time.Now()
 		require.NoError(t, s.PurgeNext())
+		if time.Since(began) > schema.DeletionTime { // it may have left a part of its batch to the next turn
+			turns--
+		}
 	}
 	require.Equal(t, 1050, r.Count("true"), "the referenced jobs stay; %d turns", turns)
 	require.LessOrEqual(t, turns, 6)

@@ -181,10 +181,10 @@ func TestASlowArchiveGetsSmallerBatches(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
-	r.Exec("insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '1 year' from generate_series(1, 600)")
+	r.Exec("insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '1 year' from generate_series(1, 40)")
 	var sizes []int
 	s := purger(r, &harness.SteadyLease, func(ctx context.Context, _ pgx.Tx, jobs []*rebase.Job) error {
-		if sizes = append(sizes, len(jobs)); len(jobs) > 400 {
+		if sizes = append(sizes, len(jobs)); len(jobs) > 30 {
 			<-ctx.Done()
 			return ctx.Err()
 		}
@@ -192,7 +192,7 @@ func TestASlowArchiveGetsSmallerBatches(t *testing.T) {
 	})
 	require.Error(t, s.Purge())
 	require.NoError(t, s.Purge())
-	require.Equal(t, []int{600, 300, 300}, sizes)
+	require.Equal(t, []int{40, 20, 20}, sizes)
 	require.Zero(t, r.Count("true"))
 	require.Len(t, r.Log.Matching("WARN", "deleting old jobs took too long"), 1)
 }

@@ -210,8 +210,8 @@ func (s *Sweep) deleteJobs(ctx context.Context, p *phase, old string, keep time.
 		s.cannotDelete(p, j.id, j.reason)
 	}
 	s.most.Grow(len(part), time.Since(began), s.Lease.Round(), pageRows)
-	p.gone += deletion.locked - len(deletion.stuck)
-	if deletion.awaited && deletion.locked > len(deletion.stuck) {
+	p.gone += deletion.deleted()
+	if deletion.awaited && deletion.deleted() > 0 {
 		s.Deleted()
 	}
 	p.few = len(deletion.stuck) > 0
