@@ -205,7 +205,8 @@ func (c *crowd) pass() {
 }
 
 const (
-	dueJobsSQL = `select from rebase.jobs where finished_at is null and run_at <= now() and not (status = 'running' and runs = 1 and payload ->> 'Does' = 'runs')`
+	// A job can be released between now() and the snapshot.
+	dueJobsSQL = `select from rebase.jobs where finished_at is null and run_at <= clock_timestamp() and not (status = 'running' and runs = 1 and payload ->> 'Does' = 'runs')`
 	atRestSQL  = `select not exists (select from rebase.nudges) and not exists (` + dueJobsSQL + `)`
 )
 
