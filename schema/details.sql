@@ -12,12 +12,16 @@ create table rebase.details (
   result   jsonb,
   saved    jsonb,
   progress jsonb,
-  started  boolean             -- null except for a child of Workflow.Start; see children.sql
+  started  boolean,            -- null except for a child of Workflow.Start; see children.sql
+  stopped_at timestamptz       -- of the latest run that TaskOptions.Strict has stopped; see path.sql
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 
 create index details_parent on rebase.details (parent, id) where parent is not null;
 -- One probe shows whether a parent has children that have not ended.
 create index details_open on rebase.details (parent, id) where parent is not null and not ended;
+-- The same for the children of Workflow.Start, which can be few among a million others.
+create index details_started on rebase.details (parent, id) where started and not ended;
+create index details_stopped on rebase.details (stopped_at) where stopped_at is not null;
 create index details_waits on rebase.details (id) where waits;
 
 -- Copies the status of the jobs into their details, and deletes the details of deleted jobs and the checkpoints of

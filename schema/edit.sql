@@ -8,6 +8,9 @@
 -- the steps of this one. If it would, the function deletes nothing, and returns the failed step as "acted_on" and the
 -- steps that would stay as "later". A wait for children does not count, because it has no name by which to forget it.
 --
+-- After an edit, the job can take another path, so its other rows become skippable. For a new payload, Edit therefore
+-- calls the function with an empty array.
+--
 -- "waited" means that the job was in one of the waits. The caller must then make the job due, so that it begins the
 -- wait again.
 create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out acted_on text, out later text[], out waited boolean)
@@ -32,9 +35,9 @@ begin
   if missing is not null then
     return;
   end if;
-  select e.name, array_agg(distinct l.name order by l.name)
+  select e.name, array_agg(distinct l.name collate "C" order by l.name collate "C")
   from rebase.steps e
-  join rebase.steps l on l.job = e.job and l.at >= e.at and (l.kind in ('step', 'wait') or l.kind = 'try' and e.kept)
+  join rebase.acts(forget_steps.job) l on l.at >= e.at and (l.kind <> 'try' or e.kept)
   where e.job = forget_steps.job and e.kind = 'try' and e.deadline is null and e.name = any(names) and l.name <> all(names) and l.name <> ''
   group by e.name, e.at
   order by e.at
@@ -43,6 +46,7 @@ begin
     return;
   end if;
   delete from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal' and e.name = any(names);
+  update rebase.steps e set skippable = true where e.job = forget_steps.job and e.kind > 'signal' and e.skippable is null;
   update rebase.conditions c set awaits = null where c.id = job and c.awaits = any(names) and c.due = its_run_at;
   waited := found;
 end

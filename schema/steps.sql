@@ -9,13 +9,17 @@
 -- the job due; see passes.sql.
 
 -- The kinds of rows are:
+--   failed  a step whose error a strict run has tolerated; see path.sql
 --   step    the value of a step
 --   signal  a signal that the job has not received yet; n orders the signals, so senders never conflict
 --   try     the failed tries of a step; see tries.sql. If the step has succeeded since, it also has a row of the kind
 --           step
 --   wait    the nth wait of a name; value is null while it is open, [v] after a signal, and [] after the timeout
--- The condition kind > 'signal' selects all but signals. The table has one index for jobs, so a plan for a small table
--- also fits a large one.
+-- The condition kind > 'signal' selects the steps, tries and waits. The table has one index for jobs, so a plan for a
+-- small table also fits a large one.
+--
+-- No column names the call that has stored a row. rebase.read_path derives it, and so do rebase.ready and the listings of
+-- steps. A further kind of wait should get a column instead.
 create table rebase.steps (
   job      bigint,
   n        bigint default 0,
@@ -34,8 +38,9 @@ create table rebase.steps (
   tries    integer,                        -- the number of failed tries
   error    text,                           -- of the latest try
   kept     boolean,                        -- true if a retry of the job must not delete the failure; otherwise null
-  signals  text[] collate "C",             -- these two are null except in the waits of children.sql
-  children bigint[],
+  signals  text[] collate "C",             -- null except in the waits of children.sql
+  children bigint[],                       -- the same; the step of a Start also lists its child, unless a worker of version 29 has stored it
+  skippable boolean,                       -- true if a strict run need not reach the row; see path.sql
   primary key (job, kind, name, n)
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 

@@ -46,17 +46,52 @@ end
 $$;
 grant execute on function rebase.keep_failures to public;
 
--- Gives new tries to the steps of a job that is retried; see rebase.reopen. A failure stays if it is kept, or if a step
--- or a wait is newer: released workers mark no failure. A step that has succeeded keeps the record of its tries.
+-- Returns the steps, tries and waits of a job with which it can have reacted to a failure. To await a child has no effect,
+-- so neither that wait nor the child's outcome counts.
+create or replace function rebase.acts(of_job bigint) returns table (kind text, name text, at timestamptz)
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return query
+  select e.kind collate "default", e.name collate "default", e.at
+  from rebase.steps e
+  where e.job = of_job and e.kind > 'signal' and case
+    when e.kind = 'wait' then e.children is null or e.deadline is not null
+    when starts_with(e.name, 'result of ') then (
+      select s.children is not null or case when s.size <= 18 and s.value::text ~ '^[0-9]+$' then
+        (select d.parent = of_job from rebase.details d where d.id = s.value::text::bigint) end
+      from rebase.steps s
+      where s.job = of_job and s.kind = 'step' and s.name = substr(e.name, 11) and s.n = 0) is not true
+    else true end;
+end
+$$;
+grant execute on function rebase.acts to public;
+
+-- Gives new tries to the steps of a job that is retried; see rebase.reopen. A failure stays if it is kept, or if an act
+-- is newer: released workers mark no failure. A step that has succeeded keeps the record of its tries.
+--
+-- The job can take another branch after such a step, so the newer rows become skippable.
 create or replace function rebase.reset_tries(of_job bigint) returns void
   language plpgsql
 as $$
+declare
+  acted timestamptz; oldest timestamptz;
 begin
-  delete from rebase.steps e
-  where e.job = of_job and e.kind = 'try' and e.kept is null and not exists (
-    select from rebase.steps l
-    where l.job = of_job and l.kind in ('step', 'wait')
-    and case when e.deadline is null then l.at >= e.at else l.kind = 'step' and l.name = e.name end);
+  if not exists (select from rebase.steps e where e.job = of_job and e.kind = 'try' and e.kept is null) then
+    return;
+  end if;
+  select max(a.at) from rebase.acts(of_job) a where a.kind <> 'try' into acted;
+  with gone as (
+    delete from rebase.steps e
+    where e.job = of_job and e.kind = 'try' and e.kept is null and case
+      when e.deadline is null then (acted >= e.at) is not true
+      else not exists (select from rebase.steps l where l.job = of_job and l.kind = 'step' and l.name = e.name) end
+    returning e.at
+  )
+  select min(gone.at) from gone into oldest;
+  update rebase.steps e set skippable = true where e.job = of_job and e.kind > 'signal' and e.at >= oldest;
 end
 $$;
 revoke all on function rebase.reset_tries from public;

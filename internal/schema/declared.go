@@ -43,6 +43,7 @@ var (
 	ForChildren   = declare(Feature{since: 28, tables: []Table{Details, Steps, Conditions}, calls: "await_first", needs: "Start, Call and Select need"})
 	ForOutput     = declare(Feature{since: 29, tables: []Table{Output}, calls: "append_output", needs: "the output of jobs needs",
 		Options: "Job.Output"})
+	ForPaths = declare(Feature{since: 30, tables: []Table{Details, Steps, Conditions}, calls: "read_path", needs: "Patched needs"})
 )
 
 // A Feature is a part of the library that needs more than the oldest supported schema.

@@ -15,7 +15,7 @@ import (
 type Features struct {
 	Topics, Replacements, Limits, Details, Nudges, LaneRates, Conditions bool
 	Steps, Tries, Activity, DueIndex, Floors, Sources, Repairs, Children bool
-	Output                                                               bool
+	Output, Paths                                                        bool
 
 	// Missing lists the privileges that the role lacks on tables that exist.
 	Missing string
@@ -55,6 +55,7 @@ func (a Access) Features() Features {
 		Repairs:      a.Allows(ForRepairs),
 		Children:     a.Allows(ForChildren),
 		Output:       a.Allows(ForOutput),
+		Paths:        a.Allows(ForPaths),
 		Missing:      strings.Join(missing, "; "),
 	}
 }

@@ -55,6 +55,7 @@ var migrationLocks = map[int][]Lock{
 		Lock{Table: "limits", Mode: StopsWriters}),
 	28: {{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders}},
 	29: {{Table: "jobs", Mode: StopsWriters}},
+	30: {{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders}},
 }
 
 const (
