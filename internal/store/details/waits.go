@@ -81,16 +81,32 @@ type End struct {
 	Status history.Status // "" if the child was deleted
 	Error  string
 	Result []byte // nil if there is none
+	marked bool   // an operator has marked it as succeeded
+}
+
+// LacksResult reports whether the child's handler has succeeded without a result.
+func (e End) LacksResult() bool {
+	return e.Status == history.StatusSucceeded && e.Result == nil && !e.marked
 }
 
 const awaitChildSQL = `
 select status, error, result
 from rebase.await_child($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8)`
 
-// AwaitChild reports whether a child has ended. If it has not, the job has an open wait with the name.
-func (s *Steps) AwaitChild(ctx context.Context, name string, child int64) (e End, ended bool, err error) {
+// markedSQL reports whether an operator has marked the job $1 as succeeded. It relies on the primary key.
+const markedSQL = `
+select (pg_catalog.jsonb_extract_path_text(j.history, '-1', 'outcome') operator(pg_catalog.=) '` + string(history.Marked) + `') is true
+from rebase.jobs j
+where j.id operator(pg_catalog.=) $1::pg_catalog.int8 and ` + pg.Replan
+
+// AwaitChild reports whether a child has ended. If it has not, the job has an open wait with the name. LacksResult is
+// valid only with needsResult.
+func (s *Steps) AwaitChild(ctx context.Context, name string, child int64, needsResult bool) (e End, ended bool, err error) {
 	var status string
 	err = s.run(ctx, pg.Statement{SQL: awaitChildSQL, Args: []any{s.Job, s.Token, name, child}, Rows: pg.Scan(&status, &e.Error, &e.Result)})
 	e.Status = history.Status(status)
+	if err == nil && needsResult && e.LacksResult() {
+		err = s.run(ctx, pg.Statement{SQL: markedSQL, Args: []any{child}, Rows: pg.Scan(&e.marked)})
+	}
 	return e, e.Status != history.StatusPending && e.Status != history.StatusRunning, err
 }
