@@ -18,6 +18,17 @@ type Wait struct {
 	Events  []Event // nil if the signal with the wait's name ends it
 }
 
+// Call returns the kind of the wait.
+func (w Wait) Call() Call {
+	switch {
+	case w.Events != nil:
+		return CallSelect
+	case w.Sleeps:
+		return CallSleep
+	}
+	return CallAwait
+}
+
 // An Event is a signal, or the end of a child.
 type Event struct {
 	Signal string

@@ -5,7 +5,9 @@ package journal_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -60,4 +62,101 @@ func TestAParentStoresTheFieldsOfAResultThatItDoesNotKnow(t *testing.T) {
 	})
 	f.requireResult(21)
 	require.Equal(t, `{"New":2,"Old":1}`, harness.Ask[string](f.Rig, `select value::text from rebase.steps where name = 'result of twice'`))
+}
+
+// collectsFailures awaits three children, calls between after each failure, and returns all failures.
+func collectsFailures(between func(context.Context, *rebase.Job) error) flowHandler {
+	return func(ctx context.Context, job *rebase.Job, _ int) (sum int, err error) {
+		var children []rebase.Child[int]
+		for i := range 3 {
+			child, err := double.Start(ctx, job, fmt.Sprint("child ", i), i+1, &rebase.EnqueueOptions{Delay: time.Duration(i) * time.Hour})
+			if err != nil {
+				return 0, err
+			}
+			children = append(children, child)
+		}
+		var failures []error
+		for _, child := range children {
+			n, failed, err := child.Await(ctx, job)
+			if failed != nil {
+				failures = append(failures, failed)
+				err = between(ctx, job)
+			}
+			if err != nil {
+				return 0, err
+			}
+			sum += n
+		}
+		return sum, errors.Join(failures...)
+	}
+}
+
+// failFirstChild lets the first child fail, and the others succeed after the parent has waited for them.
+func (f *family) failFirstChild() {
+	f.T.Helper()
+	f.runParent(rebase.StatusPending)
+	f.work(double, failsForGood)
+	f.runParent(rebase.StatusPending)
+	f.Exec(`update rebase.jobs set run_at = now() where task = 'double' and status = 'pending'`)
+	f.work(double, doubles)
+	f.runParent(rebase.StatusFailed)
+}
+
+func (f *family) redrive() {
+	f.T.Helper()
+	_, err := f.Q.Redrive(f.T.Context(), rebase.Filter{Family: f.id}, 0)
+	require.NoError(f.T, err)
+	f.work(double, doubles)
+}
+
+func TestARedriveRepairsAParentThatHasOnlyAwaitedItsOtherChildren(t *testing.T) {
+	t.Parallel()
+	for name, sql := range map[string]string{
+		"marked starts":            `select`,
+		"starts of an old release": `update rebase.steps set children = null where kind = 'step'`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFamily(t, collectsFailures(func(context.Context, *rebase.Job) error { return nil }))
+			f.failFirstChild()
+			f.Exec(sql)
+			f.redrive()
+			f.requireResult(12)
+		})
+	}
+}
+
+func TestARedriveKeepsAFailureAfterAnyOtherStepOrWait(t *testing.T) {
+	t.Parallel()
+	for name, react := range map[string]func(context.Context, *rebase.Job) error{
+		"a refund": func(ctx context.Context, job *rebase.Job) error {
+			return second(rebase.Step(ctx, job, "refund", returning(1)))
+		},
+		"a step that is named like an outcome": func(ctx context.Context, job *rebase.Job) error {
+			return second(rebase.Step(ctx, job, "result of the refund", returning(1)))
+		},
+		"a sleep": func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "pause", 0) },
+	} {
+		for _, marks := range []bool{true, false} {
+			t.Run(fmt.Sprint(name, ", kept: ", marks), func(t *testing.T) {
+				f := newFamily(t, collectsFailures(react))
+				f.failFirstChild()
+				require.Equal(t, 1, harness.Ask[int](f.Rig, `select count(*) from rebase.steps where kept`))
+				f.Exec(`update rebase.steps set kept = null where not $1`, marks)
+				f.redrive()
+				f.runParent(rebase.StatusFailed)
+			})
+		}
+	}
+}
+
+func TestAFailureCanBeForgottenWithoutTheOutcomesOfLaterChildren(t *testing.T) {
+	f := newFamily(t, collectsFailures(func(ctx context.Context, job *rebase.Job) error {
+		return second(rebase.Step(ctx, job, "note", returning(1)))
+	}))
+	f.failFirstChild()
+	err := f.Q.Edit(t.Context(), f.id, rebase.Edit{ForgetSteps: []string{"result of child 0"}})
+	require.ErrorContains(t, err, `later steps ["note"]`)
+	require.NoError(t, f.Q.Edit(t.Context(), f.id, rebase.Edit{ForgetSteps: []string{"result of child 0", "note"}}))
+	f.redrive()
+	f.requireResult(12)
 }
