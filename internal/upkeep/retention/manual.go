@@ -40,6 +40,8 @@ func NewManual(ctx context.Context, pool pg.Pool, keep time.Duration, statuses [
 	}
 	m := &Manual{pool: pool, purge: purge{keep: keep, statuses: statuses, details: access.Can("select", schema.Details), awaited: access.Can("select", schema.Conditions)}}
 	m.purge.awaited = m.purge.awaited && access.Can("select", schema.Dependencies)
+	m.purge.started = access.Migrated(schema.ForChildren)
+	m.purge.steps = access.Can("select", schema.Steps)
 	hiddenDetails := access.Has(schema.Details) && !m.purge.details
 	hiddenConditions := access.Has(schema.Conditions) && !m.purge.awaited
 	m.Cautious = hiddenDetails || hiddenConditions

@@ -21,6 +21,8 @@ type purge struct {
 	few       bool     // some of the jobs probably cannot be deleted
 	settings  string   // the settings of the application's sessions; see pg.ApplicationSQL
 	details   bool     // the schema has rebase.details
+	started   bool     // the schema has the children of Workflow.Start
+	steps     bool     // the role can read rebase.steps
 	awaited   bool     // the schema has rebase.conditions
 	cautious  bool     // the role cannot read a table that shows which jobs are needed, so all jobs with details stay
 	stuck     []stuckJob
@@ -47,13 +49,32 @@ and j.dead = $3::boolean`
 	statusSQL = `
 and j.status = any($6::text[])`
 
-	// childSQL excludes children of a job that has not succeeded. It will read their results, perhaps after a Retry.
+	// childSQL excludes children of a job that has not succeeded. It will read their results, perhaps after a Retry. It
+	// contains heldSQL or nothing.
 	childSQL = `
 and (j.detailed is null or (
   select p.id
   from rebase.details d
   cross join lateral (select x.id from rebase.jobs x where x.id = d.parent and x.status <> 'succeeded' limit 1) p
-  where d.id = j.id
+  where d.id = j.id%s
+  limit 1
+) is null)`
+
+	// heldSQL limits that to the children of Workflow.Start whose id is in a step of the parent. An endless job forgets its
+	// steps in each round, and never succeeds. It relies on steps_pkey.
+	heldSQL = `
+  and (d.started is null or (
+    select true from rebase.steps e
+    where e.job = d.parent and e.kind = 'step' and case when e.size < 20 then e.value::text = d.id::text end
+    limit 1))`
+
+	// parentSQL excludes a job whose deletion would cancel a child of Workflow.Start. That is a dead letter, or a job whose
+	// end the passes have not applied to its children yet. It relies on details_started, or else on details_open.
+	parentSQL = `
+and (j.detailed is null or (
+  select true from rebase.details k
+  where k.parent between j.id and j.id and not k.ended and k.started
+  order by k.parent desc, k.id desc
   limit 1
 ) is null)`
 
@@ -141,8 +162,13 @@ func (p *purge) unneeded(old string) (sql string) {
 	if p.cautious {
 		sql += ` and j.detailed is null`
 	}
-	if p.details {
-		sql += childSQL
+	switch {
+	case p.details && p.started && p.steps:
+		sql += fmt.Sprintf(childSQL, heldSQL) + parentSQL
+	case p.details && p.started:
+		sql += fmt.Sprintf(childSQL, "") + parentSQL
+	case p.details:
+		sql += fmt.Sprintf(childSQL, "")
 	}
 	if p.awaited && !p.cautious {
 		sql += ` and not ` + details.Awaited(`x.dead = j.dead and `+old)

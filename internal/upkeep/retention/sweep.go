@@ -201,6 +201,7 @@ func (s *Sweep) deleteJobs(ctx context.Context, p *phase, old string, keep time.
 	deletion := &purge{
 		ids: part, keep: keep, dead: p.kind == deadLetters, few: p.few, settings: p.settings,
 		details: s.Features().Details, awaited: s.Features().Conditions,
+		started: s.Access().Migrated(schema.ForChildren), steps: s.Features().Steps,
 	}
 	deletion.cautious = deletion.awaited && !s.Access().Can("select", schema.Dependencies)
 	if err := s.purge(ctx, p, deletion); err != nil {

@@ -1,0 +1,125 @@
+package retention_test
+
+// Guarantees 2 and 20: retention ends no child, and keeps a child only while its parent can read it.
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/examples/patterns"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/upkeep/retention"
+)
+
+const renew rebase.Workflow[int, struct{}] = "renew"
+
+// eachPurge runs the test with each way of deleting old jobs. purge makes all ended jobs old, and deletes them.
+func eachPurge(t *testing.T, test func(r *harness.Rig, purge func())) {
+	sweep := func(r *harness.Rig) {
+		s := purger(r, nil, nil)
+		require.NoError(r.T, s.ReadSchema())
+		require.NoError(r.T, s.Purge())
+	}
+	for name, c := range map[string]struct {
+		purge   func(*harness.Rig)
+		version int
+	}{
+		"the sweep":               {purge: sweep},
+		"the sweep on version 29": {purge: sweep, version: 29},
+		"purge": {purge: func(r *harness.Rig) {
+			pool, _ := bridge.Queue(r.Q)
+			m, err := retention.NewManual(r.T.Context(), pool, time.Hour, []string{"succeeded", "failed", "cancelled"})
+			for err == nil && !m.Done() {
+				err = m.Step(r.T.Context())
+			}
+			require.NoError(r.T, err)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			if c.version > 0 {
+				r = harness.NewRigOn(t, pgtest.Empty(t))
+				r.MigrateTo(c.version)
+			}
+			test(r, func() {
+				r.Exec(`update rebase.jobs set finished_at = finished_at - interval '1 year' where finished_at is not null`)
+				c.purge(r)
+				r.PassAll()
+			})
+		})
+	}
+}
+
+func startsAndReturns(answer error) rebase.Handler {
+	return func(ctx context.Context, job *rebase.Job) error {
+		if _, err := renew.Start(ctx, job, "renew", 1, nil); err != nil {
+			return err
+		}
+		return answer
+	}
+}
+
+func TestADeadLetterStaysWhileItHasAnUnfinishedChild(t *testing.T) {
+	t.Parallel()
+	eachPurge(t, func(r *harness.Rig, purge func()) {
+		r.Enqueue("sign-up", nil)
+		r.Once("sign-up", nil, startsAndReturns(rebase.Permanent(harness.ErrBoom)))
+		purge()
+		require.Equal(r.T, 1, r.Count(`task = 'renew' and status = 'pending'`))
+		require.Equal(r.T, 2, r.Jobs())
+		r.Once("renew", nil, harness.Succeed)
+		purge()
+		purge()
+		require.Zero(r.T, r.Jobs())
+	})
+}
+
+func TestAJobThatHasSucceededStaysUntilAPassHasFreedItsChildren(t *testing.T) {
+	t.Parallel()
+	eachPurge(t, func(r *harness.Rig, purge func()) {
+		parent := r.Enqueue("sign-up", nil)
+		r.Once("sign-up", nil, startsAndReturns(rebase.Snooze(time.Hour)))
+		r.Ended(parent, rebase.StatusSucceeded)
+		purge()
+		purge()
+		require.Equal(r.T, 1, r.Count(`task = 'renew' and status = 'pending'`))
+		require.Equal(r.T, 1, r.Jobs())
+	})
+}
+
+func TestAChildStaysOnlyWhileAStepOfItsParentHoldsItsID(t *testing.T) {
+	t.Parallel()
+	eachPurge(t, func(r *harness.Rig, purge func()) {
+		const next rebase.Signal[int] = "next"
+		parent := r.Enqueue("chat", harness.Keyed("k"))
+		chat := func(ctx context.Context, job *rebase.Job) error {
+			child, err := renew.Start(ctx, job, "answer", 1, nil)
+			if err != nil {
+				return err
+			}
+			if _, _, err := next.Await(ctx, job, 0); err != nil {
+				return err
+			}
+			if _, failed, err := child.Await(ctx, job); failed != nil || err != nil {
+				return rebase.Permanent(harness.ErrBoom)
+			}
+			return patterns.Continue(ctx, r.Q, job, nil)
+		}
+		r.Once("chat", nil, chat)
+		for range 2 {
+			r.Once("renew", nil, harness.Succeed)
+			purge()
+			require.Equal(r.T, 1, r.Count(`task = 'renew'`), "only the child that the parent has not read yet")
+			require.NoError(r.T, next.Send(r.T.Context(), r.Q, parent, 1))
+			r.Once("chat", nil, chat)
+			require.Equal(r.T, 2, r.Count(`task = 'renew'`))
+		}
+	})
+}
