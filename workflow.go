@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/rebasejobs/rebase/internal/payload"
 )
 
@@ -19,7 +21,17 @@ import (
 // For a workflow without a result, use struct{}.
 type Workflow[T, R any] string
 
-// Task returns the workflow's task, for an enqueue, a schedule or a subscription.
+// Enqueue enqueues a job, and commits it. See [Queue.Enqueue].
+func (f Workflow[T, R]) Enqueue(ctx context.Context, q *Queue, payload T, opts *EnqueueOptions) (Enqueued, error) {
+	return f.Task().Enqueue(ctx, q, payload, opts)
+}
+
+// EnqueueTx enqueues a job in the caller's transaction. See [Queue.EnqueueTx].
+func (f Workflow[T, R]) EnqueueTx(ctx context.Context, q *Queue, tx pgx.Tx, payload T, opts *EnqueueOptions) (Enqueued, error) {
+	return f.Task().EnqueueTx(ctx, q, tx, payload, opts)
+}
+
+// Task returns the workflow's task, for an item, a schedule, a subscription or package rebasetest.
 func (f Workflow[T, R]) Task() Task[T] { return Task[T](f) }
 
 // Handle is [Task.Handle] for a handler that returns its result. The limits are those of [Job.SetResult], and a result
@@ -56,8 +68,8 @@ func (j *Job) setReturned(result any) error {
 }
 
 // Result returns the result of a job of the workflow, for example of one that [Queue.Wait] has returned. It returns a
-// *StateError if the job has not succeeded. It returns a *PayloadError if the job has another task, no result, or a
-// result that cannot be decoded as R.
+// *StateError, whose text includes the job's LastError, if the job has not succeeded. It returns a *PayloadError if the job
+// has another task, no result, or a result that cannot be decoded as R.
 func (f Workflow[T, R]) Result(job *Job) (v R, err error) {
 	refuse := func(field, reason string) error {
 		return &PayloadError{Task: payload.Storable(string(f), 100), Field: field, Reason: reason, call: "result"}
@@ -68,7 +80,7 @@ func (f Workflow[T, R]) Result(job *Job) (v R, err error) {
 	case job.Task != string(f):
 		return v, refuse("job", fmt.Sprintf("job %d has the task %q", job.ID, job.Task))
 	case job.Status != StatusSucceeded:
-		return v, &StateError{ID: job.ID, Status: job.Status, Operation: "result"}
+		return v, &StateError{ID: job.ID, Status: job.Status, Operation: "result", cause: job.LastError}
 	}
 	v, reason := decodeResult[R](job.ID, job.Result)
 	if reason != "" {

@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -159,4 +161,43 @@ func TestAFailureCanBeForgottenWithoutTheOutcomesOfLaterChildren(t *testing.T) {
 	require.NoError(t, f.Q.Edit(t.Context(), f.id, rebase.Edit{ForgetSteps: []string{"result of child 0", "note"}}))
 	f.redrive()
 	f.requireResult(12)
+}
+
+func TestTheCauseOfAFailureComesFirstAndWholeThroughThreeLevels(t *testing.T) {
+	cause := "the courier is down\n" + strings.Repeat("x", 1000)
+	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
+		if n == 18 {
+			return 0, rebase.Permanent(errors.New(cause))
+		}
+		return parentFlow.Call(ctx, job, "deeper", n-1, nil)
+	})
+	job := f.runParent(rebase.StatusFailed)
+	require.Regexp(t, `^`+cause+`( \(step "result of deeper": job \d+ failed for good\)){3}$`, job.LastError)
+	_, err := parentFlow.Result(job)
+	require.IsType(t, new(rebase.StateError), err)
+	require.ErrorContains(t, err, "is failed: the courier is down")
+}
+
+func TestStartWarnsOnceOfAnInputThatLosesAField(t *testing.T) {
+	type order struct {
+		ID       int
+		customer string
+	}
+	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
+		_, first := rebase.Workflow[order, int]("ship").Start(ctx, job, "first", order{1, "ada"}, nil)
+		_, again := rebase.Workflow[order, int]("ship").Start(ctx, job, "again", order{2, "bob"}, nil)
+		return n, errors.Join(first, again)
+	})
+	f.requireResult(21)
+	require.Len(t, f.Log.Matching("WARN", "JSON does not preserve", "customer"), 1)
+}
+
+func TestAWorkflowIsEnqueuedInTheCallersTransactionWithItsOptions(t *testing.T) {
+	f := newFamily(t, nil)
+	tx := f.Begin(pgx.TxOptions{})
+	id := harness.One(t)(double.EnqueueTx(t.Context(), f.Q, tx, 7, &rebase.EnqueueOptions{Lane: "a"}))
+	require.Zero(t, f.Count(`id = $1`, id))
+	require.NoError(t, tx.Commit(t.Context()))
+	harness.One(t)(double.Enqueue(t.Context(), f.Q, 7, &rebase.EnqueueOptions{Lane: "a"}))
+	require.Equal(t, 2, f.Count(`task = 'double' and payload = '7' and lane = 'a'`))
 }
