@@ -4,11 +4,11 @@ package insert_test
 
 import (
 	"context"
-	"database/sql/driver"
 	"fmt"
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -27,6 +27,7 @@ import (
 // number of its call.
 type crowd struct {
 	*harness.Rig
+	pool    *pgxpool.Pool
 	q       *rebase.Queue
 	release func()
 	begun   atomic.Int64
@@ -47,11 +48,8 @@ func newCrowd(r *harness.Rig, configure func(*pgxpool.Config)) *crowd {
 			configure(config)
 		}
 	})
-	c := &crowd{Rig: r}
-	c.q = rebase.New(far.Pool, &rebase.Options{Meta: func(context.Context) map[string]string {
-		c.begun.Add(1)
-		return nil
-	}})
+	c := &crowd{Rig: r, pool: far.Pool}
+	c.q = c.queue(rebase.Options{})
 	var held []*pgxpool.Conn
 	for range crowdConns {
 		conn, err := far.Pool.Acquire(r.T.Context())
@@ -65,6 +63,15 @@ func newCrowd(r *harness.Rig, configure func(*pgxpool.Config)) *crowd {
 	})
 	r.T.Cleanup(c.release)
 	return c
+}
+
+// queue returns a queue that counts the calls that have begun.
+func (c *crowd) queue(opts rebase.Options) *rebase.Queue {
+	opts.Meta = func(context.Context) map[string]string {
+		c.begun.Add(1)
+		return nil
+	}
+	return rebase.New(c.pool, &opts)
 }
 
 // call begins n calls, and returns when they wait.
@@ -121,29 +128,36 @@ func TestACrowdSharesCommitsAndEachJobKeepsItsOptions(t *testing.T) {
 		and run_at = created_at + payload::int * interval '1 hour'`))
 }
 
-// A slow disk keeps the pool full in the same way. If each few calls queued with a statement of their own, that queue would
-// grow until all calls time out.
-func TestCallsThatArriveWhileThePoolIsFullShareFewCommits(t *testing.T) {
+func TestLargeJobsAndJobsWithKeysOrRelativesShareNoCommit(t *testing.T) {
 	t.Parallel()
 	c := newCrowd(harness.NewRig(t), nil)
-	began := time.Now()
-	for range 40 {
-		c.call(t.Context(), 1, nil)
-		harness.Pause(60 * time.Millisecond) // longer than the gap between two statements on a pool with room
+	first := c.Enqueue("first", nil)
+	kinds := []func(call int) *rebase.EnqueueOptions{
+		func(call int) *rebase.EnqueueOptions { return harness.Keyed(strconv.Itoa(call)) },
+		func(int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Sequence: "s"} },
+		func(int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{After: []int64{first}} },
+		func(int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Parent: first} },
+		func(int) *rebase.EnqueueOptions { return harness.Above(rebase.Item{Task: "child"}) },
+		func(int) *rebase.EnqueueOptions {
+			return &rebase.EnqueueOptions{Meta: map[string]string{"large": strings.Repeat("x", 16<<10-10)}}
+		},
 	}
+	const each = 15 // more than go alone
+	c.call(t.Context(), each*len(kinds), func(i int) *rebase.EnqueueOptions { return kinds[i%len(kinds)](i) })
 	require.Empty(t, c.answers())
-	seconds := int(time.Since(began) / time.Second) // in each, one further share may queue
-	require.LessOrEqual(t, c.commits(), crowdConns+seconds+4)
+	require.Equal(t, len(c.calls), harness.Ask[int](c.Rig, `select count(distinct xmin::text) from rebase.jobs where task = 't'`))
+	require.Equal(t, each, c.Count(`task = 'child'`))
 }
 
-func TestJobsWithKeysOrSequencesShareNoCommit(t *testing.T) {
+// With Always, each commit notifies once. With the default, none would, because no worker sleeps.
+func TestSharedAndSingleCommitsUseTheNotifyModeOfTheQueue(t *testing.T) {
 	t.Parallel()
 	c := newCrowd(harness.NewRig(t), nil)
-	c.call(t.Context(), 40, func(i int) *rebase.EnqueueOptions {
-		return []*rebase.EnqueueOptions{harness.Keyed(strconv.Itoa(i)), {Sequence: "s"}}[i%2]
-	})
+	c.q = c.queue(rebase.Options{Notify: rebase.Always})
+	ear := c.Ear()
+	c.call(t.Context(), 40, nil)
 	require.Empty(t, c.answers())
-	require.Equal(t, 40, c.commits())
+	require.Len(t, ear.Heard(), c.commits())
 }
 
 func TestARejectedJobFailsOnlyItsOwnCall(t *testing.T) {
@@ -186,11 +200,10 @@ func awaitLongWaits(r *harness.Rig, n int) {
 const alone = 8 // calls that do not share
 
 // newLockedCrowd returns a crowd whose first calls wait for the table, so that further calls share. lock holds the table.
-func newLockedCrowd(t *testing.T, mode pgx.QueryExecMode, tracer pgx.QueryTracer) (c *crowd, lock pgx.Tx) {
+func newLockedCrowd(t *testing.T, mode pgx.QueryExecMode) (c *crowd, lock pgx.Tx) {
 	c = newCrowd(harness.NewRig(t), func(c *pgxpool.Config) {
 		c.MaxConns = 2 * alone
 		c.ConnConfig.DefaultQueryExecMode = mode
-		c.ConnConfig.Tracer = tracer
 	})
 	c.release()
 	lock = c.Begin(pgx.TxOptions{})
@@ -201,6 +214,7 @@ func newLockedCrowd(t *testing.T, mode pgx.QueryExecMode, tracer pgx.QueryTracer
 	return c, lock
 }
 
+// This tests the SQL that the simulated server of share_server_test.go imitates.
 func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{
@@ -209,7 +223,7 @@ func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.
 		pgx.QueryExecModeSimpleProtocol,
 	} {
 		t.Run(mode.String(), func(t *testing.T) {
-			c, lock := newLockedCrowd(t, mode, nil)
+			c, lock := newLockedCrowd(t, mode)
 			impatient, cancel := context.WithCancel(t.Context())
 			for range 20 {
 				c.call(impatient, 1, func(int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Lane: "impatient"} })
@@ -236,107 +250,6 @@ func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.
 			require.Less(t, c.commits(), 200, "the wait was not taken for a trigger")
 		})
 	}
-}
-
-// A timeLeftTracer counts the shared statements whose time for the table has shrunk while they ran. It does not count
-// repetitions, because a server that stands still also causes them.
-type timeLeftTracer struct{ shrunk atomic.Int64 }
-
-type shrunkKey struct{}
-
-func (*timeLeftTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	for _, arg := range data.Args {
-		if timeLeft, ok := arg.(driver.Valuer); ok {
-			before, _ := timeLeft.Value()
-			return context.WithValue(ctx, shrunkKey{}, func() bool {
-				after, _ := timeLeft.Value()
-				return after != before
-			})
-		}
-	}
-	return ctx
-}
-
-func (l *timeLeftTracer) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryEndData) {
-	if hasShrunk, ok := ctx.Value(shrunkKey{}).(func() bool); ok && hasShrunk() {
-		l.shrunk.Add(1)
-	}
-}
-
-// The lock makes the preparation slow, as a distant server does. There, each repetition would be equally slow.
-func TestASlowlyPreparedStatementKeepsItsTimeIfAllItsCallsStillWait(t *testing.T) {
-	t.Parallel()
-	tracer := new(timeLeftTracer)
-	c, lock := newLockedCrowd(t, pgx.QueryExecModeCacheStatement, tracer)
-	c.call(t.Context(), 40, nil)
-	awaitLongWaits(c.Rig, alone+1)
-	require.NoError(t, lock.Rollback(t.Context()))
-
-	require.Empty(t, c.answers())
-	require.Less(t, c.commits(), alone+40)
-	require.Zero(t, tracer.shrunk.Load())
-}
-
-func TestHangingInsertsStopNoOtherCall(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	r.Exec(`alter table rebase.jobs add check (case when task = 'hangs' then pg_advisory_xact_lock(1)::text = '' end)`)
-	lock, err := r.Pool.Begin(t.Context())
-	require.NoError(t, err)
-	defer lock.Rollback(context.Background())
-	_, err = lock.Exec(t.Context(), `select pg_advisory_xact_lock(1)`)
-	require.NoError(t, err)
-
-	far, _ := r.BehindWith(func(c *pgxpool.Config) { c.MaxConns = 12 })
-	impatient, cancel := context.WithCancel(t.Context())
-	errs := make(chan error, 10)
-	for n := range cap(errs) {
-		go func() {
-			_, err := far.Q.Enqueue(impatient, "hangs", nil, nil)
-			errs <- err
-		}()
-		r.Until(func() bool {
-			return harness.Ask[int](r, `select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'advisory'`) > n
-		}, "the insert hangs")
-	}
-	for range 3 {
-		far.Enqueue("t", nil)
-	}
-	cancel()
-	for range cap(errs) {
-		require.ErrorIs(t, harness.Await(t, errs), context.Canceled)
-	}
-	r.Until(func() bool { return far.Pool.Stat().AcquiredConns() == 0 }, "the statements have ended with their calls")
-}
-
-func TestHangingConnectsStopNoLaterCall(t *testing.T) {
-	t.Parallel()
-	const hanging = 10 // more than go alone, so the last ones are those of shares
-	var connects atomic.Int64
-	far, _ := harness.NewRig(t).BehindWith(func(c *pgxpool.Config) {
-		c.MaxConns = hanging + 2
-		c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
-			if connects.Add(1) <= hanging {
-				<-t.Context().Done()
-			}
-			return nil
-		}
-	})
-	impatient, cancel := context.WithCancel(t.Context())
-	errs := make(chan error, hanging)
-	for n := range int64(hanging) {
-		go func() {
-			_, err := far.Q.Enqueue(impatient, "hangs", nil, nil)
-			errs <- err
-		}()
-		far.Until(func() bool { return connects.Load() > n }, "call %d has a connect of its own", n)
-	}
-	far.Enqueue("t", nil)
-	cancel()
-	for range hanging {
-		require.ErrorIs(t, harness.Await(t, errs), context.Canceled)
-	}
-	require.Equal(t, 1, far.Jobs())
 }
 
 func TestAJobWhoseTriggerWaitsForALockStopsNoOtherCall(t *testing.T) {
