@@ -88,6 +88,25 @@ func (s Style) Events(signals []string, children []int64) string {
 	return strings.Join(events, " or ")
 }
 
+// Started describes the step of a Workflow.Start.
+func Started(s rebase.StepInfo) string { return fmt.Sprint("started job ", s.Started) }
+
+// Status returns the status of a job in one word. For a pending job, it uses the wait w.
+func Status(j *rebase.Job, w listing.Wait) string {
+	if j.Status != rebase.StatusPending {
+		return string(j.Status)
+	}
+	switch kindOf(j, w) {
+	case "", listing.ForTime:
+		return string(j.Status)
+	case listing.ForRetry:
+		return "retrying"
+	case listing.ForSleep:
+		return "sleeping"
+	}
+	return "waiting"
+}
+
 // WaitOf returns the wait that the handler of an explained job has begun, or the zero value.
 func WaitOf(x *rebase.Explanation) listing.Wait {
 	if x.Awaits == nil {

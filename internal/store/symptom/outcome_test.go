@@ -129,7 +129,6 @@ func TestAJobThatWasSentAnotherSignalThanItAwaitsIsStuck(t *testing.T) {
 }
 
 func TestJobsThatNeedFarLongerThanUsualLingerUnlessTheySleep(t *testing.T) {
-	sleeps := func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "trial", 24*time.Hour) }
 	snoozes := func(context.Context, *rebase.Job) error { return rebase.Snooze(5 * time.Minute) }
 	for name, c := range map[string]struct {
 		handler   rebase.Handler

@@ -3,11 +3,13 @@ package cli_test
 // The waits for a child and for the first of several events.
 
 import (
+	"context"
 	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -26,6 +28,21 @@ func TestShowListAndWaitingNameTheAwaitedChildOrEvents(t *testing.T) {
 	require.Regexp(t, `(?s)children +1\nsignal +1\n.*withdrawn +order +1\n.*ship +check +1\nship +order +1`, waiting)
 	require.NotContains(t, waiting, "outcome")
 	require.Empty(t, d.run("signal", selects, "withdrawn").err)
+}
+
+func TestShowNamesTheGrandchildThatFails(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	purchase, fulfil, charge := harness.NewRigOn(t, d.pool).Nested(func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+
+	text := d.ok("show", harness.Itoa(purchase))
+	require.Regexp(t, fmt.Sprintf(`it depends on job %d \(charge\), which is due in .*, after: boom\n`, charge), text)
+	require.Regexp(t, fmt.Sprintf(`step +fulfil +done .* started job %d\n`, fulfil), text)
+
+	record := d.ok("show", harness.Itoa(purchase), "--json")
+	require.Regexp(t, fmt.Sprintf(`"descendant":\{"id":%d,"task":"charge",.*"last_error":"boom",.*"reason":"retry"`, charge), record)
+	require.Contains(t, record, fmt.Sprintf(`"started":%d`, fulfil))
+	require.NotContains(t, d.ok("show", harness.Itoa(charge), "--json"), "descendant")
 }
 
 func TestADryRunNamesTheChildrenThatEndAndTheParentThatContinues(t *testing.T) {

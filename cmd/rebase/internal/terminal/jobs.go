@@ -148,20 +148,36 @@ func pairs(m map[string]string) string {
 	return strings.Join(list, " ")
 }
 
+// A descendantRecord describes the job on which a waiting parent depends.
+type descendantRecord struct {
+	jobRecord
+	Reason      rebase.Reason `json:"reason"`
+	Explanation string        `json:"explanation"`
+}
+
+func descendantOf(x *rebase.Explanation) *descendantRecord {
+	d := x.Descendant
+	if d == nil {
+		return nil
+	}
+	return &descendantRecord{recordOf(d.Job, waitOf(d)), d.Reason, d.String()}
+}
+
 // PrintExplanation prints a job with all its fields, its history, and the reason for its state. With --json, it
 // calls read for each value of a step that x lacks.
 func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Children, read ValueReader) error {
 	if p.JSON {
 		return p.printWithSteps(x, read, struct {
 			jobRecord
-			Reason      rebase.Reason  `json:"reason"`
-			Explanation string         `json:"explanation"`
-			WaitsFor    []int64        `json:"waits_for,omitempty"`
-			Source      int64          `json:"source,omitempty"`
-			Subscribers []int64        `json:"subscribers,omitempty"`
-			Children    map[string]int `json:"children,omitempty"`
-			Capped      bool           `json:"children_capped,omitempty"`
-		}{recordOf(x.Job, waitOf(x)), x.Reason, x.String(), x.WaitsFor, x.Job.Source, x.Subscribers, children.Counts, children.Capped})
+			Reason      rebase.Reason     `json:"reason"`
+			Explanation string            `json:"explanation"`
+			WaitsFor    []int64           `json:"waits_for,omitempty"`
+			Descendant  *descendantRecord `json:"descendant,omitempty"`
+			Source      int64             `json:"source,omitempty"`
+			Subscribers []int64           `json:"subscribers,omitempty"`
+			Children    map[string]int    `json:"children,omitempty"`
+			Capped      bool              `json:"children_capped,omitempty"`
+		}{recordOf(x.Job, waitOf(x)), x.Reason, x.String(), x.WaitsFor, descendantOf(x), x.Job.Source, x.Subscribers, children.Counts, children.Capped})
 	}
 	j := x.Job
 	fmt.Fprintf(p.Out, "%s\n\n", p.wrap(Clean(x.String()), ""))
