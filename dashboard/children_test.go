@@ -3,12 +3,16 @@ package dashboard_test
 // The waits for a child and for the first of several events.
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 func TestThePagesNameTheAwaitedChildOrEvents(t *testing.T) {
@@ -39,4 +43,32 @@ func TestThePreviewOfACancellationNamesTheChildrenThatEnd(t *testing.T) {
 	page := s.get(fmt.Sprint("confirm?do=cancel&id=", p.Calls)).text()
 	require.Contains(t, page, fmt.Sprint("also cancels 1 job among the children that were started with Start or Call: ", p.Called))
 	require.NotContains(t, page, "do not change")
+}
+
+func TestThePageOfAParentNamesTheGrandchildThatFails(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	const failure = `the payment service has refused the request: card <declined>`
+	purchase, fulfil, charge := s.Nested(func(context.Context, *rebase.Job) error { return errors.New(failure + "\nsecond line") })
+	page := s.get(jobPath(purchase))
+	require.Regexp(t, fmt.Sprintf(`Depends on job %d of charge, which is due in \S+, for attempt 2 of \d+; last error: %s `, charge, failure), page.text())
+	require.NotContains(t, page.body, "second line")
+	for _, box := range []string{
+		fmt.Sprintf("charge job %d, retrying card <declined>", charge), fmt.Sprintf("fulfil job %d, waiting", fulfil), "purchase this job, waiting",
+	} {
+		require.Equal(t, 2, strings.Count(page.text(), box), "the wide and the narrow picture have the box %q", box)
+	}
+	require.Contains(t, page.text(), fmt.Sprint("fulfil started job ", fulfil))
+	require.NotContains(t, page.text(), "is done")
+	require.NotContains(t, page.body, fmt.Sprintf(">%d</pre>", fulfil))
+
+	require.Contains(t, siteOn(t, s.Rig, nil).get(jobPath(purchase)).text(), "last error: an error that you may not see")
+}
+
+func TestTheBoxOfAChildThatHasDiedOfItsOwnChildNamesTheCause(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	purchase, fulfil, _ := s.Nested(func(context.Context, *rebase.Job) error { return rebase.Permanent(errors.New("card declined")) })
+	s.Once("fulfil", nil, harness.Calls("charge"))
+	require.Contains(t, s.get(jobPath(purchase)).text(), fmt.Sprintf("fulfil job %d, failed card declined", fulfil))
 }

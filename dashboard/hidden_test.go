@@ -57,7 +57,12 @@ func (s *site) places() []place {
 	})
 	require.NoError(s.t, rebase.Signal[string]("other").Send(s.t.Context(), s.Q, flow, "hush-signal"))
 
+	purchase, _, charge := s.Nested(func(context.Context, *rebase.Job) error { return errors.New("hush-grandchild") })
+	waiter := s.Enqueue("post", &rebase.EnqueueOptions{Children: []rebase.Item{{Task: "post", Options: &rebase.EnqueueOptions{Lane: "name-lane"}}}})
+
 	return []place{
+		{path: jobPath(purchase), texts: []string{"last error: hush-grandchild", "job " + harness.Itoa(charge) + ", retrying hush-grandchild"}},
+		{path: jobPath(waiter), texts: []string{`lane "name-lane" is paused`}},
 		{path: "", texts: []string{"hush-rejection"}},
 		{path: jobPath(rejected), texts: []string{"hush-rejection"}},
 		{path: jobPath(run), texts: []string{"hush-first", "hush-last"}},
@@ -66,7 +71,7 @@ func (s *site) places() []place {
 		{path: jobPath(outranked), texts: []string{`lane "name-urgent"`}},
 		{path: jobPath(paused), texts: []string{`ane "name-lane" is paused`}},
 		{path: jobPath(sequence[1]), texts: []string{`sequence "name-sequence"`}},
-		{path: "task?task=post", texts: []string{"name-lane 1", "name-limit", "name-sequence job"}},
+		{path: "task?task=post", texts: []string{"name-lane 2", "name-limit", "name-sequence job"}},
 	}
 }
 

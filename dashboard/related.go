@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
+	"unicode/utf8"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // The picture on the screen "job". Jobs run from left to right: a job waits for its children, for the jobs of After,
@@ -20,11 +24,13 @@ const (
 	columnSize = 6
 	// The sizes in the picture, in pixels.
 	boxWidth, boxHeight = 190, 44
-	columnStep, rowStep = 240, 54
+	errorHeight         = 17 // all boxes are higher by this line if one has an error
+	columnStep, rowGap  = 240, 10
 )
 
 type picture struct {
 	Width, Height int
+	BoxHeight     int
 	Columns       [][]box
 	Arrows        string // a path
 	Cut           bool   // there are more jobs
@@ -34,6 +40,7 @@ type box struct {
 	X, Y       int
 	ID         int64
 	Task, Text string
+	Error      string // the first line, if the job is retrying or has failed
 	Class      string
 	Self       bool
 }
@@ -54,7 +61,7 @@ const (
 select j.id
 from rebase.jobs j
 where j.id = any($1::bigint[])
-order by array_position('{failed,running,pending,cancelled}'::text[], j.status), j.id
+order by array_position('{failed,running,pending,cancelled}'::text[], j.status), j.last_error is null, j.id
 limit $2`
 )
 
@@ -94,7 +101,49 @@ func (v *view) picture(ctx context.Context, x *rebase.Explanation) (*picture, er
 	if err != nil {
 		return nil, err
 	}
-	return v.draw(g, jobs, x.Job.ID), nil
+	waits := map[int64]listing.Wait{}
+	if err := v.Waits(ctx, slices.Collect(maps.Values(jobs)), waits); err != nil {
+		return nil, err
+	}
+	boxes := map[int64]box{}
+	for _, id := range slices.Concat(g.columns...) {
+		b := v.boxOf(jobs[id], waits[id])
+		b.ID = id
+		b.Self = id == x.Job.ID
+		boxes[id] = b
+	}
+	return g.draw(boxes), nil
+}
+
+// boxOf returns the words of a job's box. The job is redacted, or nil if it was deleted.
+func (v *view) boxOf(j *rebase.Job, w listing.Wait) box {
+	if j == nil {
+		return box{Text: "deleted"}
+	}
+	b := box{Task: j.Task, Text: format.Status(j, w), Class: format.Mark(v.Now, j)}
+	retrying := j.Status == rebase.StatusPending && w.Kind == listing.ForRetry
+	if retrying {
+		b.Class = "watch"
+	}
+	if retrying || j.Status == rebase.StatusFailed {
+		b.Error, _, _ = strings.Cut(j.LastError, "\n")
+	}
+	return b
+}
+
+// Cause returns the innermost part of the error, because a box has room for few words. Callers add their words before
+// it, and parents add their steps after it.
+func (b box) Cause() string {
+	const room = 26
+	cause, _, _ := strings.Cut(b.Error, ` (step "`)
+	for utf8.RuneCountInString(cause) > room {
+		_, rest, found := strings.Cut(cause, ": ")
+		if !found || rest == "" {
+			break
+		}
+		cause = rest
+	}
+	return format.Short(room, cause)
 }
 
 // edgeStatements returns the statements that the role can run on this schema.
@@ -155,19 +204,23 @@ func (v *view) extend(ctx context.Context, g *graph, statements []string, back b
 	return err
 }
 
-func (v *view) draw(g *graph, jobs map[int64]*rebase.Job, self int64) *picture {
+// draw places the boxes, and connects them.
+func (g *graph) draw(boxes map[int64]box) *picture {
+	p := &picture{BoxHeight: boxHeight, Cut: g.cut, Columns: make([][]box, len(g.columns))}
+	for _, b := range boxes {
+		if b.Error != "" {
+			p.BoxHeight = boxHeight + errorHeight
+		}
+	}
 	rows := len(slices.MaxFunc(g.columns, func(x, y []int64) int { return len(x) - len(y) }))
-	p := &picture{Width: (len(g.columns)-1)*columnStep + boxWidth + 8, Height: (rows-1)*rowStep + boxHeight + 8, Cut: g.cut}
-	p.Columns = make([][]box, len(g.columns))
-	boxes := map[int64]box{}
+	rowStep := p.BoxHeight + rowGap
+	p.Width = (len(g.columns)-1)*columnStep + boxWidth + 8
+	p.Height = (rows-1)*rowStep + p.BoxHeight + 8
 	for c, column := range g.columns {
 		for r, id := range column {
-			b := box{X: 4 + c*columnStep, Y: 4 + r*rowStep + (rows-len(column))*rowStep/2, ID: id, Text: "deleted", Self: id == self}
-			if j := jobs[id]; j != nil {
-				b.Task = j.Task
-				b.Text = string(j.Status)
-				b.Class = format.Mark(v.Now, j)
-			}
+			b := boxes[id]
+			b.X = 4 + c*columnStep
+			b.Y = 4 + r*rowStep + (rows-len(column))*rowStep/2
 			p.Columns[c] = append(p.Columns[c], b)
 			boxes[id] = b
 		}
@@ -176,9 +229,9 @@ func (v *view) draw(g *graph, jobs map[int64]*rebase.Job, self int64) *picture {
 		from, to := boxes[e.from], boxes[e.to]
 		if from.ID != 0 && to.X-from.X == columnStep { // a longer arrow would cross boxes
 			x := from.X + boxWidth
-			y := to.Y + boxHeight/2
+			y := to.Y + p.BoxHeight/2
 			half := (columnStep - boxWidth) / 2
-			p.Arrows += fmt.Sprintf("M%d %dC%d %[2]d %[3]d %d %d %[4]dm-6 -4l6 4l-6 4", x, from.Y+boxHeight/2, x+half, y, to.X-2)
+			p.Arrows += fmt.Sprintf("M%d %dC%d %[2]d %[3]d %d %d %[4]dm-6 -4l6 4l-6 4", x, from.Y+p.BoxHeight/2, x+half, y, to.X-2)
 		}
 	}
 	return p
