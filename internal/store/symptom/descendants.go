@@ -17,6 +17,7 @@ const (
 	searchedChildren = `20` // of each job
 
 	explainedDescendants = 200
+	sampledDescendants   = 10 // for each job of a sample
 )
 
 // descendantsSQL returns a relation with the unfinished descendants for which the job with the id waits. It reads at

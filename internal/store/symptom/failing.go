@@ -43,7 +43,7 @@ type returnedJob struct {
 	first                   string // the start of its first run, if that is known
 	created, updated, runAt time.Time
 	awaits                  *string // a signal, a sleep, or "" for its children
-	awaitsSignal            bool
+	needsSignal             bool
 	progressed              *time.Time // its latest step or progress
 	signalled               *time.Time // its oldest signal, if it waits for one with another name
 }
@@ -74,17 +74,22 @@ func (j returnedJob) quietSince() time.Time {
 // instead of many short ones.
 func (j returnedJob) planned() bool {
 	if j.awaits != nil {
-		return !j.awaitsSignal
+		return !j.needsSignal
 	}
 	delay := j.runAt.Sub(j.updated)
 	long := delay >= max(j.updated.Sub(j.began())/4, quietFor)
 	return long && j.runs > 0 && j.runs < manyRuns
 }
 
-// awaitsSignalSQL reports whether the latest wait of the job j was for a signal. It relies on the primary key.
-func awaitsSignalSQL(a schema.Access) string {
+// needsSignalSQL reports whether the job j, whose open wait has the name, depends on a signal. A job that waits for a
+// child of Start does so only if a descendant awaits one. It relies on the primary key.
+func needsSignalSQL(a schema.Access, name string) string {
 	return `coalesce((
-  select not s.sleeps and s.name <> '' from ` + a.Rows(schema.Steps) + ` s where s.job = j.id and s.kind = 'wait' order by s.at desc limit 1), false)`
+  select case when cardinality(own.children) > 0
+    then exists (select from ` + descendantsSQL(a, "j.id", sampledDescendants) + ` below where below.awaits_signal)
+    else not own.sleeps end
+  from ` + a.LatestWait("j.id", name) + ` own
+  where ` + name + ` <> ''), false)`
 }
 
 // returnedSQL reads the jobs $1 and their steps by the primary keys. Retry leaves the history, but resets the attempts.
@@ -92,7 +97,7 @@ func awaitsSignalSQL(a schema.Access) string {
 func returnedSQL(a schema.Access) string {
 	return `
 select j.task, j.id, j.lane, j.status = 'running', z.paused, j.replaced, j.runs, j.updated_at, j.run_at, c.awaits,
-  c.awaits is not null and ` + awaitsSignalSQL(a) + `,
+  ` + needsSignalSQL(a, "c.awaits") + `,
   coalesce(case
     when j.history -> 0 -> 'run' = '1' then j.history -> 0 ->> 'started_at'
     when j.runs = 1 then to_jsonb(coalesce(j.started_at, j.updated_at)) #>> '{}' end, ''),
@@ -127,7 +132,7 @@ func (e *examination) readReturned() []pg.Statement {
 		ids = append(ids, e.choose(e.task(task).Returned, min(max(sampledJobs/len(tasks), sampledJobs/100), sampledJobs/10))...)
 	}
 	return collect(e, func(s *signs) *[]returnedJob { return &s.sample }, func(j *returnedJob) []any {
-		return slices.Concat([]any{&j.id, &j.lane, &j.running, &j.paused, &j.replaced, &j.runs, &j.updated, &j.runAt, &j.awaits, &j.awaitsSignal, &j.first,
+		return slices.Concat([]any{&j.id, &j.lane, &j.running, &j.paused, &j.replaced, &j.runs, &j.updated, &j.runAt, &j.awaits, &j.needsSignal, &j.first,
 			&j.failures, &j.since, &j.created, &j.progressed, &j.signalled}, j.interruptions.fields(), j.series.fields())
 	}, returnedSQL(e.access), ids)
 }

@@ -154,6 +154,38 @@ func TestJobsThatNeedFarLongerThanUsualLingerUnlessTheySleep(t *testing.T) {
 	}
 }
 
+func TestParentsLingerOnlyIfADescendantAwaitsASignal(t *testing.T) {
+	for name, c := range map[string]struct {
+		parent, child, grandchild rebase.Handler
+		lingering                 int
+	}{
+		"the child sleeps":               {harness.Calls("child"), sleeps, nil, 0},
+		"the child of a Select sleeps":   {selects("child"), sleeps, nil, 0},
+		"the grandchild sleeps":          {harness.Calls("child"), harness.Calls("grandchild"), sleeps, 0},
+		"the child awaits a signal":      {harness.Calls("child"), awaits, nil, 10},
+		"the grandchild awaits a signal": {harness.Calls("child"), harness.Calls("grandchild"), awaits, 10},
+		"a Select has only a signal":     {selects(), nil, nil, 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.run(5, nil, harness.Succeed)
+			r.Later("40 min")
+			r.run(10, nil, c.parent)
+			if c.child != nil {
+				r.once("child", c.child)
+			}
+			if c.grandchild != nil {
+				r.once("grandchild", c.grandchild)
+			}
+			r.Later("80 min")
+			s := r.symptoms()
+			require.Positive(t, s.Usual)
+			require.Equal(t, c.lingering, s.Lingering)
+			require.Equal(t, c.lingering > 0, s.Stuck > 0)
+		})
+	}
+}
+
 func TestCancellationsByHandlersAreASymptomAndACleanUpIsNot(t *testing.T) {
 	r := newRig(t)
 	r.EnqueueMany(task, 30, nil)
