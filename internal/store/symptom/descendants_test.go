@@ -17,6 +17,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func sleeps(ctx context.Context, job *rebase.Job) error {
@@ -68,6 +69,17 @@ func TestExplainNamesTheGrandchildThatFailsOrWaits(t *testing.T) {
 			require.Nil(t, r.Explain(charge).Descendant)
 		})
 	}
+}
+
+func TestExplainNamesTheGrandchildAndTheStartOnSchemaVersion29(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	r.MigrateTo(29)
+	purchase, fulfil, charge := r.Nested(fails)
+	x := r.Explain(purchase)
+	require.Equal(t, charge, x.Descendant.Job.ID)
+	require.Equal(t, fulfil, x.Steps[0].Started)
+	require.Len(t, r.Stats().Tasks, 3)
 }
 
 func TestExplainPrefersAFailingDescendantThenADueOneThenOneThatAwaitsASignal(t *testing.T) {
