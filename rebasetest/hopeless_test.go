@@ -1,0 +1,84 @@
+package rebasetest_test
+
+// Finish and WorkAll with jobs that always fail.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/rebasetest"
+)
+
+func declined(context.Context) (any, error) { return nil, errors.New("card declined") }
+
+func charges(ctx context.Context, job *rebase.Job, _ mail) error {
+	_, err := rebase.Step(ctx, job, "charge", declined)
+	return err
+}
+
+// triesToCharge returns a handler that succeeds when its Try has failed for good.
+func triesToCharge(tries int) handler {
+	return func(ctx context.Context, job *rebase.Job, _ mail) error {
+		_, _, err := rebase.Try(ctx, job, "charge", declined, &rebase.TryOptions{MaxAttempts: tries})
+		return err
+	}
+}
+
+// worn enqueues a job that has already failed some of its attempts.
+func (b *bench) worn(failed, maxAttempts int) int64 {
+	id := b.mail("ada", &rebase.EnqueueOptions{MaxAttempts: maxAttempts})
+	b.exec(`update rebase.jobs set attempts = $2, runs = $2 where id = $1`, id, failed)
+	return id
+}
+
+func TestFinishAndWorkAllReportTheErrorOfAStepWithEndlessAttempts(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w := b.worker(charges, &rebase.WorkerOptions{Backoff: func(int) time.Duration { return time.Hour }})
+	const message = `rebasetest: job %d of task "send-mail" has failed 200 attempts: card declined`
+
+	id := b.worn(197, math.MaxInt32)
+	require.Equal(t, fmt.Sprintf(message, id), b.failure(func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, w, sendMail, id) }))
+	id = b.worn(199, math.MaxInt32)
+	require.Equal(t, fmt.Sprintf(message, id), b.failure(func(t rebasetest.TB) { rebasetest.WorkAll(t, b.tx, w) }))
+}
+
+func TestFinishReturnsAJobThatUsesUpItsAttemptsOrSucceedsInTime(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	dead := rebasetest.Finish(t, b.tx, b.worker(charges, nil), sendMail, b.worn(198, 202))
+	require.Equal(t, []any{rebase.StatusFailed, 202}, []any{dead.Status, dead.Attempts})
+
+	lucky := rebasetest.Finish(t, b.tx, b.worker(fine, nil), sendMail, b.worn(199, math.MaxInt32))
+	require.Equal(t, rebase.StatusSucceeded, lucky.Status)
+}
+
+func TestFinishReportsTheErrorOfAnEndlessTry(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	b := newBench(t)
+	id := b.mail("ada", nil)
+	w := b.worker(triesToCharge(math.MaxInt32), nil)
+	require.Equal(t, fmt.Sprintf(`rebasetest: step "charge" of job %d of task "send-mail" has failed more than 200 tries: card declined`, id),
+		b.failure(func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, w, sendMail, id) }))
+	require.Equal(t, 201, rebasetest.RequireEnqueued(t, b.tx, sendMail).Runs)
+}
+
+func TestTheFailedTriesOfSeveralJobsAreNotAddedUp(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	b := newBench(t)
+	for range 201 {
+		b.mail("ada", nil)
+	}
+	rebasetest.WorkAll(t, b.tx, b.worker(triesToCharge(1), nil))
+	require.Equal(t, 201, query[int](b, b.tx, `select count(*) from rebase.jobs where status = 'succeeded'`))
+}
