@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -127,4 +128,133 @@ func TestFinishNamesAChildWithoutAHandler(t *testing.T) {
 	require.Contains(t, b.failure(func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, w, order.Task(), id) }),
 		`task "ship", for which the worker has no handler`)
 	require.Contains(t, b.failure(func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, w, ship.Task(), id) }), "sees no job")
+}
+
+func TestFinishRunsAMockedChild(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w := rebase.NewWorker(b.queue, nil)
+	order.Handle(w, func(ctx context.Context, job *rebase.Job, takes time.Duration) (string, error) {
+		return ship.Call(ctx, job, "ship", takes, nil)
+	}, nil)
+	ship.Handle(w, func(context.Context, *rebase.Job, time.Duration) (string, error) { return "parcel-7", nil }, nil)
+	require.Equal(t, "parcel-7", b.finish(w, b.order(0)))
+}
+
+func TestFinishSkipsTimeInTheSchemaOfItsWorker(t *testing.T) {
+	t.Parallel()
+	b := newNamedBench(t, pgtest.Empty(t))
+	require.Equal(t, "parcel", b.finish(b.shop(), b.order(time.Hour)))
+}
+
+// recorder returns a worker for mails and resizes, and the list of the jobs that it has run.
+func (b *bench) recorder() (*rebase.Worker, *[]int64) {
+	var ran []int64
+	record := func(_ context.Context, job *rebase.Job) error {
+		ran = append(ran, job.ID)
+		return nil
+	}
+	w := rebase.NewWorker(b.queue, nil)
+	w.Register(string(sendMail), record, nil)
+	w.Register(string(resize), record, nil)
+	return w, &ran
+}
+
+func (b *bench) resize(opts *rebase.EnqueueOptions) int64 {
+	done, err := resize.EnqueueTx(b.Context(), b.queue, b.tx, 1, opts)
+	require.NoError(b, err)
+	return done.ID
+}
+
+func after(d time.Duration) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Delay: d} }
+
+func TestFinishRunsTheJobsOfSeveralTasksInTheOrderOfTheirTimesAndLeavesLaterOnes(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w, ran := b.recorder()
+	want := []int64{b.mail("ada", after(time.Hour)), b.resize(after(2 * time.Hour)), b.mail("bob", after(3*time.Hour))}
+	b.resize(after(4 * time.Hour))
+	rebasetest.Finish(t, b.tx, w, sendMail, want[2])
+	require.Equal(t, want, *ran)
+}
+
+func TestFinishPassesATaskWhoseDueJobCannotStart(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w, ran := b.recorder()
+	locked, err := resize.Enqueue(t.Context(), b.queue, 1, nil)
+	require.NoError(t, err)
+	other := newBenchOn(t, b.pool)
+	other.exec(`select from rebase.jobs where id = $1 for update`, locked.ID)
+
+	id := b.mail("ada", nil)
+	rebasetest.Finish(t, b.tx, w, sendMail, id)
+	require.Equal(t, []int64{id}, *ran)
+}
+
+func TestWorkAllRunsAJobThatAReplacementHasMadeDue(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w, ran := b.recorder()
+	replaced := b.mail("ada", &rebase.EnqueueOptions{IdempotencyKey: "k", Delay: 2 * time.Hour})
+	b.mail("ada", &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true})
+	rebasetest.WorkAll(t, b.tx, w)
+	require.Equal(t, []int64{replaced}, *ran)
+}
+
+func TestFinishSkipsNoTimeForAPausedTaskOrAScheduleAndListsOnlyUnfinishedJobs(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w, _ := b.recorder()
+	rebasetest.Finish(t, b.tx, w, sendMail, b.mail("ended", nil))
+	id := b.mail("ada", after(time.Hour))
+	b.exec(`insert into rebase.paused (task) values ($1)`, string(sendMail))
+	scheduled := b.resize(after(2 * time.Hour))
+	b.exec(`update rebase.jobs set slot = run_at where id = $1`, scheduled)
+
+	require.Equal(t, fmt.Sprintf(`rebasetest: job %d cannot end, because no job of the worker's tasks will become due:
+task "send-mail", which is paused:
+	job %[1]d: pending, due in 1h0m0s, payload {"To": "ada"}
+task "resize":
+	job %d: pending, due in 2h0m0s, payload 1`, id, scheduled),
+		b.failure(func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, w, sendMail, id) }))
+}
+
+func TestFinishSkipsTheBackoffOfAScheduledJob(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	id := b.mail("ada", nil)
+	b.exec(`update rebase.jobs set slot = run_at`)
+	w := b.worker(firstRun(rebase.RetryAfter(time.Hour, errors.New("busy"))), nil)
+	require.Equal(t, 2, rebasetest.Finish(t, b.tx, w, sendMail, id).Runs)
+}
+
+func TestFinishRunsAParentAfterItsFanOut(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w, ran := b.recorder()
+	id := b.mail("ada", &rebase.EnqueueOptions{Children: []rebase.Item{resize.Item(1, after(time.Hour))}})
+	rebasetest.Finish(t, b.tx, w, sendMail, id)
+	require.Len(t, *ran, 2)
+	require.Equal(t, id, (*ran)[1])
+}
+
+func TestWorkAllRunsAJobWhoseSignalWasSent(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w := b.shop()
+	id := b.order(time.Hour)
+	rebasetest.WorkAll(t, b.tx, w)
+	require.NoError(t, withdrawn.SendTx(t.Context(), b.queue, b.tx, id, "not needed"))
+	rebasetest.WorkAll(t, b.tx, w)
+	require.Equal(t, "succeeded", query[string](b, b.tx, `select status from rebase.jobs where id = $1`, id))
+}
+
+func TestWorkAllFailsWithoutAWorkerOrIfItCannotFindTheNextJob(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	require.Equal(t, "rebasetest: nil worker", b.failure(func(t rebasetest.TB) { rebasetest.WorkAll(t, b.tx, nil) }))
+
+	b.exec(`alter table rebase.paused rename to gone`)
+	require.Contains(t, b.failure(func(t rebasetest.TB) { rebasetest.WorkAll(t, b.tx, b.shop()) }), "rebasetest: find the next job: ")
 }

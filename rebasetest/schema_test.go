@@ -51,6 +51,7 @@ func TestAFailureNamesTheSchemaAndTheOtherQueues(t *testing.T) {
 			"SkipWait":        func(tb rebasetest.TB) { rebasetest.SkipWait(tb, b.tx, job) },
 			"WorkOne":         func(tb rebasetest.TB) { rebasetest.WorkOne(tb, b.tx, w, sendMail) },
 			"WorkJob":         func(tb rebasetest.TB) { rebasetest.WorkJob(tb, b.tx, w, job) },
+			"Finish":          func(tb rebasetest.TB) { rebasetest.Finish(tb, b.tx, w, sendMail, job.ID) },
 		} {
 			b.exec("savepoint before")
 			require.Contains(t, b.failure(f), note+otherQueues, name)
