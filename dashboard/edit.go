@@ -137,6 +137,9 @@ func (v *view) edit(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
+	for i, s := range p.Steps { // advice links to this page with the steps to forget
+		p.Steps[i].Checked = slices.Contains(v.Query["forget"], s.Name)
+	}
 	return p.page(0), nil
 }
 

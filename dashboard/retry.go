@@ -14,7 +14,7 @@ import (
 )
 
 // Retries and redrives of jobs with idempotency keys. A preview counts only the jobs that will run, and warns of old
-// payloads. A button without a preview leads to one if its job may be outdated.
+// payloads. A button without a preview leads to one if its job may be outdated, or concerns its family.
 
 // forecast adds the jobs that will stay, and the warnings, to a preview.
 func (v *view) forecast(p *confirmPage) {
@@ -45,6 +45,7 @@ func (v *view) forecast(p *confirmPage) {
 	p.Jobs = slices.DeleteFunc(p.Jobs, func(j *rebase.Job) bool {
 		return slices.ContainsFunc(f.Left, func(l listing.Left) bool { return l.ID == j.ID })
 	})
+	v.foreseeFamilies(p, ids)
 }
 
 // retryJob makes one finished job pending.
@@ -52,7 +53,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 	keys := new(listing.Keys)
 	f := action.Retry.Forecast(ctx, v.Pool, keys, []int64{id})
 	mayBeOutdated := len(f.Outdated) > 0 || f.Partial
-	if mayBeOutdated && v.Screen != "confirm" {
+	if v.Screen != "confirm" && (mayBeOutdated || v.concernsFamily(ctx, id)) {
 		return effect{page: redirect("confirm", url.Values{"do": {do}, "id": {fmt.Sprint(id)}}), about: []any{"job_id", id}}, nil
 	}
 	e, err := v.changeJob(ctx, do, id)

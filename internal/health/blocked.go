@@ -48,8 +48,12 @@ func (st *state) blocked(t rebase.TaskStats) Finding {
 	if f.Action == RetryJob {
 		f.Action = Redrive
 		f.Next = "Fix the cause, and redrive these dead letters."
-		if st.haveKeys(sequences) {
-			f.Next += redriveEffects
+		f.caution = ""
+		for _, b := range sequences {
+			f.redriven = append(f.redriven, b.ID)
+		}
+		if st.haveKeys(f.redriven) {
+			f.caution = redriveEffects
 		}
 	}
 	return f
@@ -59,11 +63,7 @@ func (st *state) blocked(t rebase.TaskStats) Finding {
 const keyedSQL = `select exists (select from rebase.jobs j where j.id = any($1::bigint[]) and j.key_hash is not null)`
 
 // haveKeys reports whether one of the dead letters has an idempotency key.
-func (st *state) haveKeys(sequences []rebase.BlockedSequence) (keyed bool) {
-	var ids []int64
-	for _, b := range sequences {
-		ids = append(ids, b.ID)
-	}
+func (st *state) haveKeys(ids []int64) (keyed bool) {
 	st.read(pg.Statement{SQL: keyedSQL, Args: []any{ids}, Rows: pg.Scan(&keyed)})
 	return keyed
 }
@@ -140,7 +140,7 @@ func (st *state) adviseRetry(f *Finding, x *rebase.Explanation) {
 	}
 	retries := f.Action == RetryJob || f.Action == RetryInstead
 	if retries && len(x.Subscribers) > 0 && len(x.Steps) > 0 {
-		f.Next += " A retry skips the stored steps, even if a subscriber of the failure has undone them."
+		f.caution = " A retry skips the stored steps, even if a subscriber of the failure has undone them."
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 )
 
@@ -75,7 +76,8 @@ const (
 	MarkSucceeded Action = "mark-succeeded"
 	CancelJob     Action = "cancel-job"
 	RestartJob    Action = "restart-job"
-	Redrive       Action = "redrive" // the dead letters of the task
+	Redrive       Action = "redrive"       // the dead letters of the task
+	RepairFamily  Action = "repair-family" // take the Steps
 	PauseTask     Action = "pause-task"
 	ResumeTask    Action = "resume-task"
 	PauseLane     Action = "pause-lane"
@@ -120,6 +122,11 @@ type Finding struct {
 
 	Text, Strong, Rest string    `json:"-"` // the parts of Sentence; the middle one is the most important
 	Since              time.Time `json:"-"` // when the first dead letter of the sentence failed
+
+	Steps []action.Step `json:"-"` // of RepairFamily, in their order
+
+	redriven []int64 // the jobs of Redrive
+	caution  string  // the effects of the retry that Next advises
 
 	cause   string // findings with the same one are one finding; "" if it is unique
 	fault   string // the error of the jobs; tasks that fail with the same one have one outage
@@ -185,7 +192,7 @@ func (r *Report) conclude(list []Finding) {
 	for _, f := range list {
 		f.Sentence = f.Text + f.Strong + f.Rest
 		runbook := cmp.Or(f.runbook, runbooks[f.Kind])
-		f.Next += " See the runbook “" + runbook + "”."
+		f.Next += f.caution + " See the runbook “" + runbook + "”."
 		f.Runbook = addressOf(runbook)
 		f.cause = "" // it can contain a lane that Redact hides
 		r.Level = list[0].Level

@@ -109,7 +109,7 @@ func (st *state) find() (list []Finding) {
 	for _, notice := range notices {
 		for _, f := range notice(st) {
 			f.Level = cmp.Or(f.Level, Watch)
-			list = append(list, f)
+			list = append(list, st.amongRelatives(f))
 		}
 	}
 	for _, s := range symptoms {
@@ -118,12 +118,10 @@ func (st *state) find() (list []Finding) {
 			return cmp.Or(cmp.Compare(s.level(st, x).rank(), s.level(st, y).rank()), cmp.Compare(s.size(y), s.size(x)))
 		})
 		for _, t := range tasks[:min(len(tasks), shown)] {
-			f := s.describe(st, t).ofEndpoint(t)
+			f := st.amongRelatives(s.describe(st, t).ofEndpoint(t))
 			f.Level = s.level(st, t)
-			if st.err != nil { // advice from half of the facts can be wrong
-				f.Next = checkAgain
-				f.Action = ""
-				f.Command = ""
+			if st.err != nil {
+				f = f.withoutAdvice()
 			}
 			list = append(list, f)
 		}

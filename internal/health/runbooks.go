@@ -46,6 +46,7 @@ var runbooks = map[Kind]string{
 // The runbooks of causes that have no kind of their own.
 const (
 	busySlotsRunbook   = "All slots are busy"
+	familyRunbook      = "Parents and children have failed"
 	lostMachineRunbook = "A lost machine holds locks"
 )
 

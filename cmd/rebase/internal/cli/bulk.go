@@ -59,6 +59,7 @@ type found struct {
 	ids      []int64
 	tasks    []unique.Handle[string] // of the jobs in ids
 	parents  []int64                 // the jobs that wait for their children
+	children []int64                 // the jobs that have a parent
 	linked   bool                    // some of the jobs may wait for each other
 	keyed    listing.IDSet           // the jobs with idempotency keys
 	running  map[int64]bool
@@ -125,6 +126,9 @@ func (f *found) add(j *rebase.Job) {
 		f.keyed.Add(j.ID)
 	}
 	f.linked = f.linked || selection.Linked(j)
+	if j.Parent != 0 {
+		f.children = append(f.children, j.ID)
+	}
 	if j.WaitsForChildren() {
 		f.parents = append(f.parents, j.ID)
 	}

@@ -25,9 +25,10 @@ import (
 type change struct {
 	*action.Action
 	action.Options
-	verb, done string       // "bring forward", "brought forward"
-	force      bool         // mark-succeeded also takes running jobs
-	keys       listing.Keys // of retry and redrive
+	verb, done string          // "bring forward", "brought forward"
+	force      bool            // mark-succeeded also takes running jobs
+	keys       listing.Keys    // of retry and redrive
+	families   action.Families // their latest preview
 }
 
 // allowed reports whether the library allows the change for a job with this status.
@@ -51,7 +52,8 @@ func (a *app) retryCommand() *cobra.Command {
 		Long: `Makes finished jobs pending again, so that they run immediately. Use it for dead letters after you
 have fixed their cause. The jobs keep their ids and histories, and get all their attempts back.
 A dead letter keeps a later time that edit has given it.
-On a terminal, retry asks before it runs a job again that has succeeded.
+On a terminal, retry asks before it runs a job again that has succeeded, a parent without its
+failed children, or a child whose failure its parent has already received and handled.
 It takes the jobs in the given order, so name the oldest job of an idempotency key first.
 
 If there is more than one job, the command asks for confirmation. For many jobs, use redrive.`,
@@ -120,6 +122,7 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 	if c.Reopens() {
 		c.keys.Order = ids
 		a.noteReversed(a.forecast(ctx, d, c, ids), ids)
+		a.noteFamilies(ctx, d, c, ids)
 	}
 	if question := a.question(ctx, d, c, ids); question != "" {
 		if err := a.confirm(ctx, question); err != nil {
@@ -148,8 +151,8 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 }
 
 // question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job
-// that has succeeded must be confirmed, because the id may be mistyped. No other change of one job has a question: a
-// script that a shell has started also has a terminal.
+// that has succeeded must be confirmed, because the id may be mistyped. So must a retry that can harm a family. No other
+// change of one job has a question: a script that a shell has started also has a terminal.
 func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int64) string {
 	switch {
 	case a.dryRun, a.yes:
@@ -158,6 +161,8 @@ func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int
 		return fmt.Sprintf("This will %s %s%s.", c.verb, format.Plural(len(ids), "job"), c.complement())
 	case c.Action != action.Retry || !a.InTTY:
 		return ""
+	case c.families.Harms():
+		return fmt.Sprintf("This will retry only job %d.", ids[0])
 	}
 	if job, err := d.Job(ctx, ids[0]); err != nil || job.Status != rebase.StatusSucceeded {
 		return "" // retry reports the error

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
@@ -60,6 +61,10 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []
 
 // noteFound prints the notes for the jobs of a search, and returns the jobs that will stay.
 func (a *app) noteFound(ctx context.Context, d *database.DB, c *change, f *found) listing.Report {
+	if c.Reopens() {
+		a.noteFamilies(ctx, d, c, slices.Concat(f.children, f.ids)) // only the first jobs are examined
+		f.groups = c.families.InRounds(f.groups)
+	}
 	if c.Reopens() && len(f.keyed) > 0 {
 		return a.forecast(ctx, d, c, f.ids)
 	}

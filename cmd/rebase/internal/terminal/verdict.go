@@ -13,8 +13,9 @@ import (
 // The verdict. Package health decides what is wrong and what to do. This file only translates each next step to
 // commands.
 //
-// A printed command is safe to paste: it only reads, is undone by its opposite, or changes exactly the job that its
-// sentence names. Other actions depend on a condition that only the operator can check, so no command performs them.
+// A printed command is safe to paste: it only reads, is undone by its opposite, asks first, or changes exactly the job
+// that its sentence names. Other actions depend on a condition that only the operator can check, so no command performs
+// them.
 
 var levelStyles = map[health.Level]style{health.OK: green, health.Watch: yellow, health.Unknown: yellow, health.Act: red}
 
@@ -64,6 +65,9 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 	}
 	if action := actionOf(f); action != "" {
 		commands = append(commands, action)
+	}
+	for _, step := range f.Steps {
+		commands = append(commands, step.Args)
 	}
 	for i := range commands {
 		commands[i] = p.Command(commands[i])

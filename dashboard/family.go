@@ -1,0 +1,40 @@
+package dashboard
+
+import (
+	"context"
+
+	"github.com/rebasejobs/rebase/internal/display/action"
+	"github.com/rebasejobs/rebase/internal/display/format"
+)
+
+// Retries and redrives of parents and children. A preview shows what the action means for the relatives, and has the
+// buttons that repair the families.
+
+// foreseeFamilies adds the notes for the jobs to a preview.
+func (v *view) foreseeFamilies(p *confirmPage, ids []int64) {
+	ctx := v.r.Context() // FamiliesOf has its own time limit
+	f := action.FamiliesOf(ctx, v.Pool, ids)
+	if p.Least && f.Related {
+		f.Partial = true
+	}
+	p.Notes = f.Notes()
+	p.Effects = append(p.Effects, f.Warnings()...)
+	if f.Related && p.hasMore() {
+		first := action.FamiliesOf(ctx, v.Pool, p.ids())
+		p.splitsFamily = len(first.Children) > 0 || first.Failed
+	}
+}
+
+// concernsFamily reports whether the preview of the job's retry has a note or a warning.
+func (v *view) concernsFamily(ctx context.Context, id int64) bool {
+	f := action.FamiliesOf(ctx, v.Pool, []int64{id})
+	return len(f.Notes())+len(f.Warnings()) > 0
+}
+
+// Command returns the line for a terminal that takes the step.
+func (v *view) Command(s action.Step) string {
+	if v.Node != "" {
+		s.Args += " --node " + format.ShellWord(v.Node)
+	}
+	return v.Pool.Schema.Command(s.Args)
+}

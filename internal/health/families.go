@@ -1,0 +1,58 @@
+package health
+
+import (
+	"strings"
+
+	"github.com/rebasejobs/rebase/internal/display/action"
+	"github.com/rebasejobs/rebase/internal/store/family"
+)
+
+// A retry of a parent or a child can fail again, or do work twice. So each finding that advises a retry is checked
+// against the relatives of its jobs. Only its advice changes, and never its level.
+
+// examinedJobs is the number of a finding's jobs whose relatives are read. The preview of the redrive examines more.
+const examinedJobs = 300
+
+// amongRelatives returns the finding with the advice that fits the families of its jobs.
+func (st *state) amongRelatives(f Finding) Finding {
+	ids := f.redriven
+	if f.Action == RetryJob {
+		ids = []int64{f.Job}
+	}
+	if len(ids) == 0 || st.err != nil {
+		return f
+	}
+	var families action.Families
+	families.Outlook, st.err = family.Examine(st.ctx, st.reader.Pool, ids, examinedJobs)
+	if st.err != nil {
+		return f.withoutAdvice()
+	}
+	var texts []string
+	for _, note := range families.Notes() {
+		texts = append(texts, note.Text)
+		f.Steps = append(f.Steps, note.Steps...)
+	}
+	if texts == nil {
+		return f
+	}
+	if families.Partial && len(families.Repair.Tasks) == 0 {
+		texts = append(texts, "Only the first jobs were checked.")
+	}
+	f.Next = strings.Join(texts, " ")
+	f.runbook = familyRunbook
+	f.Action = RepairFamily
+	if f.Steps == nil {
+		f.Action = ""
+		f.caution = ""
+	}
+	return f
+}
+
+// withoutAdvice returns the finding for a check that has not read everything. Advice from half of the facts can be wrong.
+func (f Finding) withoutAdvice() Finding {
+	f.Next = checkAgain
+	f.Action = ""
+	f.Command = ""
+	f.caution = ""
+	return f
+}
