@@ -297,6 +297,43 @@ func TestATableWithAnInsertTriggerSharesNoCommit(t *testing.T) {
 	}
 }
 
+// A shareTracer counts the shared statements.
+type shareTracer struct{ shares atomic.Int64 }
+
+func (s *shareTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	if isShared(data.SQL) {
+		s.shares.Add(1)
+	}
+	return ctx
+}
+
+func (*shareTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+// The schema rebase also exists, and has no trigger.
+func TestAQueueInAnotherSchemaFindsTheTriggerOfItsOwnTable(t *testing.T) {
+	t.Parallel()
+	tracer := new(shareTracer)
+	c := newCrowd(harness.NewRig(t), func(c *pgxpool.Config) { c.ConnConfig.Tracer = tracer })
+	opts := rebase.Options{Schema: "other"}
+	require.NoError(t, rebase.New(c.Pool, &opts).Migrate(t.Context()))
+	c.Exec(`create function audit() returns trigger language plpgsql as $$ begin return null; end $$;
+		create trigger audit after insert on other.jobs for each row execute function audit()`)
+	c.q = c.queue(opts)
+	burst := func() {
+		first := len(c.calls)
+		c.call(t.Context(), 40, nil)
+		c.release()
+		for _, done := range c.calls[first:] {
+			require.NoError(t, harness.Await(t, done).err)
+		}
+	}
+	burst()
+	require.NotZero(t, tracer.shares.Swap(0))
+	burst()
+	require.Zero(t, tracer.shares.Load())
+	require.Equal(t, len(c.calls), harness.Ask[int](c.Rig, `select count(distinct xmin::text) from other.jobs`))
+}
+
 func TestAPoolWhoseHookReadsTheContextInsertsEachJobAsItsOwnTenant(t *testing.T) {
 	t.Parallel()
 	setTenant := func(ctx context.Context, conn *pgx.Conn) (bool, error) {
