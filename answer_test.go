@@ -39,6 +39,7 @@ type cause struct {
 	before  string // SQL
 	handler func(context.Context, *ending, *rebase.Job) error
 	then    func(*ending) // runs alongside the handler; may be nil
+	strict  bool          // the task has Strict
 	last    bool          // no attempt is left
 	hours   int           // until the next run; the nth backoff is n hours
 }
@@ -119,6 +120,14 @@ var causes = map[string]cause{
 		harness.Await(e.T, e.waits)
 		harness.TimeOut(e.worker)
 	}},
+	"mismatch": {
+		before: `update rebase.jobs set runs = 1, detailed = true;
+			insert into rebase.steps (job, kind, name, value) select id, 'wait', 'removed', '[]' from rebase.jobs`,
+		strict: true,
+		handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
+			panic(stepOf(ctx, job, func(context.Context) error { return nil }))
+		},
+	},
 	"panic": {hours: 1, handler: func(ctx context.Context, _ *ending, job *rebase.Job) error {
 		panic(job.Sleep(ctx, "nap", time.Minute))
 	}},
@@ -231,12 +240,13 @@ func (c cause) run(t *testing.T) *ending {
 			return err
 		}
 		return c.handler(ctx, e, job)
-	}, nil)
+	}, &rebase.TaskOptions{Strict: c.strict})
+	run := harness.Ask[int](e.Rig, `select runs + 1 from rebase.jobs`)
 	e.running = far.Start(e.worker)
 	if c.then != nil {
 		c.then(e)
 	}
-	e.Until(func() bool { return e.Count(`runs = 1 and status <> 'running'`) == 1 }, "the run has ended")
+	e.Until(func() bool { return e.Count(`runs = $1 and status <> 'running'`, run) == 1 }, "the run has ended")
 	require.NoError(t, e.running.Stop())
 	return e
 }

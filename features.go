@@ -47,6 +47,9 @@ func (r *run) warnOfFeatures() {
 		if t.perStep && !f.Tries {
 			off = append(off, fmt.Sprintf("TaskOptions.PerStep of %q", t.name))
 		}
+		if t.strict && !f.Paths {
+			off = append(off, fmt.Sprintf("TaskOptions.Strict of %q", t.name))
+		}
 	}
 	switch options := strings.Join(off, ", "); {
 	case f.Missing != "":

@@ -116,6 +116,20 @@ $$;
 grant execute on function rebase.read_path to public;
 
 -- +goose StatementBegin
+create or replace function rebase.tolerate(job bigint, token bigint, names text[]) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  perform rebase.hold_job(job, token, false);
+  insert into rebase.steps (job, kind, name) select tolerate.job, 'failed', unnest(names) on conflict do nothing;
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.tolerate to public;
+
+-- +goose StatementBegin
 create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out acted_on text, out later text[], out waited boolean)
   language plpgsql strict security definer
   set search_path = pg_catalog, pg_temp
@@ -167,7 +181,8 @@ begin
   end if;
   for f in
     select n.id, model.proowner::regrole as heir
-    from (values ('rebase.acts'::regproc, 'rebase.reset_tries'::regproc), ('rebase.read_path', 'rebase.journal')) n (id, model)
+    from (values ('rebase.acts'::regproc, 'rebase.reset_tries'::regproc), ('rebase.read_path', 'rebase.journal'),
+      ('rebase.tolerate', 'rebase.keep_failures')) n (id, model)
     join pg_proc model on model.oid = n.model
     join pg_proc own on own.oid = n.id and own.proowner <> model.proowner
   loop

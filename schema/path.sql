@@ -37,3 +37,16 @@ begin
 end
 $$;
 grant execute on function rebase.read_path to public;
+
+-- Stores a row of the kind failed for each of these steps, for the attempt with the token.
+create or replace function rebase.tolerate(job bigint, token bigint, names text[]) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  perform rebase.hold_job(job, token, false);
+  insert into rebase.steps (job, kind, name) select tolerate.job, 'failed', unnest(names) on conflict do nothing;
+end
+$$;
+grant execute on function rebase.tolerate to public;

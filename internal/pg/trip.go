@@ -17,9 +17,9 @@ func (p Pool) Trip(ctx context.Context, statements ...Statement) error {
 	})
 }
 
-// Transact calls f in a transaction, and sends the statement that f returns together with the commit. f must not
+// Transact calls f in a transaction, and sends the statements that f returns together with the commit. f must not
 // commit. When Transact has returned, tx must not be used, because pgx does not know that it has ended.
-func (p Pool) Transact(ctx, commitCtx context.Context, f func(tx pgx.Tx) (last Statement, err error)) error {
+func (p Pool) Transact(ctx, commitCtx context.Context, f func(tx pgx.Tx) (last []Statement, err error)) error {
 	return p.Pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { // after a panic, the pool closes the connection
 		tx, err := conn.Conn().BeginTx(ctx, pgx.TxOptions{BeginQuery: beginSQL})
 		if err != nil {
@@ -33,7 +33,7 @@ func (p Pool) Transact(ctx, commitCtx context.Context, f func(tx pgx.Tx) (last S
 		case conn.Conn().PgConn().TxStatus() == 'I':
 			return pgx.ErrTxClosed
 		}
-		return p.commitWith(commitCtx, conn.Conn(), []Statement{last})
+		return p.commitWith(commitCtx, conn.Conn(), last)
 	})
 }
 

@@ -1,6 +1,9 @@
 package details
 
 import (
+	"slices"
+
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
@@ -63,8 +66,33 @@ func waits(list []*dispatch.Attempt) []pg.Statement {
 	return []pg.Statement{{SQL: waitsSQL, Args: []any{ids, fences, names}}}
 }
 
-// Ended returns the statements that follow the results of a round. They store the waits and what the handlers have set
-// last.
+// stopsSQL stores the time at which Strict has stopped the jobs $1, whose fences are minus the tokens $2. These jobs have
+// steps, so they are marked as detailed.
+const stopsSQL = `
+insert into rebase.details (id, stopped_at)
+select u.id, statement_timestamp()
+from rows from (unnest($1::bigint[]), unnest($2::bigint[])) as u (id, fence)
+cross join lateral (select from rebase.jobs x where x.id = u.id and x.fence = -u.fence and x.status = 'pending' limit 1) j
+on conflict (id) do update
+set stopped_at = excluded.stopped_at`
+
+// stops returns the statement for those of the attempts that Strict has stopped.
+func stops(list []*dispatch.Attempt) []pg.Statement {
+	var ids, fences []int64
+	for _, a := range list {
+		if a.Outcome.Kind == history.Stopped {
+			ids = append(ids, a.ID)
+			fences = append(fences, a.Claim.Token)
+		}
+	}
+	if ids == nil {
+		return nil
+	}
+	return []pg.Statement{{SQL: stopsSQL, Args: []any{ids, fences}}}
+}
+
+// Ended returns the statements that follow the results of a round. They store the waits, the stops, and what the
+// handlers have set last.
 func Ended(list []*dispatch.Attempt) (all []pg.Statement) {
 	var set, fences []int64
 	var results, progress []*string
@@ -81,5 +109,5 @@ func Ended(list []*dispatch.Attempt) (all []pg.Statement) {
 	if set != nil {
 		all = append(all, pg.Statement{SQL: resultsSQL, Args: []any{set, fences, results, progress}})
 	}
-	return append(all, waits(list)...)
+	return slices.Concat(all, waits(list), stops(list))
 }

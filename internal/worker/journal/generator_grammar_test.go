@@ -19,6 +19,7 @@ type program struct {
 	calls       []*call
 	completes   bool   // the handler ends with CompleteTx
 	onlyAttempt bool   // the job has MaxAttempts 1
+	strict      bool   // the task has TaskOptions.Strict
 	odd         string // the key in oddShapes; "" in an ordinary program
 }
 
@@ -148,8 +149,31 @@ func generate(seed uint64) *program {
 		g.odd = pick(g, sortedKeys(oddShapes)...)
 		g.calls = slices.Insert(g.calls, g.IntN(len(g.calls)+1), oddShapes[g.odd](g))
 	}
+	g.strict = g.chance(50) || *allStrict
+	if g.strict && g.chance(50) {
+		g.addBarriers()
+	}
 	return &g.program
 }
+
+// addBarriers adds a wait after some of the outermost calls, because Strict checks nothing after the latest wait.
+func (g *generator) addBarriers() {
+	for i := len(g.calls); i > 0; i-- {
+		if g.chance(70) {
+			g.calls = slices.Insert(g.calls, i, g.named(&call{kind: pick(g, sleep, signal), reaction: returned}))
+		}
+	}
+}
+
+// task returns the task of the program's job.
+func (p *program) task() string {
+	if p.strict {
+		return strictTask
+	}
+	return task
+}
+
+const strictTask = "strict order"
 
 // replace returns c, or one of the shapes that a program has at most once.
 func (g *generator) replace(c *call) []*call {
@@ -272,6 +296,9 @@ func (p *program) String() string {
 	}
 	if p.onlyAttempt {
 		b.WriteString("\t(MaxAttempts 1)\n")
+	}
+	if p.strict {
+		b.WriteString("\t(Strict)\n")
 	}
 	return b.String()
 }

@@ -29,6 +29,7 @@ import (
 var (
 	firstSeed = flag.Uint64("seed", 0, "the seed of the first generated workflow; the long form draws one")
 	programs  = flag.Int("programs", harness.Rounds(35*batch, 250*batch), "the number of generated workflows")
+	allStrict = flag.Bool("strict", false, "set TaskOptions.Strict for all generated workflows, and not only for half of them")
 )
 
 const (
@@ -44,7 +45,7 @@ func TestAGeneratedWorkflowEndsAfterAFaultAsItDoesWithoutIt(t *testing.T) {
 	if seed == 0 && harness.Long() {
 		seed = uint64(rand.Uint32())
 	}
-	results := &tally{jobs: map[string]int{}, wrong: map[string]int{}}
+	results := &tally{jobs: map[string]int{}, wrong: map[string]int{}, stopped: map[string]int{}}
 	t.Cleanup(func() { results.report(t) })
 	for end := seed + uint64(*programs); seed < end; {
 		var all []*program
@@ -88,9 +89,10 @@ func (e ending) isPartOf(whole ending) bool {
 }
 
 type verdict struct {
-	shape  string
-	faults int    // that have met the job
-	wrong  string // describes the program and its ending; "" if that is right
+	shape   string
+	faults  int    // that have met the job
+	stopped bool   // by Strict
+	wrong   string // describes the program and its ending; "" if that is right
 }
 
 // doubledSQL returns the calls of the trace $1 that have created more than one child.
@@ -98,6 +100,12 @@ const doubledSQL = `
 select array(
   select payload ->> 'Child' from rebase.jobs where task = 'member' and payload -> 'Trace' = to_jsonb($1::int)
   group by 1 having count(*) > 1)`
+
+// stopsSQL returns the errors with which Strict has stopped the jobs of the trace $1.
+const stopsSQL = `
+select array(
+  select distinct h ->> 'error' from rebase.jobs, jsonb_array_elements(history) h
+  where payload -> 'Trace' = to_jsonb($1::int) and h ->> 'outcome' = 'stopped')`
 
 func (r *trial) judge(calm, disturbed *trace) verdict {
 	v := verdict{shape: cmp.Or(calm.odd, ordinary), faults: disturbed.faults}
@@ -114,6 +122,10 @@ func (r *trial) judge(calm, disturbed *trace) verdict {
 		wrongs = append(wrongs, fmt.Sprintf("want %v, got %v; last error: %s", want, got, r.Job(disturbed.id).LastError))
 	}
 	for _, t := range []*trace{calm, disturbed} {
+		if stops := harness.Ask[[]string](r.Rig, stopsSQL, t.index); len(stops) > 0 {
+			wrongs = append(wrongs, fmt.Sprintf("Strict has stopped it: %q", stops))
+			v.stopped = true
+		}
 		if doubled := harness.Ask[[]string](r.Rig, doubledSQL, t.index); len(doubled) > 0 {
 			v.shape = ordinary // no shape excuses it
 			wrongs = append(wrongs, fmt.Sprintf("the children %q were created more than once", doubled))
@@ -129,8 +141,9 @@ func (r *trial) judge(calm, disturbed *trace) verdict {
 type tally struct {
 	mu          sync.Mutex // guards the following fields
 	jobs, wrong map[string]int
-	twice       int      // jobs that two faults have met
-	failures    []string // of ordinary programs
+	stopped     map[string]int // of the wrong ones
+	twice       int            // jobs that two faults have met
+	failures    []string       // of ordinary programs
 }
 
 func (all *tally) add(v verdict) {
@@ -142,6 +155,9 @@ func (all *tally) add(v verdict) {
 		return
 	}
 	all.wrong[v.shape]++
+	if v.stopped {
+		all.stopped[v.shape]++
+	}
 	if v.shape == ordinary {
 		all.failures = append(all.failures, v.wrong)
 	}
@@ -150,7 +166,7 @@ func (all *tally) add(v verdict) {
 // report fails the test with the shortest ordinary programs that have ended wrongly.
 func (all *tally) report(t *testing.T) {
 	for _, shape := range sortedKeys(all.jobs) {
-		t.Logf("%4d of %4d jobs ended wrongly: %s", all.wrong[shape], all.jobs[shape], shape)
+		t.Logf("%4d of %4d jobs ended wrongly, %d of them stopped: %s", all.wrong[shape], all.jobs[shape], all.stopped[shape], shape)
 	}
 	t.Logf("%d jobs met two faults", all.twice)
 	slices.SortFunc(all.failures, func(a, b string) int { return strings.Count(a, "\n") - strings.Count(b, "\n") })

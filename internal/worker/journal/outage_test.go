@@ -252,7 +252,7 @@ func TestARewriteOfTheTableHidesNoStoredStep(t *testing.T) {
 				}
 			}))
 			harness.Await(t, reached)
-			r.Rewrite("rebase.steps", "journal|stored_value", func() { close(locked) })
+			r.Rewrite("rebase.steps", "read_path|stored_value", func() { close(locked) })
 			require.Equal(t, 2, r.Ends(r.id, succeeded).Runs)
 			require.EqualValues(t, 2, calls.Load())
 		})

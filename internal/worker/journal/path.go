@@ -1,0 +1,289 @@
+package journal
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/store/details"
+)
+
+// This file compares a run with the path that earlier runs have stored. It has the rules of TaskOptions.Strict and
+// Job.Patched; schema/path.sql has their rows.
+//
+// A barrier is a wait, the outcome of a child, or a patch that is true. A run is behind until it has reached the job's
+// latest barrier, or a newer entry. A strict run stops in these cases:
+//
+//	path   It is behind, and begins something new.
+//	shift  It begins something new, has reached one of the waits of a name, and has skipped the next one.
+//	kind   Another kind of call has stored the name.
+//	value  The call cannot use the stored value; see Misfit.
+//
+// Steps are no barriers, because they can be nested, parallel or in any order, and their rows do not show this. For the
+// same reason, a run may return before it has reached all entries.
+
+const (
+	ResultStep = "result of " // begins the name of the step that stores a child's outcome
+	PatchStep  = "patched: "  // begins the name of the step that stores the answer of Patched
+)
+
+// A path contains what earlier runs have stored, and how far this run has followed them. Journal.mu guards it.
+type path struct {
+	stations []*station // the newest first
+	byKey    map[details.Key]*station
+	// tolerated are the steps after whose errors a run has continued to a barrier. They have no value, but are not new.
+	tolerated map[string]bool
+	// free is set when the run may take another branch than the earlier ones: it has stored the outcome of a step, or
+	// has read a checkpoint.
+	free bool
+
+	started map[string]bool // the unmarked steps that have started a child; nil until a Start needs them
+	patches map[string]bool // the answers of this run
+	stop    error
+}
+
+// A station is an entry of an earlier run. The open wait for a child has the key of the step for its outcome.
+type station struct {
+	key details.Key
+	details.Origin
+	reached bool
+}
+
+func isPatch(key details.Key) bool { return !key.Wait && strings.HasPrefix(key.Name, PatchStep) }
+
+func isBarrier(key details.Key, call details.Call) bool {
+	return key.Wait || call == details.CallChild || isPatch(key)
+}
+
+// load lists the entries of earlier runs. It leaves out a patch that is false, because that is newer than the entries
+// that follow it in the code.
+func (p *path) load(entries map[details.Key]details.Entry, tolerated map[string]bool) {
+	p.tolerated = tolerated
+	p.byKey = make(map[details.Key]*station, len(entries))
+	for key, e := range entries {
+		if isPatch(key) && string(e.Value) == "false" {
+			continue
+		}
+		at := &station{key: key, Origin: e.Origin}
+		if child, ok := strings.CutPrefix(key.Name, ResultStep); ok && !key.Wait {
+			if entries[details.Key{Name: child}].Call == details.CallStart {
+				at.Call = details.CallChild
+			}
+		}
+		at.key.Wait = key.Wait && at.Call != details.CallChild
+		p.byKey[at.key] = at
+	}
+	for _, at := range p.byKey {
+		p.stations = append(p.stations, at)
+	}
+	slices.SortFunc(p.stations, func(a, b *station) int { return b.At.Compare(a.At) })
+}
+
+// reach records a call, and returns its station or nil.
+func (p *path) reach(key details.Key) *station {
+	at := p.byKey[key]
+	if at != nil {
+		at.reached = true
+	}
+	return at
+}
+
+// ahead returns the barrier because of which nothing new may begin, or nil.
+func (p *path) ahead() *station {
+	if p.free {
+		return nil
+	}
+	caughtUp := false
+	for _, at := range p.stations {
+		switch {
+		case at.reached:
+			caughtUp = true
+		case at.Skippable:
+		case !caughtUp && isBarrier(at.key, at.Call), p.isShifted(at):
+			return at
+		}
+	}
+	return nil
+}
+
+// isShifted reports whether the run has reached the previous wait of the station's name.
+func (p *path) isShifted(at *station) bool {
+	previous := p.byKey[details.Key{Wait: true, Name: at.key.Name, N: at.key.N - 1}]
+	return previous != nil && previous.reached
+}
+
+// followLocked records a call with the entry e. It returns an error if that call stops the run.
+func (s *Journal) followLocked(ctx context.Context, key details.Key, call details.Call, e details.Entry) error {
+	at := s.path.reach(key)
+	var reason string
+	switch {
+	case !s.config.Strict:
+	case at != nil:
+		reason = otherKind(at, call, e)
+	default:
+		reason = s.leavesPathLocked(ctx, key, call)
+	}
+	if reason == "" {
+		return nil
+	}
+	return s.stopLocked(CallOf(key) + " " + reason)
+}
+
+// otherKind returns the reason why the call cannot use the station, or "". The rows of a Start from an older worker,
+// and of its outcome, look like other steps. So checkChild decides whether a Start may use a step.
+func otherKind(at *station, call details.Call, e details.Entry) (reason string) {
+	switch {
+	case at.Call == details.CallStep && call == details.CallStep && e.Failed():
+		return "has failed in a Try, but the code calls Step"
+	case at.Call == call, at.Call == details.CallStep:
+		return ""
+	case at.Call == details.CallChild:
+		return fmt.Sprintf("belongs to a child, but the code calls %s", call)
+	}
+	return fmt.Sprintf("was stored by %s, but the code calls %s", at.Call, call)
+}
+
+// leavesPathLocked returns the reason why a call without a station must not begin, or "".
+func (s *Journal) leavesPathLocked(ctx context.Context, key details.Key, call details.Call) (reason string) {
+	repeatsFailure := !key.Wait && s.path.tolerated[key.Name]
+	if repeatsFailure || isPatch(key) {
+		return ""
+	}
+	barrier := s.path.ahead()
+	if barrier == nil {
+		return ""
+	}
+	awaitsInOtherOrder := call == details.CallChild && barrier.Call == details.CallChild
+	if _, inside := s.Inside(ctx); awaitsInOtherOrder || inside || callers().has(runStep) { // the outer step was admitted
+		return ""
+	}
+	if barrier.key.N > 0 {
+		return fmt.Sprintf("is new, but the run has not reached round %d of the stored %s", barrier.key.N+1, CallOf(barrier.key))
+	}
+	return "is new, but the run has not reached the stored " + CallOf(barrier.key)
+}
+
+// stopLocked ends a strict run. Nothing else begins, and the first error replaces the handler's answer.
+func (s *Journal) stopLocked(reason string) error {
+	if s.path.stop == nil {
+		s.path.stop = fmt.Errorf("%w: %s", s.config.Errors.Mismatch, reason)
+		s.attempt.Interrupt(s.path.stop)
+	}
+	return s.path.stop
+}
+
+// Stopped returns the error that has stopped a strict run, or nil. s may be nil.
+func (s *Journal) Stopped() error {
+	if s == nil || !s.config.Strict {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.path.stop
+}
+
+// Misfit examines the error of a call that cannot use a stored value. It stops a strict run, and otherwise returns err.
+func (s *Journal) Misfit(err error) error {
+	if err == nil || !s.config.Strict {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stopLocked(strings.TrimPrefix(err.Error(), "rebase: "))
+}
+
+// checkChild returns an error unless the stored step of a Start is certain to contain a child of this job. It applies
+// to all tasks: another number would make Await return a stranger's result, or a failure that a saga refunds.
+func (s *Journal) checkChild(ctx context.Context, key details.Key) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := &s.path
+	if at := p.byKey[key]; at == nil || at.Call == details.CallStart { // without a station, this run has stored it
+		return nil
+	}
+	if p.started == nil {
+		started, err := s.db.Started(ctx)
+		if err != nil {
+			return s.omitIfOutage(ctx, key, fmt.Errorf("rebase: %s: read the children: %w", CallOf(key), err))
+		}
+		p.started = started
+	}
+	if p.started[key.Name] {
+		return nil
+	}
+	reason := CallOf(key) + " has started no child of this job, but the code calls Start"
+	if s.config.Strict {
+		return s.stopLocked(reason)
+	}
+	return fmt.Errorf("rebase: %s", reason)
+}
+
+// tolerate stores the names of the steps that have failed or are still running, before a strict run passes a barrier.
+// Otherwise they would look new in the next run.
+func (s *Journal) tolerate(ctx context.Context, key details.Key, call details.Call) error {
+	if !s.config.Strict || !isBarrier(key, call) {
+		return nil
+	}
+	names := s.faults.names()
+	s.mu.Lock()
+	names = slices.DeleteFunc(names, func(name string) bool { return s.path.tolerated[name] || payload.CheckTask(name) != "" })
+	s.mu.Unlock()
+	if len(names) == 0 {
+		return nil
+	}
+	if err := s.written(ctx, key, s.db.Tolerate(ctx, names)); err != nil {
+		return s.omitIfOutage(ctx, key, err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range names {
+		s.path.tolerated[name] = true
+	}
+	return nil
+}
+
+// Resumed records that the handler has read a checkpoint, because of which it may skip any call.
+func (s *Journal) Resumed() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.path.free = true
+}
+
+// HasPath reports whether the run reads the order of the entries, which Patched needs.
+func (s *Journal) HasPath() bool { return s.config.HasPath }
+
+// Patched returns the answer for a patch. step is a Step with the patch's name, which stores the answer.
+func (s *Journal) Patched(name string, step func(func(context.Context) (bool, error)) (bool, error)) (bool, error) {
+	s.mu.Lock()
+	patched, asked := s.path.patches[name]
+	s.mu.Unlock()
+	if asked {
+		return patched, nil
+	}
+	patched, err := step(func(context.Context) (bool, error) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.path.isAtEnd(), nil
+	})
+	if err != nil {
+		return false, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.path.patches == nil {
+		s.path.patches = map[string]bool{}
+	}
+	s.path.patches[name] = patched
+	return patched, nil
+}
+
+// isAtEnd reports whether the run has reached both the newest entry and the latest barrier.
+func (p *path) isAtEnd() bool {
+	if len(p.stations) == 0 {
+		return true
+	}
+	latest := slices.IndexFunc(p.stations, func(at *station) bool { return isBarrier(at.key, at.Call) })
+	return p.stations[0].reached && (latest < 0 || p.stations[latest].reached)
+}
