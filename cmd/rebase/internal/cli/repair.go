@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
@@ -83,6 +84,7 @@ func (a *app) editCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.edit.ForgetSteps, "forget-step", nil, "`name` of a step or a wait that must run again; repeat the flag for several")
+	flags.BoolVar(&a.dryRun, "dry-run", false, "check the edit without making it")
 	addStartFlags(cmd, &f.delay, &f.runAt)
 	flags.StringVar(&f.lane, "lane", "", "new lane of the job; an empty value removes its lane")
 	input.EmptyMeans(flags.Lookup("lane"), "the job gets no lane")
@@ -123,6 +125,9 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 	}
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
+	if a.dryRun {
+		limited = bridge.WithDryRun(limited)
+	}
 	err = d.Queue.Edit(limited, a.ids[0], edit)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -131,7 +136,12 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok && bad.Field != "payload" {
 		bad.Field = editFlagOf[bad.Field]
 	}
-	if printErr := a.report(ctx, d, &change{Action: action.Edit, done: "edited"}, a.ids[0], err); printErr != nil || err == nil {
+	if err == nil && a.dryRun {
+		for _, name := range edit.ForgetSteps {
+			fmt.Fprintf(a.Err, "note: this forgets %q, which can then run again. Its effect is not undone\n", name)
+		}
+	}
+	if printErr := a.report(ctx, d, &change{Action: action.Edit, verb: "edit", done: "edited"}, a.ids[0], err); printErr != nil || err == nil {
 		return printErr
 	}
 	return reported(exit.Code(err))

@@ -83,3 +83,22 @@ func TestRedriveNamesEachJobThatItLeaves(t *testing.T) {
 	require.Zero(t, r.code)
 	require.JSONEq(t, `{"matched":1,"redriven":0,"dry_run":false,"left":[{"id":1,"reason":"key_taken","other":2}]}`, d.run("redrive", "--yes", "--json").out)
 }
+
+func TestADryRunOfEditChecksTheEditAndChangesNothing(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.enqueue("order", nil)
+	d.drain("order", order(time.Hour))
+	before := d.job(1)
+	r := d.run("edit", "1", `{"n": 1}`, "--forget-step", "charge", "--lane", "urgent", "--delay", "0s", "--dry-run")
+	require.Equal(t, "would edit job 1\n", r.out)
+	require.Contains(t, r.err, `this forgets "charge"`)
+	require.JSONEq(t, `{"id":1,"done":false,"dry_run":true,"error":null}`, d.ok("edit", "1", "2", "--dry-run", "--json"))
+	require.Equal(t, before, d.job(1))
+	require.Contains(t, d.ok("show", "1"), "ch_1")
+
+	require.Contains(t, d.fails(2, "edit", "1", "--forget-step", "chrage", "--dry-run"), `the job has no step "chrage"`)
+	require.Contains(t, d.fails(3, "edit", "9", "2", "--dry-run"), "there is no job 9")
+	d.ok("cancel", "1")
+	require.Contains(t, d.fails(4, "edit", "1", "2", "--dry-run"), "job 1 is cancelled")
+}
