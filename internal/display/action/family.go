@@ -85,6 +85,10 @@ func continuedNote(ids []int64) Note {
 }
 
 func (f Families) repairNote() Note {
+	if len(f.Repair.Tasks) > 1 {
+		text := "Many parents and their children have failed. A parent that is retried before its children gets their failures again. "
+		return Note{text + "Fix the cause, and redrive the tasks in this order: " + strings.Join(f.Repair.Tasks, ", ") + ".", redrives(f.Repair)}
+	}
 	var sentences []string
 	if len(f.Children) > 0 {
 		sentences = append(sentences, "A parent that is retried alone gets the failures of its ended children: "+jobs(f.Children)+".")
@@ -92,12 +96,9 @@ func (f Families) repairNote() Note {
 	if len(f.Parents) > 0 {
 		sentences = append(sentences, "The retry of a child does not continue its ended parent: "+jobs(f.Parents)+".")
 	}
-	switch {
-	case len(f.Repair.Tasks) > 1:
-		sentences = append(sentences, "Fix the cause, and redrive the tasks in this order: "+strings.Join(f.Repair.Tasks, ", ")+".")
-	case len(sentences) > 0:
+	if len(sentences) > 0 {
 		sentences = append(sentences, "Fix the cause, and redrive the parents and their children together.")
-	default:
+	} else {
 		sentences = append(sentences, "The other jobs can be redriven when their cause is fixed.")
 	}
 	if f.Repair.More {

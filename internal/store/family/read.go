@@ -247,7 +247,7 @@ func (t *tree) othersInFamily(ctx context.Context, u unit) (others, complete boo
 	for _, j := range u {
 		members[j.id] = true
 	}
-	room := t.room
+	room := t.room / rowsPerJob
 	level := []int64{u[0].id}
 	for generation := 0; len(level) > 0 && room > 0 && generation < maxGenerations; generation++ {
 		children, err := t.query(ctx, childrenSQL, level, room)

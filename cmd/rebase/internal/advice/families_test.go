@@ -462,3 +462,40 @@ func TestAChildThatItsParentHasNotReadYetGetsTheUsualAdvice(t *testing.T) {
 		require.NotContains(s.t, s.previewOfTask(ship), "parent")
 	})
 }
+
+func TestTheRepairOfAnOutageLeavesTheChildrenOfOrdersThatFellBack(t *testing.T) {
+	inEachStore(t, func(s *store) {
+		s.place(6, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
+			if n < 2 {
+				return fallsBackTo(byPost)(ctx, job, n)
+			}
+			return calls(card)(ctx, job, n)
+		})
+		preview := s.previewOfTask(card)
+		s.requireWarning(preview, s.first(card))
+		s.followPreview(preview)
+		require.Zero(s.t, s.Count(`task = 'order' and status <> 'succeeded'`))
+		require.ElementsMatch(s.t, []string{"bill 0", "bill 1", "card 2", "card 3", "card 4", "card 5"}, s.journal)
+	})
+}
+
+func TestTheAdviceForAParentThatBlocksASequenceIncludesItsChild(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.order = calls(ship)
+	for n := range 2 {
+		s.orders = append(s.orders, harness.One(t)(order.Enqueue(t.Context(), s.Q, n, &rebase.EnqueueOptions{Sequence: "account"})))
+	}
+	s.settle()
+	clear(s.down)
+	s.shell(strings.Join(s.finding("sequence-blocked").Commands, "\n"))
+	s.requireDone("ship")
+}
+
+func TestThePreviewOffersNoFirstTenThatLackTheirChildren(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, true)
+	s.place(11, calls(ship))
+	require.NotContains(t, s.previewOfTask(order), "formaction")
+	require.Contains(t, s.previewOfTask(ship), "formaction")
+}

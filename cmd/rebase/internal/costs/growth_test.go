@@ -53,6 +53,7 @@ var (
 	cancelPreview  = capped("counts 5,000 selected jobs, and checks them for effects", cost{60_000, 20_000, 500_000})
 	newerPayloads  = capped("searches 10,000 jobs for newer payloads", cost{buffers: 1000, rows: 10_000})
 	redriveKeys    = capped("reads the keys of 5,000 dead letters", cost{50_000, 20_000, 2_000_000})
+	relatives      = capped("reads 5,000 selected jobs, and at most 25,000 relatives and 23,000 steps", cost{150_000, 60_000, 2_000_000})
 	redrivePreview = capped("counts 5,000 dead letters", cost{240, 8000, 500_000})
 )
 

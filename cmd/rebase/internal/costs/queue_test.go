@@ -6,6 +6,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,6 +34,7 @@ type queue struct {
 	endpoints *webhook.PGStore
 	hooks     *webhook.Dispatcher
 	last      int64 // the highest id of the fixture
+	size      int
 
 	steppers []*stepper.Stepper // of the current row
 	began    cost
@@ -52,7 +54,7 @@ end $$`
 
 func newQueue(t *testing.T, size int) *queue {
 	direct := harness.NewRigOn(t, pgtest.New(t))
-	q := &queue{ctx: t.Context()}
+	q := &queue{ctx: t.Context(), size: size}
 	q.Rig, q.proxy = direct.Behind()
 	q.endpoints = webhook.NewQueueStore(q.Q, must(webhook.AESGCM(make([]byte, 32)))(q))
 	q.hooks = webhook.New(q.Q, q.endpoints, nil)
@@ -145,6 +147,15 @@ func (q *queue) inTx(f func(pgx.Tx)) {
 	q.ok(tx.Commit(q.ctx))
 }
 
+// awaitChildSQL makes the job $1 await the job $2. A real worker would also tidy the queue for the later rows.
+const awaitChildSQL = `
+with parent as (
+  update rebase.jobs set detailed = true, runs = 1 where id = $1 returning id, run_at
+), waits as (
+  insert into rebase.conditions (id, awaits, due) select id, 'result of child', run_at from parent
+)
+insert into rebase.steps (job, kind, name, signals, children) values ($1, 'wait', 'result of child', '{}', array[$2::bigint])`
+
 // subjects make the jobs that the rows work on. The same word in a command or an address stands for the job's id.
 var subjects = map[string]func(*queue) int64{
 	"DUE":    func(q *queue) int64 { return q.Enqueue(task, &rebase.EnqueueOptions{Lane: lane}) },
@@ -163,6 +174,19 @@ var subjects = map[string]func(*queue) int64{
 	},
 	"PARENT": func(q *queue) int64 {
 		return q.Enqueue(task, &rebase.EnqueueOptions{Children: []rebase.Item{{Task: task}, {Task: task}}})
+	},
+	"NESTED": func(q *queue) int64 {
+		id := q.Enqueue(task, nil)
+		for range 3 {
+			parent := q.Enqueue(task, &options{Delay: hour})
+			q.Exec(awaitChildSQL, parent, id)
+			id = parent
+		}
+		return id
+	},
+	"WIDE": func(q *queue) int64 { // a family that grows with the queue
+		middle := rebase.Item{Task: task, Options: &options{Children: slices.Repeat([]rebase.Item{{Task: task}}, 20)}}
+		return q.Enqueue(task, &options{Children: slices.Repeat([]rebase.Item{middle}, q.size/500)})
 	},
 	"FLOW": func(q *queue) int64 { return harness.Ask[int64](q.Rig, `select min(job) from rebase.steps`) },
 }
