@@ -13,7 +13,8 @@
 //	go run ./internal/test/faults/torture -proof
 //
 // It prints a line for each seed and a table at the end, for each broken promise the whole
-// story of the job, and exits with 1 if there was one.
+// story of the job, and exits with 1 if there was one. It also does so if a rule that applies to
+// the run has checked nothing in any seed.
 //
 // This package has the runs, with their jobs, handlers, operators and the failover. The adversary
 // and its victims are in the package faults, the record is in record, the checker is in rules, and
@@ -23,13 +24,14 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/test/child"
 	"github.com/rebasejobs/rebase/internal/test/faults/torture/mixed"
+	"github.com/rebasejobs/rebase/internal/test/faults/torture/record"
 	"github.com/rebasejobs/rebase/internal/test/faults/torture/routine"
 	"github.com/rebasejobs/rebase/internal/test/faults/torture/rules"
 	"github.com/rebasejobs/rebase/internal/test/faults/torture/verdict"
@@ -55,7 +57,7 @@ func command(ctx context.Context) error {
 	flag.BoolVar(&p.PgBouncer, "pgbouncer", false, "put PgBouncer in between")
 	flag.BoolVar(&p.Failover, "failover", false, "kill the primary in the middle, for good, and promote an asynchronous standby")
 	flag.BoolVar(&p.NoLockFile, "nolockfile", false, "run the workers without lock files, so that the jobs of killed ones wait for their leases")
-	flag.StringVar(&p.Plant, "plant", "", "plant a fault in the schema: notify, key, family, replace, guard, bucket, step, saga, cleanup, mailbox or orphan")
+	flag.StringVar(&p.Plant, "plant", "", "plant a fault in the schema: notify, key, family, replace, guard, bucket, step, saga, cleanup, mailbox, orphan or gap")
 	flag.StringVar(&p.Only, "only", "", "the adversary's faults, with commas between; if empty, all")
 	flag.BoolVar(&p.Keep, "keep", false, "keep the record of a run that went well, too")
 	flag.Parse()
@@ -65,10 +67,7 @@ func command(ctx context.Context) error {
 	if *proof {
 		return prove(ctx, p, *proofs)
 	}
-	sum := &verdict.Summary{Rules: append(rules.Names(), mixed.Rules...)}
-	if p.Backlog > 0 {
-		sum.Rules = append(sum.Rules, "backlog")
-	}
+	sum := &verdict.Summary{Rules: p.rules(*seeds)}
 	runSeed := p.run
 	if *onlyRoutine {
 		sum.Rules = routine.Rules
@@ -84,8 +83,16 @@ func command(ctx context.Context) error {
 		sum.Add(report)
 	}
 	fmt.Print(sum)
-	if sum.Broken > 0 {
-		return errors.New("promises were broken")
+	return sum.Err()
+}
+
+// rules returns the rules that must check something in the given number of seeds. The violations of the others also count.
+func (p plan) rules(seeds int) []string {
+	omitted := map[string]bool{
+		record.Failover: !p.Failover,
+		"backlog":       p.Backlog == 0,
+		"slots":         time.Duration(seeds)*p.Duration < 2*time.Minute, // schedules fire only at full minutes
 	}
-	return nil
+	all := slices.Concat(rules.Names(), mixed.Rules, []string{"backlog"})
+	return slices.DeleteFunc(all, func(rule string) bool { return omitted[rule] })
 }

@@ -64,6 +64,10 @@ create trigger spoil before insert on rebase.jobs for each row when (new.task = 
 	"orphan": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin new.started := new.started and false; return new; end';
 create trigger spoil before update of started on rebase.details for each row execute function mixed.spoil()`,
+	// The steps of a job do not show that Edit has deleted an earlier one.
+	"gap": `
+create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';
+create trigger spoil before update of skippable on rebase.steps for each row execute function mixed.spoil()`,
 	// Some steps commit their effects without their values.
 	"step": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';

@@ -36,7 +36,7 @@ import (
 var Rules = []string{
 	"families", "latest", "replaced", "exclusive", "unique", "topics", "turn", "order", "after", "cascades", "rates", "lane_rates", "slot_limits",
 	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "sagas", "cleanups", "key_signals",
-	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "roles", "leftovers",
+	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "spared", "real_failure", "strict", "roles", "leftovers",
 }
 
 //go:embed *.sql
@@ -98,7 +98,9 @@ func (l *Load) prepare(ctx context.Context, plant string) error {
 	for _, m := range grants.FindAllStringSubmatch(string(page), -1) {
 		script = append(script, "create role "+m[1]+" login", m[2])
 	}
-	for _, name := range []string{"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "children.sql", "repair.sql", "summary.sql"} {
+	for _, name := range []string{
+		"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "children.sql", "retention.sql", "strict.sql", "repair.sql", "summary.sql",
+	} {
 		sql, err := scripts.ReadFile(name)
 		if err != nil {
 			return err
@@ -121,6 +123,9 @@ func (l *Load) Close() {
 // Repeated crashes cause backoffs of minutes. Parked jobs and waits without a timeout keep their time.
 const hurrySQL = `update rebase.jobs set run_at = now() where status = 'pending' and run_at between now() + interval '3 s' and now() + interval '1 year'`
 
+// bridgeSQL lets a strict job continue if the failover has left a gap in its steps.
+const bridgeSQL = `update rebase.steps set skippable = true where job in (select id from mixed.stops intersect table mixed.torn)`
+
 // patience is three fallback polls.
 const patience = 90 * time.Second
 
@@ -131,6 +136,7 @@ func (l *Load) Settle(ctx context.Context) (err error) {
 	for end := time.Now().Add(patience); fewest > 0 && time.Now().Before(end); {
 		// The next turn repeats a call that fails.
 		_, _ = l.owner.Exec(ctx, hurrySQL)
+		_, _ = l.owner.Exec(ctx, bridgeSQL)
 		_ = l.unblock(ctx)
 		_, _ = l.owner.Exec(ctx, deleteDisplacedSQL)
 		for range 10 {

@@ -4,10 +4,11 @@
 // [Summary] of all seeds.
 //
 // Package rules fills in the reports. A rule that checked nothing has proved nothing, so the summary
-// has a line for every rule, with the number of items that it checked.
+// has a line for every rule, with the number of items that it checked, and fails if that is zero.
 package verdict
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -78,7 +79,7 @@ func (r *Report) String() string {
 
 // A Summary adds up reports.
 type Summary struct {
-	Rules                 []string // the names of all rules, in the order of the table
+	Rules                 []string // the rules that apply, in the order of the table
 	Broken                int      // violations in all seeds
 	seeds, jobs, runs     int
 	counts, faults, facts map[string]int
@@ -105,6 +106,21 @@ func (s *Summary) Add(r *Report) {
 			(*into)[name] += n
 		}
 	}
+}
+
+// Idle begins the error for rules that have checked nothing.
+const Idle = "these rules checked nothing"
+
+// Err returns an error if a promise was broken, or if a rule has checked nothing in all seeds together.
+func (s *Summary) Err() error {
+	if s.Broken > 0 {
+		return errors.New("promises were broken")
+	}
+	idle := slices.DeleteFunc(slices.Clone(s.Rules), func(rule string) bool { return s.counts[rule] > 0 })
+	if len(idle) > 0 {
+		return fmt.Errorf("%s: %s", Idle, strings.Join(idle, ", "))
+	}
+	return nil
 }
 
 func (s *Summary) String() string {

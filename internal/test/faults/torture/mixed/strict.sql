@@ -1,0 +1,22 @@
+-- One row for each run that TaskOptions.Strict has stopped.
+create table mixed.stops (id bigint, error text);
+
+create function mixed.note_stop() returns trigger
+  language plpgsql security definer
+as $$
+begin
+  insert into mixed.stops values (new.id, new.history -> -1 ->> 'error');
+  return null;
+end $$;
+create trigger mixed_stop after update of history on rebase.jobs
+  for each row when (new.history -> -1 ->> 'outcome' = 'stopped' and new.history is distinct from old.history)
+  execute function mixed.note_stop();
+
+-- No handler changes, so no job may stop. Only a later run can leave the stored path. A run that spans the failover may have
+-- left a gap in that path; see mixed.torn.
+create view mixed.checked_strict (rule, job, wrong, text) as
+select 'strict', a.id, min(s.id) is not null, format('%s was stopped: %s', a.task, min(s.error))
+from mixed.audit a left join mixed.stops s using (id)
+where a.task in ('flow', 'transfer', 'inbox', 'bid', 'project', 'patrol', 'errand') and a.what = 'running'
+and a.id not in (select id from mixed.torn)
+group by a.id, a.task having count(*) > 1 or min(s.id) is not null;
