@@ -19,11 +19,27 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
+  # gofmt, staticcheck and go fix need the release of Go that go.mod names.
+  lint:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    env:
+      GOTOOLCHAIN: local
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # ./check builds the nested modules with an earlier commit
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache-dependency-path: "**/go.sum"
+      - run: ./check lint
+
   test:
     name: Go ${{ matrix.go }}, PostgreSQL ${{ matrix.postgres }}
     runs-on: ubuntu-24.04
-    # On two cores, .ci/run takes about 40 minutes, and the long form two to three hours. The limits are about twice that.
-    timeout-minutes: ${{ github.event_name == 'schedule' && 330 || 90 }}
+    # On two cores, .ci/run takes about 40 minutes, and the long form several hours. A job may take at most six hours.
+    timeout-minutes: ${{ github.event_name == 'schedule' && 355 || 90 }}
     strategy:
       fail-fast: false
       matrix:
@@ -31,11 +47,12 @@ jobs:
         postgres: ["15", "16", "17", "18", "19"]
     env:
       GOTOOLCHAIN: local
+      REBASE_LINTED: "1" # by the job lint
       REBASE_PG_BIN: /usr/lib/postgresql/${{ matrix.postgres }}/bin
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # the tests build earlier releases, and ./check builds the nested modules with an earlier commit
+          fetch-depth: 0 # the tests build earlier releases
       - uses: actions/setup-go@v6
         with:
           go-version: ${{ matrix.go }}
