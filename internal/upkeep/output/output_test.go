@@ -22,6 +22,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/upkeep/output"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
@@ -162,7 +163,8 @@ func TestAJobKeepsItsNewestMiBAndAReaderLearnsWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("t", nil)
-	const lines, width = 300_000, len("0000000\n")
+	const width = len("0000000\n")
+	const lines = 9 * output.MaxKept / 4 / width
 	r.Once("t", nil, func(ctx context.Context, job *rebase.Job) error {
 		out := job.Output(ctx)
 		for i := range lines {
@@ -172,7 +174,7 @@ func TestAJobKeepsItsNewestMiBAndAReaderLearnsWhatIsMissing(t *testing.T) {
 	})
 	pieces := stored(r, id)
 	text := textOf(pieces)
-	require.InDelta(t, 1<<20, len(text), 64<<10)
+	require.InDelta(t, output.MaxKept, len(text), 64<<10)
 	require.True(t, strings.HasSuffix(text, fmt.Sprintf("%07d\n", lines-1)))
 	require.EqualValues(t, lines*width-len(text), pieces[0].Dropped)
 }
