@@ -129,3 +129,51 @@ func TestFamiliesRunAlongsideThePlainJobsAndWorkflowsOfARelease(t *testing.T) {
 		require.Equal(t, 4*rounds, s.Count(`task = 'shipment'`))
 	})
 }
+
+func (s *site) startParents(t *testing.T, release string) (kill func()) {
+	return start(t, build(t, release, "parents"), s.Pool, "", "ROLE="+s.user)
+}
+
+// The parents run in one library until they wait in Call or Select, and then in the other.
+func TestEachLibraryContinuesTheParentsOfTheOther(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	eachSince(t, thirteenthRelease, func(t *testing.T, release string) {
+		for _, libraries := range [][2]string{{release, today}, {today, release}} {
+			t.Run(libraries[0]+" begins", func(t *testing.T) {
+				t.Parallel()
+				s := siteOf(t, release)
+				s.startRecipes(t, release)
+				serve := func(library string) (stop func()) {
+					if library != today {
+						return s.startParents(t, library)
+					}
+					s.migrate()
+					w := s.As(s.user).Worker(nil)
+					sale.Handle(w, handleSale, &rebase.TaskOptions{Strict: true})
+					running := s.Start(w)
+					return func() { require.NoError(t, running.Stop()) }
+				}
+				stop := serve(libraries[0])
+				s.pause("shipment")
+				selecting := s.enqueueEach("sale", "succeeded", "failed", "recalled", "withdrawn")
+				s.Until(func() bool { return s.Count(`task = 'shipment'`) == 4 }, "each sale has started its shipment")
+				s.pause("render")
+				calling := s.enqueueEach("sale", "cancelled")["cancelled"]
+				s.untilAll(waits, "sale")
+				stop()
+
+				serve(libraries[1])
+				require.NoError(t, recalled.Send(t.Context(), s.Q, selecting["recalled"], "broken"))
+				s.commandLine(t, release, "cancel", selecting["withdrawn"])
+				s.resume("render", "shipment")
+				s.requireResult(selecting["succeeded"], "/succeeded arrived")
+				s.requireResult(selecting["failed"], "/failed lost")
+				s.requireResult(selecting["recalled"], "/recalled broken")
+				s.requireResult(calling, "/cancelled lost")
+				s.Ends(s.jobWith("shipment", "withdrawn"), rebase.StatusCancelled)
+				require.Equal(t, 10, s.Count(`task in ('render', 'shipment')`), "no child was started twice")
+			})
+		}
+	})
+}
