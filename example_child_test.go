@@ -30,7 +30,7 @@ func ExampleWorkflow_Call() {
 			return "", err // also if the job must wait
 		}
 		return "published at " + address, nil
-	}, &rebase.TaskOptions{PerStep: true})
+	}, &rebase.TaskOptions{PerStep: true, Strict: true})
 
 	article, err := Publish.Task().Enqueue(ctx, queue, "news", nil)
 	if err != nil {
@@ -90,7 +90,7 @@ func ExampleWorkflow_Start() {
 		}
 		fmt.Println(prices)
 		return nil
-	}, &rebase.TaskOptions{PerStep: true})
+	}, &rebase.TaskOptions{PerStep: true, Strict: true})
 
 	if _, err := Compare.Enqueue(ctx, queue, []string{"rail", "sea", "road"}, nil); err != nil {
 		log.Fatal(err)
@@ -139,7 +139,7 @@ func ExampleJob_Select() {
 			return failed
 		}
 		return err
-	}, &rebase.TaskOptions{PerStep: true})
+	}, &rebase.TaskOptions{PerStep: true, Strict: true})
 
 	delivery, err := Deliver.Enqueue(ctx, queue, 7, nil)
 	if err != nil {

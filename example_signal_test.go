@@ -33,7 +33,7 @@ func ExampleSignal() {
 		}
 		fmt.Println("invoice", invoice.Number, "is paid, as", manager, "has approved")
 		return nil
-	}, &rebase.TaskOptions{PerStep: true})
+	}, &rebase.TaskOptions{PerStep: true, Strict: true})
 
 	payment, err := PayInvoice.Enqueue(ctx, queue, Invoice{Number: 7}, nil)
 	if err != nil {
@@ -84,7 +84,7 @@ func ExampleSignal_SendOrStartTx() {
 		}
 		fmt.Println("mail to", user, comments)
 		return nil
-	}, &rebase.TaskOptions{PerStep: true})
+	}, &rebase.TaskOptions{PerStep: true, Strict: true})
 
 	item := Digest.Item("ann", &rebase.EnqueueOptions{IdempotencyKey: "ann"})
 	if _, err := Commented.SendOrStartTx(ctx, queue, tx, item, "Nice photo!"); err != nil {

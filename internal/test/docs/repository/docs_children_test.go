@@ -1,9 +1,10 @@
 package repository_test
 
-// These tests run the recipes of docs/guides/workflows.md for children and Select.
+// These tests run the recipes of docs/guides/workflows.md for children, Select and Patched.
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -41,29 +42,59 @@ func shipAll(ctx context.Context, job *rebase.Job, parcels []string) (receipts [
 	return receipts, nil
 }
 
-const Withdrawn rebase.Signal[string] = "withdrawn"
+const (
+	Withdrawn rebase.Signal[string] = "withdrawn"
+	Moved     rebase.Signal[string] = "moved"
+)
 
 func deliver(ctx context.Context, job *rebase.Job, parcel string) (string, error) {
 	shipment, err := Ship.Start(ctx, job, "ship", parcel, nil)
-	if err != nil {
-		return "", err
+	for round := 1; err == nil; round++ {
+		var address string
+		var first rebase.Case
+		first, err = job.Select(ctx, "event", 7*24*time.Hour, shipment, Moved.Into(&address), Withdrawn)
+		if err != nil {
+			break // also if the job must wait
+		}
+		switch first {
+		case shipment:
+			receipt, failed, err := shipment.Await(ctx, job)
+			if failed != nil {
+				return "", failed
+			}
+			return receipt, err
+		case Moved:
+			_, err = rebase.Step(ctx, job, fmt.Sprint("redirect ", round), func(ctx context.Context) (any, error) {
+				return nil, redirect(ctx, parcel, address)
+			})
+		case Withdrawn, nil: // nil is the timeout
+			err = rebase.ErrCancelled
+		}
 	}
-	var reason string
-	first, err := job.Select(ctx, "outcome", 7*24*time.Hour, Withdrawn.Into(&reason), shipment)
-	if err != nil {
-		return "", err
+	return "", err
+}
+
+// redirect refuses an empty address.
+func redirect(_ context.Context, _, address string) error {
+	if address == "" {
+		return rebase.Permanent(errors.New("the address is empty"))
 	}
-	switch first {
-	case Withdrawn:
-		return "", fmt.Errorf("%s: %w", reason, rebase.ErrCancelled)
-	case nil: // the timeout
-		return "", rebase.ErrCancelled
+	return nil
+}
+
+func cancelLosers(ctx context.Context, queue *rebase.Queue, job *rebase.Job) (int, error) {
+	return rebase.Step(ctx, job, "cancel the losers", func(ctx context.Context) (int, error) {
+		return queue.CancelAll(ctx, rebase.Filter{Parent: job.ID}, "another child was first")
+	})
+}
+
+func checkFraud(ctx context.Context, job *rebase.Job, check func(context.Context) (any, error)) error {
+	patched, err := job.Patched(ctx, "fraud check")
+	if err != nil || !patched {
+		return err // the old path, which has no check
 	}
-	receipt, failed, err := shipment.Await(ctx, job)
-	if failed != nil {
-		return "", failed
-	}
-	return receipt, err
+	_, err = rebase.Step(ctx, job, "check", check)
+	return err
 }
 
 func TestTheDocumentedChildrenAreTheTestedOnes(t *testing.T) {
@@ -73,7 +104,7 @@ func TestTheDocumentedChildrenAreTheTestedOnes(t *testing.T) {
 	blocks, _ := split(guide, documents(t)[guide])
 	source, err := os.ReadFile("internal/test/docs/repository/docs_children_test.go")
 	require.NoError(t, err)
-	for _, name := range []string{"func shipAll", "func deliver"} {
+	for _, name := range []string{"func shipAll", "func deliver", "func cancelLosers", "func checkFraud"} {
 		i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.text, name) })
 		require.NotEqual(t, -1, i, name)
 		require.Contains(t, string(source), blocks[i].text)
@@ -85,6 +116,8 @@ const (
 	deliverOrder rebase.Workflow[string, string]     = "deliver-order"
 )
 
+var strict = &rebase.TaskOptions{Strict: true}
+
 // A carrier ships parcels. The parcel "slow" needs a month, and the parcel "broken" fails in its first run.
 type carrier struct {
 	*harness.Rig
@@ -94,8 +127,8 @@ type carrier struct {
 func newCarrier(t *testing.T) carrier {
 	r := harness.NewRig(t)
 	c := carrier{r, r.Worker(nil)}
-	shipOrder.Handle(c.worker, shipAll, nil)
-	deliverOrder.Handle(c.worker, deliver, nil)
+	shipOrder.Handle(c.worker, shipAll, strict)
+	deliverOrder.Handle(c.worker, deliver, strict)
 	Ship.Handle(c.worker, func(ctx context.Context, job *rebase.Job, parcel string) (string, error) {
 		switch {
 		case parcel == "slow":
@@ -118,7 +151,7 @@ func (c carrier) work(id int64) *rebase.Job {
 func TestOneRedriveRepairsTheDocumentedParentOfParallelChildren(t *testing.T) {
 	t.Parallel()
 	c := newCarrier(t)
-	id := harness.One(t)(shipOrder.Task().Enqueue(t.Context(), c.Q, []string{"a", "broken", "b"}, nil))
+	id := harness.One(t)(shipOrder.Enqueue(t.Context(), c.Q, []string{"a", "broken", "b"}, nil))
 	require.Equal(t, rebase.StatusFailed, c.work(id).Status)
 
 	n, err := c.Q.Redrive(t.Context(), rebase.Filter{Family: id}, 0)
@@ -134,14 +167,21 @@ func TestTheDocumentedDeliveryEndsWithItsShipmentAWithdrawalOrItsTimeout(t *test
 	t.Parallel()
 	c := newCarrier(t)
 	start := func(parcel string) int64 {
-		return harness.One(t)(deliverOrder.Task().Enqueue(t.Context(), c.Q, parcel, nil))
+		return harness.One(t)(deliverOrder.Enqueue(t.Context(), c.Q, parcel, nil))
 	}
 	shipped, failed, withdrawn, late := start("a"), start("broken"), start("slow"), start("slow")
 	require.JSONEq(t, `"receipt for a"`, string(c.work(shipped).Result))
 	require.Equal(t, rebase.StatusFailed, c.Status(failed))
 
+	for _, address := range []string{"Bath", "York"} {
+		require.NoError(t, Moved.Send(t.Context(), c.Q, withdrawn, address))
+		require.Equal(t, rebase.StatusPending, c.work(withdrawn).Status)
+	}
+	_, redirected, err := rebase.StoredStep[any](t.Context(), c.Q, withdrawn, "redirect 2")
+	require.NoError(t, err)
+	require.True(t, redirected)
 	require.NoError(t, Withdrawn.Send(t.Context(), c.Q, withdrawn, "ordered twice"))
-	require.Contains(t, c.work(withdrawn).LastError, "ordered twice")
+	require.Equal(t, rebase.StatusCancelled, c.work(withdrawn).Status)
 	require.Equal(t, 1, c.Count(`task = 'ship' and status = 'cancelled'`))
 
 	rebasetest.Advance(t, c.Pool, 7*24*time.Hour)
@@ -152,9 +192,62 @@ func TestTheDocumentedDeliveryEndsWithItsShipmentAWithdrawalOrItsTimeout(t *test
 func TestTheChildrenOfAMarkedParentContinue(t *testing.T) {
 	t.Parallel()
 	c := newCarrier(t)
-	id := harness.One(t)(deliverOrder.Task().Enqueue(t.Context(), c.Q, "slow", nil))
+	id := harness.One(t)(deliverOrder.Enqueue(t.Context(), c.Q, "slow", nil))
 	c.work(id)
 	require.NoError(t, c.Q.MarkSucceeded(t.Context(), id, "by hand"))
 	require.Nil(t, c.work(id).Result)
 	require.Equal(t, 1, c.Count(`task = 'ship' and status = 'pending'`))
+}
+
+func TestTheDocumentedStepCancelsOnlyTheLosersOfARace(t *testing.T) {
+	t.Parallel()
+	c := newCarrier(t)
+	const race rebase.Workflow[int, int] = "race"
+	race.Handle(c.worker, func(ctx context.Context, job *rebase.Job, _ int) (int, error) {
+		slow, err1 := Ship.Start(ctx, job, "post", "slow", nil)
+		quick, err2 := Ship.Start(ctx, job, "courier", "a", nil)
+		_, err3 := job.Select(ctx, "race", 0, slow, quick)
+		if err := errors.Join(err1, err2, err3); err != nil {
+			return 0, err
+		}
+		return cancelLosers(ctx, c.Q, job)
+	}, strict)
+	other := harness.One(t)(deliverOrder.Enqueue(t.Context(), c.Q, "slow", nil))
+	require.JSONEq(t, `1`, string(c.work(harness.One(t)(race.Enqueue(t.Context(), c.Q, 0, nil))).Result))
+	require.Equal(t, 1, c.Count(`status = 'cancelled'`))
+	require.Equal(t, rebase.StatusPending, c.Status(other))
+}
+
+func TestTheDocumentedPatchChecksOnlyNewOrders(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	var checked []int64
+	deploy := func(change func(context.Context, *rebase.Job, func(context.Context) (any, error)) error) {
+		w := r.Worker(nil)
+		w.Register("order", func(ctx context.Context, job *rebase.Job) error {
+			if err := change(ctx, job, func(context.Context) (any, error) { checked = append(checked, job.ID); return nil, nil }); err != nil {
+				return err
+			}
+			_, _, err := Approved.Await(ctx, job, 0)
+			return err
+		}, strict)
+		_, err := r.Q.RunNow(t.Context(), rebase.Filter{Task: "order"})
+		require.NoError(t, err)
+		_, err = w.RunOnce(t.Context())
+		require.NoError(t, err)
+	}
+	old := r.Enqueue("order", nil)
+	deploy(func(context.Context, *rebase.Job, func(context.Context) (any, error)) error { return nil })
+	deploy(func(ctx context.Context, job *rebase.Job, check func(context.Context) (any, error)) error {
+		_, err := rebase.Step(ctx, job, "check", check)
+		return err
+	})
+	require.Contains(t, documents(t)["docs/guides/workflows.md"], "\n"+r.Job(old).LastError+"\n")
+
+	recent := r.Enqueue("order", nil)
+	require.NoError(t, Approved.Send(t.Context(), r.Q, old, "ann"))
+	deploy(checkFraud)
+	require.Equal(t, rebase.StatusSucceeded, r.Status(old))
+	require.Equal(t, []int64{recent}, checked)
 }

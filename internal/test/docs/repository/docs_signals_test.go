@@ -1,6 +1,6 @@
 package repository_test
 
-// This test runs the recipe of docs/guides/workflows.md for events that a provider repeats.
+// This test runs the recipe of examples/patterns/README.md for events that a provider repeats.
 
 import (
 	"context"
@@ -34,7 +34,7 @@ func commented(ctx context.Context, queue *rebase.Queue, tx pgx.Tx, eventID, use
 func TestTheDocumentedTableOfEventsStartsOneJobForARepeatedEvent(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	blocks, _ := split("docs/guides/workflows.md", documents(t)["docs/guides/workflows.md"])
+	blocks, _ := split("examples/patterns/README.md", documents(t)["examples/patterns/README.md"])
 	i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.text, "create table seen_events") })
 	require.NotEqual(t, -1, i)
 	table, recipe := blocks[i], blocks[i+1]

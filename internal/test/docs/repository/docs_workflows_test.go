@@ -1,6 +1,7 @@
 package repository_test
 
-// These tests run the recipes of docs/guides/workflows.md for a repeated signal, one workflow at a time, and debouncing.
+// These tests run the recipes of docs/guides/workflows.md and examples/patterns/README.md for a repeated signal, one
+// workflow at a time, and debouncing.
 
 import (
 	"context"
@@ -67,8 +68,8 @@ func deployAfterEdits(pool *pgxpool.Pool, queue *rebase.Queue, worker *rebase.Wo
 func TestTheDocumentedWorkflowsAreTheTestedOnes(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	const guide = "docs/guides/workflows.md"
-	blocks, _ := split(guide, documents(t)[guide])
+	const guide, recipes = "docs/guides/workflows.md", "examples/patterns/README.md"
+	blocks, _ := split(guide, documents(t)[guide]+documents(t)[recipes])
 	source, err := os.ReadFile("internal/test/docs/repository/docs_workflows_test.go")
 	require.NoError(t, err)
 	for _, name := range []string{"func approve", "func startDeploy", "func siteEdited"} {
