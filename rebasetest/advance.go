@@ -115,6 +115,12 @@ update rebase.jobs j
 set finished_at = j.finished_at - $1::interval
 where j.finished_at is not null and j.id in (select d.id from rebase.details d where d.parent = any($2::bigint[]) and to_jsonb(d) -> 'started' = 'true')`
 
+// stopsSQL moves the time by which the verdict finds a stopped job.
+const stopsSQL = `
+update rebase.details d
+set stopped_at = d.stopped_at - $1::interval
+where d.id = any($2::bigint[]) and d.stopped_at is not null`
+
 // itemsSQL moves the start of the job that SendOrStart makes if its signal is left over.
 const itemsSQL = `
 update rebase.steps e
@@ -149,6 +155,15 @@ func advance(ctx context.Context, tx pg.Tx, d string) error {
 		return err
 	}
 	locked := func(sql string) pg.Statement { return pg.Statement{SQL: sql, Args: []any{d, ids}} }
+	access, err := schema.AccessIn(ctx, tx)
+	if err != nil {
+		return err
+	}
+	if access.Migrated(schema.ForPaths) {
+		if err := exec(ctx, tx, locked(stopsSQL)); err != nil {
+			return err
+		}
+	}
 	err = execAll(ctx, tx,
 		all(`update rebase.limits set `+sooner(`held_until`)+` where held_until > statement_timestamp()`),
 		all(`update rebase.buckets set `+sooner(`full_at`)+` where full_at > statement_timestamp()`),

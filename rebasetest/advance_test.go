@@ -299,7 +299,7 @@ func TestEachStoredTimeMovesOrStays(t *testing.T) {
 	t.Parallel()
 	const (
 		moves = `jobs.run_at jobs.created_at jobs.updated_at jobs.started_at conditions.due steps.at steps.deadline keys.until
-			replacements.run_at replacements.created_at limits.held_until buckets.full_at lane_buckets.full_at `
+			replacements.run_at replacements.created_at limits.held_until buckets.full_at lane_buckets.full_at details.stopped_at `
 		leases    = `jobs.locked_until claims.locked_until workers.started_at workers.seen_at `
 		schedules = `jobs.slot schedules.next_slot schedules.next_run_at schedules.last_slot schedules.created_at schedules.updated_at
 			schedule_slots.slot schedule_slots.fired_at `

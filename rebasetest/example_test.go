@@ -61,3 +61,15 @@ func ExampleWorkJob() {
 	require.Equal(t, rebase.StatusFailed, job.Status)
 	require.Len(t, job.History, job.MaxAttempts)
 }
+
+// The test fails if a job of the deployed code cannot continue with the changed code. The task must set Strict.
+func ExampleFinish_changedCode() {
+	var t *testing.T                     // your test
+	var tx pgx.Tx                        // your transaction
+	var deployed, changed *rebase.Worker // with a copy of the old handler, and with the new one
+
+	job := rebasetest.RequireEnqueued(t, tx, SendWelcome)
+	rebasetest.WorkAll(t, tx, deployed) // up to the first wait
+	job = rebasetest.Finish(t, tx, changed, SendWelcome, job.ID)
+	require.Equal(t, rebase.StatusSucceeded, job.Status)
+}
