@@ -35,6 +35,7 @@ const (
 	KindNoJobs           Kind = "no-jobs"
 	KindLooping          Kind = "looping"
 	KindUnreceived       Kind = "unreceived"
+	KindStopped          Kind = "stopped"
 	KindHung             Kind = "hung"
 	KindStalled          Kind = "stalled"
 	KindLocked           Kind = "locked"

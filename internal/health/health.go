@@ -5,7 +5,8 @@
 // symptom, and can fail to do so. Notices describe states that are worth watching before a job suffers, such as a pause
 // or a silent worker. Findings with the same cause become one, with the highest of their levels. Only five states of
 // the whole queue are urgent by themselves: no worker runs passes, no worker takes back jobs, workers keep dying, a
-// schedule cannot fire, and PostgreSQL's notification queue fills up. A pause becomes urgent after a day.
+// schedule cannot fire, and PostgreSQL's notification queue fills up. A pause becomes urgent after a day, and a job
+// that TaskOptions.Strict has stopped after 15 minutes.
 //
 // Each read covers small tables, the running jobs, or a limited number of entries of an index.
 //
@@ -44,7 +45,7 @@ type Report struct {
 var notices = []func(*state) []Finding{
 	(*state).unserved, (*state).rejected, (*state).unreleased, (*state).haltedSchedules, (*state).notifications, (*state).holds,
 	(*state).stuckPools, (*state).silentWorkers, (*state).died, (*state).ceased, (*state).snapshot, (*state).pausedLanes, (*state).pausedTasks, (*state).pausedSchedules,
-	(*state).orphanedSchedules,
+	(*state).orphanedSchedules, (*state).stopped,
 }
 
 // A rule gives a symptom a level, a size that orders the tasks, and an explanation.

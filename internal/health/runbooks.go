@@ -17,6 +17,7 @@ var runbooks = map[Kind]string{
 	KindNoJobs:           "No jobs arrive",
 	KindLooping:          "Jobs keep snoozing",
 	KindUnreceived:       "A signal does not arrive",
+	KindStopped:          "Jobs have stopped",
 	KindHung:             "Jobs hang",
 	KindHold:             "A task or a lane is on hold",
 	KindRejected:         "The database rejects a claim",

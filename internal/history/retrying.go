@@ -4,17 +4,18 @@ import "slices"
 
 // "This job is retrying" has four forms, because their readers ask different questions. None of them counts an edit.
 //
-//	rule             question                               after RateLimited  after a shutdown
-//	AwaitsRetry      why is the job not due?                no                 if an attempt was used
-//	RetriesItsError  is last_error why it will run again?   no                 if an attempt was used
-//	LatestRunFailed  should a finding blame a failure?      no                 as for the run before
-//	FailedSince      for how long have its runs had errors? counts             as for the run before
+//	rule             question                               after RateLimited  after a shutdown        after a stop
+//	AwaitsRetry      why is the job not due?                no                 if an attempt was used  yes
+//	RetriesItsError  is last_error why it will run again?   no                 if an attempt was used  yes
+//	LatestRunFailed  should a finding blame a failure?      no                 as for the run before   no
+//	FailedSince      for how long have its runs had errors? counts             as for the run before   does not count
 
 // AwaitsRetry is the SQL condition that a pending job, which awaits no signal and no other job, is in a backoff. job is
 // an alias of rebase.jobs, and outcome is that of its LastEntry.
 func AwaitsRetry(job, outcome string) string {
 	return `case ` + outcome + `
         when '` + string(Tried) + `' then true
+        when '` + string(Stopped) + `' then true
         when '` + string(Snoozed) + `' then false
         else ` + job + `.attempts > 0 or ` + job + `.crashes <> 0 or ` + job + `.setbacks > 0
       end`
@@ -24,7 +25,7 @@ func AwaitsRetry(job, outcome string) string {
 // adds no entry, but has the number of a run. job is an alias of rebase.jobs, and last is its LastEntry.
 func RetriesItsError(job, last string) string {
 	outcome := last + ` ->> 'outcome'`
-	hasFailed := job + `.attempts > 0 or ` + outcome + ` in ('` + string(Tried) + `', '` + string(Setback) + `')`
+	hasFailed := job + `.attempts > 0 or ` + outcome + ` in ('` + string(Tried) + `', '` + string(Setback) + `', '` + string(Stopped) + `')`
 	nothingSince := last + ` is null or ` + outcome + ` <> '` + string(Snoozed) + `' and ` + last + ` ->> 'run' = ` + job + `.runs::text`
 	return `(` + hasFailed + `) and (` + nothingSince + `)`
 }
@@ -44,7 +45,7 @@ func LatestRunFailed(entries []Entry, runs int, usedAttempt bool) bool {
 		case Released:
 			runs--
 		default:
-			return e.Run >= runs-1 && e.Outcome != Snoozed
+			return e.Run >= runs-1 && e.Outcome != Snoozed && e.Outcome != Stopped
 		}
 	}
 	return usedAttempt
@@ -66,7 +67,8 @@ func FailedSince(run string) string {
   from (
     select v.entry -> 'run' as run, v.entry ->> 'started_at' as started, v.entry ->> 'ended_at' as ended, o.outcome,
       dense_rank() over (order by v.entry -> 'run' desc) as back,
-      o.outcome = '` + string(Released) + `' as released, o.outcome <> '` + string(Released) + `' and v.entry ->> 'error' <> '' as failed
+      o.outcome = '` + string(Released) + `' as released,
+      o.outcome not in ('` + string(Released) + `', '` + string(Stopped) + `') and v.entry ->> 'error' <> '' as failed
     from jsonb_array_elements(case when jsonb_typeof(j.history) = 'array' then j.history end) v (entry)
     cross join lateral (select v.entry ->> 'outcome' as outcome) o
     where o.outcome not in ('` + string(Edited) + `', '` + string(Cancelled) + `') and v.entry -> 'run' <= to_jsonb(` + run + `)

@@ -17,3 +17,10 @@ func Stops(entries []Entry, run int) (n int) {
 	}
 	return n
 }
+
+// JustStopped is the SQL condition that the latest ended run of an unfinished job was a stop. It is never null. job is
+// an alias of rebase.jobs.
+func JustStopped(job string) string {
+	run := job + `.runs - (` + job + `.status = 'running')::int`
+	return `(` + LastEntry(job) + ` @> jsonb_build_object('outcome', '` + string(Stopped) + `', 'run', ` + run + `)) is true`
+}

@@ -49,6 +49,9 @@ func (s Style) When(now time.Time, j *rebase.Job, w listing.Wait) string {
 	}
 	switch kindOf(j, w) {
 	case listing.ForRetry:
+		if w.Stopped {
+			return "stopped, tries again " + in
+		}
 		return "retry " + in
 	case listing.ForTurn:
 		return "in its turn"
@@ -100,6 +103,9 @@ func Status(j *rebase.Job, w listing.Wait) string {
 	case "", listing.ForTime:
 		return string(j.Status)
 	case listing.ForRetry:
+		if w.Stopped {
+			return "stopped"
+		}
 		return "retrying"
 	case listing.ForSleep:
 		return "sleeping"

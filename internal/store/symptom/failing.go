@@ -93,7 +93,8 @@ func needsSignalSQL(a schema.Access, name string) string {
 }
 
 // returnedSQL reads the jobs $1 and their steps by the primary keys. Retry leaves the history, but resets the attempts.
-// After its last try, a step no longer fails if the handler has continued.
+// After its last try, a step no longer fails if the handler has continued. A stopped job neither fails nor lingers;
+// stopped.go has its rule.
 func returnedSQL(a schema.Access) string {
 	return `
 select j.task, j.id, j.lane, j.status = 'running', z.paused, j.replaced, j.runs, j.updated_at, j.run_at, c.awaits,
@@ -117,7 +118,8 @@ cross join lateral (select p.*, p.xmax = p.xmin as replaced from rebase.jobs p w
 cross join lateral (select ` + pausedSQL(a, "j.task", "j.lane") + ` as paused offset 0) z
 left join lateral (select k.awaits from ` + a.Rows(schema.Conditions) + ` k where ` + schema.Detailed + ` and k.id = j.id and k.due = j.run_at limit 1) c on true
 cross join lateral ` + latestSQL(a, schema.Detailed) + ` latest
-cross join lateral ` + history.FailedSince(`j.runs - (j.status = 'running')::int`) + ` f`
+cross join lateral ` + history.FailedSince(`j.runs - (j.status = 'running')::int`) + ` f
+where not (` + history.JustStopped("j") + `)`
 }
 
 // readReturned chooses among the jobs that Stats has counted. In a capped task, those belong to the first lanes by

@@ -25,6 +25,9 @@ func (r *Rig) Later(interval string) {
 		select jsonb_agg(e || jsonb_build_object('started_at', (e ->> 'started_at')::timestamptz - $1::interval,
 			'ended_at', (e ->> 'ended_at')::timestamptz - $1::interval)) from jsonb_array_elements(history) e)`, interval)
 	r.Exec(`update rebase.conditions set due = due - $1::interval`, interval)
+	if Ask[bool](r, `select to_regclass('rebase.details_stopped') is not null`) {
+		r.Exec(`update rebase.details set stopped_at = stopped_at - $1::interval where stopped_at is not null`, interval)
+	}
 	r.Exec(`update rebase.steps set deadline = deadline - $1::interval`, interval)
 	r.Exec(`update rebase.schedules set last_slot = last_slot - $1::interval`, interval)
 	r.Exec(`update rebase.activity set start = start - $1::interval, slot = nextval('rebase.jobs_id_seq') + 100 where span > 0`, interval)

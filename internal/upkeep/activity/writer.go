@@ -85,6 +85,7 @@ func (s *Sum) count(a *dispatch.Attempt) {
 		s.Succeeded++
 	case history.Failed, history.Setback:
 		s.Retried++
+	case history.Stopped: // a rolling deploy must not look like an outage
 	case history.Snoozed:
 		refused := a.Outcome.Hold > 0
 		tried := a.Outcome.Wait != nil && a.Outcome.Wait.Timer

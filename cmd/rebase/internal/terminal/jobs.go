@@ -280,7 +280,7 @@ func outcomeCell(outcome string) cell {
 	styles := map[history.Outcome]style{
 		history.Succeeded: green, history.Marked: green,
 		history.Failed: red, history.Dead: red, history.Crashed: red,
-		history.Setback: yellow, history.Tried: yellow, history.Snoozed: yellow, history.Restarted: yellow,
+		history.Setback: yellow, history.Stopped: yellow, history.Tried: yellow, history.Snoozed: yellow, history.Restarted: yellow,
 	}
 	return cell{Clean(outcome), styles[history.Outcome(outcome)]}
 }

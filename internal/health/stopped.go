@@ -1,0 +1,35 @@
+package health
+
+import (
+	"fmt"
+
+	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/store/symptom"
+)
+
+// A job that TaskOptions.Strict has stopped continues only when the code or the job changes. So one job that stays
+// stopped is urgent, however many others succeed.
+
+const fitTheCode = "Roll back the change of the handler, or deploy it behind Job.Patched. The stopped jobs then continue within five minutes."
+
+func stopsOf(task string) string { return "stops " + task }
+
+// stopped returns the tasks whose jobs stay stopped.
+func (st *state) stopped() (list []Finding) {
+	var tasks []symptom.Stopped
+	if read := symptom.ReadStopped(st.access, &tasks); read != nil {
+		st.read(read...)
+	}
+	for _, s := range tasks[:min(len(tasks), shown)] {
+		f := Finding{Kind: KindStopped, Level: Act, Short: "a job of " + s.Task + " has stopped", Task: s.Task, Job: s.Job, cause: stopsOf(s.Task),
+			Text: s.Task + ": ", Strong: "a job has stopped", Next: fitTheCode}
+		if s.Jobs > 1 {
+			f.Short = "jobs of " + s.Task + " have stopped"
+			f.Strong = "at least " + format.Plural(s.Jobs, "job") + " have stopped"
+		}
+		f.Rest = fmt.Sprintf(" because of Strict. Job %d has been stopping for at least %s%s.",
+			s.Job, st.age(s.Since), with(st.explain(s.Job).Job.LastError))
+		list = append(list, f)
+	}
+	return list
+}

@@ -1,0 +1,106 @@
+package symptom
+
+import (
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/rebasejobs/rebase/internal/history"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+)
+
+// Jobs that TaskOptions.Strict has stopped. In a rolling deploy, old workers stop many jobs for a short time, so a stop
+// counts only if it lasts. Then a single job counts, and a sample would miss it. But that job stops again every few
+// minutes, so it is among the latest stops.
+
+const examinedStops = 1000 // over all tasks
+
+// Stopped describes the jobs of a task that stay stopped.
+type Stopped struct {
+	Task  string
+	Jobs  int       // a lower bound
+	Job   int64     // the one that stopped first
+	Since time.Time // its first stop that the history still has
+}
+
+// stoppedSQL reads the latest $1 stops by details_stopped, and their jobs by the primary key. Users can change the
+// history, so nothing is cast.
+func stoppedSQL(a schema.Access) string {
+	return `
+select j.task, j.id, j.runs, least(j.run_at, now()), h.entries
+from (select p.id from rebase.details p where p.stopped_at > now() - interval '1 hour' order by p.stopped_at desc limit $1) d
+cross join lateral (select p.* from rebase.jobs p where p.id = d.id limit 1) j
+cross join lateral (
+  select jsonb_agg(jsonb_build_object('run', e -> 'run', 'outcome', e ->> 'outcome', 'ended', e ->> 'ended_at')) as entries
+  from jsonb_path_query(j.history, '$[*] ? (@.run.type() == "number" && @.run == @.run.floor() && @.run.abs() < 1e10)') e
+) h
+where j.status = 'pending'
+and not exists (select from rebase.paused z where z.task = j.task) and not ` + pausedSQL(a, "j.task", "j.lane") + `
+order by j.task, j.id`
+}
+
+// A stoppedJob has been stopped, and may have continued since.
+type stoppedJob struct {
+	Task string
+	ID   int64
+	Runs int
+	// Until excludes the time for which the job has waited for a slot, because its next run may continue it.
+	Until   time.Time
+	Entries []struct {
+		history.Entry
+		Ended string
+	}
+}
+
+// since returns the time of the first of the job's stops in a row, or Until if it has continued.
+func (j stoppedJob) since() time.Time {
+	var entries []history.Entry
+	var stops []time.Time
+	for _, e := range j.Entries {
+		entries = append(entries, e.Entry)
+		if e.Outcome == history.Stopped {
+			stops = append(stops, timeOr(e.Ended, j.Until))
+		}
+	}
+	n := history.Stops(entries, j.Runs)
+	if n == 0 {
+		return j.Until
+	}
+	return stops[len(stops)-n]
+}
+
+// ReadStopped returns the statements that find the tasks whose jobs have been stopped for 15 minutes, the longest stop
+// first. It leaves out paused jobs. It returns none if the schema has no stops, or the role cannot read them.
+func ReadStopped(a schema.Access, into *[]Stopped) []pg.Statement {
+	if !a.Migrated(schema.ForPaths) || !a.Can("select", schema.Details) {
+		return nil
+	}
+	return []pg.Statement{{SQL: stoppedSQL(a), Args: []any{examinedStops}, Rows: func(rows pgx.Rows) error {
+		jobs, err := pgx.CollectRows(rows, pgx.RowToStructByPos[stoppedJob])
+		*into = lasting(jobs)
+		return err
+	}}}
+}
+
+// lasting sums up the lasting stops by task. The jobs are ordered by their tasks.
+func lasting(jobs []stoppedJob) (list []Stopped) {
+	for _, j := range jobs {
+		since := j.since()
+		if j.Until.Sub(since) < quietFor {
+			continue
+		}
+		if len(list) == 0 || list[len(list)-1].Task != j.Task {
+			list = append(list, Stopped{Task: j.Task, Job: j.ID, Since: since})
+		}
+		s := &list[len(list)-1]
+		s.Jobs++
+		if since.Before(s.Since) {
+			s.Job = j.ID
+			s.Since = since
+		}
+	}
+	slices.SortStableFunc(list, func(x, y Stopped) int { return x.Since.Compare(y.Since) })
+	return list
+}
