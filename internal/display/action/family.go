@@ -91,10 +91,10 @@ func (f Families) repairNote() Note {
 	}
 	var sentences []string
 	if len(f.Children) > 0 {
-		sentences = append(sentences, "A parent that is retried alone gets the failures of its ended children: "+jobs(f.Children)+".")
+		sentences = append(sentences, "Children have also failed or were cancelled: "+jobs(f.Children)+". A parent that is retried alone gets their failures.")
 	}
 	if len(f.Parents) > 0 {
-		sentences = append(sentences, "The retry of a child does not continue its ended parent: "+jobs(f.Parents)+".")
+		sentences = append(sentences, "Parents have also failed or were cancelled: "+jobs(f.Parents)+". The retry of a child does not continue them.")
 	}
 	if len(sentences) > 0 {
 		sentences = append(sentences, "Fix the cause, and redrive the parents and their children together.")
@@ -109,20 +109,24 @@ func (f Families) repairNote() Note {
 
 func (f Families) keptNote() Note {
 	first := f.Kept[0]
-	text := fmt.Sprintf("Job %d keeps the failure of %s, even after a retry.", first.Parent, jobs(first.Children))
+	text := fmt.Sprintf("Job %d keeps the failure of %s.", first.Parent, jobs(first.Children))
 	if len(first.Reactions) > 0 {
 		text += " It has reacted with " + steps(first.Reactions) + "."
 	}
-	if more := len(f.Kept) - 1; more > 0 {
-		text += " The same applies to " + format.Plural(more, "more parent") + "."
+	if len(f.Kept) > 1 {
+		text += " In all, " + format.Plural(len(f.Kept), "parent") + " keep a failure."
 	}
-	text += " If the parent has replaced or undone the child's work, leave the child. " +
+	text += " If the parent has replaced or undone the child's work, leave the child; you can retry the parent alone. " +
 		"Otherwise fix the cause, forget the failure, and redrive. Forgotten steps can run again."
-	if len(f.Kept) > family.NamedKept {
+	named := f.Kept[:min(len(f.Kept), family.NamedKept)]
+	if slices.ContainsFunc(named, func(k family.Kept) bool { return k.Waits }) {
+		text += " A forgotten wait loses the signals that it has received."
+	}
+	if len(f.Kept) > len(named) {
 		text += fmt.Sprintf(" The repair takes only the first %d parents, so check again afterwards.", family.NamedKept)
 	}
 	var before, after []Step
-	for _, k := range f.Kept[:min(len(f.Kept), family.NamedKept)] {
+	for _, k := range named {
 		if k.Wakes {
 			after = append(after, forget(k))
 		} else {

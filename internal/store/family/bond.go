@@ -108,6 +108,7 @@ func (p *job) keptIn(log *journal, awaits map[string]bool) *Kept {
 		k.Steps = append(k.Steps, e.name)
 		if !awaits[e.name] {
 			k.Reactions = append(k.Reactions, e.name)
+			k.Waits = k.Waits || e.kind == "wait"
 		}
 	}
 	return k

@@ -49,6 +49,7 @@ type Kept struct {
 	Children  []int64
 	Steps     []string // all that Queue.Edit must forget, the oldest first
 	Reactions []string // those of Steps that may have had an effect
+	Waits     bool     // one of Reactions is a wait
 
 	// Wakes means that the parent is in one of the waits, and runs after the edit. Its children must be pending by then.
 	Wakes bool

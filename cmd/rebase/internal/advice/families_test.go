@@ -499,3 +499,19 @@ func TestThePreviewOffersNoFirstTenThatLackTheirChildren(t *testing.T) {
 	require.NotContains(t, s.previewOfTask(order), "formaction")
 	require.Contains(t, s.previewOfTask(ship), "formaction")
 }
+
+func TestTheAdviceWarnsBeforeAParentForgetsAReceivedSignal(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.place(1, reacts(ship, nil, func(ctx context.Context, job *rebase.Job, _ int, failed error) (int, error) {
+		if _, _, err := rebase.Signal[int]("seen").Await(ctx, job, time.Hour); err != nil {
+			return 0, err
+		}
+		return 0, failed
+	}))
+	s.requireWarning(s.finding("dead-letters").Next, s.first(ship))
+	s.shell(fmt.Sprintf("rebase signal %d seen 1", s.orders[0]))
+	require.Contains(t, s.finding("dead-letters").Next, "signals")
+	s.followVerdict()
+	s.requireDone("ship")
+}
