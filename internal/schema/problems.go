@@ -13,6 +13,9 @@ import (
 // A restore without privileges, or an administrator's change, can leave a schema on which workers start but do not work
 // correctly. This file finds these problems in the catalog. It needs no privilege, so it also serves a role that Check
 // rejects.
+//
+// After pg_restore --no-acl, every role can call the functions. The functions lose their privileges if one of the
+// queue's tables is transferred to another role. If row-level security hides a job, workers delete its steps and signals.
 
 // A Problem is a fault of the database's configuration.
 type Problem struct {

@@ -18,8 +18,9 @@ import (
 // gives them back. The statement may still be running on the server, so Lost repeats the search until that is
 // impossible.
 //
-// A failover has lost the results of jobs. After a change of the server, Lost therefore reads all claims of this
-// worker, and gives back the jobs of those that the worker no longer holds.
+// A failover has lost the results of jobs. A confirmed result may be gone while its claim's row was already deleted.
+// When the server's start time changes, Lost therefore reads all claims of this worker, and gives back the jobs of those
+// that the worker no longer holds.
 type Lost struct {
 	*loop.Timer
 	Config
