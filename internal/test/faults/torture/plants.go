@@ -64,10 +64,14 @@ create trigger spoil before insert on rebase.jobs for each row when (new.task = 
 	"orphan": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin new.started := new.started and false; return new; end';
 create trigger spoil before update of started on rebase.details for each row execute function mixed.spoil()`,
-	// The steps of a job do not show that Edit has deleted an earlier one.
+	// A bid loses its step when it begins to wait.
 	"gap": `
-create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';
-create trigger spoil before update of skippable on rebase.steps for each row execute function mixed.spoil()`,
+create function mixed.spoil() returns trigger language plpgsql security definer as $$
+begin
+  delete from rebase.steps where job = new.job and name = 'price';
+  return null;
+end $$;
+create trigger spoil after insert on rebase.steps for each row when (new.kind = 'wait') execute function mixed.spoil()`,
 	// Some steps commit their effects without their values.
 	"step": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';
