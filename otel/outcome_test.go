@@ -122,6 +122,30 @@ func recorded(job *rebase.Job) string {
 	return job.History[0].Outcome
 }
 
+func TestTheSpanOfAStopNamesItEvenIfTheHandlerHidesTheError(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, rebaseotel.Options{})
+	db := harness.NewRigOn(t, r.pool)
+	db.Enqueue("order", nil)
+	run := func(wait string, middleware ...rebase.Middleware) {
+		db.Exec(`update rebase.jobs set run_at = now()`)
+		w := db.Worker(&rebase.WorkerOptions{Middleware: middleware})
+		w.Register("order", func(ctx context.Context, job *rebase.Job) error {
+			_ = job.Sleep(ctx, wait, time.Hour)
+			return nil
+		}, &rebase.TaskOptions{Strict: true})
+		_, err := w.RunOnce(t.Context())
+		require.NoError(t, err)
+	}
+	run("old")
+	run("renamed", r.tel.Middleware)
+
+	span := r.only("process order")
+	require.Equal(t, "stopped", attrs(span.Attributes)["messaging.rebase.outcome"])
+	require.Equal(t, "mismatch", attrs(span.Attributes)["error.type"])
+	require.Regexp(t, `"renamed" is new.*"old"`, span.Status.Description)
+}
+
 func TestTheOutcomeOfASpanIsTheOneThatTheWorkerRecords(t *testing.T) {
 	t.Parallel()
 	for event, happen := range events {

@@ -63,6 +63,14 @@ groups:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} make no progress.'
           description: 'They run again and again, or await one signal and were sent another. The verdict names a job.'
 
+      - alert: RebaseJobsStopped
+        expr: max by (job, queue, node, task) (last_over_time(rebase_findings{kind="stopped"}[3m]))
+        for: 4m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} have stopped.'
+          description: 'The code does not fit their stored steps. Roll back, or deploy the change behind Job.Patched.'
+
       - alert: RebaseScheduleFailed
         expr: max by (job, queue, node, task) (last_over_time(rebase_findings{kind=~"schedule-failed"}[3m]))
         for: 4m

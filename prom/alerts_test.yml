@@ -735,6 +735,23 @@ tests:
               summary: 'Jobs of task mail make no progress.'
               description: 'They run again and again, or await one signal and were sent another. The verdict names a job.'
 
+  - name: stopped for long, and for a moment
+    interval: 1m
+    input_series:
+      - series: 'rebase_findings{job="shop", instance="a", kind="stopped", level="act", task="mail"}'
+        values: '1x20'
+      - series: 'rebase_findings{job="shop", instance="a", kind="stopped", level="act", task="other"}'
+        values: '1 stale'
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RebaseJobsStopped, exp_alerts: []}
+      - eval_time: 5m
+        alertname: RebaseJobsStopped
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, task: mail}
+            exp_annotations:
+              summary: 'Jobs of task mail have stopped.'
+              description: 'The code does not fit their stored steps. Roll back, or deploy the change behind Job.Patched.'
+
   - name: schedule-failed for long, and for a moment
     interval: 1m
     input_series:

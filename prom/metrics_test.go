@@ -95,6 +95,22 @@ func TestEveryOutcomeIsCountedUnderItsTask(t *testing.T) {
 	}
 }
 
+func TestAStopIsNeitherAFailureNorASetback(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.enqueue("order", nil)
+	for _, wait := range []string{"old", "renamed"} {
+		r.exec(`update rebase.jobs set run_at = now()`)
+		w := r.worker(rebase.WorkerOptions{})
+		w.Register("order", func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, wait, time.Hour) }, &rebase.TaskOptions{Strict: true})
+		_, err := w.RunOnce(t.Context())
+		require.NoError(t, err)
+	}
+	r.becomes("rebase_jobs_stopped_total", "order", 1)
+	require.Zero(t, r.value("rebase_jobs_failed_total", "order"))
+	require.Zero(t, r.value("rebase_jobs_setback_total", "order"))
+}
+
 func untilDone(ctx context.Context, _ *rebase.Job) error { <-ctx.Done(); return nil }
 
 // kinds returns the events that the core can send, from its source code. The tests fail if a new event has no counter.
