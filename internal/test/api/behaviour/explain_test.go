@@ -39,6 +39,9 @@ const (
 	oneSlot   = `1, now(), '{}'`
 )
 
+const stoppedOnce = `runs = 2, history = '[{"attempt": 1, "run": 2, "outcome": "stopped"}]',
+	last_error = 'rebase: the code does not fit the stored steps: step "pay" is new, but the run has not reached the stored wait "end"'`
+
 var explainCases = []explainCase{
 	{when: "It is due later", row: `run_at = now() + interval '42 s'`, reason: rebase.ReasonScheduled,
 		also: func(t *testing.T, x *rebase.Explanation) {
@@ -47,6 +50,8 @@ var explainCases = []explainCase{
 		}},
 	{when: "An attempt failed", row: `run_at = now() + interval '42 s', attempts = 1, last_error = E'421 try again later\nmore'`, reason: rebase.ReasonRetry},
 	{when: "An outage stopped it", row: `run_at = now() + interval '42 s', setbacks = 3, last_error = 'connection refused'`, reason: rebase.ReasonSetback},
+	{when: "Its code has changed", row: `run_at = now() + interval '42 s', setbacks = 3, ` + stoppedOnce, reason: rebase.ReasonStopped},
+	{when: "Its code has changed, and it is due", row: `run_at = now(), ` + stoppedOnce, reason: rebase.ReasonUnserved},
 	// A crash keeps count of the setbacks before it, and costs an attempt.
 	{when: "Its worker died after an outage",
 		variant: `is due in 42s, for attempt 2 of 3, after: the worker w stopped renewing`,
@@ -124,7 +129,8 @@ var explainCases = []explainCase{
 		row:     waitsLong, reason: rebase.ReasonSignal, extra: inWait("approved", `now() + interval '11 years'`, false)},
 	{when: "It is in a `Sleep`", row: waitsLong, reason: rebase.ReasonScheduled, extra: inWait("cool-off", `now() + interval '71 h'`, true)},
 	{when: "It is in `AwaitChildren`",
-		variant: `waits until its children have ended; 1 child left; its last step was "ask"`,
+		variant: `waits until its children have ended; 1 child left; its last step was "ask"; ` +
+			`it depends on job 1 (part), which has been due since TIME; no live worker serves task "part"`,
 		row:     waitsLong, reason: rebase.ReasonChildren, extra: func(d *harness.Rig) {
 			inWait("", `null`, false)(d)
 			d.Enqueue("part", &rebase.EnqueueOptions{Parent: harness.Invoice})
@@ -248,7 +254,7 @@ func TestEveryReasonHasItsSentence(t *testing.T) {
 		seen[c.reason] = true
 		fmt.Fprintf(&b, "%s (%s): %s\n", c.when, c.reason, sentences[i])
 	}
-	require.Len(t, seen, 24, "a row for each Reason")
+	require.Len(t, seen, 25, "a row for each Reason")
 	compareRecord(t, b.String())
 }
 

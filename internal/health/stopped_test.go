@@ -1,0 +1,155 @@
+package health_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/store/listing"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+func sleepsIn(name string) rebase.Handler {
+	return func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, name, 3*time.Hour) }
+}
+
+// after lets time pass, and runs the due orders with a strict handler.
+func (s *scene) after(interval string, h rebase.Handler) {
+	s.Later(interval)
+	_, err := s.worker(4, "order", h, &rebase.TaskOptions{Strict: true}).RunOnce(s.ctx)
+	s.must(err)
+}
+
+// stopOrders enqueues orders that sleep for hours, and then meet a handler in which that wait is renamed.
+func (s *scene) stopOrders(n int) []int64 {
+	s.IdleWorker("order")
+	ids := s.EnqueueMany("order", n, nil)
+	s.after("0", sleepsIn("old"))
+	s.after("3 hours", sleepsIn("new"))
+	require.Equal(s.t, n, s.Count(`history -> -1 ->> 'outcome' = 'stopped'`))
+	return ids
+}
+
+func TestOneJobThatStaysStoppedPagesAmongThousandsOfOthers(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	id := s.stopOrders(1)[0]
+	s.after("14 min", sleepsIn("new"))
+	require.Empty(t, s.verdict().Findings)
+
+	s.after("2 min", sleepsIn("new"))
+	s.Ran("order", 500, time.Second)
+	s.Exec(`with healed as (
+		insert into rebase.jobs (task, runs, run_at, detailed) select 'order', 1, now() + interval '1 day', true from generate_series(1, 3000) returning id)
+		insert into rebase.details (id, stopped_at) select id, now() - interval '6 min' from healed`)
+	report := s.verdict()
+	require.Equal(t, "Act now: a job of order has stopped", report.Heading)
+	require.Equal(t, id, report.Findings[0].Job)
+	require.Regexp(t, `for at least 16 min with “.*"new" is new.*"old"`, report.Findings[0].Sentence)
+
+	s.must(s.Q.PauseTask(s.ctx, "order"))
+	require.NotContains(t, kinds(s.verdict()), health.KindStopped)
+	s.must(s.Q.ResumeTask(s.ctx, "order"))
+
+	s.after("1 min", func(ctx context.Context, job *rebase.Job) error {
+		_ = sleepsIn("old")(ctx, job)
+		return sleepsIn("next")(ctx, job)
+	})
+	s.Later("20 min")
+	require.Empty(t, s.verdict().Findings, "the job has continued to its next wait")
+}
+
+func TestTheStopsOfARollingDeployCauseNoFinding(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.EnqueueMany("order", 12, nil) // they show how long an order usually takes
+	s.after("0", harness.Succeed)
+	s.stopOrders(30)
+	for range 4 {
+		s.after("210 s", sleepsIn("new"))
+		require.Empty(t, s.verdict().Findings)
+	}
+	s.after("50 s", sleepsIn("old"))
+	require.Zero(t, s.Count(`status <> 'succeeded'`))
+	s.Later("20 min")
+	require.Empty(t, s.verdict().Findings)
+}
+
+func TestManyStoppedJobsAreOneFindingThatBlamesNoFailure(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.stopOrders(12)
+	for range 4 {
+		s.after("5 min", sleepsIn("new"))
+	}
+	report := s.verdict()
+	require.Equal(t, []health.Kind{health.KindStopped}, kinds(report))
+	require.Contains(t, report.Findings[0].Sentence, "at least 12 jobs have stopped")
+}
+
+func TestTheWaitForASlotDoesNotCountAsStopped(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.stopOrders(1)
+	s.Later("20 min")
+	require.NotContains(t, kinds(s.verdict()), health.KindStopped)
+}
+
+func TestAStopIsUnknownToARoleThatCannotReadTheDetails(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.stopOrders(1)
+	s.after("16 min", sleepsIn("new"))
+
+	role := s.NewRole("reader")
+	s.Exec(fmt.Sprintf(`grant usage on schema rebase to %[1]s; grant select on all tables in schema rebase to %[1]s; revoke select on rebase.details from %[1]s`, role))
+	require.Equal(t, []health.Kind{health.KindUnchecked}, kinds(sceneOn(t, s.As(role)).verdict()))
+}
+
+func TestAStoppedJobWithABrokenHistoryDoesNotBreakTheVerdict(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.stopOrders(1)
+	s.Exec(`update rebase.jobs set history = '[1, {"run": 0.5}, {"run": "x"}, {"run": 1, "outcome": 7}]'`)
+	require.Empty(t, s.verdict().Findings)
+}
+
+func TestTheVerdictNeedsNoMigrationForStops(t *testing.T) {
+	t.Parallel()
+	s := sceneOn(t, harness.NewRigOn(t, pgtest.Empty(t)))
+	s.MigrateTo(29)
+	s.IdleWorker("order")
+	s.Enqueue("order", nil)
+	s.after("0", sleepsIn("old"))
+	require.Empty(t, s.verdict().Findings)
+}
+
+func TestAllReadersNameAChildThatHasStoppedInsideAWait(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	parent := s.Enqueue("batch", harness.Above(rebase.Item{Task: "order"}))
+	child := s.Listed(rebase.Filter{Task: "order"})[0]
+	s.after("0", func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "old", 24*time.Hour) })
+	s.Exec(`update rebase.jobs set run_at = now() where id = $1`, child)
+	s.after("0", sleepsIn("new"))
+	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min' where id = $1`, child)
+
+	x := s.Explain(parent)
+	require.Equal(t, rebase.ReasonStopped, x.Descendant.Reason)
+	require.Regexp(t, `\(order\), which has stopped.*"new" is new.*"old"`, x.String())
+	require.Equal(t, "attempt 1 has stopped", format.Steps(x.Descendant.Job, x.At)[1].Text)
+
+	pool, _ := bridge.Queue(s.Q)
+	waits := map[int64]listing.Wait{}
+	s.must(listing.Waits(s.ctx, pool, []int64{child}, waits))
+	require.Equal(t, "stopped", format.Status(x.Descendant.Job, waits[child]))
+	require.Equal(t, []int64{child}, s.Listed(rebase.Filter{WaitsFor: listing.ForRetry}))
+}
