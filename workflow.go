@@ -80,7 +80,7 @@ func (f Workflow[T, R]) Result(job *Job) (v R, err error) {
 	case job.Task != string(f):
 		return v, refuse("job", fmt.Sprintf("job %d has the task %q", job.ID, job.Task))
 	case job.Status != StatusSucceeded:
-		return v, &StateError{ID: job.ID, Status: job.Status, Operation: "result", cause: job.LastError}
+		return v, &StateError{ID: job.ID, Status: job.Status, Operation: "result", LastError: job.LastError}
 	}
 	v, reason := decodeResult[R](job.ID, job.Result)
 	if reason != "" {
