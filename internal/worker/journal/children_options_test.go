@@ -119,7 +119,7 @@ func TestAStepCannotAwaitAChild(t *testing.T) {
 			return n, err
 		})
 	})
-	require.Contains(t, f.runParent(rebase.StatusFailed).LastError, "outer")
+	require.Contains(t, f.runParent(rebase.StatusFailed).LastError, `a wait must not be inside the step "outer"`)
 }
 
 func TestChildrenAndSelectNeedARunningJob(t *testing.T) {
