@@ -64,7 +64,7 @@ groups:
           description: 'They run again and again, or await one signal and were sent another. The verdict names a job.'
 
       - alert: RebaseJobsStopped
-        expr: max by (job, queue, node, task) (last_over_time(rebase_findings{kind="stopped"}[3m]))
+        expr: max by (job, queue, node, task) (last_over_time(rebase_findings{kind="stopped", level="act"}[3m]))
         for: 4m
         labels: {severity: warning}
         annotations:

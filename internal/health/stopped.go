@@ -10,7 +10,7 @@ import (
 // A job that TaskOptions.Strict has stopped continues only when the code or the job changes. So one job that stays
 // stopped is urgent, however many others succeed.
 
-const fitTheCode = "Roll back the change of the handler, or deploy it behind Job.Patched. The stopped jobs then continue within five minutes."
+const fitTheCode = "The jobs continue within five minutes when a worker has code that fits: usually the previous code, or the change behind Job.Patched."
 
 func stopsOf(task string) string { return "stops " + task }
 
@@ -21,13 +21,16 @@ func (st *state) stopped() (list []Finding) {
 		st.read(read...)
 	}
 	for _, s := range tasks[:min(len(tasks), shown)] {
-		f := Finding{Kind: KindStopped, Level: Act, Short: "a job of " + s.Task + " has stopped", Task: s.Task, Job: s.Job, cause: stopsOf(s.Task),
+		f := Finding{Kind: KindStopped, Level: Watch, Short: "a job of " + s.Task + " has stopped", Task: s.Task, Job: s.Job, cause: stopsOf(s.Task),
 			Text: s.Task + ": ", Strong: "a job has stopped", Next: fitTheCode}
+		if s.Lasts {
+			f.Level = Act
+		}
 		if s.Jobs > 1 {
 			f.Short = "jobs of " + s.Task + " have stopped"
 			f.Strong = "at least " + format.Plural(s.Jobs, "job") + " have stopped"
 		}
-		f.Rest = fmt.Sprintf(" because of Strict. Job %d has been stopping for at least %s%s.",
+		f.Rest = fmt.Sprintf(" because of Strict. Job %d has been stopped for at least %s%s.",
 			s.Job, st.age(s.Since), with(st.explain(s.Job).Job.LastError))
 		list = append(list, f)
 	}

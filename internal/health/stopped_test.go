@@ -42,8 +42,9 @@ func TestOneJobThatStaysStoppedPagesAmongThousandsOfOthers(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	id := s.stopOrders(1)[0]
-	s.after("14 min", sleepsIn("new"))
 	require.Empty(t, s.verdict().Findings)
+	s.after("14 min", sleepsIn("new"))
+	require.Equal(t, health.Watch, s.verdict().Level)
 
 	s.after("2 min", sleepsIn("new"))
 	s.Ran("order", 500, time.Second)
@@ -67,7 +68,7 @@ func TestOneJobThatStaysStoppedPagesAmongThousandsOfOthers(t *testing.T) {
 	require.Empty(t, s.verdict().Findings, "the job has continued to its next wait")
 }
 
-func TestTheStopsOfARollingDeployCauseNoFinding(t *testing.T) {
+func TestTheStopsOfARollingDeployPageNoOne(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	s.EnqueueMany("order", 12, nil) // they show how long an order usually takes
@@ -75,7 +76,9 @@ func TestTheStopsOfARollingDeployCauseNoFinding(t *testing.T) {
 	s.stopOrders(30)
 	for range 4 {
 		s.after("210 s", sleepsIn("new"))
-		require.Empty(t, s.verdict().Findings)
+		report := s.verdict()
+		require.Equal(t, []health.Kind{health.KindStopped}, kinds(report))
+		require.Equal(t, health.Watch, report.Level)
 	}
 	s.after("50 s", sleepsIn("old"))
 	require.Zero(t, s.Count(`status <> 'succeeded'`))

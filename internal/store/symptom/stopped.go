@@ -15,7 +15,10 @@ import (
 // counts only if it lasts. Then a single job counts, and a sample would miss it. But that job stops again every few
 // minutes, so it is among the latest stops.
 
-const examinedStops = 1000 // over all tasks
+const (
+	examinedStops = 1000        // over all tasks
+	briefStop     = time.Minute // a new worker usually takes a patched job within that time
+)
 
 // Stopped describes the jobs of a task that stay stopped.
 type Stopped struct {
@@ -23,6 +26,7 @@ type Stopped struct {
 	Jobs  int       // a lower bound
 	Job   int64     // the one that stopped first
 	Since time.Time // its first stop that the history still has
+	Lasts bool      // a job has been stopped for 15 minutes
 }
 
 // stoppedSQL reads the latest $1 stops by details_stopped, and their jobs by the primary key. Users can change the
@@ -71,7 +75,7 @@ func (j stoppedJob) since() time.Time {
 	return stops[len(stops)-n]
 }
 
-// ReadStopped returns the statements that find the tasks whose jobs have been stopped for 15 minutes, the longest stop
+// ReadStopped returns the statements that find the tasks whose jobs have been stopped for a minute, the longest stop
 // first. It leaves out paused jobs. It returns none if the schema has no stops, or the role cannot read them.
 func ReadStopped(a schema.Access, into *[]Stopped) []pg.Statement {
 	if !a.Migrated(schema.ForPaths) || !a.Can("select", schema.Details) {
@@ -88,7 +92,7 @@ func ReadStopped(a schema.Access, into *[]Stopped) []pg.Statement {
 func lasting(jobs []stoppedJob) (list []Stopped) {
 	for _, j := range jobs {
 		since := j.since()
-		if j.Until.Sub(since) < quietFor {
+		if j.Until.Sub(since) < briefStop {
 			continue
 		}
 		if len(list) == 0 || list[len(list)-1].Task != j.Task {
@@ -96,6 +100,7 @@ func lasting(jobs []stoppedJob) (list []Stopped) {
 		}
 		s := &list[len(list)-1]
 		s.Jobs++
+		s.Lasts = s.Lasts || j.Until.Sub(since) >= quietFor
 		if since.Before(s.Since) {
 			s.Job = j.ID
 			s.Since = since

@@ -64,11 +64,11 @@ func TestEachBufferKeepsOnlyItsOwnPiecesThatAStatementHasPutOff(t *testing.T) {
 	s.confirm()
 	var again []string
 	for _, b := range buffers {
-		var steps string
+		var steps strings.Builder
 		for _, p := range b.take(maxStatement) {
-			steps += p.step
+			steps.WriteString(p.step)
 		}
-		again = append(again, steps)
+		again = append(again, steps.String())
 	}
 	require.Equal(t, []string{"b", "", "bc"}, again)
 }

@@ -139,7 +139,7 @@ func otherKind(at *station, call details.Call, e details.Entry) (reason string) 
 		return "has failed in a Try, but the code calls Step"
 	case at.Call == call, at.Call == details.CallStep:
 		return ""
-	case at.Call == details.CallChild:
+	case at.Call == details.CallChild, at.Call == details.CallStart:
 		return fmt.Sprintf("belongs to a child, but the code calls %s", call)
 	}
 	return fmt.Sprintf("was stored by %s, but the code calls %s", at.Call, call)
@@ -213,7 +213,7 @@ func (s *Journal) checkChild(ctx context.Context, key details.Key) error {
 	if p.started[key.Name] {
 		return nil
 	}
-	reason := CallOf(key) + " has started no child of this job, but the code calls Start"
+	reason := CallOf(key) + " has started no child of this job, but the code calls Start or Call"
 	if s.config.Strict {
 		return s.stopLocked(reason)
 	}

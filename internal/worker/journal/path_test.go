@@ -355,7 +355,7 @@ func TestStartTakesNoStepOfTheSameNameForItsChild(t *testing.T) {
 				r.run(old, pending)
 				r.send(1)
 				job := r.run(r.awaiting(0), pending)
-				require.Equal(r.T, `rebase: step "child 0" has started no child of this job, but the code calls Start`, job.LastError)
+				require.Equal(r.T, `rebase: step "child 0" has started no child of this job, but the code calls Start or Call`, job.LastError)
 				r.runNow()
 				r.run(old, succeeded, 1)
 			})

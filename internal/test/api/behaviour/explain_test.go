@@ -131,7 +131,7 @@ var explainCases = []explainCase{
 	{when: "It is in `AwaitChildren`",
 		variant: `waits until its children have ended; 1 child left; its last step was "ask"; ` +
 			`it depends on job 1 (part), which has been due since TIME; no live worker serves task "part"`,
-		row:     waitsLong, reason: rebase.ReasonChildren, extra: func(d *harness.Rig) {
+		row: waitsLong, reason: rebase.ReasonChildren, extra: func(d *harness.Rig) {
 			inWait("", `null`, false)(d)
 			d.Enqueue("part", &rebase.EnqueueOptions{Parent: harness.Invoice})
 		}},
