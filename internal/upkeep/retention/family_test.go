@@ -51,6 +51,8 @@ func eachPurge(t *testing.T, test func(r *harness.Rig, purge func())) {
 			test(r, func() {
 				r.Exec(`update rebase.jobs set finished_at = finished_at - interval '1 year' where finished_at is not null`)
 				c.purge(r)
+				// Otherwise the sweep of the next worker would delete the jobs that this purge has wrongly kept.
+				r.Exec(`update rebase.jobs set finished_at = finished_at + interval '1 year' where finished_at is not null`)
 				r.PassAll()
 			})
 		})
