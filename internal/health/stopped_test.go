@@ -98,6 +98,21 @@ func TestManyStoppedJobsAreOneFindingThatBlamesNoFailure(t *testing.T) {
 	require.Contains(t, report.Findings[0].Sentence, "at least 12 jobs have stopped")
 }
 
+func TestAStoppedJobInAPausedLanePagesNoOne(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.IdleWorker("order")
+	s.Enqueue("order", &rebase.EnqueueOptions{Lane: "acme"})
+	s.after("0", sleepsIn("old"))
+	s.after("3 hours", sleepsIn("new"))
+	s.after("16 min", sleepsIn("new"))
+
+	s.must(s.Q.PauseLane(s.ctx, "order", "other"))
+	require.Contains(t, kinds(s.verdict()), health.KindStopped)
+	s.must(s.Q.PauseLane(s.ctx, "order", "acme"))
+	require.NotContains(t, kinds(s.verdict()), health.KindStopped)
+}
+
 func TestTheWaitForASlotDoesNotCountAsStopped(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
