@@ -1,6 +1,7 @@
 package health
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/rebasejobs/rebase/internal/display/action"
@@ -46,6 +47,31 @@ func (st *state) amongRelatives(f Finding) Finding {
 		f.caution = ""
 	}
 	return f
+}
+
+// repairOnce removes the steps that earlier findings have, because a parent and its child both name the repair of their
+// family, and an operator takes the steps from the top. A finding with a new step keeps its redrives, which complete it.
+func repairOnce(list []Finding) {
+	named := map[action.Step]bool{}
+	for i := range list {
+		f := &list[i]
+		all := f.Steps
+		f.Steps = nil
+		if slices.ContainsFunc(all, func(s action.Step) bool { return !named[s] }) {
+			f.Steps = slices.DeleteFunc(slices.Clone(all), func(s action.Step) bool { return s.Forgets && named[s] })
+		}
+		switch {
+		case len(f.Steps) == len(all):
+		case len(f.Steps) == 0:
+			f.Next += " An earlier finding of the verdict has the repair."
+			f.Action = ""
+		default:
+			f.Next += " Begin with the repairs in the earlier findings of the verdict."
+		}
+		for _, s := range all {
+			named[s] = true
+		}
+	}
 }
 
 // withoutAdvice returns the finding for a check that has not read everything. Advice from half of the facts can be wrong.

@@ -188,6 +188,7 @@ func (r *Report) conclude(list []Finding) {
 		count[f.Kind]++
 		return count[f.Kind] > shown
 	})
+	repairOnce(list)
 	r.Level = OK
 	r.Findings = []Finding{}
 	for _, f := range list {

@@ -59,6 +59,7 @@ type Step struct {
 	Args    string // of the program rebase
 	Button  string
 	Address string // of a page that asks before it changes jobs
+	Forgets bool   // the step is an edit, which fails or does harm if it is repeated after the redrive
 }
 
 // Notes returns a note for each case that applies. The first step is the best one to begin with.
@@ -109,21 +110,26 @@ func (f Families) repairNote() Note {
 
 func (f Families) keptNote() Note {
 	first := f.Kept[0]
-	text := fmt.Sprintf("Job %d keeps the failure of %s.", first.Parent, jobs(first.Children))
+	noun := "child"
+	if len(first.Children) > 1 {
+		noun = "children"
+	}
+	text := fmt.Sprintf("The parent, job %d, keeps the failure of its %s, %s.", first.Parent, noun, jobs(first.Children))
 	if len(first.Reactions) > 0 {
-		text += " It has reacted with " + steps(first.Reactions) + "."
+		text += " The parent has reacted with " + steps(first.Reactions) + "."
 	}
 	if len(f.Kept) > 1 {
 		text += " In all, " + format.Plural(len(f.Kept), "parent") + " keep a failure."
 	}
-	text += " If the parent has replaced or undone the child's work, leave the child; you can retry the parent alone. " +
-		"Otherwise fix the cause, forget the failure, and redrive. Forgotten steps can run again."
+	text += " If the parent has replaced or undone the child's work, for example with a refund, do not run the child again. " +
+		"Otherwise fix the cause, make the parent forget the failure, and redrive. Forgotten steps can run again. " +
+		"A parent that is retried alone gets the same failure again."
 	named := f.Kept[:min(len(f.Kept), family.NamedKept)]
 	if slices.ContainsFunc(named, func(k family.Kept) bool { return k.Waits }) {
 		text += " A forgotten wait loses the signals that it has received."
 	}
 	if len(f.Kept) > len(named) {
-		text += fmt.Sprintf(" The repair takes only the first %d parents, so check again afterwards.", family.NamedKept)
+		text += " One repair does not reach all of these parents, so check again afterwards."
 	}
 	var before, after []Step
 	for _, k := range named {
@@ -152,7 +158,7 @@ func forget(k family.Kept) Step {
 		args.WriteString(" --forget-step " + format.ShellWord(name))
 	}
 	address := selection.Link("edit", url.Values{"id": {fmt.Sprint(k.Parent)}, "forget": k.Steps})
-	return Step{args.String(), fmt.Sprint("Forget the failure in job ", k.Parent), address}
+	return Step{args.String(), fmt.Sprint("Forget the failure in job ", k.Parent), address, true}
 }
 
 // redrives returns the steps of a repair. They never use retry, which would run a job again that has succeeded since.
@@ -162,12 +168,12 @@ func redrives(r family.Repair) (list []Step) {
 		case r.Failed && r.Cancelled: // an address with ids selects both
 			flags += " --status failed,cancelled"
 		case r.Cancelled:
-			flags += " --status cancelled"
+			flags += " --status failed,cancelled" // a parent that is retried alone in the meantime fails
 			q.Set("status", "cancelled")
 		default:
 			q.Set("status", "failed")
 		}
-		list = append(list, Step{"redrive " + flags, button, selection.Link("confirm", url.Values{"do": {"redrive"}, "of": {q.Encode()}})})
+		list = append(list, Step{"redrive " + flags, button, selection.Link("confirm", url.Values{"do": {"redrive"}, "of": {q.Encode()}}), false})
 	}
 	if r.Family != 0 {
 		add(fmt.Sprint("Redrive the family of job ", r.Family), fmt.Sprint("--family ", r.Family), url.Values{"family": {fmt.Sprint(r.Family)}})

@@ -70,7 +70,7 @@ func (r Repair) Exists() bool { return r.Failed || r.Cancelled }
 
 const (
 	// NamedKept is the number of parents for which advice names the steps.
-	NamedKept = 5
+	NamedKept = 20
 	// maxIDs is the number of ids that fit into a command and into an address.
 	maxIDs = 200
 )

@@ -240,8 +240,8 @@ func (t *tree) readJournals(ctx context.Context, parents []int64) error {
 // maxEntries is enough for the journal of one parent, which has at most 1,000 steps and waits.
 const maxEntries = 3000
 
-// othersInFamily reports whether a descendant of the unit's first job has the same status, but is not in the unit. An
-// example is a failed card payment below a child that has succeeded.
+// othersInFamily reports whether a descendant of the unit's first job has failed or has the same status, but is not in
+// the unit. An example is a failed card payment below a child that has succeeded.
 func (t *tree) othersInFamily(ctx context.Context, u unit) (others, complete bool, err error) {
 	members := map[int64]bool{}
 	for _, j := range u {
@@ -257,7 +257,8 @@ func (t *tree) othersInFamily(ctx context.Context, u unit) (others, complete boo
 		room -= len(children)
 		level = nil
 		for _, j := range children {
-			if j.status == u[0].status && !members[j.id] {
+			selected := j.status == failed || j.status == u[0].status
+			if selected && !members[j.id] {
 				return true, true, nil
 			}
 			level = append(level, j.id)

@@ -15,7 +15,7 @@ import (
 //
 // A printed command is safe to paste: it only reads, is undone by its opposite, asks first, or changes exactly the job
 // that its sentence names. Other actions depend on a condition that only the operator can check, so no command performs
-// them.
+// them. The repair of a family is the exception: it forgets steps, so the finding states its condition first.
 
 var levelStyles = map[health.Level]style{health.OK: green, health.Watch: yellow, health.Unknown: yellow, health.Act: red}
 
