@@ -207,6 +207,9 @@ func (a *app) bulk(ctx context.Context, d *database.DB, c *change, flags *input.
 	if len(parked) > 0 {
 		fmt.Fprintf(a.Err, "note: this leaves out %s that must wait for a sequence or for other jobs\n", format.Plural(len(parked), "job"))
 	}
+	if c.Action == action.Redrive && len(f.ids) == 0 {
+		a.noteCancelled(ctx, s)
+	}
 	a.noteWaits(c, s.Waits)
 	staying := a.noteFound(ctx, d, c, f)
 	changing := len(f.ids) - len(staying)

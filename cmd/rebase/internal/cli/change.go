@@ -27,6 +27,7 @@ type change struct {
 	action.Options
 	verb, done string          // "bring forward", "brought forward"
 	force      bool            // mark-succeeded also takes running jobs
+	forgets    bool            // edit has --forget-step
 	keys       listing.Keys    // of retry and redrive
 	families   action.Families // their latest preview
 }
@@ -123,6 +124,7 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 		c.keys.Order = ids
 		a.noteReversed(a.forecast(ctx, d, c, ids), ids)
 		a.noteFamilies(ctx, d, c, ids)
+		a.noteRepeatedSteps(ctx, d, c, ids)
 	}
 	if question := a.question(ctx, d, c, ids); question != "" {
 		if err := a.confirm(ctx, question); err != nil {

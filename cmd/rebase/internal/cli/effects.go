@@ -42,6 +42,20 @@ func (a *app) noteWaits(c *change, waits terminal.Waits) {
 	}
 }
 
+// noteRepeatedSteps prints that a retry does not keep the steps of jobs that have succeeded.
+func (a *app) noteRepeatedSteps(ctx context.Context, d *database.DB, c *change, ids []int64) {
+	limited, cancel := d.Limit(ctx)
+	defer cancel()
+	for _, j := range c.among(ctx, d, ids) {
+		if j.Status != rebase.StatusSucceeded {
+			continue
+		}
+		if x, err := d.Queue.Explain(limited, j.ID); err == nil && len(x.Steps) > 0 {
+			fmt.Fprintf(a.Err, "note: job %d has succeeded, so it starts from the beginning and repeats all its steps\n", j.ID)
+		}
+	}
+}
+
 // noteEffects prints the jobs that the change starts or cancels. If they cannot be read, the change is still possible.
 func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []int64) {
 	if c.Ends == "" || len(ids) == 0 {

@@ -23,6 +23,12 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err e
 	if err != nil || job.Status != state.Status {
 		return
 	}
+	if c.Action == action.Edit && job.Status == rebase.StatusSucceeded {
+		fmt.Fprintf(a.Err, "note: job %d needs no repair, because it has succeeded. Running it again repeats all its work\n", job.ID)
+		if c.forgets { // a retry would forget all steps
+			return
+		}
+	}
 	aim, commands := nextStep(c.Action, job)
 	if aim != "" {
 		fmt.Fprintf(a.Err, "note: %s:\n", aim)
