@@ -19,6 +19,7 @@ type deadPage struct {
 	Heading string
 	Groups  [][]*selection.Group // the groups of each task
 	Counted bool                 // there are more dead letters than the groups contain
+	Risky   bool                 // a redrive may harm the parents or children of the jobs
 	Tried   *tried
 }
 
@@ -55,6 +56,7 @@ func (v *view) dead(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
+	p.Risky = v.Operator != "" && v.harmsFamilies(ctx, list)
 	return page{file: "dead.html", Title: format.Plural(shown, "dead letter"), Data: p}, nil
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
 // Retries and redrives of parents and children. A preview shows what the action means for the relatives, and has the
@@ -29,6 +30,16 @@ func (v *view) foreseeFamilies(p *confirmPage, ids []int64) {
 func (v *view) concernsFamily(ctx context.Context, id int64) bool {
 	f := action.FamiliesOf(ctx, v.Pool, []int64{id})
 	return len(f.Notes())+len(f.Warnings()) > 0
+}
+
+// harmsFamilies reports whether a redrive of the groups may harm a family, or whether that could not be checked.
+func (v *view) harmsFamilies(ctx context.Context, groups []*selection.Group) bool {
+	var ids []int64
+	for _, g := range groups {
+		ids = append(ids, g.IDs...)
+	}
+	f := action.FamiliesOf(ctx, v.Pool, ids)
+	return f.Harms() || len(f.Warnings()) > 0
 }
 
 // Command returns the line for a terminal that takes the step.
