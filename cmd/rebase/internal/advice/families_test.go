@@ -277,11 +277,7 @@ func (s *store) requireWarning(text string, id int64) {
 func TestAfterAnOutageOneRedriveRepairsAllFamilies(t *testing.T) {
 	inEachStore(t, func(s *store) {
 		s.place(30, calls(ship))
-		for _, f := range s.findings() {
-			if f.Kind == "dead-letters" {
-				require.Len(s.t, f.Commands, 2, "one lists the jobs, and one repairs them")
-			}
-		}
+		require.Len(s.t, s.finding("dead-letters").Commands, 2, "one lists the jobs, and one repairs them")
 		s.followVerdict()
 		s.requireDone("ship")
 	})
@@ -514,4 +510,89 @@ func TestTheAdviceWarnsBeforeAParentForgetsAReceivedSignal(t *testing.T) {
 	require.Contains(t, s.finding("dead-letters").Next, "signals")
 	s.followVerdict()
 	s.requireDone("ship")
+}
+
+// pasteVerdict repairs the providers, and runs the commands of all findings from the top.
+func (s *store) pasteVerdict() (commands []string) {
+	clear(s.down)
+	for _, f := range s.findings() {
+		commands = append(commands, f.Commands...)
+	}
+	s.shell(strings.Join(commands, "\n"))
+	return commands
+}
+
+func TestTheVerdictNamesTheRepairOfAFamilyOnce(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.place(20, s.marksItsRow(nil))
+	commands := strings.Join(s.pasteVerdict(), "\n")
+	require.Equal(t, 20, strings.Count(commands, "rebase edit"))
+	require.Equal(t, 1, strings.Count(commands, "rebase redrive"))
+	s.requireDone("write failed", "ship")
+}
+
+func TestFindingsThatShareSomeParentsEditEachParentOnce(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.place(2, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
+		return reacts([]rebase.Workflow[int, int]{pack, card}[n], nil, func(ctx context.Context, job *rebase.Job, n int, _ error) (int, error) {
+			return 0, errors.Join(s.effect(ctx, job, "write failed", n), rebase.Permanent(errors.New("no delivery")))
+		})(ctx, job, n)
+	})
+	require.Equal(t, 2, strings.Count(strings.Join(s.pasteVerdict(), "\n"), "rebase edit"))
+	require.Zero(t, s.Count(`status <> 'succeeded'`))
+}
+
+func TestNoNoteLeadsToTheRepairOfAJobThatHasSucceeded(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.place(1, calls(byPost))
+	id := s.orders[0]
+	refusal := fmt.Sprintf("rebase: edit: job %d is succeeded\nnote: job %[1]d needs no repair, because it has succeeded. Running it again repeats all its work\n", id)
+	s.command(fmt.Sprint("rebase edit --forget-step bill ", id))
+	require.Equal(t, refusal, s.printed)
+	s.command(fmt.Sprint("rebase edit --lane other ", id))
+	require.Contains(t, s.printed, refusal)
+	require.Contains(t, s.printed, "  rebase retry")
+	s.command(fmt.Sprint("rebase retry --dry-run ", id))
+	require.Contains(t, s.printed, "repeats all its steps")
+	s.command(fmt.Sprint("rebase retry --dry-run ", s.first(byPost)))
+	require.NotContains(t, s.printed, "steps")
+}
+
+func TestTheRepairOfACancelledOrderStillWorksAfterItsRetry(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.place(1, reacts(ship, later, func(_ context.Context, _ *rebase.Job, _ int, failed error) (int, error) { return 0, failed }))
+	redrive := fmt.Sprint("rebase redrive --family ", s.orders[0])
+	s.shell(redrive)
+	require.NotContains(t, s.printed, "--status cancelled")
+	s.shell(fmt.Sprint("rebase cancel ", s.orders[0], "\n", redrive))
+	require.Contains(t, s.printed, "add --status cancelled")
+	s.shell(fmt.Sprint("rebase retry --yes ", s.orders[0]))
+	require.Equal(t, rebase.StatusFailed, s.Job(s.orders[0]).Status)
+	s.followPreview(s.printed)
+	s.requireDone("ship")
+}
+
+func TestTheRepairOfACancelledOrderLeavesTheChildThatItHasReplaced(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.place(1, reacts(card, nil, func(ctx context.Context, job *rebase.Job, n int, _ error) (int, error) {
+		return byPost.Call(ctx, job, "bill", n, later)
+	}))
+	s.shell(fmt.Sprint("rebase cancel ", s.orders[0]))
+	s.followPreview(s.beginRetry(s.orders[0]))
+	s.requireDone("bill")
+}
+
+func TestThePageOfDeadLettersAdvisesNoRedriveAfterAFallback(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, true)
+	s.place(1, fallsBackTo(ship))
+	require.NotContains(t, s.open("GET", "dead?task=card"), "redrive ten")
+	harness.One(t)(pack.Enqueue(t.Context(), s.Q, 1, nil))
+	s.settle()
+	require.Contains(t, s.open("GET", "dead?task=ship"), "redrive ten")
 }
