@@ -36,8 +36,8 @@ func (st *state) amongRelatives(f Finding) Finding {
 	if texts == nil {
 		return f
 	}
-	if families.Partial && len(families.Repair.Tasks) == 0 {
-		texts = append(texts, "Only the first jobs were checked.")
+	if partial := families.Partial || f.sampled; partial && len(families.Repair.Tasks) == 0 {
+		texts = append(texts, "Only some of the jobs were checked, so check again afterwards.")
 	}
 	f.Next = strings.Join(texts, " ")
 	f.runbook = familyRunbook

@@ -127,6 +127,7 @@ type Finding struct {
 	Steps []action.Step `json:"-"` // of RepairFamily, in their order
 
 	redriven []int64 // the jobs of Redrive
+	sampled  bool    // redriven has only some of them, because the tasks share one limited read
 	caution  string  // the effects of the retry that Next advises
 
 	cause   string // findings with the same one are one finding; "" if it is unique
