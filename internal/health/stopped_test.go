@@ -98,6 +98,20 @@ func TestManyStoppedJobsAreOneFindingThatBlamesNoFailure(t *testing.T) {
 	require.Contains(t, report.Findings[0].Sentence, "at least 12 jobs have stopped")
 }
 
+func TestANewerStopDoesNotEndThePageForAnOlderOne(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.stopOrders(1)
+	s.Enqueue("order", nil)
+	s.after("0", sleepsIn("old"))
+	s.after("3 hours", sleepsIn("new"))
+	s.after("5 min", sleepsIn("new"))
+	report := s.verdict()
+	require.Equal(t, []health.Kind{health.KindStopped}, kinds(report))
+	require.Contains(t, report.Findings[0].Sentence, "at least 2 jobs have stopped")
+	require.Equal(t, health.Act, report.Level)
+}
+
 func TestAStoppedJobInAPausedLanePagesNoOne(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
