@@ -104,6 +104,15 @@ func TestAFollowerGetsAnUnfinishedLineAndTheLastStateOfABarInEachPiece(t *testin
 	}
 }
 
+func TestAnInterruptedStepKeepsTheLineBreaksOfItsLaterText(t *testing.T) {
+	t.Parallel()
+	got := readable(false,
+		rebase.Output{Run: 1, Step: "a", Text: "one"},
+		rebase.Output{Run: 1, Step: "b", Text: "make\n"},
+		rebase.Output{Run: 1, Step: "a", Text: "two\nthree\n"})
+	require.Equal(t, "one\ntwo\nthree\n", textOf("a", got))
+}
+
 func TestEachRunAndStepHasItsOwnSequencesAndLines(t *testing.T) {
 	t.Parallel()
 	for _, follows := range []bool{false, true} {
