@@ -363,6 +363,21 @@ func TestStartTakesNoStepOfTheSameNameForItsChild(t *testing.T) {
 	}
 }
 
+func TestStartTrustsAnOlderWorkersDeletedChildWhoseOutcomeIsStored(t *testing.T) {
+	t.Parallel()
+	onVersions(t, func(r *rig) {
+		h := inOrder(r.awaiting(0), sleeping("pause"))
+		r.run(h, pending)
+		r.runChildren(doubles)
+		r.run(h, pending, 0, false)
+		r.Exec(`update rebase.steps set children = null where kind = 'step'`)
+		r.Exec(`delete from rebase.jobs where task = 'double'`)
+		r.Exec(`delete from rebase.details where parent is not null`)
+		r.runNow()
+		r.run(h, pending, 0, false)
+	})
+}
+
 func TestStartTrustsItsOwnChildEvenAfterItsDeletion(t *testing.T) {
 	t.Parallel()
 	const unmark = `update rebase.steps set children = null where kind = 'step'`
