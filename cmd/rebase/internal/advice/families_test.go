@@ -437,6 +437,37 @@ func TestTheVerdictNamesTheStepsThatAParentMustForget(t *testing.T) {
 	})
 }
 
+func TestAParentMustForgetAllFailuresToWhichItHasReacted(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.place(1, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
+		var children []rebase.Child[int]
+		for _, leaf := range []rebase.Workflow[int, int]{ship, card} {
+			child, err := leaf.Start(ctx, job, string(leaf), n, nil)
+			if err != nil {
+				return 0, err
+			}
+			children = append(children, child)
+		}
+		var failure error
+		for _, child := range children {
+			_, failed, err := child.Await(ctx, job)
+			if err != nil {
+				return 0, err
+			}
+			if failed != nil {
+				failure = failed
+			}
+		}
+		if failure == nil {
+			return n, nil
+		}
+		return 0, errors.Join(s.effect(ctx, job, "write failed", n), failure)
+	})
+	s.followVerdict()
+	s.requireDone("write failed", string(ship), string(card))
+}
+
 func TestAParentStillKeepsTheFailureWhenItsChildHasSucceeded(t *testing.T) {
 	inEachStore(t, func(s *store) {
 		s.place(1, s.marksItsRow(nil))
