@@ -43,7 +43,7 @@ func descendantsSQL(a schema.Access, id string, most int) string {
     cross join lateral (select x.* from rebase.jobs x where x.id = child.id limit 1) p
     left join lateral (
       select k.awaits from ` + a.Rows(schema.Conditions) + ` k
-      where p.detailed and p.status = 'pending' and p.run_at > now() and k.id = p.id and k.due = p.run_at
+      where p.status = 'pending' and p.run_at > now() and k.id = p.id and k.due = p.run_at
       limit 1) w on true
     left join lateral ` + a.LatestWait("p.id", "w.awaits") + ` l on true
     where b.level < ` + searchedLevels + ` and p.finished_at is null
