@@ -14,31 +14,38 @@ import (
 // foreseeFamilies adds the notes for the jobs to a preview.
 func (v *view) foreseeFamilies(p *confirmPage, ids []int64) {
 	ctx := v.r.Context() // FamiliesOf has its own time limit
-	f := action.FamiliesOf(ctx, v.Pool, ids)
+	f := v.familiesOf(ctx, ids)
 	if p.Least && f.Related {
 		f.Partial = true
 	}
 	p.Notes = f.Notes()
 	p.Effects = append(p.Effects, f.Warnings()...)
 	if f.Related && p.hasMore() {
-		first := action.FamiliesOf(ctx, v.Pool, p.ids())
-		p.splitsFamily = len(first.Children) > 0 || first.Failed
+		first := v.familiesOf(ctx, p.ids())
+		p.splitsFamily = len(first.Children) > 0 || first.Err != nil
 	}
+}
+
+// familiesOf returns the preview for a retry of the jobs. If the time is over, the page names it as unknown.
+func (v *view) familiesOf(ctx context.Context, ids []int64) action.Families {
+	f := action.FamiliesOf(ctx, v.Pool, ids)
+	_ = v.optional(ctx, "parents and children", f.Err) // the preview has a warning for any other error
+	return f
 }
 
 // concernsFamily reports whether the preview of the job's retry has a note or a warning.
 func (v *view) concernsFamily(ctx context.Context, id int64) bool {
-	f := action.FamiliesOf(ctx, v.Pool, []int64{id})
+	f := v.familiesOf(ctx, []int64{id})
 	return len(f.Notes())+len(f.Warnings()) > 0
 }
 
-// harmsFamilies reports whether a redrive of the groups may harm a family, or whether that could not be checked.
+// harmsFamilies reports whether a redrive of the groups may harm a family. It also reports true if it could not check that.
 func (v *view) harmsFamilies(ctx context.Context, groups []*selection.Group) bool {
 	var ids []int64
 	for _, g := range groups {
 		ids = append(ids, g.IDs...)
 	}
-	f := action.FamiliesOf(ctx, v.Pool, ids)
+	f := v.familiesOf(ctx, ids)
 	return f.Harms() || len(f.Warnings()) > 0
 }
 

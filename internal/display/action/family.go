@@ -22,7 +22,7 @@ import (
 // Families describes what Retry or Redrive does to the relatives of jobs.
 type Families struct {
 	family.Outlook
-	Failed bool // the relatives could not be read
+	Err error // why the relatives could not be read; nil if they were
 }
 
 // FamiliesOf returns the preview for the jobs. A failure only causes a warning.
@@ -30,7 +30,7 @@ func FamiliesOf(ctx context.Context, pool pg.Pool, ids []int64) Families {
 	ctx, cancel := context.WithTimeout(ctx, forecastTime*bridge.Slack)
 	defer cancel()
 	o, err := family.Examine(ctx, pool, ids, rebase.StatsCap)
-	return Families{o, err != nil}
+	return Families{o, err}
 }
 
 // Harms reports whether the retry may repeat work, or give a parent a failure that it need not get.
@@ -40,7 +40,7 @@ func (f Families) Harms() bool { return len(f.Continued)+len(f.Children)+len(f.K
 func (f Families) Warnings() []string {
 	const risk = "may run a child whose parent has continued without it, or a parent without its children; "
 	switch {
-	case f.Failed:
+	case f.Err != nil:
 		return []string{risk + "the relatives could not be checked"}
 	case f.Partial:
 		return []string{risk + "there are too many jobs to check them all"}
