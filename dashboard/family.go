@@ -40,12 +40,14 @@ func (v *view) concernsFamily(ctx context.Context, id int64) bool {
 }
 
 // harmsFamilies reports whether a redrive of the groups may harm a family. It also reports true if it could not check that.
+// The page refreshes itself, so it examines only the newest jobs of its groups. The preview examines all.
 func (v *view) harmsFamilies(ctx context.Context, groups []*selection.Group) bool {
+	const ofEachGroup, inAll = 5, 50
 	var ids []int64
 	for _, g := range groups {
-		ids = append(ids, g.IDs...)
+		ids = append(ids, g.IDs[:min(len(g.IDs), ofEachGroup)]...)
 	}
-	f := v.familiesOf(ctx, ids)
+	f := v.familiesOf(ctx, ids[:min(len(ids), inAll)])
 	return f.Harms() || len(f.Warnings()) > 0
 }
 
