@@ -2,7 +2,6 @@ package details
 
 import (
 	"context"
-	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -27,12 +26,14 @@ const (
 
 // An Origin describes how an entry was stored. Only Path reads it.
 type Origin struct {
-	At        time.Time
+	At        int64 // in microseconds
 	Call      Call
 	Skippable bool // an edit or a retry may have led the job away from the entry
 }
 
-var pathSQL = journalColumns + `, at, call, skippable
+// pathSQL returns the time as a number, because its text depends on the application's DateStyle.
+var pathSQL = journalColumns + `,
+  (pg_catalog.date_part('epoch', at) operator(pg_catalog.*) 1000000)::pg_catalog.int8, call, skippable
 from rebase.read_path($1::pg_catalog.int8, $2::pg_catalog.int4)` + readsSteps
 
 // Path is Journal with the Origin of each entry. It also returns the names that Tolerate has stored.

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -78,7 +79,7 @@ func (p *path) load(entries map[details.Key]details.Entry, tolerated map[string]
 	for _, at := range p.byKey {
 		p.stations = append(p.stations, at)
 	}
-	slices.SortFunc(p.stations, func(a, b *station) int { return b.At.Compare(a.At) })
+	slices.SortFunc(p.stations, func(a, b *station) int { return cmp.Compare(b.At, a.At) })
 }
 
 // reach records a call, and returns its station or nil.

@@ -426,3 +426,15 @@ func TestWithoutTheMigrationStrictHasNoEffectAndPatchedIsAnError(t *testing.T) {
 	})
 	require.ErrorContains(t, r.RequireSchemaError(err), "Patched needs")
 }
+
+func TestThePathWorksUnderAnySearchPathAndDateStyle(t *testing.T) {
+	r := newRig(t)
+	r.Rig = harness.NewRigOn(t, r.Hostile(pgx.QueryExecModeExec, true, "datestyle=German"))
+	h := inOrder(r.tolerating("mail", harness.ErrBoom), r.behindPatch("check", r.awaiting(0)))
+	r.continues(h, "mail", true)
+	_, err := r.Pool.Exec(t.Context(), `update rebase.steps set children = null where kind operator(pg_catalog.=) 'step'`)
+	require.NoError(t, err)
+	r.stops(r.changed(), `step "check" is new, but the run has not reached the stored step "result of child 0"`)
+	r.runChildren(doubles)
+	require.Equal(t, succeeded, r.continues(h, "mail", true, 0, false).Status)
+}
