@@ -10,7 +10,7 @@ import (
 // A job that TaskOptions.Strict has stopped continues only when the code or the job changes. So one job that stays
 // stopped is urgent, however many others succeed.
 
-const fitTheCode = "The jobs continue within five minutes when a worker has code that fits: usually the previous code, or the change behind Job.Patched."
+const fitTheCode = "The jobs continue within five minutes when a worker has code that fits: the previous code, or the change behind Job.Patched. A job that has already passed the change needs the changed code."
 
 func stopsOf(task string) string { return "stops " + task }
 
