@@ -3,6 +3,7 @@ package rebasetest_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -36,6 +37,7 @@ func TestJobsWaitForTheirSequenceAndTheirDependencies(t *testing.T) {
 	}, nil)
 	for _, want := range []int64{first, first, second} {
 		require.Equal(t, want, rebasetest.WorkOne(t, tx, w, post).Job.ID)
+		rebasetest.Advance(t, tx, time.Minute) // even a Backoff of zero is a delay
 	}
 	for _, job := range rebasetest.Enqueued(t, tx, post)[1:] {
 		require.Equal(t, rebase.StatusCancelled, job.Status)
