@@ -76,9 +76,12 @@ func (q *queue) measure(t *testing.T, run func(*queue)) cost {
 			s.Close()
 		}
 		q.steppers = nil
-		q.Exec(`delete from rebase.jobs where id > $1`, q.last)
+		deleted := harness.Ask[int](q.Rig, `with d as (delete from rebase.jobs where id > $1 returning id) select count(*) from d`, q.last)
 		q.Exec(`delete from rebase.claims; delete from rebase.replacements; select rebase.pass(10000, '{}', 0, false)`)
 		q.Exec(`vacuum rebase.claims`) // otherwise the table grows with each row, and later rows pay for that
+		if deleted > 100 {
+			q.Exec(`vacuum (index_cleanup on) rebase.jobs`) // a search for the highest id would pass their entries
+		}
 	}()
 	q.Exec(`update rebase.workers set seen_at = now() where id = 'live'`)
 	q.start()
