@@ -40,6 +40,7 @@ func (r *run) quiet(ctx context.Context, random *rand.Rand) {
 	if id := straggle(ctx, from); id != 0 && r.awaitJob(ctx, id) != nil || !r.fleet.Complete() {
 		return
 	}
+	_ = child.Pause(ctx, 2500*time.Millisecond) // up to 2 s after a job, a worker polls once more, and needs no notification
 	queue := rebase.New(r.direct, nil)
 	for until := time.Now().Add(quietTime * 2 / 3); ctx.Err() == nil && time.Now().Before(until); {
 		n := r.jobs.n.Add(1)
