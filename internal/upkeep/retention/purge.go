@@ -61,7 +61,8 @@ and (j.detailed is null or (
 ) is null)`
 
 	// heldSQL limits that to the children of Workflow.Start whose id is in a step of the parent. An endless job forgets its
-	// steps in each round, and never succeeds. It relies on steps_pkey.
+	// steps in each round, and never succeeds. It relies on steps_pkey. Each child searches the steps of its parent, of which
+	// there are at most 1,000. A page with the children of such parents takes about a quarter of a second.
 	heldSQL = `
   and (d.started is null or (
     select true from rebase.steps e
