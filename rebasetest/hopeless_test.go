@@ -67,9 +67,26 @@ func TestFinishReportsTheErrorOfAnEndlessTry(t *testing.T) {
 	b := newBench(t)
 	id := b.mail("ada", nil)
 	w := b.worker(triesToCharge(math.MaxInt32), nil)
-	require.Equal(t, fmt.Sprintf(`rebasetest: step "charge" of job %d of task "send-mail" has failed more than 200 tries: card declined`, id),
+	require.Equal(t, fmt.Sprintf(`rebasetest: step "charge" of job %d of task "send-mail" has failed 200 tries: card declined`, id),
 		b.failure(func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, w, sendMail, id) }))
-	require.Equal(t, 201, rebasetest.RequireEnqueued(t, b.tx, sendMail).Runs)
+	require.Equal(t, 200, rebasetest.RequireEnqueued(t, b.tx, sendMail).Runs)
+}
+
+func TestFinishLetsALongTryUseUpItsAttempts(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	b := newBench(t)
+	job := rebasetest.Finish(t, b.tx, b.worker(triesToCharge(205), nil), sendMail, b.mail("ada", nil))
+	require.Equal(t, []any{rebase.StatusSucceeded, 205}, []any{job.Status, job.Runs})
+}
+
+// The history still contains the earlier tries. Counting them again in each run would exceed 200 in the 20th run.
+func TestFinishCountsEachFailedTryOnce(t *testing.T) {
+	t.Parallel()
+	const tries = 25
+	b := newBench(t)
+	job := rebasetest.Finish(t, b.tx, b.worker(triesToCharge(tries), nil), sendMail, b.mail("ada", nil))
+	require.Equal(t, []any{rebase.StatusSucceeded, tries}, []any{job.Status, job.Runs})
 }
 
 func TestTheFailedTriesOfSeveralJobsAreNotAddedUp(t *testing.T) {
@@ -79,6 +96,7 @@ func TestTheFailedTriesOfSeveralJobsAreNotAddedUp(t *testing.T) {
 	for range 201 {
 		b.mail("ada", nil)
 	}
-	rebasetest.WorkAll(t, b.tx, b.worker(triesToCharge(1), nil))
-	require.Equal(t, 201, query[int](b, b.tx, `select count(*) from rebase.jobs where status = 'succeeded'`))
+	w := b.worker(triesToCharge(math.MaxInt32), &rebase.WorkerOptions{Backoff: func(int) time.Duration { return time.Hour }})
+	rebasetest.WorkAll(t, b.tx, w)
+	require.Equal(t, 201, query[int](b, b.tx, `select count(*) from rebase.jobs where runs = 1`))
 }

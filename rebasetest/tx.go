@@ -15,6 +15,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/insert"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
+	"github.com/rebasejobs/rebase/internal/worker/journal"
 	"github.com/rebasejobs/rebase/internal/worker/recorder"
 )
 
@@ -60,9 +61,15 @@ func exec(ctx context.Context, tx pg.Tx, st pg.Statement) error {
 	return tx.Schema.AdviseCaller(rows.Err())
 }
 
+// A finishedRun is a Result with what only Finish and WorkAll need.
+type finishedRun struct {
+	*Result
+	mostTries int // the highest MaxAttempts of the steps whose tries have failed
+}
+
 // workTx runs one pending job of the task: the one with the id, due or not, or, if id is 0, the next that is due. The
 // result is nil if there is no job to run.
-func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int64) (*Result, error) {
+func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int64) (*finishedRun, error) {
 	run := bridge.NewRun(ctx, w, true)
 	defer run.Close()
 	if run.Dispatcher.Task(task) == nil {
@@ -109,7 +116,8 @@ func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int
 		return nil, fmt.Errorf("read job %d after its attempt: %w", a.ID, err)
 	}
 	result.Job = jobs[0]
-	return result, nil
+	_, _, steps := a.Ending()
+	return &finishedRun{result, journal.Of(steps).MostTries()}, nil
 }
 
 // checkNotParked returns an error if the job is parked for Sequence or After. As with RunNow, a parent can start early.
