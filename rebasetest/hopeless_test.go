@@ -83,10 +83,16 @@ func TestFinishLetsALongTryUseUpItsAttempts(t *testing.T) {
 // The history still contains the earlier tries. Counting them again in each run would exceed 200 in the 20th run.
 func TestFinishCountsEachFailedTryOnce(t *testing.T) {
 	t.Parallel()
-	const tries = 25
+	const runs = 25
 	b := newBench(t)
-	job := rebasetest.Finish(t, b.tx, b.worker(triesToCharge(tries), nil), sendMail, b.mail("ada", nil))
-	require.Equal(t, []any{rebase.StatusSucceeded, tries}, []any{job.Status, job.Runs})
+	w := b.worker(func(ctx context.Context, job *rebase.Job, m mail) error {
+		if job.Runs == runs {
+			return nil
+		}
+		return triesToCharge(math.MaxInt32)(ctx, job, m)
+	}, nil)
+	job := rebasetest.Finish(t, b.tx, w, sendMail, b.mail("ada", nil))
+	require.Equal(t, []any{rebase.StatusSucceeded, runs}, []any{job.Status, job.Runs})
 }
 
 func TestTheFailedTriesOfSeveralJobsAreNotAddedUp(t *testing.T) {
