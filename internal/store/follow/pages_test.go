@@ -37,7 +37,9 @@ func withThreePages(t *testing.T, test func(r *harness.Rig, id int64, pieces ite
 			pages, err := follow.Read(t.Context(), pool, follow.Cursor{Job: id})
 			require.NoError(t, err)
 			require.Less(t, 2*len(pages[0].Pieces), longPieces, "the output needs three pages")
-			test(r, id, read(r.Q, t.Context(), id))
+			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+			defer cancel()
+			test(r, id, read(r.Q, ctx, id))
 		})
 	}
 }
