@@ -26,7 +26,10 @@ import (
 // quiet drains and probes.
 func (r *run) quiet(ctx context.Context, random *rand.Rand) {
 	from := time.Now()
-	straggle := r.straggler(ctx)
+	straggle := noStraggler
+	if random.IntN(2) == 0 { // workers poll for a while after a straggler, and so need no notification for the probes
+		straggle = r.straggler(ctx)
+	}
 	empty, left := r.awaitEmpty(ctx)
 	if !empty {
 		straggle(ctx, from)
@@ -37,10 +40,13 @@ func (r *run) quiet(ctx context.Context, random *rand.Rand) {
 	ctx, cancel := context.WithTimeout(ctx, rules.Patience)
 	defer cancel()
 	_ = child.Pause(ctx, 1500*time.Millisecond) // the workers must first prove that notifications arrive
-	if id := straggle(ctx, from); id != 0 && r.awaitJob(ctx, id) != nil || !r.fleet.Complete() {
+	if id := straggle(ctx, from); id != 0 && r.awaitJob(ctx, id) != nil {
 		return
 	}
 	_ = child.Pause(ctx, 2500*time.Millisecond) // up to 2 s after a job, a worker polls once more, and needs no notification
+	if !r.fleet.Complete() {
+		return
+	}
 	queue := rebase.New(r.direct, nil)
 	for until := time.Now().Add(quietTime * 2 / 3); ctx.Err() == nil && time.Now().Before(until); {
 		n := r.jobs.n.Add(1)
@@ -60,16 +66,15 @@ func (r *run) quiet(ctx context.Context, random *rand.Rand) {
 // It returns a function that commits when all have fallen asleep: they must find the job by polling,
 // about as long after as the transaction took.
 func (r *run) straggler(ctx context.Context) (commit func(ctx context.Context, from time.Time) (id int64)) {
-	none := func(context.Context, time.Time) int64 { return 0 }
 	n := r.jobs.n.Add(1)
 	tx, err := r.direct.Begin(ctx)
 	if err != nil {
-		return none
+		return noStraggler
 	}
 	got, err := rebase.New(r.direct, nil).EnqueueTx(ctx, tx, taskProbe, payload{N: n, Does: doesOK}, &rebase.EnqueueOptions{Lane: r.jobs.lane(n)})
 	if err != nil {
 		rollBack(ctx, tx)
-		return none
+		return noStraggler
 	}
 	return func(ctx context.Context, from time.Time) int64 {
 		if tx.Commit(ctx) != nil {
@@ -81,6 +86,8 @@ func (r *run) straggler(ctx context.Context) (commit func(ctx context.Context, f
 		return got.ID
 	}
 }
+
+func noStraggler(context.Context, time.Time) (id int64) { return 0 }
 
 // awaitEmpty reports whether the queue is empty before the time is over, and the jobs that
 // were last seen in it.
