@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/jackc/pgx/v5 v5.11.0
-	github.com/rebasejobs/rebase v0.0.0-20270104115616-e7549db08f03
+	github.com/rebasejobs/rebase v0.0.0-20270104133430-ec7947220f41
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/metric v1.47.0
