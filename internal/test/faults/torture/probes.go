@@ -23,11 +23,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/faults/torture/rules"
 )
 
-// quiet drains and probes.
-func (r *run) quiet(ctx context.Context, random *rand.Rand) {
+// quiet drains and probes. Workers poll for a while after a straggler, so only a quiet without one tests the notifications.
+func (r *run) quiet(ctx context.Context, random *rand.Rand, withStraggler bool) {
 	from := time.Now()
 	straggle := noStraggler
-	if random.IntN(2) == 0 { // workers poll for a while after a straggler, and so need no notification for the probes
+	if withStraggler {
 		straggle = r.straggler(ctx)
 	}
 	empty, left := r.awaitEmpty(ctx)
