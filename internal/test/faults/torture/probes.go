@@ -23,6 +23,10 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/faults/torture/rules"
 )
 
+// lastPoll is longer than the PollInterval, within which a worker polls once more after a job. That poll would hide a
+// missing wake-up.
+const lastPoll = 2500 * time.Millisecond
+
 // quiet drains and probes. Workers poll for a while after a straggler, so only a quiet without one tests the notifications.
 func (r *run) quiet(ctx context.Context, random *rand.Rand, withStraggler bool) {
 	from := time.Now()
@@ -39,11 +43,11 @@ func (r *run) quiet(ctx context.Context, random *rand.Rand, withStraggler bool) 
 	r.record.Add(record.Note{Kind: record.Empty, From: from.UnixMicro(), Text: left})
 	ctx, cancel := context.WithTimeout(ctx, rules.Patience)
 	defer cancel()
-	_ = child.Pause(ctx, 1500*time.Millisecond) // the workers must first prove that notifications arrive
+	_ = child.Pause(ctx, lastPoll) // the workers must also prove that notifications arrive
 	if id := straggle(ctx, from); id != 0 && r.awaitJob(ctx, id) != nil {
 		return
 	}
-	_ = child.Pause(ctx, 2500*time.Millisecond) // up to 2 s after a job, a worker polls once more, and needs no notification
+	_ = child.Pause(ctx, lastPoll)
 	if !r.fleet.Complete() {
 		return
 	}
