@@ -145,6 +145,10 @@ func (r *rig) refusals() map[string][]way {
 				return errorOf(rebase.Workflow[any, any]("child").Start(ctx, job, name, nil, nil))
 			})
 		}),
+		"name of a patch": ways(func(n int) error {
+			name := text(n)
+			return r.inHandler(func(ctx context.Context, job *rebase.Job) error { return errorOf(job.Patched(ctx, name)) })
+		}),
 		"cases of a Select": ways(func(n int) error {
 			cases := times[rebase.Case](n, rebase.Signal[any]("s"))
 			return r.inHandler(func(ctx context.Context, job *rebase.Job) error {

@@ -1,6 +1,6 @@
-// Package limits_test compares the table in docs/reference/limits.md with the behaviour of the code. The numbers and
-// the errors come from the table, and cases_test.go builds an input of any size for each row. No test is parallel,
-// because the count of allocated bytes belongs to the process.
+// Package limits_test compares the table in docs/reference/limits.md, and the rows of remote_test.go, with the
+// behaviour of the code. The numbers and the errors come from the table, and cases_test.go builds an input of any size
+// for each row. No test is parallel, because the count of allocated bytes belongs to the process.
 package limits_test
 
 import (
@@ -35,7 +35,7 @@ var rowPattern = regexp.MustCompile(`^\| (.+) \| ([\d,]+)( KiB| MiB)?.* \| (.+) 
 func table(t *testing.T) (rows []row) {
 	page, err := os.ReadFile("../../../../docs/reference/limits.md")
 	require.NoError(t, err)
-	lines := regexp.MustCompile(`(?m)^\|.*\|`).FindAllString(strings.ReplaceAll(string(page), "`", ""), -1)
+	lines := regexp.MustCompile(`(?m)^\|.*\|`).FindAllString(strings.ReplaceAll(string(page), "`", "")+remoteRows, -1)
 	units := map[string]int{"": 1, " KiB": 1 << 10, " MiB": 1 << 20}
 	for _, line := range lines[2:] {
 		cells := rowPattern.FindStringSubmatch(line)
