@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"os"
 	"regexp"
 	"strconv"
 	"strings"
@@ -367,13 +368,15 @@ func TestTheDocumentedEnqueuesReturnTheIDOfATakenKey(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
 	r, waiter := newWaiter(t)
-	request := func(block string) int64 {
-		return harness.Ask[int64](waiter, markedSQL(t, "docs/reference/sql.md", block))
-	}
-	plain, kept := request("id of a key"), request("id of a kept key")
-	require.Equal(t, plain, request("id of a key"))
-	require.Equal(t, kept, request("id of a kept key"))
+	recipe, err := os.ReadFile("examples/patterns/id_of_key.sql")
+	require.NoError(t, err)
+	statements := strings.SplitAfter(string(recipe), ";")
+	ofKey, ofKeptKey := statements[0], statements[1]
+	request := func(statement string) int64 { return harness.Ask[int64](waiter, statement) }
+	plain, kept := request(ofKey), request(ofKeptKey)
+	require.Equal(t, plain, request(ofKey))
+	require.Equal(t, kept, request(ofKeptKey))
 	require.Equal(t, 2, r.Once("export", nil, harness.Succeed))
-	require.Greater(t, request("id of a key"), kept)
-	require.Equal(t, kept, request("id of a kept key"))
+	require.Greater(t, request(ofKey), kept)
+	require.Equal(t, kept, request(ofKeptKey))
 }
