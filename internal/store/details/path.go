@@ -64,23 +64,32 @@ set children = array[$3::pg_catalog.text::pg_catalog.int8]
 where job operator(pg_catalog.=) $1::pg_catalog.int8 and kind operator(pg_catalog.=) 'step' and name operator(pg_catalog.=) $2::pg_catalog.text
 and ` + pg.Replan
 
-// startedSQL returns the steps of the job $1 that contain the id of one of its children. A step without the mark of
-// markStartSQL counts if that child still exists, or if the job has awaited it. It relies on the primary keys.
+// ResultStep begins the name of the step that stores a child's outcome. The name of the child's Start follows.
+const ResultStep = "result of "
+
+// numberSQL is the value of the step e if it can be an id, and otherwise null.
+const numberSQL = `case when e.size operator(pg_catalog.<=) 18 and e.value::pg_catalog.text operator(pg_catalog.~) '^[0-9]{1,18}$'
+  then e.value::pg_catalog.text::pg_catalog.int8 end`
+
+// ChildSQL is the id of the child that the step e has started, or null. The step has the mark of markStartSQL, or it
+// contains the id of a child of its job: workers of version 29 store no mark. rebase.acts has the same rule. It relies
+// on details_pkey.
+const ChildSQL = `coalesce(e.children[1], (
+  select (case when d.parent operator(pg_catalog.=) e.job then d.id end) from rebase.details d
+  where d.id operator(pg_catalog.=) ` + numberSQL + `))`
+
+// startedSQL returns the steps of the job $1 from which a Start may continue. ChildSQL misses an unmarked step whose
+// child is deleted, so it is also enough that the job has awaited the number. It relies on steps_pkey.
 const startedSQL = `
 select e.name
 from rebase.steps e
 where e.job operator(pg_catalog.=) $1::pg_catalog.int8 and e.kind operator(pg_catalog.=) 'step' and ` + pg.Replan + `
 and case
-  when e.children is not null then true
-  when e.size operator(pg_catalog.>) 18 then false
-  when e.value::pg_catalog.text operator(pg_catalog.!~) '^[0-9]{1,18}$' then false
-  when (
-    select d.parent operator(pg_catalog.=) e.job from rebase.details d
-    where d.id operator(pg_catalog.=) e.value::pg_catalog.text::pg_catalog.int8) then true
-  else exists (
+  when ` + ChildSQL + ` is not null then true
+  when ` + numberSQL + ` is not null then exists (
     select from rebase.steps l
     where l.job operator(pg_catalog.=) e.job and (
-      l.name operator(pg_catalog.=) pg_catalog.concat('result of ', e.name)
+      l.name operator(pg_catalog.=) pg_catalog.concat('` + ResultStep + `', e.name)
       or e.value::pg_catalog.text::pg_catalog.int8 operator(pg_catalog.=) any(l.children)))
 end`
 

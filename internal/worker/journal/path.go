@@ -25,10 +25,8 @@ import (
 // Steps are no barriers, because they can be nested, parallel or in any order, and their rows do not show this. For the
 // same reason, a run may return before it has reached all entries.
 
-const (
-	ResultStep = "result of " // begins the name of the step that stores a child's outcome
-	PatchStep  = "patched: "  // begins the name of the step that stores the answer of Patched
-)
+// PatchStep begins the name of the step that stores the answer of Patched.
+const PatchStep = "patched: "
 
 // A path contains what earlier runs have stored, and how far this run has followed them. Journal.mu guards it.
 type path struct {
@@ -68,7 +66,7 @@ func (p *path) load(entries map[details.Key]details.Entry, tolerated map[string]
 			continue
 		}
 		at := &station{key: key, Origin: e.Origin}
-		if child, ok := strings.CutPrefix(key.Name, ResultStep); ok && !key.Wait {
+		if child, ok := strings.CutPrefix(key.Name, details.ResultStep); ok && !key.Wait {
 			if entries[details.Key{Name: child}].Call == details.CallStart {
 				at.Call = details.CallChild
 			}
