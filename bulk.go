@@ -56,6 +56,9 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 // If several selected jobs have one idempotency key, Redrive takes only the oldest. Call it again when that job has
 // ended. It does not check whether a newer job with the key has succeeded.
 //
+// Redrive also takes a child of [Workflow.Start] whose parent has continued without it, so it can repeat work that a
+// fallback has done. It adds no relatives to the selection. The command "rebase redrive --dry-run" checks both.
+//
 // Redrive skips a job, and logs a warning, if the job stays locked or an unfinished job has its key. After an error,
 // committed changes remain. See docs/reference/job-operations.md for the skipped jobs.
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
