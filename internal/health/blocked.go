@@ -3,7 +3,6 @@ package health
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
@@ -132,8 +131,6 @@ func (st *state) adviseRetry(f *Finding, x *rebase.Explanation) {
 		f.Twin = twins[0].ID
 		f.Next = fmt.Sprintf("Job %d cannot be retried, because job %d has its key. Fix the cause, delete job %[2]d, and retry job %[1]d. "+
 			"The payload and the signals of job %[2]d are lost, and jobs that have it in After are cancelled.", j.ID, f.Twin)
-	case strings.Contains(j.LastError, staleStep):
-		f.Next = fmt.Sprintf("A retry would fail again, because a stored value no longer fits the code. Edit job %d to forget that step, and then retry it.", j.ID)
 	default:
 		f.Action = RetryJob
 		f.Next = "Fix the cause, and retry that job. To continue without its work, mark it as succeeded."
@@ -143,6 +140,3 @@ func (st *state) adviseRetry(f *Finding, x *rebase.Explanation) {
 		f.caution = " A retry skips the stored steps, even if a subscriber of the failure has undone them."
 	}
 }
-
-// staleStep is a part of the error of a step whose type has changed.
-const staleStep = "decode the stored value"

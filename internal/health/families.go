@@ -24,7 +24,7 @@ func (st *state) amongRelatives(f Finding) Finding {
 		return f
 	}
 	var families action.Families
-	families.Outlook, st.err = family.Examine(st.ctx, st.reader.Pool, ids, examinedJobs)
+	families.Outlook, st.err = family.Examine(st.ctx, st.reader.Pool, ids, examinedJobs, f.sampled)
 	if st.err != nil {
 		return f.withoutAdvice()
 	}
@@ -33,11 +33,11 @@ func (st *state) amongRelatives(f Finding) Finding {
 		texts = append(texts, note.Text)
 		f.Steps = append(f.Steps, note.Steps...)
 	}
+	if families.Partial {
+		texts = append(texts, "Only some of the jobs were checked, so do not redrive the whole task, and check again afterwards.")
+	}
 	if texts == nil {
 		return f
-	}
-	if partial := families.Partial || f.sampled; partial && len(families.Repair.Tasks) == 0 {
-		texts = append(texts, "Only some of the jobs were checked, so check again afterwards.")
 	}
 	f.Next = strings.Join(texts, " ")
 	f.runbook = familyRunbook
@@ -49,27 +49,15 @@ func (st *state) amongRelatives(f Finding) Finding {
 	return f
 }
 
-// repairOnce removes the steps that earlier findings have, because a parent and its child both name the repair of their
-// family, and an operator takes the steps from the top. A finding with a new step keeps its redrives, which complete it.
+// repairOnce removes a repair that an earlier finding has, because a parent and its child both name that of their family.
 func repairOnce(list []Finding) {
-	named := map[action.Step]bool{}
 	for i := range list {
 		f := &list[i]
-		all := f.Steps
-		f.Steps = nil
-		if slices.ContainsFunc(all, func(s action.Step) bool { return !named[s] }) {
-			f.Steps = slices.DeleteFunc(slices.Clone(all), func(s action.Step) bool { return s.Forgets && named[s] })
-		}
-		switch {
-		case len(f.Steps) == len(all):
-		case len(f.Steps) == 0:
+		same := func(earlier Finding) bool { return slices.Equal(earlier.Steps, f.Steps) }
+		if f.Steps != nil && slices.ContainsFunc(list[:i], same) {
 			f.Next += " An earlier finding of the verdict has the repair."
 			f.Action = ""
-		default:
-			f.Next += " Begin with the repairs in the earlier findings of the verdict."
-		}
-		for _, s := range all {
-			named[s] = true
+			f.Steps = nil
 		}
 	}
 }

@@ -124,7 +124,7 @@ type Finding struct {
 	Text, Strong, Rest string    `json:"-"` // the parts of Sentence; the middle one is the most important
 	Since              time.Time `json:"-"` // when the first dead letter of the sentence failed
 
-	Steps []action.Step `json:"-"` // of RepairFamily, in their order
+	Steps []action.Step `json:"-"` // of RepairFamily
 
 	redriven []int64 // the jobs of Redrive
 	sampled  bool    // redriven has only some of them, because the tasks share one limited read

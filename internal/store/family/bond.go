@@ -3,115 +3,103 @@ package family
 import (
 	"slices"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
-// The stored steps of a parent show whether it still needs a child that has failed or was cancelled. These rules
-// predict rebase.reset_tries and rebase.forget_steps.
+// This file decides whether a failed or cancelled child of Start gets a redrive. The rows of a parent cannot tell a
+// refund from a note, so every step counts. The first row of the table that applies gives the advice, and bond_test.go
+// runs each row.
+//
+//	row       what is stored about the parent                                               advice for the child
+//	Orphaned  it is deleted, or has lost the step of the Start                              none
+//	Reacted   it has got the failure, and has begun a step or a wait since                  none
+//	Passed    its wait for the child has ended in another way, and it has begun one since   none
+//	Finished  it has waited for the child, and has succeeded                                none
+//	Holding   it has got the failure and has not ended, so it will continue with it         none
+//	Needed    anything else: it has ended with the failure, or has not got it               redrive
 
-// A bond is the relation of such a child to its parent.
-type bond int
+// A Bond is a row of the table. It is zero if the job is no child of Start, or if its parent's steps were not read.
+type Bond int
 
+// The rows.
 const (
-	unknown   bond = iota // the job is not such a child, or its parent's steps were not read
-	needed                // the parent reads the child's next outcome, after its own retry if it has ended
-	kept                  // the parent must first forget the failure
-	continued             // the parent reads no further outcome
+	Orphaned Bond = iota + 1
+	Reacted
+	Passed
+	Finished
+	Holding
+	Needed
 )
+
+// A Link is the bond between a child and its parent.
+type Link struct {
+	Parent, Child int64
+	Bond          Bond
+	Step          string // the first step or wait of Reacted and Passed; "" if its name is not stored
+}
 
 // A journal is the part of a parent's steps that concerns its children.
 type journal struct {
-	starts   map[int64]entry // by child; a step whose value is another number is harmless
-	failures map[int64]entry
-	passed   map[int64]entry // the latest Select with the child, if another event has ended it
-	acts     []entry         // the oldest first
+	starts   map[int64][]entry // by child; a step that returns the id of a child cannot be told from an unmarked Start
+	failures map[string]entry  // by the name of the step
+	waits    map[int64]entry   // the latest Await or Select of each child
+	forAll   []entry           // the calls of AwaitChildren, the oldest first
+	acts     []entry           // the rows of rebase.acts, the oldest first
 }
 
 // An entry is a row of rebase.steps.
 type entry struct {
-	kind, name string
-	at         time.Time
-	kept       bool
+	name string
+	at   time.Time
+	kept bool // of a failure: the parent has begun a step or a wait, which need not be stored
+	open bool // of a wait
 }
 
-func newJournal() *journal {
-	return &journal{starts: map[int64]entry{}, failures: map[int64]entry{}, passed: map[int64]entry{}}
+// judge returns the row for a child of the parent that has this journal and this status, and the step of its Link.
+func (log *journal) judge(child int64, status string) (_ Bond, step string) {
+	if len(log.starts[child]) == 0 { // Continue and Replace delete the steps
+		return Orphaned, ""
+	}
+	failure, received := log.failureOf(child)
+	wait, waited := log.waitFor(child)
+	reaction := slices.IndexFunc(log.acts, func(a entry) bool { return !a.at.Before(failure.at) })
+	sequel := slices.IndexFunc(log.acts, func(a entry) bool { return a.at.After(wait.at) })
+	passed := !received && waited && !wait.open
+	expected := received || waited
+	switch {
+	case received && reaction >= 0:
+		return Reacted, log.acts[reaction].name
+	case failure.kept:
+		return Reacted, ""
+	case passed && sequel >= 0:
+		return Passed, log.acts[sequel].name
+	case expected && status == succeeded:
+		return Finished, ""
+	case received && !isBroken(status):
+		return Holding, ""
+	}
+	return Needed, ""
 }
 
-// judge sets the bonds of the parent's children.
-func (p *job) judge(log *journal) {
-	awaits := map[string]bool{} // before migration 30, the outcome of a child is an act, although it has no effect
-	var lastStart, lastAct, lastEffect time.Time
-	for _, start := range log.starts {
-		awaits["result of "+start.name] = true
-	}
-	for _, child := range p.children {
-		if start, ok := log.starts[child.id]; ok && start.at.After(lastStart) {
-			lastStart = start.at
+// failureOf returns the stored failure of the child. It stays if an operator retries the child alone.
+func (log *journal) failureOf(child int64) (entry, bool) {
+	for _, start := range log.starts[child] {
+		if failure, ok := log.failures[details.ResultStep+start.name]; ok {
+			return failure, true
 		}
 	}
-	for _, act := range log.acts {
-		if act.kind == "try" {
-			continue
-		}
-		lastAct = act.at
-		if !awaits[act.name] {
-			lastEffect = act.at
-		}
-	}
-	for _, child := range p.children {
-		failure, received := log.failures[child.id] // it stays if an operator has retried the child alone
-		if !child.started || !child.broken() && !received {
-			continue
-		}
-		_, known := log.starts[child.id] // Continue and Replace delete the steps
-		race, lost := log.passed[child.id]
-		stays := failure.kept || !lastAct.Before(failure.at)
-		reacted := failure.kept || !lastEffect.Before(failure.at)
-		switch {
-		case !known, !received && lost && lastEffect.After(race.at):
-			child.bond = continued
-		case !received, p.broken() && !stays:
-			child.bond = needed
-		case lastStart.After(failure.at): // if the parent forgot a Start, it would start that child twice
-			child.bond = continued
-		case p.status == failed, p.status != cancelled && !reacted:
-			child.bond = kept
-		default:
-			child.bond = continued
-		}
-	}
-	p.kept = p.keptIn(log, awaits)
+	return entry{}, false
 }
 
-// keptIn returns the steps that the parent must forget, or nil.
-func (p *job) keptIn(log *journal, awaits map[string]bool) *Kept {
-	k := &Kept{Parent: p.id}
-	var failures []entry
-	for _, child := range p.children {
-		if child.bond == kept {
-			k.Children = append(k.Children, child.id)
-			failures = append(failures, log.failures[child.id])
-		}
+// waitFor returns the latest wait that names the child, or else the first AwaitChildren after its Start.
+func (log *journal) waitFor(child int64) (entry, bool) {
+	if wait, ok := log.waits[child]; ok {
+		return wait, true
 	}
-	if len(failures) == 0 {
-		return nil
+	i := slices.IndexFunc(log.forAll, func(w entry) bool { return w.at.After(log.starts[child][0].at) })
+	if i < 0 {
+		return entry{}, false
 	}
-	slices.Sort(k.Children)
-	slices.SortFunc(failures, byTime)
-	named := map[string]bool{"": true} // a wait for children has no name
-	for _, e := range slices.SortedStableFunc(slices.Values(slices.Concat(failures, log.acts)), byTime) {
-		if named[e.name] || e.at.Before(failures[0].at) {
-			continue
-		}
-		named[e.name] = true
-		k.Wakes = k.Wakes || e.kind == "wait" && !p.broken()
-		k.Steps = append(k.Steps, e.name)
-		if !awaits[e.name] {
-			k.Reactions = append(k.Reactions, e.name)
-			k.Waits = k.Waits || e.kind == "wait"
-		}
-	}
-	return k
+	return log.forAll[i], true
 }
-
-func byTime(x, y entry) int { return x.at.Compare(y.at) }

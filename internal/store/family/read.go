@@ -5,8 +5,10 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
 // The search for relatives goes up and down from the selected jobs, one generation in each round trip. It passes only
@@ -17,7 +19,7 @@ const (
 	cancelled = "cancelled"
 	succeeded = "succeeded"
 
-	// rowsPerJob limits the children that the search reads for each job that it may examine, and also the steps.
+	// rowsPerJob times the number of examined jobs is the limit for the children, and also the limit for the steps.
 	rowsPerJob = 4
 	// maxGenerations limits the round trips.
 	maxGenerations = 100
@@ -26,24 +28,22 @@ const (
 // A job is a selected job or a relative.
 type job struct {
 	id, parentID int64
-	task, status string
+	status       string
 	started      bool // by Workflow.Start
 	hasSteps     bool
 
 	parent   *job // nil unless the job is started, and its parent exists
 	children []*job
-	bond     bond
-	kept     *Kept // of a parent
+	link     Link // to the parent
 }
 
-// broken reports whether the job has ended without success.
-func (j *job) broken() bool { return j.status == failed || j.status == cancelled }
+// isBroken reports whether a job with this status has ended without success.
+func isBroken(status string) bool { return status == failed || status == cancelled }
+
+func (j *job) broken() bool { return isBroken(j.status) }
 
 // joinsParent reports whether the job and its parent need a retry together.
-func (j *job) joinsParent() bool {
-	awaited := j.bond == needed || j.bond == kept
-	return awaited && j.broken() && j.parent.broken()
-}
+func (j *job) joinsParent() bool { return j.link.Bond == Needed && j.broken() && j.parent.broken() }
 
 // A tree contains the jobs that one call of Examine has read.
 type tree struct {
@@ -57,11 +57,11 @@ type tree struct {
 
 // columnsSQL completes the rows d of rebase.details. It relies on the primary keys.
 const columnsSQL = `
-select d.id, coalesce(d.parent, 0), j.task, j.status, d.started is not null and d.parent < d.id,
+select d.id, coalesce(d.parent, 0), j.status, d.started is not null and d.parent < d.id,
   case when j.status in ('failed', 'cancelled') and j.detailed then
     (select true from rebase.steps e where e.job = d.id and e.kind = 'step' limit 1) end is true
 from d
-cross join lateral (select p.task, p.status, p.detailed from rebase.jobs p where p.id = d.id limit 1) j`
+cross join lateral (select p.status, p.detailed from rebase.jobs p where p.id = d.id limit 1) j`
 
 // jobsSQL returns the jobs $1.
 const jobsSQL = `
@@ -83,7 +83,7 @@ with d as (
 func (t *tree) query(ctx context.Context, sql string, args ...any) (jobs []*job, err error) {
 	var j job
 	add := func() { jobs = append(jobs, new(j)) }
-	err = t.pool.Read(ctx, pg.Statement{SQL: sql, Args: args, Rows: pg.Each(add, &j.id, &j.parentID, &j.task, &j.status, &j.started, &j.hasSteps)})
+	err = t.pool.Read(ctx, pg.Statement{SQL: sql, Args: args, Rows: pg.Each(add, &j.id, &j.parentID, &j.status, &j.started, &j.hasSteps)})
 	return jobs, err
 }
 
@@ -145,8 +145,9 @@ func (t *tree) link(unread []int64) []int64 {
 			continue
 		}
 		j.parent = t.jobs[j.parentID]
-		if j.parent == nil || j.parent.status == succeeded {
-			j.bond = continued
+		j.link = Link{Parent: j.parentID, Child: j.id}
+		if j.parent == nil {
+			j.link.Bond = Orphaned
 			continue
 		}
 		j.parent.children = append(j.parent.children, j)
@@ -157,40 +158,44 @@ func (t *tree) link(unread []int64) []int64 {
 	return slices.Sorted(maps.Keys(parents))
 }
 
-// journalsSQL returns at most $2 entries of the journals of the jobs $1, one job after the other. It relies on the
-// primary key. The stored failure of a child begins with its id.
+// journalsSQL returns at most $2 entries of the journals of the jobs $1, one job after the other, the oldest first. It
+// relies on the primary keys. A step that has failed stores no row, so the last entry of the history adds its name.
 func journalsSQL(a schema.Access) string {
+	const prefix = `'` + details.ResultStep + `'`
 	acts := `rebase.acts(i.id)`
-	if !a.Migrated(schema.ForPaths) {
-		acts = `(select e.kind collate "default", e.name collate "default", e.at from e)`
+	if !a.Migrated(schema.ForPaths) { // a retry then also keeps a failure after the result of another child
+		acts = `(select * from e where not (e.kind = 'try' and starts_with(e.name, ` + prefix + `)))`
 	}
 	return `
-select i.id, x.role, coalesce(x.child, 0), x.kind, x.name, x.at, x.kept is true
+select i.id, x.role, coalesce(x.child, 0), x.name, x.at, x.kept is true, x.open
 from unnest($1::bigint[]) i (id)
 cross join lateral (
   with e as materialized (
-    select p.kind, p.name, p.at, p.kept, p.deadline, p.children, left(p.error, 40) as error,
-      case when p.size <= 18 or p.children is not null then left(p.value::text, 40) end as value
-    from rebase.steps p
-    where p.job = i.id and p.kind > 'signal'
-  ), decisive as materialized (
-    select 'failure' as role, substring(e.error from '^job ([0-9]{1,18}) (?:failed|was cancelled)')::bigint as child, e.kind, e.name, e.at, e.kept
-    from e
-    where e.kind = 'try' and e.deadline is null and starts_with(e.name, 'result of ')
+    select e.kind, e.name collate "default", e.at, e.kept, e.deadline, e.children, e.value is null as open,
+      case when e.kind = 'step' then ` + details.ChildSQL + ` end as child
+    from rebase.steps e
+    where e.job = i.id and e.kind > 'signal'
+  ), outcomes as materialized (
+    select 'failure' as role, null::bigint as child, e.name, e.at, e.kept, false as open from e
+    where e.kind = 'try' and e.deadline is null and starts_with(e.name, ` + prefix + `)
     union all
-    select 'passed', w.child, w.kind, w.name, w.at, null
-    from (
-      select distinct on (c.child) c.child, e.kind, e.name, e.at, e.value
+    select 'all', null, e.name, e.at, null, e.open from e where e.kind = 'wait' and e.name = ''
+    union all (
+      select distinct on (c.child) 'wait', c.child, e.name, e.at, null::boolean, e.open
       from e cross join unnest(e.children) c (child)
       where e.kind = 'wait'
-      order by c.child, e.at desc) w
-    where w.value <> '[{"child":' || w.child || '}]'
+      order by c.child, e.at desc)
   )
-  select d.role, d.child, d.kind collate "default", d.name collate "default", d.at, d.kept from decisive d
+  select * from outcomes
   union all
-  select 'start', e.value::bigint, e.kind collate "default", e.name collate "default", e.at, null from e where e.kind = 'step' and e.value ~ '^[0-9]{1,18}$'
+  select 'start', e.child, e.name, e.at, null, false from e where e.child is not null
   union all
-  select 'act', null, a.kind, a.name, a.at, null from ` + acts + ` a where a.at >= (select min(d.at) from decisive d)
+  select 'act', null, a.name, a.at, null, false from ` + acts + ` a where a.at >= (select min(o.at) from outcomes o)
+  union all
+  select 'act', null, h.step, statement_timestamp(), null, false
+  from (select ` + history.LastEntry("j") + ` ->> 'step' as step from rebase.jobs j where j.id = i.id limit 1) h
+  where exists (select from outcomes) and not starts_with(h.step, ` + prefix + `)
+  order by at
 ) x
 limit $2`
 }
@@ -202,7 +207,7 @@ func (t *tree) readJournals(ctx context.Context, parents []int64) error {
 	}
 	journals := map[int64]*journal{}
 	for _, id := range parents {
-		journals[id] = newJournal()
+		journals[id] = &journal{starts: map[int64][]entry{}, failures: map[string]entry{}, waits: map[int64]entry{}}
 	}
 	var parent, child int64
 	var role string
@@ -212,18 +217,20 @@ func (t *tree) readJournals(ctx context.Context, parents []int64) error {
 		rows++
 		switch log := journals[parent]; role {
 		case "start":
-			log.starts[child] = e
+			log.starts[child] = append(log.starts[child], e)
 		case "failure":
-			log.failures[child] = e
-		case "passed":
-			log.passed[child] = e
+			log.failures[e.name] = e
+		case "wait":
+			log.waits[child] = e
+		case "all":
+			log.forAll = append(log.forAll, e)
 		default:
 			log.acts = append(log.acts, e)
 		}
 	}
 	limit := t.room + maxEntries
-	err := t.pool.Read(ctx, pg.Statement{SQL: journalsSQL(t.access), Args: []any{parents, limit}, Rows: pg.Each(add, &parent, &role, &child, &e.kind, &e.name, &e.at, &e.kept)})
-	if err != nil {
+	scan := pg.Each(add, &parent, &role, &child, &e.name, &e.at, &e.kept, &e.open)
+	if err := t.pool.Read(ctx, pg.Statement{SQL: journalsSQL(t.access), Args: []any{parents, limit}, Rows: scan}); err != nil {
 		return err
 	}
 	if rows == limit {
@@ -231,38 +238,12 @@ func (t *tree) readJournals(ctx context.Context, parents []int64) error {
 		parents = parents[:slices.Index(parents, parent)]
 	}
 	for _, id := range parents {
-		slices.SortFunc(journals[id].acts, byTime)
-		t.jobs[id].judge(journals[id])
+		for _, j := range t.jobs[id].children {
+			j.link.Bond, j.link.Step = journals[id].judge(j.id, j.parent.status)
+		}
 	}
 	return nil
 }
 
 // maxEntries is enough for the journal of one parent, which has at most 1,000 steps and waits.
 const maxEntries = 3000
-
-// othersInFamily reports whether a descendant of the unit's first job has failed or has the same status, but is not in
-// the unit. An example is a failed card payment below a child that has succeeded.
-func (t *tree) othersInFamily(ctx context.Context, u unit) (others, complete bool, err error) {
-	members := map[int64]bool{}
-	for _, j := range u {
-		members[j.id] = true
-	}
-	room := t.room / rowsPerJob
-	level := []int64{u[0].id}
-	for generation := 0; len(level) > 0 && room > 0 && generation < maxGenerations; generation++ {
-		children, err := t.query(ctx, childrenSQL, level, room)
-		if err != nil {
-			return false, false, err
-		}
-		room -= len(children)
-		level = nil
-		for _, j := range children {
-			selected := j.status == failed || j.status == u[0].status
-			if selected && !members[j.id] {
-				return true, true, nil
-			}
-			level = append(level, j.id)
-		}
-	}
-	return false, len(level) == 0, nil
-}

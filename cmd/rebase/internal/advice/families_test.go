@@ -164,42 +164,42 @@ func collects(last *rebase.EnqueueOptions) flow {
 }
 
 var (
-	later         = &rebase.EnqueueOptions{Delay: time.Hour}
-	printedRepair = regexp.MustCompile(`(?m)^  (rebase (?:edit|redrive) .*)`)
-	repairButton  = regexp.MustCompile(`href="((?:confirm\?do=redrive|edit\?forget)[^"]*)">`)
-	checkedStep   = regexp.MustCompile(`name="forget" value="([^"]*)" checked`)
+	later          = &rebase.EnqueueOptions{Delay: time.Hour}
+	printedRepair  = regexp.MustCompile(`(?m)^  (rebase .*)`)
+	repairButton   = regexp.MustCompile(`href="(confirm\?do=redrive[^"]*)">`)
+	forgetsFailure = claim{"runbooks.md", "--forget-step 'result of NAME'"}
 )
 
-// followVerdict repairs the providers, and takes the steps of the first finding about dead letters. The overview has a
-// button for one step, so the operator returns to it.
+// followVerdict repairs the providers, and takes the step of the first finding about dead letters.
 func (s *store) followVerdict() {
 	clear(s.down)
 	f := s.finding("dead-letters")
 	s.t.Log(f.Sentence, f.Next, f.Commands)
 	require.Equal(s.t, "repair-family", f.Action, f.Next)
-	if !s.dashboard {
+	if s.dashboard {
+		s.press(s.match(s.open("GET", ""), repairButton.String()))
+	} else {
 		s.shell(strings.Join(f.Commands, "\n"))
-		return
 	}
-	for presses := 0; s.Count(`dead`) > 0; presses++ {
-		require.Less(s.t, presses, 2*len(f.Commands), "the buttons do not repair the families")
-		page := s.open("GET", "")
-		if !repairButton.MatchString(page) { // the usual advice is now right
-			page = s.open("GET", s.match(page, `href="(dead\?task=[^"]*)"`))
-		}
-		s.press(repairButton.FindStringSubmatch(page)[1])
-	}
+}
+
+// followRunbook repairs the providers, and makes the first order forget the failure of its child, and some more steps.
+func (s *store) followRunbook(child rebase.Workflow[int, int], name string, steps ...string) {
+	clear(s.down)
+	fill := strings.NewReplacer("CHILD", fmt.Sprint(s.first(child)), "PARENT", fmt.Sprint(s.orders[0]), "NAME", name,
+		"STEP", "'"+strings.Join(steps, "' --forget-step '")+"'")
+	s.shell(fill.Replace(find(s.t, forgetsFailure).code))
+}
+
+// isOld reports whether the schema is that before migration 30, in which the result of another child keeps a failure.
+func (s *store) isOld() bool {
+	return harness.Ask[bool](s.Rig, `select to_regproc('rebase.acts') is null`)
 }
 
 // press opens the page of a button, and submits its form as it is.
 func (s *store) press(address string) {
 	s.t.Log("button", address)
-	page := s.open("GET", address)
-	form := url.Values{}
-	for _, m := range checkedStep.FindAllStringSubmatch(page, -1) {
-		form.Add("forget", m[1])
-	}
-	s.post(s.match(page, `method="post" action="([^"]*)"`), form)
+	s.post(s.match(s.open("GET", address), `method="post" action="([^"]*)"`), nil)
 }
 
 // post returns the address of the next page.
@@ -283,10 +283,12 @@ func TestAfterAnOutageOneRedriveRepairsAllFamilies(t *testing.T) {
 	})
 }
 
-func TestAfterALargeOutageTheTasksOfChildrenComeFirst(t *testing.T) {
+func TestAfterALargeOutageEachRedriveRepairsAPartOfTheFamilies(t *testing.T) {
 	pgtest.InCheck(t)
 	inEachStore(t, func(s *store) {
 		s.place(70, calls(pack))
+		s.followVerdict()
+		require.Equal(s.t, 10, s.Count(`dead`))
 		s.followVerdict()
 		s.requireDone("ship")
 	})
@@ -365,21 +367,24 @@ func TestTheLoserOfARaceIsNotRepairedWithItsParent(t *testing.T) {
 func TestTheVerdictRepairsCollectedFailures(t *testing.T) {
 	inEachStore(t, func(s *store) {
 		s.place(1, collects(nil))
-		s.followVerdict()
-		s.requireDone("ship")
-	})
-}
-
-func TestAParentThatStillCollectsMustForgetTheFailure(t *testing.T) {
-	inEachStore(t, func(s *store) {
-		s.place(1, collects(later))
-		s.followVerdict()
-		s.shell("rebase run-now --task ship")
-		if s.dashboard && s.Count(`dead`) > 0 { // before migration 30, the redrive comes first, and ends the finding
+		if s.isOld() {
+			s.requireWarning(s.beginRetry(s.first(ship)), s.first(ship))
+			s.followRunbook(ship, "parcel 0", "result of parcel 1", "result of parcel 2")
+		} else {
 			s.followVerdict()
 		}
 		s.requireDone("ship")
 	})
+}
+
+func TestAParentThatStillCollectsIsRepairedWhenItHasEnded(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, 0, false)
+	s.place(1, collects(later))
+	require.Contains(t, s.finding("dead-letters").Next, "check again when it has ended")
+	s.shell("rebase run-now --task ship")
+	s.followVerdict()
+	s.requireDone("ship")
 }
 
 func TestTheRetryOfACancelledOrderNamesItsDescendants(t *testing.T) {
@@ -422,59 +427,30 @@ func TestTheVerdictRepairsAFailedGrandchildWithItsAncestors(t *testing.T) {
 	inEachStore(t, func(s *store) {
 		s.place(1, calls(pack))
 		s.command(fmt.Sprint("rebase retry --dry-run ", s.first(ship)))
-		require.Contains(s.t, s.printed, fmt.Sprint("rebase redrive --family ", s.orders[0]))
+		require.Contains(s.t, s.printed, fmt.Sprintf("rebase redrive --id %d,%d,%d\n", s.orders[0], s.first(pack), s.first(ship)))
 		s.followVerdict()
 		s.requireDone("ship")
 	})
 }
 
-func TestTheVerdictNamesTheStepsThatAParentMustForget(t *testing.T) {
+func TestTheRunbookRepairsAParentThatHasOnlyRecordedTheFailure(t *testing.T) {
 	inEachStore(t, func(s *store) {
-		s.place(2, s.marksItsRow(nil))
-		require.Contains(s.t, s.finding("dead-letters").Next, `"write failed"`)
-		s.followVerdict()
+		s.place(1, s.marksItsRow(nil))
+		f := s.finding("dead-letters")
+		require.Contains(s.t, f.Next, `"write failed"`)
+		require.Contains(s.t, s.beginRetry(s.first(ship)), f.Runbook)
+		s.followRunbook(ship, "ship", "write failed")
 		s.requireDone("write failed", "ship")
 	})
-}
-
-func TestAParentMustForgetAllFailuresToWhichItHasReacted(t *testing.T) {
-	t.Parallel()
-	s := newStore(t, 0, false)
-	s.place(1, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
-		var children []rebase.Child[int]
-		for _, leaf := range []rebase.Workflow[int, int]{ship, card} {
-			child, err := leaf.Start(ctx, job, string(leaf), n, nil)
-			if err != nil {
-				return 0, err
-			}
-			children = append(children, child)
-		}
-		var failure error
-		for _, child := range children {
-			_, failed, err := child.Await(ctx, job)
-			if err != nil {
-				return 0, err
-			}
-			if failed != nil {
-				failure = failed
-			}
-		}
-		if failure == nil {
-			return n, nil
-		}
-		return 0, errors.Join(s.effect(ctx, job, "write failed", n), failure)
-	})
-	s.followVerdict()
-	s.requireDone("write failed", string(ship), string(card))
 }
 
 func TestAParentStillKeepsTheFailureWhenItsChildHasSucceeded(t *testing.T) {
 	inEachStore(t, func(s *store) {
 		s.place(1, s.marksItsRow(nil))
-		require.Contains(s.t, s.beginRetry(s.first(ship)), "--forget-step 'result of ship'")
 		clear(s.down)
 		s.shell(fmt.Sprint("rebase redrive --family ", s.orders[0]))
-		s.followVerdict()
+		require.Contains(s.t, s.finding("dead-letters").Next, "keeps that failure")
+		s.followRunbook(ship, "ship", "write failed")
 		s.requireDone("write failed", "ship")
 	})
 }
@@ -527,7 +503,7 @@ func TestThePreviewOffersNoFirstTenThatLackTheirChildren(t *testing.T) {
 	require.Contains(t, s.previewOfTask(ship), "formaction")
 }
 
-func TestTheAdviceWarnsBeforeAParentForgetsAReceivedSignal(t *testing.T) {
+func TestTheRunbookRepairsAParentThatWaitsAfterTheFailure(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, 0, false)
 	s.place(1, reacts(ship, nil, func(ctx context.Context, job *rebase.Job, _ int, failed error) (int, error) {
@@ -537,9 +513,7 @@ func TestTheAdviceWarnsBeforeAParentForgetsAReceivedSignal(t *testing.T) {
 		return 0, failed
 	}))
 	s.requireWarning(s.finding("dead-letters").Next, s.first(ship))
-	s.shell(fmt.Sprintf("rebase signal %d seen 1", s.orders[0]))
-	require.Contains(t, s.finding("dead-letters").Next, "signals")
-	s.followVerdict()
+	s.followRunbook(ship, "ship", "seen")
 	s.requireDone("ship")
 }
 
@@ -556,23 +530,12 @@ func (s *store) pasteVerdict() (commands []string) {
 func TestTheVerdictNamesTheRepairOfAFamilyOnce(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, 0, false)
-	s.place(20, s.marksItsRow(nil))
-	commands := strings.Join(s.pasteVerdict(), "\n")
-	require.Equal(t, 20, strings.Count(commands, "rebase edit"))
-	require.Equal(t, 1, strings.Count(commands, "rebase redrive"))
-	s.requireDone("write failed", "ship")
-}
-
-func TestFindingsThatShareSomeParentsEditEachParentOnce(t *testing.T) {
-	t.Parallel()
-	s := newStore(t, 0, false)
-	s.place(2, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
-		return reacts([]rebase.Workflow[int, int]{pack, card}[n], nil, func(ctx context.Context, job *rebase.Job, n int, _ error) (int, error) {
-			return 0, errors.Join(s.effect(ctx, job, "write failed", n), rebase.Permanent(errors.New("no delivery")))
-		})(ctx, job, n)
-	})
-	require.Equal(t, 2, strings.Count(strings.Join(s.pasteVerdict(), "\n"), "rebase edit"))
-	require.Zero(t, s.Count(`status <> 'succeeded'`))
+	s.place(2, reacts(ship, nil, func(context.Context, *rebase.Job, int, error) (int, error) {
+		return 0, rebase.Permanent(errors.New("no delivery"))
+	}))
+	require.Len(t, s.findings(), 2)
+	require.Equal(t, 1, strings.Count(strings.Join(s.pasteVerdict(), "\n"), "rebase redrive"))
+	s.requireDone("ship")
 }
 
 func TestNoNoteLeadsToTheRepairOfAJobThatHasSucceeded(t *testing.T) {

@@ -40,6 +40,9 @@ func (a *app) noteFamilies(ctx context.Context, d *database.DB, c *change, ids [
 		for _, step := range note.Steps {
 			fmt.Fprintln(a.Err, "  "+a.Command(step.Args))
 		}
+		if note.Runbook != "" {
+			fmt.Fprintln(a.Err, "note: see "+note.Runbook)
+		}
 	}
 	for _, clause := range c.families.Warnings() {
 		fmt.Fprintln(a.Err, "note: this "+clause)

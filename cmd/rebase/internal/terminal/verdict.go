@@ -15,7 +15,7 @@ import (
 //
 // A printed command is safe to paste: it only reads, is undone by its opposite, asks first, or changes exactly the job
 // that its sentence names. Other actions depend on a condition that only the operator can check, so no command performs
-// them. The repair of a family is the exception: it forgets steps, so the finding states its condition first.
+// them. No command forgets a step, or runs a job again that has succeeded in the meantime.
 
 var levelStyles = map[health.Level]style{health.OK: green, health.Watch: yellow, health.Unknown: yellow, health.Act: red}
 
