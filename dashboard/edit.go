@@ -176,6 +176,21 @@ func (v *view) saveEdit(ctx context.Context) (effect, error) {
 	return e, err
 }
 
+// editAgain returns the form with the operator's input, after an edit from an outdated page.
+func (v *view) editAgain(ctx context.Context, outdated *outdatedError) (effect, error) {
+	p, err := v.editOf(ctx)
+	if err != nil {
+		return effect{}, err
+	}
+	v.checkedSteps(p)
+	// the next attempt reports the errors of the fields
+	_, _ = v.newPayload(p)
+	_, _ = v.newStart(p)
+	_, _ = v.newLane(p)
+	p.Fault = outdated.Reason + ". " + outdated.Advice
+	return effect{page: p.page(http.StatusConflict)}, outdated
+}
+
 // checkedSteps returns the names of the selected steps, and checks their boxes in the page.
 func (v *view) checkedSteps(p *editPage) (names []string) {
 	for i, s := range p.Steps {

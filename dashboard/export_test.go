@@ -1,7 +1,9 @@
 package dashboard
 
 import (
+	"maps"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -12,6 +14,11 @@ const (
 	Patience = patience
 	Glance   = glance
 )
+
+// Actions returns all values of the parameter "do".
+func Actions() []string {
+	return slices.AppendSeq(slices.Collect(maps.Keys(actions)), maps.Keys(verbs))
+}
 
 // NewAdjustable is for the tests of time limits, which setLimits changes between requests. All other tests call New.
 func NewAdjustable(queue *rebase.Queue, opts *Options) (h http.Handler, setLimits func(patience, glance time.Duration)) {

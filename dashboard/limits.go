@@ -132,11 +132,11 @@ func (v *view) changeLimits(ctx context.Context) (effect, error) {
 func limiting(l rebase.Limits) bool { return l.Slots > 0 || l.Rate.Jobs > 0 || l.Paused }
 
 // changeLane pauses or resumes a lane, or ends its hold. Its other limits stay.
-func (v *view) changeLane(ctx context.Context, do string, back page) (effect, error) {
+func (v *view) changeLane(ctx context.Context) (effect, error) {
 	task, lane := v.Query.Get("task"), v.Query.Get("lane")
-	e := effect{page: back, about: []any{"task", task, "lane", lane}}
+	e := v.onTask("lane", lane)
 	var err error
-	switch do {
+	switch v.Query.Get("do") {
 	case "pause-lane":
 		err = bridge.PauseLane(ctx, v.Queue, task, lane, v.Operator)
 	case "resume-lane":

@@ -54,7 +54,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 	f := action.Retry.Forecast(ctx, v.Pool, keys, []int64{id})
 	mayBeOutdated := len(f.Outdated) > 0 || f.Partial
 	if v.Screen != "confirm" && (mayBeOutdated || v.concernsFamily(ctx, id)) {
-		return effect{page: redirect("confirm", url.Values{"do": {do}, "id": {fmt.Sprint(id)}}), about: []any{"job_id", id}}, nil
+		return effect{page: redirect("confirm", url.Values{"do": {do}, "id": {fmt.Sprint(id)}}), about: []any{"job_id", id}, asks: true}, nil
 	}
 	e, err := v.changeJob(ctx, do, id)
 	if taken, ok := errors.AsType[*rebase.KeyTakenError](err); ok {

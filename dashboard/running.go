@@ -3,10 +3,12 @@ package dashboard
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -96,6 +98,10 @@ func (v *view) askRestart(ctx context.Context) (question, error) {
 		"The context of the job's handler ends, and the job then runs again. It loses no attempt. " + handlerMayContinue,
 		"The job continues from its checkpoint and its steps, if it has any. It keeps its key and its turn, and the jobs that wait for it keep waiting.",
 	}}
+	if screen, filter, ok := v.sourceList(); ok {
+		q.Back = selection.Link(screen, filter)
+		q.Action += "&" + v.carryList(url.Values{}).Encode()
+	}
 	v.Hide(j)
 	q.Heading = fmt.Sprintf("Restart job %d of %s?", j.ID, j.Task)
 	return q, nil
@@ -115,5 +121,9 @@ func (v *view) restart(ctx context.Context) (effect, error) {
 	if err != nil {
 		return effect{}, err
 	}
-	return onJob(id, "restart", v.Queue.Restart(ctx, id, 0))
+	e, err := onJob(id, "restart", v.Queue.Restart(ctx, id, 0))
+	if err == nil {
+		e.page = v.returnTo("job", url.Values{"id": {fmt.Sprint(id)}}, url.Values{"did": {"restart"}})
+	}
+	return e, err
 }

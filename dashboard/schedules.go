@@ -103,14 +103,14 @@ func (v *view) schedules(ctx context.Context) (page, error) {
 }
 
 // changeSchedule runs an action on a schedule.
-func (v *view) changeSchedule(ctx context.Context, do string) (effect, error) {
+func (v *view) changeSchedule(ctx context.Context) (effect, error) {
 	id := v.Query.Get("schedule")
 	back := url.Values{}
 	if first := v.Query.Get("first"); first != "" {
 		back.Set("first", first)
 	}
 	e := effect{page: redirect("schedules", back), about: []any{"schedule", id}}
-	switch do {
+	switch v.Query.Get("do") {
 	case "fire":
 		return v.fire(ctx, e, id)
 	case "pause-schedule":

@@ -42,6 +42,7 @@ type view struct {
 	Dead     int  // dead letters, at most rebase.StatsCap
 	delivers bool // a worker sends webhooks
 
+	shown   time.Time              // of the page that has sent the form; zero if it is unknown
 	follows bool                   // the page shows the output of a running job
 	waits   map[int64]listing.Wait // of the jobs that the page lists
 	unknown []string               // the parts that could not be read in time
@@ -278,10 +279,13 @@ func (v *view) write(w http.ResponseWriter) {
 }
 
 // A notice is a page with a sentence.
-type notice struct{ Text, More string }
+type notice struct {
+	Text, More string
+	Link       *Link // nil if the page leads only to the overview
+}
 
 func message(status int, text, more string) page {
-	return page{file: "message.html", Title: text, Data: notice{text, more}, status: status}
+	return page{file: "message.html", Title: text, Data: notice{Text: text, More: more}, status: status}
 }
 
 // failure returns the page for an error: of the user, of a job, or of the database.

@@ -211,8 +211,8 @@ func (v *view) endpointErrors(ctx context.Context, list []endpoint) error {
 }
 
 // changeEndpoint runs an action on an endpoint or on a delivery.
-func (v *view) changeEndpoint(ctx context.Context, do string) (effect, error) {
-	id := v.Query.Get("endpoint")
+func (v *view) changeEndpoint(ctx context.Context) (effect, error) {
+	do, id := v.Query.Get("do"), v.Query.Get("endpoint")
 	e := effect{page: redirect("webhooks", nil), about: []any{"endpoint", id}}
 	if v.Webhooks == nil {
 		return e, rebase.ErrNotFound

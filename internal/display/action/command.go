@@ -29,9 +29,9 @@ func (a *Action) Command(q url.Values, statuses []string) string {
 	switch {
 	case q.Has("state"), len(statuses) == 0:
 		return ""
-	case onlyIDs && a == Redrive: // redrive takes no arguments
-		return Retry.Command(url.Values{"id": ids}, Retry.Statuses)
-	case onlyIDs:
+	case a == Retry: // if it is pasted twice, it runs a job again that has just succeeded
+		return ""
+	case onlyIDs && a != Redrive: // redrive takes no arguments
 		return "rebase " + a.Name + " " + strings.Join(ids, " ")
 	case a.Many == nil:
 		return ""

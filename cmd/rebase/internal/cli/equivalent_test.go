@@ -22,12 +22,13 @@ func TestTheCommandLineAcceptsEachCommandOfTheDashboard(t *testing.T) {
 	d.ended(1, "t", rebase.StatusFailed, time.Hour)
 	d.ended(1, "t", rebase.StatusCancelled, time.Hour)
 	d.enqueue("t", &rebase.EnqueueOptions{Delay: time.Hour})
+	d.ended(1, "done", rebase.StatusSucceeded, time.Hour)
 	site := d.dashboard()
 	everyField := "task=t&lane=l&key=k&error=e&meta=a=b&parent=1&family=1&sequence=s&event=e&payload=p&after=1h30m&before=1s&ended-after=2w&ended-before=1s"
 	for _, c := range []struct{ do, of, want string }{
 		{"redrive", "task=t", "would redrive 1 dead letter"},
 		{"redrive", "status=cancelled", "would redrive 1 job"},
-		{"redrive", "id=1+2", "would retry job 1\nwould retry job 2"},
+		{"redrive", "id=1+2", "would redrive 2 jobs"},
 		{"redrive", "id=1+2&status=failed&task=t", "would redrive 1 dead letter"},
 		{"redrive", "id=1+2&task=t", "would redrive 2 jobs"},
 		{"redrive", "id=1+2&status=cancelled", "would redrive 1 job"},
@@ -40,6 +41,8 @@ func TestTheCommandLineAcceptsEachCommandOfTheDashboard(t *testing.T) {
 		{"run", "status=failed&task=t", ""},
 		{"cancel", "status=failed", ""},
 		{"retry", "task=t", ""},
+		{"retry", "id=1", "would redrive 1 dead letter"},
+		{"retry", "id=4", ""},
 	} {
 		code, page := ask(t, http.MethodGet, site+"confirm?wait=longer&do="+c.do+"&of="+url.QueryEscape(c.of), "")
 		require.Equal(t, http.StatusOK, code, c)

@@ -1,0 +1,224 @@
+package dashboard
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/history"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/listing"
+	"github.com/rebasejobs/rebase/webhook"
+)
+
+// A button acts only on the state that the operator saw. Each form has the field "shown", which is the database's time
+// of its page. An action is refused if its button was pressed after that time, or if its job has changed since then.
+// Both facts are in the database, so it does not matter which process gets a request.
+//
+// The forms of earlier releases lack the field, and act on the present state.
+
+// An outdatedError refuses the action of a page that no longer shows the present state.
+type outdatedError struct{ Reason, Advice string }
+
+func (e *outdatedError) Error() string { return e.Reason }
+
+var (
+	errPressed = &outdatedError{"this button was already pressed",
+		"A double click, a reload or a colleague has sent this action since you opened the page. Check its result before you repeat it."}
+	errChanged = &outdatedError{"the job has changed since you opened the page",
+		"It has run, or an operator has acted on it. Check its present state before you repeat the action."}
+	errExpired = &outdatedError{"the page is more than a week old", "Open it again, and repeat the action."}
+)
+
+// pressMemory is the time for which the database keeps a press.
+const pressMemory = 7 * 24 * time.Hour
+
+// Shown returns the value of the field "shown".
+func (v *view) Shown() string { return v.Now.UTC().Format(time.RFC3339Nano) }
+
+// doOnce runs an action unless its page is outdated.
+func (v *view) doOnce(ctx context.Context, do string) (effect, error) {
+	if err := v.readForm(); err != nil {
+		return effect{}, err
+	}
+	shown := v.r.PostFormValue("shown")
+	if shown == "" {
+		return v.do(ctx, do)
+	}
+	var err error
+	if v.shown, err = time.Parse(time.RFC3339, shown); err != nil {
+		return effect{}, &rebase.PayloadError{Field: "shown", Reason: fmt.Sprintf("%.40q is not a time", shown)}
+	}
+	forget, err := v.press(ctx)
+	if err != nil {
+		return v.refuse(ctx, do, err)
+	}
+	e, err := v.do(ctx, do)
+	unfinished := err != nil && e.jobs > 0 // the page advises to repeat the action
+	if e.asks || unfinished || changedNothing(err) {
+		forget()
+	}
+	if err != nil && e.jobs == 0 && e.status == 0 {
+		refusal, err := v.refuse(ctx, do, err)
+		refusal.about = e.about
+		return refusal, err
+	}
+	return e, err
+}
+
+// changedNothing reports whether an error proves that its action had no effect. After any other error, the commit may
+// have succeeded.
+func changedNothing(err error) bool {
+	_, outdated := errors.AsType[*outdatedError](err)
+	_, input := errors.AsType[*rebase.PayloadError](err)
+	_, state := errors.AsType[*rebase.StateError](err)
+	_, key := errors.AsType[*rebase.KeyTakenError](err)
+	_, old := errors.AsType[*rebase.SchemaError](err)
+	missing := errors.Is(err, rebase.ErrNotFound) || errors.Is(err, webhook.ErrNotFound)
+	return outdated || input || state || key || old || missing || pg.IsRejected(err)
+}
+
+// refuse returns the page for an outdatedError. A form with the operator's text appears again, so the text is not lost.
+// Other errors get no page.
+func (v *view) refuse(ctx context.Context, do string, err error) (effect, error) {
+	outdated, ok := errors.AsType[*outdatedError](err)
+	switch {
+	case !ok:
+		return effect{}, err
+	case do == "edit":
+		return v.editAgain(ctx, outdated)
+	case do == "copy" && outdated != errPressed: // after a double click, the copy exists
+		return v.copyAgain(ctx, outdated)
+	}
+	text := "Nothing was changed: " + outdated.Reason
+	if outdated == errPressed {
+		text = "This button was already pressed, so nothing more was changed"
+	}
+	p := message(http.StatusConflict, text, "")
+	p.Data = notice{Text: text, More: outdated.Advice, Link: v.presentState()}
+	return effect{page: p}, err
+}
+
+// button identifies an action and its subject, whichever page has the button.
+func (v *view) button() []byte {
+	name := url.Values{}
+	for _, param := range []string{"do", "id", "of", "task", "lane", "topic", "schedule", "endpoint", "signal", "worker"} {
+		name[param] = v.r.Form[param]
+	}
+	sum := sha256.Sum256([]byte(name.Encode()))
+	return sum[:16]
+}
+
+// A press is a row of rebase.keys for the task "", which no job can have. The column until is the time of the press
+// plus pressMemory, and retention deletes the row after it. The statements rely on the primary key.
+const (
+	// pressSQL returns no row if the stored press is later than the page. Otherwise it returns the former value of until.
+	pressSQL = `
+with former as materialized (
+  select k.until from rebase.keys k where k.task = '' and k.key_hash = $1::bytea
+)
+insert into rebase.keys as k (task, key_hash, until)
+values ('', $1::bytea, $2::timestamptz)
+on conflict (task, key_hash) do update set until = excluded.until where k.until <= $3::timestamptz
+returning coalesce((select former.until from former), now())`
+
+	forgetPressSQL = `update rebase.keys k set until = $3::timestamptz where k.task = '' and k.key_hash = $1::bytea and k.until = $2::timestamptz`
+)
+
+// press records that the button was pressed. Of several requests with one page, all but the first get errPressed.
+// forget undoes the press, so that the operator can repeat an action that has failed.
+//
+// If the role cannot write to rebase.keys, press records nothing, and only the state of a job can refuse an action.
+// The documented roles that can enqueue a copy or fire a schedule have always had that right.
+func (v *view) press(ctx context.Context) (forget func(), err error) {
+	if v.Now.Sub(v.shown) > pressMemory {
+		return nil, errExpired
+	}
+	access, err := schema.AccessOf(ctx, v.Pool)
+	if err != nil || !access.Can("select insert update", schema.Keys) {
+		return func() {}, err
+	}
+	at := v.Now
+	if !at.After(v.shown) { // the database's clock was set back
+		at = v.shown.Add(time.Microsecond)
+	}
+	button, until := v.button(), at.Add(pressMemory)
+	var former time.Time
+	err = v.Pool.Round(ctx, pg.Statement{SQL: pressSQL, Args: []any{button, until, v.shown.Add(pressMemory)}, Rows: pg.Scan(&former)})
+	if err == nil && former.IsZero() {
+		return nil, errPressed
+	}
+	return func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), v.patience) // the action may have used its time
+		defer cancel()
+		// after an error, the operator only has to open the page again
+		_ = v.Pool.Round(ctx, pg.Statement{SQL: forgetPressSQL, Args: []any{button, until, former}})
+	}, err
+}
+
+// requireUnchanged returns errChanged if the job of the address has changed since the page was shown.
+func (v *view) requireUnchanged(ctx context.Context, do string) error {
+	id, err := v.jobID()
+	if err != nil {
+		return nil // the action has no job, or reports the error itself
+	}
+	_, err = v.unchanged(ctx, do, []int64{id})
+	return err
+}
+
+// unchanged returns the ids without those of the jobs that have changed since the page was shown. If none remains, it
+// returns errChanged. The id of a deleted job remains, because the action reports it.
+func (v *view) unchanged(ctx context.Context, do string, ids []int64) ([]int64, error) {
+	if v.shown.IsZero() || len(ids) == 0 {
+		return ids, nil
+	}
+	changed := listing.IDSet{}
+	for j, err := range selection.Jobs(ctx, v.Queue, rebase.Filter{IDs: ids}, listing.View{}) {
+		if err != nil {
+			return nil, err
+		}
+		// A job that runs and fails in quick succession changes its status faster than an operator can confirm, and it
+		// must be possible to cancel that job.
+		moved := j.UpdatedAt.After(v.shown) && do != "cancel"
+		if moved || operatedSince(j, v.shown) {
+			changed.Add(j.ID)
+		}
+	}
+	rest := slices.DeleteFunc(slices.Clone(ids), changed.Has)
+	if len(rest) == 0 {
+		return nil, errChanged
+	}
+	return rest, nil
+}
+
+// operatedSince reports whether the history has an operation after a time.
+func operatedSince(j *rebase.Job, t time.Time) bool {
+	operations := []history.Outcome{history.Edited, history.Cancelled, history.Marked, history.Restarted}
+	return slices.ContainsFunc(j.History, func(a rebase.Attempt) bool {
+		return a.EndedAt.After(t) && slices.Contains(operations, history.Outcome(a.Outcome))
+	})
+}
+
+// requireUnsignalled returns errChanged if the job has got a signal with the name since the page was shown. A signal
+// changes the job's row only when a worker runs the job.
+func (v *view) requireUnsignalled(ctx context.Context, id int64, name string) error {
+	if v.shown.IsZero() {
+		return nil
+	}
+	x, err := v.Queue.Explain(ctx, id)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(x.Signals, func(s rebase.StepInfo) bool { return s.Name == name && s.At.After(v.shown) }) {
+		return errChanged
+	}
+	return nil
+}

@@ -1,0 +1,400 @@
+package dashboard_test
+
+import (
+	"context"
+	"html"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/dashboard"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/webhook"
+)
+
+// A form is the request that a browser sends for a button.
+type form struct {
+	markup  string
+	address string
+	values  url.Values
+}
+
+var (
+	postForms    = regexp.MustCompile(`(?s)<form [^>]*method="post".*?</form>`)
+	formButtons  = regexp.MustCompile(`(?s)<button([^>]*)>(.*?)</button>`)
+	formAction   = regexp.MustCompile(`action="([^"]*)"`)
+	hiddenFields = regexp.MustCompile(`<input type="hidden" name="([^"]*)" value="([^"]*)">`)
+)
+
+// form returns the request of the first button with a text. typed are the operator's values.
+func (s *site) form(page answer, text string, typed url.Values) form {
+	s.t.Helper()
+	for _, markup := range postForms.FindAllString(page.body, -1) {
+		for _, button := range formButtons.FindAllStringSubmatch(markup, -1) {
+			if button[2] != text {
+				continue
+			}
+			f := form{markup: markup, address: html.UnescapeString(formAction.FindStringSubmatch(button[1] + markup)[1]), values: url.Values{}}
+			for _, field := range hiddenFields.FindAllStringSubmatch(markup, -1) {
+				f.values.Set(field[1], html.UnescapeString(field[2]))
+			}
+			maps.Copy(f.values, typed)
+			return f
+		}
+	}
+	require.FailNow(s.t, "the page lacks a button", "%q is not in %s", text, page.text())
+	return form{}
+}
+
+func (s *site) send(f form) answer { s.t.Helper(); return s.post(f.address, f.values) }
+
+// everything returns the rows that an action can change.
+func (s *site) everything() (rows []string) {
+	for _, table := range strings.Fields("jobs steps limits paused schedules subscriptions claims webhook_endpoints") {
+		rows = append(rows, harness.Ask[string](s.Rig, `select coalesce(string_agg(r::text, ' ' order by r::text), '') from rebase.`+table+` r`))
+	}
+	return rows
+}
+
+// A formCase is a button with the state in which an operator presses it.
+type formCase struct {
+	page, button string
+	typed        url.Values
+	prepare      func(*site)
+	// restore leads to the state of the page again. If nil, the action leaves the button in place, or has deleted its subject.
+	restore func(*site)
+	ofJob   bool // restore changes the job, which refuses the form even if nobody has pressed its button
+}
+
+func all(steps ...func(*site)) func(*site) {
+	return func(s *site) {
+		for _, step := range steps {
+			step(s)
+		}
+	}
+}
+
+func enqueued(n int, opts *rebase.EnqueueOptions) func(*site) {
+	return func(s *site) { s.EnqueueMany("a", n, opts) }
+}
+
+func returning(err error) func(*site) {
+	return func(s *site) { s.Once("a", nil, func(context.Context, *rebase.Job) error { return err }) }
+}
+
+func executing(sql string) func(*site) { return func(s *site) { s.Exec(sql) } }
+
+// waiting runs a workflow that repeats one wait, until it has begun the next one.
+func waiting(wait rebase.Handler) func(*site) {
+	return func(s *site) {
+		s.Until(func() bool {
+			return 0 < s.Once("a", nil, func(ctx context.Context, job *rebase.Job) error {
+				for {
+					if err := wait(ctx, job); err != nil {
+						return err
+					}
+				}
+			})
+		}, "the job runs")
+	}
+}
+
+func formCases() map[string]formCase {
+	var (
+		one       = enqueued(1, nil)
+		fails     = returning(rebase.Permanent(harness.ErrBoom))
+		succeeds  = returning(nil)
+		postponed = returning(rebase.Snooze(time.Hour))
+		served    = func(s *site) { s.serve("a") }
+		retried   = func(s *site) { require.NoError(s.t, s.Q.Retry(s.t.Context(), 1)) }
+		claimed   = func(s *site) { s.Exec(`delete from rebase.claims`); s.Claimed(1) }
+		dead      = all(one, fails)
+		twelve    = all(enqueued(12, nil), fails)
+		blocked   = all(enqueued(2, &rebase.EnqueueOptions{Sequence: "s"}), func(s *site) {
+			s.Until(func() bool { fails(s); return s.status(1) == rebase.StatusFailed }, "the first job fails")
+		}, served)
+		sleeps = waiting(func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "rest", time.Hour) })
+		awaits = waiting(func(ctx context.Context, job *rebase.Job) error {
+			_, _, err := rebase.Signal[any]("go").Await(ctx, job, 0)
+			return err
+		})
+		stepped = func(s *site) {
+			s.Once("a", nil, func(ctx context.Context, job *rebase.Job) error {
+				_, _ = rebase.Step(ctx, job, "charge", func(context.Context) (int, error) { return 1, nil })
+				return rebase.Permanent(harness.ErrBoom)
+			})
+		}
+		paused    = func(s *site) { require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "a")) }
+		resumed   = func(s *site) { require.NoError(s.t, s.Q.ResumeTask(s.t.Context(), "a")) }
+		limited   = func(s *site) { require.NoError(s.t, s.Q.SetLimits(s.t.Context(), rebase.Limits{Task: "a", Slots: 5})) }
+		laneStops = func(s *site) { require.NoError(s.t, s.Q.PauseLane(s.t.Context(), "a", "l")) }
+		laneRuns  = func(s *site) { require.NoError(s.t, s.Q.ResumeLane(s.t.Context(), "a", "l")) }
+		laneFails = returning(rebase.RetryAfter(time.Hour, harness.ErrBoom))
+		scheduled = func(s *site) {
+			require.NoError(s.t, s.Q.SetSchedule(s.t.Context(), rebase.Schedule{ID: "s", Task: "a", Every: time.Hour}))
+		}
+		scheduleStops = func(s *site) { require.NoError(s.t, s.Q.PauseSchedule(s.t.Context(), "s")) }
+		scheduleRuns  = func(s *site) { require.NoError(s.t, s.Q.ResumeSchedule(s.t.Context(), "s")) }
+		subscribed    = executing(`insert into rebase.subscriptions (topic, task) values ('t', 'a')`)
+		delivered     = executing(`insert into rebase.jobs (id, task, lane, status, finished_at) values (1, '` + webhook.Task + `', 'good', 'succeeded', now())
+			on conflict (id) do update set status = 'succeeded', finished_at = now(), updated_at = now()`)
+		held = executing(`insert into rebase.limits (task, lane, held_until) values ('` + webhook.Task + `', 'bad', now() + interval '1 hour')
+			on conflict (task, lane) do update set held_until = excluded.held_until`)
+		undelivered = executing(`insert into rebase.jobs (task, lane, attempts, runs, last_error, run_at) values ('` + webhook.Task + `', 'bad', 1, 1, 'refused', now() + interval '1 hour')`)
+		disabled    = func(s *site) { s.post("webhooks?do=disable&endpoint=bad", nil) }
+		enabled     = func(s *site) { s.post("webhooks?do=enable&endpoint=bad", nil) }
+		silent      = executing(`update rebase.workers set seen_at = '2020-01-01 12:00Z'`)
+	)
+	return map[string]formCase{
+		"run a dead letter again":   {page: "job?id=1", button: "Run again", prepare: dead, restore: fails, ofJob: true},
+		"run a success again":       {page: "confirm?do=retry&id=1", button: "Run again", prepare: all(one, succeeds), restore: succeeds, ofJob: true},
+		"repair from a blocked job": {page: "job?id=2", button: "Run job 1 again", prepare: blocked, restore: fails, ofJob: true},
+		"repair from the task":      {page: "task?task=a", button: "Run again", prepare: blocked, restore: fails, ofJob: true},
+		"repair from the overview":  {page: "", button: "Run it again", prepare: blocked, restore: fails, ofJob: true},
+		"deliver again":             {page: "webhooks", button: "Deliver again", prepare: delivered, restore: delivered, ofJob: true},
+		"run now":                   {page: "job?id=1", button: "Run now", prepare: all(one, postponed), restore: postponed, ofJob: true},
+		"restart":                   {page: "confirm?do=restart&id=1", button: "Restart", prepare: all(one, claimed), restore: claimed, ofJob: true},
+		"mark":                      {page: "confirm?do=mark&id=1", button: "Mark as succeeded", prepare: dead, restore: all(retried, fails), ofJob: true},
+		"cancel":                    {page: "confirm?do=cancel&id=1", button: "Cancel", prepare: one, restore: retried, ofJob: true},
+		"delete":                    {page: "confirm?do=delete&id=1", button: "Delete", prepare: dead},
+		"end a sleep":               {page: "job?id=1", button: "End the sleep now", prepare: all(one, sleeps), restore: sleeps, ofJob: true},
+		"send an awaited signal":    {page: "job?id=1", button: "Send the signal", prepare: all(one, awaits), restore: awaits, ofJob: true},
+		"send another signal": {page: "job?id=1", button: "Send the signal", typed: url.Values{"signal": {"go"}},
+			prepare: all(one, stepped), restore: all(), ofJob: true},
+		"forget a step": {page: "edit?id=1", button: "Save", typed: url.Values{"forget": {"charge"}},
+			prepare: all(one, stepped), restore: all(retried, stepped), ofJob: true},
+		"copy": {page: "copy?id=1", button: "Enqueue", typed: url.Values{"payload": {"1"}}, prepare: dead, restore: all(retried, fails), ofJob: true},
+
+		"redrive chosen rows": {page: "confirm?do=redrive&id=1&id=2", button: "Redrive 2 jobs", prepare: twelve, restore: fails, ofJob: true},
+		"redrive ten":         {page: "confirm?do=redrive&of=task%3Da", button: "Only the first 10", prepare: twelve, restore: fails, ofJob: true},
+		"redrive all":         {page: "confirm?do=redrive&of=task%3Da", button: "Redrive 12 jobs", prepare: twelve, restore: fails},
+		"run all now":         {page: "confirm?do=run&of=task%3Da", button: "Run now 2 jobs", prepare: all(one, one, postponed), restore: postponed},
+		"cancel all":          {page: "confirm?do=cancel&of=task%3Da", button: "Cancel 2 jobs", prepare: all(one, one), restore: all(retried, one)},
+		"delete all":          {page: "confirm?do=delete&of=task%3Da", button: "Delete 2 jobs", prepare: all(one, one), restore: all(one, one)},
+
+		"pause from the overview": {page: "", button: "Pause", prepare: all(one, served), restore: resumed},
+		"resume a task":           {page: "task?task=a", button: "Resume", prepare: all(one, paused), restore: paused},
+		"resume a lane":           {page: "", button: "Resume", prepare: all(enqueued(1, &rebase.EnqueueOptions{Lane: "l"}), served, laneStops), restore: laneStops},
+		"pause a lane":            {page: "", button: "Pause the lane", prepare: all(enqueued(5, &rebase.EnqueueOptions{Lane: "l", MaxAttempts: 9}), laneFails, served), restore: laneRuns},
+		"set limits":              {page: "task?task=a", button: "Set", typed: url.Values{"slots": {"2"}}, prepare: one, restore: limited},
+		"remove limits":           {page: "task?task=a", button: "Remove", prepare: all(one, limited), restore: limited},
+		"unsubscribe":             {page: "confirm?do=unsubscribe&task=a&topic=t", button: "Unsubscribe", prepare: subscribed, restore: subscribed},
+		"reclaim":                 {page: "confirm?do=reclaim&worker=w", button: "Reclaim the jobs", prepare: all(served, one, claimed, silent)},
+
+		"fire a schedule":   {page: "schedules", button: "Fire now", prepare: scheduled, restore: succeeds},
+		"pause a schedule":  {page: "schedules", button: "Pause", prepare: scheduled, restore: scheduleRuns},
+		"resume a schedule": {page: "schedules", button: "Resume", prepare: all(scheduled, scheduleStops), restore: scheduleStops},
+		"delete a schedule": {page: "schedules?delete=s", button: "Delete", prepare: scheduled, restore: scheduled},
+
+		"ping":          {page: "webhooks", button: "Ping", prepare: all(), restore: all()},
+		"disable":       {page: "confirm?do=disable&endpoint=bad", button: "Disable", prepare: all(), restore: enabled},
+		"enable":        {page: "webhooks", button: "Enable", prepare: disabled, restore: disabled},
+		"remove a hold": {page: "webhooks", button: "Remove the hold", prepare: all(undelivered, held), restore: held},
+	}
+}
+
+// Each form is sent twice, and once more after its subject has returned to the state of the page.
+func TestNoFormHasItsEffectTwice(t *testing.T) {
+	t.Parallel()
+	var mu sync.Mutex
+	var sent []form
+	t.Cleanup(func() {
+		if len(sent) == len(formCases()) { // -run may select only some cases
+			requireACaseForEachForm(t, sent)
+		}
+	})
+	for name, c := range formCases() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, _ := hookSite(t)
+			acted := func() int { return len(s.Log.Matching("an operator acted")) }
+			acts := func(f form) {
+				t.Helper()
+				before, times := s.everything(), acted()
+				a := s.send(f)
+				require.Equal(t, times+1, acted(), a.text())
+				if c.button != "Ping" { // it changes no row
+					require.NotEqual(t, before, s.everything(), a.text())
+				}
+			}
+			refuses := func(f form, reason string) {
+				t.Helper()
+				before, times := s.everything(), acted()
+				a := s.send(f)
+				require.Equal(t, before, s.everything())
+				require.Equal(t, times, acted())
+				require.Equal(t, http.StatusConflict, a.code)
+				require.Contains(t, a.text(), reason)
+			}
+			c.prepare(s)
+			f := s.form(s.get(c.page), c.button, c.typed)
+			mu.Lock()
+			sent = append(sent, f)
+			mu.Unlock()
+
+			acts(f)
+			refuses(f, "button was already pressed")
+			if c.restore == nil {
+				return
+			}
+			c.restore(s)
+			refuses(f, "button was already pressed")
+			if c.ofJob {
+				s.Exec(`delete from rebase.keys`) // as if a colleague had used the command line
+				refuses(f, "the job has changed since you opened the page")
+			}
+			acts(s.form(s.get(c.page), c.button, c.typed))
+		})
+	}
+}
+
+// requireACaseForEachForm compares the forms that were sent with the actions and the templates.
+func requireACaseForEachForm(t *testing.T, sent []form) {
+	var markup string
+	var dos []string
+	for _, f := range sent {
+		markup += f.markup + "\n"
+		address, err := url.Parse(f.address)
+		require.NoError(t, err)
+		dos = append(dos, address.Query().Get("do"))
+	}
+	require.Subset(t, dos, dashboard.Actions(), "an action has no case")
+
+	tags := regexp.MustCompile(`<form [^>]*method="post"[^>]*>|formaction="\w+\?do=[\w-]+`)
+	variable := regexp.MustCompile(`\{\{if .*?\{\{end}}|\{\{.*?}}`)
+	names, err := filepath.Glob("*.html")
+	require.NoError(t, err)
+	require.NotEmpty(t, names)
+	for _, name := range names {
+		text, err := os.ReadFile(name)
+		require.NoError(t, err)
+		require.Equal(t, strings.Count(string(text), `method="post"`), strings.Count(string(text), `{{template "shown" `), "a form of %s lacks the time of its page", name)
+		for _, tag := range tags.FindAllString(string(text), -1) {
+			pattern := strings.ReplaceAll(regexp.QuoteMeta(variable.ReplaceAllString(tag, "\x00")), "\x00", `[^"]*`)
+			require.True(t, regexp.MustCompile(pattern).MatchString(markup), "a form of %s has no case: %s", name, tag)
+		}
+	}
+}
+
+// The second click of a double click ends the first request, and can reach another process.
+func TestOfSimultaneousPressesOneActsAlthoughItsBrowserHasLeft(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	formCases()["fire a schedule"].prepare(s)
+	f := s.form(s.get("schedules"), "Fire now", nil)
+	gone, leave := context.WithCancel(t.Context())
+	leave()
+	var wg sync.WaitGroup
+	for range 6 {
+		process := mounted(dashboard.New(s.Q, ann()))
+		r := httptest.NewRequestWithContext(gone, http.MethodPost, prefix+f.address, strings.NewReader(f.values.Encode()))
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+		wg.Go(func() { process.ServeHTTP(httptest.NewRecorder(), r) })
+	}
+	wg.Wait()
+	require.Equal(t, 1, s.Count("true"))
+}
+
+func TestAFormThatWasRejectedCanBeSentAgain(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", nil)
+	copyOf := func(page answer, payload string) answer {
+		return s.send(s.form(page, "Enqueue", url.Values{"payload": {payload}}))
+	}
+	first := s.get("copy?id=1")
+	require.Contains(t, copyOf(first, "1").text(), "The copy was enqueued.")
+	second := s.get("copy?id=1")
+	require.Equal(t, http.StatusBadRequest, copyOf(second, "{").code)
+	require.Equal(t, http.StatusConflict, copyOf(first, "1").code, "the rejection has kept the earlier press")
+	require.Contains(t, copyOf(second, "2").text(), "The copy was enqueued.")
+	require.Equal(t, 3, s.Count("true"))
+}
+
+func TestAnOutdatedFormKeepsTheOperatorsText(t *testing.T) {
+	t.Parallel()
+	for page, button := range map[string]string{"edit?id=1": "Save", "copy?id=1": "Enqueue"} {
+		s := newSite(t, ann())
+		s.Enqueue("a", nil)
+		typed := url.Values{"payload": {"4711"}}
+		f := s.form(s.get(page), button, typed)
+		returning(rebase.Snooze(time.Hour))(s)
+		again := s.send(f)
+		require.Contains(t, again.text(), "the job has changed")
+		require.Contains(t, again.body, ">4711</textarea>")
+		require.Equal(t, http.StatusOK, s.send(s.form(again, button, typed)).code)
+		require.Equal(t, 1, s.Count("payload = '4711'"))
+	}
+}
+
+func TestAnActionOnChosenRowsLeavesOutThoseThatHaveChanged(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	ids := s.dead("a", "boom", 3)
+	f := s.form(s.get("confirm?do=delete&id=1+2+3"), "Delete 3 jobs", nil)
+	require.NoError(t, s.Q.Retry(t.Context(), ids[1]))
+	require.Contains(t, s.send(f).text(), "2 jobs were deleted. The action left out 1 job that had changed")
+	require.Equal(t, rebase.StatusPending, s.status(ids[1]))
+}
+
+func TestAJobThatKeepsRunningCanBeCancelled(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := s.Enqueue("a", nil)
+	f := s.form(s.get("confirm?do=cancel&id=1"), "Cancel", nil)
+	returning(rebase.Snooze(time.Hour))(s)
+	s.send(f)
+	require.Equal(t, rebase.StatusCancelled, s.status(id))
+}
+
+func TestTheTimeOfAPageIsChecked(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	require.Contains(t, s.post("?do=pause&task=a", url.Values{"shown": {"noon"}}).text(), `shown: "noon" is not a time`)
+	require.Contains(t, s.post("?do=pause&task=a", url.Values{"shown": {"2020-01-01T00:00:00Z"}}).text(), "more than a week old")
+	require.Zero(t, harness.Ask[int](s.Rig, `select count(*) from rebase.paused`))
+}
+
+func TestTheRightsOfAnOperatorSufficeToStoreAPress(t *testing.T) {
+	t.Parallel()
+	owner := newSite(t, nil)
+	owner.Enqueue("a", nil)
+	s := siteOn(t, harness.NewRigOn(t, harness.PoolAs(t, owner.Pool, "operator")), ann())
+	f := s.form(s.get("task?task=a"), "Pause", nil)
+	require.Equal(t, http.StatusOK, s.send(f).code)
+	require.Contains(t, s.send(f).heading(), "already pressed")
+}
+
+func TestARoleThatCannotStoreAPressStillActsOnlyOnTheJobOfItsPage(t *testing.T) {
+	t.Parallel()
+	owner := newSite(t, nil)
+	pool := harness.PoolAs(t, owner.Pool, "operator")
+	s := siteOn(t, harness.NewRigOn(t, pool), ann())
+	owner.Exec(`revoke insert on rebase.keys from ` + harness.Ask[string](s.Rig, `select quote_ident(current_user)`))
+	c := formCases()["run a success again"]
+	c.prepare(owner)
+	f := s.form(s.get(c.page), c.button, nil)
+	require.Equal(t, http.StatusOK, s.send(f).code)
+	c.restore(owner)
+	require.Contains(t, s.send(f).heading(), "the job has changed")
+}
+
+// The forms of earlier releases have no time.
+func TestARedriveWithoutATimeRunsNoSuccessAgain(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	formCases()["run a success again"].prepare(s)
+	require.Equal(t, "Nothing was changed: the job is succeeded", s.post("confirm?do=redrive&id=1", nil).heading())
+	require.Contains(t, s.post("confirm?do=retry&id=1", nil).text(), "1 job was made pending again.")
+}
