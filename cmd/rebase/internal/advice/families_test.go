@@ -548,7 +548,7 @@ func TestNoNoteLeadsToTheRepairOfAJobThatHasSucceeded(t *testing.T) {
 	require.Equal(t, refusal, s.printed)
 	s.command(fmt.Sprint("rebase edit --lane other ", id))
 	require.Contains(t, s.printed, refusal)
-	require.Contains(t, s.printed, "  rebase retry")
+	require.NotContains(t, s.printed, "  rebase ")
 	s.command(fmt.Sprint("rebase retry --dry-run ", id))
 	require.Contains(t, s.printed, "repeats all its steps")
 	s.command(fmt.Sprint("rebase retry --dry-run ", s.first(byPost)))

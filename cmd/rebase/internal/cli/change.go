@@ -27,7 +27,6 @@ type change struct {
 	action.Options
 	verb, done string          // "bring forward", "brought forward"
 	force      bool            // mark-succeeded also takes running jobs
-	forgets    bool            // edit has --forget-step
 	keys       listing.Keys    // of retry and redrive
 	families   action.Families // their latest preview
 }

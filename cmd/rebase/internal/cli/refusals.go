@@ -12,7 +12,7 @@ import (
 )
 
 // If the state of a job does not allow a change, a note names the commands that reach the operator's aim. None of them
-// cancels a job.
+// cancels a job, or runs one again that has succeeded.
 
 func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err error) {
 	state, ok := errors.AsType[*rebase.StateError](err)
@@ -25,9 +25,6 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err e
 	}
 	if c.Action == action.Edit && job.Status == rebase.StatusSucceeded {
 		fmt.Fprintf(a.Err, "note: job %d needs no repair, because it has succeeded. Running it again repeats all its work\n", job.ID)
-		if c.forgets { // a retry would forget all steps
-			return
-		}
 	}
 	aim, commands := nextStep(c.Action, job)
 	if aim != "" {
@@ -42,6 +39,7 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err e
 func nextStep(refused *action.Action, j *rebase.Job) (aim string, commands []string) {
 	on := func(command string) string { return fmt.Sprint(command, " ", j.ID) }
 	pause, resume := terminal.Line("pause", j.Task), terminal.Line("resume", j.Task)
+	redrive := terminal.Redrive(j.ID, j.Status)
 	running := j.Status == rebase.StatusRunning
 	switch {
 	case running && refused == action.Mark:
@@ -56,22 +54,22 @@ func nextStep(refused *action.Action, j *rebase.Job) (aim string, commands []str
 		return "to make the job due now", []string{on("run-now")}
 	case refused == action.Cancel && j.Status == rebase.StatusFailed:
 		return "to see what deleting the dead letter would do", []string{on("delete") + " --dry-run"}
-	case refused == action.Cancel:
+	case refused == action.Cancel, j.Status == rebase.StatusSucceeded:
 		return "", nil
 	case refused == action.Mark:
 		return "these commands mark the job without running it, but do not undo the effects of its cancellation",
-			[]string{pause, on("retry"), on(refused.Name), resume}
+			[]string{pause, redrive + " --yes", on(refused.Name), resume} // a question would read the next pasted line
 	case refused == action.Edit:
-		return "to run the job again with the change" + caveatOfRetry(j) + ", use these commands, repeat the edit, and then resume the task",
-			[]string{pause, on("retry")}
+		return "to run the job again with the change" + caveatOfRedrive(j) + ", use these commands, repeat the edit, and then resume the task",
+			[]string{pause, redrive}
 	}
-	return "to run the job again" + caveatOfRetry(j), []string{on("retry")}
+	return "to run the job again" + caveatOfRedrive(j), []string{redrive}
 }
 
-// caveatOfRetry returns a clause with the effects of a retry that an operator may not expect.
-func caveatOfRetry(j *rebase.Job) string {
-	return map[rebase.Status]string{
-		rebase.StatusSucceeded: ", which does its work twice and repeats its steps",
-		rebase.StatusCancelled: ", which can be out of order and does not undo the effects of its cancellation",
-	}[j.Status]
+// caveatOfRedrive returns a clause with the effects of a redrive that an operator may not expect.
+func caveatOfRedrive(j *rebase.Job) string {
+	if j.Status == rebase.StatusCancelled {
+		return ", which can be out of order and does not undo the effects of its cancellation"
+	}
+	return ""
 }

@@ -141,7 +141,7 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 			fmt.Fprintf(a.Err, "note: this forgets %q, which can then run again. Its effect is not undone\n", name)
 		}
 	}
-	c := &change{Action: action.Edit, verb: "edit", done: "edited", forgets: len(edit.ForgetSteps) > 0}
+	c := &change{Action: action.Edit, verb: "edit", done: "edited"}
 	if printErr := a.report(ctx, d, c, a.ids[0], err); printErr != nil || err == nil {
 		return printErr
 	}

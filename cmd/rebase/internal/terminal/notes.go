@@ -37,7 +37,7 @@ func (p *Printer) notes(w io.Writer, s *rebase.Stats) {
 	blocked := p.table("BLOCKED SEQUENCE", "TASK", ">WAITING", "SINCE", "REPAIR")
 	for _, b := range s.Blocked {
 		blocked.add(cell{Label(b.Sequence), red}, Label(b.Task), format.AtLeast(b.Waiting, b.Waiting >= rebase.BlockedCap), Since(s.At, b.Since),
-			p.Command(fmt.Sprint("retry ", b.ID)))
+			p.Command(Redrive(b.ID, rebase.StatusFailed)))
 	}
 	for _, t := range []*Table{limits, topics, blocked, rejected} {
 		if len(t.rows) == 0 {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/health"
 )
@@ -78,7 +79,7 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 func actionOf(f *health.Finding) string {
 	switch f.Action {
 	case health.RetryJob:
-		return fmt.Sprint("retry ", f.Job)
+		return Redrive(f.Job, rebase.StatusFailed)
 	case health.MarkSucceeded:
 		return fmt.Sprint("mark-succeeded ", f.Job)
 	case health.Reclaim:
@@ -95,6 +96,12 @@ func actionOf(f *health.Finding) string {
 		return Line("schedules resume", f.Schedule)
 	}
 	return ""
+}
+
+// Redrive returns the line that runs a failed or cancelled job again. Unlike retry, it does nothing if it is pasted
+// after the job has succeeded.
+func Redrive(id int64, status rebase.Status) string {
+	return fmt.Sprint("redrive --id ", id) + onlyIf(status == rebase.StatusCancelled, " --status cancelled")
 }
 
 // LaneLine is Line for a command that applies to a lane or, if it is "", to the task.
