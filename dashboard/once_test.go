@@ -37,12 +37,12 @@ var (
 	hiddenFields = regexp.MustCompile(`<input type="hidden" name="([^"]*)" value="([^"]*)">`)
 )
 
-// form returns the request of the first button with a text. typed are the operator's values.
+// form returns the request of the first button with a text or a label. typed are the operator's values.
 func (s *site) form(page answer, text string, typed url.Values) form {
 	s.t.Helper()
 	for _, markup := range postForms.FindAllString(page.body, -1) {
 		for _, button := range formButtons.FindAllStringSubmatch(markup, -1) {
-			if button[2] != text {
+			if button[2] != text && !strings.Contains(button[1], `aria-label="`+text+`"`) {
 				continue
 			}
 			f := form{markup: markup, address: html.UnescapeString(formAction.FindStringSubmatch(button[1] + markup)[1]), values: url.Values{}}
@@ -197,10 +197,11 @@ func formCases() map[string]formCase {
 		"resume a schedule": {page: "schedules", button: "Resume", prepare: all(scheduled, scheduleStops), restore: scheduleStops},
 		"delete a schedule": {page: "schedules?delete=s", button: "Delete", prepare: scheduled, restore: scheduled},
 
-		"ping":          {page: "webhooks", button: "Ping", prepare: all(), restore: all()},
-		"disable":       {page: "confirm?do=disable&endpoint=bad", button: "Disable", prepare: all(), restore: enabled},
-		"enable":        {page: "webhooks", button: "Enable", prepare: disabled, restore: disabled},
-		"remove a hold": {page: "webhooks", button: "Remove the hold", prepare: all(undelivered, held), restore: held},
+		"ping":                {page: "webhooks", button: "Ping", prepare: all(), restore: all()},
+		"disable":             {page: "confirm?do=disable&endpoint=bad", button: "Disable", prepare: all(), restore: enabled},
+		"enable":              {page: "webhooks", button: "Enable", prepare: disabled, restore: disabled},
+		"enable in the table": {page: "webhooks", button: "Enable bad", prepare: disabled, restore: disabled},
+		"remove a hold":       {page: "webhooks", button: "Remove the hold", prepare: all(undelivered, held), restore: held},
 	}
 }
 
@@ -209,54 +210,60 @@ func TestNoFormHasItsEffectTwice(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	var sent []form
-	t.Cleanup(func() {
-		if len(sent) == len(formCases()) { // -run may select only some cases
-			requireACaseForEachForm(t, sent)
+	t.Run("form", func(t *testing.T) {
+		for name, c := range formCases() {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				f := c.requireOneEffect(t)
+				mu.Lock()
+				defer mu.Unlock()
+				sent = append(sent, f)
+			})
 		}
 	})
-	for name, c := range formCases() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s, _ := hookSite(t)
-			acted := func() int { return len(s.Log.Matching("an operator acted")) }
-			acts := func(f form) {
-				t.Helper()
-				before, times := s.everything(), acted()
-				a := s.send(f)
-				require.Equal(t, times+1, acted(), a.text())
-				if c.button != "Ping" { // it changes no row
-					require.NotEqual(t, before, s.everything(), a.text())
-				}
-			}
-			refuses := func(f form, reason string) {
-				t.Helper()
-				before, times := s.everything(), acted()
-				a := s.send(f)
-				require.Equal(t, before, s.everything())
-				require.Equal(t, times, acted())
-				require.Equal(t, http.StatusConflict, a.code)
-				require.Contains(t, a.text(), reason)
-			}
-			c.prepare(s)
-			f := s.form(s.get(c.page), c.button, c.typed)
-			mu.Lock()
-			sent = append(sent, f)
-			mu.Unlock()
-
-			acts(f)
-			refuses(f, "button was already pressed")
-			if c.restore == nil {
-				return
-			}
-			c.restore(s)
-			refuses(f, "button was already pressed")
-			if c.ofJob {
-				s.Exec(`delete from rebase.keys`) // as if a colleague had used the command line
-				refuses(f, "the job has changed since you opened the page")
-			}
-			acts(s.form(s.get(c.page), c.button, c.typed))
-		})
+	if len(sent) == len(formCases()) { // -run may select only some cases
+		requireACaseForEachForm(t, sent)
 	}
+}
+
+// requireOneEffect returns the form that it has sent.
+func (c formCase) requireOneEffect(t *testing.T) form {
+	s, _ := hookSite(t)
+	acted := func() int { return len(s.Log.Matching("an operator acted")) }
+	acts := func(f form) {
+		t.Helper()
+		before, times := s.everything(), acted()
+		a := s.send(f)
+		require.Equal(t, times+1, acted(), a.text())
+		if c.button != "Ping" { // it changes no row
+			require.NotEqual(t, before, s.everything(), a.text())
+		}
+	}
+	refuses := func(f form, reason string) {
+		t.Helper()
+		before, times := s.everything(), acted()
+		a := s.send(f)
+		require.Equal(t, before, s.everything())
+		require.Equal(t, times, acted())
+		require.Equal(t, http.StatusConflict, a.code)
+		require.Contains(t, a.text(), reason)
+	}
+	c.prepare(s)
+	f := s.form(s.get(c.page), c.button, c.typed)
+
+	acts(f)
+	refuses(f, "button was already pressed")
+	if c.restore == nil {
+		return f
+	}
+	c.restore(s)
+	refuses(f, "button was already pressed")
+	if c.ofJob {
+		s.Exec(`delete from rebase.keys`) // as if a colleague had used the command line
+		refuses(f, "the job has changed since you opened the page")
+	}
+	acts(s.form(s.get(c.page), c.button, c.typed))
+	return f
 }
 
 // requireACaseForEachForm compares the forms that were sent with the actions and the templates.

@@ -71,7 +71,7 @@ func TestAUserRedrivesTenDeadLettersChecksThemAndRedrivesTheRest(t *testing.T) {
 		u.sees("Redrive 15 dead letters of sync-crm?")
 		u.activate(`//button[.="Redrive 15 jobs"]`)
 		u.sees("15 jobs were redriven.")
-		u.sees("No job has failed for good")
+		u.sees("No job of sync-crm has failed for good")
 	})
 }
 
