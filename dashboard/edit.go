@@ -137,7 +137,7 @@ func (v *view) edit(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	for i, s := range p.Steps { // advice links to this page with the steps to forget
+	for i, s := range p.Steps { // an address can name the steps to forget
 		p.Steps[i].Checked = slices.Contains(v.Query["forget"], s.Name)
 	}
 	return p.page(0), nil
