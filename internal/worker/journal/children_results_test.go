@@ -201,3 +201,34 @@ func TestAWorkflowIsEnqueuedInTheCallersTransactionWithItsOptions(t *testing.T) 
 	harness.One(t)(double.Enqueue(t.Context(), f.Q, 7, &rebase.EnqueueOptions{Lane: "a"}))
 	require.Equal(t, 2, f.Count(`task = 'double' and payload = '7' and lane = 'a'`))
 }
+
+func TestANewChildDoesNotGetTheResultOfTheOldOne(t *testing.T) {
+	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
+		first, err := double.Call(ctx, job, "a", n, nil)
+		if err != nil {
+			return 0, err
+		}
+		second, err := double.Call(ctx, job, "b", 10*n, nil)
+		return first + second, err
+	})
+	f.runParent(rebase.StatusPending)
+	f.work(double, doubles)
+	f.runParent(rebase.StatusPending)
+	require.NoError(t, f.Q.Edit(t.Context(), f.id, rebase.Edit{Payload: 1, ForgetSteps: []string{"a", "b"}}))
+	for range 2 {
+		f.runParent(rebase.StatusPending)
+		f.work(double, doubles)
+	}
+	f.requireResult(22)
+}
+
+func TestAForgottenStepLeavesAStepThatIsOnlyNamedLikeItsOutcome(t *testing.T) {
+	f := newFamily(t, func(ctx context.Context, job *rebase.Job, _ int) (int, error) {
+		_, quoteErr := rebase.Step(ctx, job, "quote", returning(1))
+		_, mailErr := rebase.Step(ctx, job, "result of quote", returning(1))
+		return 0, errors.Join(quoteErr, mailErr, rebase.Permanent(harness.ErrBoom))
+	})
+	f.runParent(rebase.StatusFailed)
+	require.NoError(t, f.Q.Edit(t.Context(), f.id, rebase.Edit{ForgetSteps: []string{"quote"}}))
+	require.Equal(t, []string{"result of quote"}, harness.List[string](f.Rig, `select name from rebase.steps`))
+}
