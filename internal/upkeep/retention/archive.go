@@ -164,7 +164,7 @@ func (h *handover) readGroup(ctx context.Context, tx pg.Tx, ids []int64) (read [
 	group := *h.purge
 	group.ids = ids
 	resultSize := `0`
-	if group.details {
+	if group.sight.details {
 		resultSize = resultSizeSQL
 	}
 	rows, err := tx.Query(ctx, `select `+schema.JobColumns+", "+schema.Detailed+", "+resultSize+group.lockable(), group.args()...)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -18,6 +19,15 @@ import (
 )
 
 const renew rebase.Workflow[int, struct{}] = "renew"
+
+func purgeManually(r *harness.Rig) {
+	pool, _ := bridge.Queue(r.Q)
+	m, err := retention.NewManual(r.T.Context(), pool, time.Hour, []string{"succeeded", "failed", "cancelled"})
+	for err == nil && !m.Done() {
+		err = m.Step(r.T.Context())
+	}
+	require.NoError(r.T, err)
+}
 
 // eachPurge runs the test with each way of deleting old jobs. purge makes all ended jobs old, and deletes them.
 func eachPurge(t *testing.T, test func(r *harness.Rig, purge func())) {
@@ -32,14 +42,8 @@ func eachPurge(t *testing.T, test func(r *harness.Rig, purge func())) {
 	}{
 		"the sweep":               {purge: sweep},
 		"the sweep on version 29": {purge: sweep, version: 29},
-		"purge": {purge: func(r *harness.Rig) {
-			pool, _ := bridge.Queue(r.Q)
-			m, err := retention.NewManual(r.T.Context(), pool, time.Hour, []string{"succeeded", "failed", "cancelled"})
-			for err == nil && !m.Done() {
-				err = m.Step(r.T.Context())
-			}
-			require.NoError(r.T, err)
-		}},
+		"purge":                   {purge: purgeManually},
+		"purge on version 29":     {purge: purgeManually, version: 29},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -124,4 +128,35 @@ func TestAChildStaysOnlyWhileAStepOfItsParentHoldsItsID(t *testing.T) {
 			require.Equal(r.T, 2, r.Count(`task = 'renew'`))
 		}
 	})
+}
+
+func TestAHeldChildCostsTheSameAmongFewAndManySiblings(t *testing.T) {
+	t.Parallel()
+	stepsReadPerChild := func(name string, children int) int {
+		r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
+		r.StopAutovacuum()
+		r.Exec(`
+with children as (
+  insert into rebase.jobs (task, status, finished_at, detailed)
+  select 'renew', 'succeeded', now() - interval '1 year', true from generate_series(1, $2::int)
+  returning id
+), linked as (
+  insert into rebase.details (id, parent, started, ended) select id, $1, true, true from children
+)
+insert into rebase.steps (job, kind, name, value, size, children)
+select $1::bigint, 'step', $3::text || id, to_json(id), 3, array[id] from children
+union all
+select $1, 'step', 'result of ' || $3 || id, '{}', 2, null from children`, r.Enqueue("batch", nil), children, name)
+		stepsRead := func() int {
+			r.Exec(`select pg_stat_force_next_flush()`)
+			return harness.Ask[int](r, `select pg_stat_get_tuples_returned('rebase.steps_pkey'::regclass)::int`)
+		}
+		before := stepsRead()
+		purgeManually(r)
+		require.Equal(t, children+1, r.Jobs())
+		return (stepsRead() - before) / children
+	}
+	for _, name := range []string{"item ", "task "} { // before and after the names of the outcomes
+		require.Less(t, stepsReadPerChild(name, 450), 5, name)
+	}
 }

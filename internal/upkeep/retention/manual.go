@@ -38,14 +38,8 @@ func NewManual(ctx context.Context, pool pg.Pool, keep time.Duration, statuses [
 	if err != nil {
 		return nil, err
 	}
-	m := &Manual{pool: pool, purge: purge{keep: keep, statuses: statuses, details: access.Can("select", schema.Details), awaited: access.Can("select", schema.Conditions)}}
-	m.purge.awaited = m.purge.awaited && access.Can("select", schema.Dependencies)
-	m.purge.started = access.Migrated(schema.ForChildren)
-	m.purge.steps = access.Can("select", schema.Steps)
-	hiddenDetails := access.Has(schema.Details) && !m.purge.details
-	hiddenConditions := access.Has(schema.Conditions) && !m.purge.awaited
-	m.Cautious = hiddenDetails || hiddenConditions
-	m.purge.cautious = m.Cautious
+	m := &Manual{pool: pool, purge: purge{keep: keep, statuses: statuses, sight: sightOf(access)}}
+	m.Cautious = m.purge.sight.cautious
 	for _, dead := range []bool{false, true} {
 		if slices.ContainsFunc(statuses, func(s string) bool { return dead == (s == "failed") }) {
 			m.phases = append(m.phases, dead)
@@ -65,7 +59,7 @@ select j.id, j.finished_at, j.status
 from rebase.jobs j
 where j.dead = $1::boolean and j.finished_at < $2::timestamptz and j.status = any($3::text[])
 and (j.finished_at, j.id) > ($4::timestamptz, $5::bigint)`
-	return pg.Statement{SQL: sql + m.purge.unneeded(`x.finished_at < $2::timestamptz and x.status = any($3::text[])`) + `
+	return pg.Statement{SQL: sql + m.purge.sight.unneeded(`x.finished_at < $2::timestamptz and x.status = any($3::text[])`) + `
 order by j.finished_at, j.id
 limit $6`, Args: []any{dead, m.Cutoff, m.purge.statuses, m.At, m.id, limit}}
 }

@@ -14,20 +14,41 @@ import (
 // key or a trigger, stay, and do not slow down the others: the server itself finds them, with savepoints. Triggers run
 // under the search_path of the application.
 type purge struct {
-	ids       []int64
-	keep      time.Duration
-	dead      bool
-	statuses  []string // if nil, any status
-	few       bool     // some of the jobs probably cannot be deleted
-	settings  string   // the settings of the application's sessions; see pg.ApplicationSQL
-	details   bool     // the schema has rebase.details
-	started   bool     // the schema has the children of Workflow.Start
-	steps     bool     // the role can read rebase.steps
-	awaited   bool     // the schema has rebase.conditions
-	cautious  bool     // the role cannot read a table that shows which jobs are needed, so all jobs with details stay
+	ids      []int64
+	keep     time.Duration
+	dead     bool
+	statuses []string // if nil, any status
+	few      bool     // some of the jobs probably cannot be deleted
+	settings string   // the settings of the application's sessions; see pg.ApplicationSQL
+	sight    sight
+
+	deletesDetails bool // the purge also deletes the jobs' rows of rebase.details
+
 	stuck     []stuckJob
 	unreached []int64 // jobs that may be deleted, but for which the time was not enough
 	locked    int     // number of jobs that may be deleted
+}
+
+// A sight is what the role can see of the jobs that other jobs still need.
+type sight struct {
+	details  bool // it can read rebase.details
+	started  bool // the schema has the children of Workflow.Start
+	steps    bool // it can read rebase.steps
+	awaited  bool // it can read rebase.conditions and rebase.dependencies
+	cautious bool // it cannot read a table that shows which jobs are needed, so all jobs with details stay
+}
+
+func sightOf(a schema.Access) sight {
+	s := sight{
+		details: a.Can("select", schema.Details),
+		started: a.Migrated(schema.ForChildren),
+		steps:   a.Can("select", schema.Steps),
+		awaited: a.Can("select", schema.Conditions) && a.Can("select", schema.Dependencies),
+	}
+	hiddenDetails := a.Has(schema.Details) && !s.details
+	hiddenConditions := a.Has(schema.Conditions) && !s.awaited
+	s.cautious = hiddenDetails || hiddenConditions
+	return s
 }
 
 // A stuckJob cannot be deleted.
@@ -60,14 +81,19 @@ and (j.detailed is null or (
   limit 1
 ) is null)`
 
-	// heldSQL limits that to the children of Workflow.Start whose id is in a step of the parent. An endless job forgets its
-	// steps in each round, and never succeeds. It relies on steps_pkey. Each child searches the steps of its parent, of which
-	// there are at most 1,000. A page with the children of such parents takes about a quarter of a second.
+	// heldSQL limits that to the children of Workflow.Start that a step of the parent still holds. An endless job forgets
+	// its steps in each round, and never succeeds. The search begins with the names after "result of ...", because the
+	// outcomes of children hold nothing, and are half of the steps.
 	heldSQL = `
-  and (d.started is null or (
+  and (d.started is null or coalesce((` + holderSQL + ` and e.name >= 'result of!' limit 1), (` + holderSQL + ` limit 1)))`
+
+	// holderSQL selects the steps that hold the child d. This is wider than "the step has started d": the Start of an older
+	// child also counts, because the job has not begun a new round since. So most searches end at their first step,
+	// although a parent can have 1,000. It relies on steps_pkey.
+	holderSQL = `
     select true from rebase.steps e
-    where e.job = d.parent and e.kind = 'step' and case when e.size < 20 then e.value::text = d.id::text end
-    limit 1))`
+    where e.job = d.parent and e.kind = 'step'
+    and (e.children[1] <= d.id or case when e.size < 20 then e.value::text = d.id::text end)`
 
 	// parentSQL excludes a job whose deletion would cancel a child of Workflow.Start. That is a dead letter, or a job whose
 	// end the passes have not applied to its children yet. It relies on details_started, or else on details_open.
@@ -154,24 +180,24 @@ func (p *purge) lockable() string {
 	if p.statuses != nil {
 		sql += statusSQL
 	}
-	return sql + p.unneeded(`x.finished_at < now() - $2::interval`) + lockedSQL
+	return sql + p.sight.unneeded(`x.finished_at < now() - $2::interval`) + lockedSQL
 }
 
 // unneeded returns the conditions that exclude the jobs that other jobs still need. old is true if the job x is old
 // enough to be deleted.
-func (p *purge) unneeded(old string) (sql string) {
-	if p.cautious {
+func (s sight) unneeded(old string) (sql string) {
+	if s.cautious {
 		sql += ` and j.detailed is null`
 	}
 	switch {
-	case p.details && p.started && p.steps:
+	case s.details && s.started && s.steps:
 		sql += fmt.Sprintf(childSQL, heldSQL) + parentSQL
-	case p.details && p.started:
+	case s.details && s.started:
 		sql += fmt.Sprintf(childSQL, "") + parentSQL
-	case p.details:
+	case s.details:
 		sql += fmt.Sprintf(childSQL, "")
 	}
-	if p.awaited && !p.cautious {
+	if s.awaited && !s.cautious {
 		sql += ` and not ` + details.Awaited(`x.dead = j.dead and `+old)
 	}
 	return sql
@@ -179,7 +205,7 @@ func (p *purge) unneeded(old string) (sql string) {
 
 // rest returns the statements that follow, when Archive has read the jobs.
 func (p *purge) rest() []pg.Statement {
-	if !p.details {
+	if !p.deletesDetails {
 		return nil
 	}
 	return []pg.Statement{{SQL: detailsSQL, Args: []any{p.ids}}}

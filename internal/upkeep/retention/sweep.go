@@ -200,10 +200,11 @@ func (s *Sweep) deleteJobs(ctx context.Context, p *phase, old string, keep time.
 	began := time.Now()
 	deletion := &purge{
 		ids: part, keep: keep, dead: p.kind == deadLetters, few: p.few, settings: p.settings,
-		details: s.Features().Details, awaited: s.Features().Conditions,
-		started: s.Access().Migrated(schema.ForChildren), steps: s.Features().Steps,
+		sight: sightOf(s.Access()), deletesDetails: s.Features().Details,
 	}
-	deletion.cautious = deletion.awaited && !s.Access().Can("select", schema.Dependencies)
+	if !s.Features().Conditions { // a role with the grants of an older release must keep deleting jobs
+		deletion.sight.cautious = false
+	}
 	if err := s.purge(ctx, p, deletion); err != nil {
 		return s.failed(ctx, p, began, err)
 	}
@@ -212,7 +213,7 @@ func (s *Sweep) deleteJobs(ctx context.Context, p *phase, old string, keep time.
 	}
 	s.most.Grow(len(part), time.Since(began), s.Lease.Round(), pageRows)
 	p.gone += deletion.deleted()
-	if deletion.awaited && deletion.deleted() > 0 {
+	if s.Features().Conditions && deletion.deleted() > 0 {
 		s.Deleted()
 	}
 	p.few = len(deletion.stuck) > 0

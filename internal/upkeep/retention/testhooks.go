@@ -34,7 +34,7 @@ func (s *Sweep) SetBatch(rows int) { s.most = pg.Bound(rows) }
 
 // Statements are the statements of this package, by their names, for tests of their plans.
 var Statements = map[string]string{
-	"lockOldSQL":         fmt.Sprintf(lockOldSQL, (&purge{details: true}).lockable()),
-	"lockOldFamiliesSQL": fmt.Sprintf(lockOldSQL, (&purge{details: true, started: true, steps: true}).lockable()),
+	"lockOldSQL":         fmt.Sprintf(lockOldSQL, (&purge{sight: sight{details: true}}).lockable()),
+	"lockOldFamiliesSQL": fmt.Sprintf(lockOldSQL, (&purge{sight: sight{details: true, started: true, steps: true}}).lockable()),
 	"oldSQL":             oldSQL, "oldDeadSQL": oldDeadSQL,
 }
