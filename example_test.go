@@ -4,11 +4,11 @@ package rebase_test
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -80,11 +80,15 @@ func ExampleHandler() {
 	var worker *rebase.Worker // from rebase.NewWorker
 
 	worker.Register("send-invoice", func(ctx context.Context, job *rebase.Job) error {
+		var p struct{ Key string } // the enqueuer has drawn it with rand.Text
+		if err := json.Unmarshal(job.Payload, &p); err != nil {
+			return rebase.Permanent(err)
+		}
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://api.example/invoices", nil)
 		if err != nil {
 			return rebase.Permanent(err) // another attempt would fail in the same way
 		}
-		req.Header.Set("Idempotency-Key", strconv.FormatInt(job.ID, 10)) // the same on every attempt
+		req.Header.Set("Idempotency-Key", p.Key) // job.ID could repeat after a failover
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
 			return err // the job runs again after the backoff

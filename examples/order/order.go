@@ -15,6 +15,7 @@ import (
 
 // An Order is the payload of the job.
 type Order struct {
+	Key     string // for the payment service; random, because serial ids can repeat after a failover
 	CoolOff time.Duration
 	KillAt  string // the stage at which the example kills the worker
 }
@@ -45,7 +46,7 @@ func (s shop) fulfil(ctx context.Context, job *rebase.Job, o Order) error {
 	payment, err := rebase.Step(ctx, job, "charge", func(ctx context.Context) (string, error) {
 		defer s.reached(o, "in charge")
 		// a step can run twice, so the service gets an idempotency key
-		return s.charge(ctx, fmt.Sprint("order-", job.ID))
+		return s.charge(ctx, o.Key)
 	})
 	if err != nil {
 		return err

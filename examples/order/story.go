@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -56,7 +57,7 @@ func run(ctx context.Context, url string, out io.Writer) error {
 // enqueue makes the orders. Most are approved before they ask, because a job keeps its signals.
 func (s story) enqueue(ctx context.Context) error {
 	for _, stage := range stages {
-		o := Order{KillAt: stage}
+		o := Order{Key: rand.Text(), KillAt: stage}
 		if stage == sleeping {
 			o.CoolOff = time.Hour
 		}
@@ -96,7 +97,7 @@ func (s story) kill(ctx context.Context, url string) error {
 
 const countSQL = `
 select count(*) filter (where what = 'reserve'), count(*) filter (where what = 'ship'),
-  (select calls from rebase_order.payments where key = 'order-' || $1::bigint)
+  (select calls from rebase_order.payments where key = (select payload ->> 'Key' from rebase.jobs where id = $1))
 from rebase_order.effects
 where job_id = $1`
 

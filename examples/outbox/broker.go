@@ -92,7 +92,7 @@ func (b *broker) print(ctx context.Context, out io.Writer) error {
 	all, err := b.messages(ctx)
 	fmt.Fprintf(out, "the stream has %d messages:\n", len(all))
 	for _, m := range all {
-		fmt.Fprintf(out, "  %s  %s  %s: %s\n", m.Subject, m.Data, jetstream.MsgIDHeader, m.Header.Get(jetstream.MsgIDHeader))
+		fmt.Fprintf(out, "  %s  %s\n", m.Subject, m.Data)
 	}
 	return err
 }

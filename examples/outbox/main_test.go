@@ -50,12 +50,30 @@ func TestProgramPublishesCommittedOrdersOnly(t *testing.T) {
 	t.Log(out.String())
 	require.Contains(t, out.String(), "order 2 is rolled back")
 	require.Contains(t, out.String(), "job 4 has run again in another process: succeeded after 2 runs")
-	require.Contains(t, out.String(), `the stream has 4 messages:
-  orders.placed  {"id": 1, "cents": 1250}  Nats-Msg-Id: 1
-  orders.paid  {"id": 1, "cents": 1250}  Nats-Msg-Id: 2
-  orders.placed  {"id": 3, "cents": 4800}  Nats-Msg-Id: 4
-  orders.paid  {"id": 3, "cents": 4800}  Nats-Msg-Id: 5
-`)
+	require.Regexp(t, `the stream has 4 messages:
+  orders.placed  {"id": 1, "cents": 1250, "event_id": "\w+"}
+  orders.paid  {"id": 1, "cents": 1250, "event_id": "\w+"}
+  orders.placed  {"id": 3, "cents": 4800, "event_id": "\w+"}
+  orders.paid  {"id": 3, "cents": 4800, "event_id": "\w+"}
+`, out.String())
+}
+
+func TestAnEventIsPublishedAlthoughItsJobHasAnOldID(t *testing.T) {
+	t.Parallel()
+	ctx, pool := deadline(t), pgtest.New(t)
+	s := &shop{pool: pool, queue: rebase.New(pool, nil)}
+	require.NoError(t, s.migrate(ctx))
+	b := openBroker(ctx, t)
+	for _, cents := range []int{100, 200} {
+		_, err := s.place(ctx, cents, true)
+		require.NoError(t, err)
+		require.NoError(t, publishAll(ctx, s, b))
+		_, err = pool.Exec(ctx, `-- a failover loses the order
+			delete from rebase.jobs; select setval('rebase.jobs_id_seq', 1, false); truncate rebase_outbox.orders restart identity`)
+		require.NoError(t, err)
+	}
+	both := []string{string(OrderPlaced), string(OrderPaid)}
+	require.Equal(t, map[Order][]string{{1, 100}: both, {1, 200}: both}, events(ctx, t, b))
 }
 
 // Guarantees 1 and 2: each committed order has its events, in order, whatever happens to the publishers.
@@ -118,7 +136,7 @@ func TestJobThatRunsAgainAfterTheDuplicateWindowPublishesTwice(t *testing.T) {
 	short.Duplicates = 100 * time.Millisecond // the minimum
 	_, err = js.UpdateStream(ctx, short)
 	require.NoError(t, err)
-	job := &rebase.Job{ID: 1, Task: string(OrderPlaced), Payload: json.RawMessage(`{"id": 1}`)}
+	job := &rebase.Job{ID: 1, Task: string(OrderPlaced), Payload: json.RawMessage(`{"id": 1, "event_id": "a"}`)}
 	for len(events(ctx, t, b)[Order{ID: 1}]) < 2 {
 		require.NoError(t, publish(js)(ctx, job))
 	}

@@ -1,13 +1,14 @@
 package main
 
-// One transaction writes an order and enqueues the jobs that publish its events. The job's id is
-// the id of the message. Each order has a sequence, so its events are published in order.
+// One transaction writes an order and enqueues the jobs that publish its events. Each event has a random
+// id, which becomes the id of its message. Each order has a sequence, so its events are published in order.
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -18,16 +19,23 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
-// Order is the event, and the payload of its job.
+// An Order is the subject of an event.
 type Order struct {
 	ID    int64 `json:"id"`
 	Cents int   `json:"cents"`
 }
 
+// An Event is the payload of a job. Its id is random, because the job's id can repeat after a failover, and the
+// stream would then drop the new event.
+type Event struct {
+	EventID string `json:"event_id"`
+	Order
+}
+
 // These are the tasks, and also the subjects of the messages.
 const (
-	OrderPlaced rebase.Task[Order] = "orders.placed"
-	OrderPaid   rebase.Task[Order] = "orders.paid"
+	OrderPlaced rebase.Task[Event] = "orders.placed"
+	OrderPaid   rebase.Task[Event] = "orders.paid"
 )
 
 // A job has three attempts by default and would fail for good after a few seconds without the
@@ -54,10 +62,14 @@ func connect(url string) (*nats.Conn, error) {
 	return nats.Connect(url, nats.RetryOnFailedConnect(true), nats.MaxReconnects(-1))
 }
 
-// publish is the handler of all events. The job's id is the same in each attempt.
+// publish is the handler of all events.
 func publish(js jetstream.JetStream) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
-		_, err := js.Publish(ctx, job.Task, job.Payload, jetstream.WithMsgID(strconv.FormatInt(job.ID, 10)))
+		var event Event
+		if err := json.Unmarshal(job.Payload, &event); err != nil {
+			return rebase.Permanent(err)
+		}
+		_, err := js.Publish(ctx, job.Task, job.Payload, jetstream.WithMsgID(event.EventID))
 		return err // nil means that the stream has stored the message, now or earlier
 	}
 }
@@ -92,7 +104,7 @@ func (s *shop) place(ctx context.Context, cents int, paid bool) (p placed, err e
 			return err
 		}
 		order, opts := Order{p.order, cents}, &rebase.EnqueueOptions{MaxAttempts: maxAttempts, Sequence: fmt.Sprint("order ", p.order)}
-		job, err := OrderPlaced.EnqueueTx(ctx, s.queue, tx, order, opts)
+		job, err := OrderPlaced.EnqueueTx(ctx, s.queue, tx, Event{rand.Text(), order}, opts)
 		if err != nil {
 			return err
 		}
@@ -100,7 +112,7 @@ func (s *shop) place(ctx context.Context, cents int, paid bool) (p placed, err e
 		if !paid {
 			return errDeclined
 		}
-		_, err = OrderPaid.EnqueueTx(ctx, s.queue, tx, order, opts)
+		_, err = OrderPaid.EnqueueTx(ctx, s.queue, tx, Event{rand.Text(), order}, opts)
 		return err
 	})
 	return p, err

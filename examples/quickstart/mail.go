@@ -18,7 +18,7 @@ import (
 // welcomer returns the handler of SendWelcome.
 func welcomer(smtpAddr string, say printer) func(context.Context, *rebase.Job, Welcome) error {
 	return func(ctx context.Context, job *rebase.Job, p Welcome) error {
-		err := sendMail(ctx, smtpAddr, p.Email, welcomeMail(job, p))
+		err := sendMail(ctx, smtpAddr, p.Email, welcomeMail(p))
 		if answer, ok := errors.AsType[*textproto.Error](err); ok && answer.Code >= 500 {
 			say("job %d, attempt %d: %v: no further attempt", job.ID, job.Attempts, err)
 			return rebase.Permanent(err) // the job has failed
@@ -32,14 +32,14 @@ func welcomer(smtpAddr string, say printer) func(context.Context, *rebase.Job, W
 	}
 }
 
-// welcomeMail returns the text of the mail. Its Message-ID contains the job's id, which is the
+// welcomeMail returns the text of the mail. Its Message-ID comes from the payload, so it is the
 // same in all attempts. If the process dies after sending and before recording the result, the
 // mail is sent again, and the receiver can recognise the copy.
-func welcomeMail(job *rebase.Job, p Welcome) []byte {
+func welcomeMail(p Welcome) []byte {
 	to := mail.Address{Name: p.Name, Address: p.Email} // String encodes characters outside ASCII
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "From: Quickstart <hello@quickstart.example>\r\nTo: %s\r\nSubject: Welcome\r\n", to.String())
-	fmt.Fprintf(&b, "Message-ID: <welcome-%d@quickstart.example>\r\n", job.ID)
+	fmt.Fprintf(&b, "Message-ID: <%s@quickstart.example>\r\n", p.MailID)
 	fmt.Fprintf(&b, "Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n")
 	fmt.Fprintf(&b, "Hello %s,\r\n\r\nyou are user number %d. Welcome!\r\n", p.Name, p.UserID)
 	return b.Bytes()

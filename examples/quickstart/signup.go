@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ type Welcome struct {
 	UserID int64  `json:"user_id"`
 	Name   string `json:"name"`
 	Email  string `json:"email"`
+	MailID string `json:"mail_id"` // random, because serial ids can repeat after a failover
 }
 
 // SendWelcome is the task. The code that enqueues and the handler both use it.
@@ -97,7 +99,7 @@ func signUp(ctx context.Context, pool *pgxpool.Pool, queue *rebase.Queue, p sign
 		if err != nil {
 			return err
 		}
-		done, err := SendWelcome.EnqueueTx(ctx, queue, tx, Welcome{user, p.name, p.email}, nil)
+		done, err := SendWelcome.EnqueueTx(ctx, queue, tx, Welcome{user, p.name, p.email, rand.Text()}, nil)
 		if err != nil {
 			return err
 		}

@@ -258,7 +258,7 @@ func TestRequestsUnderWayAreAnsweredBeforeTheWorkerAndThePoolEnd(t *testing.T) {
 	body, answer := p.openRequest()
 	require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM))
 	until(t, func() bool { _, err := http.Get(p.base + "/livez"); return err != nil }, "nothing new is let in")
-	done, err := SendWelcome.Enqueue(t.Context(), rebase.New(pool, nil), Welcome{"job@example.org"}, nil)
+	done, err := SendWelcome.Enqueue(t.Context(), rebase.New(pool, nil), Welcome{Email: "job@example.org"}, nil)
 	require.NoError(t, err)
 	handled := fmt.Sprintf("select count(*) from rebase.jobs where id = %d and status = 'succeeded'", done.ID)
 	until(t, func() bool { return count(t, pgtest.URL(t, pool), handled) == 1 }, "the worker has handled a job")

@@ -5,6 +5,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/subtle"
 	"errors"
 	"log/slog"
@@ -23,7 +24,10 @@ import (
 	"github.com/rebasejobs/rebase/dashboard"
 )
 
-type Welcome struct{ Email string }
+type Welcome struct {
+	Email string
+	Key   string // the idempotency key for the mail provider
+}
 
 const SendWelcome rebase.Task[Welcome] = "send-welcome"
 
@@ -126,7 +130,7 @@ func (s *service) signUp(w http.ResponseWriter, r *http.Request) {
 		if _, err := tx.Exec(r.Context(), `insert into rebase_service.users (email) values ($1)`, address.Address); err != nil {
 			return err
 		}
-		_, err := SendWelcome.EnqueueTx(r.Context(), s.queue, tx, Welcome{address.Address}, nil)
+		_, err := SendWelcome.EnqueueTx(r.Context(), s.queue, tx, Welcome{Email: address.Address, Key: rand.Text()}, nil)
 		return err
 	})
 	known, ok := errors.AsType[*pgconn.PgError](err)
@@ -141,8 +145,8 @@ func (s *service) signUp(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// sendWelcome runs at least once for each user. Send job.ID to the mail provider as an idempotency
-// key, because it is the same in every attempt.
+// sendWelcome runs at least once for each user. Send p.Key to the mail provider as an idempotency
+// key. It is the same in every attempt, and unlike job.ID, it does not repeat after a failover.
 func sendWelcome(_ context.Context, job *rebase.Job, p Welcome) error {
 	slog.Info("mail sent", "job_id", job.ID, "to", p.Email)
 	return nil
