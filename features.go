@@ -16,6 +16,35 @@ import (
 // to work. This file reports what does not: a warning for an option without effect or an incomplete answer, and a
 // *SchemaError for a call that cannot store its arguments.
 
+// A schemaOption is a field of TaskOptions that needs a feature.
+type schemaOption struct {
+	name    string
+	feature *schema.Feature
+	set     bool
+}
+
+// schemaOptions returns those of these options that the task has set.
+func (t *taskConfig) schemaOptions() []schemaOption {
+	all := []schemaOption{
+		{"Rate", schema.ForLimits, t.rate.Jobs > 0},
+		{"LaneRate", schema.ForLaneRates, t.laneRate.Jobs > 0},
+		{"StartWithin", schema.ForActivity, t.startWithin > 0},
+		{"PerStep", schema.ForTries, t.perStep},
+		{"Strict", schema.ForPaths, t.strict},
+	}
+	return slices.DeleteFunc(all, func(o schemaOption) bool { return !o.set })
+}
+
+// neededSchema returns the version of the schema that the options of the worker's tasks need, or 0.
+func (w *Worker) neededSchema() (version int) {
+	for _, t := range w.tasks {
+		for _, o := range t.schemaOptions() {
+			version = max(version, o.feature.Since())
+		}
+	}
+	return version
+}
+
 // warnOfFeatures logs the options that have no effect in this run.
 func (r *run) warnOfFeatures() {
 	f := r.schema.Features()
@@ -28,27 +57,11 @@ func (r *run) warnOfFeatures() {
 	if !f.Sources && slices.ContainsFunc(r.w.topics, isCancelledTopic) {
 		off = append(off, "Task.Cancelled")
 	}
-	if !f.Limits {
-		for _, t := range r.w.tasks {
-			if t.rate.Jobs > 0 {
-				off = append(off, fmt.Sprintf("TaskOptions.Rate of %q", t.name))
+	for _, t := range r.w.tasks {
+		for _, o := range t.schemaOptions() {
+			if !r.schema.Access().Allows(o.feature) {
+				off = append(off, fmt.Sprintf("TaskOptions.%s of %q", o.name, t.name))
 			}
-		}
-	}
-	for _, t := range r.w.tasks {
-		if t.laneRate.Jobs > 0 && !f.LaneRates {
-			off = append(off, fmt.Sprintf("TaskOptions.LaneRate of %q", t.name))
-		}
-		if t.startWithin > 0 && !f.Activity {
-			off = append(off, fmt.Sprintf("TaskOptions.StartWithin of %q", t.name))
-		}
-	}
-	for _, t := range r.w.tasks {
-		if t.perStep && !f.Tries {
-			off = append(off, fmt.Sprintf("TaskOptions.PerStep of %q", t.name))
-		}
-		if t.strict && !f.Paths {
-			off = append(off, fmt.Sprintf("TaskOptions.Strict of %q", t.name))
 		}
 	}
 	switch options := strings.Join(off, ", "); {

@@ -64,6 +64,7 @@ const (
 	KindLanePaused       Kind = "lane-paused"
 	KindNotifications    Kind = "notifications"
 	KindSnapshot         Kind = "snapshot"
+	KindUnmigrated       Kind = "unmigrated"
 	KindUnchecked        Kind = "unchecked"
 )
 

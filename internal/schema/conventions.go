@@ -56,8 +56,8 @@ const (
 	RejectedKeySQL = `'` + RejectedKey + `'`
 )
 
-// DefaultsKey is the member of rebase.workers.limits with the timeout of those tasks that have no member, and with the
-// seconds of Recorder.RecordUptime. No task has this name.
+// DefaultsKey is the member of rebase.workers.limits with the timeout of those tasks that have no member, the seconds
+// of Recorder.RecordUptime, and the version of the schema that the worker's options need. No task has this name.
 const (
 	DefaultsKey    = "\t"
 	DefaultsKeySQL = `chr(9)`

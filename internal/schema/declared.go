@@ -65,6 +65,9 @@ func declare(f Feature) *Feature {
 	return &f
 }
 
+// Since returns the oldest version of the schema that has the feature.
+func (f *Feature) Since() int { return f.since }
+
 // newest returns the object that shows whether a schema has the feature.
 func (f *Feature) newest() string {
 	if name := cmp.Or(f.object, string(f.calls), string(f.function)); name != "" {
@@ -91,6 +94,11 @@ func (f *Feature) Err(s pg.Schema) *Error {
 
 // Migrated reports whether the schema has the feature, whatever the role's privileges are.
 func (a Access) Migrated(f *Feature) bool { return a.exists(f.newest()) }
+
+// Reaches reports whether the schema has all features up to the version.
+func (a Access) Reaches(version int) bool {
+	return !slices.ContainsFunc(declared, func(f *Feature) bool { return f.since <= version && !a.Migrated(f) })
+}
 
 // Allows reports whether a worker with this access can use the feature.
 func (a Access) Allows(f *Feature) bool {

@@ -36,6 +36,7 @@ type Config struct {
 	Tasks          []string
 	Schedules      []string      // the ids that the code declares
 	Timeout        time.Duration // the time limit of an attempt, unless its task has another
+	NeededSchema   int           // the version that the options of the tasks need, or 0
 	Lease          lease.Lease
 	Log            *slog.Logger
 	FailureLevel   slog.Level // the log level of a failed attempt that another one follows

@@ -48,16 +48,30 @@ func TestMigrateNamesTheRoleThatMayReplaceAFunction(t *testing.T) {
 	role, address := d.role()
 	d.exec(`grant all on schema rebase to ` + role + `; grant all on all tables in schema rebase to ` + role)
 	refused := d.run("migrate", "--database-url", address)
+	const cause = "the server has refused this role; the warning has the reason"
 	require.Zero(t, refused.code)
-	require.Equal(t, fmt.Sprintf("the schema is at version 26; another role must apply migrations 27 to %d\n", newest), refused.out)
+	require.Equal(t, fmt.Sprintf("not migrated: the schema stays at version 26, without migrations 27 to %d: %s\n", newest, cause), refused.out)
 	require.Regexp(t, `the role `+role+` may not replace the function rebase.apply_keys; migrate as a superuser, or as the role \S+ \(`, refused.err)
 	require.Contains(t, d.ok("check"),
-		fmt.Sprintf("ok: the schema is at version 26, and a worker can run as this role\nwarning: migrations 27 to %d are missing", newest))
+		fmt.Sprintf("not migrated: the schema is at version 26, and a worker can run as this role\nwarning: migrations 27 to %d are missing", newest))
 
 	r.MigrateTo(newest - 1)
-	require.Equal(t, fmt.Sprintf("the schema is at version %d; another role must apply migration %d\n", newest-1, newest),
+	require.Equal(t, fmt.Sprintf("not migrated: the schema stays at version %d, without migration %d: %s\n", newest-1, newest, cause),
 		d.ok("migrate", "--database-url", address))
 	require.Equal(t, fmt.Sprintf("updated the schema from version %d to %d\n", newest-1, newest), d.ok("migrate"))
+}
+
+func TestMigrateAndCheckNameTheTableThatPreventsAMigration(t *testing.T) {
+	t.Parallel()
+	d := newDeskOn(t, pgtest.Empty(t))
+	harness.NewRigOn(t, d.pool).MigrateTo(28)
+	d.exec(`create table rebase.output (mine text)`)
+	for _, command := range []string{"migrate", "check"} {
+		require.Regexp(t, `(?s)^not migrated: .*migrations 29 to .*the queue needs the name \w+\.output; rename your table`, d.ok(command))
+	}
+	d.exec(`alter table rebase.output rename to my_output`)
+	require.Contains(t, d.ok("migrate"), "updated the schema")
+	require.Regexp(t, `^ok: `, d.ok("check"))
 }
 
 func TestCheckFailsIfTheSequenceOfIDsIsBehindTheTable(t *testing.T) {

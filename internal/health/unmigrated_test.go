@@ -1,0 +1,38 @@
+package health_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+func TestAMissingMigrationIsReportedIfTheOptionsOfAWorkerNeedIt(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	r.MigrateTo(29)
+	verdictWith := func(task string, opts *rebase.TaskOptions) *health.Report {
+		w := r.Worker(nil)
+		w.Register(task, harness.Succeed, opts)
+		r.Start(w)
+		r.Until(func() bool {
+			return harness.Ask[bool](r, `select exists (select from rebase.workers where $1 = any(tasks))`, task)
+		}, "the heartbeat")
+		report, err := health.Of(t.Context(), r.Q)
+		require.NoError(t, err)
+		return report
+	}
+	require.Empty(t, verdictWith("mail", &rebase.TaskOptions{PerStep: true}).Findings)
+
+	report := verdictWith("order", &rebase.TaskOptions{Strict: true})
+	require.Equal(t, health.Watch, report.Level)
+	require.Equal(t, []health.Kind{health.KindUnmigrated}, kinds(report))
+	require.Regexp(t, `needs version 30 of the schema`, report.Findings[0].Sentence)
+
+	require.NoError(t, r.Q.Migrate(t.Context()))
+	require.Empty(t, verdictWith("other", nil).Findings)
+}
