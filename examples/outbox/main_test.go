@@ -69,7 +69,7 @@ func TestAnEventIsPublishedAlthoughItsJobHasAnOldID(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, publishAll(ctx, s, b))
 		_, err = pool.Exec(ctx, `-- a failover loses the order
-			delete from rebase.jobs; select setval('rebase.jobs_id_seq', 1, false); truncate rebase_outbox.orders restart identity`)
+			truncate rebase.jobs, rebase_outbox.orders restart identity`)
 		require.NoError(t, err)
 	}
 	both := []string{string(OrderPlaced), string(OrderPaid)}

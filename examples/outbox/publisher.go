@@ -58,8 +58,8 @@ func work(ctx context.Context) error {
 		VisibilityTimeout: 3 * time.Second, // the minimum, so that the example is short
 		Logger:            slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})),
 	})
-	for _, task := range []rebase.Task[Order]{OrderPlaced, OrderPaid} {
-		task.Handle(worker, func(ctx context.Context, job *rebase.Job, _ Order) error {
+	for _, task := range []rebase.Task[Event]{OrderPlaced, OrderPaid} {
+		task.Handle(worker, func(ctx context.Context, job *rebase.Job, _ Event) error {
 			return handler(ctx, job)
 		}, &rebase.TaskOptions{
 			Timeout: 10 * time.Second, // of an attempt, even while the broker does not answer
