@@ -70,16 +70,18 @@ and j.dead = $3::boolean`
 	statusSQL = `
 and j.status = any($6::text[])`
 
-	// childSQL excludes children of a job that has not succeeded. It will read their results, perhaps after a Retry. It
+	// neededSQL excludes a job for which one of the subqueries returns a row. They run in their order, until one does.
+	neededSQL = `
+and (j.detailed is null or coalesce(%s) is null)`
+
+	// childSQL finds a child of a job that has not succeeded. That job will read its result, perhaps after a Retry. It
 	// contains heldSQL or nothing.
-	childSQL = `
-and (j.detailed is null or (
-  select p.id
+	childSQL = `(
+  select true
   from rebase.details d
   cross join lateral (select x.id from rebase.jobs x where x.id = d.parent and x.status <> 'succeeded' limit 1) p
   where d.id = j.id%s
-  limit 1
-) is null)`
+  limit 1)`
 
 	// heldSQL limits that to the children of Workflow.Start that a step of the parent still holds. An endless job forgets
 	// its steps in each round, and never succeeds. The search begins with the names after "result of ...", because the
@@ -95,15 +97,13 @@ and (j.detailed is null or (
     where e.job = d.parent and e.kind = 'step'
     and (e.children[1] <= d.id or case when e.size < 20 then e.value::text = d.id::text end)`
 
-	// parentSQL excludes a job whose deletion would cancel a child of Workflow.Start. That is a dead letter, or a job whose
+	// parentSQL finds a job whose deletion would cancel a child of Workflow.Start. That is a dead letter, or a job whose
 	// end the passes have not applied to its children yet. It relies on details_started, or else on details_open.
-	parentSQL = `
-and (j.detailed is null or (
+	parentSQL = `(
   select true from rebase.details k
   where k.parent between j.id and j.id and not k.ended and k.started
   order by k.parent desc, k.id desc
-  limit 1
-) is null)`
+  limit 1)`
 
 	lockedSQL = `
 for update skip locked`
@@ -191,11 +191,11 @@ func (s sight) unneeded(old string) (sql string) {
 	}
 	switch {
 	case s.details && s.started && s.steps:
-		sql += fmt.Sprintf(childSQL, heldSQL) + parentSQL
+		sql += fmt.Sprintf(neededSQL, fmt.Sprintf(childSQL, heldSQL)+", "+parentSQL)
 	case s.details && s.started:
-		sql += fmt.Sprintf(childSQL, "") + parentSQL
+		sql += fmt.Sprintf(neededSQL, fmt.Sprintf(childSQL, "")+", "+parentSQL)
 	case s.details:
-		sql += fmt.Sprintf(childSQL, "")
+		sql += fmt.Sprintf(neededSQL, fmt.Sprintf(childSQL, ""))
 	}
 	if s.awaited && !s.cautious {
 		sql += ` and not ` + details.Awaited(`x.dead = j.dead and `+old)
