@@ -188,7 +188,7 @@ func (v *view) unchanged(ctx context.Context, do string, ids []int64) ([]int64, 
 		// A job that runs and fails in quick succession changes its status faster than an operator can confirm, and it
 		// must be possible to cancel that job.
 		moved := j.UpdatedAt.After(v.shown) && do != "cancel"
-		if moved || operatedSince(j, v.shown) {
+		if moved || endedOrOperatedSince(j, v.shown) {
 			changed.Add(j.ID)
 		}
 	}
@@ -199,11 +199,16 @@ func (v *view) unchanged(ctx context.Context, do string, ids []int64) ([]int64, 
 	return rest, nil
 }
 
-// operatedSince reports whether the history has an operation after a time.
-func operatedSince(j *rebase.Job, t time.Time) bool {
-	operations := []history.Outcome{history.Edited, history.Cancelled, history.Marked, history.Restarted}
+// endedOrOperatedSince reports whether the history has an end of the job, or an operation, after a time.
+func endedOrOperatedSince(j *rebase.Job, t time.Time) bool {
 	return slices.ContainsFunc(j.History, func(a rebase.Attempt) bool {
-		return a.EndedAt.After(t) && slices.Contains(operations, history.Outcome(a.Outcome))
+		switch history.Outcome(a.Outcome) {
+		case history.Edited, history.Restarted, history.Marked, history.Cancelled, history.Succeeded, history.Dead:
+			return a.EndedAt.After(t)
+		case history.Failed:
+			return a.EndedAt.After(t) && a.Attempt >= j.MaxAttempts
+		}
+		return false
 	})
 }
 

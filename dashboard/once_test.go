@@ -61,7 +61,7 @@ func (s *site) send(f form) answer { s.t.Helper(); return s.post(f.address, f.va
 
 // everything returns the rows that an action can change.
 func (s *site) everything() (rows []string) {
-	for _, table := range strings.Fields("jobs steps limits paused schedules subscriptions claims webhook_endpoints") {
+	for table := range strings.FieldsSeq("jobs steps limits paused schedules subscriptions claims webhook_endpoints") {
 		rows = append(rows, harness.Ask[string](s.Rig, `select coalesce(string_agg(r::text, ' ' order by r::text), '') from rebase.`+table+` r`))
 	}
 	return rows
@@ -268,10 +268,10 @@ func (c formCase) requireOneEffect(t *testing.T) form {
 
 // requireACaseForEachForm compares the forms that were sent with the actions and the templates.
 func requireACaseForEachForm(t *testing.T, sent []form) {
-	var markup string
+	var markup strings.Builder
 	var dos []string
 	for _, f := range sent {
-		markup += f.markup + "\n"
+		markup.WriteString(f.markup + "\n")
 		address, err := url.Parse(f.address)
 		require.NoError(t, err)
 		dos = append(dos, address.Query().Get("do"))
@@ -289,7 +289,7 @@ func requireACaseForEachForm(t *testing.T, sent []form) {
 		require.Equal(t, strings.Count(string(text), `method="post"`), strings.Count(string(text), `{{template "shown" `), "a form of %s lacks the time of its page", name)
 		for _, tag := range tags.FindAllString(string(text), -1) {
 			pattern := strings.ReplaceAll(regexp.QuoteMeta(variable.ReplaceAllString(tag, "\x00")), "\x00", `[^"]*`)
-			require.True(t, regexp.MustCompile(pattern).MatchString(markup), "a form of %s has no case: %s", name, tag)
+			require.True(t, regexp.MustCompile(pattern).MatchString(markup.String()), "a form of %s has no case: %s", name, tag)
 		}
 	}
 }
@@ -363,6 +363,19 @@ func TestAJobThatKeepsRunningCanBeCancelled(t *testing.T) {
 	returning(rebase.Snooze(time.Hour))(s)
 	s.send(f)
 	require.Equal(t, rebase.StatusCancelled, s.status(id))
+}
+
+func TestACancellationLeavesAJobThatHasFailedAndWasRepairedSinceItsPage(t *testing.T) {
+	t.Parallel()
+	for attempts, failure := range map[int]error{1: harness.ErrBoom, 3: rebase.Permanent(harness.ErrBoom)} {
+		s := newSite(t, ann())
+		id := s.Enqueue("a", &rebase.EnqueueOptions{MaxAttempts: attempts})
+		f := s.form(s.get("confirm?do=cancel&id=1"), "Cancel", nil)
+		returning(failure)(s)
+		require.NoError(t, s.Q.Retry(t.Context(), id))
+		require.Contains(t, s.send(f).heading(), "the job has changed")
+		require.Equal(t, rebase.StatusPending, s.status(id))
+	}
 }
 
 func TestTheTimeOfAPageIsChecked(t *testing.T) {
