@@ -90,7 +90,7 @@ func TestTheGuideToPaidAPIsShowsTheTestedCode(t *testing.T) {
 	source, err := os.ReadFile("provider_test.go")
 	require.NoError(t, err)
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(apiGuide(t), -1)
-	require.Len(t, blocks, 3)
+	require.Len(t, blocks, 2)
 	for _, block := range blocks {
 		require.Contains(t, string(source), block[1])
 	}

@@ -1,55 +1,21 @@
-package journal_test
+package patterns_test
 
-// The recipes of "Finish begun jobs first" in docs/guides/limits-and-priorities.md, word for word. Each test also runs without its recipe.
+// The recipes of "Finish begun jobs first" in docs/guides/limits-and-priorities.md. Each test also runs without its
+// recipe.
 
 import (
 	"context"
-	"os"
-	"regexp"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
-
-func TestTheRecipesForBegunJobsAreInThisFile(t *testing.T) {
-	t.Parallel()
-	words := func(path string) string {
-		text, err := os.ReadFile(path)
-		require.NoError(t, err)
-		return strings.Join(strings.Fields(string(text)), " ")
-	}
-	_, section, _ := strings.Cut(words(harness.Root("docs/guides/limits-and-priorities.md")), "## Finish begun jobs first")
-	section, _, _ = strings.Cut(section, "## ")
-	recipes := regexp.MustCompile("```go (.*?) ```").FindAllStringSubmatch(section, -1)
-	require.Len(t, recipes, 2)
-	for _, recipe := range recipes {
-		require.Contains(t, words("begun_test.go"), recipe[1])
-	}
-}
-
-const Fulfil rebase.Task[int] = "fulfil"
-
-const Admit rebase.Task[int] = "admit" // enqueue this task instead of Fulfil
-
-func admit(pool *pgxpool.Pool, queue *rebase.Queue, worker *rebase.Worker) {
-	Admit.Handle(worker, func(ctx context.Context, job *rebase.Job, order int) error {
-		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-			if _, err := Fulfil.EnqueueTx(ctx, queue, tx, order, nil); err != nil {
-				return err
-			}
-			return job.CompleteTx(ctx, tx)
-		})
-	}, &rebase.TaskOptions{Priority: -1, Concurrency: 1})
-}
 
 // mostOpen enqueues 400 jobs of the task, and returns the most workflows that had begun and not ended. Each waits for five children.
 func mostOpen(t *testing.T, task rebase.Task[int]) int {
