@@ -39,7 +39,7 @@ func writeDuring(troubles []trouble) func(context.Context, bool) error {
 	}
 }
 
-// Guarantee 19, cause 8.
+// A rare cause of guarantee 19, which the comment of TestRoutineEventsRepeatNoFinishedWork describes.
 func TestAWriteGivesUpOnlyIfItsHandlerCouldBeTheObstacle(t *testing.T) {
 	t.Parallel()
 	down := syscall.ECONNREFUSED

@@ -88,6 +88,12 @@ func TestTheDeadLetterQueryWorksAsItStands(t *testing.T) {
 }
 
 // Commit makes the job, rollback means that it never was; one and many.
+//
+// These are the rare limits of guarantee 1:
+//   - An event makes no job for a subscription that is newer than the publisher's snapshot.
+//   - With synchronous replication, an enqueue can time out while the standby is unreachable. If it is repeated with
+//     the same key, Duplicate proves only that the primary has the job. After a failover, the caller must enqueue it
+//     once more.
 func TestAJobIsThereWhenTheCallersTransactionCommits(t *testing.T) {
 	t.Parallel()
 	for _, commit := range []bool{true, false} {

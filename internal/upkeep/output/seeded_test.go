@@ -59,6 +59,8 @@ func (a *author) handle(ctx context.Context, job *rebase.Job) error {
 	return nil
 }
 
+// A rare limit of guarantee 21: if the database rejects output, or a shutdown runs out of time, the worker drops text
+// and warns.
 func TestFollowersGetNoByteTwiceAndMissNoEnd(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()

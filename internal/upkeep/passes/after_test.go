@@ -17,6 +17,8 @@ import (
 
 func after(ids ...int64) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{After: ids} }
 
+// A rare limit of guarantee 16: a pass records each success for the jobs that wait. If the succeeded job is deleted
+// before that pass, its success does not count.
 func TestAJobRunsAfterAllItsDependenciesHaveSucceeded(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

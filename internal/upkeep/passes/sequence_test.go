@@ -40,6 +40,9 @@ func enqueueTx(r *harness.Rig, tx pgx.Tx, task string, opts *rebase.EnqueueOptio
 	return harness.One(r.T)(r.Q.EnqueueTx(r.T.Context(), tx, task, nil, opts))
 }
 
+// These are the rare limits of guarantee 15:
+//   - After a failover that lost commits, jobs whose results are missing run again, in order.
+//   - After a change without triggers, the next job waits until a worker has found and repaired it.
 func TestTheJobsOfASequenceRunOneAtATimeInOrderAcrossRetriesAndWorkers(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

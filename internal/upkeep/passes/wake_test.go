@@ -62,6 +62,9 @@ func handled(h rebase.Handler) func(context.Context, *harness.Rig, int64) error 
 }
 
 // The child ends through another queue, which shares only the database with the parent's worker.
+//
+// A rare limit of guarantee 13: after a change without triggers, a parent waits until a worker has found and repaired
+// it.
 func TestAParentStartsWithoutAPollHoweverItsLastChildEnds(t *testing.T) {
 	t.Parallel()
 	for name, end := range endings {

@@ -54,6 +54,9 @@ func TestACrashOnTheLastAttemptIsADeadLetterWithAReason(t *testing.T) {
 
 // A job that kills its process each time, among many fast ones that were claimed ahead: only it
 // fails, with a reason that explains this; the others use one attempt.
+//
+// A rare limit of guarantee 4: a job in its last attempt can become a dead letter without running, if the process dies
+// between the claim and the handler.
 func TestOnlyTheJobThatKillsItsProcessFails(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

@@ -118,6 +118,15 @@ var stepKinds = map[string]func(context.Context, *rebase.Job, string, func(conte
 	},
 }
 
+// These are the details of guarantee 19 for calls that a shutdown or an outage refuses:
+//   - A step around a refused or interrupted call is not stored.
+//   - A step's own error or deadline does not make the job run again, and neither does a step that has returned
+//     Permanent.
+//   - A handler's Permanent ends the job if a shutdown or a lost lease has interrupted the function of a Step, because
+//     that call may have had its effect.
+//   - While the handler's own goroutine is in a step, the steps of its other goroutines count as parts of that step.
+//     They can therefore begin late in a shutdown, and get an error before the context ends. A goroutine for each
+//     parallel step avoids that.
 func TestAStoppingWorkerHandsAWorkflowOverBetweenTwoSteps(t *testing.T) {
 	t.Parallel()
 	answers := map[string]func(error) error{

@@ -37,6 +37,8 @@ func TestAStepThatFailsStoresNothingAndRunsAgain(t *testing.T) {
 	require.Equal(t, 1, r.rows("effects"))
 }
 
+// A rare limit of guarantee 17: if a failover loses the commit of a step, a wait or a signal but not the claim, the
+// running handler continues without noticing.
 func TestAfterACrashOnlyTheUnstoredStepRunsAgain(t *testing.T) {
 	for _, crash := range []string{"in Step", "in StepTx", "after StepTx"} {
 		t.Run(crash, func(t *testing.T) {

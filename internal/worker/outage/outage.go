@@ -6,6 +6,31 @@
 // connection has also broken, which the caller must check.
 //
 // The errors come from the user's driver and pooler. Package internal/test/faults/sick produces them with each of these.
+//
+// # Errors that the guarantee does not list
+//
+// These failures are free:
+//   - The password of the queue's database has changed.
+//   - PgBouncer cannot log in, loses its connection to the server, or shuts down.
+//   - The application has closed its pool.
+//
+// These are judged as a broken connection:
+//   - ErrLeaseLost from CompleteTx
+//   - a write to a replica while the queue's pool can write, or a failed connect of pgx to another database
+//   - PgBouncer's time limit for a running query or transaction
+//   - a failed connect of lib/pq to the queue's server, and driver.ErrBadConn, with which lib/pq replaces each error
+//     that ends an open session
+//
+// A refused login of lib/pq and an error of BeforeConnect use an attempt. Some errors, such as a full disk, do not name
+// their database, so they are also free if they come from another one.
+//
+// If a broken connection undoes a step, the run is free. There are two exceptions, and both require that the handler
+// returns that error. If the user has set IsInfrastructure, that function judges the error. If the job has already had
+// a setback, and this run has stored no step, the error is judged like any other broken connection.
+//
+// If the network drops connections silently, the worker needs some seconds to notice, and a Try that times out before
+// then uses a try. If a proxy closes connections that are idle for 30 s or less, the worker assumes an outage, and
+// timeouts use no attempt.
 package outage
 
 import (

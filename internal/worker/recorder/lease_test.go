@@ -248,6 +248,13 @@ func TestResultsAreKeptWhileTheDatabaseIsAway(t *testing.T) {
 
 // Away for longer than the lease, four workers, max attempts 1, handlers that go on and
 // handlers that obey: no job fails, and no job is run by two workers at the same time.
+//
+// These are the rare limits of guarantee 5:
+//   - The wait of up to 41.5 s can span several processes that crash. Without lock files, however, a restart loop
+//     recovers no jobs if each process shuts down cleanly during that wait. It also recovers none if all processes of
+//     an hour together run for less than 41.5 s.
+//   - A recovered job can wait for rows that its earlier run has locked, and uses an attempt if it then exceeds its
+//     Timeout.
 func TestAnOutageLongerThanTheLeaseCostsNoAttempt(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

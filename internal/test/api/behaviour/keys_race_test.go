@@ -101,6 +101,10 @@ func (k *keyRace) handle(ctx context.Context, job *rebase.Job, doc int) error {
 }
 
 // For each document, a run sees the last committed version, and no two runs of a document overlap.
+//
+// These are the rare limits of guarantee 6:
+//   - A prefetched job counts as running, so a replacement does not change it.
+//   - If a handler enqueues a replacement for its own job and then fails, the count of attempts is not reset.
 func TestTheLastChangeOfEachKeyIsSeenByARun(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

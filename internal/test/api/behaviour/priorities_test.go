@@ -75,6 +75,8 @@ func workerOf(r *harness.Rig, slots int, tasks taskOptions, h rebase.Handler) *r
 func inLane(lane string) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Lane: lane} }
 
 // Guarantee 18.
+//
+// A rare limit of guarantee 18: a worker can start lower priorities until it notices that a job has become due.
 func TestHigherPrioritiesStartFirstAcrossTasksAndLanes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -36,6 +36,8 @@ func TestTenRollingDeploysRunNothingTwice(t *testing.T) {
 // A transaction of CompleteTx and a session with the row locked, both open for
 // three visibility timeouts, on two of six running jobs: the other four are renewed and
 // recorded, none is reaped, and the two stay with their own attempts.
+//
+// A rare limit of guarantee 10: a task with many rejected jobs does not run at full speed; see Stats.SetAside.
 func TestALockedRowStopsNobodyElse(t *testing.T) {
 	t.Parallel()
 	b := newBed(t, 6, 1)

@@ -14,6 +14,11 @@ import (
 
 // The results that a frozen process still has for jobs that were taken from it do not count;
 // the attempt that holds the claim decides.
+//
+// These are the rare limits of guarantee 3:
+//   - A virtual machine that was suspended detects the lost lease only when it runs again.
+//   - After a failover that lost commits, a missing commit of CompleteTx can use an attempt.
+//   - With etcd's v3 API, Patroni 3.0.2 and older can let a frozen leader take over again.
 func TestAFrozenProcessCannotRecord(t *testing.T) {
 	t.Parallel()
 	b := newBed(t, 5, 3)

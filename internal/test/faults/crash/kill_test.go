@@ -14,6 +14,9 @@ import (
 
 // Kills at random; nothing is lost, nothing failed, and what ran twice had
 // lost its lease.
+//
+// A rare limit of guarantee 2: if a restarted job is marked as succeeded, the jobs that wait for it can start before
+// its handler's context has ended.
 func TestKilledProcessesLoseNothing(t *testing.T) {
 	t.Parallel()
 	b := newBed(t, 5, 3)
