@@ -60,7 +60,7 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 // fallback has done. It adds no relatives to the selection. The command "rebase redrive --dry-run" checks both.
 //
 // Redrive skips a job, and logs a warning, if the job stays locked or an unfinished job has its key. After an error,
-// committed changes remain. See docs/reference/job-operations.md for the skipped jobs.
+// committed changes remain.
 func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err error) {
 	f.Status = cmp.Or(f.Status, StatusFailed)
 	if f.Status != StatusFailed && f.Status != StatusCancelled {
@@ -100,7 +100,7 @@ func (q *Queue) Redrive(ctx context.Context, f Filter, limit int) (n int, err er
 // skips jobs that stay locked, and logs a warning. If the database rejects the change of a job, CancelAll continues,
 // and the error names the job.
 //
-// See docs/reference/job-operations.md for the order of the cancellations, and for jobs with Replace or Debounce.
+// CancelAll cancels running jobs last, but a selected job can still start in the meantime.
 func (q *Queue) CancelAll(ctx context.Context, f Filter, reason string) (int, error) {
 	l, from, _, err := q.selected(ctx, "cancel", f, StatusPending, StatusRunning)
 	if err != nil {

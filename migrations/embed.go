@@ -3,6 +3,14 @@
 // in rebase.migrations, so Migrate goes on where goose has stopped. Not the other
 // way round: goose keeps a record of its own.
 //
+// If the queue uses the schema rebase, goose can read the files from this package:
+//
+//  1. Connect as the owner of the queue's tables.
+//  2. Pass [FS] to goose.NewProvider, with WithTableName("goose_rebase") and
+//     WithDisableGlobalRegistry(true).
+//  3. If Migrate has already applied migrations, insert their versions into
+//     goose_rebase before goose runs.
+//
 // The directory schema of the repository contains the present definitions, with
 // their comments. Its README explains how to write a new file from them.
 //

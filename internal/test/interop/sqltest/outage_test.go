@@ -43,7 +43,7 @@ func TestARestartMakesNoDeadLetterOfHandlersWithLibPQ(t *testing.T) {
 	s.RequireOnlyASlowQueryDies()
 }
 
-// The checklist in docs/deploying.md: each driver sends the parameters that it does not know to the server.
+// "Failover" in docs/operations/database.md: each driver sends the parameters that it does not know to the server.
 func TestBothDriversShareAnAddressThatHasNoParameterOfEither(t *testing.T) {
 	t.Parallel()
 	url := pgtest.URL(t, pgtest.New(t))
