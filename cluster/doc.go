@@ -14,5 +14,6 @@
 // [Cluster.Run] runs a worker for each node. A node that is down stops no other node.
 //
 // A job stays on the node on which it was enqueued. Keys, sequences, families, rates, limits and pauses apply to one
-// node. The package moves no data. docs/scaling.md describes how to add and remove nodes.
+// node. The package moves no data. To add and remove nodes, see
+// https://github.com/rebasejobs/rebase/blob/main/docs/scaling.md.
 package cluster

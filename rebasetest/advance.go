@@ -21,7 +21,8 @@ import (
 
 // Advance lets the time d pass for all jobs that db sees. It shortens delays, backoffs and other waits that have
 // already begun, so call it when the job is pending. It runs no job, fires no schedule, and does not change time.Now.
-// docs/reference/testing.md lists all that it changes.
+// For all that it changes, see
+// https://github.com/rebasejobs/rebase/blob/main/docs/reference/testing.md#what-advance-changes.
 //
 // db is the test's transaction, or the pool of a database that the test has to itself. Its role must be allowed to
 // change all tables of the queue. If the queue's schema is not "rebase", pass the result of [In].
