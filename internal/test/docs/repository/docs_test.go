@@ -170,15 +170,21 @@ func TestPagesThatReleasesNameAreThere(t *testing.T) {
 	}
 }
 
-// Each page that a comment, a message or a template names must exist.
+// Each page and heading that a comment, a message or a template names must exist.
 func TestSourcesNamePagesThatAreThere(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	page := regexp.MustCompile(`\bdocs/[\w/-]+\.md`)
+	page := regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([a-z0-9-]+))?`)
+	texts := documents(t)
 	found := 0
 	for name, text := range sources(t) {
-		for _, named := range page.FindAllString(text, -1) {
-			require.FileExists(t, named, "named in %s", name)
+		for _, named := range page.FindAllStringSubmatch(text, -1) {
+			doc, heading := named[1], named[2]
+			require.FileExists(t, doc, "named in %s", name)
+			if heading != "" {
+				_, prose := split(doc, texts[doc])
+				require.Contains(t, anchors(prose), heading, "%s names %s", name, named[0])
+			}
 			found++
 		}
 	}
