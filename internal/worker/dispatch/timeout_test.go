@@ -213,3 +213,24 @@ func TestCancelAgainstFinishHasOneWinner(t *testing.T) {
 		require.Equal(t, want, r.Job(id).Status)
 	}
 }
+
+// The handler's error only adds to the text. Even Permanent does not change the outcome.
+func TestATimeoutNamesTheCallThatHung(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	w := r.Worker(&rebase.WorkerOptions{Timeout: 20 * time.Millisecond, Backoff: harness.At(time.Hour)})
+	w.Register("x", func(ctx context.Context, _ *rebase.Job) error {
+		<-ctx.Done()
+		return rebase.Permanent(fmt.Errorf("POST /translate: %w", ctx.Err()))
+	}, nil)
+	// A stall of the machine can make one handler too late for its text.
+	r.Until(func() bool {
+		id := r.Enqueue("x", nil)
+		_, err := w.RunOnce(t.Context())
+		require.NoError(t, err)
+		job := r.Job(id)
+		require.Equal(t, rebase.StatusPending, job.Status)
+		require.Equal(t, 1, job.Attempts)
+		return job.LastError == "attempt timed out after 20ms: POST /translate: context deadline exceeded"
+	}, "the error names the call")
+}
