@@ -81,3 +81,28 @@ func (st *state) noSlot(f *Finding, h holder, slots int) {
 		f.Rest += " They have been running for " + format.Age(age) + "."
 	}
 }
+
+// slowedBySQL returns the task whose output delays the jobs of a live worker of the task $1.
+var slowedBySQL = `
+select o.task
+from rebase.workers w
+cross join lateral (select w.limits -> ` + schema.DefaultsKeySQL + ` ->> 'slowed_by') o (task)
+where o.task is not null and ` + schema.Serving("$1::text") + `
+order by w.id
+limit 1`
+
+// slowedBy returns the task whose output delays the jobs of a task, or "".
+func (st *state) slowedBy(task string) string {
+	if list := rows[struct{ Task string }](st, slowedBySQL, task); len(list) > 0 {
+		return list[0].Task
+	}
+	return ""
+}
+
+// blameOutput explains jobs that wait because a worker cannot store the output of the task writer fast enough.
+func (f *Finding) blameOutput(writer string) {
+	f.Rest += "Jobs of " + writer + " write more output than a worker can store, so that worker starts all jobs slowly."
+	f.Next = "More slots make it worse. Let " + writer + " write less, or give it a low Concurrency or a worker of its own."
+	f.runbook = busySlotsRunbook
+	f.cause = "output " + writer
+}

@@ -57,7 +57,8 @@ const (
 )
 
 // DefaultsKey is the member of rebase.workers.limits with the timeout of those tasks that have no member, the seconds
-// of Recorder.RecordUptime, and the version of the schema that the worker's options need. No task has this name.
+// of Recorder.RecordUptime, the version of the schema that the worker's options need, and the task whose output slows
+// the worker. No task has this name.
 const (
 	DefaultsKey    = "\t"
 	DefaultsKeySQL = `chr(9)`

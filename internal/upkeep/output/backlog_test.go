@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -119,4 +120,29 @@ func TestAShutdownRecordsItsResultsEvenIfTheirTextTakesTooLong(t *testing.T) {
 	require.NoError(t, worker.Stop())
 	require.Equal(t, jobs, r.Count(`status = 'succeeded'`))
 	r.Logged(1, "WARN", "stopped before it could store all text")
+}
+
+func TestAWorkerThatOutputSlowsWarnsAndGetsNoAdviceToAddSlots(t *testing.T) {
+	t.Parallel()
+	pgtest.InCheck(t)
+	r := harness.NewRig(t)
+	r.EnqueueMany("build", 200, nil)
+	w := r.Worker(&rebase.WorkerOptions{Concurrency: 5})
+	w.Register("build", writes(largeLog), &rebase.TaskOptions{Priority: 1})
+	w.Register("mail", harness.Succeed, nil)
+	r.Start(w)
+	r.Logged(1, "WARN", "more output than the worker can store", "task=build")
+	r.EnqueueMany("mail", 5, &rebase.EnqueueOptions{RunAt: time.Now().Add(-7 * time.Minute)})
+	r.Exec(`update rebase.jobs set created_at = run_at where task = 'mail'`)
+	var f health.Finding
+	r.UntilWithoutHeartbeats(func() bool {
+		report, err := health.Of(t.Context(), r.Q)
+		require.NoError(t, err)
+		require.NotEmpty(t, report.Findings)
+		f = report.Findings[0]
+		return strings.Contains(f.Sentence, "Jobs of build write more output")
+	}, "the verdict names the output")
+	require.Equal(t, "mail", f.Task)
+	require.Contains(t, f.Next, "give it a low Concurrency")
+	require.NotContains(t, f.Next, "raise")
 }

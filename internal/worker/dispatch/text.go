@@ -11,6 +11,25 @@ const maxText = 4 << 20
 // TextIsBehindLocked reports whether no job may start, because results wait for too much output.
 func (d *Dispatcher) TextIsBehindLocked() bool { return d.outbox.text >= maxText }
 
+// TaskBehindLocked returns the task with the most text for which results wait, or "" if the text is not behind.
+func (d *Dispatcher) TaskBehindLocked() (task string) {
+	if !d.TextIsBehindLocked() {
+		return ""
+	}
+	bytes := map[string]int{}
+	for _, c := range d.held {
+		for i := range c.Attempts {
+			if a := &c.Attempts[i]; a.state != settled {
+				bytes[a.Task] += a.textBytes
+				if bytes[a.Task] > bytes[task] {
+					task = a.Task
+				}
+			}
+		}
+	}
+	return task
+}
+
 // OutputStored releases the outcome that the attempt's Output has held.
 func (d *Dispatcher) OutputStored(a *Attempt) {
 	d.Lock()

@@ -49,6 +49,8 @@ type Config struct {
 
 	// RejectedJSON are the jobs that are set aside, for the worker's row; called with the dispatcher's lock.
 	RejectedJSON func() []byte
+	// SlowedBy returns the task whose output keeps delaying the jobs of the worker, or "".
+	SlowedBy func(now time.Time) string
 	// Publish publishes those of the jobs that have become dead letters.
 	Publish func(ids []int64) []pg.Statement
 	// Ended returns the statements that follow the results of jobs with details.
