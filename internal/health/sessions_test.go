@@ -86,6 +86,18 @@ func TestTheHolderOfASnapshotIsNamedByItsPidAndState(t *testing.T) {
 	}
 }
 
+func TestTheSlotOfALiveStandbyMustNotBeDropped(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	for pid, want := range map[int]string{0: "End the replication slot", 4711: "do not drop it. Find the oldest transaction on that standby"} {
+		stats := s.Stats()
+		stats.Horizon = &rebase.Horizon{Kind: "replication slot", Holder: "standby", PID: pid, XIDs: 2_000_000}
+		report, err := health.Check(s.ctx, health.Operator(s.Q), stats)
+		s.must(err)
+		require.Contains(t, report.Findings[0].Next, want)
+	}
+}
+
 // Each scrape of the metrics runs the check, and pg_locks copies all locks of the server.
 func TestAChangeThatHasJustBeenMadeCausesNoReadOfTheLocks(t *testing.T) {
 	t.Parallel()
