@@ -76,7 +76,11 @@ func (st *state) noSlot(f *Finding, h holder, slots int) {
 		f.Next = unlessSlow + "start more workers, but if " + h.Task + " has a backlog, first limit that task with “" +
 			st.reader.Pool.Schema.Command("limit TASK --slots N") + "”."
 	}
-	f.Rest += fmt.Sprintf(" %s have %d of %d.", whose, min(h.Jobs, slots), slots)
+	if h.Jobs >= min(h.All, slots) { // a slot can be empty for a moment between two jobs
+		f.Rest += fmt.Sprintf(" %s have %d of %[2]d.", whose, slots)
+	} else {
+		f.Rest += fmt.Sprintf(" %s have %d of %d, and other tasks have the rest.", whose, h.Jobs, slots)
+	}
 	if age := st.At.Sub(h.Started); age >= time.Minute {
 		f.Rest += " They have been running for " + format.Age(age) + "."
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // An index was dropped 40 minutes ago. All jobs succeed, but each takes 30 times as long.
@@ -60,4 +61,17 @@ func TestABacklogThatStandsStillDoesNotShrink(t *testing.T) {
 			require.Equal(t, c.shrinks, strings.Contains(s.verdict().Findings[0].Sentence, "shrinks"))
 		})
 	}
+}
+
+func TestTheSentenceOnFullSlotsAccountsForAllOfThem(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.EnqueueMany("pdf", 2, nil)
+	s.Enqueue("mail", nil)
+	w := s.worker(3, "pdf", harness.UntilDone, nil)
+	w.Register("mail", harness.UntilDone, nil)
+	s.run(w)
+	s.has(3, started)
+	s.due("pdf", "", 4)
+	require.Contains(t, s.verdict().Findings[0].Sentence, "No slot is free. Its jobs have 2 of 3, and other tasks have the rest.")
 }
