@@ -231,6 +231,18 @@ func TestALaptopShowsAllButtonsBesideLongNames(t *testing.T) {
 	}
 }
 
+func TestALaptopGivesTheErrorsMoreWidthThanOneKeyAndThePayloads(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, 1366, 768, 1)
+	const customer = "0198c5f2-7b1e-7c3a-9d44-5be0a1f6c2d7"
+	u.EnqueueMany("translate-feedback", 5, nil)
+	u.Enqueue("translate-feedback", &rebase.EnqueueOptions{IdempotencyKey: "translate:" + customer})
+	u.Exec(`update rebase.jobs set last_error = repeat('call the provider: ', 10), payload = jsonb_build_object('record', $1::text)`, customer)
+	u.show("jobs")
+	width := eval[float64](u, `document.querySelector("td.clip").getBoundingClientRect().width`)
+	require.Greater(t, width, 400.0)
+}
+
 func TestAnEmptyFilterDoesNotLookFilled(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, 1280, 800, 1)
