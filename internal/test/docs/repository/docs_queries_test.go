@@ -4,6 +4,7 @@ package repository_test
 
 import (
 	"context"
+	_ "embed"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -44,19 +45,19 @@ func newAutoscaler(t *testing.T) autoscaler {
 	r := harness.NewRig(t)
 	role := r.NewRole("autoscaler")
 	r.Exec(strings.ReplaceAll(markedSQL(t, page, "role autoscaler"), "autoscaler", role))
-	settings := harness.List[string](r, `select unnest(rolconfig) from pg_roles where rolname = $1`, role)
-	session := r.Another(func(c *pgxpool.Config) {
-		c.ConnConfig.RuntimeParams["role"] = role
-		for _, setting := range settings { // the server applies them only to a role that logs in
-			name, value, _ := strings.Cut(setting, "=")
-			c.ConnConfig.RuntimeParams[name] = value
-		}
-	})
-	oneLine := strings.ReplaceAll(markedSQL(t, page, "demand"), "\n", " ") // YAML can join the lines
-	return autoscaler{r, session, oneLine}
+	query := regexp.MustCompile(`query: (.*)`).FindStringSubmatch(documents(t)[page])[1]
+	return autoscaler{r, r.As(role), query}
 }
 
-func (a autoscaler) demand() int { return harness.Ask[int](a.session, a.query) }
+//go:embed testdata/released_demand.sql
+var releasedDemandSQL string
+
+// demand also requires that the query of earlier releases has the same result.
+func (a autoscaler) demand() int {
+	n := harness.Ask[int](a.session, a.query)
+	require.Equal(a.T, n, harness.Ask[int](a.session, releasedDemandSQL))
+	return n
+}
 
 func (a autoscaler) ok(err error) {
 	a.T.Helper()
@@ -141,7 +142,8 @@ func TestTheAutoscalersMaximumLeavesConnectionsForTheApplication(t *testing.T) {
 	a.Until(func() bool { return a.Count("status = 'succeeded'") == 1 }, "the first job ends")
 	each := number(page, `uses up to (\d+)`)
 	const sessionsSQL = `select count(*) from pg_stat_activity where datname = current_database() and application_name = 'scaled'`
-	a.Until(func() bool { return harness.Ask[int](a.Rig, sessionsSQL) == each }, "the worker has %d sessions", each)
+	lasting := each - 1 // the session that examines a full pool is brief
+	a.Until(func() bool { return harness.Ask[int](a.Rig, sessionsSQL) == lasting }, "the worker has %d sessions", lasting)
 
 	require.Equal(t, number(page, `asks for (\d+) workers`), a.demand()/target)
 	require.Equal(t, number(page, `needs (\d+) connections`), maximum*each)
