@@ -386,11 +386,11 @@ func TestTheTimeOfAPageIsChecked(t *testing.T) {
 	require.Zero(t, harness.Ask[int](s.Rig, `select count(*) from rebase.paused`))
 }
 
-func TestTheRightsOfAnOperatorSufficeToStoreAPress(t *testing.T) {
+func TestTheRightsOfASchedulerSufficeToStoreAPress(t *testing.T) {
 	t.Parallel()
 	owner := newSite(t, nil)
 	owner.Enqueue("a", nil)
-	s := siteOn(t, harness.NewRigOn(t, harness.PoolAs(t, owner.Pool, "operator")), ann())
+	s := siteOn(t, harness.NewRigOn(t, harness.PoolAs(t, owner.Pool, "operator", "scheduler")), ann())
 	f := s.form(s.get("task?task=a"), "Pause", nil)
 	require.Equal(t, http.StatusOK, s.send(f).code)
 	require.Contains(t, s.send(f).heading(), "already pressed")
@@ -401,7 +401,6 @@ func TestARoleThatCannotStoreAPressStillActsOnlyOnTheJobOfItsPage(t *testing.T) 
 	owner := newSite(t, nil)
 	pool := harness.PoolAs(t, owner.Pool, "operator")
 	s := siteOn(t, harness.NewRigOn(t, pool), ann())
-	owner.Exec(`revoke insert on rebase.keys from ` + harness.Ask[string](s.Rig, `select quote_ident(current_user)`))
 	c := formCases()["run a success again"]
 	c.prepare(owner)
 	f := s.form(s.get(c.page), c.button, nil)
