@@ -16,7 +16,7 @@
 //
 // [NewCluster] returns the same pages for each node of a cluster.
 //
-// Times are in UTC, and counts stop at 5,000. The package's README lists the other limits.
+// Times are in UTC, and large counts are estimates. The package's README lists the other limits.
 package dashboard
 
 import (

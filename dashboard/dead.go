@@ -48,17 +48,29 @@ func (v *view) dead(ctx context.Context) (page, error) {
 		largest = max(largest, byError[g.Text])
 	}
 	p.Counted = total >= selection.MaxGrouped
-	shown := format.Capped(total, selection.MaxGrouped)
-	if task == "" {
-		shown = format.Capped(v.Dead, rebase.StatsCap)
-	}
-	p.Heading = v.deadHeading(task, shown, total, largest, len(byError))
 	p.Tried, err = v.tried(ctx)
 	if err != nil {
 		return page{}, err
 	}
 	p.Risky = v.Operator != "" && v.harmsFamilies(ctx, list)
+	shown := v.countDead(ctx, task, total)
+	p.Heading = v.deadHeading(task, shown, total, largest, len(byError))
 	return page{file: "dead.html", Title: format.Plural(shown, "dead letter"), Data: p}, nil
+}
+
+// countDead formats the number of the dead letters of a task or, if it is "", of all tasks. The groups contain grouped
+// of them. It calls Stats only if the page's own counts have reached their limits, and returns a minimum if that fails.
+func (v *view) countDead(ctx context.Context, task string, grouped int) string {
+	n, limit := grouped, selection.MaxGrouped
+	if task == "" {
+		n, limit = v.Dead, rebase.StatsCap
+	}
+	if n >= limit {
+		if s, err := v.Queue.Stats(ctx); err == nil && deadLetters(s, task).N >= n {
+			return deadLetters(s, task).String()
+		}
+	}
+	return format.Capped(n, limit)
 }
 
 // deadHeading summarizes the groups. total is the number of jobs in them, and largest that of the most frequent error.

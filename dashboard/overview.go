@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 )
 
@@ -15,7 +14,6 @@ import (
 
 type overviewPage struct {
 	*health.Report
-	Limit    int // the number at which counting stops
 	Sparks   sparks
 	Problems []problem
 }
@@ -28,7 +26,7 @@ func (v *view) overview(ctx context.Context) (page, error) {
 	if report.Empty {
 		return page{file: "empty.html", Title: "Nothing here yet", Data: emptyPage{Schema: true}}, nil
 	}
-	p := &overviewPage{Report: report, Limit: rebase.StatsCap}
+	p := &overviewPage{Report: report}
 	for _, f := range report.Findings {
 		p.Problems = append(p.Problems, problem{f})
 	}
