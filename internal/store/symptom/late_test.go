@@ -95,3 +95,13 @@ func TestAScheduleThatNoWorkerFiresIsMissed(t *testing.T) {
 	require.Equal(t, "digest", s.MissedSchedule)
 	require.Zero(t, s.MissedJob)
 }
+
+// The flood came five minutes ago. Since then, 100 jobs have run in each minute, and before it, only one.
+func TestTheQuietTimeBeforeAFloodDoesNotLengthenItsDrain(t *testing.T) {
+	r := newRig(t)
+	r.Exec(`insert into rebase.jobs (task, created_at, run_at) select $1, t, t from generate_series(1, 3000), (select now() - interval '5 min') x (t)`, task)
+	r.Exec(`insert into rebase.activity
+		select 60, $1, i, now() - i * interval '1 min', n, n, 0, 0, n * waited, 60, waited, 1
+		from generate_series(1, 10) i, lateral (select case when i <= 5 then 100 else 1 end, greatest(330 - 60 * i, 0)) x (n, waited)`, task)
+	r.lasts(30, r.symptoms().Drain)
+}
