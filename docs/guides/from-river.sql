@@ -6,9 +6,12 @@
 -- UTC, and not the day of the enqueue.
 --
 -- A moved job keeps its arguments, its time and its remaining attempts. It gets a new id, and its backoff starts
--- again. Queues, priorities, tags, metadata and errors are not moved. For enqueues with UniqueFor, its key stays taken
--- until 24 hours after the job is due, and the key of a completed job until 24 hours after its end ("key copied").
--- Other enqueues ignore these times.
+-- again. Queues, priorities, tags, errors and metadata, including the count of snoozes, are not moved. A moved periodic
+-- job has no Slot, so leave its kind out of the list if the new handler reads job.Slot.
+--
+-- For enqueues with UniqueFor, the key of a moved job stays taken until 24 hours after the job is due, even if it
+-- fails. The key of a completed job stays taken until 24 hours after its end ("key copied"). Other enqueues ignore
+-- these times.
 --
 -- All other jobs stay in River. The result lists their ids, except for completed and cancelled jobs. You can run the
 -- statement again. These are the outcomes:

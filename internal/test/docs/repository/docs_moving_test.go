@@ -1,0 +1,185 @@
+package repository_test
+
+// These tests run the remedies of docs/guides/from-river-or-gue.md and docs/guides/from-asynq.md. Package bench tests
+// the statements that move the jobs.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+func TestAfterAFailureAPlainKeyIsFreeAndAKeyWithUniqueForNeedsARetry(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	for status, outcome := range map[rebase.Status]error{
+		rebase.StatusFailed:    rebase.Permanent(errors.New("the provider is down")),
+		rebase.StatusCancelled: rebase.ErrCancelled,
+	} {
+		task := "embed-" + string(status)
+		plain := &rebase.EnqueueOptions{IdempotencyKey: "record-1"}
+		kept := &rebase.EnqueueOptions{IdempotencyKey: "record-2", UniqueFor: 24 * time.Hour}
+		plainID, keptID := r.Enqueue(task, plain), r.Enqueue(task, kept)
+		r.Once(task, nil, func(context.Context, *rebase.Job) error { return outcome })
+		require.Equal(t, status, r.Status(plainID))
+		require.Equal(t, status, r.Status(keptID))
+
+		require.False(t, r.Offer(task, plain).Duplicate, status)
+		require.True(t, r.Offer(task, kept).Duplicate, status)
+
+		require.NoError(t, r.Q.Retry(t.Context(), keptID))
+		require.Equal(t, 2, r.Once(task, nil, harness.Succeed))
+		require.Equal(t, rebase.StatusSucceeded, r.Status(keptID))
+	}
+}
+
+// Runs minus Attempts is no such count, because a shutdown or an outage also ends a run without using an attempt.
+func TestACheckpointCountsOnlyTheSnoozes(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("poll", nil)
+	outage := errors.New("the database is down")
+	opts := &rebase.WorkerOptions{IsInfrastructure: func(err error) bool { return errors.Is(err, outage) }}
+	waitsForShutdown := make(chan struct{})
+	var counts []int
+	poll := func(ctx context.Context, job *rebase.Job) error {
+		var snoozes int
+		if err := job.Saved(&snoozes); err != nil {
+			return err
+		}
+		counts = append(counts, snoozes)
+		switch len(counts) {
+		case 2:
+			return errors.New("connection refused")
+		case 3:
+			return outage
+		case 4:
+			close(waitsForShutdown)
+			return harness.UntilDone(ctx, job)
+		}
+		if snoozes == 2 {
+			return nil
+		}
+		if err := job.Save(ctx, snoozes+1); err != nil {
+			return err
+		}
+		return rebase.Snooze(0)
+	}
+
+	first := r.Worker(opts)
+	first.Register("poll", poll, nil)
+	running := r.Start(first)
+	harness.Await(t, waitsForShutdown)
+	require.NoError(t, r.StopNow(first, running))
+	r.Handle("poll", opts, poll)
+
+	job := r.Ends(id, rebase.StatusSucceeded)
+	require.Equal(t, []int{0, 1, 1, 1, 1, 2}, counts)
+	require.GreaterOrEqual(t, job.Runs-job.Attempts, 4) // Runs also counts a claim whose handler never starts
+	require.Empty(t, job.Meta)
+}
+
+func TestWithoutRunOnStartOnlyAMissedSlotFiresAtAStart(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	cron := harness.DistantCron()
+	start := func() {
+		w := r.Worker(nil)
+		w.Register("with", harness.Succeed, nil)
+		w.Register("without", harness.Succeed, nil)
+		w.Schedule(rebase.Schedule{ID: "with", Task: "with", Cron: cron, RunOnStart: true})
+		w.Schedule(rebase.Schedule{ID: "without", Task: "without", Cron: cron})
+		_, err := w.RunOnce(t.Context())
+		require.NoError(t, err)
+	}
+	start()
+	start()
+	require.Equal(t, 2, r.Count(`task = 'with'`))
+	require.Zero(t, r.Count(`task = 'without'`))
+
+	r.Exec(`update rebase.schedules set next_slot = next_slot - interval '1 year', next_run_at = next_run_at - interval '1 year'
+		where id = 'without'`)
+	start()
+	start()
+	require.Equal(t, 1, r.Count(`task = 'without'`))
+}
+
+func TestAScheduleRepeatsItsPayloadAndEachJobHasItsOwnSlot(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	schedule := rebase.Schedule{ID: "bill", Task: "bill", Cron: "* * * * *", Payload: 7, CatchUp: rebase.CatchUpAll(2)}
+	require.NoError(t, r.Q.SetSchedule(t.Context(), schedule))
+	r.Due("bill", 1)
+	var jobs []*rebase.Job
+	r.Once("bill", &rebase.WorkerOptions{Concurrency: 1}, func(_ context.Context, job *rebase.Job) error {
+		jobs = append(jobs, job)
+		return nil
+	})
+	require.GreaterOrEqual(t, len(jobs), 2)
+	require.Equal(t, jobs[0].Payload, jobs[1].Payload)
+	require.Equal(t, time.Minute, jobs[1].Slot.Sub(jobs[0].Slot))
+}
+
+func TestTheLaneConcurrenciesOfSeveralTasksAddUp(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	tasks := []string{"import", "score", "export"}
+	for _, task := range tasks {
+		r.EnqueueMany(task, 2, &rebase.EnqueueOptions{Lane: "customer-7"})
+	}
+	started := make(chan string, 2*len(tasks))
+	w := r.Worker(&rebase.WorkerOptions{Concurrency: cap(started)})
+	for _, task := range tasks {
+		w.Register(task, func(ctx context.Context, job *rebase.Job) error {
+			started <- job.Task
+			return harness.UntilDone(ctx, job)
+		}, &rebase.TaskOptions{LaneConcurrency: 1})
+	}
+	running := r.Start(w)
+	for range tasks {
+		harness.Await(t, started)
+	}
+	require.ElementsMatch(t, tasks, harness.List[string](r, `select task from rebase.jobs where status = 'running'`))
+	require.NoError(t, r.StopNow(w, running))
+}
+
+func TestTheRemediesForGueKeepAJobThatFailsOrIsInterrupted(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	require.Contains(t, documents(t)["docs/guides/from-asynq.md"], "return cmp.Or(next(ctx, job), context.Cause(ctx))")
+	keepInterrupted := func(next rebase.Handler) rebase.Handler {
+		return func(ctx context.Context, job *rebase.Job) error {
+			return cmp.Or(next(ctx, job), context.Cause(ctx))
+		}
+	}
+	r := harness.NewRig(t)
+	id := r.Enqueue("sync", nil)
+	const failures = 4 // more than the default attempts
+	hasDeadline := make(chan bool, 1)
+	w := r.Worker(&rebase.WorkerOptions{MaxAttempts: math.MaxInt32, Timeout: -1, Middleware: []rebase.Middleware{keepInterrupted}})
+	w.Register("sync", func(ctx context.Context, job *rebase.Job) error {
+		if job.Attempts <= failures {
+			return errors.New("connection refused")
+		}
+		_, ok := ctx.Deadline()
+		hasDeadline <- ok
+		<-ctx.Done()
+		return nil
+	}, nil)
+	running := r.Start(w)
+	require.False(t, harness.Await(t, hasDeadline))
+	require.NoError(t, r.StopNow(w, running))
+
+	job := r.Job(id)
+	require.Equal(t, rebase.StatusPending, job.Status)
+	require.Equal(t, failures, job.Attempts)
+	require.Equal(t, math.MaxInt32, job.MaxAttempts)
+}
