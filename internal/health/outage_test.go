@@ -85,3 +85,19 @@ func TestThePauseOfOneLaneDoesNotHideAnotherTaskWithTheSameError(t *testing.T) {
 	require.Equal(t, "translate", second.Task)
 	require.Equal(t, health.PauseLane, second.Action)
 }
+
+func TestOlderDeadLettersNeitherHideAnOutageNorChooseItsLane(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.loses("embed", "old", harness.ErrBoom)
+	s.Later("2 hours")
+	s.EnqueueMany("embed", 20, nil)
+	s.once("embed", harness.Succeed, nil)
+	s.Later("5 min")
+	s.EnqueueMany("embed", 4, &rebase.EnqueueOptions{Lane: "acme"})
+	s.once("embed", returns(harness.ErrBoom), nil)
+	s.IdleWorker("embed")
+	f := s.finds(health.KindDeadLetters, health.KindRetries).Findings[1]
+	require.Equal(t, health.PauseLane, f.Action)
+	require.Equal(t, "acme", f.Lane)
+}
