@@ -16,6 +16,7 @@ import (
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -85,6 +86,15 @@ func TestTheClusterPageHasARowForEachNode(t *testing.T) {
 	require.Contains(t, s.get("nodes/us/").text(), "rebase check --node us")
 	require.NotContains(t, s.get("nodes/us/").body, "user=")
 	clusterSite(t, nil, n[0], n[1], &cluster.Node{Name: "asia", Pool: n[2].Pool}).nodesPage("Act now on node old")
+}
+
+func TestEachNodeCountsItsOwnBacklog(t *testing.T) {
+	t.Parallel()
+	n := newNodes(t, "eu", "us")
+	for i, jobs := range []int{6001, 7002} {
+		harness.NewRigOn(t, n[i].Pool).Exec(`insert into rebase.jobs (task) select 'mail' from generate_series(1, $1::int)`, jobs)
+	}
+	clusterSite(t, nil, n...).nodesPage("6,001", "7,002")
 }
 
 func TestTheOtherNodesAreShownWhileTheHomeNodeIsDown(t *testing.T) {

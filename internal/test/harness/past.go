@@ -56,3 +56,12 @@ func (r *Rig) Arrive(task string, n int, interval string, opts *rebase.EnqueueOp
 func (r *Rig) MoveSequences() {
 	r.Exec(`select from rebase.pass(10000, '{}', 2, true)`)
 }
+
+// Flood adds n jobs that have waited for 40 minutes, and the figures of workers that run perMinute of them. Only a few
+// jobs share a page, so Stats must estimate their number if there are more than 25,000.
+func (r *Rig) Flood(task string, n, perMinute int) {
+	r.Exec(`alter table rebase.jobs set (fillfactor = 10)`)
+	r.Exec(`insert into rebase.jobs (task, created_at, run_at)
+		select $1, now() - interval '40 min', now() - interval '40 min' from generate_series(1, $2::int)`, task, n)
+	r.Ran(task, perMinute, 35*time.Minute)
+}
