@@ -35,8 +35,9 @@ func newSample() *sample {
 	return &sample{at: time.Now(), found: map[string]map[string]tally{"ready": {}, "later": {}, "parked": {}, "dead": {}}}
 }
 
-// sampleSQL reads at most $1 pages. "offset 0" leaves the scan of a range of ctids as the only good plan. The outer
-// join returns the stride even if no page has such a job.
+// sampleSQL reads at most $1 pages. The limit leaves the scan of a range of ctids as the only good plan. No page has
+// 300 jobs, but without that number the planner would prepare a large hash table for each page, which doubles the time.
+// The outer join returns the stride even if no page has such a job.
 const sampleSQL = `
 select s.stride, coalesce(x.kind, ''), coalesce(x.task, ''), coalesce(sum(x.jobs), 0)::int, count(*)::int
 from (select pg_relation_size('rebase.jobs') / current_setting('block_size')::int as pages offset 0) t
@@ -44,19 +45,19 @@ cross join lateral (select (2 ^ ceil(log(2, greatest(t.pages::numeric / $1::int,
 cross join lateral generate_series(0, greatest(t.pages - 1, 0) / s.stride) i
 cross join lateral (select i * s.stride + (hashint8(i) & (s.stride - 1)) as n) page
 left join lateral (
-  select p.task, count(*) as jobs, case
-    when p.dead then 'dead'
-    when p.run_at <= statement_timestamp() then 'ready'
-    when p.run_at < ` + schema.Parked + ` then 'later'
-    else 'parked' end as kind
+  select j.task, j.kind, count(*) as jobs
   from (
-    select p.task, p.status, p.dead, p.run_at
+    select p.task, case
+      when p.dead then 'dead'
+      when p.run_at <= statement_timestamp() then 'ready'
+      when p.run_at < ` + schema.Parked + ` then 'later'
+      else 'parked' end as kind
     from rebase.jobs p
     where p.ctid > ('(' || page.n || ',0)')::tid and p.ctid < ('(' || page.n + 1 || ',0)')::tid
-    offset 0
-  ) p
-  where p.status = 'pending' or p.dead
-  group by p.task, kind
+    and (p.status = 'pending' or p.dead)
+    limit 300
+  ) j
+  group by j.task, j.kind
 ) x on true
 group by s.stride, x.kind, x.task`
 
