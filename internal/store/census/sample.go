@@ -11,7 +11,7 @@ import (
 // pages, so this is far more precise than TABLESAMPLE, which picks each page independently.
 //
 // The length is a power of two, and a hash picks the page. So all calls read the same pages until the table has
-// doubled: the pages stay in memory, and the estimate does not jitter. A table of up to 32 MB is read completely.
+// doubled: the pages stay in memory, and the estimate does not jitter. A small table is read completely.
 
 const (
 	mostPages = 4096
@@ -61,10 +61,10 @@ left join lateral (
 ) x on true
 group by s.stride, x.kind, x.task`
 
-func (s *sample) read() pg.Statement {
+func (s *sample) read(pages int) pg.Statement {
 	var kind, task string
 	var t tally
-	return pg.Statement{SQL: sampleSQL, Args: []any{mostPages}, Rows: pg.Each(func() {
+	return pg.Statement{SQL: sampleSQL, Args: []any{pages}, Rows: pg.Each(func() {
 		s.complete = s.stride == 1
 		if kind != "" {
 			s.found[kind][task] = t
