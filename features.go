@@ -31,6 +31,7 @@ func (t *taskConfig) schemaOptions() []schemaOption {
 		{"StartWithin", schema.ForActivity, t.startWithin > 0},
 		{"PerStep", schema.ForTries, t.perStep},
 		{"Strict", schema.ForPaths, t.strict},
+		{"Version", schema.ForVersions, t.version > 0},
 	}
 	return slices.DeleteFunc(all, func(o schemaOption) bool { return !o.set })
 }

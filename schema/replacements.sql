@@ -145,6 +145,8 @@ as $$
 declare
   unused   text;
   replaced bigint[];
+  forgot   boolean;
+  versioned bigint[];
 begin
   perform rebase.require_operator();
 
@@ -288,14 +290,21 @@ begin
   from (select c.task from changed c group by c.task) t
   into jobs, unused, unused;
 
-  -- The checkpoint, the progress, the steps and the waits belong to the old payload. Signals stay.
+  -- The checkpoint, the progress, the steps, the waits and the version belong to the old payload. Signals stay.
   replaced := current_setting('rebase.replaced');
   if replaced = '{}' then
     return;
   end if;
   update rebase.details d set saved = null, progress = null where d.id = any(replaced) and (d.saved is not null or d.progress is not null);
-  delete from rebase.steps e where e.job = any(replaced) and e.kind > 'signal';
-  if found then
+  with gone as (
+    delete from rebase.steps e where e.job = any(replaced) and e.kind <> 'signal' returning e.job, e.kind
+  )
+  select count(*) > 0, array_agg(distinct gone.job) filter (where gone.kind in ('code', 'reset')) from gone into forgot, versioned;
+  if versioned is not null then -- see path.sql
+    insert into rebase.steps (job, kind, name, n)
+    select v.id, 'reset', '', (select j.runs from rebase.jobs j where j.id = v.id) from unnest(versioned) v (id);
+  end if;
+  if forgot then
     update rebase.conditions c set awaits = null where c.id = any(replaced) and c.awaits is not null;
   end if;
 end

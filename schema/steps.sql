@@ -9,7 +9,9 @@
 -- the job due; see passes.sql.
 
 -- The kinds of rows are:
+--   code    value is the TaskOptions.Version that began the job, or that has stored the patch with the name; see path.sql
 --   failed  a step whose error a strict run has tolerated; see path.sql
+--   reset   n is the number of runs after which Replace has deleted the job's version; see path.sql
 --   step    the value of a step
 --   signal  a signal that the job has not received yet; n orders the signals, so senders never conflict
 --   try     the failed tries of a step; see tries.sql. If the step has succeeded since, it also has a row of the kind

@@ -44,6 +44,8 @@ var (
 	ForOutput     = declare(Feature{since: 29, tables: []Table{Output}, calls: "append_output", needs: "the output of jobs needs",
 		Options: "Job.Output"})
 	ForPaths = declare(Feature{since: 30, tables: []Table{Details, Steps, Conditions}, calls: "read_path", needs: "Patched needs"})
+
+	ForVersions = declare(Feature{since: 31, tables: []Table{Details, Steps, Conditions}, calls: "store_version", needs: "TaskOptions.Version needs"})
 )
 
 // A Feature is a part of the library that needs more than the oldest supported schema.

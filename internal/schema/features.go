@@ -15,7 +15,7 @@ import (
 type Features struct {
 	Topics, Replacements, Limits, Details, Nudges, LaneRates, Conditions bool
 	Steps, Tries, Activity, DueIndex, Floors, Sources, Repairs, Children bool
-	Output, Paths                                                        bool
+	Output, Paths, Versions                                              bool
 
 	// Missing lists the privileges that the role lacks on tables that exist.
 	Missing string
@@ -56,6 +56,7 @@ func (a Access) Features() Features {
 		Children:     a.Allows(ForChildren),
 		Output:       a.Allows(ForOutput),
 		Paths:        a.Allows(ForPaths),
+		Versions:     a.Allows(ForVersions),
 		Missing:      strings.Join(missing, "; "),
 	}
 }

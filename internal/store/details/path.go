@@ -2,6 +2,7 @@ package details
 
 import (
 	"context"
+	"strconv"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -36,18 +37,50 @@ var pathSQL = journalColumns + `,
   (pg_catalog.date_part('epoch', at) operator(pg_catalog.*) 1000000)::pg_catalog.int8, call, skippable
 from rebase.read_path($1::pg_catalog.int8, $2::pg_catalog.int4)` + readsSteps
 
-// Path is Journal with the Origin of each entry. It also returns the names that Tolerate has stored.
-func (s *Steps) Path(ctx context.Context) (all map[Key]Entry, tolerated map[string]bool, err error) {
-	all, tolerated = map[Key]Entry{}, map[string]bool{}
+// A Path is all that earlier runs of a job have stored.
+type Path struct {
+	Entries   map[Key]Entry
+	Tolerated map[string]bool // the names that Tolerate has stored
+	Versions  map[string]int  // what StoreVersion has stored, by its name
+	ResetRun  int             // the last run before Replace has deleted the job's version; 0 if that has not happened
+}
+
+// NewPath returns the path of a job that has stored nothing.
+func NewPath() Path {
+	return Path{Entries: map[Key]Entry{}, Tolerated: map[string]bool{}, Versions: map[string]int{}}
+}
+
+// add moves the row into the path.
+func (p *Path) add(r *journalRow) {
+	switch {
+	case r.Call != callTolerated:
+		r.addTo(p.Entries)
+	case r.Size > 0:
+		p.Versions[r.key.Name], _ = strconv.Atoi(string(r.Value)) // rebase.store_version stores an integer
+	case r.key.Name == "":
+		p.ResetRun = r.key.N
+	default:
+		p.Tolerated[r.key.Name] = true
+	}
+}
+
+// Path is Journal with the Origin of each entry, and with the rows that are no entries.
+func (s *Steps) Path(ctx context.Context) (Path, error) {
+	path := NewPath()
 	var r journalRow
-	read := pg.Each(func() {
-		if r.Call == callTolerated {
-			tolerated[r.key.Name] = true
-		} else {
-			r.addTo(all)
-		}
-	}, append(r.fields(), &r.At, &r.Call, &r.Skippable)...)
-	return all, tolerated, s.run(ctx, pg.Statement{SQL: pathSQL, Args: []any{s.Job, LargestEager}, Rows: read})
+	read := pg.Each(func() { path.add(&r) }, append(r.fields(), &r.At, &r.Call, &r.Skippable)...)
+	err := s.run(ctx, pg.Statement{SQL: pathSQL, Args: []any{s.Job, LargestEager}, Rows: read})
+	return path, err
+}
+
+// OfJob is the name under which StoreVersion stores the job's version. The other names are the steps of patches.
+const OfJob = ""
+
+const storeVersionSQL = `select rebase.store_version($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int4)`
+
+// StoreVersion stores the Version of the code that begins the job, or that stores a patch. That is no progress of the job.
+func (s *Steps) StoreVersion(ctx context.Context, name string, version int) error {
+	return s.run(ctx, pg.Statement{SQL: storeVersionSQL, Args: []any{s.Job, s.Token, name, version}})
 }
 
 const tolerateSQL = `select rebase.tolerate($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text[])`

@@ -18,12 +18,13 @@ import (
 // latest barrier, or a newer entry. A strict run stops in these cases:
 //
 //	path   It is behind, and begins something new.
-//	shift  It begins something new, has reached one of the waits of a name, and has skipped the next one.
+//	round  It begins something new, and has left a loop early: it has reached one wait of a name, but not the next one.
+//	patch  It begins something new, and has skipped a true patch that code with its own Version has stored.
 //	kind   Another kind of call has stored the name.
 //	value  The call cannot use the stored value; see Misfit.
 //
-// Steps are no barriers, because they can be nested, parallel or in any order, and their rows do not show this. For the
-// same reason, a run may return before it has reached all entries.
+// A step is not a barrier. Steps can be nested, parallel or in any order, and their rows do not show this. For the same
+// reason, a run may return before it has reached all entries.
 
 // PatchStep begins the name of the step that stores the answer of Patched.
 const PatchStep = "patched: "
@@ -48,6 +49,7 @@ type station struct {
 	key details.Key
 	details.Origin
 	reached bool
+	binding bool // a true patch that the run must reach, even after it has reached newer entries
 }
 
 func isPatch(key details.Key) bool { return !key.Wait && strings.HasPrefix(key.Name, PatchStep) }
@@ -57,15 +59,22 @@ func isBarrier(key details.Key, call details.Call) bool {
 }
 
 // load lists the entries of earlier runs. It leaves out a patch that is false, because that is newer than the entries
-// that follow it in the code.
-func (p *path) load(entries map[details.Key]details.Entry, tolerated map[string]bool) {
-	p.tolerated = tolerated
+// that follow it in the code. It also leaves out a patch of a lower Version, whose call the code may have removed.
+// Without a Version, nothing shows whether code that skips a patch is older or newer, so such a patch is like a wait.
+func (p *path) load(stored details.Path, v versions) {
+	entries := stored.Entries
+	p.tolerated = stored.Tolerated
 	p.byKey = make(map[details.Key]*station, len(entries))
 	for key, e := range entries {
-		if isPatch(key) && string(e.Value) == "false" {
-			continue
-		}
 		at := &station{key: key, Origin: e.Origin}
+		if isPatch(key) {
+			by := v.ofPatch(key.Name)
+			retired := by > 0 && v.own > by
+			if retired || string(e.Value) == "false" {
+				continue
+			}
+			at.binding = by > 0
+		}
 		if child, ok := strings.CutPrefix(key.Name, details.ResultStep); ok && !key.Wait {
 			if entries[details.Key{Name: child}].Call == details.CallStart {
 				at.Call = details.CallChild
@@ -94,18 +103,26 @@ func (p *path) ahead() *station {
 	if p.free {
 		return nil
 	}
-	caughtUp := false
+	behind := true
 	for _, at := range p.stations {
-		switch {
-		case at.reached:
-			caughtUp = true
-		case at.Skippable:
-		case !caughtUp && isBarrier(at.key, at.Call), p.isShifted(at):
+		if at.reached && p.succeededLate(at) {
+			return nil
+		}
+		behind = behind && !at.reached
+		if at.reached || at.Skippable {
+			continue
+		}
+		isLatest := behind && isBarrier(at.key, at.Call)
+		if isLatest || at.binding || p.isShifted(at) {
 			return at
 		}
 	}
 	return nil
 }
+
+// succeededLate reports whether the station is a step that has succeeded after a run had tolerated its error. Its value
+// can lead all later runs past the older stations, for example because it ends a loop one round earlier.
+func (p *path) succeededLate(at *station) bool { return !at.key.Wait && p.tolerated[at.key.Name] }
 
 // isShifted reports whether the run has reached the previous wait of the station's name.
 func (p *path) isShifted(at *station) bool {
@@ -164,7 +181,7 @@ func (s *Journal) leavesPathLocked(ctx context.Context, key details.Key, call de
 	return "is new, but the run has not reached the stored " + CallOf(barrier.key)
 }
 
-// stopLocked ends a strict run. Nothing else begins, and the first error replaces the handler's answer.
+// stopLocked ends the run. Nothing else begins, and the first error replaces the handler's answer.
 func (s *Journal) stopLocked(reason string) error {
 	if s.path.stop == nil {
 		s.path.stop = fmt.Errorf("%w: %s", s.config.Errors.Mismatch, reason)
@@ -173,9 +190,9 @@ func (s *Journal) stopLocked(reason string) error {
 	return s.path.stop
 }
 
-// Stopped returns the error that has stopped a strict run, or nil. s may be nil.
+// Stopped returns the error that has stopped the run, or nil. s may be nil.
 func (s *Journal) Stopped() error {
-	if s == nil || !s.config.Strict {
+	if s == nil {
 		return nil
 	}
 	s.mu.Lock()
@@ -253,7 +270,8 @@ func (s *Journal) Resumed() {
 // HasPath reports whether the run reads the order of the entries, which Patched needs.
 func (s *Journal) HasPath() bool { return s.config.HasPath }
 
-// Patched returns the answer for a patch. step is a Step with the patch's name, which stores the answer.
+// Patched returns the answer for a patch. The function step must run its argument as a Step with the patch's name, so
+// that the answer is stored.
 func (s *Journal) Patched(name string, step func(func(context.Context) (bool, error)) (bool, error)) (bool, error) {
 	s.mu.Lock()
 	patched, asked := s.path.patches[name]
@@ -261,10 +279,13 @@ func (s *Journal) Patched(name string, step func(func(context.Context) (bool, er
 	if asked {
 		return patched, nil
 	}
-	patched, err := step(func(context.Context) (bool, error) {
+	patched, err := step(func(ctx context.Context) (bool, error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return s.path.isAtEnd(), nil
+		if !s.path.isAtEnd() {
+			return false, nil
+		}
+		return true, s.raiseLocked(ctx, PatchStep+name)
 	})
 	if err != nil {
 		return false, err

@@ -1,0 +1,80 @@
+package journal
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/details"
+)
+
+// This file has the rules of TaskOptions.Version; schema/path.sql has their rows.
+//
+// A job keeps the Version of the code that began it. That number is stored before the handler starts. If code without a
+// Version may have started the handler, the job has version 0.
+//
+// A job needs its own version, and that of each code that has stored a true patch for it. A worker with a lower Version
+// stops the job before the handler starts.
+
+// versions are the Versions that concern one run. Journal.mu guards them.
+type versions struct {
+	own      int            // of the worker's code
+	stored   map[string]int // of the job, and of each patch that a higher Version has stored
+	resetRun int            // runs up to this one belong to a payload that was replaced
+}
+
+// needed returns the lowest Version that may run the job.
+func (v versions) needed() (needed int) {
+	for _, version := range v.stored {
+		needed = max(needed, version)
+	}
+	return needed
+}
+
+// ofPatch returns the Version of the code that has stored a true patch as the step with the name.
+func (v versions) ofPatch(name string) int { return max(v.stored[name], v.stored[details.OfJob]) }
+
+// Version returns the job's version, or the error that ends the run. It precedes the handler. startedAfter reports
+// whether a later run than the given one may have started a handler.
+func (s *Journal) Version(ctx context.Context, startedAfter func(run int) bool) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.loadLocked(ctx, details.Key{}); err != nil {
+		return 0, err
+	}
+	v := s.versions
+	if needed := v.needed(); v.own < needed {
+		return 0, s.stopLocked(fmt.Sprintf("the job needs Version %d, but this worker has Version %d", needed, v.own))
+	}
+	version, known := v.stored[details.OfJob]
+	if known || v.own == 0 {
+		return version, nil
+	}
+	begun := len(s.entries) > 0 || startedAfter(v.resetRun)
+	if !begun {
+		version = v.own
+	}
+	return version, s.storeVersionLocked(ctx, details.OfJob, version) // also 0, so that Replace leaves its row
+}
+
+// raiseLocked keeps workers with a lower Version from the job, before the step with the name stores a true patch.
+func (s *Journal) raiseLocked(ctx context.Context, name string) error {
+	if s.versions.own <= s.versions.ofPatch(name) {
+		return nil
+	}
+	return s.storeVersionLocked(ctx, name, s.versions.own)
+}
+
+// storeVersionLocked can keep the lock, because no step runs in parallel with Version or Patched.
+func (s *Journal) storeVersionLocked(ctx context.Context, name string, version int) error {
+	err := s.db.StoreVersion(ctx, name, version)
+	s.attempt.SetDetailed() // also after an error, because the reply to the commit may be lost
+	switch {
+	case pg.SQLState(err) == details.LostState:
+		return s.config.Errors.LeaseLost
+	case err != nil:
+		return s.omitIfOutage(ctx, details.Key{Name: name}, fmt.Errorf("rebase: store the version: %w", err))
+	}
+	s.versions.stored[name] = version
+	return nil
+}
