@@ -161,6 +161,7 @@ func TestTheVerdictNeedsNoMigrationForStops(t *testing.T) {
 	s.IdleWorker("order")
 	s.Enqueue("order", nil)
 	s.after("0", sleepsIn("old"))
+	s.Exec(`delete from rebase.workers where id <> 'w'`) // a strict worker that leaves its row would need the migration
 	require.Empty(t, s.verdict().Findings)
 }
 

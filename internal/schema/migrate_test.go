@@ -167,7 +167,7 @@ func TestAWorkerNoticesAMigration(t *testing.T) {
 	require.Equal(t, schema.Features{Topics: true}, *s.Claimer.Features())
 	require.NoError(t, d.Q.Migrate(t.Context()))
 	require.NoError(t, s.ReadSchema())
-	require.Equal(t, schema.Features{Topics: true, Replacements: true, Limits: true, Details: true, Nudges: true, LaneRates: true, Conditions: true, Steps: true, Tries: true, Activity: true, DueIndex: true, Floors: true, Repairs: true, Sources: true, Children: true, Output: true, Paths: true}, *s.Claimer.Features())
+	require.Equal(t, schema.Features{Topics: true, Replacements: true, Limits: true, Details: true, Nudges: true, LaneRates: true, Conditions: true, Steps: true, Tries: true, Activity: true, DueIndex: true, Floors: true, Repairs: true, Sources: true, Children: true, Output: true, Paths: true, Versions: true}, *s.Claimer.Features())
 }
 
 // Every reason for which a worker can't work is reported at start.

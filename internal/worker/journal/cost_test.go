@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,11 +20,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/wire"
 )
 
-// handlerWire counts only the statements whose context has it as a key.
+// handlerWire counts only the statements whose context has it as a key, and the read of the steps, which precedes
+// the handler.
 type handlerWire struct{ wire.Counter }
 
 func (w *handlerWire) TraceQueryStart(ctx context.Context, c *pgx.Conn, d pgx.TraceQueryStartData) context.Context {
-	if ctx.Value(w) != nil {
+	if ctx.Value(w) != nil || strings.Contains(d.SQL, ".read_path($") {
 		w.Counter.TraceQueryStart(ctx, c, d)
 	}
 	return ctx
