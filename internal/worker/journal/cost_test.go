@@ -25,14 +25,15 @@ import (
 type handlerWire struct{ wire.Counter }
 
 func (w *handlerWire) TraceQueryStart(ctx context.Context, c *pgx.Conn, d pgx.TraceQueryStartData) context.Context {
-	if ctx.Value(w) != nil || strings.Contains(d.SQL, ".read_path($") {
+	if ctx.Value(w) != nil {
 		w.Counter.TraceQueryStart(ctx, c, d)
 	}
 	return ctx
 }
 
 func (w *handlerWire) TraceBatchStart(ctx context.Context, c *pgx.Conn, d pgx.TraceBatchStartData) context.Context {
-	if ctx.Value(w) != nil {
+	readsSteps := func(q *pgx.QueuedQuery) bool { return strings.Contains(q.SQL, ".read_path($") }
+	if ctx.Value(w) != nil || slices.ContainsFunc(d.Batch.QueuedQueries, readsSteps) {
 		w.Counter.TraceBatchStart(ctx, c, d)
 	}
 	return ctx
