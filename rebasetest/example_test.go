@@ -73,3 +73,14 @@ func ExampleFinish_changedCode() {
 	job = rebasetest.Finish(t, tx, changed, SendWelcome, job.ID)
 	require.Equal(t, rebase.StatusSucceeded, job.Status)
 }
+
+// The test fails if the handler's steps, waits or fields change while its Version stays the same.
+func ExampleCheckPath() {
+	var t *testing.T          // your test
+	var tx pgx.Tx             // your transaction
+	var worker *rebase.Worker // whose task has a Version
+
+	job := rebasetest.RequireEnqueued(t, tx, SendWelcome)
+	job = rebasetest.Finish(t, tx, worker, SendWelcome, job.ID)
+	rebasetest.CheckPath(t, tx, job, "delivered") // compares with a file in testdata/paths
+}
