@@ -166,3 +166,66 @@ func ExampleJob_Select() {
 	// withdrawn: ordered twice
 	// ship is cancelled
 }
+
+// A delivery passes on each new address while its shipment is under way.
+func ExampleJob_Select_loop() {
+	ctx := context.Background()
+	pool, closeDatabase := pgtest.ForExample() // in a service, your own pool
+	defer closeDatabase()
+	queue := rebase.New(pool, nil)
+	worker := rebase.NewWorker(queue, nil)
+
+	const Deliver rebase.Task[int] = "deliver"
+	const Ship rebase.Workflow[int, struct{}] = "ship"
+	const Moved rebase.Signal[string] = "moved"
+
+	Ship.Handle(worker, func(ctx context.Context, job *rebase.Job, order int) (struct{}, error) {
+		return struct{}{}, job.Sleep(ctx, "on its way", 48*time.Hour)
+	}, nil)
+	Deliver.Handle(worker, func(ctx context.Context, job *rebase.Job, order int) error {
+		shipment, err := Ship.Start(ctx, job, "ship", order, nil)
+		if err != nil {
+			return err
+		}
+		for round := 1; ; round++ {
+			var address string
+			first, err := job.Select(ctx, "event", 7*24*time.Hour, shipment, Moved.Into(&address))
+			if err != nil {
+				return err // also if the job must wait
+			}
+			switch first {
+			case shipment:
+				_, failed, err := shipment.Await(ctx, job)
+				if failed != nil {
+					return failed
+				}
+				return err
+			case nil: // a week without an event
+				return rebase.ErrCancelled
+			}
+			_, err = rebase.Step(ctx, job, fmt.Sprint("redirect ", round), func(context.Context) (any, error) {
+				fmt.Println("redirected to", address)
+				return nil, nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}, &rebase.TaskOptions{PerStep: true, Strict: true, Version: 1})
+
+	delivery, err := Deliver.Enqueue(ctx, queue, 7, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, address := range []string{"Bath", "York"} {
+		if err := Moved.Send(ctx, queue, delivery.ID, address); err != nil {
+			log.Fatal(err)
+		}
+		if _, err := worker.RunOnce(ctx); err != nil {
+			log.Fatal(err)
+		}
+	}
+	// Output:
+	// redirected to Bath
+	// redirected to York
+}

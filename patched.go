@@ -11,25 +11,38 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
 
-// A job can outlive the code that began it. TaskOptions.Strict stops such a job, and Patched lets one handler serve the
-// jobs of both versions. internal/worker/journal/path.go has their rules.
+// A job can outlive the code that began it. TaskOptions.Strict stops such a job, and Patched lets it take the new path
+// of a change. internal/worker/journal/path.go has their rules.
 
-// ErrMismatch ends a run whose code does not fit the job's stored steps and waits; see [TaskOptions].Strict. The call
-// that finds the mismatch returns it, and the handler's context ends. The handler's return value is then ignored.
+// ErrMismatch ends a run whose code does not fit the job's stored steps and waits, or whose Version is too low; see
+// Strict and Version in [TaskOptions]. The call that finds the mismatch returns it, and the handler's context ends. The
+// handler's return value is then ignored.
 var ErrMismatch = errors.New("rebase: the code does not fit the stored steps")
 
-// Patched reports whether the job takes the new path of a change to its handler. It returns false if the job has already
-// passed this point with the earlier code. All later runs get the same answer.
+// Patched reports whether a job that is under way can still take the new path of a change. Use it only if older jobs must
+// get the change. Otherwise branch on [Job].Version.
 //
-//	patched, err := job.Patched(ctx, "fraud check")
-//	if err != nil {
-//		return err
+//	patched := job.Version >= 3 // this deploy raises TaskOptions.Version to 3
+//	if !patched {
+//		patched, err = job.Patched(ctx, "fraud check")
+//		if err != nil {
+//			return err
+//		}
 //	}
 //	if patched {
 //		// the new steps and waits
-//	} else {
-//		// the ones that they replace, if any
 //	}
+//
+// A job's first call returns true if the run has already reached both the job's newest stored step and its latest wait.
+// All later runs get the same answer. Call Patched before the first step whose name, effect or value changes.
+//
+//   - A step that has only failed is not stored. So the answer is true, although that step may have had its effect.
+//   - If the run has skipped a stored wait, the answer can be false even for a new job. A loop that sleeps until a row
+//     changes does that, unless it reads the row in a step.
+//
+// Raise [TaskOptions].Version in the deploy that adds the call. A true answer then keeps all workers with a lower Version
+// from the job. Otherwise an old worker can continue the job on the old path. Raise Version again when you remove the call,
+// because Strict lets only a higher Version skip a true patch.
 //
 // The answer is the step "patched: NAME", so the name has 1 to 246 bytes. Like a wait, Patched must not run inside a
 // step, or in parallel with one. It also works without [TaskOptions].Strict.

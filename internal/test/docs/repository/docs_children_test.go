@@ -1,6 +1,6 @@
 package repository_test
 
-// These tests run the recipes of docs/guides/workflows.md for children, Select and Patched.
+// These tests run the recipes of docs/guides/workflows.md for children and Select.
 
 import (
 	"context"
@@ -88,15 +88,6 @@ func cancelLosers(ctx context.Context, queue *rebase.Queue, job *rebase.Job) (in
 	})
 }
 
-func checkFraud(ctx context.Context, job *rebase.Job, check func(context.Context) (any, error)) error {
-	patched, err := job.Patched(ctx, "fraud check")
-	if err != nil || !patched {
-		return err // the old path, which has no check
-	}
-	_, err = rebase.Step(ctx, job, "check", check)
-	return err
-}
-
 func TestTheDocumentedChildrenAreTheTestedOnes(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
@@ -104,11 +95,9 @@ func TestTheDocumentedChildrenAreTheTestedOnes(t *testing.T) {
 	blocks, _ := split(guide, documents(t)[guide])
 	source, err := os.ReadFile("internal/test/docs/repository/docs_children_test.go")
 	require.NoError(t, err)
-	for _, name := range []string{"func shipAll", "func deliver", "func cancelLosers", "func checkFraud"} {
-		i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.text, name) })
-		require.NotEqual(t, -1, i, name)
-		require.Contains(t, string(source), blocks[i].text)
-	}
+	i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.text, "func shipAll") })
+	require.NotEqual(t, -1, i)
+	require.Contains(t, string(source), blocks[i].text)
 }
 
 const (
@@ -216,38 +205,4 @@ func TestTheDocumentedStepCancelsOnlyTheLosersOfARace(t *testing.T) {
 	require.JSONEq(t, `1`, string(c.work(harness.One(t)(race.Enqueue(t.Context(), c.Q, 0, nil))).Result))
 	require.Equal(t, 1, c.Count(`status = 'cancelled'`))
 	require.Equal(t, rebase.StatusPending, c.Status(other))
-}
-
-func TestTheDocumentedPatchChecksOnlyNewOrders(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	r := harness.NewRig(t)
-	var checked []int64
-	deploy := func(change func(context.Context, *rebase.Job, func(context.Context) (any, error)) error) {
-		w := r.Worker(nil)
-		w.Register("order", func(ctx context.Context, job *rebase.Job) error {
-			if err := change(ctx, job, func(context.Context) (any, error) { checked = append(checked, job.ID); return nil, nil }); err != nil {
-				return err
-			}
-			_, _, err := Approved.Await(ctx, job, 0)
-			return err
-		}, strict)
-		_, err := r.Q.RunNow(t.Context(), rebase.Filter{Task: "order"})
-		require.NoError(t, err)
-		_, err = w.RunOnce(t.Context())
-		require.NoError(t, err)
-	}
-	old := r.Enqueue("order", nil)
-	deploy(func(context.Context, *rebase.Job, func(context.Context) (any, error)) error { return nil })
-	deploy(func(ctx context.Context, job *rebase.Job, check func(context.Context) (any, error)) error {
-		_, err := rebase.Step(ctx, job, "check", check)
-		return err
-	})
-	require.Contains(t, documents(t)["docs/guides/workflows.md"], "\n"+r.Job(old).LastError+"\n")
-
-	recent := r.Enqueue("order", nil)
-	require.NoError(t, Approved.Send(t.Context(), r.Q, old, "ann"))
-	deploy(checkFraud)
-	require.Equal(t, rebase.StatusSucceeded, r.Status(old))
-	require.Equal(t, []int64{recent}, checked)
 }
