@@ -46,10 +46,10 @@ func (w *Worker) neededSchema() (version int) {
 	return version
 }
 
-// warnOfFeatures logs the options that have no effect in this run.
+// warnOfFeatures logs the options that do not work in this run.
 func (r *run) warnOfFeatures() {
 	f := r.schema.Features()
-	var off []string
+	var off, failing []string
 	for _, lacking := range r.schema.Access().Lacking() {
 		if lacking.Options != "" {
 			off = append(off, lacking.Options)
@@ -60,10 +60,18 @@ func (r *run) warnOfFeatures() {
 	}
 	for _, t := range r.w.tasks {
 		for _, o := range t.schemaOptions() {
-			if !r.schema.Access().Allows(o.feature) {
+			switch {
+			case r.schema.Access().Allows(o.feature):
+			case o.feature == schema.ForVersions:
+				failing = append(failing, t.name)
+			default:
 				off = append(off, fmt.Sprintf("TaskOptions.%s of %q", o.name, t.name))
 			}
 		}
+	}
+	if len(failing) > 0 {
+		r.log.Warn("rebase: the schema or the role cannot store versions; each attempt of a task with a Version fails",
+			"tasks", failing, "error", r.w.q.lacks(schema.ForVersions), "worker", r.id)
 	}
 	switch options := strings.Join(off, ", "); {
 	case f.Missing != "":

@@ -33,11 +33,11 @@ from rebase.details d
 where d.id = any($1::bigint[])`
 
 // deadlinesSQL returns the times at which the attempts of the jobs $1 time out. With PerStep, the time begins at the
-// latest progress.
+// latest progress: a step, a try or a wait.
 func deadlinesSQL(a schema.Access) string {
 	return `
 select j.id, greatest(j.started_at, (
-    select max(s.at) from ` + a.Rows(schema.Steps) + ` s where w.limits -> j.task ? 'per_step' and s.job = j.id and s.kind <> 'signal'
+    select max(s.at) from ` + a.Rows(schema.Steps) + ` s where w.limits -> j.task ? 'per_step' and s.job = j.id and s.kind > 'signal'
   )) + t.seconds * interval '1 second'
 from rebase.jobs j
 join rebase.workers w on w.id = j.locked_by

@@ -50,8 +50,28 @@ func TestWithPerStepTheTimeoutBeginsAtTheLatestStep(t *testing.T) {
 		return s.Count(`started_at is not null and locked_by in (select id from rebase.workers)`) == 1
 	}, "the job runs")
 	s.Exec(`update rebase.jobs set started_at = now() - interval '1 day'`)
+	s.Exec(`select rebase.store_version(id, fence, '', 2) from rebase.jobs`)
+	require.NotContains(t, s.get(jobPath(id)).text(), "Times out", "a version is no progress")
 	s.Exec(`select rebase.store_step(id, fence, 'think', '1') from rebase.jobs`)
 	require.Regexp(t, `Times out\s*in 2 h`, s.get(jobPath(id)).text())
+}
+
+func TestThePageOfAJobHasItsVersionEvenIfItsErrorIsHidden(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	id := s.Enqueue("order", nil)
+	require.NotContains(t, s.get(jobPath(id)).text(), "Version")
+	s.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'code', '', '2')`, id)
+	require.Regexp(t, `Version\s*2\s*Attempts`, s.get(jobPath(id)).text())
+
+	s.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'code', 'patch', '3')`, id)
+	s.Exec(`update rebase.jobs set runs = 1, detailed = true`)
+	s.Once("order", nil, harness.Succeed)
+	s.IdleWorker("order")
+	text := s.get(jobPath(id)).text()
+	require.Regexp(t, `Version\s*2; a patch needs a worker with at least Version 3`, text)
+	require.Contains(t, text, "needs at least Version 3, which no live worker has")
+	require.NotContains(t, text, "Strict")
 }
 
 func TestOnlyLongValuesAreFoldedAndOnlyOperatorsSeeThem(t *testing.T) {

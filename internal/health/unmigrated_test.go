@@ -32,6 +32,12 @@ func TestAMissingMigrationIsReportedIfTheOptionsOfAWorkerNeedIt(t *testing.T) {
 	require.Equal(t, health.Watch, report.Level)
 	require.Equal(t, []health.Kind{health.KindUnmigrated}, kinds(report))
 	require.Regexp(t, `needs version 30 of the schema`, report.Findings[0].Sentence)
+	require.Contains(t, report.Findings[0].Sentence, "no effect")
+
+	report = verdictWith("payment", &rebase.TaskOptions{Version: 1})
+	require.Contains(t, report.Findings[0].Sentence, "Each attempt of its tasks with a Version fails")
+	r.Logged(1, "WARN", "each attempt of a task with a Version fails", "payment")
+	require.Empty(t, r.Log.Matching("no effect", "payment"))
 
 	require.NoError(t, r.Q.Migrate(t.Context()))
 	require.Empty(t, verdictWith("other", nil).Findings)

@@ -2,8 +2,8 @@ package history
 
 import "slices"
 
-// Stops returns how many runs in a row TaskOptions.Strict has stopped, up to the run with the given number. A run that a
-// shutdown has interrupted neither counts nor ends the row. A wait adds no entry, but has the number of a run.
+// Stops returns how many runs in a row TaskOptions.Strict or Version has stopped, up to the run with the given number. A
+// run that a shutdown has interrupted neither counts nor ends the row. A wait adds no entry, but has the number of a run.
 func Stops(entries []Entry, run int) (n int) {
 	for _, e := range slices.Backward(entries) {
 		switch {

@@ -66,7 +66,7 @@ func waits(list []*dispatch.Attempt) []pg.Statement {
 	return []pg.Statement{{SQL: waitsSQL, Args: []any{ids, fences, names}}}
 }
 
-// stopsSQL stores the time at which Strict has stopped the jobs $1, whose fences are minus the tokens $2. These jobs have
+// stopsSQL stores the time at which a run has stopped the jobs $1, whose fences are minus the tokens $2. These jobs have
 // steps, so they are marked as detailed.
 const stopsSQL = `
 insert into rebase.details (id, stopped_at)
@@ -76,7 +76,7 @@ cross join lateral (select from rebase.jobs x where x.id = u.id and x.fence = -u
 on conflict (id) do update
 set stopped_at = excluded.stopped_at`
 
-// stops returns the statement for those of the attempts that Strict has stopped.
+// stops returns the statement for those of the attempts that Strict or Version has stopped.
 func stops(list []*dispatch.Attempt) []pg.Statement {
 	var ids, fences []int64
 	for _, a := range list {

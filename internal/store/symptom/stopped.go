@@ -11,13 +11,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// Jobs that TaskOptions.Strict has stopped. In a rolling deploy, old workers stop many jobs for a short time, so a stop
-// counts only if it lasts. Then a single job counts, and a sample would miss it. But that job stops again every few
-// minutes, so it is among the latest stops.
+// Jobs that TaskOptions.Strict or Version has stopped. In a rolling deploy, old workers stop many jobs for a short time,
+// so a stop counts only if it lasts. Then a single job counts, and a sample would miss it. But that job stops again every
+// few minutes, so it is among the latest stops.
 
 const (
 	examinedStops = 1000        // over all tasks
-	briefStop     = time.Minute // a new worker usually takes a patched job within that time
+	briefStop     = time.Minute // a new worker usually takes such a job within that time
 )
 
 // Stopped describes the jobs of a task that stay stopped.

@@ -4,9 +4,11 @@ package advice_test
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // pauses is the old code. Its wait has the name that the runbook uses.
@@ -29,8 +31,30 @@ func patched(ctx context.Context, job *rebase.Job) error {
 	return pauses(ctx, job)
 }
 
+func branches(ctx context.Context, job *rebase.Job) error {
+	if job.Version >= 3 {
+		return checks(ctx, job)
+	}
+	return pauses(ctx, job)
+}
+
+// awaitsApproval waits for a signal with the name that the runbook uses. If it is lost, the invoice waits again.
+func awaitsApproval(ctx context.Context, job *rebase.Job) error {
+	_, _, err := rebase.Signal[bool]("NAME").Await(ctx, job, time.Hour)
+	return err
+}
+
+func checksFirst(ctx context.Context, job *rebase.Job) error {
+	if err := checks(ctx, job); err != nil {
+		return err
+	}
+	return awaitsApproval(ctx, job)
+}
+
 // deploys starts strict workers, in which the invoice runs the code before its work.
-func deploys(code rebase.Handler) step {
+func deploys(code rebase.Handler) step { return deploysVersion(0, code) }
+
+func deploysVersion(version int, code rebase.Handler) step {
 	return step{run: func(s *shop) {
 		handle := func(ctx context.Context, job *rebase.Job, d document) error {
 			if d.Name == "invoice" {
@@ -42,7 +66,7 @@ func deploys(code rebase.Handler) step {
 			return nil
 		}
 		s.handlers = func(w *rebase.Worker) {
-			rebase.Handle(w, task, handle, &rebase.TaskOptions{Strict: true})
+			rebase.Handle(w, task, handle, &rebase.TaskOptions{Strict: true, Version: version})
 			rebase.Handle(w, "other", handle, nil)
 		}
 		s.settle()
@@ -56,9 +80,41 @@ func worksAfter(interval string) step {
 	}}
 }
 
-var staysStopped = step{run: func(s *shop) {
-	for _, st := range []step{deploys(pauses), deploys(checks), worksAfter("2 min"), worksAfter("16 min"), finds("stopped"), waits} {
-		st.run(s)
+// stops returns the trouble of an invoice that stays stopped after these steps.
+func stops(steps ...step) step {
+	return step{run: func(s *shop) {
+		for _, st := range append(steps, worksAfter("2 min"), worksAfter("16 min"), finds("stopped"), waits) {
+			st.run(s)
+		}
+		s.Exec(`update rebase.jobs set run_at = now() + interval '5 min' where id = $1`, s.ids["ID"]) // the longest delay
+	}}
+}
+
+var (
+	staysStopped = stops(deploys(pauses), deploys(checks))
+	rolledBack   = stops(deploysVersion(2, pauses), deploysVersion(1, pauses))
+	continuesAll = recipe("runbooks.md", "--error 'does not fit'")
+)
+
+// approvedAndStopped changes the code of an invoice that has received its signal, and retries what follows.
+func approvedAndStopped(changed rebase.Handler) step {
+	failsLater := func(ctx context.Context, job *rebase.Job) error {
+		if err := awaitsApproval(ctx, job); err != nil {
+			return err
+		}
+		return rebase.Snooze(time.Minute)
 	}
-	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min' where id = $1`, s.ids["ID"]) // the longest delay
+	return stops(deploys(failsLater), sql(`select rebase.signal(ID, 'NAME', 'true')`), worksAfter("0"), deploys(changed))
+}
+
+var editClaim = claim{"runbooks.md", "rebase edit ID PAYLOAD\nrebase run-now ID"}
+
+var editsWithItsPayload = step{claim: editClaim, recipe: true, run: func(s *shop) {
+	payload := harness.Ask[string](s.Rig, `select payload::text from rebase.jobs where id = $1`, s.ids["ID"])
+	s.shell(strings.Replace(s.fill(find(s.t, editClaim).code), "PAYLOAD", "'"+payload+"'", 1))
+}}
+
+var editsInVain = step{run: func(s *shop) {
+	editsWithItsPayload.run(s)
+	invoiceHas(`history -> -1 ->> 'outcome' = 'stopped'`).run(s)
 }}

@@ -177,7 +177,10 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 			Subscribers []int64           `json:"subscribers,omitempty"`
 			Children    map[string]int    `json:"children,omitempty"`
 			Capped      bool              `json:"children_capped,omitempty"`
-		}{recordOf(x.Job, waitOf(x)), x.Reason, x.String(), x.WaitsFor, descendantOf(x), x.Job.Source, x.Subscribers, children.Counts, children.Capped})
+			Version     int               `json:"version,omitempty"`
+			Needed      int               `json:"needed_version,omitempty"`
+		}{recordOf(x.Job, waitOf(x)), x.Reason, x.String(), x.WaitsFor, descendantOf(x), x.Job.Source, x.Subscribers, children.Counts, children.Capped,
+			x.Job.Version, x.NeededVersion})
 	}
 	j := x.Job
 	fmt.Fprintf(p.Out, "%s\n\n", p.wrap(Clean(x.String()), ""))
@@ -200,6 +203,7 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		"lane", Label(j.Lane),
 		"status", p.paint(statusCell(j.Status).style, string(j.Status)),
 		"attempts", fmt.Sprintf("%d of %d, %s", j.Attempts, j.MaxAttempts, format.Plural(j.Runs, "run")),
+		"version", versionOf(x),
 		"key", Label(j.IdempotencyKey),
 		"meta", pairs(j.Meta),
 		"sequence", Label(j.Sequence),
@@ -225,6 +229,14 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 	p.block("body", bodyOf(j))
 	p.block("result", format.Indent(j.Result))
 	return nil
+}
+
+// versionOf returns the version of a job, or "" if any worker may run it.
+func versionOf(x *rebase.Explanation) string {
+	if x.NeededVersion > x.Job.Version {
+		return fmt.Sprintf("%d; a patch needs a worker with at least Version %d", x.Job.Version, x.NeededVersion)
+	}
+	return onlyIf(x.Job.Version > 0, fmt.Sprint(x.Job.Version))
 }
 
 // bodyOf returns the body of a webhook, which the payload contains in base64. It returns "" for other jobs.

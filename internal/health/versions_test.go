@@ -1,0 +1,112 @@
+package health_test
+
+// What the verdict, Explain and the log report about the stops of jobs with a version.
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// afterWith lets time pass, and runs the due orders with a strict handler that has the Version.
+func (s *scene) afterWith(interval string, version int, h rebase.Handler) {
+	s.Later(interval)
+	_, err := s.worker(4, "order", h, &rebase.TaskOptions{Strict: true, Version: version}).RunOnce(s.ctx)
+	s.must(err)
+}
+
+// serveVersion starts a worker that reports the Version. No order is due while it runs.
+func (s *scene) serveVersion(version int) {
+	s.serve(1, "order", harness.Succeed, &rebase.TaskOptions{Version: version})
+	s.Until(func() bool {
+		return harness.Ask[bool](s.Rig, `select exists (select from rebase.workers where limits -> 'order' -> 'version' = to_jsonb($1::int))`, version)
+	}, "the heartbeat")
+}
+
+func (s *scene) explanation(id int64) *rebase.Explanation {
+	x, err := s.Q.Explain(s.ctx, id)
+	s.must(err)
+	return x
+}
+
+func TestAfterARollbackTheAdviceIsToDeployTheVersionThatTheJobNeeds(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.IdleWorker("order")
+	id := s.Enqueue("order", nil)
+	s.afterWith("0", 2, sleepsIn("old"))
+	s.afterWith("3 hours", 1, sleepsIn("old"))
+	s.afterWith("16 min", 1, sleepsIn("old"))
+	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min', last_error = 'any text'`)
+
+	requireReason := func(reason string) {
+		x := s.explanation(id)
+		require.Equal(t, []int{2, 2}, []int{x.Job.Version, x.NeededVersion})
+		f := s.verdict().Findings[0]
+		require.Equal(t, health.KindStopped, f.Kind)
+		require.Equal(t, health.Act, f.Level)
+		require.Contains(t, f.Next, "Deploy code with at least Version 2")
+		for _, text := range []string{x.String(), f.Sentence + f.Next} {
+			require.Contains(t, text, "has version 2, and needs at least Version 2, "+reason)
+			require.NotRegexp(t, "Strict|forget", text)
+		}
+	}
+	requireReason("which no live worker has")
+	s.serveVersion(3)
+	requireReason("which is missing on 1 of 2 live workers")
+}
+
+func TestAStopByStrictIsNotBlamedOnTheVersionOfItsJob(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	id := s.Enqueue("order", nil)
+	s.afterWith("0", 2, sleepsIn("old"))
+	s.afterWith("3 hours", 3, sleepsIn("new"))
+	s.Logged(1, "does not fit its stored steps", "job_version=2", "worker_version=3")
+	s.afterWith("16 min", 3, sleepsIn("new"))
+	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min'`)
+	s.serveVersion(3)
+
+	require.Regexp(t, `which each live worker has; .*"new" is new`, s.explanation(id).String())
+	require.Contains(t, s.verdict().Findings[0].Next, "Strict has found a change")
+}
+
+func TestAPatchRaisesTheNeededVersionAboveThatOfTheJob(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	id := s.Enqueue("order", nil)
+	s.after("0", sleepsIn("old"))
+	require.Zero(t, s.explanation(id).NeededVersion)
+	s.afterWith("3 hours", 3, func(ctx context.Context, job *rebase.Job) error {
+		_ = sleepsIn("old")(ctx, job)
+		_, _ = job.Patched(ctx, "check")
+		return sleepsIn("next")(ctx, job)
+	})
+	x := s.explanation(id)
+	require.Equal(t, []int{0, 3}, []int{x.Job.Version, x.NeededVersion})
+	require.Len(t, x.Steps, 3, "two sleeps and the patch")
+}
+
+func TestAnOldWorkerInARollingDeployPagesNoOneAndLogsOneLine(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.IdleWorker("order")
+	s.EnqueueMany("order", 30, nil)
+	s.afterWith("0", 2, sleepsIn("old"))
+	s.afterWith("3 hours", 1, sleepsIn("old"))
+	require.Equal(t, 30, s.Count(`history -> -1 ->> 'outcome' = 'stopped'`))
+	s.Logged(1, "a job has stopped")
+	s.Logged(1, "needs a higher Version", "job_version=2", "needed_version=2", "worker_version=1")
+	require.Empty(t, s.verdict().Findings)
+
+	s.afterWith("10 min", 1, sleepsIn("old"))
+	require.Equal(t, health.Watch, s.verdict().Level)
+	s.afterWith("1 min", 2, sleepsIn("old"))
+	require.Zero(t, s.Count(`status <> 'succeeded'`))
+	require.Empty(t, s.verdict().Findings)
+}
