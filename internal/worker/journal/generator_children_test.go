@@ -115,6 +115,7 @@ func (t *trace) handleChild(ctx context.Context, p *process, job *rebase.Job, in
 	x, end := t.execute(ctx, p, job)
 	defer end()
 	x.isChild = true
+	x.checkVersion(in.Child, p.versionsChildren)
 	c := find(t.calls, in.Child)
 	if err := x.sequence(ctx, c.child); err != nil {
 		return "", err

@@ -20,6 +20,7 @@ type program struct {
 	completes   bool   // the handler ends with CompleteTx
 	onlyAttempt bool   // the job has MaxAttempts 1
 	strict      bool   // the task has TaskOptions.Strict
+	versioned   bool   // the task also has a Version, which each new worker raises
 	odd         string // the key in oddShapes; "" in an ordinary program
 }
 
@@ -33,6 +34,7 @@ type call struct {
 	branches [][]*call // of a group
 	reaction reaction  // to the call's error
 	onFailed reaction  // to the stored failure of a try or a child
+	failures []int     // how often the poll of each round fails; the last of these rounds ends the loop
 
 	child  []*call // the calls of a child's handler
 	of     []*call // the starts of the children for which the call waits
@@ -49,6 +51,7 @@ const (
 	txTry     callKind = "TryTx"
 	sleep     callKind = "Sleep"
 	signal    callKind = "Await"
+	patch     callKind = "Patched"
 	waitGroup callKind = "WaitGroup" // joins the errors of its goroutines
 	alongside callKind = "alongside" // the same, but the last branch stays on the caller's goroutine
 	errGroup  callKind = "errgroup"  // cancels the other branches after the first error
@@ -62,6 +65,8 @@ const (
 	savingLoop callKind = "loop from Saved, with a Save after each item"
 	bareEffect callKind = "an effect outside any step"
 	savesTx    callKind = "a transaction with SaveTx"
+
+	pollingLoop callKind = "loop until a poll is true, and ignore its error"
 )
 
 type function string
@@ -149,31 +154,38 @@ func generate(seed uint64) *program {
 		g.odd = pick(g, sortedKeys(oddShapes)...)
 		g.calls = slices.Insert(g.calls, g.IntN(len(g.calls)+1), oddShapes[g.odd](g))
 	}
-	g.strict = g.chance(50) || *allStrict
+	g.strict = g.chance(50) || *allStrict || *allVersioned
 	if g.strict && g.chance(50) {
 		g.addBarriers()
 	}
+	g.versioned = g.strict && g.chance(50) || *allVersioned
 	return &g.program
 }
 
-// addBarriers adds a wait after some of the outermost calls, because Strict checks nothing after the latest wait.
+// addBarriers adds a wait or a patch after some of the outermost calls, because Strict checks nothing after the latest one.
 func (g *generator) addBarriers() {
 	for i := len(g.calls); i > 0; i-- {
 		if g.chance(70) {
-			g.calls = slices.Insert(g.calls, i, g.named(&call{kind: pick(g, sleep, signal), reaction: returned}))
+			g.calls = slices.Insert(g.calls, i, g.named(&call{kind: pick(g, sleep, signal, patch), reaction: returned}))
 		}
 	}
 }
 
 // task returns the task of the program's job.
 func (p *program) task() string {
-	if p.strict {
+	switch {
+	case p.versioned:
+		return versionedTask
+	case p.strict:
 		return strictTask
 	}
 	return task
 }
 
-const strictTask = "strict order"
+const (
+	strictTask    = "strict order"
+	versionedTask = "versioned order"
+)
 
 // replace returns c, or one of the shapes that a program has at most once.
 func (g *generator) replace(c *call) []*call {
@@ -186,6 +198,8 @@ func (g *generator) replace(c *call) []*call {
 		return []*call{g.selection(nil)}
 	case n < 43:
 		return []*call{g.checkpointed()}
+	case n < 53:
+		return g.polling()
 	}
 	return []*call{c}
 }
@@ -300,6 +314,9 @@ func (p *program) String() string {
 	if p.strict {
 		b.WriteString("\t(Strict)\n")
 	}
+	if p.versioned {
+		b.WriteString("\t(Version)\n")
+	}
 	return b.String()
 }
 
@@ -308,6 +325,9 @@ func printCalls(b *strings.Builder, calls []*call, indent string) {
 		b.WriteString(indent + strings.TrimSpace(fmt.Sprint(c.kind, " ", c.name, " ", c.function)))
 		if c.heedless {
 			b.WriteString(", ignores its context")
+		}
+		if c.failures != nil {
+			fmt.Fprint(b, ", whose rounds fail ", c.failures, " times")
 		}
 		if c.winner != "" {
 			b.WriteString(", won by " + c.winner)

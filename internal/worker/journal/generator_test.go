@@ -1,8 +1,8 @@
 package journal_test
 
 // Guarantee 19. A workflow ends after a fault as it does without it. The generator_*_test.go files have the grammar of
-// the programs, their handler, children, checkpoints and the faults. This file has the oracle, which is the undisturbed
-// run.
+// the programs, their handler, children, checkpoints, polls and the faults. This file has the oracle, which is the
+// undisturbed run.
 //
 // A failure prints its seed. To repeat it, or to try new seeds:
 //
@@ -27,9 +27,10 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("seed", 0, "the seed of the first generated workflow; the long form draws one")
-	programs  = flag.Int("programs", harness.Rounds(35*batch, 250*batch), "the number of generated workflows")
-	allStrict = flag.Bool("strict", false, "set TaskOptions.Strict for all generated workflows, and not only for half of them")
+	firstSeed    = flag.Uint64("seed", 0, "the seed of the first generated workflow; the long form draws one")
+	programs     = flag.Int("programs", harness.Rounds(35*batch, 250*batch), "the number of generated workflows")
+	allStrict    = flag.Bool("strict", false, "set TaskOptions.Strict for all generated workflows, and not only for half of them")
+	allVersioned = flag.Bool("versioned", false, "set Strict and a Version for all generated workflows, and not only for a quarter of them")
 )
 
 const (
