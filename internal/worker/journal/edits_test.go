@@ -27,6 +27,7 @@ type edit struct {
 	old, new []op
 	want     string
 	signal   string // that only the new code awaits
+	patched  bool   // the new or the old code calls Patched
 }
 
 type (
@@ -99,7 +100,7 @@ func patchedEdit(old []op, new ...op) edit {
 		}
 		return r.do(ctx, old)
 	}
-	return edit{old: old, new: ops(branch), want: "right right right"}
+	return edit{old: old, new: ops(branch), want: "right right right", patched: true}
 }
 
 // A standing is how far a job comes before the deploy.
@@ -120,6 +121,20 @@ type editJob struct {
 	mu      sync.Mutex // guards the following fields
 	holds   standing
 	effects []string
+	tried   map[string]bool // the effects, and those that have failed
+	begun   int             // the most ops that a run has begun
+	limit   int             // a run fails instead of beginning more ops; if zero, there is no limit
+}
+
+// begin reports whether a run may begin its nth op.
+func (j *editJob) begin(n int) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.limit > 0 && n > j.limit {
+		return false
+	}
+	j.begun = max(j.begun, n)
+	return true
 }
 
 func (j *editJob) heldAt(s standing) bool {
@@ -139,10 +154,15 @@ type editRun struct {
 	*editJob
 	job  *rebase.Job
 	seen []any
+	ops  int // that the run has begun
 }
 
 func (r *editRun) do(ctx context.Context, all []op) error {
 	for _, o := range all {
+		r.ops++
+		if !r.begin(r.ops) {
+			return harness.ErrBoom
+		}
 		if err := o(ctx, r); err != nil {
 			return err
 		}
@@ -150,8 +170,15 @@ func (r *editRun) do(ctx context.Context, all []op) error {
 	return nil
 }
 
+func (r *editRun) try(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.tried[name] = true
+}
+
 // effect fails while the job is held at the standing.
 func (r *editRun) effect(name string, failsAt standing) error {
+	r.try(name)
 	if r.heldAt(failsAt) {
 		return harness.ErrBoom
 	}
@@ -172,12 +199,12 @@ func (r *editRun) handle(ctx context.Context, edited []op) error {
 	if r.heldAt(atEdit) { // the edit adds something here
 		return harness.ErrBoom
 	}
-	if err := r.step(ctx, "later", pastEdit); err != nil {
-		return err
-	}
-	if err := awaits[int]("end")(ctx, r); err != nil {
-		return err
-	}
+	return r.do(ctx, ops(later, awaits[int]("end"), finishesEdit))
+}
+
+func later(ctx context.Context, r *editRun) error { return r.step(ctx, "later", pastEdit) }
+
+func finishesEdit(ctx context.Context, r *editRun) error {
 	return r.step(ctx, fmt.Sprintf("finish with %+v", r.seen), beforeEdit)
 }
 
@@ -197,6 +224,7 @@ func tries(failure error) op {
 	return func(ctx context.Context, r *editRun) error {
 		_, _, err := rebase.Try(ctx, r.job, "charge", func(context.Context) (int, error) {
 			if failure != nil && !r.heldAt(atEdit) {
+				r.try("charge")
 				return 0, failure
 			}
 			return 1, r.effect("charge", atEdit)
@@ -248,14 +276,20 @@ func charges(ctx context.Context, r *editRun) error {
 // An editScene has the jobs of all edits, which share their runs.
 type editScene struct {
 	*harness.Rig
-	jobs map[string][]*editJob // by edit and standing
-	byID map[int64]*editJob
+	edits map[string]edit
+	jobs  map[string][]*editJob // by edit and standing
+	byID  map[int64]*editJob
 }
 
-func (s *editScene) enqueue(name string, holds standing) {
-	j := &editJob{id: s.Enqueue(name, &rebase.EnqueueOptions{MaxAttempts: 100}), holds: holds}
+func newEditScene(t *testing.T, edits map[string]edit) *editScene {
+	return &editScene{Rig: harness.NewRig(t), edits: edits, jobs: map[string][]*editJob{}, byID: map[int64]*editJob{}}
+}
+
+func (s *editScene) enqueue(name string, holds standing) *editJob {
+	j := &editJob{id: s.Enqueue(name, &rebase.EnqueueOptions{MaxAttempts: 100}), holds: holds, tried: map[string]bool{}}
 	s.jobs[name] = append(s.jobs[name], j)
 	s.byID[j.id] = j
+	return j
 }
 
 // send sends the signals of the stages from one standing up to another.
@@ -272,24 +306,37 @@ func (s *editScene) send(j *editJob, from, to standing, other string) {
 	}
 }
 
-// work runs one version until only stopped and waiting jobs are left. With hurry, it also ends backoffs and naps.
-func (s *editScene) work(version func(edit) []op, hurry bool) {
+// A release is the code of all edits, before or after them.
+type release struct {
+	edited  func(edit, *rebase.Job) []op
+	version int
+}
+
+func oldOps(e edit, _ *rebase.Job) []op { return e.old }
+func newOps(e edit, _ *rebase.Job) []op { return e.new }
+
+// work runs one release until only stopped and waiting jobs are left. With hurry, it also ends backoffs and naps.
+func (s *editScene) work(code release, hurry bool) {
+	for range 4 { // for a parent, its child, the parent again, and a dropped signal
+		s.workOnce(code, hurry)
+	}
+}
+
+func (s *editScene) workOnce(code release, hurry bool) {
 	w := s.Worker(&rebase.WorkerOptions{Backoff: harness.At(time.Hour), Logger: harness.Quiet()})
-	for name, e := range edits {
+	for name, e := range s.edits {
 		w.Register(name, func(ctx context.Context, job *rebase.Job) error {
-			return (&editRun{editJob: s.byID[job.ID], job: job}).handle(ctx, version(e))
-		}, &rebase.TaskOptions{Strict: true})
+			return (&editRun{editJob: s.byID[job.ID], job: job}).handle(ctx, code.edited(e, job))
+		}, &rebase.TaskOptions{Strict: true, Version: code.version})
 	}
 	charging.Handle(w, func(_ context.Context, _ *rebase.Job, parent int64) (int, error) {
 		return 7, (&editRun{editJob: s.byID[parent]}).effect("child", atEdit)
 	}, nil)
-	for range 4 { // for a parent, its child, the parent again, and a dropped signal
-		if hurry {
-			s.Exec(`update rebase.steps set deadline = now() where sleeps or kind = 'try' and deadline is not null`)
-			require.NoError(s.T, second(s.Q.RunNow(s.T.Context(), rebase.Filter{IDs: harness.List[int64](s.Rig, `select id from rebase.jobs`)})))
-		}
-		require.NoError(s.T, second(w.RunOnce(s.T.Context())))
+	if hurry {
+		s.Exec(`update rebase.steps set deadline = now() where sleeps or kind = 'try' and deadline is not null`)
+		require.NoError(s.T, second(s.Q.RunNow(s.T.Context(), rebase.Filter{IDs: harness.List[int64](s.Rig, `select id from rebase.jobs`)})))
 	}
+	require.NoError(s.T, second(w.RunOnce(s.T.Context())))
 }
 
 func (s *editScene) ending(j *editJob) string {
@@ -302,14 +349,14 @@ func isStopped(job *rebase.Job) bool {
 
 func TestEachEditEndsRightlyOrStopsUntilItsRollbackExceptForTheKnownGaps(t *testing.T) {
 	t.Parallel()
-	s := &editScene{Rig: harness.NewRig(t), jobs: map[string][]*editJob{}, byID: map[int64]*editJob{}}
+	s := newEditScene(t, edits)
 	for name := range edits {
 		for at := range newAlone {
 			s.enqueue(name, at)
 			s.send(s.jobs[name][at], beforeEdit, at, "")
 		}
 	}
-	old := func(e edit) []op { return e.old }
+	old := release{edited: oldOps}
 	s.work(old, false)
 
 	effects, attempts := map[*editJob][]string{}, map[*editJob]int{}
@@ -322,7 +369,7 @@ func TestEachEditEndsRightlyOrStopsUntilItsRollbackExceptForTheKnownGaps(t *test
 			s.send(j, standing(at)%newAlone, oldAlone, e.signal)
 		}
 	}
-	s.work(func(e edit) []op { return e.new }, true)
+	s.work(release{edited: newOps}, true)
 	stopped := map[*editJob]bool{}
 	for name := range edits {
 		for _, j := range s.jobs[name][atEdit:oldAlone] {
