@@ -79,8 +79,10 @@ const OfJob = ""
 const storeVersionSQL = `select rebase.store_version($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int4)`
 
 // StoreVersion stores the Version of the code that begins the job, or that stores a patch. That is no progress of the job.
+// The write outlasts an outage, because the job would have version 0 after a setback.
 func (s *Steps) StoreVersion(ctx context.Context, name string, version int) error {
-	return s.run(ctx, pg.Statement{SQL: storeVersionSQL, Args: []any{s.Job, s.Token, name, version}})
+	st := pg.Statement{SQL: storeVersionSQL, Args: []any{s.Job, s.Token, name, version}}
+	return s.persist(ctx, func(ctx context.Context, _ bool) error { return s.run(ctx, st) })
 }
 
 const tolerateSQL = `select rebase.tolerate($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text[])`

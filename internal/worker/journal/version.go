@@ -54,7 +54,10 @@ func (s *Journal) Version(ctx context.Context, startedAfter func(run int) bool) 
 	if !begun {
 		version = v.own
 	}
-	return version, s.storeVersionLocked(ctx, details.OfJob, version) // also 0, so that Replace leaves its row
+	if err := s.storeVersionLocked(ctx, details.OfJob, version); err != nil { // also 0, so that Replace leaves its row
+		return 0, err
+	}
+	return version, context.Cause(ctx) // the write can outlast the attempt, and the handler must then not start
 }
 
 // raiseLocked keeps workers with a lower Version from the job, before the step with the name stores a true patch.

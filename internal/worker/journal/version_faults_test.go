@@ -1,0 +1,215 @@
+package journal_test
+
+// Guarantee 22: a fault while the worker reads or stores a job's version never lets a handler start without it.
+
+import (
+	"bytes"
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/wire"
+)
+
+// A spy is a tracer that calls a function before each statement.
+type spy struct {
+	wire.Counter
+	before func(sql string)
+}
+
+func (s *spy) TraceQueryStart(ctx context.Context, _ *pgx.Conn, d pgx.TraceQueryStartData) context.Context {
+	s.before(d.SQL)
+	return ctx
+}
+
+func (s *spy) TraceBatchStart(ctx context.Context, _ *pgx.Conn, d pgx.TraceBatchStartData) context.Context {
+	for _, q := range d.Batch.QueuedQueries {
+		s.before(q.SQL)
+	}
+	return ctx
+}
+
+// beforeFirst configures a pool that calls f before its first call of the SQL function.
+func beforeFirst(function string, f func()) func(*pgxpool.Config) {
+	var once sync.Once
+	return func(c *pgxpool.Config) {
+		c.ConnConfig.Tracer = &spy{before: func(sql string) {
+			if strings.Contains(sql, "."+function+"($") {
+				once.Do(f)
+			}
+		}}
+	}
+}
+
+// A versionedWorker reports the Job.Version of each call of its handler, which succeeds.
+type versionedWorker struct {
+	*rebase.Worker
+	got chan int
+}
+
+func newVersionedWorker(r *harness.Rig, version int) versionedWorker {
+	w := versionedWorker{r.Worker(&rebase.WorkerOptions{Backoff: harness.At(time.Hour)}), make(chan int, 10)}
+	w.Register(task, func(_ context.Context, job *rebase.Job) error {
+		w.got <- job.Version
+		return nil
+	}, &rebase.TaskOptions{Version: version})
+	return w
+}
+
+func (v *versioned) awaitOutcome(outcome string) {
+	v.T.Helper()
+	v.Until(func() bool { return v.Count(`history -> -1 ->> 'outcome' = $1`, outcome) == 1 }, "a run has ended as %s", outcome)
+}
+
+// A setback would leave the job with version 0, because its entry does not show whether the handler has started.
+func TestTheWriteOfAVersionOutlastsAnOutage(t *testing.T) {
+	r := newRig(t)
+	r.refuseSteps("53100")
+	w := newVersionedWorker(r.Rig, 2)
+	r.Start(w.Worker)
+	r.Until(func() bool {
+		return harness.Ask[int](r.Rig, `select last_value from refusals`) > 1 || len(r.Job(r.id).History) > 0
+	}, "the write was refused")
+	require.Empty(t, r.Job(r.id).History)
+	require.Empty(t, w.got)
+	r.Exec(`drop trigger refuse on rebase.steps`)
+	require.Equal(t, 2, harness.Await(t, w.got))
+	require.Equal(t, 1, r.Ends(r.id, succeeded).Runs)
+}
+
+func TestAVersionWhoseReplyIsLostIsWrittenAgain(t *testing.T) {
+	r := newRig(t)
+	far, proxy := r.BehindWith(harness.ExecMode)
+	var dropped atomic.Bool
+	proxy.DropReplies(func(sent []byte) bool {
+		return bytes.Contains(sent, []byte(".store_version(")) && dropped.CompareAndSwap(false, true)
+	})
+	w := newVersionedWorker(far, 2)
+	far.Start(w.Worker)
+	r.Until(func() bool { return r.rows("rebase.steps") == 1 }, "the write is committed")
+	proxy.Cut()
+	require.Equal(t, 2, harness.Await(t, w.got))
+	require.Equal(t, 1, r.Ends(r.id, succeeded).Runs)
+}
+
+func TestARejectedWriteOfAVersionFailsTheAttemptBeforeItsHandler(t *testing.T) {
+	v := newVersioned(t)
+	(&rig{Rig: v.Rig}).refuseSteps("P0001")
+	require.Equal(t, notCalled, v.run(2, harness.Succeed))
+	require.Contains(t, v.Job(v.id).LastError, "store the version")
+	v.Exec(`drop trigger refuse on rebase.steps`)
+	require.Equal(t, 0, v.run(2, harness.Succeed))
+}
+
+func TestNoHandlerStartsAfterItsAttemptHasEndedDuringTheWriteOfTheVersion(t *testing.T) {
+	t.Parallel()
+	for outcome, end := range map[string]func(*harness.Rig, *rebase.Worker){
+		"failed": func(r *harness.Rig, w *rebase.Worker) {
+			harness.TimeOut(w)
+			r.Logged(1, "attempt timed out")
+		},
+		"released": func(_ *harness.Rig, w *rebase.Worker) {
+			d := bridge.CurrentRun(w).Dispatcher
+			d.Stop()
+			d.EndHandlers()
+		},
+	} {
+		t.Run(outcome, func(t *testing.T) {
+			v := newVersioned(t)
+			lock := v.Begin(pgx.TxOptions{})
+			require.NoError(t, second(lock.Exec(t.Context(), `lock table rebase.steps in share mode`)))
+			w := newVersionedWorker(v.Rig, 2)
+			running := v.Start(w.Worker)
+			v.Until(func() bool {
+				return harness.Ask[bool](v.Rig, `select exists (
+					select from pg_stat_activity
+					where datname = current_database() and wait_event_type = 'Lock' and query like '%store_version%')`)
+			}, "the write waits")
+			end(v.Rig, w.Worker)
+			require.NoError(t, lock.Rollback(t.Context()))
+			v.awaitOutcome(outcome)
+			require.NoError(t, running.Stop())
+			require.Empty(t, w.got)
+			require.Contains(t, []int{0, 2}, v.run(3, harness.Succeed), "0 if the write was given up")
+		})
+	}
+}
+
+func TestAWorkerThatHasLostItsJobStoresNoVersion(t *testing.T) {
+	v := newVersioned(t)
+	takeJob := func() {
+		v.Lose(v.id)
+		v.Exec(`update rebase.jobs set run_at = now() + interval '1 h'`)
+	}
+	w := newVersionedWorker(v.Another(beforeFirst("store_version", takeJob)), 2)
+	require.NoError(t, second(w.RunOnce(t.Context())))
+	require.Empty(t, harness.List[string](v.Rig, `select kind from rebase.steps`))
+	require.Empty(t, w.got)
+}
+
+func TestAnOutageDuringTheReadOfTheVersionIsASetbackBeforeTheHandler(t *testing.T) {
+	t.Parallel()
+	for name, version := range map[string]int{"without a Version": 0, "with a higher one": 3} {
+		t.Run(name, func(t *testing.T) {
+			v := newVersioned(t)
+			v.run(2, answering(rebase.Snooze(time.Hour)))
+			v.Exec(`update rebase.jobs set run_at = now()`)
+			var cut func()
+			far, proxy := v.BehindWith(beforeFirst("read_path", func() { cut() }))
+			cut = proxy.Cut
+			w := newVersionedWorker(far, version)
+			running := far.Start(w.Worker)
+			v.awaitOutcome("setback")
+			require.NoError(t, running.Stop())
+			require.Empty(t, w.got)
+			require.Zero(t, v.Job(v.id).Attempts)
+			require.Equal(t, 2, v.run(3, harness.Succeed))
+		})
+	}
+}
+
+func TestAClaimedJobGetsVersion0OnlyIfItsWorkerMayHaveStartedIt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		claim func(*versioned)
+		want  int
+	}{
+		"prefetched, and given back": {want: 2, claim: func(v *versioned) {
+			s := harness.NewStepper(v.T, v.Pool, nil, task)
+			require.NoError(v.T, second(s.Claim(task, 1, true, false)))
+			s.Release()
+			require.NoError(v.T, s.Record())
+		}},
+		"a crash": {want: 0, claim: func(v *versioned) {
+			v.Crash(task, nil, harness.Always)
+		}},
+		"a shutdown": {want: 0, claim: func(v *versioned) {
+			started := make(chan struct{})
+			w := v.Worker(nil)
+			w.Register(task, func(ctx context.Context, job *rebase.Job) error {
+				close(started)
+				return harness.UntilDone(ctx, job)
+			}, nil)
+			running := v.Start(w)
+			harness.Await(v.T, started)
+			require.NoError(v.T, v.StopNow(w, running))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := newVersioned(t)
+			c.claim(v)
+			require.Equal(t, 1, v.Job(v.id).Runs)
+			require.Equal(t, c.want, v.run(2, harness.Succeed))
+		})
+	}
+}
