@@ -40,6 +40,7 @@ const (
 	KindStalled          Kind = "stalled"
 	KindLocked           Kind = "locked"
 	KindBehind           Kind = "behind"
+	KindBacklog          Kind = "backlog"
 	KindLaneFull         Kind = "lane-full"
 	KindTaskFull         Kind = "task-full"
 	KindHold             Kind = "hold"

@@ -90,6 +90,7 @@ func Check(ctx context.Context, r *selection.Reader, s *rebase.Stats) (*Report, 
 	st.read(st.access.Read())
 	st.readResumed()
 	list := append(st.find(), st.unseenLanes(s.Tasks)...)
+	list = append(list, st.backlogs(list)...)
 	if st.err != nil && !selection.TimedOut(ctx, st.err) {
 		return nil, st.err
 	}

@@ -2,8 +2,10 @@ package health
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -59,12 +61,16 @@ const unlessSlow = "If the running jobs take longer than usual, find out what th
 // noSlot names the holder of the slots, and sets the next step.
 func (st *state) noSlot(f *Finding, h holder, slots int) {
 	f.runbook = busySlotsRunbook
-	if h.Group == "" {
-		f.Rest += "No slot is free."
-		f.Next = unlessSlow + "start more workers, or raise their Concurrency."
-	} else {
+	switch {
+	case h.Group != "":
 		f.Rest += "No slot of the group “" + h.Group + "” is free."
 		f.Next = unlessSlow + "start more workers, or raise the Concurrency of all tasks in this group."
+	case h.Task == f.Task && slots < st.allSlots(f.Task):
+		f.Rest += "No slot is free."
+		f.Next = unlessSlow + "start more workers, or raise the Concurrency in the task's options."
+	default:
+		f.Rest += "No slot is free."
+		f.Next = unlessSlow + "start more workers, or raise their Concurrency."
 	}
 	if h.Task == "" {
 		return
@@ -84,6 +90,37 @@ func (st *state) noSlot(f *Finding, h holder, slots int) {
 	if age := st.At.Sub(h.Started); age >= time.Minute {
 		f.Rest += " They have been running for " + format.Age(age) + "."
 	}
+}
+
+// allSlots returns the slots of a task's workers, whatever the task's own Concurrency is.
+func (st *state) allSlots(task string) (slots int) {
+	for _, w := range st.Workers {
+		if slices.Contains(w.Tasks, task) {
+			slots += w.Concurrency
+		}
+	}
+	return slots
+}
+
+// noticeable is the wait from which a finding about failures mentions other tasks. They are late only after minutes.
+const noticeable = 10 * time.Second
+
+// crowdsOut returns a sentence if the runs of a failing task keep another task waiting, as calls that hang do.
+func (st *state) crowdsOut(t rebase.TaskStats) string {
+	var victim rebase.TaskStats
+	for _, other := range st.Tasks {
+		if other.Task != t.Task && !other.Paused && other.OldestReady > victim.OldestReady {
+			victim = other
+		}
+	}
+	if t.Running == 0 || victim.OldestReady < noticeable {
+		return ""
+	}
+	h, slots := st.holder(victim.Task), st.served[victim.Task].slots
+	if h.Task != t.Task || h.All < slots {
+		return ""
+	}
+	return fmt.Sprintf(" Its jobs have %d of %d slots, so jobs of %s have waited for %s.", min(h.Jobs, slots), slots, victim.Task, format.Age(victim.OldestReady))
 }
 
 // slowedBySQL returns the task whose output delays the jobs of a live worker of the task $1.
