@@ -57,7 +57,7 @@ func command(ctx context.Context) error {
 	flag.BoolVar(&p.PgBouncer, "pgbouncer", false, "put PgBouncer in between")
 	flag.BoolVar(&p.Failover, "failover", false, "kill the primary in the middle, for good, and promote an asynchronous standby")
 	flag.BoolVar(&p.NoLockFile, "nolockfile", false, "run the workers without lock files, so that the jobs of killed ones wait for their leases")
-	flag.StringVar(&p.Plant, "plant", "", "plant a fault in the schema: notify, key, family, replace, guard, bucket, step, saga, cleanup, mailbox, orphan or gap")
+	flag.StringVar(&p.Plant, "plant", "", "plant a fault in the schema: notify, key, family, replace, guard, bucket, step, saga, cleanup, mailbox, orphan, gap or version")
 	flag.StringVar(&p.Only, "only", "", "the adversary's faults, with commas between; if empty, all")
 	flag.BoolVar(&p.Keep, "keep", false, "keep the record of a run that went well, too")
 	flag.Parse()

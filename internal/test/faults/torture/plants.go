@@ -72,6 +72,14 @@ begin
   return null;
 end $$;
 create trigger spoil after insert on rebase.steps for each row when (new.kind = 'wait') execute function mixed.spoil()`,
+	// A job loses its version when it begins to wait.
+	"version": `
+create function mixed.spoil() returns trigger language plpgsql security definer as $$
+begin
+  delete from rebase.steps where job = new.job and kind = 'code';
+  return null;
+end $$;
+create trigger spoil after insert on rebase.steps for each row when (new.kind = 'wait') execute function mixed.spoil()`,
 	// Some steps commit their effects without their values.
 	"step": `
 create function mixed.spoil() returns trigger language plpgsql as 'begin return null; end';

@@ -30,16 +30,18 @@ type Fleet struct {
 	stop        chan struct{}  // closed when processes are not replaced any more
 	supervisors sync.WaitGroup // one for each slot
 
-	mu    sync.Mutex // guards what follows, and each slot's proc
-	ended bool       // stop is closed
+	mu      sync.Mutex // guards what follows, and each slot's proc and deploys
+	ended   bool       // stop is closed
+	deploys int        // each one raises the Version of the processes that start after it
 }
 
 // A Slot is the place of one process at a time.
 type Slot struct {
-	Name   string
-	Config WorkerConfig      // without the name
-	Links  []*faultnet.Proxy // all of its ways to the server
-	proc   *child.Process    // nil between two
+	Name    string
+	Config  WorkerConfig      // without the name
+	Links   []*faultnet.Proxy // all of its ways to the server
+	proc    *child.Process    // nil between two
+	deploys int               // that preceded the start of proc
 }
 
 // WorkerConfig is the configuration that a worker process receives from the fleet.
@@ -52,6 +54,7 @@ type WorkerConfig struct {
 	Visibility  time.Duration
 	Schedules   int
 	NoLockFile  bool
+	Version     int // of one workflow; the fleet adds the number of its deploys
 }
 
 // StartFleet starts a process in each slot.
@@ -90,6 +93,8 @@ func (f *Fleet) start(s *Slot) (*child.Process, error) {
 	}
 	c := s.Config
 	c.Name = f.procs.NewName()
+	c.Version += f.deploys
+	s.deploys = f.deploys
 	f.record.Add(record.Note{Kind: record.Start, On: c.Name, What: s.Name})
 	p, err := f.procs.Start(c.Name, c, func(how *os.ProcessState) {
 		f.record.Add(record.Note{Kind: record.Exit, On: c.Name, What: how.String()})
@@ -111,6 +116,47 @@ func (f *Fleet) in(s *Slot) *child.Process {
 	return s.proc
 }
 
+// beginDeploy raises the Version of the processes that start from now on.
+func (f *Fleet) beginDeploy() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.deploys++
+}
+
+// outdated returns the processes that have started before the last deploy.
+func (f *Fleet) outdated() (old []*child.Process) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, s := range f.slots {
+		if s.proc != nil && s.deploys < f.deploys {
+			old = append(old, s.proc)
+		}
+	}
+	return old
+}
+
+// FinishDeploy terminates the processes with a lower Version, which would stop the newer jobs again and again.
+func (f *Fleet) FinishDeploy(ctx context.Context) error {
+	for _, p := range f.outdated() {
+		if err := f.terminate(ctx, p); err != nil {
+			return err
+		}
+		select {
+		case <-p.Done:
+		case <-ctx.Done():
+			return fmt.Errorf("%s does not end: %w", p.Name, context.Cause(ctx))
+		}
+	}
+	return nil
+}
+
+// terminate sends SIGTERM, and notes that.
+func (f *Fleet) terminate(ctx context.Context, p *child.Process) error {
+	err := p.Listens(ctx)
+	f.record.Add(record.Note{Kind: record.Fault, What: "term", On: p.Name, From: time.Now().UnixMicro()})
+	return errors.Join(err, p.Signal(syscall.SIGTERM))
+}
+
 // Complete reports whether each slot has a process.
 func (f *Fleet) Complete() bool {
 	f.mu.Lock()
@@ -128,13 +174,9 @@ func (f *Fleet) End(ctx context.Context) error {
 	f.replaceNone()
 	var errs []error
 	for _, s := range f.slots {
-		p := f.in(s)
-		if p == nil {
-			continue
+		if p := f.in(s); p != nil {
+			errs = append(errs, f.terminate(ctx, p))
 		}
-		errs = append(errs, p.Listens(ctx))
-		f.record.Add(record.Note{Kind: record.Fault, What: "term", On: p.Name, From: time.Now().UnixMicro()})
-		errs = append(errs, p.Signal(syscall.SIGTERM))
 	}
 	ended := make(chan struct{})
 	go func() {

@@ -53,7 +53,7 @@ func (a *Adversary) stop(ctx context.Context, r *rand.Rand, d time.Duration) (st
 	return p.Name, p.Signal(syscall.SIGCONT)
 }
 
-// term sends SIGTERM to a process, as a deploy does.
+// term sends SIGTERM to a process, as a deploy does. Its successor has a higher Version.
 func (a *Adversary) term(ctx context.Context, r *rand.Rand) (string, error) {
 	p := a.victim(r)
 	if p == nil {
@@ -62,6 +62,7 @@ func (a *Adversary) term(ctx context.Context, r *rand.Rand) (string, error) {
 	if err := p.Listens(ctx); err != nil {
 		return "", err
 	}
+	a.Fleet.beginDeploy()
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		return "", err
 	}

@@ -1,7 +1,7 @@
 //go:build unix
 
-// Package mixed combines keys, families, topics, sequences, dependencies, steps, children, limits and bulk operations
-// under the documented roles.
+// Package mixed combines keys, families, topics, sequences, dependencies, steps, children, versions, limits and bulk
+// operations under the documented roles.
 //
 // Its queue is in a second database, and shares the server, the links and the worker processes with
 // the first. All evidence commits with the change that it describes, so a lost reply or a failover
@@ -36,7 +36,8 @@ import (
 var Rules = []string{
 	"families", "latest", "replaced", "exclusive", "unique", "topics", "turn", "order", "after", "cascades", "rates", "lane_rates", "slot_limits",
 	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "sagas", "cleanups", "key_signals",
-	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "spared", "real_failure", "strict", "roles", "leftovers",
+	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "spared", "real_failure", "strict", "versions",
+	"roles", "leftovers",
 }
 
 //go:embed *.sql
@@ -99,7 +100,8 @@ func (l *Load) prepare(ctx context.Context, plant string) error {
 		script = append(script, "create role "+m[1]+" login", m[2])
 	}
 	for _, name := range []string{
-		"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "children.sql", "retention.sql", "strict.sql", "repair.sql", "summary.sql",
+		"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "children.sql", "retention.sql", "strict.sql", "versions.sql",
+		"repair.sql", "summary.sql",
 	} {
 		sql, err := scripts.ReadFile(name)
 		if err != nil {

@@ -1,18 +1,18 @@
--- One row for each run that TaskOptions.Strict has stopped.
-create table mixed.stops (id bigint, error text);
+-- One row for each run that TaskOptions.Strict or TaskOptions.Version has stopped.
+create table mixed.stops (id bigint, life bigint, worker text, error text);
 
 create function mixed.note_stop() returns trigger
   language plpgsql security definer
 as $$
 begin
-  insert into mixed.stops values (new.id, new.history -> -1 ->> 'error');
+  insert into mixed.stops values (new.id, mixed.life(new.id), old.locked_by, new.history -> -1 ->> 'error');
   return null;
 end $$;
 create trigger mixed_stop after update of history on rebase.jobs
   for each row when (new.history -> -1 ->> 'outcome' = 'stopped' and new.history is distinct from old.history)
   execute function mixed.note_stop();
 
--- No handler changes, so no job may stop. Only a later run can leave the stored path. A run that spans the failover may have
+-- No strict handler changes, so none may stop. Only a later run can leave the stored path. A run that spans the failover may have
 -- left a gap in that path; see mixed.torn.
 create view mixed.checked_strict (rule, job, wrong, text) as
 select 'strict', a.id, min(s.id) is not null, format('%s was stopped: %s', a.task, min(s.error))

@@ -1,7 +1,7 @@
 create view mixed.checked as
 table mixed.checked_keys union all table mixed.checked_order union all table mixed.checked_limits union all table mixed.checked_steps
 union all table mixed.checked_repairs union all table mixed.checked_ends union all table mixed.checked_children
-union all table mixed.checked_retention union all table mixed.checked_strict;
+union all table mixed.checked_retention union all table mixed.checked_strict union all table mixed.checked_versions;
 
 create view mixed.leftovers (rule, job, wrong, text) as
 select 'leftovers', id, finished_at is null, format('%s is %s, due at %s, with key %L: %s; dead letters: %s', task, status, run_at, idempotency_key, payload,
@@ -38,6 +38,10 @@ union all
 select 'Select', count(distinct job) from mixed.choices
 union all
 select 'Select, and a timeout', count(distinct job) from mixed.choices where event = 'timeout'
+union all
+select 'Version, and a newer worker', count(distinct job) from mixed.version_runs where worker_version > version
+union all
+select 'Version, and an older worker', count(distinct id) from ran join mixed.stops using (id) where task = 'upgrade'
 union all
 select 'Sequence', count(*) from ran join mixed.members using (id) where sequence is not null
 union all
