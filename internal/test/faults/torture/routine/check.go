@@ -261,8 +261,11 @@ func metWork(notes []record.Note, e record.Note) bool {
 	switch event(e.What) {
 	case deploy, rewrite:
 		return runsLoop(notes, e.On, e.From)
-	case rewriteSteps:
-		return during(func(n record.Note) bool { return n.Kind == record.Begin && n.Run > 1 && shape(n.Task) != plainJob })
+	case rewriteSteps: // the read of the steps waits between the claim and the handler
+		return slices.ContainsFunc(notes, func(n record.Note) bool {
+			resumes := n.Kind == record.Begin && n.Run > 1 && shape(n.Task) != plainJob
+			return resumes && e.From <= n.From && n.From <= e.At
+		})
 	case blockedLog, slowLog:
 		return during(stepEnded) && during(func(n record.Note) bool { return n.Kind == delayed && n.What == e.What })
 	}

@@ -96,7 +96,10 @@ func (r *run) shuffledEvents(ctx context.Context, slow, other *slot) error {
 		{restart, func() error { return r.restart(ctx, restart, "") }},
 		{cut, func() error { return r.cut(ctx) }},
 		{rewrite, func() error { return r.rewriteAll(ctx) }},
-		{rewriteSteps, func() error { return r.rewrite(ctx, rewriteSteps, "steps", 1500*time.Millisecond) }},
+		{rewriteSteps, func() error {
+			defer r.awaitRecovery(ctx) // the workflows that it has met begin only after its end
+			return r.rewrite(ctx, rewriteSteps, "steps", 1500*time.Millisecond)
+		}},
 	}
 	for _, i := range r.random.Perm(len(list)) {
 		if err := r.cause(ctx, list[i].event, list[i].do); err != nil {
