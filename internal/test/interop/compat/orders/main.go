@@ -1,0 +1,96 @@
+// Command orders runs the due jobs of the task "order", and ends. Tests build it with the library of each release since commit
+// 685677f5, and with today's. Each step adds a row to the table effects.
+//
+// Its arguments are the role, the edition of the handler, and the TaskOptions. Those are JSON, because 685677f5 has no Version.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"log"
+	"os"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rebasejobs/rebase"
+)
+
+func main() {
+	if err := work(context.Background(), os.Args[1], edition(os.Args[2]), os.Args[3]); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func work(ctx context.Context, role string, e edition, options string) error {
+	var opts rebase.TaskOptions
+	if err := json.Unmarshal([]byte(options), &opts); err != nil {
+		return err
+	}
+	config, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
+	if err != nil {
+		return err
+	}
+	config.ConnConfig.RuntimeParams["role"] = role
+	pool, err := pgxpool.NewWithConfig(ctx, config)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	w := rebase.NewWorker(rebase.New(pool, nil), nil)
+	rebase.Handle(w, "order", e.handle, &opts)
+	_, err = w.RunOnce(ctx)
+	return err
+}
+
+// An edition is a state of the handler's code. The original one has any other name than these.
+type edition string
+
+const (
+	patched edition = "patched" // checks the order before the charge
+	renamed edition = "renamed" // has another name for the first step
+)
+
+func (e edition) handle(ctx context.Context, job *rebase.Job, payload string) error {
+	if payload == "snoozed" && job.Runs == 1 {
+		return rebase.Snooze(time.Hour)
+	}
+	first := "reserve"
+	if e == renamed {
+		first = "hold"
+	}
+	if err := stage(ctx, job, first, "approved"); err != nil {
+		return err
+	}
+	if e == patched {
+		if err := check(ctx, job); err != nil {
+			return err
+		}
+	}
+	if err := stage(ctx, job, "charge", "packed"); err != nil {
+		return err
+	}
+	return stage(ctx, job, "ship", "arrived")
+}
+
+func check(ctx context.Context, job *rebase.Job) error {
+	isNew, err := job.Patched(ctx, "check")
+	if err != nil || !isNew {
+		return err
+	}
+	return stage(ctx, job, "check", "checked")
+}
+
+// stage runs a step, and then awaits a signal.
+func stage(ctx context.Context, job *rebase.Job, step string, signal rebase.Signal[any]) error {
+	_, err := rebase.StepTx(ctx, job, step, func(ctx context.Context, tx pgx.Tx) (any, error) {
+		_, err := tx.Exec(ctx, `insert into public.effects (job, step) values ($1, $2)`, job.ID, step)
+		return nil, err
+	})
+	if err != nil {
+		return err
+	}
+	_, _, err = signal.Await(ctx, job, 0)
+	return err
+}
