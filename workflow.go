@@ -2,7 +2,6 @@ package rebase
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
 
@@ -60,11 +59,7 @@ func (j *Job) setReturned(result any) error {
 			return nil
 		}
 	}
-	err := j.SetResult(bytesAsJSON(result))
-	if _, invalid := errors.AsType[*PayloadError](err); invalid {
-		return Permanent(err)
-	}
-	return err
+	return j.SetResult(bytesAsJSON(result))
 }
 
 // Result returns the result of a job of the workflow, for example of one that [Queue.Wait] has returned. It returns a
