@@ -59,13 +59,15 @@ func (a *app) dashboardCommand() *cobra.Command {
 	return cmd
 }
 
-// webhooks returns the dispatcher for the page Webhooks. If there can be no such page, it prints the reason and returns
-// nil.
+// webhooks returns the dispatcher for the page Webhooks. If there can be no such page, it returns nil. It then prints the
+// reason, unless the service has no webhooks.
 func (a *app) webhooks(ctx context.Context, d *database.DB) *webhook.Dispatcher {
 	hooks, err := d.Webhooks(ctx)
 	switch {
 	case database.LacksSchema(err):
-		fmt.Fprintln(a.Err, "note: there is no page Webhooks, because the database has no tables of webhook.PGStore")
+		if d.SendsWebhooks(ctx) {
+			fmt.Fprintln(a.Err, "note: there is no page Webhooks, because the database has no tables of webhook.PGStore")
+		}
 	case database.TooLong(err):
 		fmt.Fprintln(a.Err, "note: there is no page Webhooks, because the database did not respond in time")
 	case err != nil:

@@ -122,15 +122,20 @@ func TestDashboardNamesAnAddressThatItCannotUse(t *testing.T) {
 func TestDashboardShowsWebhooksWithoutTheirKey(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	ctx, interrupt := context.WithCancel(t.Context())
-	var notes strings.Builder
-	out, in := io.Pipe()
-	go func() {
-		_, _ = bufio.NewReader(out).ReadString('\n') // the address
-		interrupt()
-	}()
-	require.Zero(t, cli.Run(ctx, []string{"dashboard", "--listen", "127.0.0.1:0"}, d.streams(in, &notes)))
-	require.Contains(t, notes.String(), "there is no page Webhooks, because the database has no tables")
+	notes := func() string {
+		ctx, interrupt := context.WithCancel(t.Context())
+		var notes strings.Builder
+		out, in := io.Pipe()
+		go func() {
+			_, _ = bufio.NewReader(out).ReadString('\n') // the address
+			interrupt()
+		}()
+		require.Zero(t, cli.Run(ctx, []string{"dashboard", "--listen", "127.0.0.1:0"}, d.streams(in, &notes)))
+		return notes.String()
+	}
+	require.Empty(t, notes())
+	d.exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', array[$1], 5, '5 min')`, webhook.Task)
+	require.Contains(t, notes(), "there is no page Webhooks, because the database has no tables")
 
 	sealer, err := webhook.AESGCM(make([]byte, 32))
 	require.NoError(t, err)

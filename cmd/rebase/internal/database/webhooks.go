@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -34,4 +35,14 @@ func (d *DB) Webhooks(ctx context.Context) (*webhook.Dispatcher, error) {
 		}
 	}
 	return webhook.New(d.Queue, store, nil), nil
+}
+
+const sendsWebhooksSQL = `select exists (select from rebase.workers w where $1::text = any(w.tasks))`
+
+// SendsWebhooks reports whether a worker serves the task of webhooks. After an error, it returns false.
+func (d *DB) SendsWebhooks(ctx context.Context) (sends bool) {
+	ctx, cancel := context.WithTimeout(ctx, webhooksPatience)
+	defer cancel()
+	_ = d.Pool.Read(ctx, pg.Statement{SQL: sendsWebhooksSQL, Args: []any{webhook.Task}, Rows: pg.Scan(&sends)}) // only a note depends on it
+	return sends
 }
