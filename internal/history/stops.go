@@ -3,7 +3,8 @@ package history
 import "slices"
 
 // Stops returns how many runs in a row TaskOptions.Strict or Version has stopped, up to the run with the given number. A
-// run that a shutdown has interrupted neither counts nor ends the row. A wait adds no entry, but has the number of a run.
+// run that a shutdown has interrupted neither counts nor ends the row. A run that ends in a wait adds no entry.
+// It leaves a gap in the numbers of the runs, and that gap ends the row.
 func Stops(entries []Entry, run int) (n int) {
 	for _, e := range slices.Backward(entries) {
 		switch {
