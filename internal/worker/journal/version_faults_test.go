@@ -190,8 +190,10 @@ func TestAClaimedJobGetsVersion0OnlyIfItsWorkerMayHaveStartedIt(t *testing.T) {
 			s.Release()
 			require.NoError(v.T, s.Record())
 		}},
-		"a crash": {want: 0, claim: func(v *versioned) {
-			v.Crash(task, nil, harness.Always)
+		"prefetched by a worker that crashes": {want: 0, claim: func(v *versioned) {
+			require.NoError(v.T, second(harness.NewStepper(v.T, v.Pool, nil, task).Claim(task, 1, true, false)))
+			v.Expire()
+			v.Reap()
 		}},
 		"a shutdown": {want: 0, claim: func(v *versioned) {
 			started := make(chan struct{})
