@@ -1,10 +1,9 @@
-package repository_test
+package patterns_test
+
+// The recipe of example_expiry_test.go.
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"regexp"
 	"testing"
 	"time"
 
@@ -13,29 +12,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
-
-func checkAge(job *rebase.Job) error {
-	since := job.CreatedAt
-	if !job.Slot.IsZero() {
-		since = job.Slot // a schedule that catches up creates its job late
-	}
-	if job.UpdatedAt.Sub(since) > 10*time.Minute {
-		return fmt.Errorf("the job has expired: %w", rebase.ErrCancelled)
-	}
-	return nil
-}
-
-func TestTheDocumentedExpiryIsTheTestedOne(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
-	source, err := os.ReadFile("internal/test/docs/repository/docs_expiry_test.go")
-	require.NoError(t, err)
-	recipes := regexp.MustCompile(`(?s)\nfunc checkAge\(.*?\n}\n`).FindAll(source, -1)
-	require.Len(t, recipes, 1)
-	for _, recipe := range recipes {
-		require.Contains(t, documents(t)["docs/guides/handlers.md"], string(recipe))
-	}
-}
 
 // On a host whose clock is wrong, all of the database's times seem shifted.
 func TestTheDocumentedExpiryCancelsOnlyOldJobsWhateverTheHostsClock(t *testing.T) {
