@@ -48,7 +48,7 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 
 // Redrive retries the dead letters that the filter selects, and returns their number; see [Queue.Retry]. An empty
 // filter selects all dead letters, and so does Filter{IDs: nil}. With StatusCancelled, Redrive takes cancelled jobs
-// instead. A Status other than failed or cancelled is a *PayloadError.
+// instead. Another Status is a *PayloadError.
 //
 // Redrive begins with the oldest jobs, and takes at most limit or f.Limit, whichever is smaller. A limit that is zero
 // or negative does not apply.
@@ -57,7 +57,7 @@ func (q *Queue) selected(ctx context.Context, call string, f Filter, statuses ..
 // ended. It does not check whether a newer job with the key has succeeded.
 //
 // Redrive also takes a child of [Workflow.Start] whose parent has continued without it, so it can repeat work that a
-// fallback has done. It adds no relatives to the selection. The command "rebase redrive --dry-run" checks both.
+// fallback has done. It adds no relatives to the selection.
 //
 // Redrive skips a job, and logs a warning, if the job stays locked or an unfinished job has its key. After an error,
 // committed changes remain.

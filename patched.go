@@ -12,7 +12,7 @@ import (
 )
 
 // A job can outlive the code that began it. TaskOptions.Strict stops such a job, and Patched lets it take the new path
-// of a change. internal/worker/journal/path.go has their rules.
+// of a change. Its answer is the step "patched: NAME". internal/worker/journal/path.go has their rules.
 
 // ErrMismatch ends a run whose code does not fit the job's stored steps and waits, or whose Version is too low; see
 // Strict and Version in [TaskOptions]. The call that finds the mismatch returns it, and the handler's context ends. The
@@ -34,20 +34,16 @@ var ErrMismatch = errors.New("rebase: the code does not fit the stored steps")
 //	}
 //
 // A job's first call returns true if the run has already reached both the job's newest stored step and its latest wait.
-// All later runs get the same answer. Call Patched before the first step whose name, effect or value changes.
+// All later runs get the same answer. Call Patched before the first step that changes.
 //
 //   - A step that has only failed is not stored. So the answer is true, although that step may have had its effect.
-//   - If the run has skipped a stored wait, the answer can be false even for a new job. A loop that sleeps until a row
-//     changes does that, unless it reads the row in a step.
+//   - If the run has skipped a stored wait, the answer can be false even for a new job.
 //
-// Raise [TaskOptions].Version in the deploy that adds the call. A true answer then keeps all workers with a lower Version
-// from the job. Otherwise an old worker can continue the job on the old path. Raise Version again when you remove the call,
-// because Strict lets only a higher Version skip a true patch.
+// Raise [TaskOptions].Version in the deploy that adds the call. Otherwise an old worker can continue a patched job on the
+// old path. Raise Version again when you remove the call, or Strict can stop the patched jobs.
 //
-// The answer is the step "patched: NAME", so the name has 1 to 246 bytes. Like a wait, Patched must not run inside a
-// step, or in parallel with one. It also works without [TaskOptions].Strict.
-//
-// The errors are those of [Step]. In a unit test without a worker, Patched returns true.
+// Patched must not run inside a step, or in parallel with one. Its errors are those of [Step]. In a unit test without a
+// worker, it returns true.
 func (j *Job) Patched(ctx context.Context, name string) (bool, error) {
 	if j == nil || j.run == nil {
 		return true, nil

@@ -27,12 +27,11 @@ import (
 //	ended := rebasetest.Finish(t, tx, worker, Fulfil, order.ID)
 //	rebasetest.CheckPath(t, tx, ended, "approved")
 //
-// The name can be any text. Give each path through the handler its own name, such as "approved" and "timed-out".
+// Give each path through the handler its own name, such as "approved" and "timed-out".
 //
 // The path contains the job's steps, waits and children, and the names of the JSON fields in their values, in the
 // payload and in the result. It omits the values, the order of the steps between two waits, and the numbers and UUIDs
-// that are words of a name. So "ship 7" matches "ship 8", but "ship v2" does not match "ship v3". The other keys of a map
-// count as fields, so the test must use the same ones in each run.
+// that are words of a name. The other keys of a map count as fields, so the test must use the same ones in each run.
 //
 // CheckPath does not check that the handler still has the path of the older jobs. [Finish] can test that.
 func CheckPath(t TB, tx pgx.Tx, job *rebase.Job, name string) {
