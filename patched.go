@@ -34,7 +34,7 @@ var ErrMismatch = errors.New("rebase: the code does not fit the stored steps")
 //	}
 //
 // A job's first call returns true if the run has already reached both the job's newest stored step and its latest wait.
-// All later runs get the same answer. Call Patched before the first step that changes.
+// All later runs get the same answer. Call Patched before the first step whose name, effect or value changes.
 //
 //   - A step that has only failed is not stored. So the answer is true, although that step may have had its effect.
 //   - If the run has skipped a stored wait, the answer can be false even for a new job.
