@@ -185,9 +185,7 @@ func (v *view) unchanged(ctx context.Context, do string, ids []int64) ([]int64, 
 		if err != nil {
 			return nil, err
 		}
-		// A job that runs and fails in quick succession changes its status faster than an operator can confirm, and it
-		// must be possible to cancel that job.
-		moved := j.UpdatedAt.After(v.shown) && do != "cancel"
+		moved := j.UpdatedAt.After(v.shown) && !outlastsRuns(do, j, v.shown)
 		if moved || endedOrOperatedSince(j, v.shown) {
 			changed.Add(j.ID)
 		}
@@ -199,21 +197,49 @@ func (v *view) unchanged(ctx context.Context, do string, ids []int64) ([]int64, 
 	return rest, nil
 }
 
+// outlastsRuns reports whether an action still applies after further runs of the job. A job that polls, or that fails in
+// quick succession, changes its status faster than an operator can confirm, and the operator must be able to repair it.
+func outlastsRuns(do string, j *rebase.Job, shown time.Time) bool {
+	switch do {
+	case "cancel":
+		return true
+	case "signal", "mark", "edit", "copy":
+		return j.FinishedAt == nil && !hadEnded(j, shown)
+	}
+	return false
+}
+
+// hadEnded reports whether the job's last run before a time has ended it. A retry leaves no entry in the history.
+func hadEnded(j *rebase.Job, t time.Time) bool {
+	for _, a := range slices.Backward(j.History) {
+		if !a.EndedAt.After(t) && history.Outcome(a.Outcome) != history.Edited {
+			return isEnd(j, a)
+		}
+	}
+	return false
+}
+
+// isEnd reports whether an entry of the history has ended the job.
+func isEnd(j *rebase.Job, a rebase.Attempt) bool {
+	switch history.Outcome(a.Outcome) {
+	case history.Marked, history.Cancelled, history.Succeeded, history.Dead:
+		return true
+	case history.Failed:
+		return a.Attempt >= j.MaxAttempts
+	}
+	return false
+}
+
 // endedOrOperatedSince reports whether the history has an end of the job, or an operation, after a time.
 func endedOrOperatedSince(j *rebase.Job, t time.Time) bool {
 	return slices.ContainsFunc(j.History, func(a rebase.Attempt) bool {
-		switch history.Outcome(a.Outcome) {
-		case history.Edited, history.Restarted, history.Marked, history.Cancelled, history.Succeeded, history.Dead:
-			return a.EndedAt.After(t)
-		case history.Failed:
-			return a.EndedAt.After(t) && a.Attempt >= j.MaxAttempts
-		}
-		return false
+		operated := history.Outcome(a.Outcome) == history.Edited || history.Outcome(a.Outcome) == history.Restarted
+		return a.EndedAt.After(t) && (operated || isEnd(j, a))
 	})
 }
 
-// requireUnsignalled returns errChanged if the job has got a signal with the name since the page was shown. A signal
-// changes the job's row only when a worker runs the job.
+// requireUnsignalled returns errChanged if the job has got a signal with the name since the page was shown, or if
+// the wait for it is over.
 func (v *view) requireUnsignalled(ctx context.Context, id int64, name string) error {
 	if v.shown.IsZero() {
 		return nil
@@ -222,8 +248,25 @@ func (v *view) requireUnsignalled(ctx context.Context, id int64, name string) er
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(x.Signals, func(s rebase.StepInfo) bool { return s.Name == name && s.At.After(v.shown) }) {
+	sent := slices.ContainsFunc(x.Signals, func(s rebase.StepInfo) bool { return s.Name == name && s.At.After(v.shown) })
+	if sent || waitEndedSince(x, name, v.shown) {
 		return errChanged
 	}
 	return nil
+}
+
+// waitEndedSince reports whether a wait for the signal has received it after a time, or a Sleep with its name has ended.
+// No column has the end of a wait, so the job's next step or change takes its place.
+func waitEndedSince(x *rebase.Explanation, name string, t time.Time) bool {
+	next := x.Job.UpdatedAt
+	for _, s := range slices.Backward(x.Steps) {
+		takesSignal := s.Name == name || slices.Contains(s.Signals, name)
+		slept := s.Kind == rebase.KindSleep && s.State == rebase.StepDone
+		ended := s.State == rebase.StepReceived || slept
+		if takesSignal && ended {
+			return next.After(t)
+		}
+		next = s.At
+	}
+	return false
 }

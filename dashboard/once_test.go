@@ -409,6 +409,40 @@ func TestARoleThatCannotStoreAPressStillActsOnlyOnTheJobOfItsPage(t *testing.T) 
 	require.Contains(t, s.send(f).heading(), "the job has changed")
 }
 
+func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T) {
+	t.Parallel()
+	runs := all(executing(`update rebase.jobs set run_at = now() where id = 1`), returning(rebase.Snooze(time.Hour)))
+	for name, c := range map[string]formCase{
+		"signal": {page: "job?id=1", button: "Send the signal", typed: url.Values{"signal": {"go"}}},
+		"mark":   {page: "confirm?do=mark&id=1", button: "Mark as succeeded"},
+		"edit":   {page: "edit?id=1", button: "Save", typed: url.Values{"payload": {"7"}}},
+		"copy":   {page: "copy?id=1", button: "Enqueue", typed: url.Values{"payload": {"1"}}},
+	} {
+		for _, wasDead := range []bool{false, true} {
+			t.Run(name+map[bool]string{true: " of a dead letter that a colleague has retried"}[wasDead], func(t *testing.T) {
+				t.Parallel()
+				s := newSite(t, ann())
+				s.Enqueue("a", nil)
+				s.Once("a", nil, func(ctx context.Context, job *rebase.Job) error {
+					_, _ = rebase.Step(ctx, job, "charge", func(context.Context) (int, error) { return 1, nil })
+					if wasDead {
+						return rebase.Permanent(harness.ErrBoom)
+					}
+					return rebase.Snooze(time.Hour)
+				})
+				f := s.form(s.get(c.page), c.button, c.typed)
+				if wasDead {
+					require.NoError(t, s.Q.Retry(t.Context(), 1))
+				}
+				runs(s)
+				a := s.send(f)
+				require.Equal(t, wasDead, a.code == http.StatusConflict, a.text())
+				require.Equal(t, wasDead, len(s.Log.Matching("an operator acted")) == 0)
+			})
+		}
+	}
+}
+
 // The forms of earlier releases have no time.
 func TestARedriveWithoutATimeRunsNoSuccessAgain(t *testing.T) {
 	t.Parallel()
