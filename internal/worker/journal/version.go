@@ -14,7 +14,7 @@ import (
 // Version may have started the handler, the job has version 0.
 //
 // A job needs its own version, and that of each code that has stored a true patch for it. A worker with a lower Version
-// stops the job before the handler starts.
+// stops the job when it reads these rows, which is normally before the handler starts; see readVersion in package rebase.
 
 // versions are the Versions that concern one run. Journal.mu guards them.
 type versions struct {
@@ -43,9 +43,6 @@ func (s *Journal) Version(ctx context.Context, startedAfter func(run int) bool) 
 		return 0, err
 	}
 	v := s.versions
-	if needed := v.needed(); v.own < needed {
-		return 0, s.stopLocked(fmt.Sprintf("the job needs Version %d, but this worker has Version %d", needed, v.own))
-	}
 	version, known := v.stored[details.OfJob]
 	if known || v.own == 0 {
 		return version, nil
@@ -58,6 +55,15 @@ func (s *Journal) Version(ctx context.Context, startedAfter func(run int) bool) 
 		return 0, err
 	}
 	return version, context.Cause(ctx) // the write can outlast the attempt, and the handler must then not start
+}
+
+// checkVersionLocked stops the run if the job needs a higher Version.
+func (s *Journal) checkVersionLocked() error {
+	v := s.versions
+	if needed := v.needed(); v.own < needed {
+		return s.stopLocked(fmt.Sprintf("the job needs Version %d, but this worker has Version %d", needed, v.own))
+	}
+	return nil
 }
 
 // raiseLocked keeps workers with a lower Version from the job, before the step with the name stores a true patch.

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -118,6 +119,39 @@ func TestAWorkerWithALowerVersionStopsTheJobBeforeItsHandler(t *testing.T) {
 			require.Equal(t, 2, v.run(2, harness.Succeed))
 		})
 	}
+}
+
+// inFullPool runs the job once with code that has no Version, while the application holds the pool's only connection.
+// The handler can return that connection.
+func (v *versioned) inFullPool(h func(ctx context.Context, job *rebase.Job, release func()) error) {
+	v.Exec(`update rebase.jobs set run_at = now() where id = $1`, v.id)
+	busy := v.Another(func(c *pgxpool.Config) { c.MaxConns = 1 })
+	conn, err := busy.Pool.Acquire(v.T.Context())
+	require.NoError(v.T, err)
+	defer conn.Release()
+	busy.Once("order", nil, func(ctx context.Context, job *rebase.Job) error { return h(ctx, job, conn.Release) })
+}
+
+func TestAJobWithoutAVersionOrStepsRunsAgainInAFullPool(t *testing.T) {
+	v := newVersioned(t)
+	v.run(0, func(ctx context.Context, job *rebase.Job) error {
+		return errors.Join(job.Save(ctx, 1), harness.ErrBoom)
+	})
+	v.inFullPool(func(context.Context, *rebase.Job, func()) error { return nil })
+	require.Equal(t, rebase.StatusSucceeded, v.Status(v.id))
+}
+
+func TestInAFullPoolCodeWithoutAVersionStopsANewerJobAtItsFirstStep(t *testing.T) {
+	v := newVersioned(t)
+	v.run(2, following("a"))
+	v.inFullPool(func(ctx context.Context, job *rebase.Job, release func()) error {
+		release()
+		_ = following("old")(ctx, job)
+		_ = following("older")(ctx, job)
+		return nil
+	})
+	v.requireStopped("needs Version 2")
+	require.Equal(t, []string{"a"}, harness.List[string](v.Rig, `select name from rebase.steps where kind = 'step'`))
 }
 
 func TestAJobThatStartsFromTheBeginningGetsTheVersionOfItsWorker(t *testing.T) {
