@@ -233,6 +233,17 @@ func TestTheAutoscalersQueryIsAboveZeroOnlyWhileAWorkerIsNeeded(t *testing.T) {
 			a.idle()
 			a.Enqueue("plain", inLane("cy"))
 		},
+		"a job behind the backlog of another task": func(a autoscaler) {
+			a.ok(a.Q.PauseTask(ctx, "awaits"))
+			a.EnqueueMany("awaits", 1000, inLane("ann"))
+			a.idle()
+			a.Enqueue("plain", inLane("bob"))
+		},
+		"a job behind many finished ones": func(a autoscaler) {
+			a.Exec(`insert into rebase.jobs (task, lane, status, finished_at) select 'plain', 'ann', 'succeeded', now() from generate_series(1, 1000)`)
+			a.idle()
+			a.Enqueue("plain", inLane("bob"))
+		},
 		"a crashed job": func(a autoscaler) {
 			a.crashed(later)
 			a.idle()
@@ -277,6 +288,25 @@ func TestTheAutoscalersQueryCountsRunningJobsEvenOfAPausedTaskOrADeadWorker(t *t
 	a.Reap()
 	require.Equal(t, rebase.StatusPending, a.Status(id))
 	a.idle()
+}
+
+func TestTheAutoscalersQueryCountsEachDueJobOnceUpTo1000(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	a := newAutoscaler(t)
+	for _, task := range []string{"plain", "awaits"} {
+		a.Enqueue(task, nil)
+		a.Enqueue(task, inLane("ann"))
+		a.Enqueue(task, &rebase.EnqueueOptions{Delay: time.Hour})
+		a.Ended(a.Enqueue(task, nil), rebase.StatusSucceeded)
+	}
+	dead := a.Enqueue("plain", nil)
+	a.Ended(dead, rebase.StatusFailed)
+	a.Exec(`update rebase.jobs set crashes = 2 where id = $1`, dead)
+	a.crashed(nil)
+	require.Equal(t, 5, a.demand())
+	a.EnqueueMany("plain", 998, nil)
+	require.Equal(t, 1000, a.demand())
 }
 
 // The long form has a million jobs in each case.
