@@ -20,6 +20,12 @@ import (
 
 const renew rebase.Workflow[int, struct{}] = "renew"
 
+func purgeBySweep(r *harness.Rig) {
+	s := purger(r, nil, nil)
+	require.NoError(r.T, s.ReadSchema())
+	require.NoError(r.T, s.Purge())
+}
+
 func purgeManually(r *harness.Rig) {
 	pool, _ := bridge.Queue(r.Q)
 	m, err := retention.NewManual(r.T.Context(), pool, time.Hour, []string{"succeeded", "failed", "cancelled"})
@@ -31,17 +37,12 @@ func purgeManually(r *harness.Rig) {
 
 // eachPurge runs the test with each way of deleting old jobs. purge makes all ended jobs old, and deletes them.
 func eachPurge(t *testing.T, test func(r *harness.Rig, purge func())) {
-	sweep := func(r *harness.Rig) {
-		s := purger(r, nil, nil)
-		require.NoError(r.T, s.ReadSchema())
-		require.NoError(r.T, s.Purge())
-	}
 	for name, c := range map[string]struct {
 		purge   func(*harness.Rig)
 		version int
 	}{
-		"the sweep":               {purge: sweep},
-		"the sweep on version 29": {purge: sweep, version: 29},
+		"the sweep":               {purge: purgeBySweep},
+		"the sweep on version 29": {purge: purgeBySweep, version: 29},
 		"purge":                   {purge: purgeManually},
 		"purge on version 29":     {purge: purgeManually, version: 29},
 	} {

@@ -100,7 +100,7 @@ func TestPatchedIsTrueWithoutAWorker(t *testing.T) {
 }
 
 func TestPatchedNoticesAMigrationWhileItsWorkerRuns(t *testing.T) {
-	r := rigOnVersion29(t)
+	r := rigOnVersion(t, 29)
 	r.run(func(ctx context.Context, job *rebase.Job) error {
 		if err := r.Q.Migrate(ctx); err != nil {
 			return err

@@ -327,14 +327,7 @@ func TestAChildsResultThatDoesNotFitStopsItsStrictParent(t *testing.T) {
 // onVersions runs the test on the newest schema, and on the last one without paths.
 func onVersions(t *testing.T, test func(*rig)) {
 	t.Run("the newest schema", func(t *testing.T) { test(newRig(t)) })
-	t.Run("version 29", func(t *testing.T) { test(rigOnVersion29(t)) })
-}
-
-func rigOnVersion29(t *testing.T) *rig {
-	t.Parallel()
-	h := harness.NewRigOn(t, pgtest.Empty(t))
-	h.MigrateTo(29)
-	return rigOn(h)
+	t.Run("version 29", func(t *testing.T) { test(rigOnVersion(t, 29)) })
 }
 
 func TestStartTakesNoStepOfTheSameNameForItsChild(t *testing.T) {
@@ -415,7 +408,7 @@ func TestStartTrustsItsOwnChildEvenAfterItsDeletion(t *testing.T) {
 }
 
 func TestWithoutTheMigrationStrictHasNoEffectAndPatchedIsAnError(t *testing.T) {
-	r := rigOnVersion29(t)
+	r := rigOnVersion(t, 29)
 	r.continues(r.flow, "ask")
 	r.Logged(1, "WARN", "some options have no effect", `TaskOptions.Strict of`)
 	r.continues(r.changed(), "check")
