@@ -428,9 +428,20 @@ tests:
         values: '_x5 1x40 stale'
       - series: 'rebase_findings{job="shop", instance="a", kind="stuck-pool", level="watch"}'
         values: '_x5 1x40 stale'
+      - series: 'rebase_findings{job="shop", instance="a", kind="unmigrated", level="watch"}'
+        values: '_x5 1x40 stale'
       - series: 'rebase_findings{job="shop", instance="a", kind="unchecked", level="unknown"}'
         values: '_x5 1x40 stale'
     alert_rule_test:
+      - {eval_time: 6m, alertname: RebaseMigrationMissing, exp_alerts: []}
+      - eval_time: 40m
+        alertname: RebaseMigrationMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop}
+            exp_annotations:
+              summary: 'A worker needs a migration that is missing.'
+              description: 'Some options of its tasks do not work. Run "rebase migrate" as the owner of the schema.'
+      - {eval_time: 51m, alertname: RebaseMigrationMissing, exp_alerts: []}
       - {eval_time: 6m, alertname: RebaseJobsHang, exp_alerts: []}
       - eval_time: 40m
         alertname: RebaseJobsHang

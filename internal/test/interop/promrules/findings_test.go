@@ -19,6 +19,7 @@ import (
 var byCounts = map[string]string{
 	"unserved": "RebaseTaskUnserved", "sequence-blocked": "RebaseSequenceBlocked",
 	"workers-died": "RebaseLeasesExpire", "abandoned": "RebaseHandlersAbandoned", "notifications": "RebaseNotificationQueueFills", "snapshot": "RebaseHorizonHeld",
+	"backlog": "RebaseOldestReadyJobTooOld", // it is only a fact until its jobs are late
 }
 
 func TestEachKindOfFindingHasAnAlert(t *testing.T) {
