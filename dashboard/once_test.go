@@ -336,7 +336,7 @@ func TestAnOutdatedFormKeepsTheOperatorsText(t *testing.T) {
 		s.Enqueue("a", nil)
 		typed := url.Values{"payload": {"4711"}}
 		f := s.form(s.get(page), button, typed)
-		returning(rebase.Snooze(time.Hour))(s)
+		returning(rebase.Permanent(harness.ErrBoom))(s)
 		again := s.send(f)
 		require.Contains(t, again.text(), "the job has changed")
 		require.Contains(t, again.body, ">4711</textarea>")
