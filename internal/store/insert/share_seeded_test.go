@@ -149,11 +149,17 @@ func (s *storm) waveWithHang(next *atomic.Pointer[hang]) {
 	select {
 	case <-done:
 	case <-h.began:
-		ctx, cancel := context.WithTimeout(s.T.Context(), harness.Patience)
-		defer cancel()
-		_, _ = s.far.Q.Enqueue(ctx, "later", 1, nil) // its connection may be cut
-		require.NoError(s.T, ctx.Err(), "a later call has waited for the hanging connection")
+		// In a full pool, the hanging share still accepts calls for up to a second. The second call begins after that.
+		returns := s.callReturnsWithin(2*time.Second) || s.callReturnsWithin(harness.Patience)
+		require.True(s.T, returns, "a later call has waited for the hanging connection")
 	}
+}
+
+func (s *storm) callReturnsWithin(patience time.Duration) bool {
+	ctx, cancel := context.WithTimeout(s.T.Context(), patience)
+	defer cancel()
+	_, _ = s.far.Q.Enqueue(ctx, "later", 1, nil) // its connection may be cut
+	return ctx.Err() == nil
 }
 
 func (s *storm) waveWithLock() {
