@@ -148,8 +148,8 @@ func TestNoHandlerStartsAfterItsAttemptHasEndedDuringTheWriteOfTheVersion(t *tes
 func TestAWorkerThatHasLostItsJobStoresNoVersion(t *testing.T) {
 	v := newVersioned(t)
 	takeJob := func() {
+		v.Exec(`update rebase.jobs set run_at = now() + interval '1 h'`) // first, or the worker would claim the job again
 		v.Lose(v.id)
-		v.Exec(`update rebase.jobs set run_at = now() + interval '1 h'`)
 	}
 	w := newVersionedWorker(v.Another(beforeFirst("store_version", takeJob)), 2)
 	require.NoError(t, second(w.RunOnce(t.Context())))
