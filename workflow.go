@@ -2,6 +2,7 @@ package rebase
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 
@@ -59,7 +60,11 @@ func (j *Job) setReturned(result any) error {
 			return nil
 		}
 	}
-	return j.SetResult(bytesAsJSON(result))
+	err := j.SetResult(bytesAsJSON(result))
+	if _, invalid := errors.AsType[*PayloadError](err); invalid {
+		return Permanent(err)
+	}
+	return err
 }
 
 // Result returns the result of a job of the workflow, for example of one that [Queue.Wait] has returned. It returns a

@@ -74,7 +74,7 @@ type formCase struct {
 	prepare      func(*site)
 	// restore leads to the state of the page again. If nil, the action leaves the button in place, or has deleted its subject.
 	restore func(*site)
-	ofJob   bool // restore changes the job, which refuses the form even if nobody has pressed its button
+	ofJob   bool // restore changes the job, which refuses the form even if its button was never pressed
 }
 
 func all(steps ...func(*site)) func(*site) {
