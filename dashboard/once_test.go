@@ -294,6 +294,43 @@ func requireACaseForEachForm(t *testing.T, sent []form) {
 	}
 }
 
+// An operator can open two pages, and then press a button on each.
+func TestAPressDoesNotOutdateTheButtonOfAnotherSubject(t *testing.T) {
+	t.Parallel()
+	for difference, buttons := range map[string][2]string{
+		"do":       {"do=pause&task=a", "do=resume&task=a"},
+		"id":       {"do=cancel&id=1", "do=cancel&id=2"},
+		"of":       {"do=cancel&of=task%3Da", "do=cancel&of=task%3Db"},
+		"task":     {"do=pause&task=a", "do=pause&task=b"},
+		"lane":     {"do=pause-lane&task=a&lane=x", "do=pause-lane&task=a&lane=y"},
+		"topic":    {"do=unsubscribe&task=a&topic=t", "do=unsubscribe&task=a&topic=u"},
+		"schedule": {"do=fire&schedule=a", "do=fire&schedule=b"},
+		"endpoint": {"do=disable&endpoint=good", "do=disable&endpoint=bad"},
+		"signal":   {"do=signal&id=1&signal=go", "do=signal&id=1&signal=stop"},
+		"worker":   {"do=reclaim&worker=v&seen=2020-01-01T12:00:00Z", "do=reclaim&worker=w&seen=2020-01-01T12:00:00Z"},
+	} {
+		t.Run(difference, func(t *testing.T) {
+			t.Parallel()
+			s, _ := hookSite(t)
+			for _, name := range []string{"a", "b"} {
+				s.Enqueue(name, nil)
+				require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: name, Task: name, Every: time.Hour}))
+			}
+			s.Exec(`insert into rebase.subscriptions (topic, task) values ('t', 'a'), ('u', 'a')`)
+			s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at)
+				select id, 'h', '{a}', 5, '5 min', '2020-01-01 12:00Z' from unnest('{v,w}'::text[]) id`)
+			shown := s.form(s.get("task?task=a"), "Pause", nil).values.Get("shown")
+			for i, button := range buttons {
+				values, err := url.ParseQuery(button)
+				require.NoError(t, err)
+				values.Set("shown", shown)
+				a := s.post("confirm?"+button, values)
+				require.Len(t, s.Log.Matching("an operator acted"), i+1, a.text())
+			}
+		})
+	}
+}
+
 // The second click of a double click ends the first request, and can reach another process.
 func TestOfSimultaneousPressesOneActsAlthoughItsBrowserHasLeft(t *testing.T) {
 	t.Parallel()

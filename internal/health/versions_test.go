@@ -4,6 +4,7 @@ package health_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -63,17 +64,22 @@ func TestAfterARollbackTheAdviceIsToDeployTheVersionThatTheJobNeeds(t *testing.T
 
 func TestAStopByStrictIsNotBlamedOnTheVersionOfItsJob(t *testing.T) {
 	t.Parallel()
-	s := newScene(t)
-	id := s.Enqueue("order", nil)
-	s.afterWith("0", 2, sleepsIn("old"))
-	s.afterWith("3 hours", 3, sleepsIn("new"))
-	s.Logged(1, "does not fit its stored steps", "job_version=2", "worker_version=3")
-	s.afterWith("16 min", 3, sleepsIn("new"))
-	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min'`)
-	s.serveVersion(3)
+	for name, version := range map[string]int{"the same Version": 2, "a higher Version": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t)
+			id := s.Enqueue("order", nil)
+			s.afterWith("0", 2, sleepsIn("old"))
+			s.afterWith("3 hours", version, sleepsIn("new"))
+			s.Logged(1, "does not fit its stored steps", "job_version=2", fmt.Sprint("worker_version=", version))
+			s.afterWith("16 min", version, sleepsIn("new"))
+			s.Exec(`update rebase.jobs set run_at = now() + interval '5 min'`)
+			s.serveVersion(version)
 
-	require.Regexp(t, `which each live worker has; .*"new" is new`, s.explanation(id).String())
-	require.Contains(t, s.verdict().Findings[0].Next, "Strict has found a change")
+			require.Regexp(t, `which each live worker has; .*"new" is new`, s.explanation(id).String())
+			require.Contains(t, s.verdict().Findings[0].Next, "Strict has found a change")
+		})
+	}
 }
 
 func TestAPatchRaisesTheNeededVersionAboveThatOfTheJob(t *testing.T) {

@@ -130,7 +130,8 @@ func TestAWorkerThatOutputSlowsWarnsAndGetsNoAdviceToAddSlots(t *testing.T) {
 	w := r.Worker(&rebase.WorkerOptions{Concurrency: 5})
 	w.Register("build", writes(largeLog), &rebase.TaskOptions{Priority: 1})
 	w.Register("mail", harness.Succeed, nil)
-	r.Start(w)
+	began := time.Now()
+	running := r.Start(w)
 	r.Logged(1, "WARN", "more output than the worker can store", "task=build")
 	r.EnqueueMany("mail", 5, &rebase.EnqueueOptions{RunAt: time.Now().Add(-7 * time.Minute)})
 	r.Exec(`update rebase.jobs set created_at = run_at where task = 'mail'`)
@@ -145,4 +146,9 @@ func TestAWorkerThatOutputSlowsWarnsAndGetsNoAdviceToAddSlots(t *testing.T) {
 	require.Equal(t, "mail", f.Task)
 	require.Contains(t, f.Next, "give it a low Concurrency")
 	require.NotContains(t, f.Next, "raise")
+
+	writer := bridge.CurrentRun(w).Output
+	require.NoError(t, running.Stop()) // until then, only the recorder may call SlowedBy
+	require.Equal(t, "build", writer.SlowedBy(began))
+	require.Empty(t, writer.SlowedBy(time.Now().Add(time.Minute)), "the backlog has ended")
 }

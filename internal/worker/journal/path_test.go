@@ -164,6 +164,15 @@ func TestAToleratedFailureRunsAgainAndItsSuccessMayChangeThePath(t *testing.T) {
 	r.continues(inOrder(r.tolerating("mail", nil), r.changed()), "mail", "check")
 }
 
+func TestALateSuccessOfAToleratedStepAdmitsOnlyTheCallsThatFollowIt(t *testing.T) {
+	r := newRig(t)
+	mails := r.tolerating("mail", nil)
+	r.continues(inOrder(r.tolerating("mail", harness.ErrBoom), r.flow), "mail", "ask")
+	r.continues(inOrder(mails, r.flow), "mail")
+	r.stops(inOrder(r.stepping("check"), mails, r.flow), checkIsNew)
+	r.continues(inOrder(mails, r.changed()), "check")
+}
+
 func TestAStepInsideAToleratedOneMayBeNew(t *testing.T) {
 	r := newRig(t)
 	outer := func(inner ...string) rebase.Handler {
