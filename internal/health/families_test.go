@@ -36,3 +36,30 @@ func TestARepairSaysThatItIsPartialIfNewerDeadLettersHideSomeOfItsJobs(t *testin
 		select 'mail', 'failed', true, now(), 'bounced' from generate_series(1, $1)`, selection.MaxGrouped-10)
 	require.Contains(t, advice(), partial)
 }
+
+func TestTheVerdictHasTheRepairOfEachFamilyOnce(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.IdleWorker("order", "charge", "trip", "book")
+	for parent, child := range map[string]string{"order": "charge", "trip": "book"} {
+		s.Enqueue(parent, nil)
+		s.Once(parent, nil, harness.Calls(child))
+		s.Once(child, nil, returns(rebase.Permanent(harness.ErrBoom)))
+		s.Once(parent, nil, harness.Calls(child))
+	}
+	findings := s.verdict().Findings
+	require.Len(t, findings, 4)
+	repairs := 0
+	for _, f := range findings {
+		if f.Steps != nil {
+			repairs++
+			require.Equal(t, health.RepairFamily, f.Action)
+			require.NotContains(t, f.Next, "An earlier finding")
+		} else {
+			require.Empty(t, f.Action)
+			require.Contains(t, f.Next, "An earlier finding of the verdict has the repair.")
+		}
+	}
+	require.Equal(t, 2, repairs)
+	require.NotNil(t, findings[0].Steps)
+}

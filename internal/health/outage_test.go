@@ -3,14 +3,17 @@ package health_test
 // The way of an operator through an outage: pause, resume, redrive.
 
 import (
+	"cmp"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/webhook"
 )
 
 // loses lets twelve jobs fail for good.
@@ -100,4 +103,75 @@ func TestOlderDeadLettersNeitherHideAnOutageNorChooseItsLane(t *testing.T) {
 	f := s.finds(health.KindDeadLetters, health.KindRetries).Findings[1]
 	require.Equal(t, health.PauseLane, f.Action)
 	require.Equal(t, "acme", f.Lane)
+}
+
+func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
+	t.Parallel()
+	const long = 20 * time.Minute
+	type task = rebase.TaskStats
+	paused := func(lane string) []rebase.Limits { return []rebase.Limits{{Task: "embed", Lane: lane, Paused: true}} }
+	// ended inserts jobs that have ended at a time.
+	ended := func(task, status, n, at string) string {
+		return `insert into rebase.jobs (task, status, finished_at) select '` + task + `', '` + status + `', ` + at + ` from generate_series(1, ` + n + `);`
+	}
+	s := newScene(t)
+	for name, c := range map[string]struct {
+		quiet     time.Duration // since the last dead letter
+		task      task
+		lane, sql string
+		action    health.Action
+		text      string
+	}{
+		"jobs wait for a retry":     {quiet: 10 * time.Minute, task: task{FailingFor: long, Failing: 1}, action: health.PauseTask, text: "For 20 min, hardly any"},
+		"a job is ready":            {quiet: 299 * time.Second, task: task{FailingFor: 5 * time.Minute, Ready: 1}, action: health.PauseTask},
+		"a job runs":                {task: task{FailingFor: time.Minute, Running: 1}, action: health.PauseTask},
+		"no job fails any more":     {quiet: 5 * time.Minute, task: task{FailingFor: long, Ready: 1}, action: health.Redrive},
+		"one burst":                 {quiet: time.Minute, task: task{FailingFor: 3 * time.Minute}, action: health.Redrive},
+		"more than one burst":       {quiet: time.Minute, task: task{FailingFor: 181 * time.Second}, action: health.PauseTask},
+		"they began the outage":     {quiet: time.Minute, task: task{FailingFor: time.Minute, Ready: 1}, action: health.PauseTask},
+		"they precede the outage":   {quiet: time.Minute, task: task{FailingFor: 59 * time.Second, Ready: 1}, action: health.Redrive},
+		"a pause without an outage": {task: task{Paused: true, Succeeded: 7}, action: health.Redrive, text: "Recently, 7 succeeded."},
+		"webhooks":                  {task: task{Task: webhook.Task, FailingFor: long, Ready: 1}, action: health.Redrive},
+
+		"the task is paused": {lane: "acme", task: task{FailingFor: long, Paused: true, Limits: paused("acme")}, action: health.ResumeTask,
+			text: "before the task was paused. When the cause is fixed, resume the task. When runs succeed again"},
+		"the lane is paused": {lane: "acme", task: task{FailingFor: long, Limits: paused("acme")}, action: health.ResumeLane,
+			text: "before the lane was paused. When the cause is fixed, resume the lane."},
+		"another lane is paused": {lane: "acme", task: task{FailingFor: long, Limits: paused("other")}, action: health.PauseLane,
+			text: "and then resume them. When runs succeed again"},
+
+		"four successes":               {quiet: time.Second, task: task{FailingFor: long}, sql: ended("embed", "succeeded", "4", `now()`), action: health.PauseTask},
+		"cancellations":                {quiet: time.Second, task: task{FailingFor: long}, sql: ended("embed", "cancelled", "5", `now()`), action: health.PauseTask},
+		"successes before the failure": {task: task{FailingFor: long}, sql: ended("embed", "succeeded", "5", `(select max(finished_at) from rebase.jobs)`), action: health.PauseTask},
+		"successes a while ago": {quiet: 2 * time.Minute, task: task{FailingFor: long},
+			sql: ended("embed", "succeeded", "5", `now() - interval '61 s'`), action: health.PauseTask},
+		"successes after many of another task": {task: task{FailingFor: long},
+			sql: ended("other", "succeeded", "600", `now()`) + ended("embed", "succeeded", "5", `now() + interval '1 hour'`), action: health.Redrive},
+	} {
+		c.task.Task = cmp.Or(c.task.Task, "embed")
+		c.task.Failed = 1
+		s.Exec(`delete from rebase.jobs`)
+		c.task.LastFailed = harness.Ask[time.Time](s.Rig, `insert into rebase.jobs (task, lane, status, dead, finished_at)
+			values ($1, $2, 'failed', true, now() - $3::interval) returning finished_at`, c.task.Task, c.lane, c.quiet)
+		if c.sql != "" {
+			s.Exec(c.sql)
+		}
+		stats := served(c.task)
+		stats.At = c.task.LastFailed.Add(c.quiet)
+		f := s.findingOf(stats, health.KindDeadLetters)
+		require.Equal(t, c.action, f.Action, name)
+		require.Contains(t, f.Sentence+" "+f.Next, c.text, name)
+	}
+}
+
+func TestRetriesAreAnOutageAfterAMinuteAndHeadTheVerdictWithItsLengthAfterFive(t *testing.T) {
+	t.Parallel()
+	verdictAfter := func(d time.Duration) string {
+		heading, findings := health.Verdict(served(rebase.TaskStats{Task: "embed", Failing: 3, FailingFor: d}))
+		return heading + ". " + findings[0]
+	}
+	require.NotContains(t, verdictAfter(59*time.Second), "hardly any")
+	require.Contains(t, verdictAfter(time.Minute), "For 60 s, hardly any run has succeeded.")
+	require.Contains(t, verdictAfter(299*time.Second), "jobs of embed fail and run again")
+	require.Contains(t, verdictAfter(5*time.Minute), "jobs of embed have been failing for 5 min")
 }

@@ -42,3 +42,21 @@ func TestAMissingMigrationIsReportedIfTheOptionsOfAWorkerNeedIt(t *testing.T) {
 	require.NoError(t, r.Q.Migrate(t.Context()))
 	require.Empty(t, verdictWith("other", nil).Findings)
 }
+
+func TestTheFindingOnAMigrationNamesTheLiveWorkerThatNeedsTheNewest(t *testing.T) {
+	t.Parallel()
+	s := sceneOn(t, harness.NewRigOn(t, pgtest.Empty(t)))
+	s.MigrateTo(29)
+	s.addWorker("a", "mail", `{}`)
+	s.addDeadWorker("b", "mail", `{"defaults": {"schema": 31}}`)
+	require.NotContains(t, kinds(s.verdict()), health.KindUnmigrated)
+	s.addWorker("c", "mail", `{"defaults": {"schema": 29}}`)
+	require.NotContains(t, kinds(s.verdict()), health.KindUnmigrated)
+
+	s.addWorker("e", "mail", `{"defaults": {"schema": 30}}`)
+	s.addWorker("d", "mail", `{"defaults": {"schema": 30}}`)
+	f := s.findingOf(s.Stats(), health.KindUnmigrated)
+	require.Equal(t, "d", f.Worker)
+	require.Contains(t, f.Sentence, "Worker d needs version 30 of the schema")
+	require.Contains(t, f.Next, "Run “rebase migrate”.")
+}

@@ -116,3 +116,63 @@ func TestAnOldWorkerInARollingDeployPagesNoOneAndLogsOneLine(t *testing.T) {
 	require.Zero(t, s.Count(`status <> 'succeeded'`))
 	require.Empty(t, s.verdict().Findings)
 }
+
+func TestTheNeededVersionIsComparedOnlyWithTheLiveWorkersOfTheTask(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	id := s.Enqueue("order", nil)
+	s.afterWith("0", 2, sleepsIn("old"))
+	s.afterWith("3 hours", 1, sleepsIn("old"))
+	s.afterWith("16 min", 1, sleepsIn("old"))
+	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min', last_error = 'any text'; delete from rebase.workers`)
+	s.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'code', 'patch', '3'), ($1, 'step', 'price', '9'), ($2, 'code', '', '8')`,
+		id, s.Enqueue("mail", nil))
+	s.addDeadWorker("dead", "order", `{}`)
+	s.addWorker("mailer", "mail", `{}`)
+
+	requireTexts := func(explained, found, next string) {
+		t.Helper()
+		const needs = "t has version 2, and needs at least Version 3"
+		require.Contains(t, s.explanation(id).String(), "has stopped, and loses no attempt; i"+needs+explained+"; it tries again")
+		f := s.findingOf(s.Stats(), health.KindStopped)
+		require.Contains(t, f.Sentence, "with “any text”. I"+needs+found+".")
+		require.Contains(t, f.Next, next)
+	}
+	requireTexts("", ", which no live worker has", "Deploy code with at least Version 3 to all")
+	s.addWorker("new", "order", `{"order": {"version": 3}}`)
+	requireTexts(", which each live worker has", ", which each live worker has", "deploy code with at least Version 3 that")
+	s.addWorker("old", "order", `{"order": {"version": 2}}`)
+	s.addWorker("oldest", "order", `{"mail": {"version": 8}}`)
+	const missing = ", which is missing on 2 of 3 live workers"
+	requireTexts(missing, missing, "Deploy code with at least Version 3 to all")
+}
+
+func TestAStopIsBlamedOnStrictOnlyIfTheJobIsKnownToHaveNoVersion(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	id := s.stopOrders(1)[0]
+	s.after("16 min", sleepsIn("new"))
+	require.Contains(t, s.explanation(id).String(), "has stopped because of Strict")
+	f := s.findingOf(s.Stats(), health.KindStopped)
+	require.NotContains(t, f.Sentence, "It has version")
+	require.Contains(t, f.Next, "when a worker has code that fits")
+
+	role := s.NewRole("reader")
+	s.Exec(fmt.Sprintf(`grant usage on schema rebase to %[1]s; grant select on all tables in schema rebase to %[1]s; revoke select on rebase.steps from %[1]s`, role))
+	require.Contains(t, s.As(role).Explain(id).String(), "has stopped, and loses no attempt; it ")
+}
+
+// The stop is too new for a finding of its own.
+func TestJobsBehindAStoppedJobGetTheAdviceForItsVersion(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.IdleWorker("order")
+	s.EnqueueMany("order", 15, ledger())
+	s.MoveSequences()
+	s.afterWith("0", 2, sleepsIn("old"))
+	s.afterWith("3 hours", 1, sleepsIn("old"))
+	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min' where runs > 0`)
+	f := s.findingOf(s.Stats(), health.KindBehind)
+	require.Regexp(t, `which has stopped .* It has version 2, and needs at least Version 2, which no live worker has\.`, f.Sentence)
+	require.Contains(t, f.Next, "Deploy code with at least Version 2")
+}

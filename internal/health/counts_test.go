@@ -1,0 +1,117 @@
+package health_test
+
+// How the verdict and the table of tasks use the numbers of Stats. These tests invent the numbers, so they can reach
+// each limit exactly.
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/health"
+)
+
+// served returns statistics in which each of the tasks has a worker.
+func served(tasks ...rebase.TaskStats) *rebase.Stats {
+	now := time.Now()
+	for i := range tasks {
+		tasks[i].Workers = 1
+	}
+	return &rebase.Stats{At: now, Tasks: tasks, Workers: []rebase.WorkerStats{{ID: "w", SeenAt: now}}}
+}
+
+func (s *scene) verdictOn(stats *rebase.Stats) *health.Report {
+	s.t.Helper()
+	report, err := health.Check(s.ctx, health.Operator(s.Q), stats)
+	s.must(err)
+	return report
+}
+
+// findingOf returns the first finding of a kind in the verdict on the statistics.
+func (s *scene) findingOf(stats *rebase.Stats, kind health.Kind) health.Finding {
+	s.t.Helper()
+	report := s.verdictOn(stats)
+	require.Contains(s.t, kinds(report), kind)
+	return report.Findings[slices.Index(kinds(report), kind)]
+}
+
+func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	require.Empty(t, s.verdictOn(served(rebase.TaskStats{Task: "index", Ready: 4999})).Findings)
+	require.Equal(t, []health.Kind{health.KindRetries}, kinds(s.verdictOn(served(rebase.TaskStats{Task: "index", Ready: 5000, Failing: 3}))))
+
+	stats := served(rebase.TaskStats{Task: "embed", Failing: 3}, rebase.TaskStats{Task: "index", Ready: 5000, Growing: true})
+	f := s.findingOf(stats, health.KindBacklog)
+	require.Equal(t, "index has a backlog: 5,000 jobs wait. The backlog does not shrink.", f.Sentence)
+	require.Equal(t, "index", f.Task)
+	require.Equal(t, rebase.StatusPending, f.Status)
+
+	var late []rebase.TaskStats // more than the verdict shows
+	for i := range 6 {
+		late = append(late, rebase.TaskStats{Task: fmt.Sprint("t", i), Ready: 5000, Behind: 10 * time.Minute})
+	}
+	require.NotContains(t, kinds(s.verdictOn(served(late...))), health.KindBacklog)
+}
+
+func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *testing.T) {
+	t.Parallel()
+	rows := newScene(t).verdictOn(served(
+		rebase.TaskStats{Task: "a", Retrying: 7, Ready: 5000},
+		rebase.TaskStats{Task: "b", Retrying: 7, Capped: true, Ready: 4996, Scheduled: 1, Running: 1, ClaimedAhead: 1},
+		rebase.TaskStats{Task: "c", Retrying: 7, Capped: true, Ready: 4997, Scheduled: 1, Running: 1, ClaimedAhead: 1},
+		rebase.TaskStats{Task: "d", Retrying: 7, Capped: true, Ready: 251, Estimated: true},
+	)).Tasks
+	var got []string
+	for _, row := range rows {
+		got = append(got, fmt.Sprint(row.Task, " ", row.Capped, " ", row.Retried()))
+	}
+	require.Equal(t, []string{"a false 7", "b false 7+", "c true 7+", "d true 7+"}, got)
+}
+
+func TestTheRowOfATaskShowsEstimatesAsSuch(t *testing.T) {
+	t.Parallel()
+	stats := served(rebase.TaskStats{Task: "post", Capped: true, Estimated: true, Scheduled: 41_234, Parked: 30_123, DeadLetters: 20_123, Growing: true})
+	stats.DeadLetters = 90_000
+	stats.DeadLettersEstimated = true
+	row := newScene(t).verdictOn(stats).Tasks[0]
+	require.Equal(t, "about 11,000", row.Amount(row.Later()))
+	require.Equal(t, "about 20,000", row.Dead())
+	require.Equal(t, "In post, about 30,000 jobs wait for other jobs", row.Summary())
+	require.Equal(t, "The backlog does not shrink.", row.Trend())
+}
+
+func TestFindingsShowEstimatesAsSuch(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.IdleWorker("post")
+	ids := s.EnqueueMany("post", 2, ledger())
+	s.MoveSequences()
+	s.Exec(`update rebase.jobs set runs = 9, run_at = now() + interval '1 hour' where id = $1`, ids[0])
+	flood := func(change func(*rebase.TaskStats)) *rebase.Stats {
+		stats := served(rebase.TaskStats{Task: "post", Capped: true, Estimated: true, Ready: 10_123, Scheduled: 40_123, Parked: 20_123})
+		change(&stats.Tasks[0])
+		return stats
+	}
+	const late = 10 * time.Minute
+	for _, c := range []struct {
+		kind   health.Kind
+		change func(*rebase.TaskStats)
+		want   string
+	}{
+		{health.KindBacklog, func(*rebase.TaskStats) {}, "about 10,000 jobs wait"},
+		{health.KindBehind, func(t *rebase.TaskStats) { t.Behind, t.LateJob = late, ids[0] }, "about 10,000 jobs wait"},
+		{health.KindBehind, func(t *rebase.TaskStats) { t.Behind, t.LateJob = late, ids[1] }, "about 20,000 jobs wait"},
+		{health.KindLooping, func(t *rebase.TaskStats) { t.Stuck, t.StuckJob = time.Hour, ids[0] }, "about 50,000 jobs wait"},
+	} {
+		require.Contains(t, s.findingOf(flood(c.change), c.kind).Sentence, c.want)
+	}
+
+	unserved := flood(func(t *rebase.TaskStats) { t.Workers, t.Late, t.Behind, t.Drain = 0, late, late, time.Hour })
+	require.Equal(t, "No live worker serves task “post”: about 30,000 jobs wait, the oldest for 10 min.", s.findingOf(unserved, health.KindUnserved).Sentence,
+		"without a worker, the backlog does not shrink")
+}
