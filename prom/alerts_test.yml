@@ -433,8 +433,8 @@ tests:
       - series: 'rebase_findings{job="shop", instance="a", kind="unchecked", level="unknown"}'
         values: '_x5 1x40 stale'
     alert_rule_test:
-      - {eval_time: 6m, alertname: RebaseMigrationMissing, exp_alerts: []}
-      - eval_time: 40m
+      - {eval_time: 19m, alertname: RebaseMigrationMissing, exp_alerts: []}
+      - eval_time: 20m
         alertname: RebaseMigrationMissing
         exp_alerts:
           - exp_labels: {severity: warning, job: shop}
