@@ -42,6 +42,7 @@ func TestTheCommandLineAcceptsEachCommandOfTheDashboard(t *testing.T) {
 		{"cancel", "status=failed", ""},
 		{"retry", "task=t", ""},
 		{"retry", "id=1", "would redrive 1 dead letter"},
+		{"retry", "id=2", "would redrive 1 job"},
 		{"retry", "id=4", ""},
 	} {
 		code, page := ask(t, http.MethodGet, site+"confirm?wait=longer&do="+c.do+"&of="+url.QueryEscape(c.of), "")
