@@ -25,3 +25,9 @@ func NewAdjustable(queue *rebase.Queue, opts *Options) (h http.Handler, setLimit
 	b := newBoard(queue, opts)
 	return guarded(b), func(patience, glance time.Duration) { b.patience, b.glance = patience, glance }
 }
+
+// The decisions about the form of an older page.
+var (
+	ChangedNothing = changedNothing
+	WaitEndedSince = waitEndedSince
+)

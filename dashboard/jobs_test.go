@@ -111,3 +111,15 @@ func TestWhiteSpaceAroundIDsAndWordsIsIgnoredButIsPartOfAName(t *testing.T) {
 		require.Equal(t, http.StatusBadRequest, s.get("jobs?"+query).code, "%s must not select every job", query)
 	}
 }
+
+func TestOnlyAListWithErrorsShortensItsKeys(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := s.dead("a", "boom", 1)[0]
+	s.Enqueue("b", harness.Keyed("k"))
+	require.Regexp(t, `(?s)<table class="flows errors">.*<td class="name key">`, s.get("jobs?task=a").body)
+	require.Contains(t, s.get("jobs?task=b").body, `<table class="flows">`)
+	require.NoError(t, s.Q.Retry(t.Context(), id))
+	s.Claimed(id)
+	require.Contains(t, s.get("jobs?status=running").body, `<table class="flows">`)
+}

@@ -47,3 +47,11 @@ func TestResumingALaneWithoutOtherLimitsKeepsItsHold(t *testing.T) {
 	s.post("?do=resume-lane&task=a&lane=acme", nil)
 	require.Equal(t, []bool{true}, harness.List[bool](s.Rig, `select not paused and reason is null and held_until > now() from rebase.limits`))
 }
+
+func TestTheLogNamesTheTaskAndTheLaneOfAnAction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.post("task?do=pause-lane&task=a&lane=acme", nil)
+	require.Equal(t, prefix+"task?task=a", s.last)
+	require.Len(t, s.Log.Matching("an operator acted", "task=a", "lane=acme"), 1)
+}

@@ -80,3 +80,22 @@ func TestThePageAfterARedriveWarnsIfThereWasNoTimeToCompareTheKeys(t *testing.T)
 	require.Contains(t, page, "1 job was redriven")
 	require.Contains(t, page, warning)
 }
+
+// The forms are sent without their time, so only the status of the job can refuse them.
+func TestTheButtonsOfADeadLetterRunNoSuccessAgain(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	formCases()["repair from the task"].prepare(s)
+	forms := []form{s.form(s.get("job?id=1"), "Run again", nil), s.form(s.get("task?task=a"), "Run again", nil)}
+	s.Ended(1, rebase.StatusSucceeded)
+	for _, f := range forms {
+		require.Equal(t, "Nothing was changed: the job is succeeded", s.post(f.address, nil).heading(), f.address)
+	}
+}
+
+func TestThePreviewOfAnotherActionOnADeadLetterHasItsOwnCommand(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.dead("a", "boom", 1)
+	require.Contains(t, s.get("confirm?do=delete&id=1").text(), "rebase delete 1")
+}

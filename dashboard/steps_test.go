@@ -52,6 +52,8 @@ func TestWithPerStepTheTimeoutBeginsAtTheLatestStep(t *testing.T) {
 	s.Exec(`update rebase.jobs set started_at = now() - interval '1 day'`)
 	s.Exec(`select rebase.store_version(id, fence, '', 2) from rebase.jobs`)
 	require.NotContains(t, s.get(jobPath(id)).text(), "Times out", "a version is no progress")
+	require.NoError(t, rebase.Signal[int]("go").Send(t.Context(), s.Q, id, 1))
+	require.NotContains(t, s.get(jobPath(id)).text(), "Times out", "a signal is no progress")
 	s.Exec(`select rebase.store_step(id, fence, 'think', '1') from rebase.jobs`)
 	require.Regexp(t, `Times out\s*in 2 h`, s.get(jobPath(id)).text())
 }
@@ -72,6 +74,9 @@ func TestThePageOfAJobHasItsVersionEvenIfItsErrorIsHidden(t *testing.T) {
 	require.Regexp(t, `Version\s*2; a patch needs a worker with at least Version 3`, text)
 	require.Contains(t, text, "needs at least Version 3, which no live worker has")
 	require.NotContains(t, text, "Strict")
+
+	s.Exec(`delete from rebase.steps where kind = 'code' and name = ''`)
+	require.Regexp(t, `Version\s*0; a patch needs`, s.get(jobPath(id)).text())
 }
 
 func TestOnlyLongValuesAreFoldedAndOnlyOperatorsSeeThem(t *testing.T) {
