@@ -1,0 +1,150 @@
+package family_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/store/family"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+func TestMain(m *testing.M) { pgtest.Main(m) }
+
+// A row has the columns kind, name, value, deadline, children and kept of rebase.steps. CHILD is the id of the child.
+type row string
+
+const (
+	starts     row = `'step', 'card', 'CHILD', null, '{CHILD}', null`
+	fails      row = `'try', 'result of card', null, null, null, null`
+	awaits     row = `'wait', 'again', null, null, '{CHILD}', null`
+	timesOut   row = `'wait', 'race', '[]', now(), '{CHILD}', null`
+	awaitsAll  row = `'wait', '', null, null, null, null`
+	awaitedAll row = `'wait', '', '[]', null, null, null`
+)
+
+func step(name string) row { return row(`'step', '` + name + `', 'true', null, null, null`) }
+
+// addJob adds a job that Start has made, or one without a parent if parent is 0.
+func addJob(r *harness.Rig, id, parent int64, status string) {
+	r.Exec(`insert into rebase.jobs (id, task, status, dead, detailed, finished_at)
+		values ($1, 't', $2::text, $2::text = 'failed', true, case when $2::text <> 'pending' then now() end)`, id, status)
+	if parent != 0 {
+		r.Exec(`insert into rebase.details (id, parent, started, ended) values ($1, $2, true, true)`, id, parent)
+	}
+}
+
+// addSteps adds rows to the journal of a parent, a second apart.
+func addSteps(r *harness.Rig, parent, child int64, rows ...row) {
+	for i, values := range rows {
+		r.Exec(`insert into rebase.steps (job, at, size, kind, name, value, deadline, children, kept)
+			values ($1, '2020-01-01'::timestamptz + $2::int * interval '1 s', 4, `+strings.ReplaceAll(string(values), "CHILD", fmt.Sprint(child))+`)`, parent, i)
+	}
+}
+
+func examine(r *harness.Rig, most int, sampled bool, ids ...int64) family.Outlook {
+	pool, _ := bridge.Queue(r.Q)
+	o, err := family.Examine(r.T.Context(), pool, ids, most, sampled)
+	require.NoError(r.T, err)
+	return o
+}
+
+func TestTheStoredRowsOfAParentDecideItsBond(t *testing.T) {
+	t.Parallel()
+	const edited = `{"outcome": "edited"}`
+	cases := map[string]struct {
+		status  string // "" if the parent is deleted
+		rows    []row
+		history string
+		change  string // an assignment to all rows except the Start
+		bond    family.Bond
+		step    string
+	}{
+		"is deleted":                    {bond: family.Orphaned},
+		"has only a wait for the child": {status: "failed", rows: []row{awaits}, bond: family.Orphaned},
+		"has an unmarked Start":         {status: "failed", rows: []row{`'step', 'card', 'CHILD', null, null, null`, fails}, bond: family.Needed},
+		"takes two steps":               {status: "failed", rows: []row{starts, fails, step("refund"), step("apology")}, bond: family.Reacted, step: "refund"},
+		"acts in the same instant":      {status: "failed", rows: []row{starts, fails, step("refund")}, change: `at = '2021-01-01'`, bond: family.Reacted, step: "refund"},
+		"has marked the failure":        {status: "failed", rows: []row{starts, fails}, change: `kept = true`, bond: family.Reacted},
+		"tries another step":            {status: "pending", rows: []row{starts, fails, `'try', 'refund', null, now(), null, null`}, bond: family.Reacted, step: "refund"},
+		"only gets a signal":            {status: "failed", rows: []row{starts, fails, `'signal', 'go', '1', null, null, null`}, bond: family.Needed},
+		"gets a second failure": {status: "failed", bond: family.Needed,
+			rows: []row{starts, `'step', 'ship', '999', null, '{999}', null`, fails, `'try', 'result of ship', null, null, null, null`}},
+		"dies in its reaction":            {status: "failed", rows: []row{starts, fails}, history: `{"outcome": "dead", "step": "refund"}, ` + edited, bond: family.Reacted, step: "refund"},
+		"dies with the failure":           {status: "failed", rows: []row{starts, fails}, history: `{"outcome": "dead", "step": "result of card"}`, bond: family.Needed},
+		"acts after a timeout":            {status: "pending", rows: []row{starts, timesOut, step("bill")}, bond: family.Passed, step: "bill"},
+		"acts during a wait":              {status: "pending", rows: []row{starts, awaits, step("bill")}, bond: family.Needed},
+		"waits again after a timeout":     {status: "pending", rows: []row{starts, timesOut, step("remind"), awaits}, bond: family.Needed},
+		"acts after AwaitChildren":        {status: "pending", rows: []row{starts, awaitedAll, step("bill")}, bond: family.Passed, step: "bill"},
+		"acts during AwaitChildren":       {status: "pending", rows: []row{starts, awaitsAll, step("bill")}, bond: family.Needed},
+		"acts after the wait for signals": {status: "pending", rows: []row{starts, `'wait', 'go', '[1]', null, null, null`, step("bill")}, bond: family.Needed},
+		"succeeds after a timeout":        {status: "succeeded", rows: []row{starts, timesOut}, bond: family.Finished},
+	}
+	for schema, version := range map[string]int{"present schema": 0, "schema 29": 29} {
+		t.Run(schema, func(t *testing.T) {
+			t.Parallel()
+			var r *harness.Rig
+			if version == 0 {
+				r = harness.NewRig(t)
+			} else {
+				r = harness.NewRigOn(t, pgtest.Empty(t))
+				r.MigrateTo(version)
+			}
+			var child int64
+			for name, c := range cases {
+				child += 2
+				parent := child - 1
+				if c.status != "" {
+					addJob(r, parent, 0, c.status)
+				}
+				addJob(r, child, parent, "failed")
+				addSteps(r, parent, child, c.rows...)
+				r.Exec(`update rebase.jobs set history = $2::text::jsonb where id = $1`, parent, "["+c.history+"]")
+				if c.change != "" {
+					r.Exec(`update rebase.steps set `+c.change+` where job = $1 and name <> 'card'`, parent)
+				}
+				t.Run(name, func(t *testing.T) {
+					o := examine(r, 100, false, child)
+					if c.bond == family.Needed {
+						require.Empty(t, o.Causes)
+						return
+					}
+					require.Equal(t, []family.Link{{Parent: parent, Child: child, Bond: c.bond, Step: c.step}}, o.Causes)
+					require.Equal(t, []int64{child}, o.Continued)
+				})
+			}
+		})
+	}
+}
+
+func TestAnOutlookHasARepairOnlyIfTheSelectionMayNotBeOne(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	addJob(r, 1, 0, "failed")
+	addJob(r, 2, 1, "failed")
+	addSteps(r, 1, 2, starts, fails)
+	addJob(r, 4, 3, "failed") // its parent is deleted
+	addJob(r, 5, 0, "failed")
+	addSteps(r, 5, 6, starts)
+	for id := range int64(5) { // more children than one examined job has room for
+		addJob(r, 6+id, 5, "succeeded")
+	}
+	for name, c := range map[string]struct {
+		outlook family.Outlook
+		partial bool
+		repair  []int64
+	}{
+		"the whole family":  {examine(r, 100, false, 1, 2), false, nil},
+		"a sample":          {examine(r, 100, true, 1, 2), true, []int64{1, 2}},
+		"too many jobs":     {examine(r, 2, false, 1, 2, 4), true, []int64{1, 2}},
+		"too many children": {examine(r, 1, false, 5), true, []int64{5}},
+		"also an orphan":    {examine(r, 100, false, 1, 2, 4), false, []int64{1, 2}},
+	} {
+		require.Equal(t, c.partial, c.outlook.Partial, name)
+		require.Equal(t, c.repair, c.outlook.Repair.IDs, name)
+	}
+}
