@@ -428,6 +428,7 @@ func TestTheVerdictRepairsAFailedGrandchildWithItsAncestors(t *testing.T) {
 		s.place(1, calls(pack))
 		s.command(fmt.Sprint("rebase retry --dry-run ", s.first(ship)))
 		require.Contains(s.t, s.printed, fmt.Sprintf("rebase redrive --id %d,%d,%d\n", s.orders[0], s.first(pack), s.first(ship)))
+		require.NotContains(s.t, s.printed, "note: see", "the repair needs no runbook")
 		s.followVerdict()
 		s.requireDone("ship")
 	})

@@ -74,6 +74,16 @@ func TestMigrateAndCheckNameTheTableThatPreventsAMigration(t *testing.T) {
 	require.Regexp(t, `^ok: `, d.ok("check"))
 }
 
+func TestMigrateNamesTheNodeThatStaysAtAnOlderVersion(t *testing.T) {
+	t.Parallel()
+	eu, us := newDesk(t), newDeskOn(t, pgtest.Empty(t))
+	eu.setNodes(eu.as("eu"), us.as("us"))
+	harness.NewRigOn(t, us.pool).MigrateTo(28)
+	us.exec(`create table rebase.output (mine text)`)
+	require.Regexp(t, `^node eu: the schema is at version \d+\nnode us: not migrated: the schema stays at version 28, .* rename your table`,
+		eu.settled(0, "migrate", "--timeout", "90s").out)
+}
+
 func TestCheckFailsIfTheSequenceOfIDsIsBehindTheTable(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
@@ -92,7 +102,7 @@ func TestCheckNamesTheMissingMigrationsAndSucceeds(t *testing.T) {
 	require.Contains(t, d.ok("check"), "\nwarning: "+want+"\n")
 	require.JSONEq(t, fmt.Sprintf(`{"ok": true, "version": %d, "warning": %q}`, newest-1, want), d.ok("check", "--json"))
 	d.exec(`delete from rebase.migrations where version >= 26`)
-	require.Contains(t, d.ok("check"), fmt.Sprintf("warning: migrations 26 to %d are missing", newest))
+	require.Contains(t, d.ok("check"), fmt.Sprintf("warning: migrations 26 to %d are missing: run 'rebase migrate'", newest), "the queue's own tables are no obstacle")
 	d.exec(`delete from rebase.migrations`)
 	require.NotContains(t, d.ok("check"), "missing", "a copy without rows has all objects")
 }

@@ -133,6 +133,7 @@ func TestDashboardShowsWebhooksWithoutTheirKey(t *testing.T) {
 		require.Zero(t, cli.Run(ctx, []string{"dashboard", "--listen", "127.0.0.1:0"}, d.streams(in, &notes)))
 		return notes.String()
 	}
+	d.exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('v', 'h', '{mail}', 5, '5 min')`)
 	require.NotContains(t, notes(), "Webhooks")
 	d.exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', array[$1], 5, '5 min')`, webhook.Task)
 	require.Contains(t, notes(), "there is no page Webhooks, because the database has no tables")

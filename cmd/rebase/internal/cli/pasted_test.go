@@ -43,3 +43,20 @@ func TestNoPrintedCommandRunsASucceededJobAgain(t *testing.T) {
 	}
 	require.Equal(t, "retried job 1\n", d.ok("retry", "1"), "the operator can still ask for it")
 }
+
+func TestARefusalNamesTheRedriveForTheStatusOfItsJob(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.ended(1, "t", rebase.StatusFailed, time.Hour)
+	d.ended(1, "t", rebase.StatusCancelled, time.Hour)
+	const caveat = ", which can be out of order and does not undo the effects of its cancellation"
+	for args, note := range map[string]string{
+		"restart 1": "note: to run the job again:\n  rebase redrive --id 1\n",
+		"restart 2": "note: to run the job again" + caveat + ":\n  rebase redrive --id 2 --status cancelled\n",
+		"edit 2 --lane l": "with the change" + caveat + ", use these commands, repeat the edit, and then resume the task:\n" +
+			"  rebase pause t\n  rebase redrive --id 2 --status cancelled\n",
+		"mark-succeeded 2": "  rebase pause t\n  rebase redrive --id 2 --status cancelled --yes\n  rebase mark-succeeded 2\n  rebase resume t\n",
+	} {
+		require.Contains(t, d.fails(4, strings.Fields(args)...), note)
+	}
+}

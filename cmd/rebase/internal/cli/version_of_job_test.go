@@ -18,4 +18,7 @@ func TestShowGivesTheVersionOnlyOfAJobThatNeedsOne(t *testing.T) {
 	d.exec(`insert into rebase.steps (job, kind, name, value) values (1, 'code', 'patch', '3')`)
 	require.Regexp(t, `(?m)^version +2; a patch needs a worker with at least Version 3$`, d.ok("show", "1"))
 	require.Contains(t, d.ok("show", "1", "--json"), `"version":2,"needed_version":3`)
+
+	d.exec(`delete from rebase.steps where name = ''`)
+	require.Regexp(t, `(?m)^version +0; a patch needs`, d.ok("show", "1"))
 }
