@@ -137,11 +137,13 @@ func TestOnlyARefusalProvesThatAnActionHasChangedNothing(t *testing.T) {
 	}
 }
 
+// loseSQL creates the function of a trigger, which fails with the error of a lost connection.
+const loseSQL = `create function lose() returns trigger language plpgsql as $$ begin raise connection_failure; end $$;`
+
 func TestAnActionWithAnUnknownResultIsNotRepeated(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
-	s.Exec(`create function lose() returns trigger language plpgsql as $$ begin raise connection_failure; end $$;
-		create trigger lose before insert on rebase.paused execute function lose()`)
+	s.Exec(loseSQL + `create trigger lose before insert on rebase.paused execute function lose()`)
 	values := shownAt(s.now())
 	require.Contains(t, s.post("?do=pause&task=a", values).heading(), "It is unknown whether")
 	require.Contains(t, s.post("?do=pause&task=a", values).heading(), "already pressed")
@@ -150,12 +152,13 @@ func TestAnActionWithAnUnknownResultIsNotRepeated(t *testing.T) {
 func TestAnActionThatHasChangedOnlySomeJobsCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
-	s.EnqueueMany("a", 3, nil)
-	s.Exec(`alter table rebase.jobs add constraint precious check (id <> 2 or status <> 'cancelled')`)
-	f := s.form(s.get("confirm?do=cancel&of=task%3Da"), "Cancel 3 jobs", nil)
-	require.Equal(t, "2 jobs changed, but the database rejected others", s.send(f).heading())
-	s.Exec(`alter table rebase.jobs drop constraint precious`)
-	require.Contains(t, s.send(f).text(), "1 job was cancelled.")
+	s.Ended(s.Enqueue("a", nil), rebase.StatusFailed)
+	s.Ended(s.Enqueue("a", nil), rebase.StatusCancelled) // a second transaction redrives it
+	s.Exec(loseSQL + `create trigger lose before update on rebase.jobs for each row when (old.id = 2) execute function lose()`)
+	f := s.form(s.get("confirm?do=redrive&id=1+2"), "Redrive 2 jobs", nil)
+	require.Contains(t, s.send(f).heading(), "1 job changed")
+	s.Exec(`drop trigger lose on rebase.jobs`)
+	require.Contains(t, s.send(f).text(), "1 job was redriven.")
 }
 
 func TestAButtonThatHasOnlyAskedAsksAgain(t *testing.T) {
