@@ -232,3 +232,16 @@ func TestAForgottenStepLeavesAStepThatIsOnlyNamedLikeItsOutcome(t *testing.T) {
 	require.NoError(t, f.Q.Edit(t.Context(), f.id, rebase.Edit{ForgetSteps: []string{"quote"}}))
 	require.Equal(t, []string{"result of quote"}, harness.List[string](f.Rig, `select name from rebase.steps`))
 }
+
+func TestAnEditForgetsOnlyTheOutcomesOfTheChildrenThatItNames(t *testing.T) {
+	r := newRig(t)
+	h := inOrder(r.awaiting(0, 1), sleeping("pause"))
+	r.run(h, pending)
+	r.runChildren(doubles)
+	r.run(h, pending, 0, false, 2, false)
+	names := []string{"child 1", "child 0"}
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{ForgetSteps: names[:1]}))
+	require.ElementsMatch(t, []string{"child 0", "result of child 0"},
+		harness.List[string](r.Rig, `select name from rebase.steps where kind = 'step'`))
+	require.Equal(t, "child 0", names[1], "the caller's slice is unchanged")
+}

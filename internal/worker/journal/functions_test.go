@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -205,4 +206,15 @@ func TestAReplacementLeavesOnlyTheSignalsAndTheNumberOfItsJobsRuns(t *testing.T)
 	r.Once("another task", nil, harness.Succeed) // its worker applies the replacement
 	require.Equal(t, []string{fmt.Sprint(id, " reset 7"), fmt.Sprint(id, " signal 0")},
 		harness.List[string](r.Rig, `select concat_ws(' ', job, kind, n) from rebase.steps order by kind`))
+}
+
+func TestAReplacementEndsTheOnlyWaitOfItsJobAndLeavesOtherJobsAlone(t *testing.T) {
+	r := newRig(t)
+	r.run(r.await, pending)
+	id := r.Enqueue(task, harness.Keyed("k"))
+	r.Once(task, nil, r.await)
+	r.Offer(task, &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour})
+	r.Once("another task", nil, harness.Succeed) // its worker applies the replacement
+	require.Zero(t, r.rows(`rebase.steps where job = `+harness.Itoa(id)))
+	require.Equal(t, []int64{r.id}, harness.List[int64](r.Rig, `select id from rebase.conditions where awaits is not null`))
 }

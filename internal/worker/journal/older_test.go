@@ -4,6 +4,7 @@ package journal_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -53,4 +54,27 @@ func TestAWorkerThatHasStartedOnVersion30StopsAJobThatHasGotAVersionSince(t *tes
 	r.runNow()
 	r.Until(func() bool { return r.Count(`status = 'succeeded' or last_error is not null`) == 1 }, "the job has run")
 	require.Contains(t, r.Job(r.id).LastError, "the job needs Version 2")
+}
+
+func TestAWorkerThatHasStartedOnVersion30StoresAVersionAsSoonAsTheSchemaIsMigrated(t *testing.T) {
+	r := rigOnVersion(t, 30)
+	r.Exec(`update rebase.jobs set run_at = now() + interval '1 hour'`)
+	w := newVersionedWorker(r.Rig, 2)
+	r.Start(w.Worker)
+	r.WaitForSleep(w.Worker)
+	require.NoError(t, r.Q.Migrate(t.Context()))
+	r.runNow()
+	r.Until(func() bool { return r.Count(`status = 'succeeded' or last_error is not null`) == 1 }, "the job has run")
+	require.Empty(t, r.Job(r.id).LastError)
+	require.Equal(t, 2, harness.Await(t, w.got))
+}
+
+func TestAJobWithACheckpointRunsAgainOnASchemaWithoutSteps(t *testing.T) {
+	r := rigOnVersion(t, 16)
+	r.run(func(ctx context.Context, job *rebase.Job) error {
+		return errors.Join(job.Save(ctx, 1), harness.ErrBoom)
+	}, pending)
+	require.Equal(t, 1, r.Count(`detailed`))
+	r.Exec(`update rebase.jobs set run_at = now()`)
+	r.run(harness.Succeed, succeeded)
 }

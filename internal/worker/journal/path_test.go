@@ -173,6 +173,17 @@ func TestALateSuccessOfAToleratedStepAdmitsOnlyTheCallsThatFollowIt(t *testing.T
 	r.continues(inOrder(mails, r.changed()), "check")
 }
 
+func TestAWaitWithTheNameOfAToleratedStepAdmitsNothing(t *testing.T) {
+	r := newRig(t)
+	nap := func(name string) rebase.Handler {
+		return func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, name, 0) }
+	}
+	mails := r.tolerating("mail", harness.ErrBoom)
+	r.continues(inOrder(mails, nap("pause"), nap("pause"), nap("mail"), returnsBoom), "mail")
+	r.stops(inOrder(mails, nap("pause"), nap("mail"), r.stepping("check")),
+		`step "check" is new, but the run has not reached round 2 of the stored wait "pause"`, "mail")
+}
+
 func TestAStepInsideAToleratedOneMayBeNew(t *testing.T) {
 	r := newRig(t)
 	outer := func(inner ...string) rebase.Handler {

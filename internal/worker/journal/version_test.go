@@ -6,9 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
@@ -16,6 +19,7 @@ import (
 	"github.com/rebasejobs/rebase/examples/patterns"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/test/wire"
 )
 
 // A versioned is one job, which workers with different Versions run in turn.
@@ -154,6 +158,59 @@ func TestInAFullPoolCodeWithoutAVersionStopsANewerJobAtItsFirstStep(t *testing.T
 	require.Equal(t, []string{"a"}, harness.List[string](v.Rig, `select name from rebase.steps where kind = 'step'`))
 }
 
+// A beforeAcquire is a tracer that calls a function before each request for a connection of the pool.
+type beforeAcquire struct {
+	wire.Counter
+	f func()
+}
+
+func (b *beforeAcquire) TraceAcquireStart(ctx context.Context, _ *pgxpool.Pool, _ pgxpool.TraceAcquireStartData) context.Context {
+	b.f()
+	return ctx
+}
+
+func (*beforeAcquire) TraceAcquireEnd(context.Context, *pgxpool.Pool, pgxpool.TraceAcquireEndData) {}
+
+func TestCodeWithoutAVersionStopsANewerJobIfAFullPoolGetsAConnectionBack(t *testing.T) {
+	t.Parallel()
+	for _, timeout := range []time.Duration{time.Hour, -1} {
+		t.Run(timeout.String(), func(t *testing.T) {
+			v := newVersioned(t)
+			v.run(2, following("a"))
+			tracer := &beforeAcquire{f: func() {}}
+			busy := v.Another(func(c *pgxpool.Config) {
+				c.MaxConns = 1
+				c.ConnConfig.Tracer = tracer
+			})
+			conn, err := busy.Pool.Acquire(t.Context())
+			require.NoError(t, err)
+			release := sync.OnceFunc(conn.Release)
+			defer release()
+			tracer.f = func() {
+				if v.Status(v.id) == rebase.StatusRunning {
+					release()
+				}
+			}
+			v.Exec(`update rebase.jobs set run_at = now()`)
+			busy.Once("order", &rebase.WorkerOptions{Timeout: timeout}, harness.Succeed)
+			v.requireStopped("needs Version 2")
+		})
+	}
+}
+
+func TestTheWaitForAFullPoolLeavesAJobMostOfAShortTimeout(t *testing.T) {
+	v := newVersioned(t)
+	v.run(0, following("a"))
+	busy := v.Another(func(c *pgxpool.Config) { c.MaxConns = 1 })
+	busy.Begin(pgx.TxOptions{})
+	// A stall of the machine can make one attempt time out.
+	v.Until(func() bool {
+		v.Exec(`update rebase.jobs set run_at = now(), attempts = 1`)
+		busy.Once("order", &rebase.WorkerOptions{Timeout: 500 * time.Millisecond, Backoff: harness.At(time.Hour)}, harness.Succeed)
+		return v.Status(v.id) == rebase.StatusSucceeded
+	}, "the job has succeeded")
+}
+
 func TestAJobThatStartsFromTheBeginningGetsTheVersionOfItsWorker(t *testing.T) {
 	t.Parallel()
 	enqueue := func(opts rebase.EnqueueOptions) func(*versioned) {
@@ -223,6 +280,21 @@ func TestOnlyARunThatMayHaveStartedTheHandlerGivesVersion0(t *testing.T) {
 	}
 }
 
+func TestAFailureGivesVersion0UnlessASuccessHasFollowed(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		first, second string
+		want          int
+	}{{"failed", "released", 0}, {"failed", "broken", 0}, {"succeeded", "failed", 0}, {"succeeded", "released", 2}} {
+		t.Run(c.first+", "+c.second, func(t *testing.T) {
+			v := newVersioned(t)
+			v.Exec(`update rebase.jobs set runs = 2, history = $1::text::jsonb`,
+				fmt.Sprintf(`[{"run": 1, "outcome": %q}, {"run": 2, "outcome": %q}]`, c.first, c.second))
+			require.Equal(t, c.want, v.run(2, harness.Succeed))
+		})
+	}
+}
+
 func TestAnEndlessJobKeepsNoRowsOfItsEarlierRounds(t *testing.T) {
 	t.Parallel()
 	for version, want := range map[int][]string{0: {}, 1: {"code", "reset"}} {
@@ -276,6 +348,26 @@ func TestOnlyAHigherVersionMaySkipATruePatch(t *testing.T) {
 	}
 }
 
+func TestAPatchOfCodeWithoutAVersionMustBeReachedLikeAWait(t *testing.T) {
+	v := newVersioned(t)
+	v.strict = true
+	v.run(0, following("a", "?check"))
+	v.run(1, following("a", "b"))
+	v.requireStopped(`has not reached the stored step "patched: check"`)
+	require.Empty(t, v.Log.Matching("job_version"), "the job needs no Version")
+	v.run(0, following("a", "?check", "b"))
+	v.run(0, following("a", "b", "c"))
+	require.Equal(t, harness.ErrBoom.Error(), v.Job(v.id).LastError)
+}
+
+func TestTheLineOfAStopHasTheVersionsOfTheJobItsPatchAndTheWorker(t *testing.T) {
+	v := newVersioned(t)
+	v.run(1, following("a"))
+	v.run(3, following("a", "?check"))
+	v.run(2, following("a"))
+	v.Logged(1, "needs a higher Version", "job_version=1 needed_version=3 worker_version=2")
+}
+
 func TestAnUnchangedLoopThatHasIgnoredAFailedPollDoesNotStop(t *testing.T) {
 	v := newVersioned(t)
 	v.strict = true
@@ -325,4 +417,22 @@ func TestAVersionThatCannotBeStoredIsRefused(t *testing.T) {
 	w := rebase.NewWorker(rebase.New(nil, nil), nil)
 	defer func() { require.Contains(t, recover(), "option Version -1 is not between 0 and") }()
 	w.Register("order", harness.Succeed, &rebase.TaskOptions{Version: -1})
+}
+
+func TestTheHighestVersionIsThatOfAnInteger(t *testing.T) {
+	v := newVersioned(t)
+	highest := math.MaxInt32
+	require.Equal(t, highest, v.run(highest, answering(harness.ErrBoom)))
+	require.Equal(t, notCalled, v.run(highest-1, harness.Succeed))
+	require.Panics(t, func() { v.Worker(nil).Register("order", harness.Succeed, &rebase.TaskOptions{Version: highest + 1}) })
+}
+
+func TestAHandlerWithAVersionIsNotCalledIfItsRoleCannotStoreOne(t *testing.T) {
+	v := newVersioned(t)
+	role := harness.Role(t, v.Pool, "worker")
+	v.Exec(`revoke execute on function rebase.store_version from public, ` + role)
+	v.Rig = v.As(role)
+	require.Equal(t, notCalled, v.run(1, harness.Succeed))
+	require.Contains(t, v.Job(v.id).LastError, "TaskOptions.Version needs")
+	require.Len(t, v.Log.Matching("WARN", "cannot store versions", "tasks=[order]", "TaskOptions.Version needs"), 1)
 }
