@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
@@ -70,4 +71,35 @@ func TestTextCountsAsTheTimeOfAllSlotsOnlyInABacklog(t *testing.T) {
 		require.NotNil(t, b.finish(b.started[0], bytes))
 		require.Equal(t, want, b.Task("t").Mean)
 	}
+}
+
+func TestTheTaskBehindIsTheOneWhoseUnrecordedResultsHaveTheMostText(t *testing.T) {
+	t.Parallel()
+	b := new(backlog)
+	b.Dispatcher = dispatch.New(dispatch.Config{
+		Concurrency: 10, Lease: lease.Lease(time.Hour), Handlers: context.Background(), Base: context.Background(),
+		Start: func(*dispatch.Attempt) {},
+	}, []*dispatch.Task{{Name: "build", Limit: 10}, {Name: "mail", Limit: 10}, {Name: "recorded", Limit: 10}})
+	jobs := []dispatch.Attempt{{Task: "recorded"}, {Task: "mail"}, {Task: "build"}, {Task: "build"}, {Task: "mail"}}
+	b.Receive(time.Now(), &dispatch.Claim{Token: 1, Attempts: jobs})
+	behind := func() string {
+		b.Lock()
+		defer b.Unlock()
+		return b.TaskBehindLocked()
+	}
+
+	b.finish(&jobs[0], 10<<20)
+	require.Equal(t, "recorded", behind())
+	b.OutputStored(&jobs[0])
+	round := b.TakeRound(time.Now().Add(time.Hour), 10, 1<<20)
+	round.Ended = map[int]history.Status{0: history.StatusSucceeded}
+	b.Confirm(round)
+	require.True(t, jobs[0].Settled())
+
+	b.finish(&jobs[1], 2<<20)
+	b.finish(&jobs[2], 3<<19)
+	require.Empty(t, behind(), "this much text delays no job")
+	b.finish(&jobs[3], 3<<19)
+	b.finish(&jobs[4], 1)
+	require.Equal(t, "build", behind())
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -233,4 +234,38 @@ func TestATimeoutNamesTheCallThatHung(t *testing.T) {
 		require.Equal(t, 1, job.Attempts)
 		return job.LastError == "attempt timed out after 20ms: POST /translate: context deadline exceeded"
 	}, "the error names the call")
+}
+
+// timeOutWith lets a new job time out, and returns its LastError. The handler then returns late.
+func timeOutWith(r *harness.Rig, late error) string {
+	id := r.Enqueue("x", &rebase.EnqueueOptions{MaxAttempts: 1})
+	noOutage := func(error) bool { return false } // the default waits a second for evidence of one
+	w := r.Worker(&rebase.WorkerOptions{Timeout: time.Hour, IsInfrastructure: noOutage})
+	w.Register("x", func(context.Context, *rebase.Job) error {
+		harness.TimeOut(w)
+		return late
+	}, nil)
+	_, err := w.RunOnce(r.T.Context())
+	require.NoError(r.T, err)
+	return r.Job(id).LastError
+}
+
+func TestATimeoutOmitsAnErrorThatOnlyRepeatsIt(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	for _, late := range []error{rebase.ErrTimeout, context.DeadlineExceeded, context.Canceled} {
+		require.Equal(t, "attempt timed out after 1h0m0s", timeOutWith(r, late), late)
+	}
+}
+
+func TestATimeoutHasOnlyTheStartOfALongError(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	var text string
+	// A stall of the machine can make one handler too late for its text.
+	r.Until(func() bool {
+		text = timeOutWith(r, errors.New(strings.Repeat("x", 2000)))
+		return strings.Contains(text, ": xxx")
+	}, "the error has the handler's text")
+	require.Equal(t, "attempt timed out after 1h0m0s: "+strings.Repeat("x", 474)+"… (cut, 2000 bytes in all)", text)
 }

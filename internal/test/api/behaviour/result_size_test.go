@@ -2,6 +2,8 @@ package behaviour_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -39,4 +41,31 @@ func TestAPermanentRefusalOfAResultCausesNoWarning(t *testing.T) {
 	require.IsType(t, &rebase.PayloadError{}, refusal)
 	require.Equal(t, rebase.StatusFailed, r.Status(id))
 	require.Empty(t, r.Log.Matching("a result cannot be stored"))
+}
+
+func TestOnlyTheFirstRefusedResultOfATaskCausesAWarning(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	w := r.Worker(nil)
+	w.Register("summarise", func(ctx context.Context, job *rebase.Job) error {
+		_, err := rebase.Step(ctx, job, "draft", func(context.Context) (int, error) { return 0, job.SetResult("draft") })
+		if err != nil || job.Attempts == 1 { // this attempt causes another warning
+			return errors.Join(err, harness.ErrBoom)
+		}
+		return fmt.Errorf("summary: %w", job.SetResult(strings.Repeat("x", 70_000)))
+	}, nil)
+	w.Register("enqueues", func(ctx context.Context, _ *rebase.Job) error {
+		_, err := r.Q.Enqueue(ctx, "", nil, nil)
+		return err
+	}, nil)
+	r.Enqueue("summarise", nil)
+	r.Enqueue("enqueues", nil)
+	r.Until(func() bool {
+		_, err := w.RunOnce(t.Context())
+		require.NoError(t, err)
+		return r.Count(`status = 'failed' and attempts = 3`) == 2
+	}, "both jobs have used their attempts")
+	lines := r.Log.Matching("a result cannot be stored")
+	require.Len(t, lines, 1)
+	require.Regexp(t, `task=summarise reason=\S`, lines[0])
 }
