@@ -161,3 +161,22 @@ select $1, 'step', 'result of ' || $3 || id, '{}', 2, null from children`, r.Enq
 		require.Less(t, stepsReadPerChild(name, 450), 5, name)
 	}
 }
+
+func TestOnlyAStepOfItsOwnParentHoldsAChild(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec(`
+insert into rebase.jobs (id, task, run_at, detailed) select id, 'parent', now() + interval '1 day', true from generate_series(1, 6) id;
+insert into rebase.jobs (id, task, status, finished_at, detailed)
+select id, 'renew', 'succeeded', now() - interval '1 year', true from generate_series(11, 16) id;
+insert into rebase.details (id, parent, started, ended) select id, id - 10, true, true from generate_series(11, 16) id;
+insert into rebase.steps (job, kind, name, value, size, children) values
+  (1, 'step', 'a marked Start', '11', 2, '{11}'),
+  (2, 'step', 'unmarked Start', '12', 2, null),
+  (3, 'step', 'the Start of a newer child', '99', 2, '{99}'),
+  (4, 'wait', 'a Select', null, null, '{14}'),
+  (5, 'step', 'the id of another job''s child', '16', 2, null)`)
+	purgeBySweep(r)
+	require.Equal(t, []int64{11, 12}, harness.List[int64](r, `select id from rebase.jobs where task = 'renew' order by id`))
+	require.Equal(t, []int64{11, 12}, harness.List[int64](r, `select id from rebase.details order by id`))
+}
