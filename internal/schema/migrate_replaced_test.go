@@ -1,6 +1,7 @@
 package schema_test
 
 // Migration 27 only replaces a function. So it needs that function's owner, and leaves no new object as its marker.
+// Migration 31 replaces two functions, whose owners can differ.
 
 import (
 	"strings"
@@ -81,4 +82,46 @@ func TestMigrateKeepsTheFunctionOfANewerSchema(t *testing.T) {
 	before := r.SchemaOf()
 	require.NoError(t, r.Q.Migrate(t.Context()))
 	require.Equal(t, before, r.SchemaOf())
+}
+
+func TestMigration31NamesARoleThatMayReplaceBothOfItsFunctions(t *testing.T) {
+	t.Parallel()
+	admin, roles := ownedAt(t, 30)
+	owner, definer := admin.As(roles["owner"]), admin.NewRole("definer")
+	requireAdvice := func(advice string) {
+		t.Helper()
+		tx := owner.Begin(pgx.TxOptions{})
+		defer tx.Rollback(t.Context())
+		_, err := tx.Exec(t.Context(), schema.Script(pg.Schema{}, 30))
+		harness.RequireState(t, err, "42501")
+		require.ErrorContains(t, err, "; migrate as a superuser, or as "+advice)
+	}
+	give := func(function, role string) { admin.Exec(`alter function rebase.` + function + ` owner to ` + role) }
+	admin.Exec(`grant usage, create on schema rebase to ` + definer + `; grant select, insert on rebase.migrations to ` + definer)
+	for _, function := range []string{"apply_keys", "read_path"} {
+		give(function, definer)
+		requireAdvice("a member of ")
+		give(function, roles["owner"])
+	}
+
+	give("apply_keys", definer)
+	give("read_path", definer)
+	requireAdvice("the role " + definer)
+	for _, privilege := range []string{"create on schema rebase", "insert on rebase.migrations"} {
+		admin.Exec(`revoke ` + privilege + ` from ` + definer)
+		requireAdvice("a member of " + definer + " with CREATE on the schema rebase")
+		admin.Exec(`grant ` + privilege + ` to ` + definer)
+	}
+}
+
+func TestEachNewFunctionOfMigration31GetsTheOwnerOfItsModel(t *testing.T) {
+	t.Parallel()
+	admin := harness.NewRigOn(t, pgtest.Empty(t))
+	admin.MigrateTo(30)
+	reader, writer := admin.NewRole("reader"), admin.NewRole("writer")
+	admin.Exec(`alter function rebase.journal owner to ` + reader + `; alter function rebase.store_step owner to ` + writer)
+	admin.MigrateTo(31)
+	for function, want := range map[string]string{"rebase.demand": reader, "rebase.store_version": writer} {
+		require.Equal(t, want, harness.Ask[string](admin, `select proowner::regrole::text from pg_proc where oid = $1::text::regproc`, function))
+	}
 }

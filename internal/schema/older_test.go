@@ -5,6 +5,7 @@ package schema_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -118,5 +119,80 @@ func TestAMissingFeatureIsFoundByItsWholeNameInEachLanguageAndSchema(t *testing.
 		s, _ := pg.NewSchema(c.schema)
 		err := fmt.Errorf("task user.activity: %w", &pgconn.PgError{Code: c.code, Message: c.message})
 		require.Same(t, c.want, schema.FeatureOf(s, err), c.message)
+	}
+}
+
+// newerOptions has the options of a task that the oldest schema lacks, with the version that each one needs.
+var newerOptions = map[string]struct {
+	opts  rebase.TaskOptions
+	since int
+}{
+	"Rate":        {rebase.TaskOptions{Rate: rebase.Rate{Jobs: 1}}, 8},
+	"LaneRate":    {rebase.TaskOptions{LaneRate: rebase.Rate{Jobs: 1}}, 16},
+	"StartWithin": {rebase.TaskOptions{StartWithin: time.Second}, 20},
+	"PerStep":     {rebase.TaskOptions{PerStep: true}, 23},
+	"Strict":      {rebase.TaskOptions{Strict: true}, 30},
+	"Version":     {rebase.TaskOptions{Version: 1}, 31},
+}
+
+func TestAWorkerWarnsOfEachOptionUntilItsMigration(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	for _, version := range []int{7, 8, 16, 20, 23, 30, 31} {
+		r.MigrateTo(version)
+		log := harness.NewLogbook(t)
+		w := rebase.NewWorker(rebase.New(r.Pool, &rebase.Options{Logger: slog.New(log)}), nil)
+		for name, c := range newerOptions {
+			w.Register("with "+name, harness.Succeed, &c.opts)
+		}
+		w.Register("plain", harness.Succeed, nil)
+		_, err := w.RunOnce(t.Context())
+		require.NoError(t, err)
+		for name, c := range newerOptions {
+			warning := fmt.Sprintf(`TaskOptions.%s of "with %[1]s"`, name)
+			if name == "Version" {
+				warning = "Version fails tasks=[with Version]"
+			}
+			require.Equal(t, version < c.since, len(log.Matching("WARN", warning)) == 1, "%s on version %d", name, version)
+		}
+		require.Empty(t, log.Matching("WARN", "plain"))
+	}
+}
+
+func TestAWorkerReportsTheNewestVersionThatItsOptionsNeed(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	w := r.Worker(nil)
+	w.Register("first", harness.Succeed, &rebase.TaskOptions{PerStep: true})
+	w.Register("second", harness.Succeed, &rebase.TaskOptions{PerStep: true, Strict: true})
+	w.Register("third", harness.Succeed, &rebase.TaskOptions{StartWithin: time.Hour})
+	r.Start(w)
+	r.Until(func() bool { return harness.Ask[bool](r, `select exists (select from rebase.workers)`) }, "the heartbeat")
+	require.Equal(t, "30", harness.Ask[string](r, `select limits -> `+schema.DefaultsKeySQL+` ->> 'schema' from rebase.workers`))
+}
+
+func TestANameIsTakenOnlyIfAMigrationThatMayBeLeftOutStillNeedsIt(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	r.Exec(`create schema rebase; create table public.output ()`)
+	for _, c := range []struct {
+		table   string
+		version int
+		taken   bool
+	}{
+		{"output", 28, true}, {"output", 29, false},
+		{"details_started", 28, true}, {"details_stopped", 29, true}, // the names of indexes
+		{"limits_held", 25, false}, // Migrate returns the error of migration 26
+		{"mine", 25, false},
+	} {
+		r.Exec(`create table rebase.` + c.table + ` ()`)
+		name, err := schema.TakenName(t.Context(), pg.Pool{Pool: r.Pool}, c.version)
+		require.NoError(t, err)
+		if c.taken {
+			require.Equal(t, c.table, name)
+		} else {
+			require.Empty(t, name)
+		}
+		r.Exec(`drop table rebase.` + c.table)
 	}
 }
