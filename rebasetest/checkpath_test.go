@@ -5,17 +5,21 @@ package rebasetest_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -79,6 +83,7 @@ func TestCheckPathFailsUntilTheVersionOfAChangedHandlerIsRaised(t *testing.T) {
 		message := b.pathFailure(b.ended(b.versioned(1, changed)), "paid")
 		require.Contains(t, message, file+" (- file, + job):\n\t  payload {To}\n\t- Step \"charge\" {id}\n\t+ "+added+"\n\t  Sleep \"pause\"\n")
 		require.Contains(t, message, "set TaskOptions.Version to 2, and put the change behind job.Version >= 2")
+		require.Contains(t, message, "or Version 1 was never deployed")
 		require.Equal(t, recorded, b.file(file))
 	}
 
@@ -217,4 +222,129 @@ func TestAJobKeepsItsVersionAndFinishNamesAStopByALowerOne(t *testing.T) {
 	}
 	require.Equal(t, rebase.StatusSucceeded, rebasetest.Finish(t, b.tx, b.versioned(3, h), sendMail, id).Status)
 	require.Equal(t, []int{2, 2}, seen)
+}
+
+// recordedPath returns the file that CheckPath writes for a job of Version 1.
+func (b *bench) recordedPath(job *rebase.Job, name string) string {
+	b.Helper()
+	b.pathFailure(job, name)
+	return b.file("testdata/paths/send-mail+" + name + ".v1.txt")
+}
+
+func TestAPathNamesTheFieldsOfAValueAndHidesOnlyIDs(t *testing.T) {
+	b := newPathBench(t)
+	for i, c := range []struct{ step, value, want string }{
+		{"nested", `{"a": {"b": [[{"c": 1}]]}}`, `"nested" {a, a.b, a.b[][].c}`},
+		{"list", `[{"a": 1}, {"b": 2}]`, `"list" {[].a, [].b}`},
+		{"huge number", `[1e999, {"a": 1}]`, `"huge number" {[].a}`},
+		{"large", `{"a": "` + strings.Repeat("x", 900<<10) + `"}`, `"large" {a}`},
+		{"keys", `{"0a": 1, "9a": 1, "order-7": 1, "line2": 1}`, `"keys" {#, line2, order-#}`},
+		{"odd keys", `{"": 1, "a.b": 1, "größe": 1}`, `"odd keys" {"", "a.b", "gr\u00f6\u00dfe"}`},
+		{"s3 2nd 17 ABCDEF01-0000-4000-8000-00000000000A", `1`, `"s3 2nd # #"`},
+		{"größe", `1`, `"gr\u00f6\u00dfe"`},
+	} {
+		job := b.ended(b.versioned(1, func(ctx context.Context, job *rebase.Job, _ mail) error {
+			_, err := rebase.Step(ctx, job, c.step, func(context.Context) (json.RawMessage, error) { return json.RawMessage(c.value), nil })
+			return err
+		}))
+		require.Equal(t, "payload {To}\nStep "+c.want+"\n", b.recordedPath(job, fmt.Sprint(i)))
+	}
+}
+
+func TestAPathKeepsTheOrderOfWaitsAndOfTheStepsAroundThem(t *testing.T) {
+	b := newPathBench(t)
+	job := b.ended(b.versioned(1, func(ctx context.Context, job *rebase.Job, _ mail) error {
+		return errors.Join(store(ctx, job, "z", 1), job.Sleep(ctx, "y", 0), job.Sleep(ctx, "x", 0), job.Sleep(ctx, "x", 0),
+			store(ctx, job, "w", 1), job.Sleep(ctx, "v", 0), store(ctx, job, "a", 1), job.AwaitChildren(ctx))
+	}))
+	const want = `payload {To}
+Step "z"
+Sleep "y"
+Sleep "x"
+Sleep "x"
+Step "w"
+Sleep "v"
+Step "a"
+AwaitChildren
+`
+	require.Equal(t, want, b.recordedPath(job, "all"))
+}
+
+func TestAPathOmitsOnlyTheFailedTriesOfAStepThatHasSucceededInItsJob(t *testing.T) {
+	b := newPathBench(t)
+	charge := func(failures int) *rebase.Job {
+		return b.ended(b.versioned(1, func(ctx context.Context, job *rebase.Job, _ mail) error {
+			if err := store(ctx, job, "quote", 1); err != nil {
+				return err
+			}
+			_, _, err := rebase.Try(ctx, job, "charge", func(context.Context) (int, error) {
+				if failures--; failures >= 0 {
+					return 0, errors.New("down")
+				}
+				return 1, nil
+			}, &rebase.TryOptions{MaxAttempts: 2})
+			return err
+		}))
+	}
+	require.Equal(t, "payload {To}\nStep \"charge\"\nStep \"quote\"\n", b.recordedPath(charge(1), "paid"))
+	require.Equal(t, "payload {To}\nStep \"quote\"\nfailed Try \"charge\"\n", b.recordedPath(charge(2), "declined"))
+}
+
+func TestThePathOfAPatchedJobBelongsToTheVersionThatBeganIt(t *testing.T) {
+	b := newPathBench(t)
+	id := b.mail("ada", nil)
+	rebasetest.WorkAll(t, b.tx, b.versioned(1, pauses))
+	job := rebasetest.Finish(t, b.tx, b.versioned(2, func(ctx context.Context, job *rebase.Job, m mail) error {
+		if err := pauses(ctx, job, m); err != nil {
+			return err
+		}
+		_, err := job.Patched(ctx, "check")
+		return err
+	}), sendMail, id)
+	require.Equal(t, "payload {To}\nSleep \"pause\"\nStep \"patched: check\"\n", b.recordedPath(job, "paid"))
+	require.Contains(t, b.pathFailure(&rebase.Job{ID: id, Task: "other"}, "paid"), "sees no job")
+}
+
+func TestANewPathIsComparedWithTheNextLowerVersionOfItsName(t *testing.T) {
+	b := newPathBench(t)
+	job := b.ended(b.versioned(11, pauses))
+	const same, longer = "payload {To}\nSleep \"pause\"\n", "payload {To}\nSleep \"pause\"\nStep \"old\"\n"
+	const removed = ":\n\t  payload {To}\n\t  Sleep \"pause\"\n\t- Step \"old\""
+	for _, c := range []struct {
+		files map[string]string
+		want  string
+	}{
+		{map[string]string{"paid.v0": longer}, "\nKeep the old path for jobs with job.Version < 11 (- Version 0, + Version 11)" + removed},
+		{map[string]string{"paid.v2": same, "paid.v10": longer, "paid.v12": same}, "(- Version 10, + Version 11)" + removed},
+		{map[string]string{"paid.v2": longer, "declined.v10": longer}, "(- Version 2, + Version 11)" + removed},
+		{map[string]string{"paid.v2": longer, "paid.v10": same}, "run the test again"},
+	} {
+		t.Chdir(t.TempDir())
+		require.NoError(t, os.MkdirAll("testdata/paths", 0o777))
+		for name, text := range c.files {
+			require.NoError(t, os.WriteFile("testdata/paths/send-mail+"+name+".txt", []byte(text), 0o666))
+		}
+		require.Regexp(t, regexp.QuoteMeta(c.want)+"$", b.pathFailure(job, "paid"))
+	}
+}
+
+// Users commit these files, so a release must not rename them.
+func TestTheNamesOfPathFilesDoNotChange(t *testing.T) {
+	b := newPathBench(t)
+	job := b.ended(b.versioned(1, pauses))
+	longest := strings.Repeat("x", 50)
+	for name, word := range map[string]string{
+		"timed_out-2": "timed_out-2", "Timed, out": "timed-out=a0273e60", longest: longest, longest + "y": longest + "=09d9fe3d",
+	} {
+		require.Contains(t, b.pathFailure(job, name), "testdata/paths/send-mail+"+word+".v1.txt")
+	}
+}
+
+func TestCodeWithoutAVersionStopsANewerJobEvenIfTheTransactionFillsThePool(t *testing.T) {
+	t.Parallel()
+	b := newBenchOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
+	id := b.mail("ada", nil)
+	rebasetest.WorkAll(t, b.tx, b.versioned(2, pauses))
+	old := b.versioned(0, func(context.Context, *rebase.Job, mail) error { return nil })
+	require.Contains(t, b.failure(func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, old, sendMail, id) }), "needs Version 2")
 }
