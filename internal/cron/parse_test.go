@@ -27,7 +27,7 @@ var refused = []struct{ expr, field, reason string }{
 	{"*/0 * * * *", "minute", `step "0"`},
 	{"*/00 * * * *", "minute", `step "00"`},
 	{"*/90 * * * *", "minute", `step "90" in "*/90" is not 1 to 60; a longer gap needs an interval`},
-	{"*/61 * * * *", "minute", `1 to 60`},
+	{"*/61 * * * *", "minute", `1 to 60; a longer gap`},
 	{"0 */25 * * *", "hour", `1 to 24`},
 	{"0 0 */32 * *", "day of month", `1 to 31`},
 	{"0 0 1 */13 *", "month", `1 to 12`},
@@ -53,6 +53,7 @@ var refused = []struct{ expr, field, reason string }{
 	{"5- * * * *", "minute", `""`},
 	{"5-1 * * * *", "minute", "backwards"},
 	{"0 22-2 * * *", "hour", "list two ranges, as in 22-23,0-2"},
+	{"0 0 1 11-2 *", "month", "list two ranges, as in 11-12,1-2"},
 	{"0 0 * * FRI-SUN", "day of week", "backwards: 5 is after 0"},
 	{"1.5 * * * *", "minute", `"1.5"`},
 	{"0x5 * * * *", "minute", `"0x5"`},
@@ -113,6 +114,19 @@ func TestC11_WhatIsNotAnExpressionIsAnErrorThatNamesItsField(t *testing.T) {
 		requireRefused(t, err, c.expr, c.field, c.reason)
 		require.Less(t, len(err.Error()), 2500, "an error fits a log line, however long the expression")
 		require.NotContains(t, err.Error(), "\n")
+	}
+}
+
+func TestSyntax_OnlyAStepThatIsTooLongGetsTheAdviceToUseAnInterval(t *testing.T) {
+	t.Parallel()
+	for _, expr := range []string{"*/0 * * * *", "*/x * * * *"} {
+		_, err := cron.Parse(expr)
+		requireRefused(t, err, expr, "minute", "is not 1 to 60")
+		require.NotContains(t, err.Error(), "interval")
+	}
+	for _, expr := range []string{"*/1 * * * *", "*/60 * * * *"} {
+		_, err := cron.Parse(expr)
+		require.NoError(t, err)
 	}
 }
 
