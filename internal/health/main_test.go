@@ -95,6 +95,14 @@ func (s *scene) worker(slots int, task string, h rebase.Handler, opts *rebase.Ta
 	return w
 }
 
+// runOnce runs the due jobs, and leaves no row of the worker. A stall can make the worker's own deletion too late.
+func (s *scene) runOnce(w *rebase.Worker) {
+	others := harness.Ask[[]string](s.Rig, `select array(select id from rebase.workers)`)
+	_, err := w.RunOnce(s.ctx)
+	s.must(err)
+	s.Exec(`delete from rebase.workers where id <> all($1)`, others)
+}
+
 func (s *scene) serve(slots int, task string, h rebase.Handler, opts *rebase.TaskOptions) *harness.Running {
 	return s.run(s.worker(slots, task, h, opts))
 }

@@ -24,8 +24,7 @@ func sleepsIn(name string) rebase.Handler {
 // after lets time pass, and runs the due orders with a strict handler.
 func (s *scene) after(interval string, h rebase.Handler) {
 	s.Later(interval)
-	_, err := s.worker(4, "order", h, &rebase.TaskOptions{Strict: true}).RunOnce(s.ctx)
-	s.must(err)
+	s.runOnce(s.worker(4, "order", h, &rebase.TaskOptions{Strict: true}))
 }
 
 // stopOrders enqueues orders that sleep for hours, and then meet a handler in which that wait is renamed.
@@ -161,7 +160,6 @@ func TestTheVerdictNeedsNoMigrationForStops(t *testing.T) {
 	s.IdleWorker("order")
 	s.Enqueue("order", nil)
 	s.after("0", sleepsIn("old"))
-	s.Exec(`delete from rebase.workers where id <> 'w'`) // a strict worker that leaves its row would need the migration
 	require.Empty(t, s.verdict().Findings)
 }
 

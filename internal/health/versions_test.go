@@ -17,8 +17,7 @@ import (
 // afterWith lets time pass, and runs the due orders with a strict handler that has the Version.
 func (s *scene) afterWith(interval string, version int, h rebase.Handler) {
 	s.Later(interval)
-	_, err := s.worker(4, "order", h, &rebase.TaskOptions{Strict: true, Version: version}).RunOnce(s.ctx)
-	s.must(err)
+	s.runOnce(s.worker(4, "order", h, &rebase.TaskOptions{Strict: true, Version: version}))
 }
 
 // serveVersion starts a worker that reports the Version. No order is due while it runs.
@@ -124,7 +123,7 @@ func TestTheNeededVersionIsComparedOnlyWithTheLiveWorkersOfTheTask(t *testing.T)
 	s.afterWith("0", 2, sleepsIn("old"))
 	s.afterWith("3 hours", 1, sleepsIn("old"))
 	s.afterWith("16 min", 1, sleepsIn("old"))
-	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min', last_error = 'any text'; delete from rebase.workers`)
+	s.Exec(`update rebase.jobs set run_at = now() + interval '5 min', last_error = 'any text'`)
 	s.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'code', 'patch', '3'), ($1, 'step', 'price', '9'), ($2, 'code', '', '8')`,
 		id, s.Enqueue("mail", nil))
 	s.addDeadWorker("dead", "order", `{}`)
