@@ -96,7 +96,9 @@ func (s *scene) worker(slots int, task string, h rebase.Handler, opts *rebase.Ta
 }
 
 // runOnce runs the due jobs, and leaves no row of the worker. A stall can make the worker's own deletion too late.
-func (s *scene) runOnce(w *rebase.Worker) {
+func (s *scene) runOnce(task string, h rebase.Handler, opts *rebase.TaskOptions) {
+	w := s.Worker(&rebase.WorkerOptions{Concurrency: 4, Timeout: -1, Backoff: harness.At(time.Hour)})
+	w.Register(task, h, opts)
 	others := harness.Ask[[]string](s.Rig, `select array(select id from rebase.workers)`)
 	_, err := w.RunOnce(s.ctx)
 	s.must(err)

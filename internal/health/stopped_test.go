@@ -24,7 +24,7 @@ func sleepsIn(name string) rebase.Handler {
 // after lets time pass, and runs the due orders with a strict handler.
 func (s *scene) after(interval string, h rebase.Handler) {
 	s.Later(interval)
-	s.runOnce(s.worker(4, "order", h, &rebase.TaskOptions{Strict: true}))
+	s.runOnce("order", h, &rebase.TaskOptions{Strict: true})
 }
 
 // stopOrders enqueues orders that sleep for hours, and then meet a handler in which that wait is renamed.

@@ -17,7 +17,7 @@ import (
 // afterWith lets time pass, and runs the due orders with a strict handler that has the Version.
 func (s *scene) afterWith(interval string, version int, h rebase.Handler) {
 	s.Later(interval)
-	s.runOnce(s.worker(4, "order", h, &rebase.TaskOptions{Strict: true, Version: version}))
+	s.runOnce("order", h, &rebase.TaskOptions{Strict: true, Version: version})
 }
 
 // serveVersion starts a worker that reports the Version. No order is due while it runs.
