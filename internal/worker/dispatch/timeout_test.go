@@ -219,10 +219,11 @@ func TestCancelAgainstFinishHasOneWinner(t *testing.T) {
 func TestATimeoutNamesTheCallThatHung(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	w := r.Worker(&rebase.WorkerOptions{Timeout: 20 * time.Millisecond, Backoff: harness.At(time.Hour)})
+	w := r.Worker(&rebase.WorkerOptions{Timeout: time.Hour, Backoff: harness.At(time.Hour)})
 	w.Register("x", func(ctx context.Context, _ *rebase.Job) error {
+		harness.TimeOut(w)
 		<-ctx.Done()
-		return rebase.Permanent(fmt.Errorf("POST /translate: %w", ctx.Err()))
+		return rebase.Permanent(fmt.Errorf("POST /translate: %w", context.DeadlineExceeded))
 	}, nil)
 	// A stall of the machine can make one handler too late for its text.
 	r.Until(func() bool {
@@ -232,7 +233,7 @@ func TestATimeoutNamesTheCallThatHung(t *testing.T) {
 		job := r.Job(id)
 		require.Equal(t, rebase.StatusPending, job.Status)
 		require.Equal(t, 1, job.Attempts)
-		return job.LastError == "attempt timed out after 20ms: POST /translate: context deadline exceeded"
+		return job.LastError == "attempt timed out after 1h0m0s: POST /translate: context deadline exceeded"
 	}, "the error names the call")
 }
 
