@@ -17,36 +17,24 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// mostOpen enqueues 400 jobs of the task, and returns the most workflows that had begun and not ended. Each waits for five children.
-func mostOpen(t *testing.T, task rebase.Task[int]) int {
+// begunAndEnqueued lets 10 workflows continue after a wait, while 20 later jobs of the task are due. It returns the
+// numbers of workflows that had begun and that existed when the last of the 10 ended.
+func begunAndEnqueued(t *testing.T, task rebase.Task[int]) (begun, enqueued int) {
+	const early, later = 1, 2
 	r := harness.NewRig(t)
-	var mu sync.Mutex
-	open, most := 0, 0
-	count := func(change int) {
-		mu.Lock()
-		defer mu.Unlock()
-		open += change
-		most = max(most, open)
-	}
-	worker := rebase.NewWorker(r.Q, nil)
-	admit(r.Pool, r.Q, worker)
-	worker.Register("pack", harness.Succeed, nil)
-	Fulfil.Handle(worker, func(ctx context.Context, job *rebase.Job, _ int) error {
-		_, err := rebase.Step(ctx, job, "charge", func(context.Context) (any, error) {
-			count(+1)
-			harness.Pause(20 * time.Millisecond) // the work
-			return nil, nil
-		})
-		if err != nil {
-			return err
+	enqueue := func(n, order int) {
+		for range n {
+			_, err := task.Enqueue(t.Context(), r.Q, order, nil)
+			require.NoError(t, err)
 		}
-		_, err = rebase.StepTx(ctx, job, "pack", func(ctx context.Context, tx pgx.Tx) (any, error) {
-			for range 5 {
-				if _, err := r.Q.EnqueueTx(ctx, tx, "pack", nil, &rebase.EnqueueOptions{Parent: job.ID}); err != nil {
-					return nil, err
-				}
-			}
-			return nil, nil
+	}
+	charged := 0
+	worker := rebase.NewWorker(r.Q, &rebase.WorkerOptions{Concurrency: 1}) // so the order of the runs is that of the claims
+	admit(r.Pool, r.Q, worker)
+	Fulfil.Handle(worker, func(ctx context.Context, job *rebase.Job, order int) error {
+		_, err := rebase.StepTx(ctx, job, "charge", func(ctx context.Context, tx pgx.Tx) (any, error) {
+			charged++
+			return r.Q.EnqueueTx(ctx, tx, "pack", nil, &rebase.EnqueueOptions{Parent: job.ID})
 		})
 		if err != nil {
 			return err
@@ -54,26 +42,36 @@ func mostOpen(t *testing.T, task rebase.Task[int]) int {
 		if err := job.AwaitChildren(ctx); err != nil {
 			return err
 		}
-		count(-1)
+		if order == early {
+			begun, enqueued = charged, r.Count(`task = 'fulfil'`)
+		}
 		return nil
 	}, nil)
-	r.EnqueueMany(string(task), 400, nil)
-	running := r.Start(worker)
-	for n := 50; n <= 400; n += 50 {
-		r.Until(func() bool { return r.Count(`task = 'fulfil' and runs > 0`) >= n }, "%d workflows have begun", n)
+	runUntil := func(n int, where string) {
+		r.Until(func() bool {
+			_, err := worker.RunOnce(t.Context())
+			require.NoError(t, err)
+			return r.Count(where) == n
+		}, "%d jobs have %s", n, where)
 	}
-	r.Until(func() bool { return r.Count(`task = 'fulfil' and status = 'succeeded'`) == 400 }, "all workflows have succeeded")
-	require.NoError(t, running.Stop())
-	return most
+
+	enqueue(10, early)
+	runUntil(10, `task = 'pack'`)
+	enqueue(20, later)
+	r.Until(func() bool {
+		r.Once("pack", nil, harness.Succeed)
+		return r.Count(`task = 'fulfil' and runs > 0 and run_at <= now()`) == 10
+	}, "the early workflows are due again")
+	runUntil(10, `task = 'fulfil' and status = 'succeeded'`)
+	return begun, enqueued
 }
 
-func TestATaskThatAdmitsWorkflowsKeepsFewOfThemOpen(t *testing.T) {
-	pgtest.InCheck(t)
+func TestATaskThatAdmitsWorkflowsWaitsForThoseThatHaveBegun(t *testing.T) {
 	t.Parallel()
-	with, without := mostOpen(t, Admit), mostOpen(t, Fulfil)
-	t.Logf("open workflows: %d with the recipe, %d without it", with, without)
-	require.LessOrEqual(t, with, 30)
-	require.Greater(t, without, 300)
+	begun, enqueued := begunAndEnqueued(t, Admit)
+	require.Equal(t, []int{10, 10}, []int{begun, enqueued})
+	begun, _ = begunAndEnqueued(t, Fulfil)
+	require.Equal(t, 30, begun, "without the recipe, the whole backlog begins first")
 }
 
 func TestASequenceWithItsOwnLanePassesTheBacklog(t *testing.T) {
