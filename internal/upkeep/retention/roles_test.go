@@ -21,6 +21,7 @@ func TestARoleKeepsTheJobsOfWhichItCannotSeeWhetherTheyAreNeeded(t *testing.T) {
 		{"delete on rebase.steps", "held", "held"},
 		{"select on rebase.steps", "forgotten held", "forgotten held"},
 		{"select on rebase.dependencies", "detailed forgotten held", "detailed forgotten held"},
+		// These roles have the grants of older releases, with which a worker must keep deleting jobs.
 		{"select on rebase.conditions", "held", "detailed forgotten held"},
 		{"select on rebase.details", "", "detailed forgotten held"},
 	} {
