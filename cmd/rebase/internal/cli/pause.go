@@ -80,7 +80,12 @@ func (a *app) taskCommand(f *pauseFlags, run func(*app, context.Context, *databa
 		}
 		return nil
 	}
-	cmd.RunE = a.everywhere(fanOut{run: run})
+	cmd.RunE = a.everywhere(fanOut{run: func(a *app, ctx context.Context, d *database.DB, args []string) error {
+		if err := d.Migrated(ctx); err != nil {
+			return err
+		}
+		return run(a, ctx, d, args)
+	}})
 	return cmd
 }
 

@@ -51,7 +51,7 @@ func (a *app) reclaimCommand() *cobra.Command {
 	cmd := a.guarded(&cobra.Command{
 		Use: "reclaim [WORKER]", Short: "Take back the jobs of a dead worker", Long: reclaimLong,
 		Example: "  rebase reclaim shop-e0f6fed7\n  rebase reclaim --host worker-7d4b9-x2x8q",
-		Args:    cobra.MatchAll(input.Takes(0, 1), r.parse), RunE: a.withCluster(one, all),
+		Args:    cobra.MatchAll(input.Takes(0, 1), r.parse), RunE: a.withCluster(ifMigrated(one), all),
 	})
 	cmd.Flags().StringArrayVar(&r.hosts, "host", nil, "select the silent workers of the host with this `name`")
 	return cmd

@@ -8,6 +8,7 @@ package database
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"math"
@@ -177,6 +178,17 @@ func (d *DB) in(ctx context.Context, f func(ctx context.Context, tx pg.Tx) error
 func (d *DB) Now(ctx context.Context) (now time.Time, err error) {
 	err = d.in(ctx, func(ctx context.Context, tx pg.Tx) error { return tx.QueryRow(ctx, `select now()`).Scan(&now) })
 	return now, err
+}
+
+// Migrated returns a *rebase.SchemaError if the schema exists and lacks migrations.
+func (d *DB) Migrated(ctx context.Context) error {
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	err := new(schema.Gate).Pass(ctx, d.Pool)
+	if e, ok := errors.AsType[*schema.Error](err); ok {
+		return (*rebase.SchemaError)(e)
+	}
+	return err
 }
 
 // Version returns the version of the schema, or 0 if there is none.

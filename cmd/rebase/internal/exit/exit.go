@@ -79,6 +79,15 @@ func Code(err error) int {
 // Message returns the text of an error without the prefix of the package. timeout is the value of --timeout. The caller
 // must escape the text, because it may contain text from a row.
 func Message(err error, timeout time.Duration, s pg.Schema) string {
+	text := describe(err, timeout, s)
+	if e, ok := errors.AsType[*rebase.SchemaError](err); ok && e.Version > 0 && e.Version < e.Supports {
+		// the person on call may have installed the newest command line, and need not migrate for it
+		text += ", or install the version that your service uses"
+	}
+	return text
+}
+
+func describe(err error, timeout time.Duration, s pg.Schema) string {
 	if reason := database.Reason(err, timeout, s); reason != "" {
 		return reason
 	}
