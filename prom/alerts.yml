@@ -279,14 +279,6 @@ groups:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}The pool of a worker is stuck.'
           description: 'All its connections are in use, and none is released. Search the code for a query on the pool inside a transaction.'
 
-      - alert: RebaseMigrationMissing
-        expr: max by (job, queue, node) (last_over_time(rebase_findings{kind="unmigrated"}[3m]))
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}A worker needs a migration that is missing.'
-          description: 'Some options of its tasks do not work. Run "rebase migrate{{ with $labels.queue }} --schema {{ . }}{{ end }}" as the owner of the schema.'
-
       - alert: RebaseVerdictIncomplete
         expr: max by (job, queue, node) (last_over_time(rebase_findings{kind="unchecked"}[3m]))
         for: 15m
@@ -306,7 +298,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}{{ $value }} enqueues of task {{ $labels.task }} with Replace or Debounce are waiting, and workers do not take them over.'
-          description: 'No worker is running, the role of the workers lacks privileges, or the database rejects the change of a job.'
+          description: 'No worker is running, or the database rejects the change of a job.'
 
       - alert: RebaseHandlersAbandoned
         expr: max by (job, queue, node) (last_over_time(rebase_abandoned_handlers[3m])) > 0

@@ -170,7 +170,7 @@ tests:
           - exp_labels: {severity: warning, job: shop, task: stuck}
             exp_annotations:
               summary: '3 enqueues of task stuck with Replace or Debounce are waiting, and workers do not take them over.'
-              description: 'No worker is running, the role of the workers lacks privileges, or the database rejects the change of a job.'
+              description: 'No worker is running, or the database rejects the change of a job.'
 
   - name: handlers that run on, and one that ends after a while
     interval: 1m
@@ -428,20 +428,9 @@ tests:
         values: '_x5 1x40 stale'
       - series: 'rebase_findings{job="shop", instance="a", kind="stuck-pool", level="watch"}'
         values: '_x5 1x40 stale'
-      - series: 'rebase_findings{job="shop", instance="a", kind="unmigrated", level="watch"}'
-        values: '_x5 1x40 stale'
       - series: 'rebase_findings{job="shop", instance="a", kind="unchecked", level="unknown"}'
         values: '_x5 1x40 stale'
     alert_rule_test:
-      - {eval_time: 19m, alertname: RebaseMigrationMissing, exp_alerts: []}
-      - eval_time: 20m
-        alertname: RebaseMigrationMissing
-        exp_alerts:
-          - exp_labels: {severity: warning, job: shop}
-            exp_annotations:
-              summary: 'A worker needs a migration that is missing.'
-              description: 'Some options of its tasks do not work. Run "rebase migrate" as the owner of the schema.'
-      - {eval_time: 51m, alertname: RebaseMigrationMissing, exp_alerts: []}
       - {eval_time: 6m, alertname: RebaseJobsHang, exp_alerts: []}
       - eval_time: 40m
         alertname: RebaseJobsHang

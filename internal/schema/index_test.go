@@ -13,7 +13,7 @@ import (
 
 // documentedIndex returns the statement that builds jobs_due before its migration.
 func documentedIndex(t *testing.T) string {
-	page, err := os.ReadFile(harness.Root("docs/before-the-first-tag.md"))
+	page, err := os.ReadFile(harness.Root("docs/upgrading.md"))
 	require.NoError(t, err)
 	return string(regexp.MustCompile(`create index concurrently jobs_due[^']*`).Find(page))
 }

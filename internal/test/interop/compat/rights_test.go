@@ -40,7 +40,7 @@ order by 1`
 // roles are the documented roles, each with the blocks of grants that it gets.
 var roles = [][]string{{"worker"}, {"producer"}, {"enqueuer"}, {"operator"}, {"scheduler", "operator"}, {"reader"}}
 
-// repeatsGrants reports whether docs/before-the-first-tag.md tells the administrator to repeat the role's grants.
+// repeatsGrants reports whether docs/upgrading.md tells the administrator to repeat the role's grants.
 func repeatsGrants(release string, kinds []string) bool {
 	if slices.Index(releases, release) >= slices.Index(releases, fourthRelease) {
 		return false
