@@ -22,7 +22,6 @@ create index details_open on rebase.details (parent, id) where parent is not nul
 -- The same for the children of Workflow.Start, which can be few among a million others.
 create index details_started on rebase.details (parent, id) where started and not ended;
 create index details_stopped on rebase.details (stopped_at) where stopped_at is not null;
-create index details_waits on rebase.details (id) where waits;
 
 -- Copies the status of the jobs into their details, and deletes the details of deleted jobs and the checkpoints of
 -- those that have succeeded. It returns the jobs whose details are locked. It reads the status again under the lock,

@@ -149,18 +149,6 @@ end
 $$;
 grant execute on function rebase.enqueue_waiting to public;
 
--- The released form of rebase.enqueue_waiting, without any_outcome.
-create or replace function rebase.enqueue_parked(
-  id bigint, task text, payload jsonb, due timestamptz, max_attempts integer, idempotency_key text, lane text, meta jsonb, sequence text, after bigint[]
-) returns bigint
-  language plpgsql
-as $$
-begin
-  return rebase.enqueue_waiting(id, task, payload, due, max_attempts, idempotency_key, lane, meta, sequence, after, false);
-end
-$$;
-grant execute on function rebase.enqueue_parked to public;
-
 -- Enqueues a JSON array of objects, and returns a row for each of them, in their order: its id, or null for a
 -- duplicate. The members are the parameters of rebase.enqueue, and replace, debounce, max_wait, unique_for, sequence
 -- and after, which can have any_outcome.

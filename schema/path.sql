@@ -13,8 +13,8 @@
 -- A stopped job stays pending, and tries again every few minutes. Each stop sets details.stopped_at, so the verdict finds
 -- the job by details_stopped. Nothing clears the column: the job's history shows whether it is still stopped.
 
--- Is rebase.journal with the time of each row, and with the call that has stored it. The call of a child's open wait is
--- Child. The step of a Start from a worker of version 29 looks like any other step.
+-- Returns the columns of rebase.journal, the time of each row, and the call that has stored it. The call of a child's open
+-- wait is Child. The step of a Start from a worker of version 29 looks like any other step.
 --
 -- The kinds code and reset also get the call "tolerated", from which workers of version 30 make no entry. Only they have
 -- a value or an empty name.

@@ -123,15 +123,6 @@ end
 $$;
 revoke all on function rebase.require_operator from public;
 
--- Returns the time of the Restart with which a history ends, or null. It is the marker of migration 25.
--- rebase.apply_keys must not call it, because the owner of that function lacks the privilege in some databases.
-create or replace function rebase.restarted_at(history jsonb) returns timestamptz
-  language sql stable
-begin atomic
-  select case when history -> -1 ->> 'outcome' = 'restarted' then (history -> -1 ->> 'ended_at')::timestamptz end;
-end;
-revoke all on function rebase.restarted_at from public;
-
 -- Takes one step for the given keys: it makes their jobs or, without make, changes their waiting jobs. It does nothing
 -- unless it gets the lock. behind lists the positions of the keys that need another step, and jobs the ids of the jobs.
 -- Both are JSON.

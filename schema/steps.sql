@@ -100,6 +100,8 @@ grant execute on function rebase.renew_attempts to public;
 
 -- Returns the steps, tries and waits of a job. A value of more than "largest" bytes is null. size is null if there is
 -- no value, and "remaining" is the number of microseconds until the next try.
+-- No worker calls this function, but those of schema version 31 refuse a Try unless it exists. The migration that raises
+-- min_reader above 31 can drop it.
 create or replace function rebase.journal(of_job bigint, largest integer)
   returns table (waits boolean, name text, n bigint, value text, size integer, tries integer, error text, kept boolean, remaining bigint)
   language plpgsql stable
@@ -130,22 +132,6 @@ begin
 end
 $$;
 grant execute on function rebase.stored_value to public;
-
--- Returns the steps and waits of a job to released workers, which know no tries. A step that has failed gets a value
--- that is not JSON, so such a worker neither takes it for a success nor runs it again.
-create or replace function rebase.stored_steps(of_job bigint) returns table (waits boolean, name text, n bigint, value text)
-  language plpgsql stable
-  set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
-as $$
-begin
-  return query
-  select e.kind = 'wait', e.name collate "default", e.n, case when e.kind = 'try' then '!' else e.value::text end
-  from rebase.steps e
-  where e.job = of_job and e.kind > 'signal' and (e.kind <> 'try' or e.deadline is null);
-end
-$$;
-grant execute on function rebase.stored_steps to public;
 
 -- Begins or continues the nth wait for the signal "name", or for the children if the name is ''. It returns the
 -- outcome, or the microseconds for which the job must wait. A signal that was sent after the deadline stays for the

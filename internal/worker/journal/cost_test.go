@@ -91,7 +91,7 @@ func TestThePagesOfAStepDoNotGrowWithItsJob(t *testing.T) {
 					}
 				}
 				for range 3 {
-					reads = append(reads, pages(`select * from rebase.stored_steps($1)`, id))
+					reads = append(reads, pages(`select * from rebase.read_path($1, 8192)`, id))
 				}
 				slices.Sort(stores)
 				return stores[n/2] + stores[n*19/20], float64(slices.Min(reads)) / float64(n) // a step and a wait

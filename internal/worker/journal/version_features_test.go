@@ -22,7 +22,7 @@ import (
 
 func TestAVersionCostsOneWriteAndNoVersionCostsAPlainJobNothing(t *testing.T) {
 	t.Parallel()
-	ofSteps := regexp.MustCompile(`\.(read_path|store_version|store_step|tolerate|journal|stored_steps)\(\$`)
+	ofSteps := regexp.MustCompile(`\.(read_path|store_version|store_step|tolerate)\(\$`)
 	const read, write, step = "read_path", "store_version", "store_step"
 	for name, c := range map[string]struct {
 		version       int
