@@ -153,16 +153,34 @@ const ChooseOr = Choose + ", or "
 // OrChoose ends the advice for a missing schema, which usually only needs its migrations.
 const OrChoose = ", or " + Choose
 
-// AdviseCaller returns the error of a call that the user made, with the next step if the schema is missing, a lock was
-// not available, the server is read-only, or a pooler does not keep prepared statements.
+// NewSchemaError returns the public *SchemaError with the reason. The root package sets it.
+var NewSchemaError = errors.New
+
+// An unmigratedError is the error of a statement that names an object which the schema lacks. It matches both the
+// server's error and *SchemaError.
+type unmigratedError struct {
+	reason string
+	err    error
+}
+
+func (e *unmigratedError) Error() string   { return e.reason + ": " + e.err.Error() }
+func (e *unmigratedError) Unwrap() []error { return []error{e.err, NewSchemaError(e.reason)} }
+
+// LacksObject reports whether a statement has named a schema, a table, a column or a function that does not exist.
+func LacksObject(err error) bool {
+	return slices.Contains([]string{"3F000", "42P01", "42703", "42883"}, StatementState(err))
+}
+
+// AdviseCaller returns the error of a call that the user made, with the next step if the schema is missing or too old, a
+// lock was not available, the server is read-only, or a pooler does not keep prepared statements.
 func (s Schema) AdviseCaller(err error) error {
+	if LacksObject(err) {
+		reason := fmt.Sprintf("the schema %q is missing or too old: run `%s`, or call Queue.Migrate%s", s.Name(), s.Command("migrate"), OrChoose)
+		return &unmigratedError{reason, err}
+	}
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
 		return err
-	}
-	missing := pgErr.Code == "42P01" || pgErr.Code == "3F000" // undefined_table, invalid_schema_name
-	if missing && pgErr.Where == "" {                         // otherwise a trigger of the user names it
-		return fmt.Errorf("the schema %q is missing or too old: call Queue.Migrate%s: %w", s.Name(), OrChoose, err)
 	}
 	if pgErr.Code == "55P03" { // lock_not_available
 		return fmt.Errorf("another transaction has a lock on it, try again: %w", err)

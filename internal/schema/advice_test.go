@@ -43,7 +43,7 @@ func TestWithoutTheSchemaEachCallNamesMigrate(t *testing.T) {
 		"Enqueue": enqueue, "EnqueueTx": enqueueTx, "EnqueueSQL": enqueueSQL(ctx, d.Q, db), "Job": job, "Stats": stats,
 		"PauseTask": d.Q.PauseTask(ctx, "t"), "FireSchedule": d.Q.FireSchedule(ctx, "s"), "Cancel": d.Q.Cancel(ctx, 1, ""), "CancelTx": cancelTx,
 	} {
-		require.ErrorContains(t, err, `the schema "rebase" is missing or too old: call Queue.Migrate, or set Options.Schema if the queue is in another schema: `, call)
+		require.ErrorContains(t, err, `the schema "rebase" is missing or too old: run `+"`rebase migrate`"+`, or call Queue.Migrate, or set Options.Schema if the queue is in another schema: `, call)
 	}
 }
 
