@@ -138,7 +138,7 @@ func (n *noted) QueryContext(_ context.Context, _ string, args ...any) (*sql.Row
 func TestARunTimeIsSentInMicroseconds(t *testing.T) {
 	t.Parallel()
 	tx := new(noted)
-	_, err := harness.NewRig(t).Q.EnqueueSQL(t.Context(), tx, "t", nil, &rebase.EnqueueOptions{RunAt: time.Date(9999, 12, 31, 23, 59, 59, 999_999_999, time.UTC)})
+	_, err := harness.NewRig(t).Q.EnqueueTx(t.Context(), rebase.SQL(tx), "t", nil, &rebase.EnqueueOptions{RunAt: time.Date(9999, 12, 31, 23, 59, 59, 999_999_999, time.UTC)})
 	require.ErrorIs(t, err, harness.ErrBoom)
 	require.Contains(t, tx.args, time.Date(9999, 12, 31, 23, 59, 59, 999_999_000, time.UTC))
 }

@@ -170,7 +170,7 @@ func TestTheWaysToEnqueueInATransactionAreTheQueues(t *testing.T) {
 	require.NoError(t, tx.Commit(t.Context()))
 	std, err := db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = r.tel.EnqueueSQL(t.Context(), r.q, std, item)
+	_, err = r.tel.EnqueueTx(t.Context(), r.q, rebase.SQL(std), item)
 	require.NoError(t, err)
 	require.NoError(t, std.Commit())
 	r.once("x", rebase.WorkerOptions{}, returns(nil))

@@ -40,7 +40,7 @@ func TestWithoutTheSchemaEachCallNamesMigrate(t *testing.T) {
 	_, job := d.Q.Job(ctx, 1)
 	_, stats := d.Q.Stats(ctx)
 	for call, err := range map[string]error{
-		"Enqueue": enqueue, "EnqueueTx": enqueueTx, "EnqueueSQL": enqueueSQL(ctx, d.Q, db), "Job": job, "Stats": stats,
+		"Enqueue": enqueue, "EnqueueTx": enqueueTx, "EnqueueTx with SQL": enqueueSQL(ctx, d.Q, db), "Job": job, "Stats": stats,
 		"PauseTask": d.Q.PauseTask(ctx, "t"), "FireSchedule": d.Q.FireSchedule(ctx, "s"), "Cancel": d.Q.Cancel(ctx, 1, ""), "CancelTx": cancelTx,
 	} {
 		require.ErrorContains(t, err, `the schema "rebase" is missing or too old: run `+"`rebase migrate`"+`, or call Queue.Migrate, or set Options.Schema if the queue is in another schema: `, call)
@@ -56,7 +56,7 @@ func TestInAReadOnlySessionEachEnqueueNamesTheParameterThatFindsThePrimary(t *te
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	_, enqueue := d.Q.Enqueue(ctx, "t", nil, nil)
 	_, enqueueTx := d.Q.EnqueueTx(ctx, d.Begin(pgx.TxOptions{}), "t", nil, nil)
-	for call, err := range map[string]error{"Enqueue": enqueue, "EnqueueTx": enqueueTx, "EnqueueSQL": enqueueSQL(ctx, d.Q, db)} {
+	for call, err := range map[string]error{"Enqueue": enqueue, "EnqueueTx": enqueueTx, "EnqueueTx with SQL": enqueueSQL(ctx, d.Q, db)} {
 		require.ErrorContains(t, err, "(SQLSTATE 25006)", call)
 		require.ErrorContains(t, err, "target_session_attrs=read-write", call)
 	}
@@ -68,7 +68,7 @@ func enqueueSQL(ctx context.Context, q *rebase.Queue, db *sql.DB) error {
 		return err
 	}
 	defer tx.Rollback()
-	_, err = q.EnqueueSQL(ctx, tx, "t", nil, nil)
+	_, err = q.EnqueueTx(ctx, rebase.SQL(tx), "t", nil, nil)
 	return err
 }
 

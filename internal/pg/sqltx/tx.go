@@ -28,7 +28,7 @@ type Querier interface {
 type Tx struct {
 	pgx.Tx // nil, for methods that pgx adds later
 	tx     Querier
-	// refuse returns the error for a tx that is not in a transaction; nil after the check, or if it may be a pool.
+	// refuse returns the error for a tx that is not in a transaction. It is nil if tx is known to be in one.
 	refuse func(reason string) error
 	name   string
 	depth  int
@@ -36,8 +36,7 @@ type Tx struct {
 	types  *types
 }
 
-// New adapts tx. If tx is not in a transaction, each statement returns the error that refuse returns for the reason. If
-// refuse is nil or returns nil, tx may be a pool.
+// New adapts tx. If tx is not in a transaction, each statement returns the error that refuse returns for the reason.
 func New(tx Querier, refuse func(reason string) error) *Tx {
 	if _, ok := tx.(interface{ Commit() error }); ok {
 		refuse = nil
@@ -215,7 +214,7 @@ func (noBatch) QueryRow() pgx.Row { return row{&rows{err: errUnsupported, closed
 func (noBatch) Close() error      { return errUnsupported }
 
 // Failing returns a transaction in which each statement fails with err.
-func Failing(err error) pgx.Tx { return New(failing{err}, nil) }
+func Failing(err error) pgx.Tx { return &Tx{tx: failing{err}, types: new(types)} }
 
 type failing struct{ err error }
 

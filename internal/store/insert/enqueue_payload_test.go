@@ -98,7 +98,7 @@ func TestWhatCannotBeStoredIsRefusedBeforeAnySQL(t *testing.T) {
 		}
 		_, err := d.Q.EnqueueTx(t.Context(), untouchable{}, item.Task, item.Payload, item.Options)
 		single(err)
-		_, err = d.Q.EnqueueSQL(t.Context(), nil, item.Task, item.Payload, item.Options)
+		_, err = d.Q.EnqueueTx(t.Context(), rebase.SQL(nil), item.Task, item.Payload, item.Options)
 		single(err)
 		_, err = d.Q.Enqueue(t.Context(), item.Task, item.Payload, item.Options)
 		single(err)

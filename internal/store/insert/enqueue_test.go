@@ -275,13 +275,13 @@ func TestEnqueueInATransactionOfDatabaseSQL(t *testing.T) {
 	inTx := func(commit bool) {
 		tx, err := db.BeginTx(t.Context(), &sql.TxOptions{})
 		require.NoError(t, err)
-		made, err = d.Q.EnqueueSQL(t.Context(), tx, "t", json.RawMessage(`{"a": 9007199254740993}`), opts)
+		made, err = d.Q.EnqueueTx(t.Context(), rebase.SQL(tx), "t", json.RawMessage(`{"a": 9007199254740993}`), opts)
 		require.NoError(t, err)
 		require.False(t, made.Duplicate)
-		again, err := d.Q.EnqueueSQL(t.Context(), tx, "t", nil, opts)
+		again, err := d.Q.EnqueueTx(t.Context(), rebase.SQL(tx), "t", nil, opts)
 		require.NoError(t, err)
 		require.Equal(t, rebase.Enqueued{ID: made.ID, Duplicate: true}, again)
-		_, err = d.Q.EnqueueSQL(t.Context(), tx, "", nil, opts)
+		_, err = d.Q.EnqueueTx(t.Context(), rebase.SQL(tx), "", nil, opts)
 		_, ok := errors.AsType[*rebase.PayloadError](err)
 		require.True(t, ok)
 		if commit {

@@ -20,7 +20,6 @@ import (
 // withoutRow are the entry points that need no row.
 var withoutRow = []string{
 	"Schema", "Wake", "Dispatcher.Register", "rebase help", "rebase completion", // send no statement
-	"EnqueueSQL",                   // sends the statements of EnqueueTx
 	"Dispatcher.Ping",              // reads one endpoint, as PGStore.Endpoint does
 	"rebase dashboard",             // serves the pages
 	"rebase nodes", "rebase adopt", // need a cluster

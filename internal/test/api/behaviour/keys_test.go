@@ -156,17 +156,17 @@ func TestOptionsOfAKeyThatExcludeEachOtherAreRefused(t *testing.T) {
 	require.Zero(t, r.Count(`true`))
 }
 
-// A *sql.DB runs each statement in a transaction of its own, and Replace needs two.
-func TestReplaceInADatabaseHandleWithoutATransactionIsRefused(t *testing.T) {
+// A *sql.DB would commit each statement immediately.
+func TestAnEnqueueInADatabaseHandleWithoutATransactionIsRefused(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	db := stdlib.OpenDBFromPool(r.Pool)
 	defer func() { require.NoError(t, db.Close()) }()
 	for _, opts := range []*rebase.EnqueueOptions{
-		harness.Replaced("k"), harness.Replaced("k"), {IdempotencyKey: "k", Debounce: time.Hour}, {IdempotencyKey: "k", UniqueFor: time.Hour},
+		nil, harness.Replaced("k"), {IdempotencyKey: "k", Debounce: time.Hour}, {IdempotencyKey: "k", UniqueFor: time.Hour},
 		{Children: []rebase.Item{{Task: "index"}}},
 	} {
-		_, err := r.Q.EnqueueSQL(t.Context(), db, "index", 1, opts)
+		_, err := r.Q.EnqueueTx(t.Context(), rebase.SQL(db), "index", 1, opts)
 		_, ok := errors.AsType[*rebase.PayloadError](err)
 		require.True(t, ok, "%v", err)
 	}

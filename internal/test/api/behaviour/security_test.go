@@ -93,7 +93,7 @@ func enqueues(d *harness.Rig, s string) {
 	defer db.Close()
 	tx, err := db.BeginTx(ctx, nil)
 	require.NoError(t, err)
-	std, err := d.Q.EnqueueSQL(ctx, tx, s, s, options(s+"3"))
+	std, err := d.Q.EnqueueTx(ctx, rebase.SQL(tx), s, s, options(s+"3"))
 	require.NoError(t, err, s)
 	require.NoError(t, tx.Commit())
 	meta, err := json.Marshal(map[string]string{s: s})

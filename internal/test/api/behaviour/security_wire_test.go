@@ -197,7 +197,7 @@ func TestTransactionsOfAHostileSessionDoWhatTheySay(t *testing.T) {
 			}))
 			tx, err := db.BeginTx(t.Context(), nil)
 			require.NoError(t, err)
-			_, err = q.EnqueueSQL(t.Context(), tx, fmt.Sprint("s", notify), nil, options)
+			_, err = q.EnqueueTx(t.Context(), rebase.SQL(tx), fmt.Sprint("s", notify), nil, options)
 			require.NoError(t, err)
 			require.NoError(t, tx.Commit())
 		}
@@ -215,7 +215,7 @@ func TestTransactionsOfAHostileSessionDoWhatTheySay(t *testing.T) {
 					return err
 				}
 				defer func() { _ = tx.Rollback() }() // an error means that it has ended
-				if err := job.CompleteSQL(ctx, tx); err != nil {
+				if err := job.CompleteTx(ctx, rebase.SQL(tx)); err != nil {
 					return err
 				}
 				return tx.Commit()

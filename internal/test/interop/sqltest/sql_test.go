@@ -19,7 +19,6 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -70,17 +69,17 @@ func count(t *testing.T, pool *pgxpool.Pool, where string) (n int) {
 	return n
 }
 
-func TestEnqueueSQLIsPartOfTheTransaction(t *testing.T) {
+func TestEnqueueTxWithSQLIsPartOfTheTransaction(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, pool *pgxpool.Pool, q *rebase.Queue, begin func() (rebase.SQLTx, func() error, func() error)) {
 		tx, _, rollback := begin()
-		_, err := q.EnqueueSQL(t.Context(), tx, "a", map[string]int{"n": 1}, nil)
+		_, err := q.EnqueueTx(t.Context(), rebase.SQL(tx), "a", map[string]int{"n": 1}, nil)
 		require.NoError(t, err)
 		require.NoError(t, rollback())
 		require.Zero(t, count(t, pool, "true"))
 
 		tx, commit, _ := begin()
-		made, err := q.EnqueueSQL(t.Context(), tx, "a", map[string]int{"n": 1}, &rebase.EnqueueOptions{Lane: "l", Meta: map[string]string{"k": "v"}, MaxAttempts: 7})
+		made, err := q.EnqueueTx(t.Context(), rebase.SQL(tx), "a", map[string]int{"n": 1}, &rebase.EnqueueOptions{Lane: "l", Meta: map[string]string{"k": "v"}, MaxAttempts: 7})
 		require.NoError(t, err)
 		require.NoError(t, commit())
 		job, err := q.Job(t.Context(), made.ID)
@@ -93,7 +92,7 @@ func TestEnqueueSQLIsPartOfTheTransaction(t *testing.T) {
 }
 
 // An option that is not set is null in the table, whatever the driver makes of a typed nil.
-func TestEnqueueSQLStoresWhatEnqueueStoresForEveryOption(t *testing.T) {
+func TestEnqueueTxWithSQLStoresWhatEnqueueStoresForEveryOption(t *testing.T) {
 	t.Parallel()
 	// take removes the job and returns its row, with the run time as a distance from the enqueue.
 	const takeSQL = `
@@ -113,9 +112,9 @@ returning to_jsonb(jobs) - array['id', 'run_at', 'created_at', 'updated_at'] ||
 		}
 		for name, opts := range options {
 			tx, commit, _ := begin()
-			first, err := q.EnqueueSQL(t.Context(), tx, name, "p", opts)
+			first, err := q.EnqueueTx(t.Context(), rebase.SQL(tx), name, "p", opts)
 			require.NoError(t, err)
-			second, err := q.EnqueueSQL(t.Context(), tx, name, "p", opts)
+			second, err := q.EnqueueTx(t.Context(), rebase.SQL(tx), name, "p", opts)
 			require.NoError(t, err)
 			require.Equal(t, opts != nil && opts.IdempotencyKey != "", second.Duplicate, name)
 			require.NoError(t, commit())
@@ -127,14 +126,14 @@ returning to_jsonb(jobs) - array['id', 'run_at', 'created_at', 'updated_at'] ||
 	})
 }
 
-func TestEnqueueSQLTellsDuplicates(t *testing.T) {
+func TestEnqueueTxWithSQLTellsDuplicates(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, pool *pgxpool.Pool, q *rebase.Queue, begin func() (rebase.SQLTx, func() error, func() error)) {
 		tx, commit, _ := begin()
 		opts := &rebase.EnqueueOptions{IdempotencyKey: "k"}
-		one, err := q.EnqueueSQL(t.Context(), tx, "a", 1, opts)
+		one, err := q.EnqueueTx(t.Context(), rebase.SQL(tx), "a", 1, opts)
 		require.NoError(t, err)
-		two, err := q.EnqueueSQL(t.Context(), tx, "a", 2, opts)
+		two, err := q.EnqueueTx(t.Context(), rebase.SQL(tx), "a", 2, opts)
 		require.NoError(t, err)
 		require.NoError(t, commit())
 		require.Equal(t, rebase.Enqueued{ID: one.ID, Duplicate: true}, two)
@@ -142,21 +141,21 @@ func TestEnqueueSQLTellsDuplicates(t *testing.T) {
 	})
 }
 
-func TestEnqueueSQLRefusesBeforeAnySQL(t *testing.T) {
+func TestEnqueueTxWithSQLRefusesBeforeAnySQL(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, pool *pgxpool.Pool, q *rebase.Queue, begin func() (rebase.SQLTx, func() error, func() error)) {
 		tx, commit, _ := begin()
-		_, err := q.EnqueueSQL(t.Context(), tx, "a", "\x00", nil)
+		_, err := q.EnqueueTx(t.Context(), rebase.SQL(tx), "a", "\x00", nil)
 		_, ok := errors.AsType[*rebase.PayloadError](err)
 		require.True(t, ok, "%v", err)
-		_, err = q.EnqueueSQL(t.Context(), tx, "a", "fine", nil)
+		_, err = q.EnqueueTx(t.Context(), rebase.SQL(tx), "a", "fine", nil)
 		require.NoError(t, err)
 		require.NoError(t, commit())
 		require.Equal(t, 1, count(t, pool, "true"))
 	})
 }
 
-func TestCompleteSQLIsOneCommitWithTheEffect(t *testing.T) {
+func TestCompleteTxWithSQLIsOneCommitWithTheEffect(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, pool *pgxpool.Pool, q *rebase.Queue, begin func() (rebase.SQLTx, func() error, func() error)) {
 		_, err := pool.Exec(t.Context(), "create table effect (id bigint)")
@@ -171,14 +170,14 @@ func TestCompleteSQLIsOneCommitWithTheEffect(t *testing.T) {
 		w := rebase.NewWorker(q, nil)
 		w.Register("commit", func(ctx context.Context, job *rebase.Job) error {
 			tx, commit, _ := begin()
-			if err := errors.Join(effect(ctx, tx, job.ID), job.CompleteSQL(ctx, tx)); err != nil {
+			if err := errors.Join(effect(ctx, tx, job.ID), job.CompleteTx(ctx, rebase.SQL(tx))); err != nil {
 				return err
 			}
 			return commit()
 		}, nil)
 		w.Register("rollback", func(ctx context.Context, job *rebase.Job) error {
 			tx, _, rollback := begin()
-			return errors.Join(effect(ctx, tx, job.ID), job.CompleteSQL(ctx, tx), rollback())
+			return errors.Join(effect(ctx, tx, job.ID), job.CompleteTx(ctx, rebase.SQL(tx)), rollback())
 		}, nil)
 		committed, err := q.Enqueue(t.Context(), "commit", nil, nil)
 		require.NoError(t, err)
@@ -224,7 +223,7 @@ func TestCompleteTxAcceptsOnlyATransaction(t *testing.T) {
 				require.Zero(t, count(t, pool, "status = 'succeeded'"))
 				tx, err := db.BeginTx(ctx, nil)
 				require.NoError(t, err)
-				require.NoError(t, job.CompleteSQL(ctx, wrapped{tx}))
+				require.NoError(t, job.CompleteTx(ctx, rebase.SQL(wrapped{tx})))
 				return tx.Commit()
 			}, nil)
 			_, err = q.Enqueue(t.Context(), "t", nil, nil)
@@ -241,14 +240,3 @@ type wrapped struct{ rebase.SQLTx }
 
 // *sql.Tx has the methods that SQLTx requires.
 var _ rebase.SQLTx = (*sql.Tx)(nil)
-
-func TestCompleteSQLWithAPoolEndsTheJobAndWarnsOnce(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	db := open(t, "lib/pq", r.Pool)
-	defer db.Close()
-	r.EnqueueMany("t", 2, nil)
-	r.Once("t", nil, func(ctx context.Context, job *rebase.Job) error { return job.CompleteSQL(ctx, db) })
-	require.Equal(t, 2, r.Count(`status = 'succeeded' and runs = 1`))
-	require.Len(t, r.Log.Matching("WARN", "not atomic"), 1)
-}
