@@ -19,7 +19,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/otherschema"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -299,28 +298,11 @@ func TestAStaticStoreReportsAnInvalidSubscriptionToPublish(t *testing.T) {
 	require.ErrorContains(t, err, `webhook: publish: webhook: endpoint "shop": `)
 }
 
-// The caller's transaction can still commit.
-func TestEventsBeforeTheirMigrationReturnTheNextStep(t *testing.T) {
+func TestPublishWithoutTheTableNamesMigrate(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	const reason = "the table rebase.webhook_endpoints is missing or has no column events; call PGStore.Migrate"
-	missing := storeOn(r.pool, newSealer(t, 'k'))
-	requireNextStep := func(s *webhook.PGStore) {
-		tx, err := r.pool.Begin(t.Context())
-		require.NoError(t, err)
-		d := r.dispatcher(s, nil)
-		_, err = d.Publish(t.Context(), tx, webhook.Delivery{Event: "order.paid"})
-		require.EqualError(t, err, "webhook: publish: webhook: endpoints: "+otherschema.Schema.SQL(reason))
-		_, err = d.Send(t.Context(), tx, webhook.Delivery{Endpoint: "shop"})
-		require.NoError(t, err)
-		require.NoError(t, tx.Commit(t.Context()))
-	}
-	requireNextStep(missing)
-	s := r.version1()
-	requireNextStep(s)
-	err := s.Put(t.Context(), "shop", r.subscriber("a.test", "order.*"))
-	require.EqualError(t, err, `webhook: put "shop": `+otherschema.Schema.SQL(reason))
-	require.Empty(t, listed(t, s, nil, ""), "an endpoint without its events must not be stored")
+	_, err := r.dispatcher(storeOn(r.pool, newSealer(t, 'k')), nil).Publish(t.Context(), nil, webhook.Delivery{Event: "order.paid"})
+	require.ErrorContains(t, err, "the table is missing; call PGStore.Migrate")
 }
 
 // A service that only enqueues must not read the sealed data.

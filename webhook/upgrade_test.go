@@ -1,7 +1,6 @@
 package webhook_test
 
-// The upgrade from version 1 of the store's tables: new binaries work before Migrate, binaries of version 1 work after it, and
-// roles keep their rights.
+// The upgrade from version 1 of the store's tables: endpoints stay, and roles keep their rights.
 
 import (
 	"context"
@@ -14,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -28,68 +26,36 @@ func (r *rig) version1() *webhook.PGStore {
 	return storeOn(r.pool, newSealer(r.t, 'k'))
 }
 
-// putOfVersion1 is the statement of Put in binaries that know only version 1.
-const putOfVersion1 = `
-insert into rebase.webhook_endpoints as e (id, sealed, target)
-values ($1, $2, $3)
-on conflict (id) do update
-set sealed = excluded.sealed, target = excluded.target, disabled_at = null, disabled_reason = null, updated_at = statement_timestamp()`
+// putVersion1 stores an endpoint in a table without the column events.
+func (r *rig) putVersion1(id string) {
+	r.t.Helper()
+	sealed, err := newSealer(r.t, 'k').Seal(r.t.Context(), []byte(`{"url": "http://a.test", "secrets": []}`), []byte(id))
+	require.NoError(r.t, err)
+	_, err = r.pool.Exec(r.t.Context(), `insert into rebase.webhook_endpoints (id, sealed, target) values ($1, $2, 'http://a.test')`, id, sealed)
+	require.NoError(r.t, err)
+}
 
-// The same store then works on the new tables, although its connections have prepared their statements on the old ones.
-func TestAStoreWorksBeforeAndAfterItsTablesAreMigrated(t *testing.T) {
+func TestAStoreNamesMigrateUntilItsTablesAreMigrated(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	s := r.version1()
+	r.putVersion1("shop")
 	ctx := t.Context()
-	to := receive(t, nil)
-	d := r.dispatcher(s, nil)
-	for _, migrated := range []bool{false, true} {
-		if migrated {
-			require.NoError(t, s.Migrate(ctx))
-		}
-		require.NoError(t, s.Put(ctx, "shop", r.endpoint(to.addr)))
-		e, err := s.Endpoint(ctx, "shop")
-		require.NoError(t, err)
-		require.Nil(t, e.Events)
-		require.Equal(t, rebase.StatusSucceeded, r.attempt(d, r.send(d).JobID).Status)
-		require.NoError(t, s.Disable(ctx, "shop", "status 410"))
-		_, err = s.Endpoint(ctx, "shop")
-		require.ErrorIs(t, err, webhook.ErrDisabled)
-		require.NoError(t, s.Enable(ctx, "shop"))
-		require.Equal(t, []string{"shop"}, listed(t, s, nil, ""))
-		require.NoError(t, s.Delete(ctx, "shop"))
-	}
-	want := r.subscriber(to.addr, "order.*", "invoice.sent")
-	require.NoError(t, s.Put(ctx, "shop", want))
+	want := r.subscriber("b.test", "order.*", "invoice.sent")
+	require.ErrorContains(t, s.Put(ctx, "new", want), "call PGStore.Migrate")
+	_, err := s.Endpoint(ctx, "shop")
+	require.ErrorContains(t, err, "call PGStore.Migrate")
+	_, err = r.dispatcher(s, nil).Publish(ctx, nil, webhook.Delivery{Event: "order.paid"})
+	require.ErrorContains(t, err, "call PGStore.Migrate")
+
+	require.NoError(t, s.Migrate(ctx))
 	got, err := s.Endpoint(ctx, "shop")
 	require.NoError(t, err)
-	require.Equal(t, want.Events, got.Events)
-}
-
-// During a rolling deploy, a change of the URL through an old binary must not end a subscription.
-func TestAnEndpointThatAnOldBinaryReplacesKeepsItsEvents(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	s := r.pgStore()
-	ctx := t.Context()
-	require.NoError(t, s.Put(ctx, "shop", r.subscriber("a.test", "order.*")))
-	for _, id := range []string{"shop", "new"} {
-		sealed, err := newSealer(t, 'k').Seal(ctx, []byte(`{"url": "http://b.test", "secrets": []}`), []byte(id))
-		require.NoError(t, err)
-		_, err = r.pool.Exec(ctx, putOfVersion1, id, sealed, "http://b.test")
-		require.NoError(t, err)
-	}
-	e, err := s.Endpoint(ctx, "shop")
-	require.NoError(t, err)
-	require.Equal(t, "http://b.test", e.URL)
-	require.Equal(t, []string{"order.*"}, e.Events)
-	e, err = s.Endpoint(ctx, "new")
-	require.NoError(t, err)
-	require.Empty(t, e.Events)
-	require.Equal(t, []string{"shop"}, listed(t, s, nil, "order.paid"))
-
-	require.NoError(t, s.Put(ctx, "shop", r.endpoint("a.test")))
-	require.Empty(t, listed(t, s, nil, "order.paid"), "Put of a new binary replaces the events")
+	require.Equal(t, "http://a.test", got.URL)
+	require.Nil(t, got.Events)
+	require.NoError(t, s.Put(ctx, "new", want))
+	require.Equal(t, []string{"new", "shop"}, listed(t, s, nil, ""))
+	require.Equal(t, []string{"new"}, listed(t, s, nil, "order.paid"))
 }
 
 // A role can have rights on the table or on its columns.
@@ -108,18 +74,14 @@ func TestRolesKeepTheirRightsWhenTheTablesAreMigrated(t *testing.T) {
 			_, err := r.pool.Exec(t.Context(), `grant usage on schema rebase to `+role+`; `+grant+role, pgx.QueryExecModeSimpleProtocol)
 			require.NoError(t, err)
 			weak := storeOn(pool, newSealer(t, 'k'))
-			require.NoError(t, s.Put(t.Context(), "shop", r.endpoint("a.test")))
-			for _, migrated := range []bool{false, true} {
-				if migrated {
-					require.NoError(t, s.Migrate(t.Context()))
-				}
-				_, err := weak.Endpoint(t.Context(), "shop")
-				require.NoError(t, err)
-				if name != "worker" {
-					require.NoError(t, weak.Put(t.Context(), "shop", r.endpoint("a.test")))
-					require.NoError(t, weak.Disable(t.Context(), "shop", "status 410"))
-					require.NoError(t, weak.Enable(t.Context(), "shop"))
-				}
+			r.putVersion1("shop")
+			require.NoError(t, s.Migrate(t.Context()))
+			_, err = weak.Endpoint(t.Context(), "shop")
+			require.NoError(t, err)
+			if name != "worker" {
+				require.NoError(t, weak.Put(t.Context(), "shop", r.endpoint("a.test")))
+				require.NoError(t, weak.Disable(t.Context(), "shop", "status 410"))
+				require.NoError(t, weak.Enable(t.Context(), "shop"))
 			}
 		})
 	}
@@ -131,10 +93,10 @@ func TestMigrateDoesNotBlockDeliveriesWhileItWaits(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	s := r.version1()
-	require.NoError(t, s.Put(t.Context(), "shop", r.endpoint("a.test")))
 	tx, err := r.pool.Begin(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, []string{"shop"}, listed(t, s, tx, ""))
+	_, err = tx.Exec(t.Context(), `select from rebase.webhook_endpoints`)
+	require.NoError(t, err)
 
 	session := fmt.Sprintf("session %d ", tx.Conn().PgConn().PID())
 	migrated := make(chan error, 1)

@@ -1,16 +1,13 @@
 // Package table reads and writes rebase.webhook_endpoints, the table in which a webhook.PGStore keeps its endpoints.
 //
 // The URL, the secrets and the headers of an endpoint are in the column sealed. This package does not seal or open
-// them, and does not validate anything. Migrate creates the table and updates it. Before that, all statements except
-// those for events also work on a table of version 1.
+// them, and does not validate anything. Migrate creates the table and updates it.
 package table
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
-	"sync/atomic"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -18,20 +15,9 @@ import (
 // Endpoints is the table. It is safe for concurrent use.
 type Endpoints struct {
 	Pool pg.Pool
-	// hasEvents reports that the table has the column events. Until Migrate has run, it is false.
-	hasEvents atomic.Bool
 }
 
-// endpointSQL also works before Migrate has added the column events. PostgreSQL resolves a name inside the subquery
-// first, and then outside. So without the column, events is that of version1, which is null.
-const endpointSQL = `
-select e.sealed, e.disabled, e.events
-from (values (null::text[])) as version1 (events)
-cross join lateral (
-  select sealed, disabled_at is not null as disabled, events
-  from rebase.webhook_endpoints
-  where id = $1
-) as e`
+const endpointSQL = `select sealed, disabled_at is not null, events from rebase.webhook_endpoints where id = $1`
 
 // Read returns the columns of an endpoint. The error is pgx.ErrNoRows if the endpoint does not exist.
 func (e *Endpoints) Read(ctx context.Context, id string) (sealed []byte, disabled bool, events []string, err error) {
@@ -39,32 +25,17 @@ func (e *Endpoints) Read(ctx context.Context, id string) (sealed []byte, disable
 	return sealed, disabled, events, advise(err)
 }
 
-const (
-	putSQL = `
+const putSQL = `
 insert into rebase.webhook_endpoints (id, sealed, target, events)
 values ($1, $2, $3, $4)
 on conflict (id) do update
 set sealed = excluded.sealed, target = excluded.target, events = excluded.events,
   disabled_at = null, disabled_reason = null, updated_at = statement_timestamp()`
 
-	// putVersion1SQL is for the table before Migrate has added the column events.
-	putVersion1SQL = `
-insert into rebase.webhook_endpoints (id, sealed, target)
-values ($1, $2, $3)
-on conflict (id) do update
-set sealed = excluded.sealed, target = excluded.target, disabled_at = null, disabled_reason = null, updated_at = statement_timestamp()`
-)
-
 // Write stores and enables an endpoint. It replaces the endpoint that has the same id. target is the readable part of
-// the URL. Write executes the statement that fits the version of the table.
+// the URL.
 func (e *Endpoints) Write(ctx context.Context, id string, sealed []byte, target string, events []string) error {
-	err := e.requireEvents(ctx, e.Pool)
-	switch {
-	case err == nil:
-		_, err = e.Pool.Exec(ctx, putSQL, id, sealed, target, events)
-	case errors.Is(err, errNoEvents) && len(events) == 0:
-		_, err = e.Pool.Exec(ctx, putVersion1SQL, id, sealed, target)
-	}
+	_, err := e.Pool.Exec(ctx, putSQL, id, sealed, target, events)
 	return advise(err)
 }
 
