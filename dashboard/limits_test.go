@@ -28,7 +28,7 @@ func TestTheButtonsOfALaneKeepAConcurrentChangeOfItsLimits(t *testing.T) {
 		status := make(chan int, 1)
 		go func() {
 			w := httptest.NewRecorder()
-			s.ServeHTTP(w, httptest.NewRequest(http.MethodPost, prefix+"?task=a&lane=acme&do="+c.do, nil))
+			s.ServeHTTP(w, harness.Press(t.Context(), prefix+"?task=a&lane=acme&do="+c.do, nil))
 			status <- w.Code
 		}()
 		s.LockWaits(1)

@@ -72,7 +72,7 @@ func TestOutsideCSRFMiddlewareAButtonWorksOnlyForStaffOnTheSameOrigin(t *testing
 	mux := http.NewServeMux()
 	mountAsDocumented(mux, rig.Q, http.NotFoundHandler())
 	post := func(h http.Handler, path, cookie, from string) int {
-		r := httptest.NewRequest(http.MethodPost, path, nil)
+		r := harness.Press(t.Context(), path, nil)
 		r.Header.Set("Cookie", cookie)
 		r.Header.Set("Sec-Fetch-Site", from)
 		w := httptest.NewRecorder()

@@ -3,7 +3,6 @@ package dashboard_test
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -126,7 +125,7 @@ func TestEachNodeHasItsOwnDashboardWithTheSameRules(t *testing.T) {
 
 	const pause = "nodes/us/?do=pause&task=mail"
 	require.Equal(t, http.StatusForbidden, reader.post(pause, nil).code)
-	foreign := httptest.NewRequest(http.MethodPost, prefix+pause, nil)
+	foreign := harness.Press(t.Context(), prefix+pause, nil)
 	foreign.Header.Set("Sec-Fetch-Site", "cross-site")
 	require.Equal(t, http.StatusForbidden, s.do(foreign).code)
 	require.Equal(t, http.StatusMethodNotAllowed, s.post("?do=pause&task=mail", nil).code)
@@ -160,7 +159,7 @@ func TestRedactAndTrustedOriginsApplyToACluster(t *testing.T) {
 	require.NotContains(t, task.body, "hush")
 
 	for origin, code := range map[string]int{"http://admin.example": http.StatusSeeOther, "http://other.example": http.StatusForbidden} {
-		r := httptest.NewRequest(http.MethodPost, prefix+"nodes/eu/?do=pause&task=mail", nil)
+		r := harness.Press(t.Context(), prefix+"nodes/eu/?do=pause&task=mail", nil)
 		r.Header.Set("Origin", origin)
 		require.Equal(t, code, s.do(r).code, origin)
 	}

@@ -418,6 +418,7 @@ func TestACancellationLeavesAJobThatHasFailedAndWasRepairedSinceItsPage(t *testi
 func TestTheTimeOfAPageIsChecked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
+	require.Contains(t, s.do(httptest.NewRequest(http.MethodPost, prefix+"?do=pause&task=a", nil)).text(), `shown: "" is not a time`)
 	require.Contains(t, s.post("?do=pause&task=a", url.Values{"shown": {"noon"}}).text(), `shown: "noon" is not a time`)
 	require.Contains(t, s.post("?do=pause&task=a", url.Values{"shown": {"2020-01-01T00:00:00Z"}}).text(), "more than a week old")
 	require.Zero(t, harness.Ask[int](s.Rig, `select count(*) from rebase.paused`))
@@ -480,8 +481,7 @@ func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T
 	}
 }
 
-// The forms of earlier releases have no time.
-func TestARedriveWithoutATimeRunsNoSuccessAgain(t *testing.T) {
+func TestARedriveRunsNoSuccessAgain(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	formCases()["run a success again"].prepare(s)

@@ -75,7 +75,7 @@ func TestThePageAfterARedriveWarnsIfThereWasNoTimeToCompareTheKeys(t *testing.T)
 		}
 		return pool.Read(t.Context(), statements...)
 	})
-	next := s.do(httptest.NewRequestWithContext(ctx, http.MethodPost, prefix+redrive, nil)).location
+	next := s.do(harness.Press(ctx, prefix+redrive, nil)).location
 	page := s.do(httptest.NewRequest(http.MethodGet, next, nil)).text()
 	require.Contains(t, page, "1 job was redriven")
 	require.Contains(t, page, warning)

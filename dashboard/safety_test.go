@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -171,7 +170,7 @@ func TestActionsFromOtherSitesAreRejected(t *testing.T) {
 	before := s.fingerprint()
 	for _, path := range everyAction(id) {
 		for header, value := range map[string]string{"Sec-Fetch-Site": "cross-site", "Origin": "https://evil.example"} {
-			r := httptest.NewRequest(http.MethodPost, prefix+path, nil)
+			r := harness.Press(t.Context(), prefix+path, nil)
 			r.Header.Set(header, value)
 			require.Equal(t, http.StatusForbidden, s.do(r).code, path)
 		}
@@ -186,7 +185,7 @@ func TestActionsBehindAPlainProxyNeedATrustedOrigin(t *testing.T) {
 	opts.TrustedOrigins = []string{"http://admin.example"}
 	s := newSite(t, opts)
 	from := func(origin string) answer {
-		r := httptest.NewRequest(http.MethodPost, prefix+"?do=pause&task=a", nil)
+		r := harness.Press(t.Context(), prefix+"?do=pause&task=a", nil)
 		r.Header.Set("Origin", origin)
 		return s.do(r)
 	}

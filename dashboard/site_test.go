@@ -131,9 +131,7 @@ func (s *site) get(path string) answer {
 // post sends a form and, after a success, returns the page to which it leads.
 func (s *site) post(path string, values url.Values) answer {
 	s.t.Helper()
-	r := httptest.NewRequest(http.MethodPost, prefix+strings.TrimPrefix(path, "./"), strings.NewReader(values.Encode()))
-	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	a := s.do(r)
+	a := s.do(harness.Press(s.t.Context(), prefix+strings.TrimPrefix(path, "./"), values))
 	if a.location != "" {
 		require.Equal(s.t, http.StatusSeeOther, a.code)
 		s.last = a.location

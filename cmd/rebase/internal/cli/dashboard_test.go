@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/cli"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -44,6 +45,10 @@ func (d *desk) dashboardTo(errs io.Writer, args ...string) (url string) {
 func ask(t *testing.T, method, url, host string) (int, string) {
 	r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
 	require.NoError(t, err)
+	if method == http.MethodPost {
+		form := harness.Press(t.Context(), url, nil)
+		r.Header, r.Body = form.Header, form.Body
+	}
 	r.Close = true
 	if host != "" {
 		r.Host = host
