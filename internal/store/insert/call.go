@@ -68,11 +68,7 @@ const begin = `begin isolation level read committed read write`
 
 func commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err error) {
 	if j := jobs[0]; len(jobs) == 1 && j.needsSteps() && !j.parked {
-		// Replace of a free key needs neither rebase.replacements nor a right on it, but the statement for one trip
-		// names it.
-		if err := commitOne(ctx, pool, j, notify); !hasState(err, "42P01", "42501") {
-			return err
-		}
+		return commitOne(ctx, pool, j, notify)
 	}
 	if slices.ContainsFunc(jobs, func(j *Job) bool { return j.needsSteps() || j.isLinked() || j.after != nil }) {
 		err = pool.InTx(ctx, pgx.TxOptions{BeginQuery: begin}, func(tx pg.Tx) error {

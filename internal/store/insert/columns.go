@@ -11,8 +11,8 @@ import (
 // of u and the arguments, for one job or for many, so the two cannot disagree. In pgx's modes exec and simple_protocol,
 // the arrays for many jobs are sent as text, so they need the server's default array_nulls = on.
 //
-// Never extend jobColumns: old schemas, rebase.replacements and the producers' grants on single columns depend on it. A
-// new option gets a list of its own, like linkColumns, and Job.isPlain must exclude it.
+// Never extend jobColumns: rebase.replacements and the producers' grants on single columns depend on it. A new option
+// gets a list of its own, like linkColumns, and Job.isPlain must exclude it.
 
 // A column is a value that each job sends.
 type column struct {

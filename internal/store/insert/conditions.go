@@ -33,8 +33,6 @@ type conditions struct {
 
 func (j *Job) isParked() bool { return j.parked }
 
-func (j *Job) takesAnyOutcome() bool { return j.anyOutcome }
-
 func (j *Job) encodeConditions(s *Spec) (field, reason string) {
 	if s.Sequence == "" && len(s.After) == 0 {
 		return "", ""
@@ -97,72 +95,58 @@ var conditionColumns = columns{
 	newColumn("sequence", "text", func(j *Job) *string { return j.sequence }),
 	newColumn("after", "text", (*Job).afterText),
 	newColumn("due", "timestamptz", func(j *Job) *time.Time { return j.due }),
+	newColumn("any_outcome", "bool", func(j *Job) bool { return j.anyOutcome }),
 }
 
-// parking has the statements for parked jobs, and their columns.
-type parking struct {
-	batchColumns, eventColumns columns
-	batchSQL                   string // familySQL for a batch that also has parked jobs
-	oneSQL                     string // for a single job, with the eventColumns
-	// eventSQL gives each subscriber a sequence of its own, so that one subscriber cannot stop another.
-	eventSQL string
-}
-
-// Older schemas have no column for AnyOutcome, so only calls with that option name it.
+// The columns of the statements for parked jobs.
 var (
-	plainParking      = newParking(conditionColumns, ``, ``)
-	anyOutcomeParking = newParking(conditionColumns.and(newColumn("any_outcome", "bool", (*Job).takesAnyOutcome)), `, any_outcome`, `, u.any_outcome`)
+	parkedBatchColumns = linkColumns.and(conditionColumns...)
+	parkedColumns      = keyedColumns.and(conditionColumns...)
 )
 
-func parkingOf(jobs ...*Job) *parking {
-	if slices.ContainsFunc(jobs, (*Job).takesAnyOutcome) {
-		return anyOutcomeParking
-	}
-	return plainParking
-}
-
-// newParking returns statements that also insert the values into the targets of rebase.conditions.
-func newParking(c columns, targets, values string) *parking {
-	// intoConditions returns a common table expression that inserts the conditions of the jobs made. from joins them
-	// with u.
-	intoConditions := func(sequence, from string) string {
-		return `, conditions as (
-  insert into rebase.conditions (id, parked, sequence, place, after, due` + targets + `)
+// intoConditions returns a common table expression that inserts the conditions of the jobs made. from joins them
+// with u.
+func intoConditions(sequence, from string) string {
+	return `, conditions as (
+  insert into rebase.conditions (id, parked, sequence, place, after, due, any_outcome)
   select made.id, true, ` + sequence + `, case when u.sequence is not null then made.id end, u.after::pg_catalog.int8[],
-    coalesce(u.due, pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval))` + values + `
+    coalesce(u.due, pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval)), u.any_outcome
   from ` + from + `
   where u.parked
 )`
-	}
-	p := &parking{batchColumns: linkColumns.and(c...), eventColumns: keyedColumns.and(c...)}
-	p.batchSQL = keyedBatch{
-		columns: p.batchColumns,
-		id:      drawnID,
-		targets: keyedTargets + `, detailed`,
-		values:  keyedValues + `, case when ` + linked + ` or u.parked then true end`,
-		also:    intoDetails + intoConditions(`u.sequence`, madeJobs),
-	}.sql()
-	p.oneSQL = `
+}
+
+// parkBatchSQL is familySQL for a batch that also has parked jobs.
+var parkBatchSQL = keyedBatch{
+	columns: parkedBatchColumns,
+	id:      drawnID,
+	targets: keyedTargets + `, detailed`,
+	values:  keyedValues + `, case when ` + linked + ` or u.parked then true end`,
+	also:    intoDetails + intoConditions(`u.sequence`, madeJobs),
+}.sql()
+
+// parkOneSQL inserts a single parked job.
+var parkOneSQL = `
 with made as (
   insert into rebase.jobs (task, ` + keyedTargets + `, detailed)
   select u.task, ` + keyedValues + `, true
-  from ` + p.eventColumns.row() + `
+  from ` + parkedColumns.row() + `
   ` + unlessTaken + `
   returning id
-)` + intoConditions(`u.sequence`, p.eventColumns.row()+`, made`) + `
-select made.id, ` + p.eventColumns.wake("$1") + ` from made`
-	p.eventSQL = `
+)` + intoConditions(`u.sequence`, parkedColumns.row()+`, made`) + `
+select made.id, ` + parkedColumns.wake("$1") + ` from made`
+
+// parkEventSQL gives each subscriber a sequence of its own, so that one subscriber cannot stop another.
+var parkEventSQL = `
 with made as (
   insert into rebase.jobs as j (task, ` + keyedTargets + `, detailed)
   select s.task, ` + keyedValues + `, true
-  from ` + p.eventColumns.row() + `
+  from ` + parkedColumns.row() + `
   ` + subscribers + `
   ` + unlessTaken + `
   returning j.id, j.task
-)` + intoConditions(`pg_catalog.textcat(pg_catalog.textcat(made.task, ':'), u.sequence)`, p.eventColumns.row()+`, made`) + `
-select made.id, made.task, ` + p.eventColumns.wake("made.task") + ` from made`
-	return p
-}
+)` + intoConditions(`pg_catalog.textcat(pg_catalog.textcat(made.task, ':'), u.sequence)`, parkedColumns.row()+`, made`) + `
+select made.id, made.task, ` + parkedColumns.wake("made.task") + ` from made`
 
 // existingSQL returns those of the jobs $1 that exist. It relies on jobs_pkey.
 const existingSQL = `

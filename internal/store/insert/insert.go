@@ -128,8 +128,7 @@ func (s sender) insertOne(ctx context.Context, j *Job) error {
 // statement returns the cheapest statement for a single job. It returns the id, or no row for a duplicate.
 func (j *Job) statement(notify int32) (sql string, args []any) {
 	if j.parked {
-		p := parkingOf(j)
-		return p.oneSQL, p.eventColumns.values(j, notify)
+		return parkOneSQL, parkedColumns.values(j, notify)
 	}
 	if j.isDefault(notify) {
 		return insertDefaultSQL, []any{j.Task, j.Payload}
@@ -151,8 +150,7 @@ func (j *Job) isDefault(notify int32) bool {
 func manyStatement(jobs []*Job, notify int32) pg.Statement {
 	switch {
 	case slices.ContainsFunc(jobs, (*Job).isParked):
-		p := parkingOf(jobs...)
-		return pg.Statement{SQL: p.batchSQL, Args: p.batchColumns.arrays(jobs, notify), Rows: readKeyed(jobs)}
+		return pg.Statement{SQL: parkBatchSQL, Args: parkedBatchColumns.arrays(jobs, notify), Rows: readKeyed(jobs)}
 	case slices.ContainsFunc(jobs, (*Job).isLinked):
 		return pg.Statement{SQL: familySQL, Args: linkColumns.arrays(jobs, notify), Rows: readKeyed(jobs)}
 	case slices.ContainsFunc(jobs, (*Job).hasKey):
