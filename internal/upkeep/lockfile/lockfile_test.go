@@ -119,18 +119,10 @@ func TestAWorkerCreatesItsFileAgainIfItIsGone(t *testing.T) {
 	require.Len(t, reader.Deaths(), 1)
 }
 
-func TestTheFileOfAnEarlierReleaseProvesADeath(t *testing.T) {
+func TestASymbolicLinkProvesNoDeath(t *testing.T) {
 	dir, path, file := victim(t)
-	info, err := file.Stat()
-	require.NoError(t, err)
-	earlier := strings.Replace(path, "+"+inode(info), "", 1)
-	require.NoError(t, os.Rename(path, earlier))
-	require.NoError(t, file.Close())
-	reader := take(t, dir, "db", "here")
-	require.Len(t, reader.Deaths(), 1)
-
-	require.NoError(t, errors.Join(os.Rename(earlier, earlier+"-x"), os.Symlink(earlier+"-x", earlier)))
-	require.Empty(t, reader.Deaths(), "a link proves nothing, even without an inode in its name")
+	require.NoError(t, errors.Join(file.Close(), os.Rename(path, path+"-x"), os.Symlink(path+"-x", path)))
+	require.Empty(t, take(t, dir, "db", "here").Deaths())
 }
 
 // Only root could give a file to another user, so the test changes the owner in the file's description.

@@ -2,6 +2,7 @@ package lockfile
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 )
 
@@ -14,4 +15,13 @@ func RemoveOf(pid int) {
 	for _, path := range paths {
 		Death{path: path}.Forget()
 	}
+}
+
+// Inode returns the part of a file's name that follows the process.
+func Inode(path string) (string, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return "", err
+	}
+	return "+" + inode(info), nil
 }

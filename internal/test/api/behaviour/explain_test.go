@@ -119,7 +119,7 @@ var explainCases = []explainCase{
 	{when: "An earlier job of its `Sequence` runs", extra: waitsFor(`'account-7', 4711, null`, held), reason: rebase.ReasonSequence},
 	{when: "An earlier job of its `Sequence` is a dead letter", extra: waitsFor(`'account-7', 4711, null`, failed), reason: rebase.ReasonSequence,
 		also: func(t *testing.T, x *rebase.Explanation) { require.Equal(t, []int64{41}, x.WaitsFor) }},
-	{when: "It has the turn, and no worker knows sequences", worker: fiveSlots, extra: waitsFor(`'account-7', 4711, null`, `status = 'succeeded', finished_at = now()`), reason: rebase.ReasonSequence},
+	{when: "It has the turn, and no worker has made it due", worker: fiveSlots, extra: waitsFor(`'account-7', 4711, null`, `status = 'succeeded', finished_at = now()`), reason: rebase.ReasonSequence},
 	{when: "The jobs of `After` have not ended", extra: waitsFor(`null, null, '{40, 41}'`, held), reason: rebase.ReasonAfter},
 	{when: "A job of `After` is a dead letter", extra: waitsFor(`null, null, '{40, 41}'`, failed), reason: rebase.ReasonAfter,
 		also: func(t *testing.T, x *rebase.Explanation) { require.Equal(t, []int64{41, 40}, x.WaitsFor) }},
