@@ -3,7 +3,6 @@ package dashboard
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -37,18 +36,13 @@ func (v *view) waiting(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	if w == nil {
-		return message(http.StatusOK, "What jobs wait for is unknown",
-			v.Pool.Schema.SQL("This page reads the tables rebase.conditions and rebase.steps. Run “")+v.Pool.Schema.Command("migrate")+"”, or grant this service the rights of an operator."), nil
-	}
 	p := &waitingPage{Heading: w.heading(), Waiting: w}
 	return page{file: "waiting.html", Title: p.Heading, Data: p}, nil
 }
 
-// summarize returns nil if the role or the schema cannot provide the waits.
 func (v *view) summarize(ctx context.Context, s *rebase.Stats, task string) (*waiting, error) {
 	w, err := v.Waiting(ctx, s, task)
-	if w == nil {
+	if err != nil {
 		return nil, err
 	}
 	v.waits = w.Waits

@@ -9,5 +9,5 @@ package pg
 // the cheaper one. With plan_cache_mode = force_generic_plan, the subquery still does not run, and the estimate is
 // below the default jit_above_cost.
 //
-// An SQL function would be cheaper, but a call would abort the caller's transaction if the schema lacks the function.
+// An SQL function would be cheaper, but an enqueue must also work while that function's migration is late.
 const Replan = `($1 is not null or (select pg_catalog.count(*) from pg_catalog.generate_series(1, 5000000)) is null)`

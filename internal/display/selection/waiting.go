@@ -36,8 +36,7 @@ type Sequence struct {
 	Behind int // at most listing.MaxBehind
 }
 
-// Waiting summarizes the waiting jobs of a task or, if it is "", of all tasks in s. It returns nil if the role or the
-// schema cannot provide the waits.
+// Waiting summarizes the waiting jobs of a task or, if it is "", of all tasks in s.
 func (r *Reader) Waiting(ctx context.Context, s *rebase.Stats, task string) (*Waiting, error) {
 	var tasks []string
 	for _, t := range s.Tasks {
@@ -48,7 +47,7 @@ func (r *Reader) Waiting(ctx context.Context, s *rebase.Stats, task string) (*Wa
 		}
 	}
 	summary, err := listing.Summarize(ctx, r.Pool, tasks)
-	if summary == nil {
+	if err != nil {
 		return nil, err
 	}
 	w := &Waiting{Summary: summary, Waits: map[int64]listing.Wait{}}

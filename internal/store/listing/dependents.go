@@ -19,8 +19,7 @@ cross join lateral (select p.job from rebase.dependencies p where p.awaited = i.
 where (select j.status = 'pending' from rebase.jobs j where j.id = e.job)
 limit $2`
 
-// startedSQL returns at most $2 unfinished children that end with the jobs $1. It relies on details_started
-// or, before migration 30, on details_open.
+// startedSQL returns at most $2 unfinished children that end with the jobs $1. It relies on details_started.
 const startedSQL = `
 select d.id
 from unnest($1::bigint[]) i (id)

@@ -28,7 +28,7 @@ func TestAnIntervalFiresOnceAtEachOfItsMultiples(t *testing.T) {
 	require.NoError(t, r.Q.SetSchedule(t.Context(), s.Schedule), "the state of a schedule is a valid schedule")
 }
 
-// A worker of the last release marks an interval as broken. One that knows intervals repairs it.
+// A row can have this error from a worker that did not know intervals.
 func TestAnIntervalThatAnOlderWorkerCouldNotFireIsRepaired(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

@@ -296,7 +296,7 @@ func TestNoOverlapThatIsSwitchedOnDuringARunSkipsTheNextSlot(t *testing.T) {
 	r.Fired()
 	require.Equal(t, 1, r.Jobs())
 	require.EqualValues(t, 1, state(r, "s").Missed)
-	require.Equal(t, id, harness.Ask[int64](r, `select last_job from rebase.schedules`), "the verdict and older workers read this column")
+	require.Equal(t, id, harness.Ask[int64](r, `select last_job from rebase.schedules`), "the verdict reads this column")
 
 	r.Ended(id, rebase.StatusSucceeded)
 	slotOf(r, "s", 1)
@@ -304,7 +304,6 @@ func TestNoOverlapThatIsSwitchedOnDuringARunSkipsTheNextSlot(t *testing.T) {
 	require.Equal(t, 2, r.Jobs())
 }
 
-// Older workers stop a schedule whose stored expression has a line ending, and store one with blanks as it is.
 func TestLineEndingsAroundAnExpressionAndAZoneAreNotStored(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

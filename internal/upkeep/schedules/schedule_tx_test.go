@@ -139,7 +139,6 @@ func TestAnUnchangedScheduleIsSetAgainAfterAConcurrentDeletion(t *testing.T) {
 	require.Equal(t, []string{"s t"}, tasksOfSchedules(r))
 }
 
-// Workers of earlier releases reject a question mark.
 func TestAQuestionMarkIsStoredAsAStar(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

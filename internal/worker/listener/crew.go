@@ -16,7 +16,7 @@ import (
 )
 
 // A crew consists of the workers with the same tasks that take shifts. Each member holds a shared advisory lock, so a
-// worker that dies leaves its crew, and older releases never join one.
+// worker that dies leaves its crew.
 //
 // A worker reads the members when it joins or leaves, when a job was late, and once a minute. If they have changed, it
 // sends the list as a notification. All listeners receive notifications in the same order, so they end with the same

@@ -31,9 +31,9 @@ where k.ctid = any(array(
 ))
 returning k.token`
 
-// renewJobsSQL copies the end of the lease into the jobs' rows, for people and for workers of older versions, which
-// read it there. It also sets started_at of jobs that were claimed ahead and have started since, because the reaper
-// gives the attempt back if a job has not started. It relies on the primary key.
+// renewJobsSQL copies the end of the lease into the jobs' rows, where Job.LockedUntil and plain SQL read it. It also
+// sets started_at of jobs that were claimed ahead and have started since, because the reaper gives the attempt back if
+// a job has not started. It relies on the primary key.
 const renewJobsSQL = `
 update rebase.jobs j
 set locked_until = now() + $4::interval, started_at = coalesce(j.started_at, now() - x.took)
@@ -128,7 +128,7 @@ func (r *Recorder) extended(n *renewal, sent time.Time) {
 		r.Renew.By(sent.Add(time.Second))
 	}
 	for _, a := range lost {
-		if a.Keyed && r.Upkeep.Find(new(bool)) != nil {
+		if a.Keyed {
 			r.Upkeep.Found(true) // an enqueue with its key may wait for this attempt
 		}
 		switch a.Event {

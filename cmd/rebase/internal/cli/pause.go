@@ -168,7 +168,7 @@ const notedStops = 5
 func (a *app) noteStops(ctx context.Context, d *database.DB, task, lane string) {
 	stops, err := d.Stops(ctx, task, lane, notedStops+1)
 	if err != nil {
-		return // the change has succeeded, and an old schema or a restricted role has no limits to read
+		return // the change has succeeded
 	}
 	_ = a.Out.Flush() // the result comes first; its error is reported at the end
 	for _, s := range stops[:min(len(stops), notedStops)] {
