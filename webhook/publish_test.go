@@ -232,12 +232,10 @@ func TestPublishToAThousandEndpointsSendsTwoStatementsOnTheCallersConnection(t *
 	tx, err := pool.Begin(ctx)
 	require.NoError(t, err)
 	count.take()
-	for _, statements := range []int{3, 2} { // the first Publish also checks that the table is up to date
-		sent, err := d.Publish(ctx, tx, webhook.Delivery{Event: "order.paid", Body: []byte(paid)})
-		require.NoError(t, err)
-		require.Len(t, sent, 1000)
-		require.Equal(t, statements, count.take())
-	}
+	sent, err := d.Publish(ctx, tx, webhook.Delivery{Event: "order.paid", Body: []byte(paid)})
+	require.NoError(t, err)
+	require.Len(t, sent, 1000)
+	require.Equal(t, 2, count.take())
 	require.NoError(t, tx.Commit(ctx))
 }
 

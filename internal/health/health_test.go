@@ -73,6 +73,6 @@ func TestARemovedScheduleIsReportedBeforeItsNextSlot(t *testing.T) {
 		s.must(err)
 		require.Equal(t, state.ID == "old", state.Orphaned)
 	}
-	s.IdleWorker("other") // a worker of an older release may declare it
+	s.IdleWorker("other") // a worker with other code may declare it
 	s.finds()
 }

@@ -117,17 +117,16 @@ func TestAParentStartsAfterATransactionThatWasOpenWhenItsWorkerFellAsleep(t *tes
 // No other worker is notified of the child's end, so the shutdown must wait for a pass.
 func TestAWorkerThatStopsReleasesTheParentOfItsLastJob(t *testing.T) {
 	t.Parallel()
-	eachSchema(t, func(t *testing.T, r *harness.Rig) {
-		for range 5 { // a shutdown that does not wait may still be slower than the pass
-			parent, _ := family(r, "child")
-			ctx, stop := context.WithCancel(t.Context())
-			w := r.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Hour})
-			w.Register("child", func(context.Context, *rebase.Job) error { stop(); return nil }, nil)
-			require.NoError(t, w.Run(ctx))
-			stop()
-			require.False(t, parked(r, parent))
-		}
-	})
+	r := harness.NewRig(t)
+	for range 5 { // a shutdown that does not wait may still be slower than the pass
+		parent, _ := family(r, "child")
+		ctx, stop := context.WithCancel(t.Context())
+		w := r.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Hour})
+		w.Register("child", func(context.Context, *rebase.Job) error { stop(); return nil }, nil)
+		require.NoError(t, w.Run(ctx))
+		stop()
+		require.False(t, parked(r, parent))
+	}
 }
 
 // passCounter counts the passes, and the statements that only search for nudges.

@@ -64,7 +64,7 @@ func TestJobsOfAScheduleGetTheMaxAttemptsOfTheirTask(t *testing.T) {
 	require.Equal(t, 1, n)
 }
 
-// The reaper may be a worker without this option, or of an older version: the row must contain the number.
+// The reaper may be a worker without this option: the row must contain the number.
 func TestAJobWhoseWorkerDiesHasTheMaxAttemptsOfItsTask(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)

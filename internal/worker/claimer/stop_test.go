@@ -152,15 +152,12 @@ func TestAJobInANewLaneGetsTheNextFreeSlot(t *testing.T) {
 	require.Equal(t, "urgent", harness.Await(t, began))
 }
 
-// A poll reads a limited number of lanes in one statement, and the oldest schemas have no index of due jobs.
+// A poll reads a limited number of lanes in one statement.
 func TestAJobIsFoundAfterThousandsOfPausedLanes(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	last := barren(r, "t", 4500)
 	r.Exec(`update rebase.jobs set run_at = now()`)
 	r.Exec(`insert into rebase.limits (task, lane, paused) select task, lane, true from rebase.jobs where lane <> $1`, last)
-	require.Equal(t, 1, r.Once("t", nil, harness.Succeed))
-	r.Exec(`drop index rebase.jobs_due`)
-	r.Enqueue("t", inLane(last))
 	require.Equal(t, 1, r.Once("t", nil, harness.Succeed))
 }

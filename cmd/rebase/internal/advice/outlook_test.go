@@ -124,7 +124,7 @@ func TestNoPastedCommandRepeatsAnEffectInAFamily(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			pgtest.InCheckExcept(t, "dies after its fallback")
 			t.Parallel()
-			s := newStore(t, 0, false)
+			s := newStore(t, false)
 			s.place(1, c.order(s))
 			if c.before != "" {
 				s.shell(c.before)
@@ -207,7 +207,7 @@ func TestAParentThatHasAwaitedAllChildrenAndActedHasContinued(t *testing.T) {
 
 func TestAPartialCheckRepairsOnlyTheFamiliesThatItHasRead(t *testing.T) {
 	t.Parallel()
-	s := newStore(t, 0, false)
+	s := newStore(t, false)
 	s.place(2, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
 		return []flow{calls(card), fallsBackTo(byPost)}[n](ctx, job, n)
 	})
@@ -222,7 +222,7 @@ func TestAPartialCheckRepairsOnlyTheFamiliesThatItHasRead(t *testing.T) {
 
 func TestAParentReadsARetriedChildAfterItHasForgottenTheResult(t *testing.T) {
 	t.Parallel()
-	s := newStore(t, 0, false)
+	s := newStore(t, false)
 	var results []int
 	s.place(1, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
 		v, err := calls(byPost)(ctx, job, n)

@@ -417,14 +417,14 @@ func TestAJobIsOutrankedOnlyByJobsThatCanTakeItsSlots(t *testing.T) {
 			extra: sql(`insert into rebase.buckets (task, full_at) values ('high', now() + '15 min')`)},
 		"the rate of its lane is used up": {high: `"priority": 1, "lane_rate": 0.001, "lane_burst": 1`,
 			extra: sql(`insert into rebase.lane_buckets (task, lane, full_at) values ('high', 'acme', now() + '15 min')`)},
-		"it fills the worker":                   {high: `"priority": 1, "slots": 2`, extra: holds("high", "high"), outranked: true},
-		"it is at its Concurrency":              {high: `"priority": 1, "slots": 1`, extra: holds("high", "low")},
-		"it is at its LaneConcurrency":          {high: `"priority": 1, "lane": 1`, extra: holds("high", "low")},
-		"its LaneConcurrency fills the worker":  {high: `"priority": 1, "lane": 2`, extra: holds("high", "high"), outranked: true},
-		"it is at a limit that was set":         {high: `"priority": 1`, limits: `slots) values ('high', 1`, extra: holds("high", "low")},
-		"another worker does not serve it":      {high: `"priority": 1`, extra: sql(another + `'{low}', '{}')`)},
-		"another worker is of an older release": {high: `"priority": 1`, extra: sql(another + `'{low,high}', '{}')`)},
-		"another worker has the same priority":  {high: `"priority": 1`, extra: sql(another + `'{low,high}', '{"high": {"priority": 1}}')`), outranked: true},
+		"it fills the worker":                  {high: `"priority": 1, "slots": 2`, extra: holds("high", "high"), outranked: true},
+		"it is at its Concurrency":             {high: `"priority": 1, "slots": 1`, extra: holds("high", "low")},
+		"it is at its LaneConcurrency":         {high: `"priority": 1, "lane": 1`, extra: holds("high", "low")},
+		"its LaneConcurrency fills the worker": {high: `"priority": 1, "lane": 2`, extra: holds("high", "high"), outranked: true},
+		"it is at a limit that was set":        {high: `"priority": 1`, limits: `slots) values ('high', 1`, extra: holds("high", "low")},
+		"another worker does not serve it":     {high: `"priority": 1`, extra: sql(another + `'{low}', '{}')`)},
+		"another worker has no priorities":     {high: `"priority": 1`, extra: sql(another + `'{low,high}', '{}')`)},
+		"another worker has the same priority": {high: `"priority": 1`, extra: sql(another + `'{low,high}', '{"high": {"priority": 1}}')`), outranked: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			pgtest.InCheckExcept(t, "a higher task", "it is paused", "it is at its Concurrency")

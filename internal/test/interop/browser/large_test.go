@@ -134,8 +134,8 @@ func TestTimesWithMillionsOfJobs(t *testing.T) {
 	}
 }
 
-// The overview has 200 more tasks, each with full rings. Without its table, the page has no charts. The two cases alternate.
-func TestTimeOfTheOverviewWithAndWithoutCharts(t *testing.T) {
+// The overview has 200 more tasks, each with full rings.
+func TestTimeOfTheOverviewWithCharts(t *testing.T) {
 	u := serve(t, largeRig(t))
 	u.Exec(`
 insert into rebase.workers (id, host, tasks, concurrency, lease) select 'many', 'many', array_agg('task-' || i), 20, '5 min' from generate_series(0, 199) i;
@@ -146,9 +146,6 @@ from (values (60, 60), (1800, 48)) r (span, periods), generate_series(0, r.perio
 	defer u.Exec(`delete from rebase.workers where id = 'many'; delete from rebase.activity`)
 	for range 5 {
 		u.Exec(`update rebase.workers set seen_at = now()`)
-		with := u.timePage("")
-		u.Exec(`alter table rebase.activity rename to hidden`)
-		t.Logf("with charts: %s, without: %s", with, u.timePage(""))
-		u.Exec(`alter table rebase.hidden rename to activity`)
+		t.Log(u.timePage(""))
 	}
 }
