@@ -1,12 +1,14 @@
 // Command orders runs the due jobs of the task "order", and ends. Tests build it with the library of each release since commit
 // 685677f5, and with today's. Each step adds a row to the table effects.
 //
-// Its arguments are the role, the edition of the handler, and the TaskOptions. Those are JSON, because 685677f5 has no Version.
+// Its arguments are the role, the edition of the handler, and the TaskOptions. Those are JSON, because the libraries
+// have different fields.
 package main
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log"
 	"os"
 	"time"
@@ -55,6 +57,9 @@ const (
 func (e edition) handle(ctx context.Context, job *rebase.Job, payload string) error {
 	if payload == "snoozed" && job.Runs == 1 {
 		return rebase.Snooze(time.Hour)
+	}
+	if payload == "ignored" {
+		_, _ = rebase.Step(ctx, job, "mail", func(context.Context) (any, error) { return nil, errors.New("no address") })
 	}
 	first := "reserve"
 	if e == renamed {
