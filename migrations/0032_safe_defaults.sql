@@ -19,7 +19,8 @@ begin
   able := array(
     select r.name from (select current_user union select pg_get_userbyid(unnest(holders))) r (name)
     where (select bool_and(pg_has_role(r.name, h.role, 'usage')) from unnest(holders) h (role))
-    and has_schema_privilege(r.name, space, 'create') and has_table_privilege(r.name, 'rebase.migrations', 'insert')
+    and has_schema_privilege(r.name, space, 'usage') and has_schema_privilege(r.name, space, 'create')
+    and has_table_privilege(r.name, 'rebase.migrations', 'insert')
     order by 1);
   if current_user <> all(able) then
     raise exception 'the role % may not add tables to the queue, and drop an index of rebase.details; migrate as a superuser, or as %',
