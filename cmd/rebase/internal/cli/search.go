@@ -50,7 +50,7 @@ func (s *search) parts(ctx context.Context) (parts []listing.Part, err error) {
 	f := s.whole.Filter
 	for _, status := range s.whole.Statuses {
 		f.Status = rebase.Status(status)
-		part, err := bridge.Part(ctx, s.DB.Queue, f)
+		part, err := bridge.Part(s.DB.Queue, f)
 		if err != nil {
 			return nil, err
 		}
