@@ -147,7 +147,7 @@ func TestTheLastItemOfABatchIsTheNewestReplacement(t *testing.T) {
 	opts := &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true}
 	_, err := r.Q.EnqueueMany(t.Context(), []rebase.Item{{Task: "t", Payload: 1, Options: opts}, {Task: "t", Payload: 2, Options: opts}})
 	require.NoError(t, err)
-	require.NoError(t, informedStepper(r).TakeOver())
+	require.NoError(t, harness.NewStepper(r.T, r.Pool, nil, "t").TakeOver())
 	require.Equal(t, 1, r.Count(`payload = '2'`), "the newest payload never runs")
 }
 
