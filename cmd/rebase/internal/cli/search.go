@@ -46,7 +46,7 @@ func newSearch(ctx context.Context, d *database.DB, f *input.Filter) (*search, e
 }
 
 // parts returns the whole selection of a restricted search, however far the search has come.
-func (s *search) parts(ctx context.Context) (parts []listing.Part, err error) {
+func (s *search) parts() (parts []listing.Part, err error) {
 	f := s.whole.Filter
 	for _, status := range s.whole.Statuses {
 		f.Status = rebase.Status(status)
