@@ -105,7 +105,7 @@ type tried struct {
 
 func (v *view) tried(ctx context.Context) (*tried, error) {
 	f, err := v.Filter(url.Values{"id": v.Query["tried"]})
-	if err != nil || len(f.IDs) == 0 {
+	if err != nil || len(f.IDs.Slice()) == 0 {
 		return nil, err
 	}
 	n, err := v.Queue.Count(ctx, f.Filter)
@@ -132,6 +132,6 @@ func (v *view) tried(ctx context.Context) (*tried, error) {
 	if len(parts) == 0 {
 		parts = []string{"none exists any more"}
 	}
-	t.Text = fmt.Sprintf("Of the %s that were redriven, %s.", format.Plural(len(f.IDs), "job"), strings.Join(parts, ", "))
+	t.Text = fmt.Sprintf("Of the %s that were redriven, %s.", format.Plural(len(f.IDs.Slice()), "job"), strings.Join(parts, ", "))
 	return t, nil
 }

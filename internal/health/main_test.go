@@ -155,7 +155,7 @@ func (s *scene) act(f health.Finding) {
 		err = s.Q.ResumeLane(s.ctx, f.Task, f.Lane)
 	case health.RemoveHold:
 		s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: f.Task, Lane: f.Lane}))
-		_, err = s.Q.RunNow(s.ctx, rebase.Filter{IDs: []int64{f.Job}})
+		_, err = s.Q.RunNow(s.ctx, rebase.Filter{IDs: rebase.IDs(f.Job)})
 	case health.Unsubscribe:
 		s.must(s.Q.Unsubscribe(s.ctx, f.Topic, f.Task))
 		_, err = s.Q.CancelAll(s.ctx, rebase.Filter{Task: f.Task}, "")

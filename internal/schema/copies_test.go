@@ -66,7 +66,7 @@ func TestAllWaysToCancelLeaveTheSameRow(t *testing.T) {
 				return harness.Ask[string](r, rowsSQL, id)
 			}
 			want := cancelled("CancelAll", func(id int64) error {
-				_, err := r.Q.CancelAll(ctx, rebase.Filter{IDs: []int64{id}}, reason)
+				_, err := r.Q.CancelAll(ctx, rebase.Filter{IDs: rebase.IDs(id)}, reason)
 				return err
 			})
 			require.Equal(t, want, cancelled("Cancel", func(id int64) error { return r.Q.Cancel(ctx, id, reason) }))
@@ -135,7 +135,7 @@ func TestRetryAndRedriveLeaveTheSameRows(t *testing.T) {
 				}
 				want := retried("Retry", func(id int64) bool { return r.Q.Retry(ctx, id) == nil })
 				require.Equal(t, want, retried("Redrive", func(id int64) bool {
-					n, err := r.Q.Redrive(ctx, rebase.Filter{IDs: []int64{id}, Status: status}, 0)
+					n, err := r.Q.Redrive(ctx, rebase.Filter{IDs: rebase.IDs(id), Status: status}, 0)
 					require.NoError(t, err)
 					return n == 1
 				}))

@@ -56,7 +56,7 @@ func TestAReplacementCountsForAnOperator(t *testing.T) {
 	}
 	t.Run("cancel all: running, ids", func(t *testing.T) {
 		for task, want := range map[string]string{"": "2", "t": ""} {
-			_, err := q.CancelAll(ctx, rebase.Filter{Task: task, IDs: []int64{replaced(running)}}, "")
+			_, err := q.CancelAll(ctx, rebase.Filter{Task: task, IDs: rebase.IDs(replaced(running))}, "")
 			require.NoError(t, err)
 			require.Equal(t, want, harness.Ask[string](r, left))
 		}

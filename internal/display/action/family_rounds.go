@@ -1,6 +1,10 @@
 package action
 
-import "github.com/rebasejobs/rebase"
+import (
+	"slices"
+
+	"github.com/rebasejobs/rebase"
+)
 
 // InRounds divides the filters of a redrive, which have ids and one status each. In the result, each child comes before
 // its parent. Otherwise a worker could run the parent first, which would get the child's old failure.
@@ -14,15 +18,10 @@ func (f Families) InRounds(groups []rebase.Filter) (list []rebase.Filter) {
 	}
 	for round := range last + 1 {
 		for _, group := range groups {
-			part := group
-			part.IDs = nil
-			for _, id := range group.IDs {
-				if f.Rounds[id] == round {
-					part.IDs = append(part.IDs, id)
-				}
-			}
-			if part.IDs != nil {
-				list = append(list, part)
+			ids := slices.DeleteFunc(group.IDs.Slice(), func(id int64) bool { return f.Rounds[id] != round })
+			if len(ids) > 0 {
+				group.IDs = rebase.IDs(ids...)
+				list = append(list, group)
 			}
 		}
 	}

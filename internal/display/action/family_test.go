@@ -105,7 +105,9 @@ func TestARetryHarmsAFamilyIfItRunsAReplacedChildOrLacksAChild(t *testing.T) {
 
 func TestARedriveTakesTheJobsOfEachRoundAndStatusTogether(t *testing.T) {
 	t.Parallel()
-	of := func(status rebase.Status, ids ...int64) rebase.Filter { return rebase.Filter{Status: status, IDs: ids} }
+	of := func(status rebase.Status, ids ...int64) rebase.Filter {
+		return rebase.Filter{Status: status, IDs: rebase.IDs(ids...)}
+	}
 	const failed, cancelled = rebase.StatusFailed, rebase.StatusCancelled
 	groups := []rebase.Filter{of(failed, 1, 3, 4), of(cancelled, 2)}
 	f := action.Families{Outlook: family.Outlook{Rounds: map[int64]int{1: 2, 2: 1}}}

@@ -78,11 +78,11 @@ func (r *Reader) ByID(ctx context.Context, ids []int64) (map[int64]*rebase.Job, 
 }
 
 func (r *Reader) byID(ctx context.Context, ids []int64, payloads listing.Payloads) (map[int64]*rebase.Job, error) {
-	if len(ids) == 0 { // a filter without ids selects every job
+	if len(ids) == 0 {
 		return nil, nil
 	}
 	jobs := map[int64]*rebase.Job{}
-	for j, err := range Jobs(ctx, r.Queue, rebase.Filter{IDs: ids}, r.View(payloads)) {
+	for j, err := range Jobs(ctx, r.Queue, rebase.Filter{IDs: rebase.IDs(ids...)}, r.View(payloads)) {
 		if err != nil {
 			return nil, err
 		}

@@ -100,7 +100,7 @@ func (r *Reader) ToIDs(ctx context.Context, f Selection) (_ rebase.Filter, more 
 	if f.State == "" && !mayBeHidden {
 		return f.Filter, false, nil
 	}
-	byID := rebase.Filter{IDs: []int64{}, Status: f.Status, Family: f.Family, Sequence: f.Sequence, WaitsFor: f.WaitsFor, Signal: f.Signal, Unreceived: f.Unreceived}
+	byID := rebase.Filter{IDs: rebase.IDs(), Status: f.Status, Family: f.Family, Sequence: f.Sequence, WaitsFor: f.WaitsFor, Signal: f.Signal, Unreceived: f.Unreceived}
 	reader := *r
 	if !mayBeHidden {
 		reader.Redact = nil // it would need the payloads
@@ -112,10 +112,10 @@ func (r *Reader) ToIDs(ctx context.Context, f Selection) (_ rebase.Filter, more 
 			return byID, true, nil
 		case err != nil:
 			return f.Filter, false, err
-		case len(byID.IDs) == narrowed && !linked:
+		case len(*byID.IDs) == narrowed && !linked:
 			return byID, true, nil
 		}
-		byID.IDs = append(byID.IDs, j.ID)
+		*byID.IDs = append(*byID.IDs, j.ID)
 		linked = linked || Linked(j)
 	}
 	return byID, false, nil

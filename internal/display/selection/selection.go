@@ -82,7 +82,7 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 	zeroParent := q.Get("parent") != "" && f.Parent == 0
 	zeroFamily := q.Get("family") != "" && f.Family == 0
 	if zeroParent || zeroFamily {
-		f.IDs = []int64{} // there is no job 0, but a Filter ignores that id
+		f.IDs = rebase.IDs() // there is no job 0, but a Filter ignores that id
 	}
 	return f, nil
 }
@@ -111,14 +111,16 @@ func (r *Reader) parse(c Field, q url.Values, f *rebase.Filter) error {
 			return badID
 		}
 		*field = id
-	case *[]int64:
+	case **rebase.IDList:
+		var ids []int64
 		for word := range strings.SplitSeq(strings.Join(q[c.Param], " "), " ") {
 			id, err := strconv.ParseInt(word, 10, 64)
 			if err != nil {
 				return badID
 			}
-			*field = append(*field, id)
+			ids = append(ids, id)
 		}
+		*field = rebase.IDs(ids...)
 	default:
 		c.value(f).SetString(s)
 	}

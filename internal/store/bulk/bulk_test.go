@@ -45,7 +45,7 @@ func TestAnEmptyFilterChangesNoJob(t *testing.T) {
 			require.True(t, ok, "%s: %v", name, err)
 			require.Equal(t, "filter", invalid.Field)
 		}
-		n, err := change(t.Context(), rebase.Filter{IDs: []int64{}})
+		n, err := change(t.Context(), rebase.Filter{IDs: rebase.IDs()})
 		require.NoError(t, err)
 		require.Zero(t, n, "an empty list of ids selects no job")
 		_, err = change(t.Context(), rebase.Filter{Task: "a\x00"})

@@ -28,7 +28,7 @@ func TestFamilySelectsAJobAndItsDescendants(t *testing.T) {
 	require.Len(t, r.Listed(rebase.Filter{Family: root}), 4)
 	require.Len(t, r.Listed(rebase.Filter{Family: middle, Status: rebase.StatusPending}), 3)
 	require.Len(t, r.Listed(rebase.Filter{Family: root, Parent: middle}), 2)
-	require.Equal(t, []int64{middle}, r.Listed(rebase.Filter{Family: root, IDs: []int64{other, middle}}))
+	require.Equal(t, []int64{middle}, r.Listed(rebase.Filter{Family: root, IDs: rebase.IDs(other, middle)}))
 	require.Empty(t, r.Listed(rebase.Filter{Family: 404}))
 	r.Exec(`update rebase.details set parent = $2 where id = $1`, root, middle)
 	require.Len(t, r.Listed(rebase.Filter{Family: root}), 4, "a cycle")

@@ -194,9 +194,9 @@ func (m *crowdModel) narrow(f *rebase.Filter, field string) {
 		keep(func(j *crowdJob) bool { return j.Parent == m.big })
 	case field == "IDs":
 		for _, i := range m.rand.Perm(len(m.jobs))[:int(m.common*float64(len(m.jobs)))] {
-			f.IDs = append(f.IDs, m.jobs[i].ID)
+			f.IDs = rebase.IDs(append(f.IDs.Slice(), m.jobs[i].ID)...)
 		}
-		keep(func(j *crowdJob) bool { return slices.Contains(f.IDs, j.ID) })
+		keep(func(j *crowdJob) bool { return slices.Contains(f.IDs.Slice(), j.ID) })
 	case field == "Meta":
 		f.Meta = map[string]string{"m": "x"}
 		keep(func(j *crowdJob) bool { return j.Meta == "x" })

@@ -33,7 +33,7 @@ func TestListingsByIDsAndByParentHaveTheOrderOfOtherListings(t *testing.T) {
 	for _, f := range []rebase.Filter{{}, {Lane: "l1"}, {Status: rebase.StatusPending}, {Status: rebase.StatusFailed}, {FinishedBefore: time.Now().Add(time.Hour)}} {
 		for _, f.Newest = range []bool{false, true} {
 			byTask, byIDs, byParent := f, f, f
-			byTask.Task, byIDs.IDs, byParent.Parent = "t", append(ids, ids[0], 999999), parent
+			byTask.Task, byIDs.IDs, byParent.Parent = "t", rebase.IDs(append(ids, ids[0], 999999)...), parent
 			want := r.Listed(byTask)
 			for _, members := range []rebase.Filter{byIDs, byParent} {
 				var got []int64
@@ -66,7 +66,7 @@ func TestListingsByIDsAndByParentHandleEachJobAFewTimes(t *testing.T) {
 		traced.Exec(`select pg_stat_force_next_flush()`)
 		return sent + harness.Ask[int](traced, `select sum(idx_tup_read)::int from pg_stat_user_indexes where schemaname = 'rebase'`)
 	}
-	for _, f := range []rebase.Filter{{Parent: parent}, {IDs: ids}, {Parent: parent, Status: rebase.StatusPending}, {IDs: ids, Status: rebase.StatusPending}} {
+	for _, f := range []rebase.Filter{{Parent: parent}, {IDs: rebase.IDs(ids...)}, {Parent: parent, Status: rebase.StatusPending}, {IDs: rebase.IDs(ids...), Status: rebase.StatusPending}} {
 		before := work()
 		listed := len(traced.Listed(f))
 		each := float64(work()-before) / n

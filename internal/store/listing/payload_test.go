@@ -38,7 +38,7 @@ func TestASearchOfPayloadsProceedsInStretches(t *testing.T) {
 	all := harness.List[int64](r, `select id from rebase.jobs`)
 	for _, f := range []rebase.Filter{
 		{}, {Newest: true}, {Unfinished: true}, {Unfinished: true, Newest: true},
-		{Status: rebase.StatusPending, Task: "t", Newest: true}, {IDs: all, Unfinished: true},
+		{Status: rebase.StatusPending, Task: "t", Newest: true}, {IDs: rebase.IDs(all...), Unfinished: true},
 	} {
 		f.PayloadContains = "rare"
 		ctx, cancel := context.WithCancel(t.Context())

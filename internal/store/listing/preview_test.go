@@ -70,7 +70,7 @@ func TestAForecastNamesTheJobsThatARedriveLeaves(t *testing.T) {
 	require.True(t, held)
 
 	var left listing.Report
-	_, err = r.Q.Redrive(listing.WithReport(t.Context(), &left), rebase.Filter{IDs: ids, Status: rebase.StatusCancelled}, 0)
+	_, err = r.Q.Redrive(listing.WithReport(t.Context(), &left), rebase.Filter{IDs: rebase.IDs(ids...), Status: rebase.StatusCancelled}, 0)
 	require.NoError(t, err)
 	require.ElementsMatch(t, forecast.Left, left)
 	require.Equal(t, []int64{oldest, outdated, holder}, pending(r))
@@ -84,7 +84,7 @@ func TestRedrivesThatShareAChoiceGiveAKeyToItsOldestJob(t *testing.T) {
 	var keys listing.Keys
 	require.NoError(t, keys.Choose(t.Context(), poolOf(r), listing.PartsOf([]int64{older, newer})...))
 	for _, id := range []int64{newer, older} {
-		_, err := r.Q.Redrive(listing.WithKeys(t.Context(), &keys), rebase.Filter{IDs: []int64{id}, Status: rebase.StatusCancelled}, 0)
+		_, err := r.Q.Redrive(listing.WithKeys(t.Context(), &keys), rebase.Filter{IDs: rebase.IDs(id), Status: rebase.StatusCancelled}, 0)
 		require.NoError(t, err)
 	}
 	require.Equal(t, []int64{older}, pending(r))

@@ -29,10 +29,10 @@ var endings = map[string]func(ctx context.Context, r *harness.Rig, id int64) err
 	"Cancel": func(ctx context.Context, r *harness.Rig, id int64) error { return r.Q.Cancel(ctx, id, "") },
 	"Delete": func(ctx context.Context, r *harness.Rig, id int64) error { return r.Q.Delete(ctx, id) },
 	"CancelAll": func(ctx context.Context, r *harness.Rig, id int64) error {
-		return second(r.Q.CancelAll(ctx, rebase.Filter{IDs: []int64{id}}, ""))
+		return second(r.Q.CancelAll(ctx, rebase.Filter{IDs: rebase.IDs(id)}, ""))
 	},
 	"DeleteAll": func(ctx context.Context, r *harness.Rig, id int64) error {
-		return second(r.Q.DeleteAll(ctx, rebase.Filter{IDs: []int64{id}}))
+		return second(r.Q.DeleteAll(ctx, rebase.Filter{IDs: rebase.IDs(id)}))
 	},
 	"CancelTx": func(ctx context.Context, r *harness.Rig, id int64) error {
 		return pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error { return r.Q.CancelTx(ctx, tx, id, "") })

@@ -334,7 +334,7 @@ func (s *editScene) workOnce(code release, hurry bool) {
 	}, nil)
 	if hurry {
 		s.Exec(`update rebase.steps set deadline = now() where sleeps or kind = 'try' and deadline is not null`)
-		require.NoError(s.T, second(s.Q.RunNow(s.T.Context(), rebase.Filter{IDs: harness.List[int64](s.Rig, `select id from rebase.jobs`)})))
+		require.NoError(s.T, second(s.Q.RunNow(s.T.Context(), rebase.Filter{IDs: rebase.IDs(harness.List[int64](s.Rig, `select id from rebase.jobs`)...)})))
 	}
 	require.NoError(s.T, second(w.RunOnce(s.T.Context())))
 }

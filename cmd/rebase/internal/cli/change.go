@@ -102,7 +102,7 @@ func (a *app) runNowCommand() *cobra.Command {
 
 // runNow brings one job forward. If Queue.RunNow skips the job, the error names the reason.
 func (c *change) runNow(ctx context.Context, d *database.DB, id int64) error {
-	n, err := d.Queue.RunNow(listing.WithReport(ctx, new(listing.Report)), rebase.Filter{IDs: []int64{id}})
+	n, err := d.Queue.RunNow(listing.WithReport(ctx, new(listing.Report)), rebase.Filter{IDs: rebase.IDs(id)})
 	if err != nil || n > 0 {
 		return err
 	}

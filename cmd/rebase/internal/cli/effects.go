@@ -103,7 +103,7 @@ func (a *app) preview(ctx context.Context, d *database.DB, c *change, ids []int6
 func (c *change) among(ctx context.Context, d *database.DB, ids []int64) (jobs []*rebase.Job) {
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	for j, err := range selection.Jobs(ctx, d.Queue, rebase.Filter{IDs: ids}, listing.View{}) {
+	for j, err := range selection.Jobs(ctx, d.Queue, rebase.Filter{IDs: rebase.IDs(ids...)}, listing.View{}) {
 		if err == nil && c.allowed(j.Status) {
 			jobs = append(jobs, j)
 		}

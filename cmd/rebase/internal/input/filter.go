@@ -32,6 +32,7 @@ type Filter struct {
 	set *pflag.FlagSet // the flags of the filter, without the command's other flags
 
 	values       rebase.Filter // of the flags that need no further parsing
+	ids          IDs
 	status, meta []string
 	times        map[*time.Time]*momentFlag // by their fields in values
 }
@@ -53,8 +54,8 @@ func (f *Filter) AddTo(cmd *cobra.Command, limit int) {
 			f.set.StringVar(field, c.Flag, "", c.Help)
 		case *int64:
 			f.set.Int64Var(field, c.Flag, 0, c.Help)
-		case *[]int64:
-			f.set.Var((*IDs)(field), c.Flag, c.Help)
+		case **rebase.IDList:
+			f.set.Var(&f.ids, c.Flag, c.Help)
 		case *map[string]string:
 			f.set.StringArrayVar(&f.meta, c.Flag, nil, c.Help)
 		case *time.Time:
@@ -160,6 +161,9 @@ func (f *Filter) Omits() bool {
 func (f *Filter) Filter(now time.Time) rebase.Filter {
 	for field, flag := range f.times {
 		*field = flag.resolve(now)
+	}
+	if f.set.Changed("id") {
+		f.values.IDs = rebase.IDs(f.ids...)
 	}
 	f.values.Newest = f.Newest
 	return f.values

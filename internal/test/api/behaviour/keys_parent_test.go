@@ -15,7 +15,7 @@ func TestAReplacementMovesTheTimeOfAParentThatRunNowHasStarted(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.EnqueueIndex(1, &rebase.EnqueueOptions{IdempotencyKey: "k", Children: []rebase.Item{{Task: "child"}}}).ID
-	n, err := r.Q.RunNow(t.Context(), rebase.Filter{IDs: []int64{id}})
+	n, err := r.Q.RunNow(t.Context(), rebase.Filter{IDs: rebase.IDs(id)})
 	require.NoError(t, err)
 	require.Equal(t, 1, n)
 	later := time.Now().Add(24 * time.Hour).Truncate(time.Second)

@@ -47,7 +47,7 @@ func (m *model) bulk(rt *rapid.T) {
 		m.deleted(ids...)
 	case "redrive": // the model does not know which of two dead letters with one key is older
 		ids = those(func(j *modelJob) bool { return j.status == rebase.StatusFailed && j.key == "" })
-		n, err = q.Redrive(ctx, rebase.Filter{IDs: ids}, 0)
+		n, err = q.Redrive(ctx, rebase.Filter{IDs: rebase.IDs(ids...)}, 0)
 		m.retried(ids...)
 	default:
 		ids = those(func(j *modelJob) bool {

@@ -57,7 +57,7 @@ func notDue(_ *world, v *view, j *job) []rebase.Reason {
 func runNow(w *world) {
 	delayed := func(j *job) bool { return notDue(w, w.view, j) != nil }
 	w.withJob(delayed, func(j *job) {
-		w.step(fmt.Sprint("RunNow ", j), func() error { return errorOf(w.operator.RunNow(w.ctx, rebase.Filter{IDs: []int64{j.ID}})) })
+		w.step(fmt.Sprint("RunNow ", j), func() error { return errorOf(w.operator.RunNow(w.ctx, rebase.Filter{IDs: rebase.IDs(j.ID)})) })
 		if delayed(w.view.job(j.ID)) {
 			w.fail(w.view, "%v is not due after RunNow", j)
 		}

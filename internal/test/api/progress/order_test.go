@@ -158,7 +158,7 @@ func (m *orderModel) relay(w *world) {
 func (m *orderModel) runNow(w *world) {
 	w.withJob(func(j *job) bool { return j.parked() && (m.behind(w.view, j) || m.unmet(w.view, j)) }, func(j *job) {
 		w.step(fmt.Sprint("RunNow ", j), func() error {
-			n, err := w.operator.RunNow(w.ctx, rebase.Filter{IDs: []int64{j.ID}})
+			n, err := w.operator.RunNow(w.ctx, rebase.Filter{IDs: rebase.IDs(j.ID)})
 			require.Zero(w.t, n, "RunNow has counted %v", j)
 			return err
 		})

@@ -66,7 +66,7 @@ func steps() feature {
 			{1, func(w *world) {
 				w.withJob(func(j *job) bool { return j.waits != "" }, func(j *job) {
 					m.with(j.ID, func(l *journal) { l.hurried = l.fence })
-					w.step(fmt.Sprint("RunNow ", j), func() error { return errorOf(w.operator.RunNow(w.ctx, rebase.Filter{IDs: []int64{j.ID}})) })
+					w.step(fmt.Sprint("RunNow ", j), func() error { return errorOf(w.operator.RunNow(w.ctx, rebase.Filter{IDs: rebase.IDs(j.ID)})) })
 					if w.view.job(j.ID).waits != "" {
 						w.fail(w.view, "%v is not due after RunNow", j)
 					}

@@ -155,10 +155,11 @@ func (l *Load) driveTenders(ctx context.Context, r *rand.Rand) (what string, err
 const startedSQL = `select coalesce((select id from rebase.jobs where task = 'tender' and finished_at is null and runs > 0 order by random() limit 1), 0)`
 
 func (l *Load) discardTender(ctx context.Context, what string) (err error) {
-	q, f := rebase.New(l.operator, nil), rebase.Filter{Task: string(tender), IDs: []int64{0}}
-	if err := l.operator.QueryRow(ctx, startedSQL).Scan(&f.IDs[0]); err != nil || f.IDs[0] == 0 {
+	var id int64
+	if err := l.operator.QueryRow(ctx, startedSQL).Scan(&id); err != nil || id == 0 {
 		return err
 	}
+	q, f := rebase.New(l.operator, nil), rebase.Filter{Task: string(tender), IDs: rebase.IDs(id)}
 	if what == "Delete tender" {
 		_, err = q.DeleteAll(ctx, f)
 	} else {

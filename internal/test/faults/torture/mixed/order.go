@@ -100,17 +100,19 @@ func (l *Load) operateOrdered(ctx context.Context, r *rand.Rand) (what string, e
 		return what, l.repair(ctx, r, what)
 	}
 	// A failover between the query and the call can give the id to a job of another task, so the calls that discard jobs name both.
-	f := rebase.Filter{Task: pick(r, "ordered", "ordered", "ordered", "flow", "metered", "mail"), IDs: []int64{0}}
-	if err := l.operator.QueryRow(ctx, recentSQL, []string{f.Task}, what != "Retry one").Scan(&f.IDs[0]); err != nil {
+	f := rebase.Filter{Task: pick(r, "ordered", "ordered", "ordered", "flow", "metered", "mail")}
+	var id int64
+	if err := l.operator.QueryRow(ctx, recentSQL, []string{f.Task}, what != "Retry one").Scan(&id); err != nil {
 		return what, err
 	}
+	f.IDs = rebase.IDs(id)
 	switch what {
 	case "Cancel one":
 		_, err = q.CancelAll(ctx, f, "by an operator")
 	case "Delete one":
 		_, err = q.DeleteAll(ctx, f)
 	case "Retry one":
-		err = q.Retry(ctx, f.IDs[0])
+		err = q.Retry(ctx, id)
 	case "RunNow one":
 		_, err = q.RunNow(ctx, f)
 	case "RunNow ordered":
@@ -123,7 +125,7 @@ func (l *Load) operateOrdered(ctx context.Context, r *rand.Rand) (what string, e
 			return errors.Join(err, child.Pause(ctx, 200*time.Millisecond))
 		})
 	case "Explain":
-		_, err = q.Explain(ctx, f.IDs[0])
+		_, err = q.Explain(ctx, id)
 	}
 	return what, err
 }
