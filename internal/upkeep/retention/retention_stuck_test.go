@@ -303,7 +303,7 @@ func TestRetentionDeletesInAHostileSession(t *testing.T) {
 	d.Exec(`insert into orders values (7)`)
 	evil := d.Hostile(pgx.QueryExecModeCacheStatement, true)
 	for _, archive := range []func(context.Context, pgx.Tx, []*rebase.Job) error{nil, func(context.Context, pgx.Tx, []*rebase.Job) error { return nil }} {
-		w := rebase.NewWorker(rebase.New(evil, nil), &rebase.WorkerOptions{Retention: rebase.Retention{Archive: archive}})
+		w := rebase.NewWorker(rebase.New(evil, nil), &rebase.WorkerOptions{Retention: rebase.Retention{Succeeded: day, Archive: archive}})
 		w.Register("x", harness.Succeed, nil)
 		s := stepper.NewStepper(t.Context(), w)
 		require.NoError(t, s.Purge())
