@@ -47,14 +47,16 @@ rebase_findings{kind="sequence-blocked",level="act",task="post"} 1
 func TestScrapesShareAVerdictForLongerThanStats(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	reg := registered(prom.NewCollector(r.q, &prom.CollectorOptions{MaxAge: time.Nanosecond, Timeout: soonEnough}))
+	reg := registered(prom.NewCollector(r.q, &prom.CollectorOptions{MaxAge: time.Millisecond, Timeout: soonEnough}))
 	level, ok := find(t, reg, "rebase_verdict", "")
 	require.True(t, ok)
 	require.Zero(t, level)
 	r.enqueue("lost", nil)
-	ready, _ := find(t, reg, "rebase_jobs_ready", "lost")
-	level, _ = find(t, reg, "rebase_verdict", "")
-	require.Equal(t, [2]float64{1, 0}, [2]float64{ready, level})
+	for ready := 0.0; ready != 1; { // until MaxAge has passed
+		ready, _ = find(t, reg, "rebase_jobs_ready", "lost")
+		level, _ = find(t, reg, "rebase_verdict", "")
+		require.Zero(t, level)
+	}
 	require.EqualValues(t, 1, r.value("rebase_verdict", ""))
 }
 
@@ -64,4 +66,12 @@ func TestAVerdictThatFailsIsIncompleteAndKeepsTheOtherMetrics(t *testing.T) {
 	r.exec(`alter table rebase.paused rename column paused_at to renamed`)
 	require.EqualValues(t, 2, r.value("rebase_verdict", ""))
 	require.EqualValues(t, 1, r.value("rebase_up", ""))
+}
+
+func TestADurationOfACollectorNeedsItsUnit(t *testing.T) {
+	t.Parallel()
+	const reason = " 5ns is less than a millisecond: the unit is missing, as in 5 * time.Second"
+	for option, o := range map[string]*prom.CollectorOptions{"Timeout": {Timeout: 5}, "MaxAge": {MaxAge: 5}} {
+		require.PanicsWithValue(t, "prom: NewCollector: "+option+reason, func() { prom.NewCollector(source(nil), o) })
+	}
 }

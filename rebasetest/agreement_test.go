@@ -117,7 +117,8 @@ var agreements = map[string]agreement{
 	"a waiting job is debounced": {
 		begin: func(s *stage) {
 			s.enqueue(subject, 1, rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour})
-			s.enqueue(subject, 2, rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Microsecond})
+			s.enqueue(subject, 2, rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Millisecond})
+			s.Exec(`select pg_sleep(0.001)`) // the job is then due by the clock of the database
 		},
 		want: []string{"2 from 0"},
 	},

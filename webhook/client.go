@@ -16,6 +16,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/webhook/internal/guard"
 	"github.com/rebasejobs/rebase/webhook/internal/transport"
 )
@@ -80,6 +81,9 @@ func NewClient(opts *ClientOptions) *http.Client {
 	}
 	if o.Timeout < 0 {
 		panic(fmt.Sprintf("webhook: ClientOptions.Timeout %v is negative", o.Timeout))
+	}
+	if reason := bridge.CheckUnit(o.Timeout); reason != "" {
+		panic("webhook: ClientOptions.Timeout " + reason)
 	}
 	return clientWith(newDialer(o), o)
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/webhook/internal/syntax"
 )
 
@@ -160,6 +161,9 @@ func (v *Verifier) checkTime(at time.Time) error {
 	tolerance := cmp.Or(v.Tolerance, defaultTolerance)
 	if tolerance < 0 {
 		return nil
+	}
+	if reason := bridge.CheckUnit(tolerance); reason != "" { // a Verifier has no constructor that could refuse it
+		return &VerifyError{Field: HeaderTimestamp, Err: ErrTooOld, Detail: "Verifier.Tolerance " + reason}
 	}
 	now := time.Now
 	if v.Now != nil {

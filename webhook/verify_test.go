@@ -101,6 +101,7 @@ func TestTheToleranceHoldsBothWays(t *testing.T) {
 		{time.Second, time.Second, nil},
 		{time.Second, 2 * time.Second, webhook.ErrTooOld},
 		{time.Second, -2 * time.Second, webhook.ErrTooNew},
+		{300, 0, webhook.ErrTooOld}, // the unit is missing
 		{time.Hour, 59 * time.Minute, nil},
 		{-1, 1000 * time.Hour, nil},
 		{-1, -1000 * time.Hour, nil},

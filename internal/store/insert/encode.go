@@ -206,6 +206,9 @@ func (j *Job) encodeKey(s *Spec) (field, reason string) {
 		if o.d < 0 || o.d > pg.MaxDelay {
 			return o.field, o.d.String() + " is not between 0 and ten years"
 		}
+		if reason := payload.CheckUnit(o.d); reason != "" {
+			return o.field, reason
+		}
 		if o.d > 0 && s.Key == "" {
 			return o.field, o.d.String() + " is given without an idempotency key"
 		}

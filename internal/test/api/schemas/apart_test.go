@@ -234,6 +234,7 @@ func TestArchiveGetsATransactionThatChangesNoStatement(t *testing.T) {
 		texts <- text
 		return err
 	}
-	r.Handle("t", &rebase.WorkerOptions{Retention: rebase.Retention{Succeeded: 1, Archive: archive}}, harness.Succeed)
+	r.Exec(`update billing.jobs set finished_at = finished_at - interval '1 year'`)
+	r.Handle("t", &rebase.WorkerOptions{Retention: rebase.Retention{Archive: archive}}, harness.Succeed)
 	require.Equal(t, usersText, harness.Await(t, texts))
 }
