@@ -28,7 +28,7 @@ func (r digests) save(d DigestPlan) error {
 	return pgx.BeginFunc(r.T.Context(), r.Pool, func(tx pgx.Tx) error { return saveDigest(r.T.Context(), r.Q, tx, d) })
 }
 
-// isWanted makes the check for a job of FireSchedule, which has no slot.
+// isWanted makes the check for a job that was made just now.
 func (r digests) isWanted(id int64) bool {
 	wanted, err := isWanted(r.T.Context(), r.Q, r.Pool, &rebase.Job{CreatedAt: time.Now()}, id)
 	assert.NoError(r.T, err)

@@ -13,6 +13,16 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
+// The slot of such a job must not be the latest one of its schedule, which can be a year old.
+func TestTheDocumentedExpiryKeepsAJobThatIsFiredByHand(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	require.NoError(t, r.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: harness.DistantCron(), Task: "send-code"}))
+	require.NoError(t, r.Q.FireSchedule(t.Context(), "s"))
+	r.Once("send-code", nil, func(_ context.Context, job *rebase.Job) error { return checkAge(job) })
+	require.Equal(t, 1, r.Count(`status = 'succeeded'`))
+}
+
 // On a host whose clock is wrong, all of the database's times seem shifted.
 func TestTheDocumentedExpiryCancelsOnlyOldJobsWhateverTheHostsClock(t *testing.T) {
 	t.Parallel()

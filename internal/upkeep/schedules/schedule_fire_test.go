@@ -174,7 +174,7 @@ func TestInstanceFiresOnlyItsOwnDeclarations(t *testing.T) {
 
 // firedIDs are the schedules that have made jobs.
 func firedIDs(t *testing.T, r *harness.Rig) []string {
-	rows, err := r.Pool.Query(t.Context(), `select distinct split_part(idempotency_key, '@', 1) from rebase.jobs where slot is not null order by 1`)
+	rows, err := r.Pool.Query(t.Context(), `select distinct split_part(idempotency_key, '@', 1) from rebase.jobs where idempotency_key is not null order by 1`)
 	require.NoError(t, err)
 	ids, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	require.NoError(t, err)

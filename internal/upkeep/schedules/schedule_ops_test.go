@@ -27,7 +27,6 @@ func TestFireScheduleMakesAJobBesideTheSlots(t *testing.T) {
 	require.NoError(t, r.Q.FireSchedule(t.Context(), "a"))
 	require.Equal(t, before, state(r, "a"))
 	j := onlyJob(r)
-	require.True(t, j.Slot.IsZero())
 	require.Empty(t, j.IdempotencyKey)
 	require.Equal(t, "north", j.Lane)
 	require.JSONEq(t, "7", string(j.Payload))

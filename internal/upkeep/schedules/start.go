@@ -7,8 +7,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A worker fires its schedules with RunOnStart once, after it has written them and fired their due slots. The job has
-// no slot. Its id goes into last_job, where NoOverlap and the next worker that starts find it.
+// A worker fires its schedules with RunOnStart once, after it has written them and fired their due slots. The job has the
+// time of that firing as its slot, and no key, so it takes no real slot. Its id goes into last_job, where NoOverlap and
+// the next worker that starts find it.
 
 // startSQL relies on the primary keys. If another worker changes last_job at the same time, that worker has made the
 // job, and the update finds no row. The new version stops a firing of a slot whose snapshot does not contain this job.
@@ -23,9 +24,9 @@ with free as materialized (
   set last_job = nextval('rebase.jobs_id_seq'::regclass), version = s.version + 1
   from free
   where s.id = $1 and not s.paused and s.last_job is not distinct from free.last_job
-  returning s.last_job, s.task, s.lane, s.payload, s.meta, s.max_attempts
+  returning s.last_job, s.task, s.lane, s.payload, s.meta, s.max_attempts, statement_timestamp(), s.zone
 ), made as (
-  insert into rebase.jobs (id, task, lane, payload, meta, max_attempts)
+  insert into rebase.jobs (id, task, lane, payload, meta, max_attempts, slot, slot_zone)
   select * from started
   returning task
 )

@@ -38,7 +38,7 @@ func TestEachStartRunsAJobWithTheTypedPayload(t *testing.T) {
 		}
 		require.Equal(t, version, harness.Await(t, got))
 	}
-	require.Equal(t, 3, r.Count(`slot is null`))
+	require.Equal(t, 3, r.Count(`idempotency_key is null`))
 	require.Zero(t, state(r, "s").LastSlot)
 }
 
@@ -148,10 +148,10 @@ func TestWithoutNoOverlapAStartIgnoresThePendingJobOfASlot(t *testing.T) {
 	duty(r, f)
 	r.Due("s", 1)
 	duty(r, f)
-	require.Positive(t, r.Count(`slot is not null`))
+	require.Positive(t, r.Count(`idempotency_key is not null`))
 	s.RunOnStart = true
 	for range 2 {
 		duty(r, firer(r, s))
-		require.Equal(t, 1, r.Count(`slot is null`))
+		require.Equal(t, 1, r.Count(`idempotency_key is null`))
 	}
 }

@@ -19,7 +19,7 @@ import (
 // The command schedules runs lists the jobs of a schedule.
 
 const runsLong = `Lists the latest jobs of a schedule with their outcomes, the newest first. It leaves out jobs that
-retention has deleted, and those of 'schedules fire', which have no slot.
+retention has deleted, and those of RunOnStart and of 'schedules fire' without --slot.
 
 No index contains these jobs, so the command reads the history until it has found enough of them.`
 

@@ -42,3 +42,18 @@ func TestRunsListsOnlyTheJobsOfTheSchedule(t *testing.T) {
 	require.Equal(t, result{err: "no runs\n"}, d.run("schedules", "runs", "never"))
 	require.Contains(t, d.fails(3, "schedules", "runs", "x"), `there is no schedule "x"`)
 }
+
+func TestFireRunsAMissedSlotOnce(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	require.NoError(t, d.q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: "0 6 * * *", Zone: "Europe/Berlin", Task: "t"}))
+	require.Contains(t, d.fails(2, "schedules", "fire", "s", "--slot", "2020-03-02"), "2020-03-02T06:00:00+01:00")
+	require.Contains(t, d.fails(2, "schedules", "fire", "s", "--slot", ""), "want a time")
+	d.fails(3, "schedules", "fire", "other", "--slot", "2020-03-02")
+	require.Equal(t, "fired the slot 2020-03-02T06:00:00+01:00 of schedule s\n", d.ok("schedules", "fire", "s", "--slot", "2020-03-02 06:00+01"))
+	require.Contains(t, d.ok("schedules", "fire", "s", "--slot", "2020-03-02T05:00:00Z"), "has already fired")
+	require.Equal(t, 1, d.count("true"))
+
+	d.ok("schedules", "fire", "s")
+	require.Len(t, decode[row](t, d.ok("schedules", "runs", "s", "--json")), 1)
+}

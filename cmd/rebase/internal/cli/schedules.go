@@ -2,7 +2,9 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/notation"
 )
 
 // The command schedules lists schedules. Its subcommands show the runs of one schedule, or change it.
@@ -26,7 +29,7 @@ func (a *app) schedulesCommand() *cobra.Command {
 		a.runsCommand(),
 		a.scheduleCommand("pause", "paused", "Pause a schedule", "Pauses a schedule until you resume it. The slots in between do not count as missed.", (*rebase.Queue).PauseSchedule),
 		a.scheduleCommand("resume", "resumed", "Resume a paused schedule", "Resumes a paused schedule. It continues with its next slot.", (*rebase.Queue).ResumeSchedule),
-		a.scheduleCommand("fire", "fired", "Enqueue a job of a schedule now", "Enqueues a job of a schedule immediately. The schedule's slots do not change.", (*rebase.Queue).FireSchedule),
+		a.fireCommand(),
 		a.scheduleCommand("delete", "deleted", "Delete a schedule", "Deletes a schedule, but not its jobs. If running code declares the schedule, it is created again:\npause it instead.", (*rebase.Queue).DeleteSchedule),
 	)
 	return cmd
@@ -42,12 +45,60 @@ func (a *app) scheduleCommand(verb, done, short, long string, do func(*rebase.Qu
 			if err := do(d.Queue, ctx, args[0]); err != nil {
 				return noSchedule(err, verb, args[0])
 			}
-			return a.PrintResult(struct {
-				ID   string `json:"id"`
-				Done bool   `json:"done"`
-			}{args[0], true}, done+" schedule "+terminal.Label(args[0]))
+			return a.PrintResult(scheduleResult{args[0], true}, done+" schedule "+terminal.Label(args[0]))
 		}),
 	}
+}
+
+// A scheduleResult is the JSON of a command that changes a schedule.
+type scheduleResult struct {
+	ID   string `json:"id"`
+	Done bool   `json:"done"`
+}
+
+const fireLong = `Enqueues a job of a schedule immediately. Its slot is the present time, and the schedule's own slots
+do not change.
+
+With --slot, it enqueues the job of a missed slot instead. The time must be a past slot of the schedule.
+The command enqueues nothing if that slot is the last one that fired, or has fired within seven days.`
+
+func (a *app) fireCommand() *cobra.Command {
+	cmd := a.scheduleCommand("fire", "fired", "Enqueue a job of a schedule now, or that of a missed slot", fireLong, (*rebase.Queue).FireSchedule)
+	cmd.Example = "  rebase schedules fire morning-report --slot '2026-03-02 06:00+01'"
+	text := cmd.Flags().String("slot", "", "the `time` of a missed slot")
+	fireNow := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !cmd.Flags().Changed("slot") {
+			return fireNow(cmd, args)
+		}
+		slot, ok := notation.ParseTime(*text)
+		if !ok {
+			return input.Invalid("--slot", *text, input.WantTime)
+		}
+		return a.with(func(ctx context.Context, d *database.DB, args []string) error {
+			err := a.fireSlot(ctx, d, args[0], slot)
+			if e, ok := errors.AsType[*rebase.ScheduleError](err); ok && e.Field == "slot" {
+				return input.Invalid("--slot", *text, e.Reason)
+			}
+			return err
+		})(cmd, args)
+	}
+	return cmd
+}
+
+func (a *app) fireSlot(ctx context.Context, d *database.DB, id string, slot time.Time) error {
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	fired, err := d.Queue.FireScheduleAt(ctx, id, slot)
+	if err != nil {
+		return noSchedule(err, "fire", id)
+	}
+	name := fmt.Sprintf("the slot %s of schedule %s", slot.Format(time.RFC3339), terminal.Label(id))
+	line := "fired " + name
+	if !fired {
+		line = "no job enqueued: " + name + " has already fired; if its job has failed, retry that job"
+	}
+	return a.PrintResult(scheduleResult{id, fired}, line)
 }
 
 // noSchedule names the schedule in an error that reports that it does not exist.

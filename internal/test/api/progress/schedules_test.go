@@ -36,7 +36,7 @@ const scheduleSQL = `
 select s.next_run_at, s.paused, s.missed, j.jobs, j.gaps
 from rebase.schedules s, (
   select count(*) as jobs, count(*) filter (where gap <> interval '1 second') as gaps
-  from (select slot - lag(slot) over (order by slot) as gap from rebase.jobs where slot is not null) g
+  from (select slot - lag(slot) over (order by slot) as gap from rebase.jobs where idempotency_key is not null and slot is not null) g
 ) j`
 
 func schedules() feature {

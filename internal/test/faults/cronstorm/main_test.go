@@ -35,7 +35,7 @@ var small = Plan{Processes: 6, Schedules: 5, Slots: 30, Kills: 8, Freezes: 4, Le
 //
 // These are the rare limits of guarantee 12:
 //   - The queue remembers a slot for only seven days.
-//   - The job of RunOnStart has no slot. A worker whose connection breaks while it starts can create a second one.
+//   - The job of RunOnStart has no key. A worker whose connection breaks while it starts can create a second one.
 func TestEachSlotMakesOneJobWhateverIsKilledOrFrozen(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
