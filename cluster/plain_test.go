@@ -222,6 +222,23 @@ func TestAScheduleOfTheClusterFiresOnOneNodeAndThatOfAWorkerOnEach(t *testing.T)
 	require.Zero(t, harness.Ask[int](a, `select count(*) - count(distinct slot) from rebase.jobs where lane = 'once'`))
 }
 
+func TestANodeThatRefusesAScheduleLogsWhyAndStartsLater(t *testing.T) {
+	t.Parallel()
+	a := harness.NewRig(t)
+	rival := a.Worker(nil)
+	rival.Schedule(rebase.Schedule{ID: "cleanup", Cron: harness.DistantCron(), Task: "orders"})
+	running := a.Start(rival)
+	a.Until(func() bool {
+		return harness.Ask[bool](a, `select exists (select from rebase.schedules, rebase.workers)`)
+	}, "the rival has declared the schedule")
+	c := plain("", a)
+	c.Schedule(rebase.Schedule{ID: "cleanup", Cron: harness.DistantCron(), Task: "images"})
+	start(t, c, func(*cluster.Node, *rebase.Worker) {})
+	a.Until(func() bool { return len(a.Log.Matching(`a live worker declares this id`)) > 0 }, "the refusal is logged")
+	require.NoError(t, running.Stop())
+	a.Until(func() bool { return harness.Ask[string](a, `select task from rebase.schedules`) == "images" }, "the worker has started")
+}
+
 func TestRunOnStartFiresWhereItsScheduleDoesAndAGroupHasItsSlotsOnEachNode(t *testing.T) {
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRig(t)
