@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -37,6 +38,9 @@ func (f *Firer) Admit(ctx context.Context, tx pg.Tx, handled []string) error {
 	}
 	var tasks []string
 	for _, id := range f.IDs {
+		if err := f.Declared[id].CheckZone(ctx, tx); err != nil {
+			return err
+		}
 		tasks = append(tasks, f.Declared[id].Task)
 	}
 	var id, mine, theirs string
@@ -49,4 +53,32 @@ func (f *Firer) Admit(ctx context.Context, tx pg.Tx, handled []string) error {
 	}
 	return &Error{ID: id, Field: "task", Reason: fmt.Sprintf("%q, but a live worker declares this id for the task %q; "+
 		"choose another id or, if you are renaming the task, register both names", mine, theirs)}
+}
+
+// A rowReader is a pg.Pool or a pg.Tx.
+type rowReader interface {
+	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
+}
+
+// sameSlotsSQL also runs in transactions of the caller, under any search_path. It relies on the primary key.
+const sameSlotsSQL = `
+select exists (
+  select from rebase.schedules s
+  where s.id operator(pg_catalog.=) $1::pg_catalog.text
+  and s.cron operator(pg_catalog.=) $2::pg_catalog.text
+  and s.zone operator(pg_catalog.=) $3::pg_catalog.text)`
+
+// CheckZone returns an *Error for a zone with an interval above an hour, whose author expects local times. If the
+// schedule is already stored with both, its users rely on the slots that it has. With a shorter interval, a zone is the
+// way to get a local Job.Slot.
+func (p *Planned) CheckZone(ctx context.Context, db rowReader) error {
+	if p.Every <= time.Hour || p.Zone == "UTC" {
+		return nil
+	}
+	var stored bool
+	if err := db.QueryRow(ctx, sameSlotsSQL, p.ID, p.expression(), p.Zone).Scan(&stored); err != nil || stored {
+		return err
+	}
+	return &Error{ID: p.ID, Field: "zone", Reason: fmt.Sprintf(
+		"%q does not move the slots of an interval of %v, which count from midnight in UTC; use Cron for local times, or remove Zone", p.Zone, p.Every)}
 }

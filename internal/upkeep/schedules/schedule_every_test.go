@@ -56,20 +56,6 @@ func TestAnIntervalThatCannotWorkIsRefused(t *testing.T) {
 	}
 }
 
-func TestAZoneDoesNotMoveAnIntervalAndCausesAWarning(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	set(r, rebase.Schedule{ID: "cron", Cron: "@daily", Zone: "Australia/Brisbane", Task: "t"})
-	set(r, rebase.Schedule{ID: "utc", Every: time.Hour, Task: "t"})
-	require.Empty(t, r.Log.Matching("WARN"))
-
-	s := rebase.Schedule{ID: "local", Every: 72 * time.Hour, Zone: "Australia/Brisbane", Task: "t"}
-	set(r, s)
-	r.Worker(nil).Schedule(s)
-	require.Len(t, r.Log.Matching("WARN", "Zone does not move", "schedule=local"), 2)
-	require.Zero(t, state(r, "local").NextRunAt.UTC().Hour())
-}
-
 // The firer shares its connection with results and other duties, so it can be late by more than a short interval.
 func TestAWorkerThatIsLateMissesNoSlot(t *testing.T) {
 	t.Parallel()
