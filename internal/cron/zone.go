@@ -78,6 +78,10 @@ func (e *ZoneError) Error() string {
 	return "cron: time zone " + quote(e.Name) + ": " + e.Reason
 }
 
+// ZoneAdvice follows the error for a zone that this host does not know. The library does not import that package
+// itself, because it would add about 450 KB to every program.
+const ZoneAdvice = `; if the name is right, add import _ "time/tzdata" to the program`
+
 // LoadZone returns the time zone with an IANA name, such as Europe/Paris. The name "" means UTC. For other names, the
 // error is a *ZoneError: names that this host does not know, paths, and names such as Local, because a row must have
 // the same meaning on every host. Each call reads a file, so keep the result.
@@ -90,7 +94,7 @@ func LoadZone(name string) (*time.Location, error) {
 	}
 	loc, err := time.LoadLocation(name)
 	if err != nil {
-		return nil, &ZoneError{name, err.Error()}
+		return nil, &ZoneError{name, err.Error() + ZoneAdvice}
 	}
 	return loc, nil
 }
