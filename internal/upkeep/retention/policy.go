@@ -2,7 +2,8 @@ package retention
 
 // Retention belongs to the queue, because each worker deletes the old jobs of all tasks. A worker with a setting stores
 // it once, before its first deletion. It does not store it again, so the old workers of a rolling deploy leave the new
-// setting alone. Every worker reads the row before each batch, and deletes no job that the row or its own setting keeps.
+// setting alone. Every worker reads the row before each batch, and deletes no job that the row or its own setting
+// keeps.
 
 import (
 	"cmp"
