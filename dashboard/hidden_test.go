@@ -37,7 +37,7 @@ func (s *site) places() []place {
 
 	paused := s.Enqueue("post", &rebase.EnqueueOptions{Lane: "name-lane"})
 	for _, lane := range []string{"name-lane", "name-limit"} {
-		require.NoError(s.t, s.Q.SetLimits(s.t.Context(), rebase.Limits{Task: "post", Lane: lane, Paused: true}))
+		require.NoError(s.t, s.Q.PauseLane(s.t.Context(), "post", lane))
 	}
 	sequence := s.EnqueueMany("post", 2, &rebase.EnqueueOptions{Sequence: "name-sequence"})
 	s.Ended(sequence[0], rebase.StatusFailed)

@@ -5,11 +5,14 @@ package dashboard_test
 import (
 	"net/http"
 	"net/http/httptest"
+	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -54,4 +57,54 @@ func TestTheLogNamesTheTaskAndTheLaneOfAnAction(t *testing.T) {
 	s.post("task?do=pause-lane&task=a&lane=acme", nil)
 	require.Equal(t, prefix+"task?task=a", s.last)
 	require.Len(t, s.Log.Matching("an operator acted", "task=a", "lane=acme"), 1)
+}
+
+// storedLimits describes each row of the limits.
+func (s *site) storedLimits() []string {
+	return harness.List[string](s.Rig, `
+		select concat_ws(', ', quote_literal(lane), slots, case when paused then 'paused' end, reason) from rebase.limits order by lane`)
+}
+
+func TestAFormThatWasOpenedBeforeAPauseKeepsThePauseAndTheReason(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Exec(`insert into rebase.limits (task, lane, slots, reason) values ('a', 'acme', 1, 'their plan')`)
+	form := s.get("task?task=a&lane=acme").form(`do=limits"`)
+	s.post("task?do=pause-lane&task=a", url.Values{"lane": {"acme"}})
+	form.Set("slots", "2")
+	page := s.post("task?task=a&do=limits", form)
+	require.Equal(t, []string{"'acme', 2, paused, paused by ann; their plan"}, s.storedLimits())
+	require.Contains(t, page.body, "do=resume-lane&amp;lane=acme")
+	s.post("task?task=a&do=limits&remove=1&lane=acme", nil)
+	require.Equal(t, []string{"'acme', paused, paused by ann"}, s.storedLimits())
+}
+
+func TestALimitAppliesToTheLaneThatItsFormShows(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", nil)
+	page := s.get("task?task=a")
+	require.Equal(t, 1, strings.Count(page.body, `<input name="lane"`))
+	form := page.form("do=limits")
+	require.True(t, form.Has("lane"), "the field belongs to the form that sets the limits")
+	form.Set("lane", "acme")
+	form.Set("slots", "1")
+	s.post("task?task=a&do=limits", form)
+	require.Equal(t, []string{"'acme', 1, set by ann"}, s.storedLimits())
+}
+
+func TestALaneWithBlanksAroundItIsRefusedUnlessItExists(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", &rebase.EnqueueOptions{Lane: "acme"})
+	s.Enqueue("a", &rebase.EnqueueOptions{Lane: "padded "})
+	for _, do := range []string{"limits", "pause-lane"} {
+		for _, lane := range []string{" acme", "acme\u00a0", " "} {
+			refusal := s.post("task?task=a&do="+do, url.Values{"lane": {lane}, "slots": {"1"}})
+			require.Equal(t, http.StatusBadRequest, refusal.code, "%s %q", do, lane)
+			require.Contains(t, refusal.text(), "begins or ends with a blank")
+		}
+		s.post("task?task=a&do="+do, url.Values{"lane": {"padded "}, "slots": {"1"}})
+	}
+	require.Equal(t, []string{"'padded ', 1, paused, paused by ann; set by ann"}, s.storedLimits())
 }

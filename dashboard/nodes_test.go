@@ -146,7 +146,7 @@ func TestEachNodeHasItsOwnDashboardWithTheSameRules(t *testing.T) {
 func TestRedactAndTrustedOriginsApplyToACluster(t *testing.T) {
 	t.Parallel()
 	n := newNodes(t, "eu")
-	require.NoError(t, n[0].Queue.SetLimits(t.Context(), rebase.Limits{Task: "mail", Lane: "hush", Paused: true}))
+	require.NoError(t, n[0].Queue.PauseLane(t.Context(), "mail", "hush"))
 	clusterSite(t, ann(), n...).nodesPage("lane hush is paused")
 
 	opts := ann()

@@ -81,11 +81,10 @@ func TestRedactHidesLanesOnEveryPage(t *testing.T) {
 	requireHidden()
 	require.Equal(t, "Watch: a lane is at its limit", s.get("").heading())
 	require.Contains(t, s.get(fmt.Sprintf("job?id=%d", ids[1])).why(), "Its lane is at its limit of 1")
-	for _, l := range []rebase.Limits{{Slots: 1}, {Paused: true}} {
-		l.Task, l.Lane = "lanes", "bob@example.org"
-		require.NoError(t, s.Q.SetLimits(t.Context(), l))
-		requireHidden()
-	}
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "lanes", Lane: "bob@example.org", Slots: 1}))
+	requireHidden()
+	require.NoError(t, s.Q.PauseLane(t.Context(), "lanes", "bob@example.org"))
+	requireHidden()
 	require.Contains(t, s.get("").text(), "A lane of lanes is paused")
 	require.Contains(t, s.get("task?task=lanes").text(), "lane hidden paused")
 }

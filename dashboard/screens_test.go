@@ -93,8 +93,8 @@ var troubles = []struct {
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 		harness.NewRigOn(s.t, s.Pool).Claimed(running)
 	}},
-	{"a paused lane", "Watch: lane acme is paused", "Lane “acme” of report is paused: set by ann", func(s *site) {
-		s.post("task?do=limits&task=report", url.Values{"lane": {"acme"}, "paused": {"1"}})
+	{"a paused lane", "Watch: lane acme is paused", "Lane “acme” of report is paused: paused by ann", func(s *site) {
+		s.post("task?do=pause-lane&task=report", url.Values{"lane": {"acme"}})
 	}},
 	{"a backlog", "Watch: report is behind", "1 job waits, the oldest for 9 min. 0 of 5 slots run its jobs.", func(s *site) {
 		s.Enqueue("report", nil)
@@ -135,15 +135,15 @@ var troubles = []struct {
 		s.EnqueueMany("report", 500, nil)
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours', created_at = now() - interval '3 hours'`)
 	}},
-	{"a task that waits for a paused lane", "Watch: lane acme is paused", "Lane “acme” of report is paused: asked by them", func(s *site) {
+	{"a task that waits for a paused lane", "Watch: lane acme is paused", "Lane “acme” of report is paused: paused by the application", func(s *site) {
 		s.EnqueueMany("report", 3, &rebase.EnqueueOptions{Lane: "acme"})
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours'`)
-		require.NoError(s.t, s.Q.SetLimits(s.t.Context(), rebase.Limits{Task: "report", Lane: "acme", Paused: true, Reason: "asked by them"}))
+		require.NoError(s.t, s.Q.PauseLane(s.t.Context(), "report", "acme"))
 	}},
-	{"many paused lanes and tasks", "Watch: lane 1 is paused, and 9 more things", "Lane “5” of lanes is paused.", func(s *site) {
+	{"many paused lanes and tasks", "Watch: lane 1 is paused, and 9 more things", "Lane “5” of lanes is paused: paused by the application", func(s *site) {
 		for i := range 6 {
 			require.NoError(s.t, s.Q.PauseTask(s.t.Context(), fmt.Sprint("a", i)))
-			require.NoError(s.t, s.Q.SetLimits(s.t.Context(), rebase.Limits{Task: "lanes", Lane: fmt.Sprint(i + 1), Paused: true}))
+			require.NoError(s.t, s.Q.PauseLane(s.t.Context(), "lanes", fmt.Sprint(i+1)))
 		}
 		s.Enqueue("report", nil)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
@@ -304,10 +304,10 @@ func TestLimitsAreSetAndRemoved(t *testing.T) {
 	s.Enqueue("a", nil)
 	a := s.post("task?do=limits&task=a", url.Values{"slots": {"2"}, "jobs": {"100"}, "per": {"minute"}, "reason": {"the partner is slow"}})
 	require.Contains(t, a.text(), "the task 2 100 jobs per minute set by ann: the partner is slow")
-	a = s.post("task?do=limits&task=a", url.Values{"lane": {"acme"}, "paused": {"1"}})
-	require.Contains(t, a.text(), "lane acme paused set by ann")
+	a = s.post("task?do=pause-lane&task=a", url.Values{"lane": {"acme"}})
+	require.Contains(t, a.text(), "lane acme paused paused by ann")
 	s.post("task?do=limits&task=a&remove=1", nil)
-	require.Contains(t, s.post("task?do=limits&task=a&remove=1&lane=acme", nil).text(), "None were set at run time.")
+	require.Contains(t, s.post("task?do=resume-lane&task=a&lane=acme", nil).text(), "None were set at run time.")
 	a = s.post("task?do=limits&task=a", url.Values{"slots": {"many"}})
 	require.Equal(t, http.StatusBadRequest, a.code)
 }

@@ -109,7 +109,6 @@ func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 	t.Parallel()
 	const long = 20 * time.Minute
 	type task = rebase.TaskStats
-	paused := func(lane string) []rebase.Limits { return []rebase.Limits{{Task: "embed", Lane: lane, Paused: true}} }
 	// ended inserts jobs that have ended at a time.
 	ended := func(task, status, n, at string) string {
 		return `insert into rebase.jobs (task, status, finished_at) select '` + task + `', '` + status + `', ` + at + ` from generate_series(1, ` + n + `);`
@@ -133,11 +132,11 @@ func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 		"a pause without an outage": {task: task{Paused: true, Succeeded: 7}, action: health.Redrive, text: "Recently, 7 succeeded."},
 		"webhooks":                  {task: task{Task: webhook.Task, FailingFor: long, Ready: 1}, action: health.Redrive},
 
-		"the task is paused": {lane: "acme", task: task{FailingFor: long, Paused: true, Limits: paused("acme")}, action: health.ResumeTask,
+		"the task is paused": {lane: "acme", task: task{FailingFor: long, Paused: true, PausedLanes: []string{"acme"}}, action: health.ResumeTask,
 			text: "before the task was paused. When the cause is fixed, resume the task. When runs succeed again"},
-		"the lane is paused": {lane: "acme", task: task{FailingFor: long, Limits: paused("acme")}, action: health.ResumeLane,
+		"the lane is paused": {lane: "acme", task: task{FailingFor: long, PausedLanes: []string{"acme"}}, action: health.ResumeLane,
 			text: "before the lane was paused. When the cause is fixed, resume the lane."},
-		"another lane is paused": {lane: "acme", task: task{FailingFor: long, Limits: paused("other")}, action: health.PauseLane,
+		"another lane is paused": {lane: "acme", task: task{FailingFor: long, PausedLanes: []string{"other"}}, action: health.PauseLane,
 			text: "and then resume them. When runs succeed again"},
 
 		"four successes":               {quiet: time.Second, task: task{FailingFor: long}, sql: ended("embed", "succeeded", "4", `now()`), action: health.PauseTask},

@@ -24,7 +24,7 @@ func TestTheVerdictSaysWhenABacklogCanHideLateLanes(t *testing.T) {
 	require.Equal(t, health.Watch, s.verdict().Level, "the oldest lanes are known, however many are due")
 
 	s.Exec(`delete from rebase.jobs`)
-	s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "t", Lane: "paused", Paused: true}))
+	s.must(s.Q.PauseLane(s.ctx, "t", "paused"))
 	s.Exec(lateJobsSQL, "paused", 1000, 2*time.Hour)
 	s.Exec(lateJobsSQL, "a", 1, time.Hour)
 	s.Exec(lanesSQL, "y", 100, time.Hour)
@@ -73,7 +73,7 @@ func TestTheVerdictSaysWhenAPausedBacklogOfReapedJobsCanHideLateLanes(t *testing
 	t.Parallel()
 	s := newScene(t)
 	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', '{t}', 5, '5 min')`)
-	s.must(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "t", Lane: "paused", Paused: true}))
+	s.must(s.Q.PauseLane(s.ctx, "t", "paused"))
 	s.Exec(lateJobsSQL, "paused", rebase.StatsCap+100, 2*time.Hour)
 	s.Exec(`update rebase.jobs set crashes = 1`)
 	require.Equal(t, health.Watch, s.verdict().Level, "no other lane has a job")

@@ -50,7 +50,7 @@ func (s Service) fillBlocked(ctx context.Context, c *rebaseClient) error {
 	if s.Block != ByPause {
 		return nil
 	}
-	return c.queue.SetLimits(ctx, rebase.Limits{Task: blockedTask, Lane: blockedLane, Paused: true})
+	return c.queue.PauseLane(ctx, blockedTask, blockedLane)
 }
 
 // besideBlock draws a job of the stream.

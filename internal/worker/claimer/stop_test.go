@@ -115,7 +115,7 @@ func TestJobsThatWereClaimedAheadAreGivenBackAfterAPause(t *testing.T) {
 	for name, pause := range map[string]func(*rebase.Queue) error{
 		"task": func(q *rebase.Queue) error { return q.PauseTask(t.Context(), "t") },
 		"lane": func(q *rebase.Queue) error {
-			return q.SetLimits(t.Context(), rebase.Limits{Task: "t", Lane: "a", Paused: true})
+			return q.PauseLane(t.Context(), "t", "a")
 		},
 	} {
 		r := harness.NewRig(t)

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/spf13/cobra"
 )
@@ -22,15 +24,15 @@ override those that the code declares, and apply to all jobs that start from now
 apply to one lane, such as a customer. Without flags, the command shows the limits of the task.
 
 The command replaces all limits of the task or of the lane: a limit without a flag ends. --remove returns
-to the limits that the code declares, and also ends the wait after a service has refused calls. To stop
-a task or a lane and keep its limits, use pause. To end only that wait, use resume with --end-hold.`
+to the limits that the code declares, and also ends the wait after a service has refused calls. To end
+only that wait, use resume with --end-hold. Only the commands pause and resume change a pause.`
 
 type limitFlags struct {
-	cmd           *cobra.Command
-	lane, reason  string
-	slots, burst  int
-	rate          input.Rate
-	pause, remove bool
+	cmd          *cobra.Command
+	lane, reason string
+	slots, burst int
+	rate         input.Rate
+	remove       bool
 }
 
 func (a *app) limitCommand() *cobra.Command {
@@ -48,14 +50,13 @@ func (a *app) limitCommand() *cobra.Command {
 	flags.IntVar(&f.slots, "slots", 0, "maximum number of jobs that run at the same time")
 	flags.Var(&f.rate, "rate", "maximum number of jobs that start in a period, such as 100/min or 5/s")
 	flags.IntVar(&f.burst, "burst", 0, "number of jobs that can start together after a pause; by default, those of a tenth of a second")
-	flags.BoolVar(&f.pause, "pause", false, "start no jobs of the lane; unlike the command pause, this replaces its other limits")
-	flags.StringVar(&f.reason, "reason", "", "reason, which show and stats print; by default, your user name")
+	flags.StringVar(&f.reason, "reason", "", "reason, which show and stats print; by default, the present reason or your user name")
 	flags.BoolVar(&f.remove, "remove", false, "return to the limits that the code declares")
 	return cmd
 }
 
 // sets reports whether the flags contain a limit.
-func (f *limitFlags) sets() bool { return f.slots > 0 || f.rate.Jobs > 0 || f.pause }
+func (f *limitFlags) sets() bool { return f.slots > 0 || f.rate.Jobs > 0 }
 
 // check reports flags that do not fit together. An empty value is an error, because the variable of a script may be
 // empty by mistake. The command would then limit the whole task instead of a lane.
@@ -72,8 +73,6 @@ func (f *limitFlags) check(task string, s pg.Schema) error {
 		return input.Invalid("--burst", fmt.Sprint(f.burst), "must be at least 1")
 	case given("burst") && !given("rate"):
 		return input.Invalid("--burst", fmt.Sprint(f.burst), "needs --rate")
-	case f.pause && f.lane == "":
-		return errors.New("--pause needs --lane. To pause a whole task, use '" + s.Command("pause TASK") + "'")
 	case f.remove && f.sets(), f.remove && given("reason"):
 		return errors.New("--remove can't be used with a limit or a reason")
 	case given("reason") && !f.sets():
@@ -90,7 +89,10 @@ func (a *app) limit(ctx context.Context, d *database.DB, f *limitFlags, task str
 	if !f.sets() && !f.remove {
 		return a.showLimits(ctx, d, before, f.lane)
 	}
-	l := f.limits(task)
+	l, err := f.limits(ctx, d, task)
+	if err != nil {
+		return err
+	}
 	after := &rebase.TaskStats{}
 	plan := "remove the limits of " + terminal.Scope(l)
 	if f.sets() {
@@ -100,6 +102,9 @@ func (a *app) limit(ctx context.Context, d *database.DB, f *limitFlags, task str
 	plan += ". Limits now: " + terminal.DescribeLimits(before, l.Lane)
 	switch {
 	case a.dryRun && a.JSON:
+		if slices.Contains(before.PausedLanes, l.Lane) { // the pause stays
+			after = &rebase.TaskStats{Limits: []rebase.Limits{l}, PausedLanes: before.PausedLanes}
+		}
 		return a.PrintLimitChange(l, before, after, a.dryRun)
 	case a.dryRun:
 		_, err := fmt.Fprintln(a.Out, "would "+plan)
@@ -118,16 +123,19 @@ func (a *app) limit(ctx context.Context, d *database.DB, f *limitFlags, task str
 }
 
 // limits returns the limits that the flags contain.
-func (f *limitFlags) limits(task string) rebase.Limits {
+func (f *limitFlags) limits(ctx context.Context, d *database.DB, task string) (rebase.Limits, error) {
 	l := rebase.Limits{Task: task, Lane: f.lane}
-	if f.sets() {
-		l.Slots = f.slots
-		l.Rate = rebase.Rate(f.rate)
-		l.Paused = f.pause
-		l.Reason = cmp.Or(f.reason, "set by "+localUser())
-		l.Rate.Burst = f.burst
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	if err := action.CheckTypedLane(ctx, d.Pool, task, f.lane); err != nil || !f.sets() {
+		return l, err
 	}
-	return l
+	stored, err := action.LimitsReason(ctx, d.Pool, task, f.lane)
+	l.Slots = f.slots
+	l.Rate = rebase.Rate(f.rate)
+	l.Rate.Burst = f.burst
+	l.Reason = cmp.Or(f.reason, stored, "set by "+localUser())
+	return l, err
 }
 
 // taskState returns the state of a task. A task that Stats does not contain has no limits.

@@ -38,20 +38,21 @@ func TestLimitShowsTheLimitsBeforeAndAfterAChange(t *testing.T) {
 		d.run("limit", "call", "--rate", "10/min", "--burst", "3", "--reason", "the partner is slow", "--yes"))
 	require.Equal(t, []rebase.Limits{{Task: "call", Rate: rebase.Rate{Jobs: 10, Per: time.Minute, Burst: 3}, Reason: "the partner is slow"}}, d.limits("call"))
 
+	require.Equal(t, "changed the limits of task call\nbefore  10/min, burst 3 (the partner is slow)\nafter   2 slots (the partner is slow)\n",
+		d.ok("limit", "call", "--slots", "2", "--yes"), "the command replaces all limits")
 	u, err := user.Current()
 	require.NoError(t, err)
-	require.Equal(t, "changed the limits of task call\nbefore  10/min, burst 3 (the partner is slow)\nafter   2 slots (set by "+u.Username+")\n",
-		d.ok("limit", "call", "--slots", "2", "--yes"), "the command replaces all limits")
-	require.Contains(t, d.ok("limit", "call", "--lane", "acme", "--pause", "--reason", "ada", "--yes"), "changed the limits of lane acme of task call\nbefore  none\nafter   paused (ada)\n")
-	require.Regexp(t, `^TASK  LANE  LIMIT    REASON\ncall        2 slots  set by \S+\ncall  acme  paused   ada\n$`, d.ok("limit", "call"))
-	require.Equal(t, "TASK  LANE  LIMIT   REASON\ncall  acme  paused  ada\n", d.ok("limit", "call", "--lane", "acme"))
-	require.JSONEq(t, `{"task": "call", "rate": null, "lane_rate": null, "limits": [{"lane": "acme", "slots": null, "rate": null, "paused": true, "reason": "ada"}]}`,
+	require.Contains(t, d.ok("limit", "call", "--lane", "acme", "--slots", "9", "--yes"), "changed the limits of lane acme of task call\nbefore  none\nafter   9 slots (set by "+u.Username+")\n")
+	d.ok("limit", "call", "--lane", "acme", "--slots", "1", "--reason", "ada", "--yes")
+	require.Equal(t, "TASK  LANE  LIMIT    REASON\ncall        2 slots  the partner is slow\ncall  acme  1 slot   ada\n", d.ok("limit", "call"))
+	require.Equal(t, "TASK  LANE  LIMIT   REASON\ncall  acme  1 slot  ada\n", d.ok("limit", "call", "--lane", "acme"))
+	require.JSONEq(t, `{"task": "call", "rate": null, "lane_rate": null, "limits": [{"lane": "acme", "slots": 1, "rate": null, "paused": false, "reason": "ada"}]}`,
 		d.ok("limit", "call", "--lane", "acme", "--json"))
 
 	r := d.run("limit", "call", "--remove", "--yes")
 	require.Regexp(t, `^changed the limits of task call\nbefore  2 slots .*\nafter   none\n$`, r.out)
 	require.Equal(t, "note: the limits of 1 lane remain: see 'rebase limit call'\n", r.err)
-	require.JSONEq(t, `{"task": "call", "lane": "acme", "before": [{"lane": "acme", "slots": null, "rate": null, "paused": true, "reason": "ada"}], "after": [], "dry_run": false}`,
+	require.JSONEq(t, `{"task": "call", "lane": "acme", "before": [{"lane": "acme", "slots": 1, "rate": null, "paused": false, "reason": "ada"}], "after": [], "dry_run": false}`,
 		d.ok("limit", "call", "--lane", "acme", "--remove", "--yes", "--json"))
 	require.Empty(t, d.limits("call"))
 	require.Contains(t, d.run("limit", "cal", "--slots", "1", "--yes").err, "note: no job, worker or schedule has a task cal\n")
@@ -116,7 +117,7 @@ func TestStatsAndWatchShowWhatHoldsJobsBack(t *testing.T) {
 	rebase.Topic[int]("order.paid").Subscribe(w, "call")
 	d.exec(`alter table rebase.jobs add constraint no_start check (task <> 'broken' or status <> 'running')`)
 	d.enqueue("broken", nil)
-	require.NoError(t, d.q.SetLimits(t.Context(), rebase.Limits{Task: "call", Lane: "acme", Paused: true, Reason: "ada: duplicates"}))
+	require.NoError(t, d.q.PauseLane(t.Context(), "call", "acme"))
 	d.exec(`update rebase.jobs set run_at = now() + interval '1 h' where task = 'mail'`)
 	d.work(w)
 	d.until("the worker has set the job aside", func() bool {
@@ -127,7 +128,7 @@ func TestStatsAndWatchShowWhatHoldsJobsBack(t *testing.T) {
 	const tables = `
 TASK  LANE  LIMIT    REASON
 call        100/min  declared by the workers
-call  acme  paused   ada: duplicates
+call  acme  paused   paused by the application
 
 TASK  TOPICS
 call  order.paid
@@ -171,7 +172,7 @@ REJECTED JOB  TASK    ERROR OF THE DATABASE
 		require.Equal(t, []string{"order.paid"}, call.Topics)
 		require.Equal(t, 100, call.Rate.Jobs)
 		require.InDelta(t, 60, call.Rate.Per, 0)
-		require.Equal(t, "ada: duplicates", call.Limits[0].Reason)
+		require.Equal(t, "paused by the application", call.Limits[0].Reason)
 		require.True(t, call.Limits[0].Paused)
 	}
 	d.terminal = true

@@ -103,6 +103,9 @@ func (f *pauseFlags) pause(a *app, ctx context.Context, d *database.DB, args []s
 	task := args[0]
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
+	if err := action.CheckTypedLane(limited, d.Pool, task, f.lane); err != nil {
+		return err
+	}
 	if f.lane == "" {
 		err = d.Queue.PauseTask(limited, task)
 	} else {

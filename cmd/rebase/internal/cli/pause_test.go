@@ -33,7 +33,7 @@ func TestPausingResumingAndEndingAHoldChangeNothingElse(t *testing.T) {
 	require.Equal(t, "task call was not on hold\n", d.ok("resume", "call", "--end-hold"))
 	require.JSONEq(t, `{"task": "call", "lane": "acme", "hold_ended": true}`, d.ok("resume", "call", "--lane", "acme", "--end-hold", "--json"))
 	require.Equal(t, "lane acne of task call was not paused\n", d.ok("resume", "call", "--lane", "acne"))
-	require.True(t, d.limits("call")[0].Paused)
+	require.Contains(t, d.ok("limit", "call", "--json"), `"paused":true`)
 	require.Equal(t, result{0, "resumed lane acme of task call\n", ""}, d.run("resume", "call", "--lane", "acme"))
 	require.Equal(t, limited, d.limits("call"))
 }
@@ -73,4 +73,18 @@ func TestPauseAndResumeRejectAnInvalidLane(t *testing.T) {
 			require.Contains(t, d.fails(exit.Usage, append(strings.Fields(command), "--lane", lane)...), "lane")
 		}
 	}
+}
+
+func TestLimitKeepsThePauseAndTheReasonOfALane(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.ok("limit", "call", "--lane", "acme", "--slots", "2", "--reason", "their plan", "--yes")
+	d.ok("pause", "call", "--lane", "acme")
+	require.Regexp(t, `after   paused, 3 slots \(paused by \S+; their plan\)\n`, d.ok("limit", "call", "--lane", "acme", "--slots", "3", "--yes"))
+	require.Contains(t, d.ok("limit", "call", "--lane", "acme", "--remove", "--dry-run", "--json"), `"after":[{"lane":"acme","slots":null,"rate":null,"paused":true`)
+	require.Regexp(t, `after   paused \(paused by \S+\)\n`, d.ok("limit", "call", "--lane", "acme", "--remove", "--yes"))
+
+	require.Contains(t, d.fails(2, "limit", "call", "--lane", "acme ", "--slots", "1", "--yes"), "begins or ends with a blank")
+	require.Contains(t, d.fails(2, "pause", "call", "--lane", " acme"), "begins or ends with a blank")
+	require.Len(t, d.limits("call"), 1)
 }

@@ -20,7 +20,7 @@ func (p *Printer) notes(w io.Writer, s *rebase.Stats) {
 	topics := p.table("TASK", "TOPICS")
 	for _, t := range s.Tasks {
 		for _, l := range inForce(&t) {
-			limits.limit(l)
+			limits.limit(&t, l)
 		}
 		if len(t.Topics) > 0 {
 			topics.add(Label(t.Task), labels(t.Topics))
@@ -93,7 +93,7 @@ type setAsideRecord struct {
 }
 
 func notesOf(t *rebase.TaskStats) taskNotes {
-	return taskNotes{rateOf(t.Rate), limitsOf(t.Limits), append([]string{}, t.Topics...), t.Replacements, rateOf(t.LaneRate), t.Parked, t.BlockedSequences}
+	return taskNotes{rateOf(t.Rate), limitsOf(t, t.Limits), append([]string{}, t.Topics...), t.Replacements, rateOf(t.LaneRate), t.Parked, t.BlockedSequences}
 }
 
 func setAsideOf(s *rebase.Stats) []setAsideRecord {

@@ -96,7 +96,7 @@ var explainCases = []explainCase{
 			require.Equal(t, []int{1, 1}, []int{x.LaneLimit, x.LaneBusy})
 		}},
 	{when: "The task is paused", worker: fiveSlots, extra: func(d *harness.Rig) { require.NoError(d.T, d.Q.PauseTask(d.T.Context(), "send-invoice")) }, reason: rebase.ReasonPaused},
-	{when: "Its lane is paused", row: `lane = 'acme'`, worker: fiveSlots, extra: limited(rebase.Limits{Lane: "acme", Paused: true, Reason: "ann: unpaid"}), reason: rebase.ReasonPaused},
+	{when: "Its lane is paused", row: `lane = 'acme'`, worker: fiveSlots, extra: pausedLane, reason: rebase.ReasonPaused},
 	{when: "Its task is at a limit that was set at run time", worker: fiveSlots, reason: rebase.ReasonSlotsBusy, extra: func(d *harness.Rig) {
 		limited(rebase.Limits{Slots: 1, Reason: "ann: the partner is slow"})(d)
 		busy(d, "send-invoice", "")
@@ -215,6 +215,10 @@ func lives(d *harness.Rig) {
 func limited(l rebase.Limits) func(*harness.Rig) {
 	l.Task = "send-invoice"
 	return func(d *harness.Rig) { require.NoError(d.T, d.Q.SetLimits(d.T.Context(), l)) }
+}
+
+func pausedLane(d *harness.Rig) {
+	require.NoError(d.T, d.Q.PauseLane(d.T.Context(), "send-invoice", "acme"))
 }
 
 // busy makes a job that the worker w holds.

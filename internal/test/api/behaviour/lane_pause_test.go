@@ -44,3 +44,31 @@ func TestPauseLaneAndResumeLaneNameAnInvalidField(t *testing.T) {
 	}
 	require.Zero(t, harness.Ask[int](r, `select count(*) from rebase.limits`))
 }
+
+func TestSettingAndRemovingLimitsEndsNoPause(t *testing.T) {
+	t.Parallel()
+	r, ctx := harness.NewRig(t), t.Context()
+	stored := func() []string {
+		return harness.List[string](r, `
+			select concat_ws(', ', slots, case when paused then 'paused' end, case when held_until > now() then 'held' end, reason)
+			from rebase.limits`)
+	}
+	set := func(slots int, reason string) {
+		require.NoError(t, r.Q.SetLimits(ctx, rebase.Limits{Task: "mail", Lane: "acme", Slots: slots, Reason: reason}))
+	}
+	require.NoError(t, r.Q.PauseLane(ctx, "mail", "acme"))
+	r.Exec(`update rebase.limits set held_until = now() + interval '1 hour'`)
+	set(2, "their plan")
+	require.Equal(t, []string{"2, paused, held, paused by the application; their plan"}, stored())
+	set(0, "")
+	require.Equal(t, []string{"paused, paused by the application"}, stored(), "removing the limits ends the hold")
+	require.NoError(t, r.Q.ResumeLane(ctx, "mail", "acme"))
+	require.Empty(t, stored())
+
+	// The previous release stores a pause with any reason.
+	r.Exec(`insert into rebase.limits (task, lane, paused, reason) values ('mail', 'acme', true, 'unpaid; see 7')`)
+	set(3, "slow")
+	require.Equal(t, []string{"3, paused, paused by a limit: unpaid, see 7; slow"}, stored())
+	require.NoError(t, r.Q.ResumeLane(ctx, "mail", "acme"))
+	require.Equal(t, []string{"3, slow"}, stored())
+}

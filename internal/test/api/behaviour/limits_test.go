@@ -107,7 +107,7 @@ func TestSlotsSetAtRunTimeHoldOverAllWorkers(t *testing.T) {
 	r := harness.NewRig(t)
 	require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Slots: 3, Reason: "ada: the partner is slow"}))
 	require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Lane: "a", Slots: 1}))
-	require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Lane: "stopped", Paused: true, Reason: "ada: unpaid"}))
+	require.NoError(t, r.Q.PauseLane(t.Context(), "t", "stopped"))
 	for range 2 {
 		r.Handle("t", &rebase.WorkerOptions{Concurrency: 5, ShutdownTimeout: 300 * time.Millisecond}, harness.UntilDone)
 	}
@@ -119,13 +119,14 @@ func TestSlotsSetAtRunTimeHoldOverAllWorkers(t *testing.T) {
 	stats, err := r.Q.Stats(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, []rebase.Limits{
-		{Task: "t", Slots: 3, Reason: "ada: the partner is slow"}, {Task: "t", Lane: "a", Slots: 1}, {Task: "t", Lane: "stopped", Paused: true, Reason: "ada: unpaid"},
+		{Task: "t", Slots: 3, Reason: "ada: the partner is slow"}, {Task: "t", Lane: "a", Slots: 1}, {Task: "t", Lane: "stopped", Reason: "paused by the application"},
 	}, stats.Tasks[0].Limits)
+	require.Equal(t, []string{"stopped"}, stats.Tasks[0].PausedLanes)
 	x, err := r.Q.Explain(t.Context(), harness.Ask[int64](r, `select max(id) from rebase.jobs where lane = 'stopped'`))
 	require.NoError(t, err)
-	require.Contains(t, x.String(), "ada: unpaid")
+	require.Contains(t, x.String(), "paused by the application")
 	require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t"}))
-	require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Lane: "stopped"}))
+	require.NoError(t, r.Q.ResumeLane(t.Context(), "t", "stopped"))
 	r.Until(func() bool { return running("a") == 1 && r.Count(`status = 'running'`) == 10 }, "all slots are taken, and the lane keeps its limit")
 	require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Lane: "a"}))
 	require.Zero(t, harness.Ask[int](r, `select count(*) from rebase.limits`))
@@ -136,7 +137,7 @@ func TestLimitsThatCannotWorkAreRefused(t *testing.T) {
 	r := harness.NewRig(t)
 	for field, l := range map[string]rebase.Limits{
 		"task": {}, "lane": {Task: "t", Lane: "\x00"}, "slots": {Task: "t", Slots: -1}, "rate": {Task: "t", Lane: "a", Rate: rebase.Rate{Jobs: -1}},
-		"paused": {Task: "t", Paused: true}, "reason": {Task: "t", Reason: "\x00"},
+		"reason": {Task: "t", Reason: "\x00"},
 	} {
 		err := r.Q.SetLimits(t.Context(), l)
 		refused, ok := errors.AsType[*rebase.PayloadError](err)

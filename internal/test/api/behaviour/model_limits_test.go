@@ -9,12 +9,22 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
+type modelLimits struct {
+	rebase.Limits
+	paused bool
+}
+
 // setLimits changes a limit. The workers give back what they have not started, and read the limits with a claim of no jobs.
 func (m *model) setLimits(rt *rapid.T) {
 	l := rebase.Limits{Task: "laned", Lane: rapid.SampledFrom([]string{"", "x"}).Draw(rt, "lane"), Slots: rapid.IntRange(0, 2).Draw(rt, "slots")}
-	l.Paused = l.Lane != "" && rapid.Bool().Draw(rt, "paused")
+	paused := l.Lane != "" && rapid.Bool().Draw(rt, "paused")
+	if paused {
+		require.NoError(rt, m.q.PauseLane(m.t.Context(), l.Task, l.Lane))
+	} else if l.Lane != "" {
+		require.NoError(rt, m.q.ResumeLane(m.t.Context(), l.Task, l.Lane))
+	}
 	require.NoError(rt, m.q.SetLimits(m.t.Context(), l))
-	m.limits[l.Lane] = l
+	m.limits[l.Lane] = modelLimits{l, paused}
 	for w, worker := range m.workers {
 		m.release(rt, w)
 		_, err := worker.Claim(l.Task, 0, false, false)
@@ -27,7 +37,7 @@ func (m *model) limited(j *modelJob) bool {
 	for _, l := range m.limits {
 		applies := func(o *modelJob) bool { return o.task == l.Task && (l.Lane == "" || o.lane == l.Lane) }
 		running := m.anyIDs(func(o *modelJob) bool { return applies(o) && o.status == rebase.StatusRunning })
-		if applies(j) && (l.Paused || l.Slots > 0 && len(running) >= l.Slots) {
+		if applies(j) && (l.paused || l.Slots > 0 && len(running) >= l.Slots) {
 			return true
 		}
 	}

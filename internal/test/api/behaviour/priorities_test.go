@@ -217,10 +217,10 @@ func TestAHighPriorityThatCannotUseASlotLeavesItToLowerOnes(t *testing.T) {
 	t.Parallel()
 	hourly := rebase.Rate{Jobs: 1, Per: time.Hour}
 	for name, c := range map[string]struct {
-		opts   rebase.TaskOptions
-		limits rebase.Limits
-		paused bool
-		starts int // of the high jobs, which never end
+		opts               rebase.TaskOptions
+		limits             rebase.Limits
+		paused, pausedLane bool
+		starts             int // of the high jobs, which never end
 	}{
 		"Rate":                    {opts: rebase.TaskOptions{Rate: hourly}, starts: 1},
 		"LaneRate":                {opts: rebase.TaskOptions{LaneRate: hourly}, starts: 1},
@@ -228,13 +228,16 @@ func TestAHighPriorityThatCannotUseASlotLeavesItToLowerOnes(t *testing.T) {
 		"LaneConcurrency":         {opts: rebase.TaskOptions{LaneConcurrency: 1}, starts: 1},
 		"slots that are set":      {limits: rebase.Limits{Task: "high", Slots: 1}, starts: 1},
 		"a pause of the task":     {paused: true},
-		"a pause of its own lane": {limits: rebase.Limits{Task: "high", Lane: "acme", Paused: true}},
+		"a pause of its own lane": {pausedLane: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := harness.NewRig(t)
 			if c.paused {
 				require.NoError(t, r.Q.PauseTask(t.Context(), "high"))
+			}
+			if c.pausedLane {
+				require.NoError(t, r.Q.PauseLane(t.Context(), "high", "acme"))
 			}
 			if c.limits.Task != "" {
 				require.NoError(t, r.Q.SetLimits(t.Context(), c.limits))

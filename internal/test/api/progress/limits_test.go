@@ -22,13 +22,14 @@ var (
 
 type limitModel struct {
 	set     map[lane]rebase.Limits // the lane "" is the task
-	refused map[lane]time.Time     // the end of RateLimited
-	refill  map[lane]time.Time     // when the bucket of a task or lane is full
-	spent   map[lane]time.Time     // the same after the last step
+	paused  map[lane]bool
+	refused map[lane]time.Time // the end of RateLimited
+	refill  map[lane]time.Time // when the bucket of a task or lane is full
+	spent   map[lane]time.Time // the same after the last step
 }
 
 func limits() feature {
-	m := &limitModel{set: map[lane]rebase.Limits{}}
+	m := &limitModel{set: map[lane]rebase.Limits{}, paused: map[lane]bool{}}
 	return feature{
 		setup: func(w *world) {
 			w.declared[w.task()].Rate = pick(w, rebase.Rate{}, quickRate)
@@ -48,7 +49,9 @@ func limits() feature {
 			}},
 			{2, func(w *world) {
 				if name := pick(w, w.lanes...); name != "" {
-					m.apply(w, rebase.Limits{Task: w.task(), Lane: name, Slots: pick(w, 0, 1, 3), Paused: w.chance(40)})
+					l := rebase.Limits{Task: w.task(), Lane: name, Slots: pick(w, 0, 1, 3)}
+					m.pause(w, lane{l.Task, l.Lane}, w.chance(40))
+					m.apply(w, l)
 				}
 			}},
 			{2, func(w *world) {
@@ -60,7 +63,9 @@ func limits() feature {
 			}},
 			{2, func(w *world) {
 				w.withJob(func(j *job) bool { return j.pending() && len(m.holds(w, w.view, j)) > 0 }, func(j *job) {
-					m.apply(w, rebase.Limits{Task: j.Task, Lane: pick(w, "", j.Lane)})
+					l := rebase.Limits{Task: j.Task, Lane: pick(w, "", j.Lane)}
+					m.apply(w, l)
+					m.pause(w, lane{l.Task, l.Lane}, false)
 				})
 			}},
 		},
@@ -104,6 +109,19 @@ func (m *limitModel) apply(w *world, l rebase.Limits) {
 	w.step("SetLimits "+describe(l), func() error { return w.operator.SetLimits(w.ctx, l) })
 }
 
+// pause pauses or resumes a lane.
+func (m *limitModel) pause(w *world, l lane, paused bool) {
+	if m.paused[l] == paused {
+		return
+	}
+	m.paused[l] = paused
+	name, call := "ResumeLane ", w.operator.ResumeLane
+	if paused {
+		name, call = "PauseLane ", w.operator.PauseLane
+	}
+	w.step(name+l.task+" "+l.name, func() error { return call(w.ctx, l.task, l.name) })
+}
+
 // raiseRates replaces the slow rates, because RunOnce waits for the tokens of due jobs.
 func (m *limitModel) raiseRates(w *world) {
 	for _, task := range tasks {
@@ -133,7 +151,7 @@ func (m *limitModel) exhausted(v *view, l lane) bool {
 func (m *limitModel) holds(w *world, v *view, j *job) []rebase.Reason {
 	task := lane{task: j.Task}
 	return slices.Concat(
-		when(m.set[j.lane()].Paused, rebase.ReasonPaused),
+		when(m.paused[j.lane()], rebase.ReasonPaused),
 		when(m.room(w, v, task) <= 0, rebase.ReasonSlotsBusy),
 		when(j.Lane != "" && m.room(w, v, j.lane()) <= 0, rebase.ReasonLaneBusy),
 		when(m.exhausted(v, task) || m.exhausted(v, j.lane()), rebase.ReasonRateLimited),
@@ -153,7 +171,7 @@ func (m *limitModel) check(w *world, before, after *view) {
 	}
 	m.spent = m.refill
 	for _, j := range after.where(func(j *job) bool { return j.claimed() && before.job(j.ID).Fence != j.Fence }) {
-		if m.set[j.lane()].Paused || m.room(w, after, j.lane()) < 0 || m.room(w, after, lane{task: j.Task}) < 0 {
+		if m.paused[j.lane()] || m.room(w, after, j.lane()) < 0 || m.room(w, after, lane{task: j.Task}) < 0 {
 			w.fail(after, "%v was claimed in spite of a limit", j)
 		}
 	}

@@ -26,7 +26,7 @@ func (r *run) fillBacklog(ctx context.Context) error {
 	}
 	queue := rebase.New(r.direct, nil)
 	for _, task := range tasks {
-		if err := queue.SetLimits(ctx, rebase.Limits{Task: task, Lane: faults.PausedLane, Paused: true}); err != nil {
+		if err := queue.PauseLane(ctx, task, faults.PausedLane); err != nil {
 			return err
 		}
 		if _, err := r.direct.Exec(ctx, backlogSQL, task, faults.PausedLane, r.Backlog); err != nil {

@@ -188,6 +188,7 @@ func TestNoJobHidesBehindABookmark(t *testing.T) {
 		{"an enqueue into an empty sequence", nothing, enqueue(options{Lane: "x", RunAt: past(), Sequence: "s"})},
 		{"an enqueue alongside a lane at its limit", func(s *scene) {
 			s.ok(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "a", Lane: "blocked", Slots: 1}))
+			s.ok(s.Q.ResumeLane(s.ctx, "a", "blocked"))
 			s.lastRunElsewhere()
 		}, dueJob},
 		{"EnqueueMany", nothing, func(s *scene) { s.EnqueueMany("a", 3, overdue("x")) }},
@@ -243,7 +244,7 @@ func TestNoJobHidesBehindABookmark(t *testing.T) {
 		{"a lane that is resumed", func(s *scene) {
 			s.pause("x")
 			dueJob(s)
-		}, func(s *scene) { s.ok(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "a", Lane: "x"})) }},
+		}, func(s *scene) { s.ok(s.Q.ResumeLane(s.ctx, "a", "x")) }},
 		{"a task that is resumed", futureJob, func(s *scene) {
 			s.ok(s.Q.PauseTask(s.ctx, "a"))
 			s.ok(s.Q.Edit(s.ctx, s.id, rebase.Edit{RunAt: past()}))

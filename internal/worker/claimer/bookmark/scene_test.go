@@ -64,7 +64,7 @@ func (s *scene) fill(n int, lane, interval string) {
 }
 
 func (s *scene) pause(lane string) {
-	s.ok(s.Q.SetLimits(s.ctx, rebase.Limits{Task: "a", Lane: lane, Paused: true}))
+	s.ok(s.Q.PauseLane(s.ctx, "a", lane))
 }
 
 // past is before the backlog, so that a poll of the newest due jobs does not reach it.
