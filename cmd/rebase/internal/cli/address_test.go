@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"net"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -40,11 +41,39 @@ func TestAPasswordThatNeedsEscapingIsNamedBeforeAnyLookup(t *testing.T) {
 func TestAnAddressInTheWrongPlaceIsNotShown(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	for _, address := range []string{"postgres://user:hush@hush.example/hush", `host=hush password=hu"sh dbname=hush`} {
+	for _, address := range []string{"postgres://user:hush@hush.example/hush", "postgresql+psycopg://user:hush@hush.example/hush", `host=hush password=hu"sh dbname=hush`} {
 		for _, args := range [][]string{{address}, {"stats", address}, {"show", address}, {"list", "--status", address}, {"stats", "--timeout", address}} {
 			said := d.fails(2, args...)
 			require.Contains(t, said, "(not shown)")
 			require.NotContains(t, said, "hu", args)
 		}
 	}
+}
+
+// pgx reads these addresses as key=value pairs, and would send them to the default server, which is a listener here.
+func TestAnAddressWithQuotesOrAnotherSchemeIsRefusedBeforeAnythingIsSent(t *testing.T) {
+	d := newDesk(t)
+	server, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer server.Close()
+	var connections atomic.Int32
+	go func() {
+		for conn, err := server.Accept(); err == nil; conn, err = server.Accept() {
+			connections.Add(1)
+			_ = conn.Close()
+		}
+	}()
+	at := server.Addr().String()
+	host, port, err := net.SplitHostPort(at)
+	require.NoError(t, err)
+	t.Setenv("PGHOST", host)
+	t.Setenv("PGPORT", port)
+	url := "://app:hush@" + at + "/shop?sslmode=disable"
+	for _, address := range []string{`"postgres` + url + `"`, "postgresql+psycopg" + url, `'user=app password=hush'`} {
+		d.env = map[string]string{"DATABASE_URL": address}
+		said := d.fails(2, "check")
+		require.Regexp(t, `DATABASE_URL .*quotes.*scheme`, said)
+		require.NotRegexp(t, `hush|psycopg|127\.0\.0\.1`, said)
+	}
+	require.Zero(t, connections.Load())
 }
