@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net"
@@ -23,13 +25,17 @@ import (
 // The command dashboard serves the web pages of package dashboard until an interrupt, which is its normal end. A
 // request must name this machine by its IP address or as localhost. Otherwise another website could let its own name
 // point to this machine, and act here.
+//
+// All local users can connect, so each path begins with a secret. A cookie would also go to the other ports of this
+// machine. The pages send a Referer only to their own origin, and their handler gets the path without the secret.
 
 const dashboardLong = `Serves web pages that show the queue and can change it, until you press Ctrl-C. They are on this machine
-only, at http://127.0.0.1:8090/. The log and the reasons of cancellations contain your user name.
+only, at the address that the command prints. The log and the reasons of cancellations contain your
+user name.
 
-Every user who can connect to the address can read all jobs and change them, without a password. If
-several people use this machine, or if you pass another address to --listen, add --read-only, or put
-the dashboard into your own service, behind its authentication.
+The address contains a secret, which is new at each start. Anyone who has the address can read all jobs
+and change them. The connection is not encrypted, so for other machines, put the dashboard into your
+own service, behind its authentication.
 
 The command answers only requests for an IP address or localhost, so a proxy or a monitor cannot
 reach it by a host name.
@@ -83,18 +89,32 @@ func (a *app) serve(ctx context.Context, address string, h http.Handler) error {
 		// a wrapped error would be reported as one of the database
 		return fmt.Errorf("cannot listen on %s: %v", address, errors.Unwrap(err))
 	}
-	address = "http://" + listener.Addr().String() + "/"
+	secret := rand.Text()
+	address = "http://" + listener.Addr().String() + "/" + secret + "/"
 	err = a.PrintResult(map[string]string{"url": address}, address)
 	if err = errors.Join(err, a.Out.Flush()); err != nil {
 		return errors.Join(err, listener.Close())
 	}
-	server := &http.Server{Handler: h, ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Handler: behind(secret, h), ReadHeaderTimeout: 5 * time.Second}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() }) // Serve returns the reason
 	defer stop()
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
+}
+
+// behind rejects requests whose path does not begin with the secret.
+func behind(secret string, next http.Handler) http.Handler {
+	next = http.StripPrefix("/"+secret, next)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+		if subtle.ConstantTimeCompare([]byte(first), []byte(secret)) != 1 {
+			http.Error(w, "Open the address that 'rebase dashboard' has printed. It changes at each start.", http.StatusForbidden)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // local rejects requests that name this machine by anything except an IP address or localhost.

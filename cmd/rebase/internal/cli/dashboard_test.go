@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/user"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -120,7 +121,7 @@ func TestDashboardNamesAnAddressThatItCannotUse(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	url := d.dashboard()
-	taken := strings.Trim(strings.TrimPrefix(url, "http://"), "/")
+	taken, _, _ := strings.Cut(strings.TrimPrefix(url, "http://"), "/")
 	require.Contains(t, d.fails(1, "dashboard", "--listen", taken), "cannot listen on "+taken+": bind: address already in use")
 }
 
@@ -156,4 +157,43 @@ func TestDashboardShowsWebhooksWithoutTheirKey(t *testing.T) {
 	sent, err := webhook.New(d.q, store, nil).Send(t.Context(), nil, webhook.Delivery{Endpoint: "shop", Event: "paid", Body: []byte("{\"order\":7}\x1b")})
 	require.NoError(t, err)
 	require.Contains(t, d.ok("show", fmt.Sprint(sent.JobID)), "\nbody\n  {\"order\":7}\\x1b\n")
+}
+
+func TestDashboardShowsNothingWithoutTheSecretOfItsAddress(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	id := d.enqueue("hush", nil)
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, log.Close()) })
+	url := d.dashboardTo(log)
+	root, secret := path.Split(strings.TrimSuffix(url, "/"))
+	require.Regexp(t, `^\w{26}$`, secret)
+	require.NotContains(t, d.dashboard("--read-only"), secret, "each start has its own secret")
+	for _, wrong := range []string{"", secret[:25] + "/", secret + "x/", "x/" + secret + "/"} {
+		for _, page := range []string{"", "verdict.json", "job?do=cancel&id=1"} {
+			for _, method := range []string{http.MethodGet, http.MethodPost} {
+				code, body := ask(t, method, root+wrong+page, "")
+				require.Equal(t, http.StatusForbidden, code)
+				require.NotRegexp(t, "hush|"+secret, body)
+			}
+		}
+	}
+	require.Empty(t, d.job(id).LastError)
+
+	code, body := ask(t, http.MethodGet, root+secret, "") // without the final slash
+	require.Equal(t, http.StatusOK, code)
+	require.Contains(t, body, "hush")
+	answer, err := http.Get(url)
+	require.NoError(t, err)
+	require.NoError(t, answer.Body.Close())
+	require.Equal(t, "same-origin", answer.Header.Get("Referrer-Policy"))
+
+	ask(t, http.MethodPost, url+"job?do=cancel&id=1", "")
+	d.exec(`alter table rebase.jobs rename to gone`)
+	ask(t, http.MethodGet, url+"job?id=1", "")
+	text, err := os.ReadFile(log.Name())
+	require.NoError(t, err)
+	require.Contains(t, string(text), "an operator acted")
+	require.NotContains(t, string(text), secret)
 }

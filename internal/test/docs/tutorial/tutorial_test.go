@@ -192,7 +192,9 @@ func (r *reader) body(response *http.Response, err error) string {
 func (r *reader) visitDashboard(a action) {
 	dashboard := open(r.t, r.shell("exec "+a.command+" --listen "+freeAddress))
 	url := "http://" + dashboard.after("http://")
-	dashboard.see(a.lines[len(a.lines)-1:])
+	for _, address := range []string{url, a.lines[len(a.lines)-1]} {
+		require.Regexp(r.t, `^http://127\.0\.0\.1:\d+/\w{26}/$`, address)
+	}
 	hasError := func(page string) bool { return strings.Contains(page, "open mail/3.txt") }
 	require.Contains(r.t, repeat(patience, func() string { return r.body(http.Get(url + "job?id=3")) }, hasError), "open mail/3.txt")
 	dashboard.interrupt()
