@@ -91,9 +91,10 @@ func TestEachPlaceShowsItsTextOnlyToUsersWhoMaySeeIt(t *testing.T) {
 		opts   *dashboard.Options
 		hidden string
 	}{
-		"a reader":                {nil, `hush-\w+`},
-		"a reader with Redact":    {&dashboard.Options{Redact: redactTexts}, `(hush|name)-\w+`},
-		"an operator with Redact": {&dashboard.Options{Redact: redactTexts, Operator: ann().Operator}, `(hush|name)-\w+`},
+		"a reader":             {nil, `hush-\w+`},
+		"a reader with Redact": {&dashboard.Options{Redact: redactTexts}, `(hush|name)-\w+`},
+		"a reader with a Redact that removes nothing": {&dashboard.Options{Redact: func(*rebase.Job) {}}, `hush-\w+`},
+		"an operator with Redact":                     {&dashboard.Options{Redact: redactTexts, Operator: ann().Operator}, `(hush|name)-\w+`},
 	}
 	for _, p := range operator.places() {
 		whole := operator.get(p.path).text()
@@ -108,11 +109,16 @@ func TestEachPlaceShowsItsTextOnlyToUsersWhoMaySeeIt(t *testing.T) {
 	}
 }
 
-func TestRedactReplacesTheDefaultCompletely(t *testing.T) {
+func TestRedactRevealsNothingThatTheDefaultHides(t *testing.T) {
 	t.Parallel()
-	reader := newSite(t, &dashboard.Options{Redact: func(j *rebase.Job) { j.Meta = nil }})
-	path := jobPath(reader.dead("mail", "no such mailbox", 1)[0])
-	require.Contains(t, reader.get(path).text(), "no such mailbox")
+	redact := func(j *rebase.Job) { j.Payload = nil }
+	operator := redacting(t, redact)
+	path := jobPath(operator.dead("mail", "no such mailbox", 1)[0])
+	require.Contains(t, operator.get(path).text(), "no such mailbox")
+	reader := siteOn(t, operator.Rig, &dashboard.Options{Redact: redact})
+	for _, path := range []string{path, "", "dead", "jobs?status=failed"} {
+		require.NotContains(t, reader.get(path).text(), "no such mailbox", path)
+	}
 }
 
 func TestTheFormForLimitsDoesNotConfirmAHiddenLane(t *testing.T) {

@@ -22,10 +22,6 @@ type Reader struct {
 
 // Hide removes the text that this user may not see from a job.
 func (r *Reader) Hide(j *rebase.Job) {
-	if r.Redact != nil {
-		r.Redact(j)
-		return
-	}
 	if r.Operator == "" {
 		j.Payload = nil
 		j.Meta = nil
@@ -35,6 +31,9 @@ func (r *Reader) Hide(j *rebase.Job) {
 		for i := range j.History {
 			j.History[i].Error = ""
 		}
+	}
+	if r.Redact != nil {
+		r.Redact(j)
 	}
 }
 
@@ -59,7 +58,7 @@ func (r *Reader) Rejection(text string) string {
 }
 
 // Texts reports whether this user may search errors, payloads and Meta.
-func (r *Reader) Texts() bool { return r.Operator != "" || r.Redact != nil }
+func (r *Reader) Texts() bool { return r.Operator != "" }
 
 // SeesAll reports whether this user may see data that is not a part of a Job, such as checkpoints. Redact cannot remove
 // anything from it.
@@ -105,14 +104,15 @@ func Jobs(ctx context.Context, q *rebase.Queue, f rebase.Filter, v listing.View)
 // dashboard.
 const redactedPage = 51
 
-// View returns the view for jobs that Hide gets. Redact needs whole jobs: it may parse the payload, or remove its
-// values from errors.
+// View returns the view for jobs that Hide gets. For an operator, Redact needs whole jobs: it may parse the payload,
+// or remove its values from errors.
 func (r *Reader) View(shown listing.Payloads) listing.View {
-	switch {
-	case r.Redact != nil:
-		return listing.View{Payloads: listing.WholePayloads, Page: redactedPage, HideLanes: true}
-	case !r.Texts():
-		return listing.View{Payloads: listing.NoPayloads}
+	view := listing.View{Payloads: shown}
+	if r.Redact != nil {
+		view = listing.View{Payloads: listing.WholePayloads, Page: redactedPage, HideLanes: true}
 	}
-	return listing.View{Payloads: shown}
+	if !r.Texts() {
+		view.Payloads = listing.NoPayloads
+	}
+	return view
 }
