@@ -119,23 +119,27 @@ func TestADeliverysMetaTravelsWithItsJob(t *testing.T) {
 	require.Empty(t, got.header.Values("traceparent"))
 }
 
-// A delivery that a trigger enqueued is also sent. Its id contains the id of the job.
-func TestADeliveryEnqueuedBySQLIsSent(t *testing.T) {
+// The ids of jobs repeat between queues and after a restore, and a receiver ignores an id that it knows.
+func TestADeliveryWithoutAnIDIsRefused(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, nil)
 	d := r.to(to.addr, nil)
-	var id int64
-	require.NoError(t, r.pool.QueryRow(t.Context(), `
-		insert into rebase.jobs (task, lane, payload) values ('webhook-delivery', 'shop',
-		jsonb_build_object('endpoint', 'shop', 'event', 'by.sql', 'body', encode(convert_to(repeat('long ', 40), 'UTF8'), 'base64')))
-		returning id`).Scan(&id))
-	require.Equal(t, rebase.StatusSucceeded, r.attempt(d, id).Status)
-	want := "job_1"
-	if schema := r.q.Schema(); schema != "rebase" { // with REBASE_TEST_SCHEMA
-		want = "job_" + schema + "_1"
+	attempt := func(id *string) *rebase.Job {
+		var job int64
+		require.NoError(t, r.pool.QueryRow(t.Context(), `
+			insert into rebase.jobs (task, lane, payload) values ('webhook-delivery', 'shop', jsonb_strip_nulls(jsonb_build_object(
+				'id', $1::text, 'endpoint', 'shop', 'event', 'by.sql', 'body', encode(convert_to(repeat('long ', 40), 'UTF8'), 'base64'))))
+			returning id`, id).Scan(&job))
+		return r.attempt(d, job)
 	}
-	require.Equal(t, want, to.all()[0].header.Get(webhook.HeaderDelivery))
+	refused := attempt(nil)
+	require.Equal(t, rebase.StatusFailed, refused.Status)
+	require.Contains(t, refused.LastError, `has no "id"`)
+	require.Empty(t, to.all())
+
+	require.Equal(t, rebase.StatusSucceeded, attempt(new("msg_7")).Status)
+	require.Equal(t, "msg_7", to.all()[0].header.Get(webhook.HeaderDelivery))
 	require.Equal(t, strings.Repeat("long ", 40), string(to.all()[0].body))
 }
 

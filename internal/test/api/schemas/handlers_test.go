@@ -110,13 +110,12 @@ func (r receiver) RoundTrip(req *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(""))}, nil
 }
 
-// A receiver ignores an id that it has already handled, so equal ids would lose a delivery.
-func TestDeliveriesWithoutAnIDAndTheirLogsDifferBetweenQueues(t *testing.T) {
+func TestTheLogsOfDeliveriesDifferBetweenQueues(t *testing.T) {
 	t.Parallel()
 	first := harness.NewRig(t)
-	for r, want := range map[*harness.Rig]struct{ id, log string }{
-		first:                           {"job_1", `panicked" panic=`},
-		rigIn(t, first.Pool, "billing"): {"job_billing_1", `panicked" schema=billing panic=`},
+	for r, want := range map[*harness.Rig]string{
+		first:                           `panicked" panic=`,
+		rigIn(t, first.Pool, "billing"): `panicked" schema=billing panic=`,
 	} {
 		ids := make(receiver, 1)
 		var log strings.Builder
@@ -127,10 +126,10 @@ func TestDeliveriesWithoutAnIDAndTheirLogsDifferBetweenQueues(t *testing.T) {
 			Logger:     slog.New(slog.NewTextHandler(&log, nil)),
 			OnDelivery: func(context.Context, webhook.Attempt) { panic("boom") },
 		}).Register(w)
-		r.Exec(`select ` + r.Q.Schema() + `.enqueue('webhook-delivery', '{"endpoint": "crm", "event": "x"}')`)
+		r.Exec(`select ` + r.Q.Schema() + `.enqueue('webhook-delivery', '{"id": "msg_1", "endpoint": "crm", "event": "x"}')`)
 		_, err := w.RunOnce(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, want.id, harness.Await(t, ids))
-		require.Contains(t, log.String(), want.log)
+		require.Equal(t, "msg_1", harness.Await(t, ids))
+		require.Contains(t, log.String(), want)
 	}
 }
