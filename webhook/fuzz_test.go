@@ -33,7 +33,7 @@ func FuzzParseSecret(f *testing.F) {
 		require.NoError(t, err)
 		require.True(t, s.Equal(again))
 		require.Equal(t, s.Reveal(), again.Reveal())
-		require.Len(t, text, len(s.Reveal()))
+		require.Len(t, strings.TrimSpace(text), len(s.Reveal()))
 	})
 }
 

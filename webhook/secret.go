@@ -48,8 +48,10 @@ type SecretError struct {
 
 func (e *SecretError) Error() string { return "webhook: secret " + e.Reason }
 
-// ParseSecret parses "whsec_", followed by 24 to 64 bytes in padded standard base64. The error is a [*SecretError].
+// ParseSecret parses "whsec_", followed by 24 to 64 bytes in padded standard base64. It ignores white space around the
+// text, such as the line break at the end of a file. The error is a [*SecretError].
 func ParseSecret(text string) (Secret, error) {
+	text = strings.TrimSpace(text)
 	if text == "" {
 		return Secret{}, &SecretError{Reason: "is empty"}
 	}
@@ -57,8 +59,7 @@ func ParseSecret(text string) (Secret, error) {
 	if !ok {
 		return Secret{}, &SecretError{Reason: "does not begin with " + secretPrefix}
 	}
-	// encoding/base64 skips line breaks. A secret that was read from a file may end with one. It is
-	// reported, and not silently ignored.
+	// encoding/base64 skips line breaks, so two lines of a file could become one secret.
 	if strings.ContainsAny(encoded, "\r\n") {
 		return Secret{}, &SecretError{Reason: "contains a line break"}
 	}

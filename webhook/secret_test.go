@@ -50,9 +50,8 @@ func TestParseSecretRefusesOtherForms(t *testing.T) {
 		bare:                               "does not begin with whsec_",
 		"WHSEC_" + bare:                    "does not begin with whsec_",
 		"whsk_" + bare:                     "does not begin with whsec_", // the prefix of the scheme's asymmetric keys
-		" " + good:                         "does not begin with whsec_",
-		good + " ":                         "is not base64 after whsec_",
-		good + "\n":                        "contains a line break",
+		" \n":                              "is empty",
+		good[:20] + "\n" + good[20:]:       "contains a line break",
 		good + "=":                         "is not base64 after whsec_",
 		"whsec_" + good:                    "is not base64 after whsec_",
 		"whsec_***":                        "is not base64 after whsec_",
@@ -64,6 +63,17 @@ func TestParseSecretRefusesOtherForms(t *testing.T) {
 		require.True(t, ok, "%q passed", text)
 		require.Equal(t, reason, e.Reason, "%q", text)
 		require.EqualError(t, e, "webhook: secret "+reason)
+	}
+}
+
+// A file that echo or an editor has written ends with a line break.
+func TestParseSecretIgnoresWhiteSpaceAroundTheSecret(t *testing.T) {
+	t.Parallel()
+	good := secretOf(24)
+	for _, text := range []string{good + "\n", good + "\r\n", " " + good + "\t "} {
+		s, err := webhook.ParseSecret(text)
+		require.NoError(t, err, "%q", text)
+		require.Equal(t, good, s.Reveal())
 	}
 }
 
