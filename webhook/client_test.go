@@ -47,7 +47,7 @@ func TestAPublicNameThatResolvesInwardsIsRefusedForGood(t *testing.T) {
 		for _, scheme := range []string{"http", "https"} {
 			_, err := post(t, client, scheme+"://"+host+":"+port)
 			e := requireCode(t, err, "blocked: "+kind, true)
-			require.EqualError(t, e, "webhook: blocked: "+kind)
+			require.EqualError(t, e, "webhook: blocked: "+kind+notAllowed)
 			_, isBlocked := errors.AsType[*webhook.BlockedError](err)
 			require.True(t, isBlocked)
 		}

@@ -30,6 +30,9 @@ func (r *rig) requireEnd(d *webhook.Dispatcher, status rebase.Status, reason str
 	return job
 }
 
+// notAllowed ends the error for a blocked address.
+const notAllowed = ": not in ClientOptions.Allow"
+
 // Addresses that are not public, given as a name or as an address.
 func TestForbiddenDestinationsFailAfterOneAttemptWithTheKindOfAddress(t *testing.T) {
 	t.Parallel()
@@ -51,7 +54,7 @@ func TestForbiddenDestinationsFailAfterOneAttemptWithTheKindOfAddress(t *testing
 		"100.64.0.1":                    "blocked: carrier NAT",
 		"0.0.0.1":                       "blocked: this network",
 	} {
-		r.requireEnd(r.to(host, &webhook.Options{Client: client}), "failed", "webhook: "+reason)
+		r.requireEnd(r.to(host, &webhook.Options{Client: client}), "failed", "webhook: "+reason+notAllowed)
 	}
 	trap.requireUntouched(t)
 }
@@ -95,7 +98,7 @@ func TestDeliveriesThatARedirectOrAWrongAddressEndedCanBeSelectedAndSentAgain(t 
 	redirected := r.requireEnd(d, "failed", "webhook: redirect 302")
 	wrong.Store(true)
 	client.CloseIdleConnections() // the next attempt must resolve the name again
-	blocked := r.requireEnd(d, "failed", "webhook: blocked: private")
+	blocked := r.requireEnd(d, "failed", "webhook: blocked: private"+notAllowed)
 	wrong.Store(false)
 	for text, job := range map[string]*rebase.Job{"webhook: redirect": redirected, "webhook: blocked": blocked} {
 		n, err := r.q.Redrive(t.Context(), rebase.Filter{Task: webhook.Task, Lane: "shop", ErrorContains: text}, 0)
