@@ -19,7 +19,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/internal/bridge"
-	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -100,10 +99,7 @@ func testLocal(t *testing.T, url string) {
 		require.EqualValues(t, group, id>>44, "an id names its node")
 		r.Ends(id, rebase.StatusSucceeded)
 		require.Zero(t, harness.Ask[int](r, `select count(*) from pg_dist_transaction`))
-		pool, _ := bridge.Queue(r.Q)
-		warning, err := schema.CitusWarning(t.Context(), pool)
-		require.NoError(t, err)
-		require.Empty(t, warning)
+		require.NoError(t, r.Q.Check(t.Context()), "the anchors replace the trigger two_phase")
 	}
 }
 

@@ -11,20 +11,42 @@ import (
 // docs/scaling.md, a transaction can commit its rows on a node and lose its job on the coordinator. Package cluster
 // needs no trigger, because it writes to its anchors.
 
-const unanchoredSQL = `
-select exists (select from pg_extension e where e.extname = 'citus')
-  and not exists (select from pg_namespace n join pg_class c on c.relnamespace = n.oid where n.nspname = 'rebase_cluster' and c.relname = 'anchors')
-  and not exists (select from pg_trigger t where t.tgrelid = 'rebase.jobs'::regclass and t.tgname = 'two_phase' and t.tgenabled in ('O', 'A'))`
+// anchoredSQL reads the catalog, because to_regclass needs a privilege on the schema of the anchors.
+const anchoredSQL = `
+select exists (
+    select
+    from pg_catalog.pg_trigger t
+    where t.tgrelid operator(pg_catalog.=) pg_catalog.to_regclass('rebase.jobs')
+    and t.tgname operator(pg_catalog.=) 'two_phase' and t.tgenabled operator(pg_catalog.=) any('{O,A}'::pg_catalog."char"[])),
+  exists (
+    select
+    from pg_catalog.pg_namespace n
+    join pg_catalog.pg_class c on c.relnamespace operator(pg_catalog.=) n.oid
+    where n.nspname operator(pg_catalog.=) 'rebase_cluster' and c.relname operator(pg_catalog.=) 'anchors')`
 
-// CitusWarning returns a warning if the database has Citus and neither that trigger nor anchors. Otherwise it returns
-// "".
-func CitusWarning(ctx context.Context, pool pg.Pool) (string, error) {
-	var unanchored bool
-	if err := pool.Read(ctx, pg.Statement{SQL: unanchoredSQL, Rows: pg.Scan(&unanchored)}); err != nil || !unanchored {
-		return "", err
+// distributedSQL leaves out reference tables and local tables, such as the trigger's own. Among the tables without a
+// distribution column, only those with a single shard have a colocation group and are not replicated.
+const distributedSQL = `
+select exists (
+  select
+  from pg_catalog.pg_dist_partition t
+  where t.partmethod operator(pg_catalog.<>) 'n'
+  or t.repmodel operator(pg_catalog.<>) 't' and t.colocationid operator(pg_catalog.<>) 0)`
+
+// checkCitus returns an *Error if a table is distributed, and the queue has neither that trigger nor anchors.
+func checkCitus(ctx context.Context, db pg.Querier, version int) error {
+	var trigger, anchors, distributed bool
+	s := db.Translates()
+	err := db.QueryRow(ctx, anchoredSQL).Scan(&trigger, &anchors)
+	ofCluster := anchors && s.IsDefault() // a cluster works only in the default schema
+	if err != nil || trigger || ofCluster {
+		return err
 	}
-	return "Citus is installed, and " + pool.Schema.Name() + ".jobs has no trigger two_phase: a transaction that writes to a distributed table " +
-		`can commit without its job. See "One queue on Citus" in docs/scaling.md`, nil
+	if err := db.QueryRow(ctx, distributedSQL).Scan(&distributed); err != nil || !distributed {
+		return err
+	}
+	return newError(version, "Citus has a distributed table, and "+s.Name()+".jobs has no trigger two_phase, so a transaction could commit "+
+		`without its job: create the trigger of "One queue on Citus" in docs/scaling.md`)
 }
 
 // leftoversSQL returns the statements that drop the objects that Citus may have copied from migrations 1 to 10.
