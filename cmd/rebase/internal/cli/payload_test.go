@@ -17,7 +17,7 @@ import (
 
 // The payload of enqueue: its source, its encodings, and the hints for common mistakes.
 
-// inUTF16 returns the text as the operator > of PowerShell writes it, with or without the mark.
+// inUTF16 returns the text as the operator > of PowerShell writes it, if it begins with a byte-order mark.
 func inUTF16(order binary.AppendByteOrder, s string) string {
 	var raw []byte
 	for _, unit := range utf16.Encode([]rune(s)) {
@@ -33,7 +33,6 @@ func TestPayloadFilesOfEveryUnicodeEncodingMeanTheSame(t *testing.T) {
 	inputs := []string{
 		text, "\ufeff" + text,
 		inUTF16(binary.LittleEndian, "\ufeff"+text), inUTF16(binary.BigEndian, "\ufeff"+text),
-		inUTF16(binary.LittleEndian, text), inUTF16(binary.BigEndian, text),
 	}
 	for _, input := range inputs {
 		d.stdin, d.piped = input, true
@@ -62,13 +61,34 @@ func TestRefusedPayloadsNameTheCauseAndTheRightForm(t *testing.T) {
 	}
 	d.piped = true
 	for _, c := range [][2]string{
-		{inUTF16(binary.LittleEndian, "\ufeff{}") + "x", "UTF-16 with a broken character"},
-		{"\xff\xfe\"\x00\x00\xd8\"\x00", "UTF-16 with a broken character"},
+		{inUTF16(binary.LittleEndian, "\ufeff{}") + "x", "something follows the JSON value"},
+		{inUTF16(binary.LittleEndian, "{}"), "at byte 1"},
+		{"\ufeff{\"to\": \"Zo\xeb\"}", "save the file as UTF-8"},
 		{`{"to": ada}`, `payload: unexpected 'a' at byte 7 ($["to"])`},
 	} {
 		d.stdin = c[0]
 		require.Contains(t, d.fails(2, "enqueue", "t"), c[1])
 	}
+	require.Zero(t, d.count("true"))
+}
+
+func TestTheRefusalOfAFileOfJobsNamesTheRecipe(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.piped = true
+	const recipe, line = `"Enqueue a file of jobs" in docs/reference/sql.md`, `{"email": "ada@example.org"}` + "\n"
+	for name, file := range map[string]string{
+		"CSV": "email,name\nada@example.org,Ada\n", "CSV with quotes": `"email","name"` + "\n", "JSON Lines": line + line,
+		"more than a payload": "[" + strings.Repeat(line+",", 50_000) + "1]", "more than is read": strings.Repeat(line, 80_000),
+	} {
+		d.stdin = file
+		require.Contains(t, d.fails(2, "enqueue", "t"), recipe, name)
+		require.Contains(t, d.fails(2, "enqueue", "t", "-"), recipe, name)
+	}
+	d.stdin = strings.Repeat(line, 80_000)
+	require.NotContains(t, d.fails(2, "signal", "1", "approved", "-"), recipe)
+	d.stdin = "{\n\"to\": ada\n}"
+	require.NotContains(t, d.fails(2, "enqueue", "t"), recipe, "one payload with a mistake")
 	require.Zero(t, d.count("true"))
 }
 

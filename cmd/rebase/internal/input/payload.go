@@ -4,18 +4,18 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
@@ -25,11 +25,13 @@ import (
 
 // The payload of enqueue is an argument, or standard input if the argument is "-". Without an argument, enqueue reads
 // standard input if it is a file or a pipe, so that a redirected payload is not lost. Editors and PowerShell write
-// UTF-16, or UTF-8 with a byte-order mark. Both are converted to plain UTF-8 here. The library checks whether the
+// a byte-order mark before UTF-16 or UTF-8. Both are converted to plain UTF-8 here. The library checks whether the
 // result is JSON that can be stored.
 
-// maxInput is the maximum number of bytes that are read from standard input. The library's own limit is 1 MiB.
-const maxInput = 2 << 20
+const (
+	maxPayload = 1 << 20        // the library's limit
+	maxInput   = 2 * maxPayload // the maximum number of bytes that are read from standard input
+)
 
 // inputPatience is the time for which enqueue waits for the first byte of a pipe without the argument "-". Some
 // programs leave the standard input of a command open and never write to it.
@@ -41,13 +43,16 @@ type JSON struct {
 	command string // the command, with the arguments that precede the value
 	without string // the meaning of a missing value
 	keeps   bool   // a missing value is nil, and not null
+	many    string // the advice for an input that may contain many jobs
 }
+
+const manyJobs = `. The command enqueues one job; for CSV or JSON Lines, see "Enqueue a file of jobs" in docs/reference/sql.md`
 
 // The payloads of enqueue and edit, and the value of signal.
 var (
-	Payload    = JSON{"payload", "enqueue TASK", "a job without a payload", false}
-	NewPayload = JSON{"payload", "edit ID", "an edit that keeps the payload", true}
-	Value      = JSON{"value", "signal ID NAME", "a signal without a value", false}
+	Payload    = JSON{"payload", "enqueue TASK", "a job without a payload", false, manyJobs}
+	NewPayload = JSON{"payload", "edit ID", "an edit that keeps the payload", true, ""}
+	Value      = JSON{"value", "signal ID NAME", "a signal without a value", false, ""}
 )
 
 // missing returns the result of Read if there is no value, and a word for it.
@@ -63,13 +68,13 @@ func (j JSON) Read(ctx context.Context, s terminal.Streams, args []string) (json
 	none, word := j.missing()
 	switch {
 	case len(args) > 0 && args[0] != "-":
-		return j.toUTF8([]byte(args[0]))
+		return toUTF8([]byte(args[0]))
 	case len(args) > 0:
 		raw, err := j.readInput(ctx, s, nil)
 		if err != nil {
 			return nil, err
 		}
-		return j.toUTF8(raw)
+		return toUTF8(raw)
 	case !s.InPiped:
 		return none, nil
 	}
@@ -85,15 +90,15 @@ func (j JSON) Read(ctx context.Context, s terminal.Streams, args []string) (json
 		}
 		return none, nil
 	}
-	text, err := j.toUTF8(raw)
+	text, err := toUTF8(raw)
 	if err != nil {
 		return nil, err
 	}
 	// Other text may be the remaining lines of a loop's input, or the rest of a script.
-	if begin := bytes.TrimSpace(text); !bytes.HasPrefix(begin, []byte("{")) && !bytes.HasPrefix(begin, []byte("[")) {
+	if !isDocument(text) {
 		// the text itself may be secret
 		return nil, &UsageError{j.Name + " from standard input", format.Plural(len(raw), "byte"),
-			"is not a JSON object or array. Add the argument - to send it, or < /dev/null for " + j.without}
+			"is not a JSON object or array. Add the argument - to send it, or < /dev/null for " + j.without + j.many}
 	}
 	return text, nil
 }
@@ -129,35 +134,32 @@ func (j JSON) readInput(ctx context.Context, s terminal.Streams, giveUp <-chan t
 			return nil, fmt.Errorf("read the %s from standard input: %w", j.Name, got.err)
 		}
 		if len(got.raw) > maxInput {
-			return nil, &UsageError{j.Name, "-", fmt.Sprintf("is longer than %s bytes", format.Number(maxInput))}
+			return nil, &UsageError{j.Name, "-", fmt.Sprintf("is longer than %s bytes", format.Number(maxInput)) + j.many}
 		}
 		return got.raw, nil
 	}
 }
 
-// toUTF8 removes a byte-order mark and converts UTF-16. JSON begins with an ASCII character and contains no NUL, so a
-// zero in the first two bytes means UTF-16 even without a mark.
-func (j JSON) toUTF8(raw []byte) (json.RawMessage, error) {
-	var order binary.ByteOrder
-	switch {
-	case len(raw) < 2:
-		return raw, nil
-	case bytes.HasPrefix(raw, []byte{0xff, 0xfe}), raw[1] == 0 && raw[0] != 0:
-		order = binary.LittleEndian
-	case bytes.HasPrefix(raw, []byte{0xfe, 0xff}), raw[0] == 0 && raw[1] != 0:
-		order = binary.BigEndian
-	default:
-		return bytes.TrimPrefix(raw, []byte("\ufeff")), nil
+// toUTF8 removes a byte-order mark, and converts the UTF-16 that follows one.
+func toUTF8(raw []byte) (json.RawMessage, error) {
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
+	return text, err
+}
+
+// isDocument reports whether the text begins like a JSON object or array.
+func isDocument(text []byte) bool {
+	text = bytes.TrimSpace(text)
+	return bytes.HasPrefix(text, []byte("{")) || bytes.HasPrefix(text, []byte("["))
+}
+
+// mayBeManyJobs reports whether a rejected input looks like a file of jobs: it is large, is not JSON, or continues after
+// its first value.
+func mayBeManyJobs(text []byte) bool {
+	if len(text) > maxPayload {
+		return true
 	}
-	units := make([]uint16, len(raw)/2)
-	for i := range units {
-		units[i] = order.Uint16(raw[2*i:])
-	}
-	text := utf16.Decode(units)
-	if len(raw)%2 != 0 || !slices.Equal(utf16.Encode(text), units) { // Decode would replace half a surrogate pair
-		return nil, &UsageError{j.Name, "-", "is UTF-16 with a broken character: save the file as UTF-8"}
-	}
-	return json.RawMessage(strings.TrimPrefix(string(text), "\ufeff")), nil
+	beginsWithValue := json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage)) == nil
+	return !json.Valid(text) && (beginsWithValue || !isDocument(text))
 }
 
 // Explain adds a hint to err if the library has rejected the JSON.
@@ -183,6 +185,10 @@ func (j JSON) hint(s pg.Schema, args []string, raw []byte) string {
 	}
 	if !utf8.Valid(raw) {
 		return ": save the file as UTF-8"
+	}
+	fromInput := len(args) == 0 || args[0] == "-"
+	if fromInput && mayBeManyJobs(raw) {
+		return j.many
 	}
 	return ""
 }
