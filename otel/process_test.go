@@ -150,11 +150,11 @@ func TestAnAttemptThatIsInterruptedSaysByWhat(t *testing.T) {
 		err                error
 		outcome, errorType string
 	}{
-		"shutdown, in vain":       {rebase.ErrShutdown, context.Canceled, "released", "shutdown"},
-		"shutdown, in time":       {rebase.ErrShutdown, nil, "succeeded", ""},
-		"a lost lease":            {rebase.ErrLeaseLost, context.Canceled, "released", "lease_lost"},
-		"cancelled":               {rebase.ErrCancelled, context.Canceled, "cancelled", ""},
-		"a timeout that is a nil": {rebase.ErrTimeout, nil, "failed", "timeout"},
+		"shutdown, in vain":        {rebase.ErrShutdown, context.Canceled, "released", "shutdown"},
+		"a shutdown that is a nil": {rebase.ErrShutdown, nil, "released", "shutdown"},
+		"a lost lease":             {rebase.ErrLeaseLost, context.Canceled, "released", "lease_lost"},
+		"cancelled":                {rebase.ErrCancelled, context.Canceled, "cancelled", ""},
+		"a timeout that is a nil":  {rebase.ErrTimeout, nil, "failed", "timeout"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -8,7 +8,6 @@ package patterns
 // run, and a running agent continues its calls. To keep a provider's limit, let Model call Spend; see provider.go.
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,8 +29,7 @@ func (a Agent) Handle(ctx context.Context, job *rebase.Job, question string) err
 	conversation := []string{question} // each run rebuilds it from the steps, which store only their own parts
 	for turn := range 100 {
 		reply, err := rebase.Step(ctx, job, fmt.Sprint("model ", turn), func(ctx context.Context) (Reply, error) {
-			reply, err := a.Model(ctx, conversation)
-			return reply, cmp.Or(err, ctx.Err()) // some clients return half a reply and no error when ctx ends
+			return a.Model(ctx, conversation)
 		})
 		if err != nil {
 			return err

@@ -50,15 +50,15 @@ func TestShutdownGivesBackWhatWasNotBegun(t *testing.T) {
 	require.Zero(t, harness.Ask[int](r, "select count(*)::int from rebase.claims"))
 }
 
-// Handlers have two thirds of the time; then ErrShutdown. In the last third nil has
-// succeeded, an error puts the job back without using an attempt.
+// Handlers have two thirds of the time; then ErrShutdown. In the last third, both nil and an error
+// put the job back without using an attempt.
 func TestShutdownEndsHandlersAfterTwoThirds(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Worker(&rebase.WorkerOptions{ShutdownTimeout: 9 * time.Second})
 	begun := make(chan struct{}, 3)
 	var ended time.Time
-	w.Register("good", func(ctx context.Context, _ *rebase.Job) error {
+	w.Register("quiet", func(ctx context.Context, _ *rebase.Job) error {
 		begun <- struct{}{}
 		<-ctx.Done()
 		ended = time.Now()
@@ -78,7 +78,7 @@ func TestShutdownEndsHandlersAfterTwoThirds(t *testing.T) {
 			return context.Cause(ctx)
 		}
 	}, nil)
-	good, bad, slow := r.Enqueue("good", nil), r.Enqueue("bad", &rebase.EnqueueOptions{MaxAttempts: 1}), r.Enqueue("slow", nil)
+	quiet, bad, slow := r.Enqueue("quiet", nil), r.Enqueue("bad", &rebase.EnqueueOptions{MaxAttempts: 1}), r.Enqueue("slow", nil)
 	s := r.Start(w)
 	for range 3 {
 		harness.Await(t, begun)
@@ -86,13 +86,13 @@ func TestShutdownEndsHandlersAfterTwoThirds(t *testing.T) {
 	asked := time.Now()
 	require.NoError(t, s.Stop(), "a clean drain")
 	require.GreaterOrEqual(t, ended.Sub(asked), 6*time.Second)
-	require.Equal(t, rebase.StatusSucceeded, r.Job(good).Status)
 	require.Equal(t, rebase.StatusSucceeded, r.Job(slow).Status)
-	j := r.Job(bad)
-	require.Equal(t, rebase.StatusPending, j.Status)
-	require.Zero(t, j.Attempts)
-	require.Equal(t, 1, j.Runs)
-	require.Equal(t, "released", j.History[0].Outcome)
+	for _, j := range []*rebase.Job{r.Job(quiet), r.Job(bad)} {
+		require.Equal(t, rebase.StatusPending, j.Status)
+		require.Zero(t, j.Attempts)
+		require.Equal(t, 1, j.Runs)
+		require.Equal(t, "released", j.History[0].Outcome)
+	}
 	require.Len(t, r.Log.Matching("WARN", "the shutdown interrupts handlers"), 2)
 	require.Len(t, r.Log.Matching("the shutdown interrupts handlers", "task=bad", "job_ids="+harness.Itoa(bad)), 1)
 	require.Empty(t, r.Log.Matching("outlasted the shutdown"))

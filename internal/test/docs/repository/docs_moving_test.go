@@ -151,20 +151,42 @@ func TestTheLaneConcurrenciesOfSeveralTasksAddUp(t *testing.T) {
 	require.NoError(t, r.StopNow(w, running))
 }
 
-func TestTheRemediesForGueKeepAJobThatFailsOrIsInterrupted(t *testing.T) {
+func TestTheMiddlewareForAsynqKeepsAnInterruptedJobThatReturnsPermanent(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	require.Contains(t, documents(t)["docs/guides/from-asynq.md"], "return cmp.Or(next(ctx, job), context.Cause(ctx))")
+	require.Contains(t, documents(t)["docs/guides/from-asynq.md"], "err := next(ctx, job)\n\t\treturn cmp.Or(context.Cause(ctx), err)")
 	keepInterrupted := func(next rebase.Handler) rebase.Handler {
 		return func(ctx context.Context, job *rebase.Job) error {
-			return cmp.Or(next(ctx, job), context.Cause(ctx))
+			err := next(ctx, job)
+			return cmp.Or(context.Cause(ctx), err)
 		}
 	}
 	r := harness.NewRig(t)
 	id := r.Enqueue("sync", nil)
+	started := make(chan struct{})
+	w := r.Worker(&rebase.WorkerOptions{Middleware: []rebase.Middleware{keepInterrupted}})
+	w.Register("sync", func(ctx context.Context, _ *rebase.Job) error {
+		close(started)
+		<-ctx.Done()
+		return rebase.Permanent(ctx.Err())
+	}, nil)
+	running := r.Start(w)
+	harness.Await(t, started)
+	require.NoError(t, r.StopNow(w, running))
+
+	job := r.Job(id)
+	require.Equal(t, rebase.StatusPending, job.Status)
+	require.Zero(t, job.Attempts)
+}
+
+func TestTheRemediesForGueKeepAJobThatFailsOrIsInterrupted(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("sync", nil)
 	const failures = 4 // more than the default attempts
 	hasDeadline := make(chan bool, 1)
-	w := r.Worker(&rebase.WorkerOptions{MaxAttempts: math.MaxInt32, Timeout: -1, Middleware: []rebase.Middleware{keepInterrupted}})
+	w := r.Worker(&rebase.WorkerOptions{MaxAttempts: math.MaxInt32, Timeout: -1})
 	w.Register("sync", func(ctx context.Context, job *rebase.Job) error {
 		if job.Attempts <= failures {
 			return errors.New("connection refused")
