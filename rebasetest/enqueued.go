@@ -2,12 +2,13 @@ package rebasetest
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -107,12 +108,12 @@ func accepted[T any](payload T, match []func(T) bool) bool {
 }
 
 // decode decodes the payload as the task's handler would.
-func decode[T any](t TB, job *rebase.Job) (payload T) {
+func decode[T any](t TB, job *rebase.Job) (v T) {
 	t.Helper()
-	if err := json.Unmarshal(job.Payload, &payload); err != nil {
-		t.Fatalf("rebasetest: the payload of job %d of task %q is not a %T: %v: %s", job.ID, job.Task, payload, err, short(job.Payload))
+	if err := payload.Decode(job.Payload, &v); err != nil {
+		t.Fatalf("rebasetest: the payload of job %d of task %q is not a %T: %v: %s", job.ID, job.Task, v, errors.Unwrap(err), short(job.Payload))
 	}
-	return payload
+	return v
 }
 
 func areJobs(n int) string {

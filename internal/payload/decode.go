@@ -14,10 +14,11 @@ import (
 	"strings"
 )
 
-// Decode is json.Unmarshal for a payload or another stored value. The text of its error does not quote the value. The
-// error wraps the decoder's own error, which may quote it.
+// Decode is json.Unmarshal for a payload or another stored value. In an interface, an integer that a float64 would round
+// becomes a json.Number. The text of the error does not quote the value. It wraps the decoder's own error, which may
+// quote it.
 func Decode(raw []byte, v any) error {
-	if err := json.Unmarshal(raw, v); err != nil {
+	if err := unmarshal(raw, v); err != nil {
 		return &decodeError{text: decodeFault(err, raw, reflect.TypeOf(v)), err: err}
 	}
 	return nil

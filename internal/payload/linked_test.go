@@ -65,7 +65,6 @@ func TestEachCheckFinishesForLinkedModels(t *testing.T) {
 	t.Parallel()
 	v := invoice{ID: "in_\ufffd", First: &level1{ID: "cus_1"}} // U+FFFD causes the walk of the value
 	require.Empty(t, finishes(t, func() string { return payload.Emptied(reflect.TypeFor[invoice]()) }))
-	require.Empty(t, finishes(t, func() string { return payload.Loss(&v) }))
 	require.Empty(t, finishes(t, func() string {
 		_, reason := payload.Encode(v, 1000)
 		return reason
@@ -82,21 +81,4 @@ func TestEmptiedFindsAStructAfterLinkedModels(t *testing.T) {
 		Secret  lowerCase
 	}
 	require.Contains(t, finishes(t, func() string { return payload.Emptied(reflect.TypeFor[order]()) }), "$.Secret.id")
-}
-
-func TestLossFinishesForACycleInAHiddenField(t *testing.T) {
-	t.Parallel()
-	type node struct{ Neighbours []*node }
-	type view struct {
-		*node
-		Neighbours int // hides the slice from JSON
-	}
-	a, b := new(node), new(node)
-	a.Neighbours = []*node{a, b}
-	b.Neighbours = []*node{a, b}
-	v := view{a, 2}
-	raw, reason := payload.EncodeValue(&v, 1000)
-	require.Empty(t, reason)
-	require.JSONEq(t, `{"Neighbours": 2}`, string(raw))
-	require.Empty(t, finishes(t, func() string { return payload.Loss(&v) }))
 }

@@ -32,7 +32,6 @@ func TestTheMethodsOfJSONv2ReplaceTheEncodingOfTheirType(t *testing.T) {
 	raw, reason := payload.Encode([]any{long, "\ufffd"}, 100)
 	require.Empty(t, reason, "the fields are neither measured nor checked")
 	require.Equal(t, "[1000,\"\ufffd\"]", string(raw))
-	require.Empty(t, payload.Loss(&long))
 
 	raw, reason = payload.Encode(digest{1}, 0)
 	require.Empty(t, reason, "it is not stored as base64")

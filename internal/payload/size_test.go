@@ -33,7 +33,7 @@ func TestAValueWhoseJSONFitsIsAcceptedHoweverLargeItIsInMemory(t *testing.T) {
 		map[int]int{1: 1}, map[string]any{"": 1}, map[string]string{"": ""}, map[initial]initial{"a": initial(long)},
 		&reference{long}, []reference{{long}}, initial(long), &struct{ reference }{reference{long}},
 		[]json.RawMessage{json.RawMessage(strings.Repeat(" \t\r\n", 100) + "1")},
-		struct{ text string }{long}, struct{ *letter }{}, struct{ *letter }{&letter{long}},
+		struct{ Text, text string }{"", long}, struct{ *letter }{}, struct{ *letter }{&letter{long}},
 		struct {
 			letter
 			postcard

@@ -178,20 +178,6 @@ func TestTheCauseOfAFailureComesFirstAndWholeThroughThreeLevels(t *testing.T) {
 	require.ErrorContains(t, err, "is failed: the courier is down")
 }
 
-func TestStartWarnsOnceOfAnInputThatLosesAField(t *testing.T) {
-	type order struct {
-		ID       int
-		customer string
-	}
-	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
-		_, first := rebase.Workflow[order, int]("ship").Start(ctx, job, "first", order{1, "ada"}, nil)
-		_, again := rebase.Workflow[order, int]("ship").Start(ctx, job, "again", order{2, "bob"}, nil)
-		return n, errors.Join(first, again)
-	})
-	f.requireResult(21)
-	require.Len(t, f.Log.Matching("WARN", "JSON does not preserve", "customer"), 1)
-}
-
 func TestAWorkflowIsEnqueuedInTheCallersTransactionWithItsOptions(t *testing.T) {
 	f := newFamily(t, nil)
 	tx := f.Begin(pgx.TxOptions{})

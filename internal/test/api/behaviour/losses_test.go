@@ -2,6 +2,9 @@ package behaviour_test
 
 import (
 	"context"
+	"encoding/json"
+	"math/big"
+	"net/url"
 	"testing"
 	"time"
 
@@ -12,52 +15,81 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
-const lossWarning = "JSON does not preserve a value"
-
-// storeEverywhere stores v twice as each kind of value.
-func storeEverywhere[T any](r *harness.Rig, v T) {
+// storeEverywhere stores v as each kind of value, and returns the errors. They must leave the transaction usable.
+func storeEverywhere[T any](r *harness.Rig, v T) map[string]error {
 	t, ctx := r.T, r.T.Context()
-	for range 2 {
-		id := harness.One(t)(r.Q.Enqueue(ctx, "import", v, nil))
-		require.NoError(t, rebase.Signal[T]("approved").Send(ctx, r.Q, id, v))
-		require.NoError(t, pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error {
-			_, err := rebase.Topic[T]("paid").PublishTx(ctx, r.Q, tx, v, nil)
-			return err
-		}))
-		require.NoError(t, r.Q.SetSchedule(ctx, rebase.Schedule{ID: "nightly", Task: "backup", Every: 24 * time.Hour, Payload: v}))
-	}
+	id := r.Enqueue("import", nil)
+	errs := map[string]error{}
+	require.NoError(t, pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error {
+		_, errs["payload"] = r.Q.EnqueueTx(ctx, tx, "other", v, nil)
+		_, errs["child"] = r.Q.EnqueueTx(ctx, tx, "other", nil, harness.Above(rebase.Item{Task: "other", Payload: v}))
+		_, errs["event"] = rebase.Topic[T]("paid").PublishTx(ctx, r.Q, tx, v, nil)
+		return nil
+	}))
+	errs["signal"] = rebase.Signal[T]("approved").Send(ctx, r.Q, id, v)
+	errs["schedule"] = r.Q.SetSchedule(ctx, rebase.Schedule{ID: "nightly", Task: "backup", Every: 24 * time.Hour, Payload: v})
+	errs["edit"] = r.Q.Edit(ctx, id, rebase.Edit{Payload: v})
 	r.Once("import", nil, func(ctx context.Context, job *rebase.Job) error {
-		if err := job.Save(ctx, v); err != nil {
-			return err
-		}
-		return job.SetResult(v)
+		errs["checkpoint"] = job.Save(ctx, v)
+		errs["result"] = job.SetResult(v)
+		_, errs["Start"] = rebase.Workflow[T, int]("other").Start(ctx, job, "start", v, nil)
+		return nil
 	})
-	require.Equal(t, 2, r.Count("task = 'import' and status = 'succeeded'"), "no call is refused")
+	require.Len(t, errs, 9)
+	return errs
 }
 
-func TestEachValueThatJSONEmptiesCausesOneWarning(t *testing.T) {
+func TestAValueThatJSONEmptiesIsRefused(t *testing.T) {
 	t.Parallel()
 	type cursor struct{ offset int }
 	r := harness.NewRig(t)
-	storeEverywhere(r, cursor{7})
-	owners := map[string]string{"payload": "task=import", "checkpoint": "task=import", "result": "task=import",
-		"signal": "signal=approved", "event": "topic=paid", "schedule": "task=backup"}
-	for value, owner := range owners {
-		require.Len(t, r.Log.Matching("WARN", lossWarning, "value="+value, owner, "behaviour_test.cursor", "$.offset"), 1, value)
+	for place, err := range storeEverywhere(r, cursor{7}) {
+		require.ErrorContains(t, err, "$.offset is unexported", place)
+		if place == "schedule" {
+			require.ErrorAs(t, err, new(*rebase.ScheduleError))
+		} else {
+			require.ErrorAs(t, err, new(*rebase.PayloadError), place)
+		}
 	}
-	require.Len(t, r.Log.Matching(lossWarning), len(owners))
-
-	r.Worker(nil).Schedule(rebase.Schedule{ID: "declared", Task: "export", Every: time.Hour, Payload: cursor{7}})
-	require.Len(t, r.Log.Matching(lossWarning, "value=schedule", "task=export"), 1)
+	require.Zero(t, r.Count("task = 'other'"))
+	require.Panics(t, func() {
+		r.Worker(nil).Schedule(rebase.Schedule{ID: "declared", Task: "export", Every: time.Hour, Payload: cursor{7}})
+	})
 }
 
-func TestPrivateFieldsBesideExportedOnesCauseNoWarning(t *testing.T) {
+func TestHarmlessValuesAreStoredEverywhere(t *testing.T) {
 	t.Parallel()
 	type cursor struct {
 		Page   int
 		cached int
 	}
+	type options struct {
+		Force bool `json:",omitempty"`
+	}
 	r := harness.NewRig(t)
-	storeEverywhere(r, cursor{Page: 1, cached: 7})
-	require.Empty(t, r.Log.Matching(lossWarning))
+	for _, v := range []any{cursor{Page: 1, cached: 7}, options{}, struct{}{}, time.Time{}, url.URL{}, big.NewInt(1)} {
+		for place, err := range storeEverywhere(r, v) {
+			require.NoError(t, err, "%T as %s", v, place)
+		}
+	}
+}
+
+func TestALargeIntegerInAnAnyArrivesAsItWasSent(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	sent := map[string]any{"user": int64(1790000000000000001), "count": 3}
+	id := harness.One(t)(r.Q.Enqueue(t.Context(), "import", sent, nil))
+	require.NoError(t, rebase.Signal[any]("approved").Send(t.Context(), r.Q, id, sent))
+	arrived := make(chan any, 2)
+	w := r.Worker(nil)
+	rebase.Handle(w, "import", func(ctx context.Context, job *rebase.Job, payload map[string]any) error {
+		signal, _, err := rebase.Signal[any]("approved").Await(ctx, job, time.Hour)
+		arrived <- payload
+		arrived <- signal
+		return err
+	}, nil)
+	r.Start(w)
+	for range 2 {
+		require.Equal(t, map[string]any{"user": json.Number("1790000000000000001"), "count": 3.0}, harness.Await(t, arrived))
+	}
 }
