@@ -37,7 +37,7 @@ func (s sender) run(ctx context.Context, st pg.Statement) error {
 // InTx inserts the jobs in the caller's transaction. A parent must precede its children. notify is the NotifyMode.
 func InTx(ctx context.Context, tx pg.Querier, jobs []*Job, notify int32) error {
 	s := sender{tx, notify}
-	if err := s.enqueue(ctx, jobs); err != nil {
+	if err := s.enqueueOrUndo(ctx, jobs); err != nil {
 		return Error(tx.Translates(), err)
 	}
 	for _, st := range findDuplicates(jobs) {

@@ -82,7 +82,6 @@ type Job struct {
 	parent   *int64 // the id of the job that waits for this one
 	childOf  *Job   // the parent, if it belongs to the same call
 	isParent bool   // the job has children in the call
-	waits    bool   // at least one of its children is made
 	drawn    *int64 // the id that was drawn for the job, in a call with children
 	taken    bool   // the database has reported its key as taken, in a call with children
 

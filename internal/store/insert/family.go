@@ -2,6 +2,7 @@ package insert
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -15,9 +16,8 @@ import (
 // passes).
 //
 // The jobs with keys are inserted first, all generations together, because their outcome decides the rest: a duplicate
-// has no descendants, and a parent whose children are all duplicates does not wait. The number of statements does not
-// depend on the depth. Inserting parents first could deadlock, because the order of keys would not hold across
-// generations.
+// has no descendants, and the call fails if a new parent would lack a child. The number of statements does not depend on
+// the depth. Inserting parents first could deadlock, because the order of keys would not hold across generations.
 
 // EndOfTime is the run time of a job that is parked.
 var EndOfTime = schema.LastTime
@@ -25,7 +25,7 @@ var EndOfTime = schema.LastTime
 var linkColumns = keyedColumns.and(
 	newColumn("drawn", "int8", func(j *Job) *int64 { return j.drawn }),
 	newColumn("parent", "int8", func(j *Job) *int64 { return j.parent }),
-	newColumn("waits", "bool", func(j *Job) bool { return j.waits }),
+	newColumn("waits", "bool", func(j *Job) bool { return j.isParent }),
 )
 
 const (
@@ -107,6 +107,9 @@ func (s sender) insertFamilies(ctx context.Context, jobs []*Job) error {
 		if j.isChild() {
 			j.parent = j.childOf.drawn
 		}
+		if j.isParent {
+			j.runAt = &EndOfTime
+		}
 	}
 	settle(jobs)
 	if slices.ContainsFunc(jobs, func(j *Job) bool { return j.hasKey() && j.isParent }) && len(where(jobs, (*Job).hasKey)) > 1 {
@@ -117,18 +120,74 @@ func (s sender) insertFamilies(ctx context.Context, jobs []*Job) error {
 	if err != nil {
 		return err
 	}
+	if i := slices.IndexFunc(jobs, (*Job).isMissed); i >= 0 {
+		return s.refuseChild(ctx, jobs, jobs[i])
+	}
 	return s.insert(ctx, where(jobs, func(j *Job) bool { return !j.hasKey() }))
 }
 
-// settle decides which jobs are duplicates and which parents wait, from the keys that are known to be taken. If several
-// jobs of the call have one key, the first one that is made gets it.
+// isMissed reports whether the job is a duplicate whose parent would run without it.
+func (j *Job) isMissed() bool { return j.Duplicate && j.isChild() && !j.childOf.Duplicate }
+
+// A TakenError means that an unfinished job has the idempotency key of a child.
+type TakenError struct {
+	Index  int    // of the child's ancestor among the jobs of the call
+	Task   string // of the child
+	Holder int64  // the job that has the key; 0 if it is unknown
+}
+
+func (e *TakenError) Error() string { return "the idempotency key of a child is taken" }
+
+// refuseChild returns the error for a child that is a duplicate. The caller must roll back.
+func (s sender) refuseChild(ctx context.Context, jobs []*Job, child *Job) error {
+	root := child
+	for root.isChild() {
+		root = root.childOf
+	}
+	index := slices.Index(jobs, root)
+	if !child.taken {
+		return &ReferenceError{index, "children", fmt.Sprintf("a child with the task %q has the idempotency key of another job of this call", child.Task)}
+	}
+	taken := &TakenError{Index: index, Task: child.Task}
+	var ord int64
+	err := s.run(ctx, pg.Statement{SQL: duplicatesSQL, Args: keyColumns.arrays([]*Job{child}), Rows: pg.Each(func() {}, &ord, &taken.Holder)})
+	if err != nil {
+		return err
+	}
+	return taken
+}
+
+// enqueueOrUndo is enqueue in the caller's transaction, where a refused child must leave no rows. Only a call that has a
+// child with a key needs the savepoint.
+func (s sender) enqueueOrUndo(ctx context.Context, jobs []*Job) error {
+	if !slices.ContainsFunc(jobs, func(j *Job) bool { return j.isChild() && j.hasKey() }) {
+		return s.enqueue(ctx, jobs)
+	}
+	if err := s.run(ctx, pg.Statement{SQL: `savepoint rebase_family`}); err != nil {
+		return err
+	}
+	refusal := s.enqueue(ctx, jobs)
+	_, taken := errors.AsType[*TakenError](refusal)
+	_, invalid := errors.AsType[*ReferenceError](refusal)
+	switch {
+	case taken || invalid:
+		if err := s.run(ctx, pg.Statement{SQL: `rollback to savepoint rebase_family`}); err != nil {
+			return err
+		}
+	case refusal != nil: // a statement has failed, as it can in any other enqueue
+		return refusal
+	}
+	if err := s.run(ctx, pg.Statement{SQL: `release savepoint rebase_family`}); err != nil {
+		return err
+	}
+	return refusal
+}
+
+// settle decides which jobs are duplicates, from the keys that are known to be taken. If several jobs of the call have
+// one key, the first one that is made gets it.
 func settle(jobs []*Job) {
 	used := map[taskKey]bool{}
 	for _, j := range jobs {
-		if j.isParent {
-			j.waits = false
-			j.runAt = nil
-		}
 		j.Duplicate = j.isChild() && j.childOf.Duplicate
 		if j.hasKey() && !j.Duplicate {
 			j.Duplicate = j.taken || used[j.taskKey()]
@@ -136,9 +195,6 @@ func settle(jobs []*Job) {
 		}
 		if j.Duplicate {
 			j.ID = 0
-		} else if j.isChild() {
-			j.childOf.waits = true
-			j.childOf.runAt = &EndOfTime
 		}
 	}
 }
@@ -154,11 +210,9 @@ func (s sender) insertKeys(ctx context.Context, jobs []*Job) (agree bool, err er
 	for _, j := range sent {
 		j.taken = j.Duplicate
 	}
-	waits := func(j *Job) bool { return j.waits }
 	made := where(sent, (*Job).isNew)
-	waiting := where(made, waits)
 	settle(jobs)
-	return slices.Equal(made, where(keyed, (*Job).isNew)) && slices.Equal(waiting, where(made, waits)), nil
+	return slices.Equal(made, where(keyed, (*Job).isNew)), nil
 }
 
 // insertDependentKeys is insertKeys for a call in which a parent's key can decide about another key. Inserting that

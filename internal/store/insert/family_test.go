@@ -3,7 +3,6 @@ package insert_test
 // Families: their keys, their order, and the order of their locks.
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -29,12 +28,13 @@ func node(task string, children ...rebase.Item) rebase.Item {
 	return rebase.Item{Task: task, Options: o}
 }
 
-func TestATakenKeyDropsItsJobWithAllDescendants(t *testing.T) {
+func TestATakenKeyDropsAFamilyOrRefusesTheCallIfItIsThatOfAChild(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	db := stdlib.OpenDBFromPool(r.Pool)
 	defer db.Close()
 	type items = []rebase.Item
+	const refused = "an error, and no job"
 	for name, c := range map[string]struct {
 		items items
 		want  string // the new jobs by id, as parent/task, with * if the job waits; the key of X is taken
@@ -43,27 +43,33 @@ func TestATakenKeyDropsItsJobWithAllDescendants(t *testing.T) {
 		"free keys":                 {items{node("P", node("A", node("b")))}, "P* P/A* A/b"},
 		"the root":                  {items{node("X", node("a", node("b"))), node("c")}, "c"},
 		"the root, above keys":      {items{node("X", node("A"), node("b", node("Z")))}, ""},
-		"the middle":                {items{node("p", node("X", node("A")), node("b"))}, "p* p/b"},
-		"the only child":            {items{node("p", node("X"))}, "p"},
-		"the only child of a key":   {items{node("P", node("X"))}, "P"},
+		"the middle":                {items{node("p", node("X", node("A")), node("b"))}, refused},
+		"the only child":            {items{node("p", node("X"))}, refused},
+		"the only child of a key":   {items{node("P", node("X"))}, refused},
 		"a family twice":            {items{node("P", node("a")), node("P", node("B"))}, "P* P/a"},
-		"a shared child":            {items{node("p", node("A")), node("q", node("A"))}, "p* q p/A"},
+		"a shared child":            {items{node("p", node("A")), node("q", node("A"))}, refused},
 		"a dropped job has no key":  {items{node("X", node("A")), node("q", node("A"))}, "q* q/A"},
-		"the key of the parent":     {items{node("P", node("P"))}, "P"},
+		"the key of the parent":     {items{node("P", node("P"))}, refused},
 	} {
-		for _, send := range []func() []rebase.Enqueued{
-			func() []rebase.Enqueued { return enqueue(r, c.items...) },
-			func() []rebase.Enqueued {
+		for _, send := range []func() ([]rebase.Enqueued, error){
+			func() ([]rebase.Enqueued, error) { return r.Q.EnqueueMany(t.Context(), c.items) },
+			func() ([]rebase.Enqueued, error) {
 				tx, err := db.BeginTx(t.Context(), nil)
 				require.NoError(t, err)
 				done, err := r.Q.EnqueueManyTx(t.Context(), rebase.SQL(tx), c.items)
-				require.NoError(t, errors.Join(err, tx.Commit()), name)
-				return done
+				require.NoError(t, tx.Commit(), name)
+				return done, err
 			},
 		} {
 			r.Exec(`delete from rebase.jobs`)
 			taken := enqueue(r, node("X"))[0].ID
-			done := send()
+			done, err := send()
+			if c.want == refused {
+				require.ErrorContains(t, err, "idempotency key", name)
+				require.Zero(t, r.Count(`id > $1`, taken), name)
+				continue
+			}
+			require.NoError(t, err, name)
 			require.Equal(t, c.want, harness.Ask[string](r, `
 				select coalesce(string_agg(concat(p.task || '/', j.task, case when j.run_at = `+schema.Parked+` then '*' end), ' ' order by j.id), '')
 				from rebase.jobs j left join rebase.details d using (id) left join rebase.jobs p on p.id = d.parent
@@ -109,14 +115,15 @@ func TestAllCallsTakeTheirKeysInOneOrder(t *testing.T) {
 	a, b, adopted, unique := node("A"), node("B"), node("B"), node("Z")
 	adopted.Options.Parent, unique.Options.UniqueFor = parent, time.Hour
 	for name, c := range map[string]struct {
-		first rebase.Item
-		call  func() error
+		first    rebase.Item
+		hasChild bool // whose parent is new, and whose key the rival takes
+		call     func() error
 	}{
-		"a child":   {a, func() error { return enqueueTx(r, a, node("p", b)) }},
-		"a parent":  {a, func() error { return enqueueTx(r, node("B", a)) }},
-		"Parent":    {a, func() error { return enqueueTx(r, a, adopted) }},
-		"UniqueFor": {unique, func() error { return enqueueTx(r, node("p", b), unique) }},
-		"unique_for": {unique, func() error {
+		"a child":   {a, true, func() error { return enqueueTx(r, a, node("p", b)) }},
+		"a parent":  {a, false, func() error { return enqueueTx(r, node("B", a)) }},
+		"Parent":    {a, false, func() error { return enqueueTx(r, a, adopted) }},
+		"UniqueFor": {unique, true, func() error { return enqueueTx(r, node("p", b), unique) }},
+		"unique_for": {unique, false, func() error {
 			_, err := r.Pool.Exec(t.Context(), `select rebase.enqueue_many('[{"task": "B", "idempotency_key": "k"},
 				{"task": "Z", "idempotency_key": "k", "unique_for": "1 h"}]')`)
 			return err
@@ -136,7 +143,12 @@ func TestAllCallsTakeTheirKeysInOneOrder(t *testing.T) {
 				_, err = r.Q.EnqueueManyTx(t.Context(), rival, []rebase.Item{b})
 				return err
 			})
-			require.NoError(t, errors.Join(err, harness.Await(t, done)))
+			require.NoError(t, err)
+			if err := harness.Await(t, done); c.hasChild {
+				require.ErrorAs(t, err, new(*rebase.KeyTakenError))
+			} else {
+				require.NoError(t, err)
+			}
 			require.Equal(t, 2, r.Count(`key_hash is not null`))
 		})
 	}

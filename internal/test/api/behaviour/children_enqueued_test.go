@@ -33,7 +33,7 @@ func TestChildrenAreReportedAsEnqueued(t *testing.T) {
 }
 
 // EnqueueMany repeats a transaction that PostgreSQL has ended because of a deadlock.
-func TestBatchesOfParentsWhoseChildrenHaveTheSameKeysAreAllEnqueued(t *testing.T) {
+func TestBatchesOfParentsWhoseChildrenHaveTheSameKeysFailOnlyForATakenKey(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["deadlock_timeout"] = "1ms" }))
@@ -45,7 +45,8 @@ func TestBatchesOfParentsWhoseChildrenHaveTheSameKeysAreAllEnqueued(t *testing.T
 		go func() {
 			var err error
 			for i := 0; i < 50 && err == nil; i++ {
-				if _, err = r.Q.EnqueueMany(t.Context(), items); err == nil {
+				_, err = r.Q.EnqueueMany(t.Context(), items)
+				if _, taken := errors.AsType[*rebase.KeyTakenError](err); taken || err == nil {
 					_, err = r.Pool.Exec(t.Context(), `update rebase.jobs set status = 'succeeded', finished_at = now()
 						where id in (select id from rebase.jobs where finished_at is null for update skip locked)`)
 				}

@@ -75,23 +75,16 @@ func TestAParentRunsWhenAllItsChildrenHaveEnded(t *testing.T) {
 	require.Equal(t, 1, results[`"page 3"`])
 }
 
-// Children can have children, a running child can add siblings, and a child whose key is taken does not count.
+// Children can have children, and a running child can add siblings.
 func TestChildrenCanHaveChildrenAndSiblings(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	taken := &rebase.EnqueueOptions{IdempotencyKey: "k"}
-	_, err := part.Enqueue(t.Context(), r.Q, 100, &rebase.EnqueueOptions{IdempotencyKey: "k", Delay: time.Hour})
-	require.NoError(t, err)
 	inner := report.Item(2, &rebase.EnqueueOptions{Children: parts(3, nil)})
-	var made, alone rebase.Enqueued
+	var made rebase.Enqueued
 	require.NoError(t, pgx.BeginFunc(t.Context(), r.Pool, func(tx pgx.Tx) (err error) {
-		if made, err = report.EnqueueTx(t.Context(), r.Q, tx, 1, &rebase.EnqueueOptions{Children: append(parts(2, taken), inner)}); err != nil {
-			return err
-		}
-		alone, err = report.EnqueueTx(t.Context(), r.Q, tx, 3, &rebase.EnqueueOptions{Children: parts(2, taken)})
+		made, err = report.EnqueueTx(t.Context(), r.Q, tx, 1, harness.Above(inner))
 		return err
 	}))
-	require.True(t, r.Job(alone.ID).RunAt.Before(time.Now().Add(time.Minute)), "it has no child to wait for")
 	var order []string
 	added := false
 	w := r.Worker(&rebase.WorkerOptions{Concurrency: 1})
@@ -108,10 +101,10 @@ func TestChildrenCanHaveChildrenAndSiblings(t *testing.T) {
 		order = append(order, strconv.Itoa(n))
 		return nil
 	}, nil)
-	_, err = w.RunOnce(t.Context())
+	_, err := w.RunOnce(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, rebase.StatusSucceeded, r.Job(made.ID).Status)
-	require.Equal(t, "part part part part 2 1", strings.ReplaceAll(strings.Join(order, " "), "3 ", ""))
+	require.Equal(t, "part part part part 2 1", strings.Join(order, " "))
 }
 
 func TestRunOnceRunsAParentWhoseChildrenWereCancelled(t *testing.T) {

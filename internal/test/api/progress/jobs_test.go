@@ -4,7 +4,9 @@ package progress
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -84,15 +86,24 @@ func (w *world) items(n int) []rebase.Item {
 // enqueue draws one of the calls that enqueue.
 func (w *world) enqueue(items ...rebase.Item) {
 	q, text := w.producer, describeItems(items)
+	hasChildren := slices.ContainsFunc(items, func(i rebase.Item) bool { return i.Options != nil && i.Options.Children != nil })
+	expected := func(err error) error {
+		if _, taken := errors.AsType[*rebase.KeyTakenError](err); taken && hasChildren {
+			return nil
+		}
+		return err
+	}
 	switch {
 	case w.chance(30):
 		w.step("EnqueueManyTx "+text, func() error {
-			return inTx(w.ctx, q, func(tx pgx.Tx) error { return errorOf(q.EnqueueManyTx(w.ctx, tx, items)) })
+			return inTx(w.ctx, q, func(tx pgx.Tx) error { return expected(errorOf(q.EnqueueManyTx(w.ctx, tx, items))) })
 		})
 	case len(items) == 1:
-		w.step("Enqueue "+text, func() error { return errorOf(q.Enqueue(w.ctx, items[0].Task, items[0].Payload, items[0].Options)) })
+		w.step("Enqueue "+text, func() error {
+			return expected(errorOf(q.Enqueue(w.ctx, items[0].Task, items[0].Payload, items[0].Options)))
+		})
 	default:
-		w.step("EnqueueMany "+text, func() error { return errorOf(q.EnqueueMany(w.ctx, items)) })
+		w.step("EnqueueMany "+text, func() error { return expected(errorOf(q.EnqueueMany(w.ctx, items))) })
 	}
 }
 
