@@ -20,7 +20,12 @@ func RunHandler(handler func() error) error { return handler() }
 //go:noinline
 func runStep(step func() error) error { return step() }
 
-// A stack contains the return addresses of a goroutine.
+// runInTx marks the calling goroutine as inside the transaction of its innermost step.
+//
+//go:noinline
+func runInTx(step func() error) error { return step() }
+
+// A stack contains the return addresses of a goroutine, the innermost first.
 type stack []uintptr
 
 // callers returns the whole stack of the calling goroutine.
@@ -33,10 +38,13 @@ func callers() stack {
 	}
 }
 
-// has reports whether the stack has a frame of mark, which is RunHandler or runStep.
-func (s stack) has(mark func(func() error) error) bool {
+// has reports whether the stack has a frame of mark, which is RunHandler, runStep or runInTx.
+func (s stack) has(mark func(func() error) error) bool { return s.index(mark) >= 0 }
+
+// index returns the position of the innermost frame of mark, or -1.
+func (s stack) index(mark func(func() error) error) int {
 	entry := reflect.ValueOf(mark).Pointer()
-	return slices.ContainsFunc(s, func(pc uintptr) bool {
+	return slices.IndexFunc(s, func(pc uintptr) bool {
 		f := runtime.FuncForPC(pc - 1) // pc is the address after the call
 		return f != nil && f.Entry() == entry
 	})

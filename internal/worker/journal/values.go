@@ -15,13 +15,15 @@ func Decode[T any](key details.Key, raw []byte) (v T, err error) {
 	return v, nil
 }
 
-// NoteResult records whether the caller, which sets the job's result, is inside a step. s may be nil.
-func (s *Journal) NoteResult() {
-	if s != nil {
-		running, _ := s.handover.counts()
-		s.resultInStep.Store(running > 0 && callers().has(runStep))
+// InPlainStep reports whether the innermost step of the calling goroutine has no transaction. s may be nil.
+func (s *Journal) InPlainStep() bool {
+	if s == nil {
+		return false
 	}
+	if running, _ := s.handover.counts(); running == 0 {
+		return false
+	}
+	frames := callers()
+	step := frames.index(runStep)
+	return step >= 0 && !frames[:step].has(runInTx)
 }
-
-// HasResultOfStep reports whether a step has set the result. A later run would skip that step. s may be nil.
-func (s *Journal) HasResultOfStep() bool { return s != nil && s.resultInStep.Load() }

@@ -2,7 +2,6 @@ package behaviour_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -47,11 +46,7 @@ func TestOnlyTheFirstRefusedResultOfATaskCausesAWarning(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Worker(nil)
-	w.Register("summarise", func(ctx context.Context, job *rebase.Job) error {
-		_, err := rebase.Step(ctx, job, "draft", func(context.Context) (int, error) { return 0, job.SetResult("draft") })
-		if err != nil || job.Attempts == 1 { // this attempt causes another warning
-			return errors.Join(err, harness.ErrBoom)
-		}
+	w.Register("summarise", func(_ context.Context, job *rebase.Job) error {
 		return fmt.Errorf("summary: %w", job.SetResult(strings.Repeat("x", 70_000)))
 	}, nil)
 	w.Register("enqueues", func(ctx context.Context, _ *rebase.Job) error {
