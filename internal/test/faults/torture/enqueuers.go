@@ -183,6 +183,9 @@ func (e *enqueuers) draw(r *rand.Rand) item {
 	switch n := r.IntN(1000); {
 	case n < 10: // longer than a lease
 		it.Task, p.For = taskLong, 4000+r.Int64N(3000)
+		if n%2 == 0 {
+			p.Does = doesQuiet
+		}
 	case n < 25:
 		it.Task, p.For, p.Times = rules.TaskTimed, 3000, 1
 		if r.IntN(2) == 0 {

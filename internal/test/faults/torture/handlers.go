@@ -47,6 +47,7 @@ const (
 	doesLater     = "later"  // RetryAfter
 	doesCancel    = "cancel" // itself
 	doesDeaf      = "deaf"   // ignores its context
+	doesQuiet     = "quiet"  // returns nil when its context ends
 	doesQuery     = "query"  // waits in a query and returns its error as it is
 	doesDie       = "die"    // kills its process
 )
@@ -94,6 +95,11 @@ func (h *handlers) do(ctx context.Context, job *rebase.Job, p payload) (string, 
 	case doesDeaf:
 		ctx = context.WithoutCancel(ctx)
 		return came(ctx, child.Pause(ctx, d))
+	case doesQuiet:
+		if child.Pause(ctx, d) != nil {
+			return record.CameHalf, nil
+		}
+		return record.CameNil, nil
 	case doesQuery:
 		_, err := h.pool.Exec(ctx, "select pg_sleep($1)", d.Seconds())
 		return came(ctx, err)

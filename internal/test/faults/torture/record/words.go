@@ -38,6 +38,7 @@ const (
 	CameSnooze      = "snooze"
 	CameCancelled   = "cancelled"
 	CameContext     = "context"     // cut short by its context, and returned the cause
+	CameHalf        = "half"        // cut short by its context, and returned nil
 	CameInfra       = "infra"       // an error that proves an outage
 	CameCut         = "cut"         // one that doesn't show whose connection it was
 	CameUnsure      = "unsure"      // a commit of CompleteTx without an answer

@@ -1,7 +1,8 @@
 //go:build unix
 
 // The rules compare the record with the scripts. Only the end of each job and the commits of its transactions come from
-// the database. No rule excuses the repetition of a success, because no routine event may cause one.
+// the database. A success may be repeated only if a shutdown has ended its context, and only the shapes that prevent a
+// handover are interrupted.
 
 package routine
 
@@ -25,6 +26,7 @@ var Rules = []string{
 	"commits",  // the transaction of a step commits once, and that of a failed try never
 	"ends",     // each job exists, and ends as its script plans
 	"items",    // a job that only logs its errors succeeds, and has tried each of its steps to its end
+	"halves",   // no job succeeds with half of its work: a function that has hidden its interruption is called again
 	"stops",    // each Run returns nil in time, and its process ends with 0
 	"progress", // the harness has never waited in vain
 	"coverage", // each event has met running work, each table was rewritten, and each shape has run
@@ -106,8 +108,9 @@ func (c checker) checkJobs(jobs []job) {
 	}
 	c.report.Jobs = len(jobs)
 	for _, j := range jobs {
-		if j.Script.Shape.toleratesErrors() {
+		if j.Script.Shape.toleratesErrors() || j.Script.Shape == importer {
 			c.checkItems(j)
+			c.checkHalves(j)
 		} else {
 			c.checkJob(j, calls[j.ID])
 		}
@@ -126,6 +129,8 @@ func (c checker) checkItems(j job) {
 			passes = int(n.N)
 		case n.Kind == returned && toItsEnd:
 			finished[n.Key]++
+		case n.Kind == dropped:
+			finished[n.Key]--
 		}
 	}
 	for _, name := range j.Effects {
@@ -144,6 +149,30 @@ func (c checker) checkItems(j job) {
 			if n == 0 {
 				return // the later steps are no news
 			}
+		}
+	}
+}
+
+// checkHalves judges the functions that have returned no error after half of their work.
+func (c checker) checkHalves(j job) {
+	var passes int64 // of the last run
+	var halves []record.Note
+	last := map[string]record.Note{}
+	for _, n := range c.notes {
+		switch {
+		case n.Job != j.ID:
+		case n.Kind == record.End:
+			passes = n.N
+		case n.Kind == returned:
+			last[n.Key] = n
+			if n.Text == halfDone {
+				halves = append(halves, n)
+			}
+		}
+	}
+	for _, n := range halves {
+		if j.Status == rebase.StatusSucceeded && n.N < passes {
+			c.require(last[n.Key].Text != halfDone, "halves", j.ID, "it has succeeded with half of the %s %q", n.What, n.Key)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/faults/torture/record"
+	"github.com/rebasejobs/rebase/internal/test/faults/torture/verdict"
 )
 
 // evidence is the input of the rules.
@@ -76,6 +77,19 @@ func TestEachRuleFindsItsViolation(t *testing.T) {
 			require.Equal(t, []string{c.rule}, broken, name)
 		}
 	}
+}
+
+func TestOnlyAJobThatSucceedsWithHalfOfItsWorkBreaksTheRuleOfHalves(t *testing.T) {
+	t.Parallel()
+	run := func(text string) []record.Note {
+		return []record.Note{{Kind: returned, Job: 1, Key: "import", Text: text}, {Kind: record.End, Job: 1, N: 1}}
+	}
+	breaks := func(notes []record.Note) bool {
+		done := job{ID: 1, Status: rebase.StatusSucceeded, Script: script{Shape: importer}}
+		return slices.ContainsFunc(judge(notes, []job{done}, nil).Broken, func(v verdict.Violation) bool { return v.Rule == "halves" })
+	}
+	require.True(t, breaks(run(halfDone)))
+	require.False(t, breaks(append(run(halfDone), run("")...)))
 }
 
 func TestARunWhoseEventsMeetNoWorkFails(t *testing.T) {

@@ -25,9 +25,10 @@ const (
 	saga         shape = "saga"
 	mailing      shape = "mailing" // a loop that only logs the errors of its steps
 	fanOut       shape = "fan-out" // a parallel loop that only logs them
+	importer     shape = "import"  // has no step, works until the round ends, and returns nil if its context ends first
 )
 
-var shapes = []shape{plainJob, loop, parallelLoop, parallel, saga, mailing, fanOut}
+var shapes = []shape{plainJob, loop, parallelLoop, parallel, saga, mailing, fanOut, importer}
 
 func (s shape) loops() bool { return s == loop || s == parallelLoop }
 
@@ -55,6 +56,7 @@ type call struct {
 	Fails  int    // the number of its first calls that fail
 	Doomed bool   // no try or attempt is left after these failures
 	Large  bool   // a later run reads its value in a statement of its own
+	Quiet  bool   // it returns no error if its context ends before its work
 	Inner  []call // the steps that its function makes
 }
 
@@ -144,6 +146,13 @@ func draw(r *rand.Rand, name string, k kind) call {
 	return call{Name: name, Kind: k, Takes: between(r, longestCall/3, longestCall)}
 }
 
+// quiet returns a call that hides its interruption.
+func quiet(r *rand.Rand, name string, k kind) call {
+	c := draw(r, name, k)
+	c.Quiet = true
+	return c
+}
+
 // flaky returns a call that fails up to two times, and then succeeds.
 func flaky(r *rand.Rand, name string, k kind) call {
 	c := draw(r, name, k)
@@ -170,8 +179,9 @@ func loopScripts(r *rand.Rand, round int) []script {
 	}}
 	bounce := call{Name: "bounce", Kind: step, Doomed: true} // prevents the handover, so each deploy interrupts the run
 	return []script{
-		{Shape: mailing, Round: round, Stages: []stage{{bounce}, {draw(r, "mail", step)}}},
-		{Shape: fanOut, Round: round, Stages: []stage{{bounce, draw(r, "a", step), draw(r, "b", try), draw(r, "c", stepTx)}}},
+		{Shape: mailing, Round: round, Stages: []stage{{bounce}, {quiet(r, "mail", step)}}},
+		{Shape: importer, Round: round},
+		{Shape: fanOut, Round: round, Stages: []stage{{bounce, draw(r, "a", step), quiet(r, "b", try), quiet(r, "c", stepTx)}}},
 		{Shape: loop, Round: round, Stages: []stage{{draw(r, "think", step)}, {draw(r, "act", try)}}},
 		{Shape: loop, Round: round, Stages: []stage{{outer}}},
 		{Shape: loop, Round: round, Stages: []stage{

@@ -51,7 +51,8 @@ func (e *evidence) runsAreClaims(h *history) {
 	}
 }
 
-// comes lists, for each outcome in a row, the notes that its handler may have written.
+// comes lists, for each outcome in a row, the notes that its handler may have written. No job succeeds with half of
+// its work. A run that has returned nil may be released, but counted requires an interruption.
 var comes = map[string][]string{
 	record.LeftSucceeded: {record.CameNil, record.CameUnsure},
 	record.LeftFailed:    {record.CameFail, record.CameContext, record.CameInfra, record.CameCut, record.CameUnsure, record.CameUncommitted},
@@ -59,7 +60,7 @@ var comes = map[string][]string{
 	record.LeftSnoozed:   {record.CameSnooze},
 	record.LeftSetback:   {record.CameInfra, record.CameCut, record.CameUnsure, record.CameContext, record.CameUncommitted}, // the last one after an outage
 	record.LeftOff:       {record.CameCancelled, record.CameContext},
-	record.LeftReleased:  {record.CameFail, record.CameContext, record.CameInfra, record.CameCut, record.CameUnsure, record.CameUncommitted},
+	record.LeftReleased:  {record.CameNil, record.CameHalf, record.CameFail, record.CameContext, record.CameInfra, record.CameCut, record.CameUnsure, record.CameUncommitted},
 }
 
 // result returns the fault in the end of a spell, or "" if there is none.
