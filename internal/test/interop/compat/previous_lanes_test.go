@@ -101,3 +101,20 @@ func raceInLane(r *harness.Rig, lane string) {
 	r.Ends(first, rebase.StatusSucceeded)
 	r.Ends(second, rebase.StatusSucceeded)
 }
+
+func TestAWorkerOfThePreviousReleaseObeysAPauseAfterTheLimitsOfItsLaneHaveChanged(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	require.NoError(t, r.Q.PauseLane(t.Context(), "t", "acme"))
+	for _, slots := range []int{2, 0} {
+		require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Lane: "acme", Slots: slots}))
+	}
+	paused := r.Enqueue("t", &rebase.EnqueueOptions{Lane: "acme"})
+	later := r.Enqueue("t", &rebase.EnqueueOptions{Lane: "other"})
+	start(t, build(t, previous, "worker"), r.Pool, "t", "LEASE=default")
+	r.Ends(later, rebase.StatusSucceeded)
+	require.Equal(t, 1, r.Count(`id = $1 and status = 'pending' and runs = 0`, paused))
+	require.NoError(t, r.Q.ResumeLane(t.Context(), "t", "acme"))
+	r.Ends(paused, rebase.StatusSucceeded)
+}
