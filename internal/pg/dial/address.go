@@ -62,8 +62,8 @@ func isURL(address string) bool {
 	return strings.HasPrefix(address, "postgres://") || strings.HasPrefix(address, "postgresql://")
 }
 
-// misread reports whether a part of the password would be mistaken for the host. The first @ of a URL ends the password,
-// and a / before it ends the host, so that another @ remains.
+// misread reports whether a part of the password would be mistaken for the host. The first @ of a URL ends the
+// password, and a / before it ends the host, so that another @ remains.
 func misread(address string) bool {
 	if !isURL(address) {
 		return false

@@ -152,8 +152,8 @@ func isDocument(text []byte) bool {
 	return bytes.HasPrefix(text, []byte("{")) || bytes.HasPrefix(text, []byte("["))
 }
 
-// mayBeManyJobs reports whether a rejected input looks like a file of jobs: it is large, is not JSON, or continues after
-// its first value.
+// mayBeManyJobs reports whether a rejected input looks like a file of jobs: it is large, is not JSON, or continues
+// after its first value.
 func mayBeManyJobs(text []byte) bool {
 	if len(text) > maxPayload {
 		return true
