@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -35,10 +36,10 @@ func (v *view) forecast(p *confirmPage) {
 	keys := new(listing.Keys)
 	f := p.does.Forecast(ctx, v.Pool, keys, ids)
 	f.Failed = f.Failed || err != nil
-	if p.Least && slices.ContainsFunc(ids, keys.Chosen) {
-		f.Partial = true
-	}
 	p.Effects = f.Warnings()
+	if p.Least && slices.ContainsFunc(ids, keys.Chosen) {
+		p.Effects = append(p.Effects, "also runs jobs whose keys were not checked, because the preview has read only the first "+format.Plural(len(ids), "job"))
+	}
 	p.Advice = action.KeyAdvice(f.Left)
 	p.Staying = len(f.Left)
 	p.N = max(p.N-p.Staying, 0)
@@ -51,9 +52,10 @@ func (v *view) forecast(p *confirmPage) {
 // retryJob makes one finished job pending.
 func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error) {
 	keys := new(listing.Keys)
-	f := action.Retry.Forecast(ctx, v.Pool, keys, []int64{id})
-	mayBeOutdated := len(f.Outdated) > 0 || f.Partial
-	if v.Screen != "confirm" && (mayBeOutdated || v.concernsFamily(ctx, id)) {
+	limited, cancel := context.WithTimeout(ctx, v.patience)
+	defer cancel()
+	f := action.Retry.Forecast(limited, v.Pool, keys, []int64{id})
+	if v.Screen != "confirm" && (len(f.Warnings()) > 0 || v.concernsFamily(ctx, id)) {
 		return effect{page: redirect("confirm", url.Values{"do": {do}, "id": {fmt.Sprint(id)}}), about: []any{"job_id", id}, asks: true}, nil
 	}
 	e, err := v.changeJob(ctx, do, id)
@@ -73,8 +75,7 @@ func (v *view) shareKeys(ctx context.Context, f rebase.Filter) error {
 	if err != nil {
 		return err
 	}
-	_, err = listing.KeysOf(ctx).Forecast(ctx, v.Pool, ids)
-	return err
+	return listing.KeysOf(ctx).Share(ctx, v.Pool, ids)
 }
 
 // unordered is the warning after a redrive that had no time to choose the oldest job of each key.

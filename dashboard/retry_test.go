@@ -48,6 +48,16 @@ func TestAButtonAsksBeforeItRunsAnOldPayloadAfterANewerOne(t *testing.T) {
 	require.Equal(t, rebase.StatusPending, s.Status(1))
 }
 
+func TestAConfirmedRedriveRunsTheOldPayloadThatItsPreviewHasNamed(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.versions(rebase.StatusFailed, rebase.StatusSucceeded)
+	question := s.get("confirm?do=redrive&of=task%3Da")
+	require.Contains(t, question.text(), "can overwrite newer data: job 1")
+	s.send(s.form(question, "Redrive", nil))
+	require.Equal(t, rebase.StatusPending, s.Status(1))
+}
+
 func TestOnlyASequenceGetsTheAdviceToDeleteTheNewerJob(t *testing.T) {
 	t.Parallel()
 	for sequence, advice := range map[string]string{"": "delete the older job", "s": "delete the job that has the key"} {

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
@@ -23,6 +24,9 @@ type Families struct {
 	family.Outlook
 	Err error // why the relatives could not be read; nil if they were
 }
+
+// forecastTime is the maximum time by which the search for relatives delays an action.
+const forecastTime = 2 * time.Second
 
 // FamiliesOf returns the preview for the jobs. A failure only causes a warning.
 func FamiliesOf(ctx context.Context, pool pg.Pool, ids []int64) Families {

@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
-	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
@@ -15,10 +13,8 @@ import (
 // The warnings and the advice for finished jobs that share an idempotency key with other jobs. An operator who follows
 // them runs the newest payload last.
 
-const (
-	namedJobs    = 10              // the maximum number of ids in a sentence
-	forecastTime = 2 * time.Second // the maximum time by which a forecast delays its action
-)
+// namedJobs is the maximum number of ids in a sentence.
+const namedJobs = 10
 
 // Reopens reports whether the action makes finished jobs pending.
 func (a *Action) Reopens() bool { return a == Retry || a == Redrive }
@@ -31,8 +27,6 @@ type Forecast struct {
 
 // Forecast returns the preview for the jobs, and adds its choices to keys. A failure only causes a warning.
 func (a *Action) Forecast(ctx context.Context, pool pg.Pool, keys *listing.Keys, ids []int64) Forecast {
-	ctx, cancel := context.WithTimeout(ctx, forecastTime*bridge.Slack)
-	defer cancel()
 	f, err := keys.Forecast(ctx, pool, ids)
 	if a == Retry { // it changes each job separately
 		f.Left = slices.DeleteFunc(f.Left, func(l listing.Left) bool { return l.Cause == listing.HeldBack })
@@ -45,11 +39,8 @@ func (f Forecast) Warnings() (clauses []string) {
 	if len(f.Outdated) > 0 {
 		clauses = append(clauses, "runs an old payload after a newer job with the same key has succeeded, and can overwrite newer data: "+jobs(f.Outdated))
 	}
-	switch {
-	case f.Failed:
+	if f.Failed {
 		clauses = append(clauses, "may leave jobs whose keys are taken, or run an old payload after a newer one; the keys could not be checked")
-	case f.Partial:
-		clauses = append(clauses, "may run an old payload after a newer one with the same key; there are too many later jobs to check them all")
 	}
 	return clauses
 }

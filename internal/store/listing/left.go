@@ -16,6 +16,9 @@ const (
 	KeyTaken Cause = "key_taken" // the other job has the same idempotency key, and is unfinished or must run first
 	Rejected Cause = "rejected"  // the database has rejected the change
 	HeldBack Cause = "held_back" // the other job stays, and the change would break their order
+
+	Superseded Cause = "superseded" // the other job is newer, has the same idempotency key, and has succeeded
+	Continued  Cause = "continued"  // the other job is its parent or a further ancestor, and has continued without it
 )
 
 // Left describes a selected job that an operation has not changed.
@@ -39,6 +42,10 @@ func (l Left) Why() string {
 		return "the database has rejected the change"
 	case l.Cause == HeldBack:
 		return fmt.Sprintf("it must keep its order with job %d, which has not changed", l.Other)
+	case l.Cause == Superseded:
+		return fmt.Sprintf("the newer job %d with its idempotency key has succeeded; Retry would run the old payload", l.Other)
+	case l.Cause == Continued:
+		return fmt.Sprintf("job %d has continued without it; Retry would run it nevertheless", l.Other)
 	case l.Other == 0:
 		return "another job had its idempotency key"
 	}

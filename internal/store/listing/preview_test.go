@@ -70,7 +70,7 @@ func TestAForecastNamesTheJobsThatARedriveLeaves(t *testing.T) {
 	require.True(t, held)
 
 	var left listing.Report
-	_, err = r.Q.Redrive(listing.WithReport(t.Context(), &left), rebase.Filter{IDs: rebase.IDs(ids...), Status: rebase.StatusCancelled}, 0)
+	_, err = r.Q.Redrive(listing.Confirmed(listing.WithReport(t.Context(), &left)), rebase.Filter{IDs: rebase.IDs(ids...), Status: rebase.StatusCancelled}, 0)
 	require.NoError(t, err)
 	require.ElementsMatch(t, forecast.Left, left)
 	require.Equal(t, []int64{oldest, outdated, holder}, pending(r))

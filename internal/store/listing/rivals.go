@@ -49,7 +49,7 @@ func (c *candidates) rivals(ctx context.Context, pool pg.Pool, selection []Part)
 	}
 }
 
-// rivalStretch replaces stretch in rivalsSQL, which reads no value that can be large.
+// rivalStretch replaces stretch in rivalsSQL and successesSQL, which read no value that can be large.
 const rivalStretch = 50_000
 
 // rivalsSQL examines the jobs of a walk that ended next after @after. It returns the possible rivals among them, and

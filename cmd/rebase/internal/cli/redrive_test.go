@@ -121,16 +121,18 @@ func TestMarkingADeadLetterWarnsOnlyIfAnOlderPayloadWouldRemain(t *testing.T) {
 	require.Empty(t, notes())
 }
 
-func TestTheSearchForNewerPayloadsReportsItsLimit(t *testing.T) {
+func TestOnlyANewerSuccessCausesAWarningAndAConfirmedRedriveStillRunsTheJob(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	d := newDesk(t)
 	d.version(rebase.StatusFailed, time.Minute)
 	require.Empty(t, d.run("retry", "1", "--dry-run").err)
 	d.ended(10_001, "other", rebase.StatusSucceeded, 0)
-	require.Contains(t, d.run("retry", "1", "--dry-run").err, "too many later jobs")
+	require.Empty(t, d.run("retry", "1", "--dry-run").err)
 	d.version(rebase.StatusSucceeded, 0)
+	d.ended(5001, "other", rebase.StatusSucceeded, 0)
 	require.Contains(t, d.run("retry", "1", "--dry-run").err, "can overwrite newer data: job 1")
+	require.Contains(t, d.ok("redrive", "--id", "1", "--yes"), "redriven 1 of 1")
 }
 
 // A searchIndex records the versions of its documents.

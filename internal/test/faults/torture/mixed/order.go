@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/internal/test/child"
 )
 
@@ -136,10 +137,10 @@ delete from rebase.jobs d
 where d.dead and d.task = 'ordered'
 and exists (select from rebase.jobs j where j.task = d.task and j.idempotency_key = d.idempotency_key and j.finished_at is null)`
 
-// unblock retries the dead letters that other jobs may wait for.
+// unblock retries the dead letters that other jobs may wait for, even if a newer job with the key has succeeded.
 func (l *Load) unblock(ctx context.Context) (err error) {
 	for _, task := range awaitable {
-		_, e := rebase.New(l.operator, nil).Redrive(ctx, rebase.Filter{Task: task}, 0)
+		_, e := rebase.New(l.operator, nil).Redrive(listing.Confirmed(ctx), rebase.Filter{Task: task}, 0)
 		err = errors.Join(err, e)
 	}
 	return err

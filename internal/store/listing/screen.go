@@ -1,0 +1,137 @@
+package listing
+
+import (
+	"context"
+	"math"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/family"
+)
+
+// A redrive that no operator has confirmed screens its jobs. It leaves a job if a newer job with its key has succeeded,
+// or if its parent has continued without it. The previews find the jobs for their warnings with the same searches.
+//
+// No index has the keys of finished jobs. So one search serves all keys of a choice, and reads each later job once.
+
+type confirmedKey struct{}
+
+// Confirmed returns a context in which Redrive does not screen its jobs, because an operator has seen the warnings.
+func Confirmed(ctx context.Context) context.Context {
+	return context.WithValue(ctx, confirmedKey{}, true)
+}
+
+// IsConfirmed reports whether ctx comes from Confirmed.
+func IsConfirmed(ctx context.Context) bool { return ctx.Value(confirmedKey{}) != nil }
+
+// successesSQL examines the $2 jobs after the id $1. It returns those that have succeeded with one of the keys $3, or
+// with any key if $3 is null. Its last column is the last id, or null at the end. It relies on the primary key.
+const successesSQL = `
+select array_agg(j.id) filter (where j.found), array_agg(j.task) filter (where j.found),
+  array_agg(encode(j.key_hash, 'hex')) filter (where j.found), case when count(*) = $2::bigint then max(j.id) end
+from (
+  select p.id, p.task, p.key_hash,
+    p.status = 'succeeded' and p.key_hash is not null and ($3::bytea[] is null or p.key_hash = any($3::bytea[])) as found
+  from rebase.jobs p
+  where p.id > $1::bigint
+  order by p.id
+  limit $2::bigint
+) j`
+
+// findSuccesses records the newest job that has succeeded for each free key of the choice.
+func (k *Keys) findSuccesses(ctx context.Context, pool pg.Pool, c *choice) error {
+	first := int64(math.MaxInt64)
+	for key, id := range c.oldest {
+		if c.holders[key] == 0 {
+			first = min(first, id)
+		}
+	}
+	if first == math.MaxInt64 {
+		return nil
+	}
+	if k.succeeded == nil {
+		k.succeeded = map[key]int64{}
+	}
+	hashes := c.hashes
+	if len(hashes) < len(c.oldest) { // they are too many to send with each statement, or unknown
+		hashes = nil
+	}
+	for after := &first; after != nil; {
+		var ids []int64
+		var tasks, digits []string
+		st := pg.Statement{SQL: successesSQL, Args: []any{*after, rivalStretch, hashes}, Rows: pg.Scan(&ids, &tasks, &digits, &after)}
+		if err := pool.Read(ctx, st); err != nil {
+			return err
+		}
+		for i, id := range ids {
+			if key := keyOf(tasks[i], digits[i]); c.oldest[key] != 0 {
+				k.succeeded[key] = max(k.succeeded[key], id)
+			}
+		}
+	}
+	return nil
+}
+
+// superseded reports whether findSuccesses has found a newer job with the key.
+func (k *Keys) superseded(id int64, key key) (Left, bool) {
+	return Left{ID: id, Cause: Superseded, Other: k.succeeded[key]}, k.succeeded[key] > id
+}
+
+// nobody owns a key if the screening leaves all of its competitors.
+const nobody = -1
+
+// screenChoice gives each key to the oldest job that passes the screening. Otherwise a job that never runs would keep
+// the later jobs with its key from running.
+func (k *Keys) screenChoice(ctx context.Context, pool pg.Pool, c *choice) error {
+	if !k.Screens {
+		return nil
+	}
+	if err := k.findSuccesses(ctx, pool, c); err != nil {
+		return err
+	}
+	var ids []int64
+	for _, j := range c.competitors {
+		ids = append(ids, j.id)
+	}
+	continued, err := family.Continued(ctx, pool, ids)
+	if err != nil {
+		return err
+	}
+	for key := range c.oldest {
+		c.oldest[key] = nobody
+	}
+	for _, j := range c.competitors {
+		_, old := k.superseded(j.id, j.key)
+		passes := !old && continued[j.id] == 0
+		first := c.oldest[j.key] == nobody || j.id < c.oldest[j.key]
+		if passes && first {
+			c.oldest[j.key] = j.id
+		}
+	}
+	return nil
+}
+
+// Screen returns the jobs of a batch that must stay. unchosen has the keys of the jobs that no choice has covered. Denies
+// has already judged the other keys.
+func (k *Keys) Screen(ctx context.Context, pool pg.Pool, ids []int64, unchosen map[int64]JobKey) (left Report, err error) {
+	c := k.newChoice()
+	for _, id := range ids {
+		if j, ok := unchosen[id]; ok {
+			c.add(keyedJob{JobKey: j, id: id})
+		}
+	}
+	if err := k.findSuccesses(ctx, pool, c); err != nil {
+		return nil, err
+	}
+	continued, err := family.Continued(ctx, pool, ids)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		if l, old := k.superseded(id, unchosen[id].key); old {
+			left = append(left, l)
+		} else if parent := continued[id]; parent != 0 {
+			left = append(left, Left{ID: id, Cause: Continued, Other: parent})
+		}
+	}
+	return left, nil
+}

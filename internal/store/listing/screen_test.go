@@ -1,0 +1,97 @@
+package listing_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+func endedWithKey(r *harness.Rig, task, key string, status rebase.Status) int64 {
+	id := r.Enqueue(task, harness.Keyed(key))
+	r.Ended(id, status)
+	return id
+}
+
+func TestRedriveLeavesAJobOnlyIfANewerOneWithItsKeyHasSucceeded(t *testing.T) {
+	t.Parallel()
+	for name, limit := range map[string]int{"all": 0, "with a limit": 3} {
+		t.Run(name, func(t *testing.T) {
+			r := harness.NewRig(t)
+			old := endedWithKey(r, "price", "a", rebase.StatusFailed)
+			endedWithKey(r, "price", "a", rebase.StatusSucceeded)
+			newest := endedWithKey(r, "price", "a", rebase.StatusFailed)
+			endedWithKey(r, "price", "a", rebase.StatusFailed) // it awaits its turn
+			lone := endedWithKey(r, "price", "b", rebase.StatusFailed)
+			endedWithKey(r, "other task", "b", rebase.StatusSucceeded)
+			beforeCancelled := endedWithKey(r, "price", "c", rebase.StatusFailed)
+			endedWithKey(r, "price", "c", rebase.StatusCancelled)
+
+			n, err := r.Q.Redrive(t.Context(), rebase.Filter{}, limit)
+			require.NoError(t, err)
+			require.Equal(t, 3, n)
+			require.Equal(t, []int64{newest, lone, beforeCancelled}, pending(r))
+			require.Len(t, r.Log.Matching("job_id=1", "the newer job 2"), 1)
+
+			r.Ended(newest, rebase.StatusSucceeded)
+			require.NoError(t, r.Q.Retry(t.Context(), old))
+		})
+	}
+}
+
+func TestRedriveReadsTheLaterJobsOnceForAllKeys(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	add := func(status string, n int) {
+		r.Exec(`insert into rebase.jobs (task, status, dead, finished_at, idempotency_key, key_hash)
+			select 't', $1::text, $1::text = 'failed', now(), i::text, substr(sha256(i::text::bytea), 1, 16) from generate_series(1, $2::int) i`, status, n)
+	}
+	others := func(n int) {
+		r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'other', 'succeeded', now() from generate_series(1, $1::int)`, n)
+	}
+	add("failed", 5100)
+	others(50_000)
+	add("succeeded", 4000)
+	others(6000)
+
+	pool, _ := bridge.Queue(r.Q)
+	searches := 0
+	counting := pool.ReadWith(t.Context(), func(_ context.Context, all ...pg.Statement) error {
+		searches += strings.Count(all[len(all)-1].SQL, "as found")
+		return pool.Read(t.Context(), all...)
+	})
+	n, err := r.Q.Redrive(counting, rebase.Filter{}, 0)
+	require.NoError(t, err)
+	require.Equal(t, 1100, n)
+	require.Zero(t, r.Count(`status = 'pending' and id <= 4000`))
+	require.Equal(t, 2, searches)
+}
+
+func TestARedriveWithoutTimeForAChoiceStillLeavesAnOldPayload(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	endedWithKey(r, "price", "a", rebase.StatusFailed)
+	endedWithKey(r, "price", "a", rebase.StatusSucceeded)
+	lone := endedWithKey(r, "price", "b", rebase.StatusFailed)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+	pool, _ := bridge.Queue(r.Q)
+	late := pool.ReadWith(ctx, func(_ context.Context, all ...pg.Statement) error {
+		if strings.Contains(all[len(all)-1].SQL, "as holder") {
+			return context.DeadlineExceeded
+		}
+		return pool.Read(ctx, all...)
+	})
+	_, err := r.Q.Redrive(late, rebase.Filter{}, 0)
+	require.NoError(t, err)
+	require.Equal(t, []int64{lone}, pending(r))
+}
