@@ -5,8 +5,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
 )
 
 func TestAnActionReturnsToTheListThatTheOperatorCameFrom(t *testing.T) {
@@ -51,7 +54,7 @@ func TestRunNowStatesThatASleepingJobSleepsAgain(t *testing.T) {
 func TestThePageAfterRunNowExplainsWaitsOnlyInAListWithChangedJobs(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
-	s.Enqueue("a", nil)
+	s.Enqueue("a", &rebase.EnqueueOptions{Delay: time.Hour})
 	for page, explains := range map[string]bool{
 		"jobs?did=run&n=2": true, "confirm?do=run&id=1": true,
 		"jobs?did=run&n=0": false, "jobs?did=cancel&n=2": false, "job?id=1&did=run&n=1": false,

@@ -4,10 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
-	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -42,31 +39,11 @@ func (v *view) foresee(p *confirmPage) {
 		return
 	}
 	p.EffectsOfTen = p.Effects
-	ids, err := v.changedBy(ctx, p.does, p.filter)
-	if err != nil {
-		p.Effects = v.unknownEffects(ctx, err)
-		return
-	}
-	p.Effects = v.effects(ctx, how, ids...)
+	p.Effects = v.effects(ctx, how, p.counted...)
 	if p.Least {
-		p.Effects = append(p.Effects, "may start or cancel other jobs than this page shows, because only the first "+format.Number(len(ids))+" selected jobs were checked")
+		p.Effects = append(p.Effects, "may start or cancel other jobs than this page shows, because only the first "+format.Number(len(p.counted))+" selected jobs were checked")
 	}
 	if slices.Equal(p.Effects, p.EffectsOfTen) {
 		p.EffectsOfTen = nil
 	}
-}
-
-// changedBy returns the first jobs of the filter that the action changes.
-func (v *view) changedBy(ctx context.Context, a *action.Action, f rebase.Filter) (ids []int64, err error) {
-	f.Unfinished = a == action.Cancel && f.Status == ""
-	f.Limit = rebase.StatsCap
-	for j, err := range selection.Jobs(ctx, v.Queue, f, listing.View{}) {
-		if err != nil {
-			return nil, err
-		}
-		if a.Changes(j.Status) {
-			ids = append(ids, j.ID)
-		}
-	}
-	return ids, nil
 }

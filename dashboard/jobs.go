@@ -72,6 +72,14 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	}
 	if f.IdempotencyKey != "" && len(p.Jobs) > 0 && p.Jobs[0].FinishedAt == nil {
 		p.Ended = v.Self("cursor", "", "ended-after", "1970-01-01")
+		if f.Status == "" { // the list hides the ended jobs, so its actions must not take them
+			var ids []string
+			for _, j := range p.Jobs {
+				ids = append(ids, fmt.Sprint(j.ID))
+			}
+			q.Set("id", strings.Join(ids, " "))
+			p.Of = q.Encode()
+		}
 	}
 	return page{file: "jobs.html", Title: p.Heading, Data: p}, nil
 }

@@ -24,18 +24,9 @@ func (v *view) forecast(p *confirmPage) {
 	}
 	ctx, cancel := context.WithTimeout(v.r.Context(), v.patience) // counting may have used the time of the page
 	defer cancel()
-	ids := p.ids()
-	var err error
-	if p.hasMore() {
-		filter := p.filter
-		if len(p.statuses) == 1 {
-			filter.Status = rebase.Status(p.statuses[0])
-		}
-		ids, err = v.changedBy(ctx, p.does, filter)
-	}
+	ids := p.counted
 	keys := new(listing.Keys)
 	f := p.does.Forecast(ctx, v.Pool, keys, ids)
-	f.Failed = f.Failed || err != nil
 	p.Effects = f.Warnings()
 	if p.Least && slices.ContainsFunc(ids, keys.Chosen) {
 		p.Effects = append(p.Effects, "also runs jobs whose keys were not checked, because the preview has read only the first "+format.Plural(len(ids), "job"))
@@ -71,7 +62,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 
 // shareKeys assigns the keys of the context, so that the redrives of several statuses take one job of each key.
 func (v *view) shareKeys(ctx context.Context, f rebase.Filter) error {
-	ids, err := v.changedBy(ctx, action.Redrive, f)
+	ids, err := v.changedBy(ctx, action.Redrive, f, action.Redrive.Selected(f))
 	if err != nil {
 		return err
 	}

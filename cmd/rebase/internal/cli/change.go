@@ -205,7 +205,7 @@ func (c *change) check(ctx context.Context, d *database.DB, id int64) error {
 		return err
 	case !c.allowed(job.Status):
 		return &rebase.StateError{ID: id, Status: job.Status, Operation: c.Name}
-	case c.Action != action.RunNow || !awaitsOthers(job):
+	case c.Action != action.RunNow || !action.AwaitsOthers(job):
 		return nil
 	}
 	x, err := d.Queue.Explain(ctx, id)

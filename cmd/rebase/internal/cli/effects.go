@@ -17,9 +17,6 @@ import (
 // A change can affect jobs that it does not select, or leave out jobs that it does select. These notes precede the
 // question, and are the same with --dry-run.
 
-// awaitsOthers reports whether a job is parked for its Sequence or After. Queue.RunNow does not start it.
-func awaitsOthers(j *rebase.Job) bool { return j.Parked() && !j.WaitsForChildren() }
-
 // noteParents prints what the change means for jobs with unfinished children.
 func (a *app) noteParents(c *change, ids ...int64) {
 	more := ""
@@ -122,7 +119,7 @@ func (a *app) noteJob(ctx context.Context, d *database.DB, c *change, j *rebase.
 		waits := terminal.Waits{}
 		_ = d.Waits(ctx, []*rebase.Job{j}, waits) // only for a note
 		a.noteWaits(c, waits)
-		if awaitsOthers(j) || len(waits.Begun()) > 0 {
+		if action.AwaitsOthers(j) || len(waits.Begun()) > 0 {
 			return
 		}
 	}
