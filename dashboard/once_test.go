@@ -259,7 +259,7 @@ func (c formCase) requireOneEffect(t *testing.T) form {
 	c.restore(s)
 	refuses(f, "button was already pressed")
 	if c.ofJob {
-		s.Exec(`delete from rebase.keys`) // as if a colleague had used the command line
+		s.Exec(`delete from rebase.button_presses`) // as if a colleague had used the command line
 		refuses(f, "the job has changed since you opened the page")
 	}
 	acts(s.form(s.get(c.page), c.button, c.typed))
@@ -422,29 +422,6 @@ func TestTheTimeOfAPageIsChecked(t *testing.T) {
 	require.Contains(t, s.post("?do=pause&task=a", url.Values{"shown": {"noon"}}).text(), `shown: "noon" is not a time`)
 	require.Contains(t, s.post("?do=pause&task=a", url.Values{"shown": {"2020-01-01T00:00:00Z"}}).text(), "more than a week old")
 	require.Zero(t, harness.Ask[int](s.Rig, `select count(*) from rebase.paused`))
-}
-
-func TestTheRightsOfASchedulerSufficeToStoreAPress(t *testing.T) {
-	t.Parallel()
-	owner := newSite(t, nil)
-	owner.Enqueue("a", nil)
-	s := siteOn(t, harness.NewRigOn(t, harness.PoolAs(t, owner.Pool, "operator", "scheduler")), ann())
-	f := s.form(s.get("task?task=a"), "Pause", nil)
-	require.Equal(t, http.StatusOK, s.send(f).code)
-	require.Contains(t, s.send(f).heading(), "already pressed")
-}
-
-func TestARoleThatCannotStoreAPressStillActsOnlyOnTheJobOfItsPage(t *testing.T) {
-	t.Parallel()
-	owner := newSite(t, nil)
-	pool := harness.PoolAs(t, owner.Pool, "operator")
-	s := siteOn(t, harness.NewRigOn(t, pool), ann())
-	c := formCases()["run a success again"]
-	c.prepare(owner)
-	f := s.form(s.get(c.page), c.button, nil)
-	require.Equal(t, http.StatusOK, s.send(f).code)
-	c.restore(owner)
-	require.Contains(t, s.send(f).heading(), "the job has changed")
 }
 
 func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T) {

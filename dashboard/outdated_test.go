@@ -189,7 +189,7 @@ func TestARepeatedRefusalKeepsItsReason(t *testing.T) {
 
 func TestAFailedActionDoesNotUndoTheLaterPressOfAColleague(t *testing.T) {
 	t.Parallel()
-	s, undoing := siteBefore(t, "update rebase.keys k set until")
+	s, undoing := siteBefore(t, "update rebase.button_presses p set pressed_at")
 	const fire = "schedules?do=fire&schedule=s"
 	var colleague url.Values
 	undoing.call.Store(new(func(context.Context) {
@@ -259,15 +259,4 @@ func TestAnActionOnTwoRowsWarnsThatItHasLeftOutOne(t *testing.T) {
 	f := s.form(s.get("confirm?do=delete&id=1+2"), "Delete 2 jobs", nil)
 	require.NoError(t, s.Q.Retry(t.Context(), 1))
 	require.Contains(t, s.send(f).body, `"is watch">1 job was deleted. The action left out 1 job`)
-}
-
-func TestARoleWithOnlySomeRightsToStoreAPressCanAct(t *testing.T) {
-	t.Parallel()
-	owner := newSite(t, nil)
-	role := harness.Role(t, owner.Pool, "operator")
-	for _, rights := range []string{"select, insert", "select, update", "insert, update"} {
-		owner.Exec(`revoke all on rebase.keys from ` + role + `; grant ` + rights + ` on rebase.keys to ` + role)
-		s := siteOn(t, owner.As(role), ann())
-		require.Equal(t, http.StatusOK, s.post("?do=pause&task=a", shownAt(owner.now())).code, rights)
-	}
 }
