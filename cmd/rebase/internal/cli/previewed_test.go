@@ -43,6 +43,7 @@ func TestACommandLeavesAJobThatHasEnteredItsFilterSinceTheQuestion(t *testing.T)
 	d.end(early, rebase.StatusFailed, time.Minute, "boom")
 	r := d.confirmAfter(func() { d.end(late, rebase.StatusFailed, time.Minute, "boom") }, "delete", "--error", "boom")
 	require.Contains(t, r.out, "deleted 1 of 1 job")
+	require.Contains(t, r.err, "left 1 job that had changed or arrived since the question")
 	require.Equal(t, rebase.StatusFailed, d.job(late).Status)
 }
 
