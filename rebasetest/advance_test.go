@@ -304,7 +304,7 @@ func TestEachStoredTimeMovesOrStays(t *testing.T) {
 		schedules = `jobs.slot schedules.next_slot schedules.next_run_at schedules.last_slot schedules.created_at schedules.updated_at
 			schedule_slots.slot schedule_slots.fired_at `
 		records = `jobs.finished_at limits.updated_at paused.paused_at subscriptions.created_at migrations.applied_at counters.hour
-			activity.start repairs.checked_at output.at`
+			activity.start repairs.checked_at output.at button_presses.pressed_at`
 	)
 	require.ElementsMatch(t, strings.Fields(moves+leases+schedules+records), harness.List[string](harness.NewRig(t),
 		`select table_name || '.' || column_name from information_schema.columns where table_schema = 'rebase' and udt_name = 'timestamptz'`))

@@ -19,6 +19,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 	"github.com/rebasejobs/rebase/dashboard"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -70,7 +71,7 @@ func (a *app) dashboardCommand() *cobra.Command {
 func (a *app) webhooks(ctx context.Context, d *database.DB) *webhook.Dispatcher {
 	hooks, err := d.Webhooks(ctx)
 	switch {
-	case database.LacksSchema(err):
+	case pg.LacksObject(err):
 		if d.SendsWebhooks(ctx) {
 			fmt.Fprintln(a.Err, "note: there is no page Webhooks, because the database has no tables of webhook.PGStore")
 		}

@@ -70,7 +70,7 @@ func Code(err error) int {
 		return Conflict
 	case unconfirmed:
 		return NotConfirmed
-	case schema, database.LacksSchema(err), database.Forbidden(err) != "":
+	case schema, pg.LacksObject(err), database.Forbidden(err) != "":
 		return Schema
 	}
 	return Failed
@@ -91,7 +91,7 @@ func describe(err error, timeout time.Duration, s pg.Schema) string {
 	if reason := database.Reason(err, timeout, s); reason != "" {
 		return reason
 	}
-	if database.LacksSchema(err) {
+	if pg.LacksObject(err) {
 		return fmt.Sprintf("the schema %q is missing or too old: run '%s'%s", s.Name(), s.Command("migrate"), pg.OrChoose)
 	}
 	if e, ok := errors.AsType[*rebase.SchemaError](err); ok && strings.HasPrefix(e.Reason, "Options.Schema ") {
