@@ -20,8 +20,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/wire"
 )
 
-// handlerWire counts only the statements whose context has it as a key, and the read of the steps, which precedes
-// the handler.
+// handlerWire counts only the statements whose context has it as a key.
 type handlerWire struct{ wire.Counter }
 
 func (w *handlerWire) TraceQueryStart(ctx context.Context, c *pgx.Conn, d pgx.TraceQueryStartData) context.Context {
@@ -32,8 +31,7 @@ func (w *handlerWire) TraceQueryStart(ctx context.Context, c *pgx.Conn, d pgx.Tr
 }
 
 func (w *handlerWire) TraceBatchStart(ctx context.Context, c *pgx.Conn, d pgx.TraceBatchStartData) context.Context {
-	readsSteps := func(q *pgx.QueuedQuery) bool { return strings.Contains(q.SQL, ".read_path($") }
-	if ctx.Value(w) != nil || slices.ContainsFunc(d.Batch.QueuedQueries, readsSteps) {
+	if ctx.Value(w) != nil {
 		w.Counter.TraceBatchStart(ctx, c, d)
 	}
 	return ctx

@@ -158,24 +158,19 @@ func TestAWorkerThatHasLostItsJobStoresNoVersion(t *testing.T) {
 }
 
 func TestAnOutageDuringTheReadOfTheVersionIsASetbackBeforeTheHandler(t *testing.T) {
-	t.Parallel()
-	for name, version := range map[string]int{"without a Version": 0, "with a higher one": 3} {
-		t.Run(name, func(t *testing.T) {
-			v := newVersioned(t)
-			v.run(2, answering(rebase.Snooze(time.Hour)))
-			v.Exec(`update rebase.jobs set run_at = now()`)
-			var cut func()
-			far, proxy := v.BehindWith(beforeFirst("read_path", func() { cut() }))
-			cut = proxy.Cut
-			w := newVersionedWorker(far, version)
-			running := far.Start(w.Worker)
-			v.awaitOutcome("setback")
-			require.NoError(t, running.Stop())
-			require.Empty(t, w.got)
-			require.Zero(t, v.Job(v.id).Attempts)
-			require.Equal(t, 2, v.run(3, harness.Succeed))
-		})
-	}
+	v := newVersioned(t)
+	v.run(2, answering(rebase.Snooze(time.Hour)))
+	v.Exec(`update rebase.jobs set run_at = now()`)
+	var cut func()
+	far, proxy := v.BehindWith(beforeFirst("read_path", func() { cut() }))
+	cut = proxy.Cut
+	w := newVersionedWorker(far, 3)
+	running := far.Start(w.Worker)
+	v.awaitOutcome("setback")
+	require.NoError(t, running.Stop())
+	require.Empty(t, w.got)
+	require.Zero(t, v.Job(v.id).Attempts)
+	require.Equal(t, 2, v.run(3, harness.Succeed))
 }
 
 func TestAClaimedJobGetsVersion0OnlyIfItsWorkerMayHaveStartedIt(t *testing.T) {

@@ -25,8 +25,8 @@ type release struct {
 	pool    *pgxpool.Pool
 }
 
-// startSQL notes nothing for a run that has lost its job, because a failover may have lost its claim. In a pool that
-// stays full, code without a Version stops a newer job only at its first step, so such a start is also left out.
+// startSQL notes nothing for a run that has lost its job, because a failover may have lost its claim. Code without a
+// Version stops a newer job only at its first step, so such a start is also left out.
 const startSQL = `
 insert into mixed.version_runs
 select j.id, mixed.life(j.id), $3::integer, j.locked_by, $4::integer
