@@ -22,8 +22,7 @@ import (
 // of a test, so they omit values, ids and the order of parallel work. Users commit these lines, so their form must not
 // change.
 
-const versionSQL = `
-select coalesce((select value::text::integer from rebase.steps where job = $1 and kind = 'code' and name = ''), 0)`
+const versionSQL = `select coalesce(rebase.job_version($1), 0)`
 
 // pathSQL leaves out the wait for a child, which exists only if the child had not ended yet. It also leaves out the failed
 // tries of a step that has succeeded since.

@@ -73,3 +73,62 @@ begin
 end
 $$;
 grant execute on function rebase.store_version to public;
+
+-- Returns the version of a job. It is null if the job has not begun, so that it will get the Version of its next worker.
+-- A caller whose code has a Version, and has claimed the job, sets before_latest_run.
+--
+-- Code with a Version stores it before the handler starts. So a job without that row has begun only if code without a
+-- Version may have started its handler, and then it has version 0. Its steps show that, or a run in its history. A run
+-- without an entry has succeeded, has not started, or has stored a wait. These runs do not count:
+--   * Those up to a success or a reset, after which the job starts from the beginning.
+--   * Those up to an entry with the member "unbegun". The recorder and the reaper add it to a run of code with a Version
+--     if this function still returns null. So the latest such entry replaces all earlier ones, which may be dropped.
+--   * Those of a worker whose row reports a Version. This covers the entries of operators, and of workers of schema
+--     version 31, for as long as that row exists.
+--
+-- Users can change the history, so only numbers are cast.
+create or replace function rebase.job_version(job bigint, before_latest_run boolean default false) returns integer
+  language plpgsql stable strict
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+declare
+  stored integer;
+begin
+  select s.value::text::integer from rebase.steps s where s.job = job_version.job and s.kind = 'code' and s.name = '' into stored;
+  if found then
+    return stored;
+  end if;
+  if exists (select from rebase.steps s where s.job = job_version.job and s.kind in ('failed', 'step', 'try', 'wait')) then
+    return 0;
+  end if;
+  return (
+    with j as materialized (
+      select p.task, p.runs, p.status, p.locked_by, p.detailed, case when jsonb_typeof(p.history) = 'array' then p.history end as history
+      from rebase.jobs p
+      where p.id = job_version.job
+    ), entries as materialized (
+      select h.entry, h.entry ->> 'outcome' as outcome, h.entry ->> 'worker' as worker, (h.entry -> 'run')::numeric as run,
+        h.place = 1 and jsonb_array_length(j.history) >= 20 as follows_dropped
+      from j, jsonb_array_elements(j.history) with ordinality h (entry, place)
+      where jsonb_typeof(h.entry -> 'run') = 'number'
+      union all
+      select '{}', 'running', j.locked_by, j.runs, false from j where j.status = 'running'
+    )
+    select 0
+    from j, entries e
+    where e.run > greatest(0,
+      (select max(x.run) from entries x where x.outcome in ('succeeded', 'marked') or x.entry ? 'unbegun'),
+      (select max(s.n) from rebase.steps s where s.job = job_version.job and s.kind = 'reset'))
+    and (e.run < j.runs or not before_latest_run)
+    and case
+      when e.follows_dropped then true
+      when e.outcome = 'broken' then false
+      when e.outcome = 'released' and e.entry ->> 'started_at' is null then false
+      when e.outcome = 'edited' then j.detailed is not null -- the edit may have deleted a wait, whose run has no entry
+      else not exists (select from rebase.workers w where w.id = e.worker and w.limits -> j.task ? 'version')
+    end
+    limit 1);
+end
+$$;
+grant execute on function rebase.job_version to public;

@@ -41,8 +41,7 @@ from rebase.read_path($1::pg_catalog.int8, $2::pg_catalog.int4)` + readsSteps
 type Path struct {
 	Entries   map[Key]Entry
 	Tolerated map[string]bool // the names that Tolerate has stored
-	Versions  map[string]int  // what StoreVersion has stored, by its name
-	ResetRun  int             // the last run before Replace has deleted the job's version; 0 if that has not happened
+	Versions  map[string]int  // what Begin and StoreVersion have stored, by its name
 }
 
 // NewPath returns the path of a job that has stored nothing.
@@ -57,9 +56,7 @@ func (p *Path) add(r *journalRow) {
 		r.addTo(p.Entries)
 	case r.Size > 0:
 		p.Versions[r.key.Name], _ = strconv.Atoi(string(r.Value)) // rebase.store_version stores an integer
-	case r.key.Name == "":
-		p.ResetRun = r.key.N
-	default:
+	case r.key.Name != "": // only rebase.job_version reads the row of a reset
 		p.Tolerated[r.key.Name] = true
 	}
 }
@@ -73,13 +70,27 @@ func (s *Steps) Path(ctx context.Context) (Path, error) {
 	return path, err
 }
 
-// OfJob is the name under which StoreVersion stores the job's version. The other names are the steps of patches.
+// OfJob is the name under which Begin stores the job's version. The other names are the steps of patches.
 const OfJob = ""
+
+// beginSQL stores and returns the job's version, which is $3 unless the job has begun. It can have begun only if $4 is true.
+const beginSQL = `
+select v.version
+from (select coalesce(case when $4::pg_catalog.bool then rebase.job_version($1::pg_catalog.int8, true) end, $3::pg_catalog.int4) offset 0) v (version),
+  rebase.store_version($1::pg_catalog.int8, $2::pg_catalog.int8, '', v.version)`
+
+// Begin stores the version of a job that has none stored, and returns it. own is the Version of the worker's code, and
+// again reports that the job has run before. Begin also stores 0, so that Replace leaves its row. That is no progress of
+// the job. The write outlasts an outage.
+func (s *Steps) Begin(ctx context.Context, own int, again bool) (version int, err error) {
+	st := pg.Statement{SQL: beginSQL, Args: []any{s.Job, s.Token, own, again}, Rows: pg.Scan(&version)}
+	err = s.persist(ctx, func(ctx context.Context, _ bool) error { return s.run(ctx, st) })
+	return version, err
+}
 
 const storeVersionSQL = `select rebase.store_version($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int4)`
 
-// StoreVersion stores the Version of the code that begins the job, or that stores a patch. That is no progress of the job.
-// The write outlasts an outage, because the job would have version 0 after a setback.
+// StoreVersion is Begin for the Version of the code that stores the step of a patch.
 func (s *Steps) StoreVersion(ctx context.Context, name string, version int) error {
 	st := pg.Statement{SQL: storeVersionSQL, Args: []any{s.Job, s.Token, name, version}}
 	return s.persist(ctx, func(ctx context.Context, _ bool) error { return s.run(ctx, st) })

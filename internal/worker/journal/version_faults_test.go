@@ -5,6 +5,7 @@ package journal_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 	"github.com/rebasejobs/rebase/internal/test/wire"
 )
 
@@ -71,7 +73,6 @@ func (v *versioned) awaitOutcome(outcome string) {
 	v.Until(func() bool { return v.Count(`history -> -1 ->> 'outcome' = $1`, outcome) == 1 }, "a run has ended as %s", outcome)
 }
 
-// A setback would leave the job with version 0, because its entry does not show whether the handler has started.
 func TestTheWriteOfAVersionOutlastsAnOutage(t *testing.T) {
 	r := newRig(t)
 	r.refuseSteps("53100")
@@ -108,7 +109,7 @@ func TestARejectedWriteOfAVersionFailsTheAttemptBeforeItsHandler(t *testing.T) {
 	require.Equal(t, notCalled, v.run(2, harness.Succeed))
 	require.Contains(t, v.Job(v.id).LastError, "store the version")
 	v.Exec(`drop trigger refuse on rebase.steps`)
-	require.Equal(t, 0, v.run(2, harness.Succeed))
+	require.Equal(t, 2, v.run(2, harness.Succeed))
 }
 
 func TestNoHandlerStartsAfterItsAttemptHasEndedDuringTheWriteOfTheVersion(t *testing.T) {
@@ -140,7 +141,7 @@ func TestNoHandlerStartsAfterItsAttemptHasEndedDuringTheWriteOfTheVersion(t *tes
 			v.awaitOutcome(outcome)
 			require.NoError(t, running.Stop())
 			require.Empty(t, w.got)
-			require.Contains(t, []int{0, 2}, v.run(3, harness.Succeed), "0 if the write was given up")
+			require.Contains(t, []int{2, 3}, v.run(3, harness.Succeed), "3 if the write was given up")
 		})
 	}
 }
@@ -173,7 +174,7 @@ func TestAnOutageDuringTheReadOfTheVersionIsASetbackBeforeTheHandler(t *testing.
 	require.Equal(t, 2, v.run(3, harness.Succeed))
 }
 
-func TestAClaimedJobGetsVersion0OnlyIfItsWorkerMayHaveStartedIt(t *testing.T) {
+func TestAJobThatCodeWithoutAVersionHasClaimedGetsVersion0IfItMayHaveStarted(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		claim func(*versioned)
@@ -209,4 +210,102 @@ func TestAClaimedJobGetsVersion0OnlyIfItsWorkerMayHaveStartedIt(t *testing.T) {
 			require.Equal(t, c.want, v.run(2, harness.Succeed))
 		})
 	}
+}
+
+// crash lets a worker claim the job and die, before it has written its own row. That worker has the version for the job's
+// task, and always has one for another task.
+func (v *versioned) crash(version int, prefetched bool) {
+	v.Exec(`update rebase.jobs set run_at = now(), attempts = 0`)
+	w := v.Worker(nil)
+	w.Register(task, harness.Succeed, &rebase.TaskOptions{Version: version})
+	w.Register("another task", harness.Succeed, &rebase.TaskOptions{Version: 9})
+	s := stepper.NewStepper(v.T.Context(), w)
+	defer s.Close()
+	isolated := v.Count(`crashes <> 0`) == 1
+	holds, err := s.Claim(task, 1, prefetched && !isolated, isolated)
+	require.NoError(v.T, err)
+	require.Len(v.T, holds, 1)
+	require.Zero(v.T, harness.Ask[int](v.Rig, `select count(*) from rebase.workers`))
+	v.Expire()
+	v.Reap()
+}
+
+// timeOutInFullPool lets the attempt of a worker with Version 2 end while it waits for a connection.
+func (v *versioned) timeOutInFullPool() {
+	v.Exec(`update rebase.jobs set run_at = now(), attempts = 0`)
+	runs := v.Job(v.id).Runs
+	busy := v.Another(func(c *pgxpool.Config) { c.MaxConns = 1 })
+	conn, err := busy.Pool.Acquire(v.T.Context())
+	require.NoError(v.T, err)
+	defer conn.Release()
+	w := busy.Worker(&rebase.WorkerOptions{Backoff: harness.At(time.Hour), Timeout: time.Millisecond})
+	w.Register(task, harness.Succeed, &rebase.TaskOptions{Version: 2})
+	require.NoError(v.T, second(w.RunOnce(v.T.Context())))
+	require.Equal(v.T, 1, v.Count(`history -> -1 @> jsonb_build_object('outcome', 'failed', 'run', $1::int)`, runs+1))
+	require.Zero(v.T, harness.Ask[int](v.Rig, `select count(*) from rebase.workers`))
+}
+
+func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *testing.T) {
+	t.Parallel()
+	faults := map[string]func(*versioned){
+		"a crash":                       func(v *versioned) { v.crash(2, false) },
+		"a crash with a prefetched job": func(v *versioned) { v.crash(2, true) },
+		"a timeout in a full pool":      (*versioned).timeOutInFullPool,
+	}
+	pasts := map[string]struct {
+		make func(*versioned)
+		want int
+	}{
+		"new":                       {func(*versioned) {}, 3},
+		"failed without a Version":  {func(v *versioned) { v.run(0, answering(harness.ErrBoom)) }, 0},
+		"crashed without a Version": {func(v *versioned) { v.crash(0, true) }, 0},
+	}
+	for name, fault := range faults {
+		for past, c := range pasts {
+			t.Run(name+", "+past, func(t *testing.T) {
+				v := newVersioned(t)
+				c.make(v)
+				fault(v)
+				require.Equal(t, c.want, v.run(3, harness.Succeed))
+			})
+		}
+	}
+}
+
+func TestEntriesThatTheHistoryHasDroppedStillDecideTheVersion(t *testing.T) {
+	t.Parallel()
+	for first, want := range map[int]int{0: 0, 2: 3} {
+		t.Run(fmt.Sprint("the first worker has Version ", first), func(t *testing.T) {
+			v := newVersioned(t)
+			v.crash(first, true)
+			for range 20 {
+				v.crash(2, true)
+			}
+			v.timeOutInFullPool()
+			require.Equal(t, 3, v.Job(v.id).History[0].Run)
+			require.Equal(t, want, v.run(3, harness.Succeed))
+		})
+	}
+}
+
+// Operators, and workers of schema version 31, do not mark their entries.
+func TestTheRowOfItsWorkerDecidesAboutAnEntryWithoutAMark(t *testing.T) {
+	t.Parallel()
+	for limits, want := range map[string]int{`{"order": {"version": 2}}`: 3, `{"order": {"slots": 1}, "mail": {"version": 2}}`: 0} {
+		t.Run(limits, func(t *testing.T) {
+			v := newVersioned(t)
+			v.crash(2, true)
+			v.Exec(`update rebase.jobs set history = history #- '{0,unbegun}'`)
+			v.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at, limits)
+				select locked_by, 'h', '{order}', 1, '5 min', now() - interval '30 min', $1::text::jsonb from rebase.jobs`, limits)
+			require.Equal(t, want, v.run(3, harness.Succeed))
+		})
+	}
+}
+
+func TestAnEditDoesNotBeginAJobThatAWorkerHasGivenBack(t *testing.T) {
+	v := newVersioned(t)
+	v.Exec(`update rebase.jobs set runs = 1`)
+	require.NoError(t, v.Q.Edit(t.Context(), v.id, rebase.Edit{Payload: 7}))
+	require.Equal(t, 2, v.run(2, harness.Succeed))
 }

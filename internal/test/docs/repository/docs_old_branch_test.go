@@ -46,6 +46,14 @@ func (o branchOrder) replace() {
 	o.Once("order", nil, harness.Succeed) // applies the replacement
 }
 
+// crash lets a worker with the version prefetch the job, and die.
+func (o branchOrder) crash(version int) {
+	_, err := harness.NewStepper(o.T, o.Pool, &rebase.TaskOptions{Version: version}, "order").Claim("order", 1, true, false)
+	require.NoError(o.T, err)
+	o.Expire()
+	o.Reap()
+}
+
 func (o branchOrder) retry() {
 	require.NoError(o.T, o.Q.Retry(o.T.Context(), o.id))
 }
@@ -56,28 +64,33 @@ func TestTheQueryCountsTheJobsThatNeedTheOldBranch(t *testing.T) {
 	fails := func(context.Context, *rebase.Job) error { return harness.ErrBoom }
 	dies := func(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) }
 	const claimed = `update rebase.jobs set status = 'running', fence = 9, runs = runs + 1, locked_until = now() + interval '1 hour', started_at = `
+	const workerWith2 = `insert into rebase.workers (id, host, tasks, concurrency, lease, limits)
+		values ('w', 'h', '{order}', 1, '5 min', '{"order": {"version": 2}}')`
 	cases := map[string]struct {
 		needs   bool
 		history func(branchOrder)
 	}{
-		"new":                      {false, func(branchOrder) {}},
-		"prefetched":               {false, func(o branchOrder) { o.Exec(claimed + "null") }},
-		"given back":               {false, func(o branchOrder) { o.Exec(`update rebase.jobs set runs = 1`) }},
-		"sleeps with 2":            {false, func(o branchOrder) { o.run(2, sleeps) }},
-		"dead with 2":              {false, func(o branchOrder) { o.run(2, dies) }},
-		"succeeded with 1":         {false, func(o branchOrder) { o.run(1, harness.Succeed) }},
-		"replaced after 1":         {false, func(o branchOrder) { o.run(1, fails); o.replace() }},
-		"retried after a success":  {false, func(o branchOrder) { o.run(1, fails); o.run(1, harness.Succeed); o.retry() }},
-		"sleeps with 1":            {true, func(o branchOrder) { o.run(1, sleeps) }},
-		"runs with 1":              {true, func(o branchOrder) { o.run(1, sleeps); o.Exec(claimed + "null") }},
-		"dead with 1":              {true, func(o branchOrder) { o.run(1, dies) }},
-		"reaped with 1":            {true, func(o branchOrder) { o.run(1, sleeps); o.Exec(`update rebase.jobs set crashes = 1`) }},
-		"sleeps without a Version": {true, func(o branchOrder) { o.run(0, sleeps) }},
-		"failed without a Version": {true, func(o branchOrder) { o.run(0, fails) }},
-		"runs without a Version":   {true, func(o branchOrder) { o.Exec(claimed + "now()") }},
-		"dead without a Version":   {true, func(o branchOrder) { o.run(0, dies) }},
-		"continued by 2":           {true, func(o branchOrder) { o.run(0, fails); o.run(2, sleeps) }},
-		"replaced, and begun":      {true, func(o branchOrder) { o.run(1, fails); o.replace(); o.run(0, fails) }},
+		"new":                          {false, func(branchOrder) {}},
+		"prefetched":                   {false, func(o branchOrder) { o.Exec(workerWith2); o.Exec(claimed + "null, locked_by = 'w'") }},
+		"crashed with 2":               {false, func(o branchOrder) { o.crash(2) }},
+		"given back":                   {false, func(o branchOrder) { o.Exec(`update rebase.jobs set runs = 1`) }},
+		"sleeps with 2":                {false, func(o branchOrder) { o.run(2, sleeps) }},
+		"dead with 2":                  {false, func(o branchOrder) { o.run(2, dies) }},
+		"succeeded with 1":             {false, func(o branchOrder) { o.run(1, harness.Succeed) }},
+		"replaced after 1":             {false, func(o branchOrder) { o.run(1, fails); o.replace() }},
+		"retried after a success":      {false, func(o branchOrder) { o.run(1, fails); o.run(1, harness.Succeed); o.retry() }},
+		"sleeps with 1":                {true, func(o branchOrder) { o.run(1, sleeps) }},
+		"runs with 1":                  {true, func(o branchOrder) { o.run(1, sleeps); o.Exec(claimed + "null") }},
+		"dead with 1":                  {true, func(o branchOrder) { o.run(1, dies) }},
+		"reaped with 1":                {true, func(o branchOrder) { o.run(1, sleeps); o.Exec(`update rebase.jobs set crashes = 1`) }},
+		"sleeps without a Version":     {true, func(o branchOrder) { o.run(0, sleeps) }},
+		"failed without a Version":     {true, func(o branchOrder) { o.run(0, fails) }},
+		"crashed without a Version":    {true, func(o branchOrder) { o.crash(0) }},
+		"prefetched without a Version": {true, func(o branchOrder) { o.Exec(claimed + "null") }},
+		"runs without a Version":       {true, func(o branchOrder) { o.Exec(claimed + "now()") }},
+		"dead without a Version":       {true, func(o branchOrder) { o.run(0, dies) }},
+		"continued by 2":               {true, func(o branchOrder) { o.run(0, fails); o.run(2, sleeps) }},
+		"replaced, and begun":          {true, func(o branchOrder) { o.run(1, fails); o.replace(); o.run(0, fails) }},
 	}
 	query := oldBranchQuery(t)
 	for name, c := range cases {
@@ -108,7 +121,7 @@ func TestTheQueryForTheOldBranchReadsNoSucceededJobs(t *testing.T) {
 	r.Exec(`analyze rebase.jobs, rebase.steps`)
 	plan := harness.Ask[string](r, "explain (format json) "+oldBranchQuery(t))
 	require.NotContains(t, plan, "Seq Scan")
-	for _, index := range []string{"jobs_unfinished", "jobs_reaped", "jobs_dead", "steps_pkey"} {
+	for _, index := range []string{"jobs_unfinished", "jobs_reaped", "jobs_dead"} {
 		require.Contains(t, plan, index)
 	}
 }
