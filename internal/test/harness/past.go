@@ -23,7 +23,8 @@ func (r *Rig) Later(interval string) {
 	r.Exec(`update rebase.jobs set run_at = run_at - $1::interval where run_at < `+schema.Parked, interval)
 	r.Exec(`update rebase.jobs set slot = slot - $1::interval, history = (
 		select jsonb_agg(e || jsonb_build_object('started_at', (e ->> 'started_at')::timestamptz - $1::interval,
-			'ended_at', (e ->> 'ended_at')::timestamptz - $1::interval)) from jsonb_array_elements(history) e)`, interval)
+			'ended_at', (e ->> 'ended_at')::timestamptz - $1::interval) ||
+			jsonb_strip_nulls(jsonb_build_object('since', (e ->> 'since')::timestamptz - $1::interval))) from jsonb_array_elements(history) e)`, interval)
 	r.Exec(`update rebase.conditions set due = due - $1::interval`, interval)
 	if Ask[bool](r, `select to_regclass('rebase.details_stopped') is not null`) {
 		r.Exec(`update rebase.details set stopped_at = stopped_at - $1::interval where stopped_at is not null`, interval)

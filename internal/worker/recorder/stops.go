@@ -36,14 +36,14 @@ func (s *stopLines) admit(task string, now time.Time) (omitted int, ok bool) {
 // reportStop logs a run that TaskOptions.Strict or Version has stopped.
 func (r *Recorder) reportStop(a *dispatch.Attempt, now time.Time) {
 	o := &a.Outcome
-	fields := []any{"job_id", a.ID, "task", a.Task, "worker", r.Worker, "retry_in", o.Delay}
+	fields := []any{"job_id", a.ID, "task", a.Task, "worker", r.Worker}
 	v := o.Versions
 	if v != nil {
 		fields = append(fields, "job_version", v.OfJob, "needed_version", v.Needed, "worker_version", v.OfWorker)
 	}
-	if v == nil || v.OfWorker >= v.Needed {
+	if !v.TooLow() {
 		r.Log.Warn("rebase: a job has stopped, because the code does not fit its stored steps",
-			append(fields, "error", payload.Storable(o.Err, 500))...)
+			append(fields, "retry_in", o.Delay, "error", payload.Storable(o.Err, 500))...)
 		return
 	}
 	if omitted, ok := r.stopLines.admit(a.Task, now); ok {

@@ -44,7 +44,7 @@ func TestEachTaskGetsOneLineInAMinuteAboutAVersionThatIsTooLow(t *testing.T) {
 			continue
 		}
 		require.Contains(t, line, `needs a higher Version" job_id=7 task=`+c.task+
-			" worker=w retry_in=1s job_version=1 needed_version=3 worker_version=2 omitted="+c.omitted+"\n", i)
+			" worker=w job_version=1 needed_version=3 worker_version=2 omitted="+c.omitted+"\n", i)
 	}
 }
 

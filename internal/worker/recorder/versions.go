@@ -3,6 +3,7 @@ package recorder
 import (
 	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -43,4 +44,51 @@ func (r *Recorder) markUnbegun(list []*dispatch.Attempt) []pg.Statement {
 	}
 	ids, fences := fencesOf(early)
 	return []pg.Statement{{SQL: unbegunSQL, Args: []any{ids, fences, r.Worker}}}
+}
+
+// passOnSQL shortens the delay of the jobs $1, which have stopped for lack of the Versions $3, if a live worker has that
+// Version. Their fences are minus the tokens $2. It relies on the primary key.
+//
+// Any worker may claim such a job, so each try has the same chance, and a backoff would only make the unlucky jobs late.
+// With one fitting worker of ten, a job needs ten tries on average, and one in 30,000 needs the hundred that it gets in
+// its first minute. But the fitting worker may be full or stuck, so the delay grows to a thirtieth of the time since the
+// first try. The jitter keeps the tries from following the polls of one worker.
+//
+// These tries would soon displace all other entries of the history. So each replaces the entry of the try before it, and
+// the member "since" keeps the end of the first one.
+var passOnSQL = `
+update rebase.jobs j
+set run_at = now() + least(greatest((now() - x.since) / 30, interval '0.2 s') * (0.5 + random()), interval '5 min'),
+  history = jsonb_set(case when x.repeats then j.history - -2 else j.history end, '{-1,since}', to_jsonb(x.since))
+from (
+  select p.ctid, p.repeats, case when p.repeats then (p.previous ->> 'since')::timestamptz else now() end as since
+  from rows from (unnest($1::bigint[]), unnest($2::bigint[]), unnest($3::int[])) as u (id, fence, needed)
+  cross join lateral (
+    select s.ctid, s.history -> -2 as previous,
+      s.history -> -2 ? 'since' and s.history -> -2 -> 'run' = to_jsonb(s.runs - 1) as repeats
+    from rebase.jobs s
+    where s.id = u.id and s.fence = -u.fence and s.status = 'pending'
+    and s.history -> -1 ->> 'outcome' = '` + string(history.Stopped) + `' and not s.history -> -1 ? 'since'
+    and exists (select from rebase.workers w where ` + schema.Serving("s.task") + ` and ` + schema.Version("s.task") + ` >= u.needed)
+    limit 1
+    for no key update skip locked
+  ) p
+) x
+where j.ctid = x.ctid`
+
+// passOn returns the statement for those of the attempts that need a higher Version.
+func passOn(list []*dispatch.Attempt) []pg.Statement {
+	var stopped []*dispatch.Attempt
+	var needed []int
+	for _, a := range list {
+		if v := a.Outcome.Versions; v.TooLow() {
+			stopped = append(stopped, a)
+			needed = append(needed, v.Needed)
+		}
+	}
+	if stopped == nil {
+		return nil
+	}
+	ids, fences := fencesOf(stopped)
+	return []pg.Statement{{SQL: passOnSQL, Args: []any{ids, fences, needed}}}
 }
