@@ -221,7 +221,7 @@ func TestAJobKeepsItsVersionAndFinishNamesAStopByALowerOne(t *testing.T) {
 		require.Contains(t, message, fmt.Sprintf("needs Version 2, but this worker has Version %d", lower))
 	}
 	require.Equal(t, rebase.StatusSucceeded, rebasetest.Finish(t, b.tx, b.versioned(3, h), sendMail, id).Status)
-	require.Equal(t, []int{2, 2}, seen)
+	require.Equal(t, []int{2, 0, 2}, seen, "code without a Version starts, and stops at its first wait")
 }
 
 // recordedPath returns the file that CheckPath writes for a job of Version 1.
@@ -345,6 +345,6 @@ func TestCodeWithoutAVersionStopsANewerJobEvenIfTheTransactionFillsThePool(t *te
 	b := newBenchOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
 	id := b.mail("ada", nil)
 	rebasetest.WorkAll(t, b.tx, b.versioned(2, pauses))
-	old := b.versioned(0, func(context.Context, *rebase.Job, mail) error { return nil })
+	old := b.versioned(0, pauses)
 	require.Contains(t, b.failure(func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, old, sendMail, id) }), "needs Version 2")
 }
