@@ -73,7 +73,6 @@ func TestThePageOfAJobHasItsVersionEvenIfItsErrorIsHidden(t *testing.T) {
 	text := s.get(jobPath(id)).text()
 	require.Regexp(t, `Version\s*2; a patch needs a worker with at least Version 3`, text)
 	require.Contains(t, text, "needs at least Version 3, which no live worker has")
-	require.NotContains(t, text, "Strict")
 
 	s.Exec(`delete from rebase.steps where kind = 'code' and name = ''`)
 	require.Regexp(t, `Version\s*0; a patch needs`, s.get(jobPath(id)).text())

@@ -1,6 +1,7 @@
 -- +goose Up
 -- The queue stores its retention, and the dashboard gets a table for the presses of its buttons. The objects that only
 -- workers before schema version 31 have used are dropped, so these workers refuse to start.
+-- Workers mark the waits whose path they check, and keep the failures of steps that precede a wait.
 -- The files in schema/ explain these definitions.
 
 -- The server's own errors do not name the role that can apply this migration.
@@ -14,7 +15,7 @@ begin
   if not has_table_privilege('pg_proc', 'select') then
     return;
   end if;
-  holders := array(select distinct c.relowner from pg_class c where c.oid in ('rebase.details'::regclass, 'rebase.claims'::regclass));
+  holders := array(select distinct c.relowner from pg_class c where c.oid in ('rebase.details'::regclass, 'rebase.steps'::regclass, 'rebase.claims'::regclass));
   select p.pronamespace from pg_proc p where p.oid = 'rebase.pass'::regproc into space;
   able := array(
     select r.name from (select current_user union select pg_get_userbyid(unnest(holders))) r (name)
@@ -23,7 +24,7 @@ begin
     and has_table_privilege(r.name, 'rebase.migrations', 'insert')
     order by 1);
   if current_user <> all(able) then
-    raise exception 'the role % may not add tables to the queue, and change rebase.details and rebase.claims; migrate as a superuser, or as %',
+    raise exception 'the role % may not add tables to the queue, and change rebase.details, rebase.steps and rebase.claims; migrate as a superuser, or as %',
       quote_ident(current_user),
       coalesce('the role ' || quote_ident(able[1]), format('a member of %s with CREATE on the schema %s, and SELECT and INSERT on rebase.migrations',
         array_to_string(holders, ' and '), space))
@@ -148,21 +149,81 @@ $$;
 -- +goose StatementEnd
 grant execute on function rebase.job_version to public;
 
--- rebase.job_version gets the owner of the function that it resembles.
+-- A constant default gives the existing rows their value without reading them.
+alter table rebase.steps add column marked boolean default false;
+alter table rebase.steps alter column marked drop default;
+alter table rebase.details add column stopped_unchecked boolean;
+
+-- +goose StatementBegin
+create or replace function rebase.keep_errors(job bigint, names text[], keeps boolean) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.steps e set kept = keeps where e.job = keep_errors.job and e.kind = 'failed' and e.name = any(names);
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.keep_errors to public;
+
+-- +goose StatementBegin
+create or replace function rebase.mark_wait(job bigint, name text, nth bigint) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.steps e set marked = true
+  where e.job = mark_wait.job and e.kind in ('step', 'try', 'wait') and e.name = mark_wait.name and e.n = nth and e.at = statement_timestamp();
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.mark_wait to public;
+
+-- +goose StatementBegin
+create or replace function rebase.is_checked(of_job bigint) returns boolean
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+declare
+  all_earlier boolean; versioned boolean;
+begin
+  select bool_and(e.marked is false) filter (where e.kind = 'wait' or e.kind in ('step', 'try') and e.name like any(array['result of %', 'patched: %'])),
+    bool_or(case when e.kind = 'code' and e.name = '' then e.value::text <> '0' end)
+  from rebase.steps e
+  where e.job = of_job and e.marked is not true into all_earlier, versioned;
+  if all_earlier is null or all_earlier and versioned then
+    return true;
+  end if;
+  return exists (select from rebase.details d where d.id = of_job and d.stopped_at is not null and d.stopped_unchecked is not true);
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.is_checked to public;
+
+-- The new functions of the path get the owner of rebase.read_path.
 -- +goose StatementBegin
 do $$
 declare
-  heir regrole;
+  f record;
 begin
   if not has_table_privilege('pg_proc', 'select') then
     return;
   end if;
-  select p.proowner from pg_proc p where p.oid = 'rebase.read_path'::regproc into heir;
-  if pg_get_userbyid(heir) <> current_user then
-    execute format('alter function rebase.job_version owner to %s', heir);
-  end if;
-exception when insufficient_privilege then -- the migrating role may not become the owner, or the owner may not create objects
-  execute format('grant execute on function rebase.job_version to %s', heir);
+  for f in
+    select own.oid::regproc as id, model.proowner::regrole as heir
+    from pg_proc own
+    join pg_proc model on model.oid = 'rebase.read_path'::regproc and model.proowner <> own.proowner
+    where own.oid in ('rebase.job_version'::regproc, 'rebase.keep_errors'::regproc, 'rebase.mark_wait'::regproc, 'rebase.is_checked'::regproc)
+  loop
+    begin
+      execute format('alter function %s owner to %s', f.id, f.heir);
+    exception when insufficient_privilege then -- the migrating role may not become the owner, or the owner may not create objects
+      execute format('grant execute on function %s to %s', f.id, f.heir);
+    end;
+  end loop;
 end $$;
 -- +goose StatementEnd
 

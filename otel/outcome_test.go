@@ -133,7 +133,7 @@ func TestTheSpanOfAStopNamesItEvenIfTheHandlerHidesTheError(t *testing.T) {
 		w.Register("order", func(ctx context.Context, job *rebase.Job) error {
 			_ = job.Sleep(ctx, wait, time.Hour)
 			return nil
-		}, &rebase.TaskOptions{Strict: true})
+		}, nil)
 		_, err := w.RunOnce(t.Context())
 		require.NoError(t, err)
 	}

@@ -102,7 +102,7 @@ func TestAStopIsNeitherAFailureNorASetback(t *testing.T) {
 	for _, wait := range []string{"old", "renamed"} {
 		r.exec(`update rebase.jobs set run_at = now()`)
 		w := r.worker(rebase.WorkerOptions{})
-		w.Register("order", func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, wait, time.Hour) }, &rebase.TaskOptions{Strict: true})
+		w.Register("order", func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, wait, time.Hour) }, nil)
 		_, err := w.RunOnce(t.Context())
 		require.NoError(t, err)
 	}

@@ -36,9 +36,9 @@ func checksBehindAPatch(ctx context.Context, job *rebase.Job, m mail) error {
 	return pauses(ctx, job, m)
 }
 
-func (b *bench) strict(h handler) *rebase.Worker {
+func (b *bench) serving(h handler) *rebase.Worker {
 	w := rebase.NewWorker(b.queue, nil)
-	sendMail.Handle(w, h, &rebase.TaskOptions{Strict: true})
+	sendMail.Handle(w, h, nil)
 	return w
 }
 
@@ -46,9 +46,9 @@ func TestFinishAndWorkAllFailAtAStopAndNameBothEntries(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	id := b.mail("ada", nil)
-	rebasetest.WorkAll(t, b.tx, b.strict(pauses))
+	rebasetest.WorkAll(t, b.tx, b.serving(pauses))
 
-	changed := b.strict(checksFirst)
+	changed := b.serving(checksFirst)
 	for _, call := range []func(rebasetest.TB){
 		func(t rebasetest.TB) { rebasetest.Finish(t, b.tx, changed, sendMail, id) },
 		func(t rebasetest.TB) { rebasetest.WorkAll(t, b.tx, changed) },
@@ -58,17 +58,17 @@ func TestFinishAndWorkAllFailAtAStopAndNameBothEntries(t *testing.T) {
 		require.Regexp(t, `step "check" is new.*"pause"`, message)
 		rebasetest.Advance(t, b.tx, time.Minute)
 	}
-	require.Equal(t, rebase.StatusSucceeded, rebasetest.Finish(t, b.tx, b.strict(checksBehindAPatch), sendMail, id).Status)
+	require.Equal(t, rebase.StatusSucceeded, rebasetest.Finish(t, b.tx, b.serving(checksBehindAPatch), sendMail, id).Status)
 }
 
 func TestWorkOneReportsAStopAndAdvanceMovesItsTime(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.mail("ada", nil)
-	rebasetest.WorkAll(t, b.tx, b.strict(pauses))
+	rebasetest.WorkAll(t, b.tx, b.serving(pauses))
 	rebasetest.Advance(t, b.tx, time.Hour)
 
-	result := rebasetest.WorkOne(t, b.tx, b.strict(checksFirst), sendMail)
+	result := rebasetest.WorkOne(t, b.tx, b.serving(checksFirst), sendMail)
 	require.Equal(t, rebase.EventStopped, result.Outcome)
 	require.ErrorIs(t, result.Err, rebase.ErrMismatch)
 	require.Positive(t, result.Delay)

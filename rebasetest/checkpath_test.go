@@ -31,7 +31,7 @@ func newPathBench(t *testing.T) *bench {
 
 func (b *bench) versioned(version int, h handler) *rebase.Worker {
 	w := rebase.NewWorker(b.queue, nil)
-	sendMail.Handle(w, h, &rebase.TaskOptions{Strict: true, Version: version})
+	sendMail.Handle(w, h, &rebase.TaskOptions{Version: version})
 	return w
 }
 
@@ -95,7 +95,7 @@ func TestCheckPathFailsUntilTheVersionOfAChangedHandlerIsRaised(t *testing.T) {
 func TestCheckPathAcceptsAFileThatGitOrAnEditorHasSaved(t *testing.T) {
 	b := newPathBench(t)
 	const file = "testdata/paths/send-mail+paid.v0.txt"
-	job := b.ended(b.strict(stores("charge", "id")))
+	job := b.ended(b.serving(stores("charge", "id")))
 	b.pathFailure(job, "paid")
 	text := b.file(file)
 	for _, saved := range []string{strings.ReplaceAll(text, "\n", "\r\n"), "\ufeff" + text, strings.TrimSuffix(text, "\n"), text + "\n"} {

@@ -13,7 +13,8 @@ create table rebase.details (
   saved    jsonb,
   progress jsonb,
   started  boolean,            -- null except for a child of Workflow.Start; see children.sql
-  stopped_at timestamptz       -- of the latest run that Strict or Version has stopped; see path.sql
+  stopped_at timestamptz,      -- of the latest run that has stopped; see path.sql
+  stopped_unchecked boolean    -- true if that run did not check the job's path
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 
 create index details_parent on rebase.details (parent, id) where parent is not null;

@@ -1,10 +1,14 @@
--- What TaskOptions.Strict, TaskOptions.Version and Job.Patched need from the database. path.go and version.go in
--- internal/worker/journal have their rules, and steps.sql the table.
+-- What the check of the path, TaskOptions.Version and Job.Patched need from the database. path.go, replay.go and
+-- version.go in internal/worker/journal have their rules, and steps.sql the table.
 --
--- A strict run must reach the job's latest wait before it begins anything new. Two facts prevent a false stop:
+-- A run must reach the job's latest wait before it begins anything new. Three facts prevent a false stop:
 --   failed     A step that fails stores no value, so it would look new in each run. If the handler continues to a wait, a
---              row of the kind failed records the step's name. The other functions ignore that kind.
+--              row of the kind failed records the step's name. The other functions ignore that kind. While the row is
+--              kept, later runs get an error there without a call.
 --   skippable  After an edit or a retry, the job can take another branch, and need not reach the rows of the old one.
+--   marked     A worker of schema version 31 records failed steps only for some tasks, and its other jobs need not have
+--              one path. So a run that checks the path marks its waits; see rebase.is_checked. The outcome of a child
+--              and a patch count as waits.
 --
 -- A row of the kind code with the name '' has the job's version. Whatever deletes all steps of a job also deletes that
 -- row. The history of a replaced job still shows the runs of its old payload, so rebase.apply_keys then leaves a row of
@@ -132,3 +136,54 @@ begin
 end
 $$;
 grant execute on function rebase.job_version to public;
+
+-- Makes later runs replay the errors of these tolerated steps, or call them again. The caller holds the job's row.
+create or replace function rebase.keep_errors(job bigint, names text[], keeps boolean) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.steps e set kept = keeps where e.job = keep_errors.job and e.kind = 'failed' and e.name = any(names);
+end
+$$;
+grant execute on function rebase.keep_errors to public;
+
+-- Marks the wait that the calling statement has just inserted. The functions that insert it cannot, because workers of
+-- schema version 31 also call them.
+create or replace function rebase.mark_wait(job bigint, name text, nth bigint) returns void
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  update rebase.steps e set marked = true
+  where e.job = mark_wait.job and e.kind in ('step', 'try', 'wait') and e.name = mark_wait.name and e.n = nth and e.at = statement_timestamp();
+end
+$$;
+grant execute on function rebase.mark_wait to public;
+
+-- Reports whether a run compares its calls with the job's path. That is so in three cases:
+--   All waits of the job are marked.
+--   The job has a Version, and its unmarked waits precede migration 32.
+--   The job has stopped, except while it was unchecked. So a job that a worker of version 31 has stopped stays stopped.
+-- The last two are derived here, so the migration reads no row.
+create or replace function rebase.is_checked(of_job bigint) returns boolean
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+declare
+  all_earlier boolean; versioned boolean;
+begin
+  select bool_and(e.marked is false) filter (where e.kind = 'wait' or e.kind in ('step', 'try') and e.name like any(array['result of %', 'patched: %'])),
+    bool_or(case when e.kind = 'code' and e.name = '' then e.value::text <> '0' end)
+  from rebase.steps e
+  where e.job = of_job and e.marked is not true into all_earlier, versioned;
+  if all_earlier is null or all_earlier and versioned then
+    return true;
+  end if;
+  return exists (select from rebase.details d where d.id = of_job and d.stopped_at is not null and d.stopped_unchecked is not true);
+end
+$$;
+grant execute on function rebase.is_checked to public;

@@ -10,7 +10,7 @@
 
 -- The kinds of rows are:
 --   code    value is the TaskOptions.Version that began the job, or that has stored the patch with the name; see path.sql
---   failed  a step whose error a strict run has tolerated; see path.sql
+--   failed  a step whose error a run has tolerated; see path.sql
 --   reset   n is the number of runs after which Replace has deleted the job's version; see path.sql
 --   step    the value of a step
 --   signal  a signal that the job has not received yet; n orders the signals, so senders never conflict
@@ -39,10 +39,11 @@ create table rebase.steps (
   size     integer,
   tries    integer,                        -- the number of failed tries
   error    text,                           -- of the latest try
-  kept     boolean,                        -- true if a retry of the job must not delete the failure; otherwise null
+  kept     boolean,                        -- true if a retry of the job must not delete the failure; also see path.sql
   signals  text[] collate "C",             -- null except in the waits of children.sql
   children bigint[],                       -- the same; the step of a Start also lists its child, unless a worker of version 29 has stored it
-  skippable boolean,                       -- true if a strict run need not reach the row; see path.sql
+  skippable boolean,                       -- true if a run need not reach the row; see path.sql
+  marked   boolean,                        -- true if a checked run has stored the wait; false if the row precedes migration 32
   primary key (job, kind, name, n)
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 

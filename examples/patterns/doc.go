@@ -3,5 +3,5 @@
 //
 // A handler is a method of a struct that holds the queue and the services that it calls. Register it at the start:
 //
-//	patterns.Transfer.Handle(worker, bank.Handle, &rebase.TaskOptions{PerStep: true, Strict: true, Version: 1})
+//	patterns.Transfer.Handle(worker, bank.Handle, &rebase.TaskOptions{PerStep: true, Version: 1})
 package patterns

@@ -2,7 +2,7 @@ package history
 
 import "slices"
 
-// Stops returns how many runs in a row TaskOptions.Strict or Version has stopped, up to the run with the given number. A
+// Stops returns how many runs in a row have stopped, up to the run with the given number. A
 // run that a shutdown has interrupted neither counts nor ends the row. A run that ends in a wait adds no entry.
 // It leaves a gap in the numbers of the runs, and that gap ends the row.
 func Stops(entries []Entry, run int) (n int) {

@@ -3,6 +3,7 @@ package details
 import (
 	"context"
 	"strconv"
+	"strings"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -34,19 +35,22 @@ type Origin struct {
 
 // pathSQL returns the time as a number, because its text depends on the application's DateStyle.
 var pathSQL = journalColumns + `,
-  (pg_catalog.date_part('epoch', at) operator(pg_catalog.*) 1000000)::pg_catalog.int8, call, skippable
+  (pg_catalog.date_part('epoch', at) operator(pg_catalog.*) 1000000)::pg_catalog.int8, call, skippable,
+  (select not rebase.is_checked($1::pg_catalog.int8))
 from rebase.read_path($1::pg_catalog.int8, $2::pg_catalog.int4)` + readsSteps
 
 // A Path is all that earlier runs of a job have stored.
 type Path struct {
 	Entries   map[Key]Entry
 	Tolerated map[string]bool // the names that Tolerate has stored
+	Kept      map[string]bool // those of them whose failures the job keeps
+	Unchecked bool            // see rebase.is_checked
 	Versions  map[string]int  // what Begin and StoreVersion have stored, by its name
 }
 
 // NewPath returns the path of a job that has stored nothing.
 func NewPath() Path {
-	return Path{Entries: map[Key]Entry{}, Tolerated: map[string]bool{}, Versions: map[string]int{}}
+	return Path{Entries: map[Key]Entry{}, Tolerated: map[string]bool{}, Kept: map[string]bool{}, Versions: map[string]int{}}
 }
 
 // add moves the row into the path.
@@ -58,6 +62,7 @@ func (p *Path) add(r *journalRow) {
 		p.Versions[r.key.Name], _ = strconv.Atoi(string(r.Value)) // rebase.store_version stores an integer
 	case r.key.Name != "": // only rebase.job_version reads the row of a reset
 		p.Tolerated[r.key.Name] = true
+		p.Kept[r.key.Name] = r.Kept
 	}
 }
 
@@ -65,7 +70,7 @@ func (p *Path) add(r *journalRow) {
 func (s *Steps) Path(ctx context.Context) (Path, error) {
 	path := NewPath()
 	var r journalRow
-	read := pg.Each(func() { path.add(&r) }, append(r.fields(), &r.At, &r.Call, &r.Skippable)...)
+	read := pg.Each(func() { path.add(&r) }, append(r.fields(), &r.At, &r.Call, &r.Skippable, &path.Unchecked)...)
 	err := s.run(ctx, pg.Statement{SQL: pathSQL, Args: []any{s.Job, LargestEager}, Rows: read})
 	return path, err
 }
@@ -96,12 +101,34 @@ func (s *Steps) StoreVersion(ctx context.Context, name string, version int) erro
 	return s.persist(ctx, func(ctx context.Context, _ bool) error { return s.run(ctx, st) })
 }
 
-const tolerateSQL = `select rebase.tolerate($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text[])`
+const tolerateSQL = `
+select rebase.tolerate($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text[]),
+  rebase.keep_errors($1::pg_catalog.int8, $4::pg_catalog.text[], true)`
 
-// Tolerate stores that the handler has continued without the values of these steps.
-func (s *Steps) Tolerate(ctx context.Context, names []string) error {
-	return s.run(ctx, pg.Statement{SQL: tolerateSQL, Args: []any{s.Job, s.Token, names}})
+// Tolerate stores that the handler has continued without the values of these steps, of which some have failed.
+func (s *Steps) Tolerate(ctx context.Context, names, failed []string) error {
+	return s.run(ctx, pg.Statement{SQL: tolerateSQL, Args: []any{s.Job, s.Token, names, failed}})
 }
+
+// mark returns a further column for a statement that may store a wait with the name $3 for the job $1. nth is the SQL
+// for its number.
+func (s *Steps) mark(nth string) string {
+	if !s.Marks.Load() {
+		return `, null`
+	}
+	return `, rebase.mark_wait($1::pg_catalog.int8, $3::pg_catalog.text, ` + nth + `)`
+}
+
+// markIfWait is mark for a step. The outcome of a child and a patch count as waits; rebase.is_checked has the same rule.
+func (s *Steps) markIfWait(name string) string {
+	if strings.HasPrefix(name, ResultStep) || strings.HasPrefix(name, PatchStep) {
+		return s.mark(`0`)
+	}
+	return ""
+}
+
+// PatchStep begins the name of the step that stores the answer of Patched.
+const PatchStep = "patched: "
 
 // markStartSQL records in the step $2 of the job $1 that its value $3 is the id of a child. It relies on steps_pkey.
 const markStartSQL = `

@@ -67,16 +67,16 @@ func waits(list []*dispatch.Attempt) []pg.Statement {
 }
 
 // stopsSQL stores the time at which a run has stopped the jobs $1, whose fences are minus the tokens $2. These jobs have
-// steps, so they are marked as detailed.
+// steps, so they are marked as detailed. The stop of an unchecked job must not begin its check; see rebase.is_checked.
 const stopsSQL = `
-insert into rebase.details (id, stopped_at)
-select u.id, statement_timestamp()
+insert into rebase.details (id, stopped_at, stopped_unchecked)
+select u.id, statement_timestamp(), not rebase.is_checked(u.id)
 from rows from (unnest($1::bigint[]), unnest($2::bigint[])) as u (id, fence)
 cross join lateral (select from rebase.jobs x where x.id = u.id and x.fence = -u.fence and x.status = 'pending' limit 1) j
 on conflict (id) do update
-set stopped_at = excluded.stopped_at`
+set stopped_at = excluded.stopped_at, stopped_unchecked = excluded.stopped_unchecked`
 
-// stops returns the statement for those of the attempts that Strict or Version has stopped.
+// stops returns the statement for those of the attempts that have stopped.
 func stops(list []*dispatch.Attempt) []pg.Statement {
 	var ids, fences []int64
 	for _, a := range list {
@@ -91,8 +91,32 @@ func stops(list []*dispatch.Attempt) []pg.Statement {
 	return []pg.Statement{{SQL: stopsSQL, Args: []any{ids, fences}}}
 }
 
-// Ended returns the statements that follow the results of a round. They store the waits, the stops, and what the
-// handlers have set last.
+// replaysSQL gives up the failure of the step $3 of each job of $1 whose attempt is recorded. The fences are minus the
+// tokens $2. It commits together with the refund of the attempt, so no job gets that refund twice for one step.
+const replaysSQL = `
+select rebase.keep_errors(u.id, array[u.name], false)
+from rows from (unnest($1::bigint[]), unnest($2::bigint[]), unnest($3::text[])) as u (id, fence, name)
+cross join lateral (select from rebase.jobs x where x.id = u.id and x.fence = -u.fence and x.status = 'pending' limit 1) j`
+
+// replays returns the statement for those of the attempts whose handlers have returned a replayed error.
+func replays(list []*dispatch.Attempt) []pg.Statement {
+	var ids, fences []int64
+	var names []string
+	for _, a := range list {
+		for _, name := range a.Outcome.Replayed {
+			ids = append(ids, a.ID)
+			fences = append(fences, a.Claim.Token)
+			names = append(names, name)
+		}
+	}
+	if ids == nil {
+		return nil
+	}
+	return []pg.Statement{{SQL: replaysSQL, Args: []any{ids, fences, names}}}
+}
+
+// Ended returns the statements that follow the results of a round. They store the waits, the stops, the failures that
+// are given up, and what the handlers have set last.
 func Ended(list []*dispatch.Attempt) (all []pg.Statement) {
 	var set, fences []int64
 	var results, progress []*string
@@ -109,5 +133,5 @@ func Ended(list []*dispatch.Attempt) (all []pg.Statement) {
 	if set != nil {
 		all = append(all, pg.Statement{SQL: resultsSQL, Args: []any{set, fences, results, progress}})
 	}
-	return slices.Concat(all, waits(list), stops(list))
+	return slices.Concat(all, waits(list), stops(list), replays(list))
 }

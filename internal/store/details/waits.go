@@ -37,11 +37,9 @@ type Event struct {
 
 const (
 	awaitSQL = `
-select outcome, remaining
 from rebase.await($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8, $5::pg_catalog.interval, $6::pg_catalog.bool)`
 
 	awaitFirstSQL = `
-select outcome, remaining
 from rebase.await_first($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8, $5::pg_catalog.interval,
   $6::pg_catalog.text[], $7::pg_catalog.int8[])`
 )
@@ -50,7 +48,7 @@ from rebase.await_first($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog
 // if the job must wait.
 func (s *Steps) Await(ctx context.Context, k Key, w Wait) (outcome []byte, remaining time.Duration, err error) {
 	var us *int64
-	st := pg.Statement{SQL: awaitSQL, Args: []any{s.Job, s.Token, k.Name, k.N, pg.Interval(w.Timeout)}, Rows: pg.Scan(&outcome, &us)}
+	st := pg.Statement{SQL: awaitSQL, Args: []any{s.Job, s.Token, k.Name, k.N, pg.Interval(w.Timeout)}, Rows: pg.Scan(&outcome, &us, nil)}
 	if w.Events == nil {
 		st.Args = append(st.Args, w.Sleeps)
 	} else {
@@ -58,6 +56,7 @@ func (s *Steps) Await(ctx context.Context, k Key, w Wait) (outcome []byte, remai
 		st.SQL = awaitFirstSQL
 		st.Args = append(st.Args, signals, children)
 	}
+	st.SQL = `select outcome, remaining` + s.mark(`$4::pg_catalog.int8`) + st.SQL
 	if s.Renews.Load() {
 		st.SQL += ` where case when outcome is null then true else ` + renewSQL + ` end`
 	}
@@ -101,7 +100,6 @@ func (e End) LacksResult() bool {
 }
 
 const awaitChildSQL = `
-select status, error, result
 from rebase.await_child($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8)`
 
 // markedSQL reports whether an operator has marked the job $1 as succeeded. It relies on the primary key.
@@ -114,7 +112,8 @@ where j.id operator(pg_catalog.=) $1::pg_catalog.int8 and ` + pg.Replan
 // valid only with needsResult.
 func (s *Steps) AwaitChild(ctx context.Context, name string, child int64, needsResult bool) (e End, ended bool, err error) {
 	var status string
-	err = s.run(ctx, pg.Statement{SQL: awaitChildSQL, Args: []any{s.Job, s.Token, name, child}, Rows: pg.Scan(&status, &e.Error, &e.Result)})
+	sql := `select status, error, result` + s.mark(`0`) + awaitChildSQL
+	err = s.run(ctx, pg.Statement{SQL: sql, Args: []any{s.Job, s.Token, name, child}, Rows: pg.Scan(&status, &e.Error, &e.Result, nil)})
 	e.Status = history.Status(status)
 	if err == nil && needsResult && e.LacksResult() {
 		err = s.run(ctx, pg.Statement{SQL: markedSQL, Args: []any{child}, Rows: pg.Scan(&e.marked)})

@@ -1,6 +1,6 @@
 package journal_test
 
-// Guarantee 22: the table of changes in docs/reference/workflows.md. Each edit meets strict jobs before it, at it, past
+// Guarantee 22: the table of changes in docs/reference/workflows.md. Each edit meets jobs before it, at it, past
 // it and after it. A job ends rightly if it ends as with one of the two versions alone.
 
 import (
@@ -312,6 +312,14 @@ type release struct {
 	version int
 }
 
+// options are nil unless the release has a Version.
+func (r release) options() *rebase.TaskOptions {
+	if r.version == 0 {
+		return nil
+	}
+	return &rebase.TaskOptions{Version: r.version}
+}
+
 func oldOps(e edit, _ *rebase.Job) []op { return e.old }
 func newOps(e edit, _ *rebase.Job) []op { return e.new }
 
@@ -327,7 +335,7 @@ func (s *editScene) workOnce(code release, hurry bool) {
 	for name, e := range s.edits {
 		w.Register(name, func(ctx context.Context, job *rebase.Job) error {
 			return (&editRun{editJob: s.byID[job.ID], job: job}).handle(ctx, code.edited(e, job))
-		}, &rebase.TaskOptions{Strict: true, Version: code.version})
+		}, code.options())
 	}
 	charging.Handle(w, func(_ context.Context, _ *rebase.Job, parent int64) (int, error) {
 		return 7, (&editRun{editJob: s.byID[parent]}).effect("child", atEdit)

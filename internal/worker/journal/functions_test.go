@@ -85,7 +85,7 @@ func (r *rig) skippable() []string {
 	return harness.List[string](r.Rig, `select name from rebase.steps where skippable order by at`)
 }
 
-func TestAfterARetryAStrictJobMustStillReachTheWaitBeforeItsFailedTry(t *testing.T) {
+func TestAfterARetryAJobMustStillReachTheWaitBeforeItsFailedTry(t *testing.T) {
 	r := newRig(t)
 	h := func(ctx context.Context, job *rebase.Job) error {
 		if err := job.Sleep(ctx, "pause", 0); err != nil {

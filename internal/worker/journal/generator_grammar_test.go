@@ -19,7 +19,6 @@ type program struct {
 	calls       []*call
 	completes   bool   // the handler ends with CompleteTx
 	onlyAttempt bool   // the job has MaxAttempts 1
-	strict      bool   // the task has TaskOptions.Strict
 	versioned   bool   // the task also has a Version, which each new worker raises
 	odd         string // the key in oddShapes; "" in an ordinary program
 }
@@ -154,15 +153,14 @@ func generate(seed uint64) *program {
 		g.odd = pick(g, sortedKeys(oddShapes)...)
 		g.calls = slices.Insert(g.calls, g.IntN(len(g.calls)+1), oddShapes[g.odd](g))
 	}
-	g.strict = g.chance(50) || *allStrict || *allVersioned
-	if g.strict && g.chance(50) {
+	if g.chance(50) {
 		g.addBarriers()
 	}
-	g.versioned = g.strict && g.chance(50) || *allVersioned
+	g.versioned = g.chance(25) || *allVersioned
 	return &g.program
 }
 
-// addBarriers adds a wait or a patch after some of the outermost calls, because Strict checks nothing after the latest one.
+// addBarriers adds a wait or a patch after some of the outermost calls, because nothing is checked after the latest one.
 func (g *generator) addBarriers() {
 	for i := len(g.calls); i > 0; i-- {
 		if g.chance(70) {
@@ -173,19 +171,13 @@ func (g *generator) addBarriers() {
 
 // task returns the task of the program's job.
 func (p *program) task() string {
-	switch {
-	case p.versioned:
+	if p.versioned {
 		return versionedTask
-	case p.strict:
-		return strictTask
 	}
 	return task
 }
 
-const (
-	strictTask    = "strict order"
-	versionedTask = "versioned order"
-)
+const versionedTask = "versioned order"
 
 // replace returns c, or one of the shapes that a program has at most once.
 func (g *generator) replace(c *call) []*call {
@@ -310,9 +302,6 @@ func (p *program) String() string {
 	}
 	if p.onlyAttempt {
 		b.WriteString("\t(MaxAttempts 1)\n")
-	}
-	if p.strict {
-		b.WriteString("\t(Strict)\n")
 	}
 	if p.versioned {
 		b.WriteString("\t(Version)\n")

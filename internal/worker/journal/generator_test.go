@@ -29,8 +29,7 @@ import (
 var (
 	firstSeed    = flag.Uint64("seed", 0, "the seed of the first generated workflow; the long form draws one")
 	programs     = flag.Int("programs", harness.Rounds(35*batch, 250*batch), "the number of generated workflows")
-	allStrict    = flag.Bool("strict", false, "set TaskOptions.Strict for all generated workflows, and not only for half of them")
-	allVersioned = flag.Bool("versioned", false, "set Strict and a Version for all generated workflows, and not only for a quarter of them")
+	allVersioned = flag.Bool("versioned", false, "set a Version for all generated workflows, and not only for a quarter of them")
 )
 
 const (
@@ -92,7 +91,7 @@ func (e ending) isPartOf(whole ending) bool {
 type verdict struct {
 	shape   string
 	faults  int    // that have met the job
-	stopped bool   // by Strict
+	stopped bool   // with ErrMismatch
 	wrong   string // describes the program and its ending; "" if that is right
 }
 
@@ -102,7 +101,7 @@ select array(
   select payload ->> 'Child' from rebase.jobs where task = 'member' and payload -> 'Trace' = to_jsonb($1::int)
   group by 1 having count(*) > 1)`
 
-// stopsSQL returns the errors with which Strict has stopped the jobs of the trace $1.
+// stopsSQL returns the errors with which the jobs of the trace $1 have stopped.
 const stopsSQL = `
 select array(
   select distinct h ->> 'error' from rebase.jobs, jsonb_array_elements(history) h
@@ -124,7 +123,7 @@ func (r *trial) judge(calm, disturbed *trace) verdict {
 	}
 	for _, t := range []*trace{calm, disturbed} {
 		if stops := harness.Ask[[]string](r.Rig, stopsSQL, t.index); len(stops) > 0 {
-			wrongs = append(wrongs, fmt.Sprintf("Strict has stopped it: %q", stops))
+			wrongs = append(wrongs, fmt.Sprintf("it has stopped: %q", stops))
 			v.stopped = true
 		}
 		if doubled := harness.Ask[[]string](r.Rig, doubledSQL, t.index); len(doubled) > 0 {

@@ -73,7 +73,6 @@ func TestAWorkerThatIsNewerThanTheStoppingOneButTooOldShortensNoDelay(t *testing
 
 func TestAStopByAChangedPathKeepsItsBackoffBesideAWorkerWithTheVersion(t *testing.T) {
 	v := newVersioned(t)
-	v.strict = true
 	v.run(2, following("a", "zz"))
 	v.addWorker(task, 2, "0")
 	v.run(2, following("b"))

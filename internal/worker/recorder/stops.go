@@ -33,7 +33,7 @@ func (s *stopLines) admit(task string, now time.Time) (omitted int, ok bool) {
 	return last.omitted, true
 }
 
-// reportStop logs a run that TaskOptions.Strict or Version has stopped.
+// reportStop logs a run that has stopped with ErrMismatch.
 func (r *Recorder) reportStop(a *dispatch.Attempt, now time.Time) {
 	o := &a.Outcome
 	fields := []any{"job_id", a.ID, "task", a.Task, "worker", r.Worker}

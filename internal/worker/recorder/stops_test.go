@@ -48,7 +48,7 @@ func TestEachTaskGetsOneLineInAMinuteAboutAVersionThatIsTooLow(t *testing.T) {
 	}
 }
 
-func TestEachStopByStrictGetsALineWithItsError(t *testing.T) {
+func TestEachStopOnThePathGetsALineWithItsError(t *testing.T) {
 	t.Parallel()
 	r, now := new(recorder.Recorder), time.Now()
 	for _, v := range []*dispatch.Versions{nil, {OfJob: 1, OfWorker: 2, Needed: 2}, {OfJob: 1, OfWorker: 3, Needed: 2}} {

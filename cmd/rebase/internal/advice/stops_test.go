@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // pauses is the old code. Its wait has the name that the runbook uses.
@@ -51,7 +50,7 @@ func checksFirst(ctx context.Context, job *rebase.Job) error {
 	return awaitsApproval(ctx, job)
 }
 
-// deploys starts strict workers, in which the invoice runs the code before its work.
+// deploys starts workers, in which the invoice runs the code before its work.
 func deploys(code rebase.Handler) step { return deploysVersion(0, code) }
 
 func deploysVersion(version int, code rebase.Handler) step {
@@ -66,7 +65,7 @@ func deploysVersion(version int, code rebase.Handler) step {
 			return nil
 		}
 		s.handlers = func(w *rebase.Worker) {
-			rebase.Handle(w, task, handle, &rebase.TaskOptions{Strict: true, Version: version})
+			rebase.Handle(w, task, handle, &rebase.TaskOptions{Version: version})
 			rebase.Handle(w, "other", handle, nil)
 		}
 		s.settle()
@@ -107,14 +106,26 @@ func approvedAndStopped(changed rebase.Handler) step {
 	return stops(deploys(failsLater), sql(`select rebase.signal(ID, 'NAME', 'true')`), worksAfter("0"), deploys(changed))
 }
 
-var editClaim = claim{"runbooks.md", "rebase edit ID PAYLOAD\nrebase run-now ID"}
+var allowsANewPath = recipe("runbooks.md", "rebase edit ID --new-path\nrebase run-now ID")
 
-var editsWithItsPayload = step{claim: editClaim, recipe: true, run: func(s *shop) {
-	payload := harness.Ask[string](s.Rig, `select payload::text from rebase.jobs where id = $1`, s.ids["ID"])
-	s.shell(strings.Replace(s.fill(find(s.t, editClaim).code), "PAYLOAD", "'"+payload+"'", 1))
+// pastesTheError runs the command at the end of the invoice's error.
+var pastesTheError = step{run: func(s *shop) {
+	_, command, _ := strings.Cut(s.Job(s.ids["ID"]).LastError, "run: ")
+	s.shell(command)
+	worksAfter("5 min").run(s)
 }}
 
+// stores has a step whose name needs quotes in a shell.
+func stores[T any](value T, then rebase.Handler) rebase.Handler {
+	return func(ctx context.Context, job *rebase.Job) error {
+		if _, err := rebase.Step(ctx, job, "the buyer's $total", func(context.Context) (T, error) { return value, nil }); err != nil {
+			return err
+		}
+		return then(ctx, job)
+	}
+}
+
 var editsInVain = step{run: func(s *shop) {
-	editsWithItsPayload.run(s)
+	allowsANewPath.run(s)
 	invoiceHas(`history -> -1 ->> 'outcome' = 'stopped'`).run(s)
 }}

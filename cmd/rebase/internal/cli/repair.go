@@ -84,6 +84,7 @@ func (a *app) editCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.edit.ForgetSteps, "forget-step", nil, "`name` of a step or a wait that must run again; repeat the flag for several")
+	flags.BoolVar(&f.edit.NewPath, "new-path", false, "let a stopped job begin new steps, although it has not reached its stored waits")
 	flags.BoolVar(&a.dryRun, "dry-run", false, "check the edit without making it")
 	addStartFlags(cmd, &f.delay, &f.runAt)
 	flags.StringVar(&f.lane, "lane", "", "new lane of the job; an empty value removes its lane")
@@ -120,8 +121,8 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 		}
 		edit.RunAt = now.Add(time.Duration(f.delay))
 	}
-	if payload == nil && len(edit.ForgetSteps) == 0 && edit.RunAt.IsZero() && edit.Lane == nil {
-		return input.Invalid("payload", "", "is missing: pass a payload, or --forget-step, --run-at, --delay or --lane")
+	if payload == nil && len(edit.ForgetSteps) == 0 && !edit.NewPath && edit.RunAt.IsZero() && edit.Lane == nil {
+		return input.Invalid("payload", "", "is missing: pass a payload, or --forget-step, --new-path, --run-at, --delay or --lane")
 	}
 	limited, cancel := d.Limit(ctx)
 	defer cancel()

@@ -105,8 +105,6 @@ const (
 	deliverOrder rebase.Workflow[string, string]     = "deliver-order"
 )
 
-var strict = &rebase.TaskOptions{Strict: true}
-
 // A carrier ships parcels. The parcel "slow" needs a month, and the parcel "broken" fails in its first run.
 type carrier struct {
 	*harness.Rig
@@ -116,8 +114,8 @@ type carrier struct {
 func newCarrier(t *testing.T) carrier {
 	r := harness.NewRig(t)
 	c := carrier{r, r.Worker(nil)}
-	shipOrder.Handle(c.worker, shipAll, strict)
-	deliverOrder.Handle(c.worker, deliver, strict)
+	shipOrder.Handle(c.worker, shipAll, nil)
+	deliverOrder.Handle(c.worker, deliver, nil)
 	Ship.Handle(c.worker, func(ctx context.Context, job *rebase.Job, parcel string) (string, error) {
 		switch {
 		case parcel == "slow":
@@ -200,7 +198,7 @@ func TestTheDocumentedStepCancelsOnlyTheLosersOfARace(t *testing.T) {
 			return 0, err
 		}
 		return cancelLosers(ctx, c.Q, job)
-	}, strict)
+	}, nil)
 	other := harness.One(t)(deliverOrder.Enqueue(t.Context(), c.Q, "slow", nil))
 	require.JSONEq(t, `1`, string(c.work(harness.One(t)(race.Enqueue(t.Context(), c.Q, 0, nil))).Result))
 	require.Equal(t, 1, c.Count(`status = 'cancelled'`))

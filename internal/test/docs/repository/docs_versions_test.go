@@ -110,7 +110,7 @@ func (r *releases) work(version int, after time.Duration) {
 	rebasetest.Advance(r.T, r.Pool, after)
 	w := r.Worker(nil)
 	w.Register("order", func(ctx context.Context, job *rebase.Job) error { return r.handle(ctx, job, version) },
-		&rebase.TaskOptions{PerStep: true, Strict: true, Version: version, Concurrency: 1})
+		&rebase.TaskOptions{PerStep: true, Version: version, Concurrency: 1})
 	_, err := w.RunOnce(r.T.Context())
 	require.NoError(r.T, err)
 }

@@ -36,7 +36,7 @@ import (
 var Rules = []string{
 	"families", "latest", "replaced", "exclusive", "unique", "topics", "turn", "order", "after", "cascades", "rates", "lane_rates", "slot_limits",
 	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "sagas", "cleanups", "key_signals",
-	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "spared", "real_failure", "strict", "versions",
+	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "spared", "real_failure", "paths", "versions",
 	"roles", "leftovers",
 }
 
@@ -100,7 +100,7 @@ func (l *Load) prepare(ctx context.Context, plant string) error {
 		script = append(script, "create role "+m[1]+" login", m[2])
 	}
 	for _, name := range []string{
-		"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "children.sql", "retention.sql", "strict.sql", "versions.sql",
+		"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "children.sql", "retention.sql", "paths.sql", "versions.sql",
 		"repair.sql", "summary.sql",
 	} {
 		sql, err := scripts.ReadFile(name)
@@ -125,7 +125,7 @@ func (l *Load) Close() {
 // Repeated crashes cause backoffs of minutes. Parked jobs and waits without a timeout keep their time.
 const hurrySQL = `update rebase.jobs set run_at = now() where status = 'pending' and run_at between now() + interval '3 s' and now() + interval '1 year'`
 
-// bridgeSQL lets a strict job continue if the failover has left a gap in its steps.
+// bridgeSQL lets a job continue if the failover has left a gap in its steps.
 const bridgeSQL = `update rebase.steps set skippable = true where job in (select id from mixed.stops intersect table mixed.torn)`
 
 // patience is three fallback polls.

@@ -33,7 +33,7 @@ func handleChildren(w *rebase.Worker, q *rebase.Queue) {
 	tender.Handle(w, func(ctx context.Context, j *rebase.Job, p payload) (struct{}, error) {
 		return struct{}{}, (&tenderRun{queue: q, job: j, n: p.N}).run(ctx)
 	}, tireless)
-	bid.Handle(w, handleBid, strict)
+	bid.Handle(w, handleBid, tireless)
 }
 
 // children.sql repeats which bids fail, and the results of the others.

@@ -38,9 +38,9 @@ type errandPlan struct {
 
 func handleRetained(w *rebase.Worker, q *rebase.Queue, pool *pgxpool.Pool) {
 	h := parents{q, pool}
-	project.Handle(w, h.project, strict)
-	patrol.Handle(w, h.patrol, strict)
-	errand.Handle(w, handleErrand, strict)
+	project.Handle(w, h.project, tireless)
+	patrol.Handle(w, h.patrol, tireless)
+	errand.Handle(w, handleErrand, tireless)
 }
 
 func handleErrand(ctx context.Context, j *rebase.Job, p errandPlan) (int, error) {

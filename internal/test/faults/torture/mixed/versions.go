@@ -1,7 +1,7 @@
 //go:build unix
 
 // The task "upgrade" has the Version of its process, which each deploy raises, and a branch for each Version up to that.
-// It is not strict, so only its version keeps a job in one branch. versions.sql has the rule.
+// A job must stay in the branch of its version. versions.sql has the rule.
 
 package mixed
 

@@ -1,0 +1,91 @@
+package journal_test
+
+// Guarantee 22: the rules of replay.go. programs_test.go has whole programs.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+// charge is a step that notes its call, and ends with err.
+func (r *rig) charge(ctx context.Context, job *rebase.Job, err error) error {
+	return second(rebase.Step(ctx, job, "card", func(context.Context) (int, error) { r.note("card"); return 1, err }))
+}
+
+// invoicing sends an invoice and awaits its payment if the card fails.
+func (r *rig) invoicing(card error) rebase.Handler {
+	return func(ctx context.Context, job *rebase.Job) error {
+		if r.charge(ctx, job, card) == nil {
+			return nil
+		}
+		return inOrder(r.stepping("invoice"), r.await, r.stepping("ship"), returnsBoom)(ctx, job)
+	}
+}
+
+func TestAFailedStepDoesNotRunAgainAfterItsFallbackHasBegunToWait(t *testing.T) {
+	r := newRig(t)
+	r.continues(r.invoicing(harness.ErrBoom), "card", "invoice")
+	r.continues(r.invoicing(nil))
+	r.send(1)
+	r.continues(r.invoicing(nil), 1, "ship")
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{NewPath: true}))
+	r.continues(r.invoicing(nil), 1)
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{ForgetSteps: []string{"card"}}))
+	require.Equal(t, succeeded, r.continues(r.invoicing(nil), "card").Status)
+}
+
+func TestAReturnedReplayCostsNoAttemptOnlyOnce(t *testing.T) {
+	t.Parallel()
+	for name, wrap := range map[string]func(error) error{
+		"unchanged": func(err error) error { return err },
+		"as text":   func(err error) error { return fmt.Errorf("pay: %v", err) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			h := func(ctx context.Context, job *rebase.Job) error {
+				err := r.charge(ctx, job, harness.ErrBoom)
+				if err := job.Sleep(ctx, "pause", 0); err != nil {
+					return err
+				}
+				return wrap(err)
+			}
+			require.Equal(t, 1, r.continues(h, "card").Attempts)
+			require.Equal(t, 2, r.continues(h, "card").Attempts)
+			job := r.continues(h, "card")
+			require.Equal(t, failed, job.Status)
+			require.Equal(t, []string{"failed card", "snoozed card", "failed card", "failed card"}, history(job))
+		})
+	}
+}
+
+func TestAStepThatWasStillRunningAtAWaitIsCalledAgain(t *testing.T) {
+	r := newRig(t)
+	r.continues(func(ctx context.Context, job *rebase.Job) error {
+		return second(rebase.Step(ctx, job, "card", func(context.Context) (int, error) {
+			_ = r.await(context.WithoutCancel(t.Context()), job)
+			return 0, harness.ErrBoom
+		}))
+	})
+	require.Equal(t, succeeded, r.continues(r.invoicing(nil), "card").Status)
+}
+
+func TestANestedStepRunsWheneverItsOuterStepDoes(t *testing.T) {
+	r := newRig(t)
+	h := func(card error) rebase.Handler {
+		return func(ctx context.Context, job *rebase.Job) error {
+			_, err := rebase.Step(ctx, job, "pay", func(ctx context.Context) (int, error) { return 1, r.charge(ctx, job, card) })
+			return errors.Join(err, job.Sleep(ctx, "pause", 0))
+		}
+	}
+	r.continues(h(harness.ErrBoom), "card")
+	job := r.continues(h(nil), "card")
+	require.Equal(t, succeeded, job.Status)
+	require.Equal(t, 3, job.Runs)
+}
