@@ -63,6 +63,7 @@ create table rebase.button_presses (
 );
 
 -- Both tables get the owner and the grants of rebase.workers. Each role that may change jobs may also record presses.
+-- Each role that may set and fire schedules may also fire a missed slot.
 -- +goose StatementBegin
 do $$
 declare
@@ -82,6 +83,12 @@ begin
     select 'rebase.button_presses'::regclass, 'select, insert, update, delete', a.grantee
     from pg_class c cross join lateral aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) a
     where c.oid = 'rebase.jobs'::regclass and a.privilege_type in ('UPDATE', 'DELETE')
+    union
+    select 'rebase.schedule_slots'::regclass, 'insert', a.grantee
+    from pg_class c cross join lateral aclexplode(c.relacl) a
+    where c.oid = 'rebase.schedules'::regclass and a.privilege_type = 'INSERT'
+    and case when a.grantee <> 0 then has_table_privilege(a.grantee, 'rebase.jobs', 'insert') end
+    and has_table_privilege('rebase.schedule_slots', 'insert with grant option')
   loop
     if g.grantee <> heir then
       execute format('grant %s on %s to %s', g.privileges, g.target, case when g.grantee = 0 then 'public' else g.grantee::regrole::text end);
