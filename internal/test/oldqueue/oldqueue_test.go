@@ -15,7 +15,9 @@ import (
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // Workers empty or fill these tables themselves, and their size does not depend on the queue's age.
-var transient = []string{"buckets", "claims", "lane_buckets", "node", "nudges", "paused", "repairs", "replacements"}
+var transient = []string{
+	"buckets", "button_presses", "claims", "lane_buckets", "node", "nudges", "paused", "repairs", "replacements", "retention_policy",
+}
 
 func TestTheOldQueueFillsEachTableAndIsAtRest(t *testing.T) {
 	t.Parallel()
