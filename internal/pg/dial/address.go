@@ -17,7 +17,7 @@ import (
 
 // The errors of Parse. Each continues a sentence that begins with the name of the setting.
 var (
-	errForm = errors.New("is neither a URL of PostgreSQL nor key=value pairs. " +
+	ErrForm = errors.New("is neither a URL of PostgreSQL nor key=value pairs. " +
 		"Remove any quotes around it, and use the scheme postgres or postgresql")
 	errEscaping = errors.New("can't be parsed as a URL of PostgreSQL or as key=value pairs. " +
 		"Does a character in the password need escaping? In a URL, write %40 for @, %2F for / and %25 for %")
@@ -38,9 +38,9 @@ func Parse(address string) (*pgxpool.Config, error) {
 	// A file of secrets or of variables often leaves a line ending. A blank at the end can belong to the last value.
 	address = strings.TrimRight(strings.TrimLeftFunc(address, unicode.IsSpace), "\r\n")
 	if !isURL(address) && !firstPair.MatchString(address) {
-		return nil, errForm
+		return nil, ErrForm
 	}
-	if misread(address) {
+	if splitsPassword(address) {
 		return nil, errEscaping
 	}
 	config, err := pgxpool.ParseConfig(address)
@@ -49,7 +49,7 @@ func Parse(address string) (*pgxpool.Config, error) {
 	}
 	for name, value := range config.ConnConfig.RuntimeParams {
 		if isURL(strings.TrimLeft(value, `"`)) { // the address has kept the name of its variable
-			return nil, errForm
+			return nil, ErrForm
 		}
 		if !parameterName.MatchString(name) { // it can be a part of the password
 			return nil, errEscaping
@@ -58,13 +58,23 @@ func Parse(address string) (*pgxpool.Config, error) {
 	return config, nil
 }
 
+// Misreads reports whether pgx has taken a URL, with its password, for the name of a parameter.
+func Misreads(config *pgxpool.Config) bool {
+	for name := range config.ConnConfig.RuntimeParams {
+		if strings.Contains(name, "://") {
+			return true
+		}
+	}
+	return false
+}
+
 func isURL(address string) bool {
 	return strings.HasPrefix(address, "postgres://") || strings.HasPrefix(address, "postgresql://")
 }
 
-// misread reports whether a part of the password would be mistaken for the host. The first @ of a URL ends the
+// splitsPassword reports whether a part of the password would be mistaken for the host. The first @ of a URL ends the
 // password, and a / before it ends the host, so that another @ remains.
-func misread(address string) bool {
+func splitsPassword(address string) bool {
 	if !isURL(address) {
 		return false
 	}

@@ -290,6 +290,28 @@ func hush(t *testing.T, what, text string) {
 	}
 }
 
+// pgx takes such an address for a parameter, and the default server would quote it.
+func TestAPoolWhoseAddressHasKeptItsQuotesSendsNothing(t *testing.T) {
+	t.Parallel()
+	own := pgtest.New(t).Config()
+	for _, address := range []string{`"postgres://u:hush@127.0.0.1/db?sslmode=disable"`, `postgresql+psycopg://u:hush@127.0.0.1/db?sslmode=disable`} {
+		misread, err := pgxpool.ParseConfig(address)
+		require.NoError(t, err)
+		config := own.Copy() // the test's server takes the place of the default one
+		config.ConnConfig.RuntimeParams = misread.ConnConfig.RuntimeParams
+		pool, err := pgxpool.NewWithConfig(t.Context(), config)
+		require.NoError(t, err)
+		t.Cleanup(pool.Close)
+		r := harness.NewRigOn(t, pool)
+		for _, err := range []error{r.Q.Migrate(t.Context()), r.Worker(nil).Run(t.Context())} {
+			require.ErrorContains(t, err, "Remove any quotes")
+			require.NotContains(t, err.Error(), "hush")
+		}
+		require.Empty(t, r.Log.Matching("hush"))
+		require.Zero(t, pool.Stat().NewConnsCount())
+	}
+}
+
 // A pool whose password is wrong.
 func TestAWrongPasswordIsInNoErrorAndNoLog(t *testing.T) {
 	t.Parallel()
