@@ -212,7 +212,7 @@ func TestABackoffThatPanicsFallsBackToTheDefault(t *testing.T) {
 // No base, factor, limit or attempt number makes a hot loop or an overflow.
 func TestExponentialStaysInRange(t *testing.T) {
 	t.Parallel()
-	for _, base := range []time.Duration{-time.Hour, 0, 1, time.Second, 1<<63 - 1} {
+	for _, base := range []time.Duration{-time.Hour, 0, time.Millisecond, time.Second, 1<<63 - 1} {
 		for _, factor := range []float64{-1, 0, 0.5, 1, 5, 1e300} {
 			for _, limit := range []time.Duration{-1, 0, time.Second, 1<<63 - 1} {
 				f := rebase.Exponential(base, factor, limit)

@@ -35,6 +35,8 @@ func TestAnOptionWithoutItsUnitPanicsAtTheStart(t *testing.T) {
 		`"t": option Timeout`:                   task(rebase.TaskOptions{Timeout: 90}),
 		`"t": option StartWithin`:               task(rebase.TaskOptions{StartWithin: 90}),
 		`"t": option Rate: Per`:                 task(rebase.TaskOptions{Rate: rebase.Rate{Jobs: 1, Per: 90}}),
+		"Exponential:":                          func() { rebase.Exponential(90, 2, time.Hour) },
+		"rebase: Exponential:":                  func() { rebase.Exponential(time.Second, 2, 90) },
 		"ClientOptions.Timeout":                 func() { webhook.NewClient(&webhook.ClientOptions{Timeout: 90}) },
 		"option Timeout":                        func() { webhook.New(r.Q, struct{ webhook.Store }{}, &webhook.Options{Timeout: 90}) },
 	} {
