@@ -18,6 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -56,6 +57,18 @@ func TestAnOldSchemaIsReported(t *testing.T) {
 	a := s.get("")
 	require.Equal(t, http.StatusServiceUnavailable, a.code)
 	require.Contains(t, a.heading(), "The schema is older than this service")
+}
+
+func TestALateMigrationIsNamedByThePagesAndByTheVerdict(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	r.MigrateTo(schema.NewestVersion() - 1)
+	s := siteOn(t, r, nil)
+	for _, page := range []string{"", "verdict.json"} {
+		a := s.get(page)
+		require.Equal(t, http.StatusServiceUnavailable, a.code, page)
+		require.Contains(t, a.body, "The schema is older than this service: run “rebase migrate", page)
+	}
 }
 
 // troubles are situations with the heading of the overview and a part of its list.

@@ -296,9 +296,6 @@ func (v *view) failure(err error, spent time.Duration) page {
 	if e, ok := errors.AsType[*rebase.StateError](err); ok {
 		return message(http.StatusConflict, "Nothing was changed: the job is "+string(e.Status), "Its state has changed since you opened the page. The page of the job has the actions that are possible now.")
 	}
-	if e, ok := errors.AsType[*rebase.SchemaError](err); ok && !pg.LacksObject(err) { // the schema may then be missing
-		return message(http.StatusServiceUnavailable, v.olderSchema(), e.Reason)
-	}
 	if errors.Is(err, rebase.ErrNotFound) || errors.Is(err, webhook.ErrNotFound) {
 		return message(http.StatusNotFound, "It does not exist", "It was deleted, or the address is mistyped. Workers delete old jobs that have ended.")
 	}
