@@ -128,6 +128,8 @@ func TestABatchThatIsTooLargeLeavesTheTransactionAlone(t *testing.T) {
 // noted is a transaction that notes the arguments of its one statement.
 type noted struct{ args []any }
 
+func (*noted) Commit() error { return nil }
+
 func (n *noted) QueryContext(_ context.Context, _ string, args ...any) (*sql.Rows, error) {
 	n.args = args
 	return nil, harness.ErrBoom

@@ -2,6 +2,7 @@ package behaviour_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -24,7 +25,8 @@ func TestRunOnceAfterAnOutageTakesNothingFromTheLiving(t *testing.T) {
 	far, proxy := r.Behind()
 	id := r.Enqueue("x", &rebase.EnqueueOptions{MaxAttempts: 1})
 	begun, end := make(chan struct{}), make(chan struct{})
-	far.Handle("x", &harness.SteadyLease, func(context.Context, *rebase.Job) error { close(begun); <-end; return nil })
+	begin := sync.OnceFunc(func() { close(begun) }) // the job runs again, because the outage ends the handler's context
+	far.Handle("x", &harness.SteadyLease, func(context.Context, *rebase.Job) error { begin(); <-end; return nil })
 	harness.Await(t, begun)
 	harness.Kill(proxy)
 	r.Until(func() bool { return r.Count("locked_until < clock_timestamp()") == 1 }, "the lease has run out")

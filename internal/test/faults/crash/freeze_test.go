@@ -52,5 +52,5 @@ func TestAllFrozenAtOnceNobodyIsReaped(t *testing.T) {
 	for _, p := range procs[1:] {
 		require.NoError(t, p.Thaw())
 	}
-	b.finish(Expect{Innocent: true, Once: true})
+	b.finish(Expect{Innocent: true}) // the end of a lease has ended the handlers' contexts, so their jobs can run again
 }

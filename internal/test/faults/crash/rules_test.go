@@ -159,8 +159,10 @@ func fits(h *rebase.Attempt, r *runRow) bool {
 		return true // its result no longer counted
 	case "failed":
 		return r.Error != nil || strings.Contains(h.Error, "timed out") || strings.Contains(h.Error, "CompleteTx")
-	case "setback", "released":
+	case "setback":
 		return r.Error != nil
+	case "released": // after an interruption, nil is no success
+		return r.Error != nil || h.Error == rebase.ErrLeaseLost.Error() || h.Error == rebase.ErrShutdown.Error()
 	}
 	return false
 }
