@@ -57,3 +57,16 @@ func TestARunningJobIsMarkedOnlyAfterAQuestionThatAnnouncesTheInterruption(t *te
 	require.Contains(t, s.post("job?do=mark&id=1&force=1", nil).text(), "it is pending, and runs again in an hour")
 	require.Equal(t, rebase.StatusPending, s.status(1))
 }
+
+func TestADeletionNamesAndLeavesAChildThatItsParentNeeds(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Enqueue("report", harness.Above(rebase.Item{Task: "part"}))
+	r.Ended(2, rebase.StatusSucceeded)
+	s := siteOn(t, harness.NewRigOn(t, harness.PoolAs(t, r.Pool, "operator")), ann())
+	for _, page := range []string{"confirm?do=delete&id=2", "confirm?do=delete&of=task%3Dpart"} {
+		require.Contains(t, s.get(page).text(), "This leaves 1 job whose success a parent still needs: 2.")
+		s.confirm(page)
+		require.Equal(t, 2, r.Jobs())
+	}
+}

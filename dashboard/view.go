@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"html/template"
 	"maps"
 	"net/http"
@@ -293,7 +294,9 @@ func (v *view) failure(err error, spent time.Duration) page {
 	if e, ok := errors.AsType[*rebase.PayloadError](err); ok {
 		return message(http.StatusBadRequest, "This input cannot be used", e.Field+": "+e.Reason)
 	}
-	if e, ok := errors.AsType[*rebase.StateError](err); ok {
+	if e, ok := errors.AsType[*rebase.StateError](err); ok && e.Parent != 0 {
+		return message(http.StatusConflict, fmt.Sprintf("Nothing was changed: job %d still needs this child", e.Parent), "Delete that parent first, or wait until it has succeeded.")
+	} else if ok {
 		return message(http.StatusConflict, "Nothing was changed: the job is "+string(e.Status), "Its state has changed since you opened the page. The page of the job has the actions that are possible now.")
 	}
 	if errors.Is(err, rebase.ErrNotFound) || errors.Is(err, webhook.ErrNotFound) {

@@ -2,6 +2,8 @@ package format
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
@@ -25,6 +27,7 @@ func Effects(e listing.Effects) (clauses []string) {
 	if e.Capped {
 		bound = "at least "
 	}
+	add("leaves %s whose success a parent still needs", slices.Sorted(maps.Keys(e.Needed)))
 	add("also cancels "+bound+"%s that can only run after a success", e.Cancels)
 	add("also cancels "+bound+"%s among the children that were started with Start or Call", e.Children)
 	add("also ends the enqueues with Replace or Debounce that wait for %s, so their payloads never run", e.Absorbs)

@@ -19,6 +19,7 @@ const (
 
 	Superseded Cause = "superseded" // the other job is newer, has the same idempotency key, and has succeeded
 	Continued  Cause = "continued"  // the other job is its parent or a further ancestor, and has continued without it
+	Needed     Cause = "needed"     // it has succeeded, and the other job is its parent and can still read its result
 )
 
 // Left describes a selected job that an operation has not changed.
@@ -46,6 +47,8 @@ func (l Left) Why() string {
 		return fmt.Sprintf("the newer job %d with its idempotency key has succeeded; Retry would run the old payload", l.Other)
 	case l.Cause == Continued:
 		return fmt.Sprintf("job %d has continued without it; Retry would run it nevertheless", l.Other)
+	case l.Cause == Needed:
+		return fmt.Sprintf("it has succeeded, and its parent, job %d, still needs it", l.Other)
 	case l.Other == 0:
 		return "another job had its idempotency key"
 	}

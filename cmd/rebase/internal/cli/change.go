@@ -29,6 +29,7 @@ type change struct {
 	force      bool            // mark-succeeded also takes running jobs
 	keys       listing.Keys    // of retry and redrive
 	families   action.Families // their latest preview
+	needed     map[int64]int64 // of delete; see listing.Effects
 }
 
 // allowed reports whether the library allows the change for a job with this status.
@@ -82,7 +83,8 @@ func (a *app) cancelCommand() *cobra.Command {
 }
 
 const deleteLong = `Deletes jobs that are not running, with their histories. For the old jobs of all tasks, use purge.
-If a job has not succeeded, the jobs that wait for it with After are cancelled.` + effectsLong
+If a job has not succeeded, the jobs that wait for it with After are cancelled.
+A child that has succeeded stays while its parent needs it, unless you also delete that parent.` + effectsLong
 
 func (a *app) deleteCommand() *cobra.Command {
 	c := &change{Action: action.Delete, verb: "delete", done: "deleted"}
@@ -178,6 +180,8 @@ func (a *app) changeOne(ctx context.Context, d *database.DB, c *change, id int64
 	switch left, keyless := c.keys.Leaves(id); {
 	case keyless && a.dryRun:
 		err = &rebase.KeyTakenError{ID: left.Other}
+	case c.needed[id] != 0 && a.dryRun:
+		err = &rebase.StateError{ID: id, Status: rebase.StatusSucceeded, Operation: c.Name, Parent: c.needed[id]}
 	case a.dryRun:
 		err = c.check(ctx, d, id)
 	case c.Action == action.RunNow:

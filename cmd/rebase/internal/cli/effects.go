@@ -61,6 +61,7 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
 	effects, err := listing.EffectsOf(limited, d.Pool, c.Ends, ids)
+	c.needed = effects.Needed
 	clauses := format.Effects(effects)
 	if err != nil && ctx.Err() == nil {
 		clauses = append(clauses, format.UnknownEffects)
@@ -71,7 +72,7 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []
 }
 
 // noteFound prints the notes for the jobs of a search, and returns the jobs that will stay.
-func (a *app) noteFound(ctx context.Context, d *database.DB, c *change, f *found) listing.Report {
+func (a *app) noteFound(ctx context.Context, d *database.DB, c *change, f *found) (staying listing.Report) {
 	if c.Reopens() {
 		a.noteFamilies(ctx, d, c, slices.Concat(f.children, f.ids)) // only the first jobs are examined
 		f.groups = c.families.InRounds(f.groups)
@@ -80,7 +81,12 @@ func (a *app) noteFound(ctx context.Context, d *database.DB, c *change, f *found
 		return a.forecast(ctx, d, c, f.ids)
 	}
 	a.noteEffects(ctx, d, c, f.ids)
-	return nil
+	if a.dryRun { // a question must count these jobs, because a parent can succeed before the answer
+		for id := range c.needed {
+			staying = append(staying, listing.Left{ID: id, Cause: listing.Needed})
+		}
+	}
+	return staying
 }
 
 // preview prints the notes for a change by ids.

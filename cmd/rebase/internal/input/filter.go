@@ -147,8 +147,9 @@ func (f *Filter) Wanted() []string {
 	case len(f.status) == 0:
 		return f.Usual
 	}
+	order := slices.Concat(f.Statuses, f.Named)
 	return slices.Compact(slices.SortedFunc(slices.Values(f.status), func(x, y string) int {
-		return cmp.Compare(slices.Index(statuses, x), slices.Index(statuses, y))
+		return cmp.Compare(slices.Index(order, x), slices.Index(order, y))
 	}))
 }
 

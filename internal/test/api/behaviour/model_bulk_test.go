@@ -4,6 +4,7 @@ package behaviour_test
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -42,7 +43,11 @@ func (m *model) bulk(rt *rapid.T) {
 		n, err = q.CancelAll(ctx, f, "why")
 		m.cancelled(ids, f.Task != "")
 	case "delete":
-		ids = those(func(j *modelJob) bool { return j.status != rebase.StatusRunning })
+		deletable := those(func(j *modelJob) bool { return j.status != rebase.StatusRunning })
+		ids = those(func(j *modelJob) bool {
+			stays := m.isNeeded(j) && !slices.Contains(deletable, m.parents[j.id])
+			return j.status != rebase.StatusRunning && !stays
+		})
 		n, err = q.DeleteAll(ctx, f)
 		m.deleted(ids...)
 	case "redrive": // the model does not know which of two dead letters with one key is older

@@ -197,12 +197,18 @@ func (m *model) delete(rt *rapid.T) {
 		return
 	}
 	err := m.q.Delete(m.t.Context(), j.id)
-	if j.status == rebase.StatusRunning {
+	if j.status == rebase.StatusRunning || m.isNeeded(j) {
 		require.ErrorAs(rt, err, new(*rebase.StateError))
 		return
 	}
 	require.NoError(rt, err)
 	m.deleted(j.id)
+}
+
+// isNeeded reports whether the job has succeeded, and has a parent that has not.
+func (m *model) isNeeded(j *modelJob) bool {
+	p := m.jobs[m.parents[j.id]]
+	return j.status == rebase.StatusSucceeded && p != nil && p.status != rebase.StatusSucceeded
 }
 
 // purge deletes all that has ended, except the children of unfinished parents.
