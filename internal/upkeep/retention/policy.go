@@ -8,7 +8,9 @@ package retention
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -35,6 +37,11 @@ func NewPolicy(succeeded, failed time.Duration, archive bool) Policy {
 		return Policy{}
 	}
 	return Policy{keptFor(cmp.Or(succeeded, defaults.succeeded)), keptFor(cmp.Or(failed, defaults.failed)), archive}
+}
+
+func (p Policy) String() string {
+	text := fmt.Sprintf("Succeeded: %v, Failed: %v, Archive: %t", p.succeeded, p.failed, p.archive)
+	return strings.ReplaceAll(text, indefinitely.String(), "indefinitely")
 }
 
 // keptFor returns the meaning of a time in an option or in the row, with the precision of the row.
@@ -68,23 +75,33 @@ select (extract(epoch from least(greatest(p.succeeded, '-1 day'), '250 years')) 
 from rebase.retention_policy p
 where p.single`
 
+// readPolicy returns the statement that reads the stored policy. If there is none, p does not change.
+func readPolicy(p *Policy) pg.Statement {
+	var succeeded, failed int64
+	return pg.Statement{SQL: policySQL, Rows: pg.Each(func() {
+		p.succeeded = keptFor(time.Duration(succeeded) * time.Microsecond)
+		p.failed = keptFor(time.Duration(failed) * time.Microsecond)
+	}, &succeeded, &failed, &p.archive)}
+}
+
 // queuePolicy returns the policy of the queue, after it has stored that of the worker if necessary.
 func (s *Sweep) queuePolicy(ctx context.Context) (Policy, error) {
 	var round []pg.Statement
+	var replaced Policy
 	if s.unstored {
 		args := []any{column(s.Own.succeeded), column(s.Own.failed), s.Own.archive}
-		round = append(round, pg.Statement{SQL: storePolicySQL, Args: args})
+		round = append(round, readPolicy(&replaced), pg.Statement{SQL: storePolicySQL, Args: args})
 	}
 	queue := cmp.Or(s.Own, defaults) // if there is no row
-	var succeeded, failed int64
-	round = append(round, pg.Statement{SQL: policySQL, Rows: pg.Each(func() {
-		queue.succeeded = keptFor(time.Duration(succeeded) * time.Microsecond)
-		queue.failed = keptFor(time.Duration(failed) * time.Microsecond)
-	}, &succeeded, &failed, &queue.archive)})
-	if err := s.Session.Round(ctx, s.Lease.Round(), round...); err != nil {
+	if err := s.Session.Round(ctx, s.Lease.Round(), append(round, readPolicy(&queue))...); err != nil {
 		return Policy{}, err
 	}
 	s.unstored = false
+	losesArchive := replaced.archive && !s.Own.archive
+	if losesArchive || s.Own.succeeded < replaced.succeeded || s.Own.failed < replaced.failed {
+		s.Log.Warn("rebase: this worker has replaced the queue's Retention by one that keeps less",
+			"old", replaced.String(), "new", s.Own.String(), "worker", s.Worker)
+	}
 	return queue, nil
 }
 

@@ -4,6 +4,7 @@ package retention_test
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"testing"
 	"time"
@@ -131,4 +132,26 @@ func TestATestOfAHandlerStoresNoRetention(t *testing.T) {
 	rebasetest.WorkAll(t, tx, w)
 	require.NoError(t, tx.Commit(t.Context()))
 	require.Zero(t, harness.Ask[int](r, "select count(*)::int from rebase.retention_policy"))
+}
+
+func TestAWorkerWarnsIfItsRetentionKeepsLessThanTheOneThatItReplaces(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	warnings := func(opts *rebase.WorkerOptions, archive func(context.Context, pgx.Tx, []*rebase.Job) error) int {
+		before := len(r.Log.Matching("WARN", "keeps less"))
+		w := purger(r, opts, archive)
+		require.NoError(t, w.Purge())
+		require.NoError(t, w.Purge())
+		return len(r.Log.Matching("WARN", "keeps less")) - before
+	}
+	require.Zero(t, warnings(keeping(day, day), nil), "the first setting")
+	require.Zero(t, warnings(keeping(0, -1), discard), "it keeps more")
+	require.Zero(t, warnings(keeping(0, -1), discard), "a restart")
+	require.Equal(t, 1, warnings(keeping(day, 0), nil))
+	line := fmt.Sprint(r.Log.Matching("WARN", "keeps less"))
+	require.Contains(t, line, "Succeeded: 72h0m0s, Failed: indefinitely, Archive: true")
+	require.Contains(t, line, "Succeeded: 24h0m0s, Failed: 720h0m0s, Archive: false")
+	require.Equal(t, 1, warnings(keeping(time.Hour, 0), nil))
+	require.Equal(t, 1, warnings(keeping(time.Hour, day), discard))
+	require.Equal(t, 1, warnings(keeping(time.Hour, day), nil))
 }

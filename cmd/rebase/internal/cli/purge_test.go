@@ -32,3 +32,13 @@ func TestPurgeDeletesTheOthersAndNamesAJobThatCannotBeDeleted(t *testing.T) {
 	require.Equal(t, 1, r.code)
 	require.Regexp(t, `job 4: .*receipts`, r.err)
 }
+
+func TestPurgeSaysThatItDoesNotCallTheArchiveOfTheQueue(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.ended(1, "t", rebase.StatusSucceeded, time.Hour)
+	require.NotContains(t, d.ok("purge", "--older-than", "1m", "--dry-run"), "Archive")
+	d.exec(`insert into rebase.retention_policy (succeeded, failed, archive) values ('3 days', '30 days', true)`)
+	require.Contains(t, d.ok("purge", "--older-than", "1m", "--dry-run"), "without calling the Archive")
+	require.Contains(t, d.confirmAfter(func() {}, "purge", "--older-than", "1m").err, "without calling the Archive")
+}
