@@ -33,6 +33,8 @@ type call struct {
 	branches [][]*call // of a group
 	reaction reaction  // to the call's error
 	onFailed reaction  // to the stored failure of a try or a child
+	fallback []*call   // after the error of a step
+	repairs  string    // the step that recovers when this wait ends
 	failures []int     // how often the poll of each round fails; the last of these rounds ends the loop
 
 	child  []*call // the calls of a child's handler
@@ -74,6 +76,7 @@ const (
 	succeeds     function = "succeeds"
 	fails        function = "fails"
 	failsOnce    function = "fails once"
+	recovers     function = "fails until its fallback has waited"
 	declines     function = "returns Permanent"
 	queries      function = "queries the database"
 	swallows     function = "returns nil when interrupted"
@@ -96,6 +99,7 @@ const (
 	undone      reaction = "refund outside any step"
 	permanent   reaction = "return Permanent"
 	loopedBlind reaction = "retry indefinitely"
+	fellBack    reaction = "take the fallback"
 )
 
 // oddShapes return a call that may end wrongly after a fault.
@@ -107,7 +111,8 @@ var oddShapes = map[string]func(*generator) *call{
 	"not returning the err of a wait or a Try": func(g *generator) *call {
 		return g.named(&call{kind: pick(g, sleep, signal, plainTry, txTry), function: succeeds, reaction: logged, onFailed: refunded})
 	},
-	"cleaning up with the handler's context": func(*generator) *call { return &call{kind: deferred} },
+	"a fallback without Try, for a step that recovers before the wait": func(g *generator) *call { return g.fallingBack(failsOnce) },
+	"cleaning up with the handler's context":                           func(*generator) *call { return &call{kind: deferred} },
 	"a function that returns nil when interrupted": func(g *generator) *call {
 		return g.named(&call{kind: plainStep, function: swallows, reaction: returned})
 	},
@@ -149,6 +154,9 @@ func generate(seed uint64) *program {
 	g.calls = g.sequence(position{}, 3)
 	i := g.IntN(len(g.calls))
 	g.calls = slices.Replace(g.calls, i, i+1, g.replace(g.calls[i])...)
+	if g.chance(25) {
+		g.calls = slices.Insert(g.calls, g.IntN(len(g.calls)+1), g.fallingBack(recovers))
+	}
 	if g.chance(25) {
 		g.odd = pick(g, sortedKeys(oddShapes)...)
 		g.calls = slices.Insert(g.calls, g.IntN(len(g.calls)+1), oddShapes[g.odd](g))
@@ -287,7 +295,7 @@ func find(calls []*call, name string) *call {
 		if c.name == name {
 			return c
 		}
-		if found := find(slices.Concat(c.inside, c.child, slices.Concat(c.branches...)), name); found != nil {
+		if found := find(slices.Concat(c.inside, c.child, c.fallback, slices.Concat(c.branches...)), name); found != nil {
 			return found
 		}
 	}
@@ -329,6 +337,10 @@ func printCalls(b *strings.Builder, calls []*call, indent string) {
 		}
 		fmt.Fprintln(b, "; if err:", c.reaction)
 		printCalls(b, slices.Concat(c.inside, c.child), indent+"\t")
+		if c.fallback != nil {
+			b.WriteString(indent + "\tfallback\n")
+			printCalls(b, c.fallback, indent+"\t\t")
+		}
 		for _, branch := range c.branches {
 			b.WriteString(indent + "\tgo\n")
 			printCalls(b, branch, indent+"\t\t")
