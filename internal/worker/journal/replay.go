@@ -41,8 +41,8 @@ func (s *Journal) failedAmong(steps []string) (failed []string) {
 func (s *Journal) Replay(ctx context.Context, key details.Key) error {
 	s.mu.Lock()
 	p := &s.path
-	// An edit lets the job leave its path, but does not undo its fallback.
-	if !p.kept[key.Name] || p.ahead(false) == nil || s.isNested(ctx) {
+	// An edit, a checkpoint or a new value lets the job leave its path, but does not undo its fallback.
+	if !p.kept[key.Name] || p.reachedLatestBarrier() || s.isNested(ctx) {
 		s.mu.Unlock()
 		return nil
 	}
@@ -52,10 +52,25 @@ func (s *Journal) Replay(ctx context.Context, key details.Key) error {
 	if p.replayed[key.Name] == nil {
 		p.replayed[key.Name] = fmt.Errorf("rebase: %s has failed in an earlier run", CallOf(key))
 	}
+	if p.resumed && !slices.Contains(p.unconfirmed, key.Name) {
+		p.unconfirmed = append(p.unconfirmed, key.Name)
+	}
 	err := p.replayed[key.Name]
 	s.mu.Unlock()
 	s.forget(key, true)
 	return err
+}
+
+// Unconfirmed returns the replayed steps whose failures a run gives up when it begins to wait: the checkpoint has led it
+// past their barriers. A loop that saves its round before each new Sleep would otherwise never call its step again.
+// s may be nil.
+func (s *Journal) Unconfirmed() []string {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.path.unconfirmed)
 }
 
 // Replayed returns the steps whose replayed errors are in err. As in Blame, it also compares the texts. s may be nil.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -88,4 +89,37 @@ func TestANestedStepRunsWheneverItsOuterStepDoes(t *testing.T) {
 	job := r.continues(h(nil), "card")
 	require.Equal(t, succeeded, job.Status)
 	require.Equal(t, 3, job.Runs)
+}
+
+func TestACheckpointDoesNotLetAFailedStepRunAgainBehindItsFallback(t *testing.T) {
+	r := newRig(t)
+	h := func(card error) rebase.Handler {
+		return func(ctx context.Context, job *rebase.Job) error {
+			if err := errors.Join(job.Saved(new(int)), job.Save(ctx, 1)); err != nil {
+				return err
+			}
+			return r.invoicing(card)(ctx, job)
+		}
+	}
+	r.continues(h(harness.ErrBoom), "card", "invoice")
+	r.continues(h(nil))
+	r.send(1)
+	r.continues(h(nil), 1, "ship")
+}
+
+func TestALoopThatSavesItsRoundBeforeEachSleepCallsItsStepAgain(t *testing.T) {
+	r := newRig(t)
+	h := func(card error) rebase.Handler {
+		return func(ctx context.Context, job *rebase.Job) error {
+			var round int
+			if err := job.Saved(&round); err != nil || r.charge(ctx, job, card) == nil {
+				return err
+			}
+			return errors.Join(job.Save(ctx, round+1), job.Sleep(ctx, fmt.Sprint("pause ", round), time.Hour))
+		}
+	}
+	r.continues(h(harness.ErrBoom), "card")
+	r.continues(h(harness.ErrBoom)) // only this run shows that the checkpoint skips the wait
+	r.continues(h(harness.ErrBoom), "card")
+	require.Equal(t, succeeded, r.continues(h(nil), "card").Status)
 }
