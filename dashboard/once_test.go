@@ -169,8 +169,8 @@ func formCases() map[string]formCase {
 		"cancel":                    {page: "confirm?do=cancel&id=1", button: "Cancel", prepare: one, restore: retried, ofJob: true},
 		"delete":                    {page: "confirm?do=delete&id=1", button: "Delete", prepare: dead},
 		"end a sleep":               {page: "job?id=1", button: "End the sleep now", prepare: all(one, sleeps), restore: sleeps, ofJob: true},
-		"send an awaited signal":    {page: "job?id=1", button: "Send the signal", prepare: all(one, awaits), restore: awaits, ofJob: true},
-		"send another signal": {page: "job?id=1", button: "Send the signal", typed: url.Values{"signal": {"go"}},
+		"send an awaited signal":    {page: "job?id=1", button: "Send the signal", typed: url.Values{"value": {"1"}}, prepare: all(one, awaits), restore: awaits, ofJob: true},
+		"send another signal": {page: "job?id=1", button: "Send the signal", typed: url.Values{"signal": {"go"}, "value": {"1"}},
 			prepare: all(one, stepped), restore: all(), ofJob: true},
 		"forget a step": {page: "edit?id=1", button: "Save", typed: url.Values{"forget": {"charge"}},
 			prepare: all(one, stepped), restore: all(retried, stepped), ofJob: true},
@@ -306,7 +306,7 @@ func TestAPressDoesNotOutdateTheButtonOfAnotherSubject(t *testing.T) {
 		"topic":    {"do=unsubscribe&task=a&topic=t", "do=unsubscribe&task=a&topic=u"},
 		"schedule": {"do=fire&schedule=a", "do=fire&schedule=b"},
 		"endpoint": {"do=disable&endpoint=good", "do=disable&endpoint=bad"},
-		"signal":   {"do=signal&id=1&signal=go", "do=signal&id=1&signal=stop"},
+		"signal":   {"do=signal&id=1&signal=go&value=1", "do=signal&id=1&signal=stop&value=1"},
 		"worker":   {"do=reclaim&worker=v&seen=2020-01-01T12:00:00Z", "do=reclaim&worker=w&seen=2020-01-01T12:00:00Z"},
 	} {
 		t.Run(difference, func(t *testing.T) {
@@ -428,7 +428,7 @@ func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T
 	t.Parallel()
 	runs := all(executing(`update rebase.jobs set run_at = now() where id = 1`), returning(rebase.Snooze(time.Hour)))
 	for name, c := range map[string]formCase{
-		"signal": {page: "job?id=1", button: "Send the signal", typed: url.Values{"signal": {"go"}}},
+		"signal": {page: "job?id=1", button: "Send the signal", typed: url.Values{"signal": {"go"}, "value": {"1"}}},
 		"mark":   {page: "confirm?do=mark&id=1", button: "Mark as succeeded"},
 		"edit":   {page: "edit?id=1", button: "Save", typed: url.Values{"payload": {"7"}}},
 		"copy":   {page: "copy?id=1", button: "Enqueue", typed: url.Values{"payload": {"1"}}},

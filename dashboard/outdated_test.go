@@ -116,6 +116,7 @@ func TestOnePageSendsSignalsWithDifferentNames(t *testing.T) {
 	send := func(shown time.Time, name string) string {
 		values := shownAt(shown)
 		values.Set("signal", name)
+		values.Set("value", "null")
 		return s.post("job?do=signal&id=1", values).text()
 	}
 	first := s.now()

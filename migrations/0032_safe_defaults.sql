@@ -2,6 +2,7 @@
 -- The queue stores its retention, and the dashboard gets a table for the presses of its buttons. The objects that only
 -- workers before schema version 31 have used are dropped, so these workers refuse to start.
 -- Workers mark the waits whose path they check, and keep the failures of steps that precede a wait.
+-- An operator can drop one signal. One function names the kind of a wait, and the facts of a worker get columns.
 -- The files in schema/ explain these definitions.
 
 -- The server's own errors do not name the role that can apply this migration.
@@ -15,7 +16,12 @@ begin
   if not has_table_privilege('pg_proc', 'select') then
     return;
   end if;
-  holders := array(select distinct c.relowner from pg_class c where c.oid in ('rebase.details'::regclass, 'rebase.steps'::regclass, 'rebase.claims'::regclass));
+  holders := array(
+    select c.relowner from pg_class c where c.oid = any('{rebase.details, rebase.steps, rebase.claims, rebase.workers}'::regclass[])
+    union
+    select p.proowner from pg_proc p
+    where p.oid = any('{rebase.await, rebase.await_first, rebase.acts, rebase.forget_steps, rebase.journal, rebase.read_path, rebase.ready,
+      rebase.reset_tries}'::regproc[]));
   select p.pronamespace from pg_proc p where p.oid = 'rebase.pass'::regproc into space;
   able := array(
     select r.name from (select current_user union select pg_get_userbyid(unnest(holders))) r (name)
@@ -24,7 +30,7 @@ begin
     and has_table_privilege(r.name, 'rebase.migrations', 'insert')
     order by 1);
   if current_user <> all(able) then
-    raise exception 'the role % may not add tables to the queue, and change rebase.details, rebase.steps and rebase.claims; migrate as a superuser, or as %',
+    raise exception 'the role % may not change the tables and the functions of the queue; migrate as a superuser, or as %',
       quote_ident(current_user),
       coalesce('the role ' || quote_ident(able[1]), format('a member of %s with CREATE on the schema %s, and SELECT and INSERT on rebase.migrations',
         array_to_string(holders, ' and '), space))
@@ -34,6 +40,8 @@ end $$;
 -- +goose StatementEnd
 
 drop index rebase.details_waits;
+
+alter table rebase.steps add column received timestamptz;
 
 -- +goose StatementBegin
 do $$
@@ -210,7 +218,109 @@ $$;
 -- +goose StatementEnd
 grant execute on function rebase.is_checked to public;
 
--- The new functions of the path get the owner of rebase.read_path.
+-- +goose StatementBegin
+create or replace function rebase.await(job bigint, token bigint, name text, nth bigint, timeout interval, sleeps boolean, out outcome text, out remaining bigint)
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set enable_bitmapscan = off set jit = off
+as $$
+#variable_conflict use_column
+declare
+  ends timestamptz; receipt timestamptz;
+begin
+  perform rebase.hold_job(await.job, token, false);
+  select e.value, e.deadline from rebase.steps e where e.job = await.job and e.kind = 'wait' and e.name = await.name and e.n = nth into outcome, ends;
+  if outcome is not null then
+    return;
+  end if;
+  ends := coalesce(ends, statement_timestamp() + timeout);
+  if await.name = '' then
+    select '[null]' where (
+      select k.id from rebase.details k -- as in rebase.ready
+      where k.parent between await.job and await.job and not k.ended
+      order by k.parent desc, k.id desc limit 1) is null
+    into outcome;
+  else
+    delete from rebase.steps e
+    where e.ctid = (
+      select x.ctid from rebase.steps x
+      where x.job = await.job and x.kind = 'signal' and x.name = await.name and x.at <= ends
+      order by x.n limit 1)
+    returning '[' || e.value::text || ']', statement_timestamp() into outcome, receipt;
+  end if;
+  if outcome is null and ends <= statement_timestamp() then
+    outcome := '[]';
+  end if;
+  remaining := case when outcome is null then extract(epoch from ends - statement_timestamp()) * 1000000 end;
+  insert into rebase.steps (job, kind, name, n, deadline, sleeps, value, received)
+  values (await.job, 'wait', await.name, nth, case when await.name <> '' then ends end, await.sleeps, outcome::json, receipt)
+  on conflict (job, kind, name, n) do update set value = excluded.value, received = excluded.received where excluded.value is not null;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.await_first(job bigint, token bigint, name text, nth bigint, timeout interval, signals text[], children bigint[],
+  out outcome text, out remaining bigint)
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set enable_bitmapscan = off set jit = off set plan_cache_mode = force_generic_plan
+as $$
+#variable_conflict use_column
+declare
+  ends timestamptz; first record; receipt timestamptz;
+begin
+  perform rebase.hold_job(await_first.job, token, false);
+  select e.value, e.deadline from rebase.steps e
+  where e.job = await_first.job and e.kind = 'wait' and e.name = await_first.name and e.n = nth into outcome, ends;
+  if outcome is not null then
+    return;
+  end if;
+  ends := coalesce(ends, statement_timestamp() + timeout);
+  select * from rebase.first_event(await_first.job, await_first.signals, await_first.children) into first;
+  if first.happened <= ends and first.signal is not null then
+    delete from rebase.steps e where e.job = await_first.job and e.kind = 'signal' and e.name = first.signal and e.n = first.nth
+    returning '[{"signal":' || to_json(e.name)::text || ',"value":' || e.value::text || '}]', statement_timestamp() into outcome, receipt;
+  elsif first.happened <= ends then
+    outcome := '[{"child":' || first.child || '}]';
+  elsif ends <= statement_timestamp() then
+    outcome := '[]';
+  end if;
+  remaining := case when outcome is null then extract(epoch from ends - statement_timestamp()) * 1000000 end;
+  insert into rebase.steps (job, kind, name, n, deadline, value, signals, children, received)
+  values (await_first.job, 'wait', await_first.name, nth, ends, outcome::json, coalesce(await_first.signals, '{}'), coalesce(await_first.children, '{}'), receipt)
+  on conflict (job, kind, name, n) do update
+  set sleeps = false, value = excluded.value, signals = excluded.signals, children = excluded.children, received = excluded.received;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.drop_signal(job bigint, signal bigint, out dropped boolean, out later text[])
+  language plpgsql strict security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off set row_security = off
+as $$
+declare
+  its record;
+begin
+  perform rebase.require_operator();
+  perform from rebase.jobs j where j.id = job and j.status in ('pending', 'failed') for no key update; -- as in rebase.forget_steps
+  if not found then
+    return;
+  end if;
+  select e.ctid as place, e.received from rebase.steps e
+  where e.job = drop_signal.job and e.kind = 'wait' and e.value is not null and extract(epoch from e.received) * 1000000 = signal
+  into its;
+  select array_agg(distinct l.name collate "C" order by l.name collate "C") from rebase.acts(drop_signal.job) l where l.at > its.received into later;
+  update rebase.steps e set value = null, received = null where e.ctid = its.place and later is null;
+  dropped := found;
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.drop_signal to public;
+
+-- Each new function gets the owner of the function that calls it, or that it resembles.
 -- +goose StatementBegin
 do $$
 declare
@@ -220,10 +330,11 @@ begin
     return;
   end if;
   for f in
-    select own.oid::regproc as id, model.proowner::regrole as heir
-    from pg_proc own
-    join pg_proc model on model.oid = 'rebase.read_path'::regproc and model.proowner <> own.proowner
-    where own.oid in ('rebase.job_version'::regproc, 'rebase.keep_errors'::regproc, 'rebase.mark_wait'::regproc, 'rebase.is_checked'::regproc)
+    select n.id, model.proowner::regrole as heir
+    from (values ('rebase.job_version'::regproc, 'rebase.read_path'::regproc), ('rebase.keep_errors', 'rebase.read_path'),
+      ('rebase.mark_wait', 'rebase.read_path'), ('rebase.is_checked', 'rebase.read_path'), ('rebase.drop_signal', 'rebase.forget_steps')) n (id, model)
+    join pg_proc model on model.oid = n.model
+    join pg_proc own on own.oid = n.id and own.proowner <> model.proowner
   loop
     begin
       execute format('alter function %s owner to %s', f.id, f.heir);

@@ -298,7 +298,7 @@ func TestAdvanceRejectsInvalidArguments(t *testing.T) {
 func TestEachStoredTimeMovesOrStays(t *testing.T) {
 	t.Parallel()
 	const (
-		moves = `jobs.run_at jobs.created_at jobs.updated_at jobs.started_at conditions.due steps.at steps.deadline keys.until
+		moves = `jobs.run_at jobs.created_at jobs.updated_at jobs.started_at conditions.due steps.at steps.deadline steps.received keys.until
 			replacements.run_at replacements.created_at limits.held_until buckets.full_at lane_buckets.full_at details.stopped_at `
 		leases    = `jobs.locked_until claims.locked_until workers.started_at workers.seen_at `
 		schedules = `jobs.slot schedules.next_slot schedules.next_run_at schedules.last_slot schedules.created_at schedules.updated_at

@@ -44,6 +44,7 @@ create table rebase.steps (
   children bigint[],                       -- the same; the step of a Start also lists its child, unless a worker of version 29 has stored it
   skippable boolean,                       -- true if a run need not reach the row; see path.sql
   marked   boolean,                        -- true if a checked run has stored the wait; false if the row precedes migration 32
+  received timestamptz,                    -- when a signal ended the wait; null if that was before version 32; see edit.sql
   primary key (job, kind, name, n)
 ) with (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 1);
 
@@ -144,7 +145,7 @@ create or replace function rebase.await(job bigint, token bigint, name text, nth
 as $$
 #variable_conflict use_column
 declare
-  ends timestamptz;
+  ends timestamptz; receipt timestamptz;
 begin
   perform rebase.hold_job(await.job, token, false);
   select e.value, e.deadline from rebase.steps e where e.job = await.job and e.kind = 'wait' and e.name = await.name and e.n = nth into outcome, ends;
@@ -164,20 +165,21 @@ begin
       select x.ctid from rebase.steps x
       where x.job = await.job and x.kind = 'signal' and x.name = await.name and x.at <= ends
       order by x.n limit 1)
-    returning '[' || e.value::text || ']' into outcome;
+    returning '[' || e.value::text || ']', statement_timestamp() into outcome, receipt;
   end if;
   if outcome is null and ends <= statement_timestamp() then
     outcome := '[]';
   end if;
   remaining := case when outcome is null then extract(epoch from ends - statement_timestamp()) * 1000000 end;
-  insert into rebase.steps (job, kind, name, n, deadline, sleeps, value)
-  values (await.job, 'wait', await.name, nth, case when await.name <> '' then ends end, await.sleeps, outcome::json)
-  on conflict (job, kind, name, n) do update set value = excluded.value where excluded.value is not null;
+  insert into rebase.steps (job, kind, name, n, deadline, sleeps, value, received)
+  values (await.job, 'wait', await.name, nth, case when await.name <> '' then ends end, await.sleeps, outcome::json, receipt)
+  on conflict (job, kind, name, n) do update set value = excluded.value, received = excluded.received where excluded.value is not null;
 end
 $$;
 grant execute on function rebase.await to public;
 
--- Drops the signal that a wait has just received, because the handler cannot decode it.
+-- Drops the signal that a wait has just received. Only workers of schema version 31 call this function. The migration
+-- that raises min_reader above 31 can drop it.
 create or replace function rebase.reopen_wait(job bigint, token bigint, name text, nth bigint) returns void
   language plpgsql
   set search_path = pg_catalog, pg_temp

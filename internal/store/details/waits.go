@@ -75,11 +75,22 @@ func split(events []Event) (signals []string, children []int64) {
 	return signals, children
 }
 
-const reopenWaitSQL = `select rebase.reopen_wait($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text, $4::pg_catalog.int8)`
+// droppableSQL relies on steps_pkey.
+const droppableSQL = `
+select (extract(epoch from e.received) operator(pg_catalog.*) 1000000)::pg_catalog.int8
+from rebase.steps e
+where e.job operator(pg_catalog.=) $1::pg_catalog.int8 and e.kind operator(pg_catalog.=) 'wait'
+and e.name operator(pg_catalog.=) $2::pg_catalog.text and e.n operator(pg_catalog.=) $3::pg_catalog.int8 and e.received is not null
+and not exists (
+  select from rebase.steps l
+  where l.job operator(pg_catalog.=) e.job and l.kind operator(pg_catalog.=) 'wait' and l.at operator(pg_catalog.>) e.received)
+and ` + pg.Replan
 
-// Reopen removes the outcome of a wait.
-func (s *Steps) Reopen(ctx context.Context, k Key) error {
-	return s.run(ctx, pg.Statement{SQL: reopenWaitSQL, Args: []any{s.Job, s.Token, k.Name, k.N}})
+// Droppable returns the id by which rebase.drop_signal finds the signal that a wait has received. It returns 0 if the
+// job has begun another wait since, because earlier code has then accepted the signal.
+func (s *Steps) Droppable(ctx context.Context, k Key) (id int64, err error) {
+	err = s.run(ctx, pg.Statement{SQL: droppableSQL, Args: []any{s.Job, k.Name, k.N}, Rows: pg.Each(func() {}, &id)})
+	return id, err
 }
 
 // StartedSQL makes the new child $1 end with its parent. It runs under the application's settings, and relies on the

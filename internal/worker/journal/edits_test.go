@@ -55,7 +55,7 @@ var edits = map[string]edit{
 	"rename a wait":    {old: ops(awaits[int]("answer")), new: ops(awaits[int]("verdict")), signal: "verdict", want: "stops stops stops"},
 	"change a timeout": {old: ops(awaits[int]("answer")), new: ops(awaitsFor[int]("answer", 2*time.Hour)), want: "right right right"},
 	"change a signal's type": {
-		old: ops(awaits[int]("large")), new: ops(awaits[uint8]("large")), want: "right stops stops",
+		old: ops(awaits[int]("large")), new: ops(awaits[uint8]("large")), want: "stops stops stops",
 	},
 	"Sleep to Await": {old: ops(naps("verdict")), new: ops(awaits[int]("verdict")), signal: "verdict", want: "stops stops stops"},
 	"add a wait of the same name": {
@@ -279,6 +279,7 @@ type editScene struct {
 	edits map[string]edit
 	jobs  map[string][]*editJob // by edit and standing
 	byID  map[int64]*editJob
+	drops bool // after each round, an operator drops the signals that jobs cannot decode
 }
 
 func newEditScene(t *testing.T, edits map[string]edit) *editScene {
@@ -345,6 +346,10 @@ func (s *editScene) workOnce(code release, hurry bool) {
 		require.NoError(s.T, second(s.Q.RunNow(s.T.Context(), rebase.Filter{IDs: rebase.IDs(harness.List[int64](s.Rig, `select id from rebase.jobs`)...)})))
 	}
 	require.NoError(s.T, second(w.RunOnce(s.T.Context())))
+	const atSignal = `select id from rebase.jobs where $1 and history -> -1 ->> 'error' like '%--drop-signal%' and (history -> -1 ->> 'run')::int = runs`
+	for _, id := range harness.List[int64](s.Rig, atSignal, s.drops) {
+		require.NoError(s.T, s.Q.Edit(s.T.Context(), id, dropOf(s.T, s.Job(id))))
+	}
 }
 
 func (s *editScene) ending(j *editJob) string {

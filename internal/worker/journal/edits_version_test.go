@@ -162,6 +162,7 @@ func deployEdits(t *testing.T, old release, turns []release) {
 		all["remove a patch"] = removedPatch
 	}
 	s := newEditScene(t, all)
+	s.drops = true
 	want := map[int]map[string]*editJob{old.version: s.endAlone(old), raised: s.endAlone(newRelease)}
 
 	var jobs []placedJob

@@ -97,15 +97,6 @@ func TestOnlyADeadLetterKeepsASignalAfterItsEnd(t *testing.T) {
 	require.Zero(t, r.rows("rebase.steps where kind = 'signal'"))
 }
 
-func TestASignalOfTheWrongTypeCostsOneAttemptAndIsDropped(t *testing.T) {
-	r := newRig(t)
-	r.Exec(`select rebase.signal($1, 'approved', '"yes"')`, r.id)
-	require.Contains(t, r.run(r.flow, pending, "ask").LastError, `wait "approved": task "order": value: a signal was dropped: json: cannot unmarshal string`)
-	r.send(7)
-	r.runNow()
-	require.Equal(t, 2, r.run(r.flow, succeeded, 7, "ship").Attempts)
-}
-
 func TestRunNowDoesNotEndASleepButASignalDoes(t *testing.T) {
 	r := newRig(t)
 	h := func(ctx context.Context, job *rebase.Job) error {

@@ -4,8 +4,11 @@ package advice_test
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
 )
@@ -128,4 +131,17 @@ func stores[T any](value T, then rebase.Handler) rebase.Handler {
 var editsInVain = step{run: func(s *shop) {
 	allowsANewPath.run(s)
 	invoiceHas(`history -> -1 ->> 'outcome' = 'stopped'`).run(s)
+}}
+
+var (
+	gotAWrongSignal = stops(deploys(awaitsApproval), sql(`select rebase.signal(ID, 'NAME', '"yes"')`), worksAfter("0"))
+	dropClaim       = claim{"runbooks.md", "--drop-signal NUMBER"}
+)
+
+// dropsTheSignal requires that the job's error names the command of the runbook, and runs it.
+var dropsTheSignal = step{claim: dropClaim, recipe: true, run: func(s *shop) {
+	recipe := strings.TrimSpace(s.fill(find(s.t, dropClaim).code))
+	command := regexp.MustCompile(strings.Replace(recipe, "NUMBER", `\d+`, 1)).FindString(s.Job(s.ids["ID"]).LastError)
+	require.NotEmpty(s.t, command)
+	s.shell(command)
 }}

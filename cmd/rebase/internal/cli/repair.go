@@ -59,8 +59,8 @@ func (a *app) warnIfItRan(ctx context.Context, d *database.DB, id int64) {
 }
 
 const editLong = `Changes the payload, the time or the lane of a pending job or a dead letter, or makes it forget stored
-steps. Pass the payload as for enqueue: as an argument, or on standard input. Without one, the job
-keeps its payload.
+steps or drop a signal. Pass the payload as for enqueue: as an argument, or on standard input. Without
+one, the job keeps its payload.
 
 The job keeps its id, its key and its place in a sequence. If it waits for other jobs, it keeps
 waiting. A dead letter stays one until you retry it. The history gets an entry, but the old payload
@@ -85,6 +85,7 @@ func (a *app) editCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.edit.ForgetSteps, "forget-step", nil, "`name` of a step or a wait that must run again; repeat the flag for several")
 	flags.BoolVar(&f.edit.NewPath, "new-path", false, "let a stopped job begin new steps, although it has not reached its stored waits")
+	flags.Int64Var(&f.edit.DropSignal, "drop-signal", 0, "`number` of a signal that the job cannot decode, from the job's error")
 	flags.BoolVar(&a.dryRun, "dry-run", false, "check the edit without making it")
 	addStartFlags(cmd, &f.delay, &f.runAt)
 	flags.StringVar(&f.lane, "lane", "", "new lane of the job; an empty value removes its lane")
@@ -105,7 +106,7 @@ func (f *editFlags) check(cmd *cobra.Command) (err error) {
 }
 
 // editFlagOf has the flag for each field of a *rebase.PayloadError of Queue.Edit.
-var editFlagOf = map[string]string{"name": "--forget-step", "run_at": "--run-at", "lane": "--lane"}
+var editFlagOf = map[string]string{"name": "--forget-step", "signal": "--drop-signal", "run_at": "--run-at", "lane": "--lane"}
 
 func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []string) error {
 	payload, err := input.NewPayload.Read(ctx, a.Streams, args[1:])
@@ -121,8 +122,8 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 		}
 		edit.RunAt = now.Add(time.Duration(f.delay))
 	}
-	if payload == nil && len(edit.ForgetSteps) == 0 && !edit.NewPath && edit.RunAt.IsZero() && edit.Lane == nil {
-		return input.Invalid("payload", "", "is missing: pass a payload, or --forget-step, --new-path, --run-at, --delay or --lane")
+	if payload == nil && len(edit.ForgetSteps) == 0 && !edit.NewPath && edit.DropSignal == 0 && edit.RunAt.IsZero() && edit.Lane == nil {
+		return input.Invalid("payload", "", "is missing: pass a payload, or --forget-step, --new-path, --drop-signal, --run-at, --delay or --lane")
 	}
 	limited, cancel := d.Limit(ctx)
 	defer cancel()

@@ -1,0 +1,159 @@
+package journal_test
+
+// A signal that the handler cannot decode stops its job, until newer code decodes it or an operator drops it.
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+)
+
+func (r *rig) sendJSON(values ...string) {
+	r.T.Helper()
+	for _, value := range values {
+		require.NoError(r.T, rebase.Signal[json.RawMessage](approved).Send(r.T.Context(), r.Q, r.id, json.RawMessage(value)))
+	}
+}
+
+// stopsAtSignal runs the job, requires a stop, and returns the edit that its error names.
+func (r *rig) stopsAtSignal(h rebase.Handler, seen ...any) rebase.Edit {
+	r.T.Helper()
+	job := r.run(h, pending, seen...)
+	require.Equal(r.T, rebase.ReasonStopped, r.Explain(r.id).Reason, job.LastError)
+	require.Zero(r.T, job.Attempts)
+	return dropOf(r.T, job)
+}
+
+// dropOf returns the edit that the error of a job names.
+func dropOf(t testing.TB, job *rebase.Job) rebase.Edit {
+	command := regexp.MustCompile(fmt.Sprintf(`rebase edit %d --drop-signal (\d+)`, job.ID)).FindStringSubmatch(job.LastError)
+	require.NotNil(t, command, job.LastError)
+	id, err := strconv.ParseInt(command[1], 10, 64)
+	require.NoError(t, err)
+	return rebase.Edit{DropSignal: id}
+}
+
+// A receiver waits for the next signal.
+type receiver[T any] func(context.Context, *rebase.Job) (T, error)
+
+func receivers[T any]() map[string]receiver[T] {
+	signal := rebase.Signal[T](approved)
+	return map[string]receiver[T]{
+		"Await": func(ctx context.Context, job *rebase.Job) (T, error) {
+			v, _, err := signal.Await(ctx, job, time.Hour)
+			return v, err
+		},
+		"Select": func(ctx context.Context, job *rebase.Job) (v T, err error) {
+			_, err = job.Select(ctx, "next", time.Hour, signal.Into(&v))
+			return v, err
+		},
+	}
+}
+
+// endless returns a handler that notes each signal once.
+func endless[T any](r *rig, receive receiver[T]) rebase.Handler {
+	return func(ctx context.Context, job *rebase.Job) error {
+		for i := 0; ; i++ {
+			v, err := receive(ctx, job)
+			if err != nil {
+				return err
+			}
+			if _, err := rebase.Step(ctx, job, fmt.Sprint("apply ", i), func(context.Context) (int, error) { r.note(v); return i, nil }); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func TestNewerCodeReceivesTheSignalAtWhichAJobHasStopped(t *testing.T) {
+	t.Parallel()
+	for name, receive := range receivers[int]() {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.sendJSON(`"yes"`)
+			drop := r.stopsAtSignal(endless(r, receive))
+			r.runNow()
+			require.Equal(t, drop, r.stopsAtSignal(endless(r, receive)), "the command stays valid")
+			r.runNow()
+			r.run(endless(r, receivers[any]()[name]), pending, "yes")
+
+			require.Equal(t, "signal", field(r.Q.Edit(t.Context(), r.id, drop)), "the job has acted on the signal")
+			r.runNow()
+			require.NotContains(t, r.run(endless(r, receive), pending).LastError, "--drop-signal")
+			require.Equal(t, rebase.ReasonStopped, r.Explain(r.id).Reason)
+		})
+	}
+}
+
+func TestAnOperatorDropsOnlyTheSignalThatTheErrorNames(t *testing.T) {
+	t.Parallel()
+	for name, receive := range receivers[int]() {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			operator := rebase.New(harness.PoolAs(t, r.Pool, "operator"), nil)
+			h := endless(r, receive)
+			r.sendJSON(`1`, `2`, `"bad"`, `"bad"`, `3`)
+			first := r.stopsAtSignal(h, 1, 2)
+			r.send(4)
+			require.NoError(t, operator.Edit(t.Context(), r.id, first))
+			require.Equal(t, "signal", field(operator.Edit(t.Context(), r.id, first)))
+
+			next := r.stopsAtSignal(h)
+			first.Payload = 7
+			require.Equal(t, "signal", field(operator.Edit(t.Context(), r.id, first)), "the wait has another signal with the same value")
+			require.NotEqual(t, "7", string(r.Job(r.id).Payload))
+			require.Zero(t, r.rows("rebase.steps where skippable"))
+			require.Equal(t, "signal", field(operator.Edit(t.Context(), r.id, rebase.Edit{DropSignal: next.DropSignal, ForgetSteps: []string{"apply 0"}})))
+
+			require.NoError(t, operator.Edit(t.Context(), r.id, next))
+			r.run(h, pending, 3, 4)
+			r.send(5)
+			r.run(h, pending, 5)
+		})
+	}
+}
+
+func TestAWaitKeepsItsDeadlineWhenItsSignalIsDropped(t *testing.T) {
+	r := newRig(t)
+	r.run(r.flow, pending, "ask")
+	deadline := r.Explain(r.id).Awaits.Deadline
+	r.sendJSON(`"yes"`)
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, r.stopsAtSignal(r.flow)))
+	r.run(r.flow, pending)
+	require.Equal(t, deadline, r.Explain(r.id).Awaits.Deadline)
+	r.send(7)
+	r.run(r.flow, succeeded, 7, "ship")
+}
+
+func TestAJobStopsAlthoughItsHandlerIgnoresAnUndecodableSignal(t *testing.T) {
+	r := newRig(t)
+	r.sendJSON(`"yes"`)
+	r.stopsAtSignal(func(ctx context.Context, job *rebase.Job) error {
+		_ = r.await(ctx, job)
+		_ = r.step(ctx, job, "ship")
+		return nil
+	})
+}
+
+func TestTheErrorOfAnUndecodableSignalDoesNotContainItsValue(t *testing.T) {
+	r := newRig(t)
+	type secret struct {
+		N  int
+		At time.Time
+	}
+	for _, value := range []string{`{"N": 4711.5}`, `{"At": "4711.5"}`} {
+		r.sendJSON(value)
+		drop := r.stopsAtSignal(endless(r, receivers[secret]()["Await"]))
+		require.NotContains(t, r.Job(r.id).LastError, "4711.5")
+		require.NoError(t, r.Q.Edit(t.Context(), r.id, drop))
+	}
+}
