@@ -320,6 +320,188 @@ $$;
 -- +goose StatementEnd
 grant execute on function rebase.drop_signal to public;
 
+-- +goose StatementBegin
+create or replace function rebase.wait_of(name text, sleeps boolean, deadline timestamptz, signals text[], children bigint[])
+  returns table (kind text, waits_for text, ended_by text[])
+  language sql immutable
+begin atomic
+  select
+    case when name = '' then 'children' when sleeps then 'sleep' when children is null then 'await' when deadline is null then 'child' else 'select' end,
+    case when name = '' or cardinality(signals) = 0 then 'children' when sleeps then 'sleep' else 'signal' end,
+    case when name <> '' then coalesce(signals, array[name]) end;
+end;
+-- +goose StatementEnd
+grant execute on function rebase.wait_of to public;
+
+-- +goose StatementBegin
+create or replace function rebase.journal(of_job bigint, largest integer)
+  returns table (waits boolean, name text, n bigint, value text, size integer, tries integer, error text, kept boolean, remaining bigint)
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return query
+  select e.kind = 'wait', e.name collate "default", e.n, case when s.bytes <= largest then e.value::text end, s.bytes, e.tries, e.error, e.kept,
+    (case when e.kind = 'try' then extract(epoch from e.deadline - statement_timestamp()) * 1000000 end)::bigint
+  from rebase.steps e
+  cross join lateral (select coalesce(e.size, octet_length(e.value::text)) offset 0) s (bytes)
+  where e.job = of_job and e.kind in ('step', 'try', 'wait');
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.read_path(of_job bigint, largest integer)
+  returns table (waits boolean, name text, n bigint, value text, size integer, tries integer, error text, kept boolean, remaining bigint,
+    at timestamptz, call text, skippable boolean)
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return query
+  select e.kind = 'wait', e.name collate "default", e.n, case when s.bytes <= largest then e.value::text end, s.bytes, e.tries, e.error, e.kept,
+    (case when e.kind = 'try' then extract(epoch from e.deadline - statement_timestamp()) * 1000000 end)::bigint,
+    e.at,
+    case
+      when e.kind in ('code', 'failed', 'reset') then 'tolerated'
+      when e.kind <> 'wait' then (case when e.children is null then 'Step' else 'Start' end)
+      when w.kind = 'children' then 'Await'
+      else initcap(w.kind)
+    end,
+    e.skippable is true
+  from rebase.steps e
+  cross join lateral (select coalesce(e.size, octet_length(e.value::text)) offset 0) s (bytes)
+  cross join lateral rebase.wait_of(e.name, e.sleeps, e.deadline, e.signals, e.children) w
+  where e.job = of_job and e.kind <> 'signal';
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.acts(of_job bigint) returns table (kind text, name text, at timestamptz)
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return query
+  select e.kind collate "default", e.name collate "default", e.at
+  from rebase.steps e
+  cross join lateral rebase.wait_of(e.name, e.sleeps, e.deadline, e.signals, e.children) w
+  where e.job = of_job and e.kind in ('step', 'try', 'wait') and case
+    when e.kind = 'wait' then w.kind <> 'child'
+    when starts_with(e.name, 'result of ') then (
+      select s.children is not null or case when s.size <= 18 and s.value::text ~ '^[0-9]+$' then
+        (select d.parent = of_job from rebase.details d where d.id = s.value::text::bigint) end
+      from rebase.steps s
+      where s.job = of_job and s.kind = 'step' and s.name = substr(e.name, 11) and s.n = 0) is not true
+    else true end;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.reset_tries(of_job bigint) returns void
+  language plpgsql
+as $$
+declare
+  acted timestamptz; oldest timestamptz;
+begin
+  if not exists (select from rebase.steps e where e.job = of_job and e.kind = 'try' and e.kept is null) then
+    return;
+  end if;
+  select max(a.at) from rebase.acts(of_job) a where a.kind <> 'try' into acted;
+  with gone as (
+    delete from rebase.steps e
+    where e.job = of_job and e.kind = 'try' and e.kept is null and case
+      when e.deadline is null then (acted >= e.at) is not true
+      else not exists (select from rebase.steps l where l.job = of_job and l.kind = 'step' and l.name = e.name) end
+    returning e.at
+  )
+  select min(gone.at) from gone into oldest;
+  update rebase.steps e set skippable = true where e.job = of_job and e.kind in ('step', 'try', 'wait') and e.at >= oldest;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.forget_steps(job bigint, names text[], out missing text, out acted_on text, out later text[], out waited boolean)
+  language plpgsql strict security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off set row_security = off
+as $$
+declare
+  its_run_at timestamptz;
+begin
+  perform rebase.require_operator();
+  -- An attempt writes steps under this lock, and reads them only once. Edit already holds it, but a direct caller may
+  -- not.
+  select j.run_at from rebase.jobs j where j.id = job and j.status in ('pending', 'failed') for no key update into its_run_at;
+  if not found then
+    return;
+  end if;
+  select n.name
+  from unnest(names) n (name)
+  where n.name collate "C" not in (select e.name from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal')
+  limit 1 into missing;
+  if missing is not null then
+    return;
+  end if;
+  select e.name, array_agg(distinct l.name collate "C" order by l.name collate "C")
+  from rebase.steps e
+  join rebase.acts(forget_steps.job) l on l.at >= e.at and (l.kind <> 'try' or e.kept)
+  where e.job = forget_steps.job and e.kind = 'try' and e.deadline is null and e.name = any(names) and l.name <> all(names) and l.name <> ''
+  group by e.name, e.at
+  order by e.at
+  limit 1 into acted_on, later;
+  if acted_on is not null then
+    return;
+  end if;
+  delete from rebase.steps e where e.job = forget_steps.job and e.kind <> 'signal' and e.name = any(names);
+  update rebase.steps e set skippable = true where e.job = forget_steps.job and e.kind in ('step', 'try', 'wait') and e.skippable is null;
+  update rebase.conditions c set awaits = null where c.id = job and c.awaits = any(names) and c.due = its_run_at;
+  waited := found;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.ready(ids bigint[]) returns bigint[]
+  language plpgsql stable
+as $$
+begin
+  return array(
+    select i.id
+    from unnest(ids) i (id)
+    cross join lateral (select p.status, p.run_at from rebase.jobs p where p.id = i.id limit 1) j
+    left join lateral (select p.waits from rebase.details p where p.id = i.id and j.run_at = '9999-12-31 00:00Z' limit 1) d on true
+    left join lateral (select p.parked, p.sequence, p.after, p.awaits, p.due from rebase.conditions p where p.id = i.id limit 1) c on true
+    cross join lateral (
+      select d.waits is true as parent, case when c.due = j.run_at and c.due > statement_timestamp() then c.awaits end as awaits
+    ) w
+    where j.status = 'pending' and (c.parked or w.parent or w.awaits is not null) and case
+      when c.parked and c.sequence is not null and i.id is distinct from (select h.id from rebase.head(c.sequence) h) then false
+      when c.parked and c.after is not null and cardinality(c.after) > (
+        select count(*) filter (where e.outcome = 'succeeded') from rebase.dependencies e where e.job = i.id) then false
+      -- Children mostly end in order, so details_open has its dead entries at the front. With an equality, the primary
+      -- key would also provide the order.
+      when w.parent or w.awaits = '' then (
+        select k.id from rebase.details k
+        where k.parent between i.id and i.id and not k.ended
+        order by k.parent desc, k.id desc limit 1) is null
+      when w.awaits is not null then coalesce(
+        (select case when o.kind in ('child', 'select') then (rebase.first_event(i.id, e.signals, e.children)).happened is not null end
+          from rebase.steps e cross join lateral rebase.wait_of(e.name, e.sleeps, e.deadline, e.signals, e.children) o
+          where e.job = i.id and e.kind = 'wait' and e.name = w.awaits order by e.n desc limit 1),
+        (select e.n from rebase.steps e where e.job = i.id and e.kind = 'signal' and e.name = w.awaits limit 1) is not null)
+      else true
+      end);
+end
+$$;
+-- +goose StatementEnd
+
 -- Each new function gets the owner of the function that calls it, or that it resembles.
 -- +goose StatementBegin
 do $$
@@ -332,7 +514,8 @@ begin
   for f in
     select n.id, model.proowner::regrole as heir
     from (values ('rebase.job_version'::regproc, 'rebase.read_path'::regproc), ('rebase.keep_errors', 'rebase.read_path'),
-      ('rebase.mark_wait', 'rebase.read_path'), ('rebase.is_checked', 'rebase.read_path'), ('rebase.drop_signal', 'rebase.forget_steps')) n (id, model)
+      ('rebase.mark_wait', 'rebase.read_path'), ('rebase.is_checked', 'rebase.read_path'), ('rebase.drop_signal', 'rebase.forget_steps'),
+      ('rebase.wait_of', 'rebase.ready')) n (id, model)
     join pg_proc model on model.oid = n.model
     join pg_proc own on own.oid = n.id and own.proowner <> model.proowner
   loop

@@ -367,8 +367,9 @@ begin
         where k.parent between i.id and i.id and not k.ended
         order by k.parent desc, k.id desc limit 1) is null
       when w.awaits is not null then coalesce(
-        (select case when e.children is not null then (rebase.first_event(i.id, e.signals, e.children)).happened is not null end
-          from rebase.steps e where e.job = i.id and e.kind = 'wait' and e.name = w.awaits order by e.n desc limit 1),
+        (select case when o.kind in ('child', 'select') then (rebase.first_event(i.id, e.signals, e.children)).happened is not null end
+          from rebase.steps e cross join lateral rebase.wait_of(e.name, e.sleeps, e.deadline, e.signals, e.children) o
+          where e.job = i.id and e.kind = 'wait' and e.name = w.awaits order by e.n desc limit 1),
         (select e.n from rebase.steps e where e.job = i.id and e.kind = 'signal' and e.name = w.awaits limit 1) is not null)
       else true
       end);

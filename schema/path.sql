@@ -35,15 +35,15 @@ begin
     (case when e.kind = 'try' then extract(epoch from e.deadline - statement_timestamp()) * 1000000 end)::bigint,
     e.at,
     case
-      when e.kind < 'signal' then 'tolerated'
+      when e.kind in ('code', 'failed', 'reset') then 'tolerated'
       when e.kind <> 'wait' then (case when e.children is null then 'Step' else 'Start' end)
-      when e.children is null then (case when e.sleeps then 'Sleep' else 'Await' end)
-      when e.deadline is null then 'Child'
-      else 'Select'
+      when w.kind = 'children' then 'Await'
+      else initcap(w.kind)
     end,
     e.skippable is true
   from rebase.steps e
   cross join lateral (select coalesce(e.size, octet_length(e.value::text)) offset 0) s (bytes)
+  cross join lateral rebase.wait_of(e.name, e.sleeps, e.deadline, e.signals, e.children) w
   where e.job = of_job and e.kind <> 'signal';
 end
 $$;

@@ -16,12 +16,9 @@
 --   signal  a signal that the job has not received yet; n orders the signals, so senders never conflict
 --   try     the failed tries of a step; see tries.sql. If the step has succeeded since, it also has a row of the kind
 --           step
---   wait    the nth wait of a name; value is null while it is open, [v] after a signal, and [] after the timeout
--- The condition kind > 'signal' selects the steps, tries and waits. The table has one index for jobs, so a plan for a
--- small table also fits a large one.
---
--- No column names the call that has stored a row. rebase.read_path derives it, and so do rebase.ready and the listings of
--- steps. A further kind of wait should get a column instead.
+--   wait    the nth wait of a name; value is null while it is open, [v] after a signal, and [] after the timeout.
+--           rebase.wait_of says what it waits for
+-- The table has one index for jobs, so a plan for a small table also fits a large one.
 create table rebase.steps (
   job      bigint,
   n        bigint default 0,
@@ -50,6 +47,22 @@ create table rebase.steps (
 
 -- The signals of a key. Only the statements of signals.sql have the predicate.
 create index steps_keyed on rebase.steps (key_hash) where key_hash is not null;
+
+-- Describes a row of the kind wait, given its columns. No other statement derives this from them.
+--   kind       the call that has stored the row, as a StepKind of package rebase
+--   waits_for  a value of Filter.WaitsFor; a Select with a signal counts as a wait for a signal
+--   ended_by   the signals that end the wait
+-- The function has no settings and is not strict, so that the planner inlines it.
+create or replace function rebase.wait_of(name text, sleeps boolean, deadline timestamptz, signals text[], children bigint[])
+  returns table (kind text, waits_for text, ended_by text[])
+  language sql immutable
+begin atomic
+  select
+    case when name = '' then 'children' when sleeps then 'sleep' when children is null then 'await' when deadline is null then 'child' else 'select' end,
+    case when name = '' or cardinality(signals) = 0 then 'children' when sleeps then 'sleep' else 'signal' end,
+    case when name <> '' then coalesce(signals, array[name]) end;
+end;
+grant execute on function rebase.wait_of to public;
 
 -- Locks the job, and marks it as detailed, so that its rows are deleted with it. If the attempt with the token has lost
 -- the job, the error RB001 also prevents a commit that was sent in the same batch. With "completed", the attempt may
@@ -116,7 +129,7 @@ begin
     (case when e.kind = 'try' then extract(epoch from e.deadline - statement_timestamp()) * 1000000 end)::bigint
   from rebase.steps e
   cross join lateral (select coalesce(e.size, octet_length(e.value::text)) offset 0) s (bytes)
-  where e.job = of_job and e.kind > 'signal';
+  where e.job = of_job and e.kind in ('step', 'try', 'wait');
 end
 $$;
 grant execute on function rebase.journal to public;

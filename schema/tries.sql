@@ -57,8 +57,9 @@ begin
   return query
   select e.kind collate "default", e.name collate "default", e.at
   from rebase.steps e
-  where e.job = of_job and e.kind > 'signal' and case
-    when e.kind = 'wait' then e.children is null or e.deadline is not null
+  cross join lateral rebase.wait_of(e.name, e.sleeps, e.deadline, e.signals, e.children) w
+  where e.job = of_job and e.kind in ('step', 'try', 'wait') and case
+    when e.kind = 'wait' then w.kind <> 'child'
     when starts_with(e.name, 'result of ') then (
       select s.children is not null or case when s.size <= 18 and s.value::text ~ '^[0-9]+$' then
         (select d.parent = of_job from rebase.details d where d.id = s.value::text::bigint) end
@@ -91,7 +92,7 @@ begin
     returning e.at
   )
   select min(gone.at) from gone into oldest;
-  update rebase.steps e set skippable = true where e.job = of_job and e.kind > 'signal' and e.at >= oldest;
+  update rebase.steps e set skippable = true where e.job = of_job and e.kind in ('step', 'try', 'wait') and e.at >= oldest;
 end
 $$;
 revoke all on function rebase.reset_tries from public;

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -114,17 +115,7 @@ func Status(j *rebase.Job, w listing.Wait) string {
 }
 
 // WaitOf returns the wait that the handler of an explained job has begun, or the zero value.
-func WaitOf(x *rebase.Explanation) listing.Wait {
-	if x.Awaits == nil {
-		return listing.Wait{}
-	}
-	kinds := map[rebase.Reason]string{rebase.ReasonSignal: listing.ForSignal, rebase.ReasonChildren: listing.ForChildren}
-	w := listing.Wait{Kind: kinds[x.Reason], Name: &x.Awaits.Name, Signals: x.Awaits.Signals, Children: x.Awaits.Children}
-	if x.Awaits.Kind == rebase.KindSleep {
-		w.Kind = listing.ForSleep
-	}
-	return w
-}
+func WaitOf(x *rebase.Explanation) listing.Wait { return bridge.WaitOf(x) }
 
 // Unreceived returns the warning for a job that was sent a signal that it does not await, or "".
 func (s Style) Unreceived(w listing.Wait) string {

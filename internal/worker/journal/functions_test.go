@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
@@ -217,4 +218,22 @@ func TestAReplacementEndsTheOnlyWaitOfItsJobAndLeavesOtherJobsAlone(t *testing.T
 	r.Once("another task", nil, harness.Succeed) // its worker applies the replacement
 	require.Zero(t, r.rows(`rebase.steps where job = `+harness.Itoa(id)))
 	require.Equal(t, []int64{r.id}, harness.List[int64](r.Rig, `select id from rebase.conditions where awaits is not null`))
+}
+
+func TestOneInlinedFunctionSaysWhatAJobWaitsFor(t *testing.T) {
+	r := newRig(t)
+	for columns, want := range map[string]string{
+		`'a', false, now(), null, null`:   "await signal {a}",
+		`'a', true, now(), null, null`:    "sleep sleep {a}",
+		`'', false, null, null, null`:     "children children",
+		`'a', false, null, '{}', '{7}'`:   "child children {}",
+		`'a', false, now(), '{}', '{7}'`:  "select children {}",
+		`'a', false, now(), '{b}', '{7}'`: "select signal {b}",
+		`'a', false, now(), '{b}', '{}'`:  "select signal {b}",
+	} {
+		require.Equal(t, want, harness.Ask[string](r.Rig, `select concat_ws(' ', kind, waits_for, ended_by) from rebase.wait_of(`+columns+`)`))
+	}
+	plan := harness.List[string](r.Rig, `explain select * from `+schema.LatestWait("1", "'a'")+` l`)
+	require.NotContains(t, fmt.Sprint(plan), "Function Scan")
+	require.NotContains(t, fmt.Sprint(plan), "Nested Loop")
 }
