@@ -43,6 +43,9 @@ drop index rebase.details_waits;
 
 alter table rebase.steps add column received timestamptz;
 
+alter table rebase.workers
+  add column timeout interval, add column uptime interval, add column slowed_by text collate "C", add column schedules text[] collate "C";
+
 -- +goose StatementBegin
 do $$
 declare

@@ -54,7 +54,12 @@ create table rebase.workers (
   -- The limits of each task that has its own: {"task": {"slots": 2, "lane": 1}}.
   limits      jsonb not null default '{}',
   -- The counts of its work since its start, and its present state.
-  counters    jsonb not null default '{}'
+  counters    jsonb not null default '{}',
+  -- A worker of schema version 31 leaves the following columns null.
+  timeout     interval,           -- of the tasks that limits does not list; 0 if there is none
+  uptime      interval,           -- for which its renewals have succeeded; null unless a reaper needs it
+  slowed_by   text collate "C",   -- the task whose output delays its jobs
+  schedules   text[] collate "C"  -- that it declares; null if they are too many
 ) with (fillfactor = 50);
 
 -- Ends the leases of a dead worker, and returns the number of its jobs. Reapers of all releases derive their patience

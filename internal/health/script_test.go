@@ -486,7 +486,7 @@ func (p *snapshot) addWorkers() {
 			continue
 		}
 		var names []string
-		limits := row{schema.DefaultsKey: row{"timeout": 900, "schedules": []string{}}}
+		limits := row{}
 		for _, t := range p.tasks {
 			if slices.Contains(t.crew, w) {
 				names = append(names, t.name)
@@ -498,7 +498,8 @@ func (p *snapshot) addWorkers() {
 			}
 		}
 		p.add("workers", row{"id": w.id, "host": w.id, "tasks": names, "concurrency": w.slots, "lease": 5 * time.Minute,
-			"started_at": p.at(max(w.from, p.jobs[0].created)), "seen_at": p.at(seen), "limits": limits, "counters": p.counters[w]})
+			"started_at": p.at(max(w.from, p.jobs[0].created)), "seen_at": p.at(seen), "limits": limits, "counters": p.counters[w],
+			"timeout": 15 * time.Minute, "schedules": []string{}})
 	}
 }
 

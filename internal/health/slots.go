@@ -125,10 +125,9 @@ func (st *state) crowdsOut(t rebase.TaskStats) string {
 
 // slowedBySQL returns the task whose output delays the jobs of a live worker of the task $1.
 var slowedBySQL = `
-select o.task
+select w.slowed_by
 from rebase.workers w
-cross join lateral (select w.limits -> ` + schema.DefaultsKeySQL + ` ->> 'slowed_by') o (task)
-where o.task is not null and ` + schema.Serving("$1::text") + `
+where w.slowed_by is not null and ` + schema.Serving("$1::text") + `
 order by w.id
 limit 1`
 

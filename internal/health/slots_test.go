@@ -1,7 +1,6 @@
 package health_test
 
 import (
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
-	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -86,10 +84,10 @@ func (s *scene) holds(worker, task string, n int) {
 		worker, task, n)
 }
 
-// addWorker adds a live worker with five slots and the limits, in which "defaults" is the key of its defaults.
+// addWorker adds a live worker with five slots and the limits.
 func (s *scene) addWorker(id, task, limits string) {
 	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease, limits) values ($1, 'h', array[$2], 5, '5 min', $3::text::jsonb)`,
-		id, task, strings.ReplaceAll(limits, `"defaults"`, strconv.Quote(schema.DefaultsKey)))
+		id, task, limits)
 }
 
 // addDeadWorker adds a worker whose last heartbeat was a day ago.
@@ -156,15 +154,17 @@ func TestTheAdviceNamesTheConcurrencyThatLimitsATask(t *testing.T) {
 
 func TestOutputIsBlamedOnceAndOnlyIfItSlowsALiveWorkerOfTheTask(t *testing.T) {
 	t.Parallel()
-	const slowed = `{"defaults": {"slowed_by": "build"}}`
+	const slowed = `update rebase.workers set slowed_by = 'build' where id <> 'a'`
 	s := newScene(t)
 	s.due("mail", "", 4)
 	s.addWorker("a", "mail", `{}`)
-	s.addDeadWorker("b", "mail", slowed)
-	s.addWorker("c", "pdf", slowed)
+	s.addDeadWorker("b", "mail", `{}`)
+	s.addWorker("c", "pdf", `{}`)
+	s.Exec(slowed)
 	require.NotContains(t, s.verdict().Findings[0].Sentence, "output")
 
-	s.addWorker("d", "mail", slowed)
+	s.addWorker("d", "mail", `{}`)
+	s.Exec(slowed)
 	s.due("pdf", "", 2)
 	stats := s.Stats()
 	stats.Tasks[1].Growing = true

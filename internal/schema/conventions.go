@@ -56,14 +56,6 @@ const (
 	RejectedKeySQL = `'` + RejectedKey + `'`
 )
 
-// DefaultsKey is the member of rebase.workers.limits with the timeout of those tasks that have no member, the seconds
-// of Recorder.RecordUptime, the version of the schema that the worker's options need, and the task whose output slows
-// the worker. No task has this name.
-const (
-	DefaultsKey    = "\t"
-	DefaultsKeySQL = `chr(9)`
-)
-
 // The first keys of the advisory locks, as SQL literals. Each comment names the second key.
 const (
 	WakeLock    = "7236" // 0 to 15: the bucket of a task, shared by its sleeping workers; 16: rebase.fold_counters

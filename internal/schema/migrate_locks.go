@@ -56,7 +56,10 @@ var migrationLocks = map[int][]Lock{
 	28: {{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders}},
 	29: {{Table: "jobs", Mode: StopsWriters}},
 	30: {{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders}},
-	32: {{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders}, {Table: "claims", Mode: StopsReaders}},
+	32: {
+		{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders},
+		{Table: "workers", Mode: StopsReaders}, {Table: "claims", Mode: StopsReaders},
+	},
 }
 
 const (

@@ -124,14 +124,14 @@ func TestWitnessedTimesCountOnceAndOnlyAfterTheLease(t *testing.T) {
 	r := harness.NewRig(t)
 	id := heldBy(r, "silent")
 	r.Expire()
-	witness := `insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at, limits)
-		select gen_random_uuid(), '', '{}', 1, '5 min', now() + $1::int * interval '1 s', jsonb_build_object(chr(9), jsonb_build_object('witnessed', $2::int))
+	witness := `insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at, uptime)
+		select gen_random_uuid(), '', '{}', 1, '5 min', now() + $1::int * interval '1 s', $2::int * interval '1 s'
 		from generate_series(1, 10)`
 	r.Exec(witness, 0, 3600)
 	r.Exec(witness, 100, 10)
 	r.Handle("x", nil, harness.Succeed)
 	r.Until(func() bool {
-		return harness.Ask[bool](r, `select exists (select from rebase.workers where tasks = '{x}' and (limits -> chr(9) -> 'witnessed')::float8 > 0.5)`)
+		return harness.Ask[bool](r, `select exists (select from rebase.workers where tasks = '{x}' and uptime > '0.5 s')`)
 	}, "the new worker has checked several times")
 	require.Equal(t, 1, r.Count("status = 'running' and runs = 1"))
 	r.Exec(witness, 200, 31)

@@ -26,7 +26,7 @@ join rebase.schedules s on s.id = d.id and s.declared and s.task <> d.task
 where not array[s.task, d.task] <@ $3::text[]
 and exists (
   select from rebase.workers w
-  where (w.id = s.declared_by or w.limits -> ` + schema.DefaultsKeySQL + ` -> 'schedules' @> to_jsonb(s.id)) and ` + schema.Alive + `)
+  where (w.id = s.declared_by or s.id = any(w.schedules)) and ` + schema.Alive + `)
 and not exists (select from rebase.workers w where w.tasks @> array[s.task, d.task] and ` + schema.Alive + `)
 order by s.id
 limit 1`

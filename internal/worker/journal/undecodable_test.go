@@ -59,8 +59,8 @@ func receivers[T any]() map[string]receiver[T] {
 	}
 }
 
-// endless returns a handler that notes each signal once.
-func endless[T any](r *rig, receive receiver[T]) rebase.Handler {
+// notesSignals returns a handler that never ends, and notes each signal once.
+func notesSignals[T any](r *rig, receive receiver[T]) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
 		for i := 0; ; i++ {
 			v, err := receive(ctx, job)
@@ -80,15 +80,15 @@ func TestNewerCodeReceivesTheSignalAtWhichAJobHasStopped(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			r.sendJSON(`"yes"`)
-			drop := r.stopsAtSignal(endless(r, receive))
+			drop := r.stopsAtSignal(notesSignals(r, receive))
 			r.runNow()
-			require.Equal(t, drop, r.stopsAtSignal(endless(r, receive)), "the command stays valid")
+			require.Equal(t, drop, r.stopsAtSignal(notesSignals(r, receive)), "the command stays valid")
 			r.runNow()
-			r.run(endless(r, receivers[any]()[name]), pending, "yes")
+			r.run(notesSignals(r, receivers[any]()[name]), pending, "yes")
 
 			require.Equal(t, "signal", field(r.Q.Edit(t.Context(), r.id, drop)), "the job has acted on the signal")
 			r.runNow()
-			require.NotContains(t, r.run(endless(r, receive), pending).LastError, "--drop-signal")
+			require.NotContains(t, r.run(notesSignals(r, receive), pending).LastError, "--drop-signal")
 			require.Equal(t, rebase.ReasonStopped, r.Explain(r.id).Reason)
 		})
 	}
@@ -100,7 +100,7 @@ func TestAnOperatorDropsOnlyTheSignalThatTheErrorNames(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			operator := rebase.New(harness.PoolAs(t, r.Pool, "operator"), nil)
-			h := endless(r, receive)
+			h := notesSignals(r, receive)
 			r.sendJSON(`1`, `2`, `"bad"`, `"bad"`, `3`)
 			first := r.stopsAtSignal(h, 1, 2)
 			r.send(4)
@@ -152,7 +152,7 @@ func TestTheErrorOfAnUndecodableSignalDoesNotContainItsValue(t *testing.T) {
 	}
 	for _, value := range []string{`{"N": 4711.5}`, `{"At": "4711.5"}`} {
 		r.sendJSON(value)
-		drop := r.stopsAtSignal(endless(r, receivers[secret]()["Await"]))
+		drop := r.stopsAtSignal(notesSignals(r, receivers[secret]()["Await"]))
 		require.NotContains(t, r.Job(r.id).LastError, "4711.5")
 		require.NoError(t, r.Q.Edit(t.Context(), r.id, drop))
 	}

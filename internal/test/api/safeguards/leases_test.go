@@ -6,7 +6,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
@@ -111,8 +110,8 @@ func TestTheStatementsOfWorkersChangeOnlyWhatIsTheirs(t *testing.T) {
 	} {
 		runRow(r, name, func(r *harness.Rig) {
 			begin(r, `delete from rebase.workers;
-				insert into rebase.workers (id, host, tasks, concurrency, lease, limits)
-				values ('v', 'h', '{}', 1, '1 minute', jsonb_build_object(`+schema.DefaultsKeySQL+`, '{"witnessed": 3600}'::jsonb));`+given)
+				insert into rebase.workers (id, host, tasks, concurrency, lease, uptime)
+				values ('v', 'h', '{}', 1, '1 minute', '1 hour');`+given)
 			wait := `select x.wait from (` + queuePool(r).Schema.SQL(statements["uptimeSQL"]) + `) x (token, ids, wait)`
 			require.EqualValues(r.T, 31_500_000, harness.Ask[int64](r, wait, "0 s"), "microseconds until the reaper may act")
 		})
