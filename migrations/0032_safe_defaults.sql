@@ -41,8 +41,6 @@ end $$;
 
 drop index rebase.details_waits;
 
-alter table rebase.steps add column received timestamptz;
-
 alter table rebase.workers
   add column timeout interval, add column uptime interval, add column slowed_by text collate "C", add column schedules text[] collate "C";
 
@@ -170,6 +168,7 @@ grant execute on function rebase.job_version to public;
 -- A constant default gives the existing rows their value without reading them.
 alter table rebase.steps add column marked boolean default false;
 alter table rebase.steps alter column marked drop default;
+alter table rebase.steps add column received timestamptz;
 alter table rebase.details add column stopped_unchecked boolean;
 
 -- +goose StatementBegin
