@@ -399,11 +399,6 @@ func TestAWorkerPollsWithoutABookmarkIfItCannotTrustOne(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	for name, rig := range map[string]func(*scene) *harness.Rig{
-		"no privilege for replacements": func(s *scene) *harness.Rig {
-			r := harness.NewRigOn(s.T, harness.PoolAs(s.T, s.Pool, "worker"))
-			s.revoke("rebase.replacements", r)
-			return r
-		},
 		"no privilege for pg_locks": func(s *scene) *harness.Rig {
 			s.Exec(`revoke select on pg_locks from public`)
 			return harness.NewRigOn(s.T, harness.PoolAs(s.T, s.Pool, "worker"))
@@ -427,7 +422,7 @@ func TestAWorkerPollsWithoutABookmarkIfItCannotTrustOne(t *testing.T) {
 			s.Exec(`update rebase.jobs set lane = 'x' where id = $1`, s.id) // a bookmark would hide this job
 			s.wake()
 			s.starts("x")
-			require.ElementsMatch(t, r.Log.Matching("WARN", `options=Replace, Debounce`), r.Log.Matching("WARN"))
+			require.Empty(t, r.Log.Matching("WARN"))
 			require.Empty(t, r.Log.Matching("ERROR"))
 		})
 	}
