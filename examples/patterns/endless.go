@@ -3,8 +3,8 @@ package patterns
 // A job has at most 1,000 steps and waits, so an endless one restarts itself after each round, with its state as the
 // payload. It keeps its id and the signals that it has not received. Enqueue it with an IdempotencyKey.
 // A counter that forms a provider's idempotency key must also be in the payload, or the keys repeat after a restart.
-// Retention deletes the children of Start from earlier rounds. Children with Parent stay for as long as the job, so use
-// Start, or delete them with SQL.
+// Retention deletes the children of Start from earlier rounds. Children with Parent stay for as long as the job, so let
+// its handler delete them.
 
 import (
 	"context"

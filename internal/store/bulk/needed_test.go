@@ -123,3 +123,25 @@ func TestNeededChildrenDoNotUseUpTheLimitOfDeleteAll(t *testing.T) {
 	require.Equal(t, 2, n)
 	require.Len(t, r.Listed(rebase.Filter{Parent: parent}), 5)
 }
+
+// An endless job must remove the children of its earlier rounds.
+func TestOnlyItsOwnHandlerDeletesTheChildrenOfARunningParent(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	child := rebase.Item{Task: "child"}
+	parent := r.Enqueue("parent", harness.Above(child, child))
+	children := r.Listed(rebase.Filter{Parent: parent})
+	var outside, one, all error
+	var deleted int
+	r.Drain(map[string]rebase.Handler{"child": harness.Succeed, "parent": func(ctx context.Context, job *rebase.Job) error {
+		outside = r.Q.Delete(t.Context(), children[0])
+		one = r.Q.Delete(ctx, children[0])
+		deleted, all = r.Q.DeleteAll(ctx, rebase.Filter{Parent: job.ID})
+		return nil
+	}})
+	require.ErrorAs(t, outside, new(*rebase.StateError))
+	require.NoError(t, one)
+	require.NoError(t, all)
+	require.Equal(t, 1, deleted)
+	require.Equal(t, 1, r.Jobs())
+}

@@ -40,3 +40,9 @@ from unnest(` + ids + `) i (id)
 cross join lateral (select ` + NeededBySQL + ` as parent from rebase.jobs j where j.id = i.id limit 1) n
 where n.parent is not null and n.parent not in (select unnest((select ` + ids + `)))`
 }
+
+// Released is the condition that the parent n.parent is running, and belongs to the task whose handler asks for the
+// deletion. An endless job deletes the children of its earlier rounds in this way.
+func Released(task string) string {
+	return `exists (select from rebase.jobs o where o.id = n.parent and o.status = 'running' and o.task = ` + task + `)`
+}
