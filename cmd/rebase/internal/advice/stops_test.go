@@ -121,7 +121,7 @@ var pastesTheError = step{run: func(s *shop) {
 // stores has a step whose name needs quotes in a shell.
 func stores[T any](value T, then rebase.Handler) rebase.Handler {
 	return func(ctx context.Context, job *rebase.Job) error {
-		if _, err := rebase.Step(ctx, job, "the buyer's $total", func(context.Context) (T, error) { return value, nil }); err != nil {
+		if _, err := rebase.Step(ctx, job, "the $total", func(context.Context) (T, error) { return value, nil }); err != nil {
 			return err
 		}
 		return then(ctx, job)
