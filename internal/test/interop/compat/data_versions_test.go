@@ -31,7 +31,7 @@ func shopOf(t *testing.T, release string) *shop {
 	s := &shop{site: siteOf(t, release), t: t, orders: map[string]int64{}}
 	s.Exec(`create table public.effects (n bigint generated always as identity, job bigint, step text)`)
 	s.Exec(`grant usage on schema public to public`)
-	s.Exec(`grant insert on public.effects to public`)
+	s.Exec(`grant select, insert on public.effects to public`)
 	return s
 }
 

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -18,6 +19,8 @@ import (
 
 	"github.com/rebasejobs/rebase"
 )
+
+var db *pgxpool.Pool
 
 func main() {
 	if err := work(context.Background(), os.Args[1], edition(os.Args[2]), os.Args[3]); err != nil {
@@ -40,6 +43,7 @@ func work(ctx context.Context, role string, e edition, options string) error {
 		return err
 	}
 	defer pool.Close()
+	db = pool
 	w := rebase.NewWorker(rebase.New(pool, nil), nil)
 	rebase.Handle(w, "order", e.handle, &opts)
 	_, err = w.RunOnce(ctx)
@@ -58,7 +62,10 @@ func (e edition) handle(ctx context.Context, job *rebase.Job, payload string) er
 	if payload == "snoozed" && job.Runs == 1 {
 		return rebase.Snooze(time.Hour)
 	}
-	if payload == "ignored" {
+	if strings.HasPrefix(payload, "paced") {
+		return sendUnsent(ctx, job)
+	}
+	if strings.HasPrefix(payload, "ignored") {
 		_, _ = rebase.Step(ctx, job, "mail", func(context.Context) (any, error) { return nil, errors.New("no address") })
 	}
 	first := "reserve"
@@ -85,6 +92,22 @@ func check(ctx context.Context, job *rebase.Job) error {
 		return err
 	}
 	return stage(ctx, job, "check", "checked")
+}
+
+// sendUnsent sends four mails, and waits after each. It reads the unsent ones outside a step, so each run takes another
+// path.
+func sendUnsent(ctx context.Context, job *rebase.Job) error {
+	var unsent []string
+	const unsentSQL = `select array(select unnest('{a,b,c,d}'::text[]) except select step from public.effects where job = $1 order by 1)`
+	if err := db.QueryRow(ctx, unsentSQL, job.ID).Scan(&unsent); err != nil {
+		return err
+	}
+	for _, mail := range unsent {
+		if err := stage(ctx, job, mail, rebase.Signal[any]("after "+mail)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // stage runs a step, and then awaits a signal.
