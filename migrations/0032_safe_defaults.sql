@@ -96,7 +96,8 @@ begin
     select 'rebase.schedule_slots'::regclass, 'insert', a.grantee
     from pg_class c cross join lateral aclexplode(c.relacl) a
     where c.oid = 'rebase.schedules'::regclass and a.privilege_type = 'INSERT'
-    and case when a.grantee <> 0 then has_table_privilege(a.grantee, 'rebase.jobs', 'insert') end
+    and case when a.grantee <> 0 then
+      has_table_privilege(a.grantee, 'rebase.jobs', 'insert') and not has_table_privilege(a.grantee, 'rebase.schedule_slots', 'insert') end
     and has_table_privilege('rebase.schedule_slots', 'insert with grant option')
   loop
     if g.grantee <> heir then
