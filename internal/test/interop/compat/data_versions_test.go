@@ -5,6 +5,7 @@ package compat
 
 import (
 	"fmt"
+	"maps"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -148,8 +149,10 @@ func TestJobsThatAReleaseHasPatchedOrStoppedEndAsTheyWouldHaveThere(t *testing.T
 				t.Run(fmt.Sprintf("%s code, %s, Version %d", edition, next.library, next.version), func(t *testing.T) {
 					t.Parallel()
 					s := patchedAndStopped(t, release)
+					want := maps.Clone(want)
 					if next.library == today {
 						s.migrate()
+						want["true"] = checkedAndSent // it has neither stopped nor a Version, so its path is not checked
 					}
 					s.clearAll()
 					s.work(next.library, edition, next.version)
