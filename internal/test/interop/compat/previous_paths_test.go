@@ -88,7 +88,7 @@ func TestWaitingJobsEndAsTheyWouldHaveThroughAnUpgradeAndARollback(t *testing.T)
 			"no upgrade":               {old, old, old, old},
 			"an upgrade":               {today, today, today, today},
 			"an old worker goes first": {old, today, today, today},
-			"both in turn":             {today, old, today, old, today},
+			"both in turn":             {today, old, today, old, today, today}, // a freed order can stop again after an old worker
 			"a rollback":               {today, today, old, old},
 		} {
 			t.Run(fmt.Sprintf("%+v, %s", o, name), func(t *testing.T) {
