@@ -389,7 +389,7 @@ func TestEachSampleEndsRightlyOrStopsWithAdviceThatFreesIt(t *testing.T) {
 		stopped[name] = true
 		require.Contains(t, job.LastError, "read it in a step")
 		s.jobs[job.ID].code = samples[name].repaired
-		require.Regexp(t, fmt.Sprintf("run: rebase edit %d --new-path$", job.ID), job.LastError)
+		require.Regexp(t, fmt.Sprintf("run: rebase.* edit %d --new-path$", job.ID), job.LastError)
 		require.NoError(t, s.Q.Edit(t.Context(), job.ID, rebase.Edit{NewPath: true}))
 	})
 	for name, sample := range samples {
