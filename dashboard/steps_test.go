@@ -68,7 +68,7 @@ func TestThePageOfAJobHasItsVersionEvenIfItsErrorIsHidden(t *testing.T) {
 
 	s.Exec(`insert into rebase.steps (job, kind, name, value) values ($1, 'code', 'patch', '3')`, id)
 	s.Exec(`update rebase.jobs set runs = 1, detailed = true`)
-	s.Once("order", nil, harness.Succeed)
+	s.Once("order", nil, func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "stops the job", time.Hour) })
 	s.IdleWorker("order")
 	text := s.get(jobPath(id)).text()
 	require.Regexp(t, `Version\s*2; a patch needs a worker with at least Version 3`, text)
