@@ -30,8 +30,6 @@ type row struct {
 	name   string
 	run    func(*queue)
 	growth []growth
-	// catalogs is set if the entry point reads only the catalogs, whose buffers and rows are not counted.
-	catalogs bool
 }
 
 // A growth is a reason why a cost may more than double. Its cap is the most that it may add to the cost on the small queue. A figure for
@@ -47,16 +45,8 @@ func (r row) grows(g ...growth) row {
 	return r
 }
 
-func (r row) readsOnlyCatalogs() row {
-	r.catalogs = true
-	return r
-}
-
 // worked reports whether the entry point has done something. Otherwise no fault could make the row fail.
 func (r row) worked(c cost) bool {
-	if r.catalogs {
-		return c.bytes > 0
-	}
 	return c.buffers > 0
 }
 
