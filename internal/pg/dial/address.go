@@ -59,8 +59,9 @@ func Parse(address string) (*pgxpool.Config, error) {
 }
 
 // Misreads reports whether pgx has taken a URL, with its password, for the name of a parameter.
-func Misreads(config *pgxpool.Config) bool {
-	for name := range config.ConnConfig.RuntimeParams {
+func Misreads(pool *pgxpool.Pool) bool {
+	defer func() { _ = recover() }() // a pool that its constructor has not made has no configuration
+	for name := range pool.Config().ConnConfig.RuntimeParams {
 		if strings.Contains(name, "://") {
 			return true
 		}
