@@ -109,7 +109,7 @@ func approvedAndStopped(changed rebase.Handler) step {
 	return stops(deploys(failsLater), sql(`select rebase.signal(ID, 'NAME', 'true')`), worksAfter("0"), deploys(changed))
 }
 
-var allowsANewPath = recipe("runbooks.md", "rebase edit ID --new-path\nrebase run-now ID")
+var allowsANewPath = recipe("runbooks.md", "rebase edit ID --new-path")
 
 // pastesTheError runs the command at the end of the invoice's error.
 var pastesTheError = step{run: func(s *shop) {
