@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/child"
 )
 
@@ -123,13 +124,10 @@ func (t *tenderRun) react(ctx context.Context, first rebase.Case) (event, error)
 
 const noteSQL = `insert into mixed.choices values ($1::bigint, $2::bigint, $3::int, $4::text, $5::bigint, $6::text)`
 
-// note records an event. The name of its step differs in each run, so a run also records the events that it replays.
+// note records an event. It is no step, so a run also records the events that it replays.
 func (t *tenderRun) note(ctx context.Context, round int, e event) error {
-	name := fmt.Sprintf("round %d of run %d", round, t.job.Runs)
-	_, err := rebase.StepTx(ctx, t.job, name, func(ctx context.Context, tx pgx.Tx) (any, error) {
-		_, err := tx.Exec(ctx, noteSQL, t.job.ID, t.n, round, e.name, e.value, e.failure)
-		return nil, err
-	})
+	pool, _ := bridge.Queue(t.queue)
+	_, err := pool.Pool.Exec(ctx, noteSQL, t.job.ID, t.n, round, e.name, e.value, e.failure)
 	return err
 }
 
