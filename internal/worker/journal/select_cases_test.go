@@ -111,14 +111,14 @@ func TestIntoChangesOnlyTheChosenVariableAndReplacesItsWholeValue(t *testing.T) 
 	require.Equal(t, map[string]int{"new": 2}, counts)
 }
 
-func TestAStoredEventOfAnotherTypeFailsOnlyTheAttemptAndChangesNoVariable(t *testing.T) {
+func TestAStoredEventOfAnotherTypeStopsTheJobAndChangesNoVariable(t *testing.T) {
 	f, seen := newEventLoop(t, 2)
 	fitting := f.h
 	f.send("withdrawn", "text")
 	f.runParent(rebase.StatusPending)
 	n := 7
 	f.h = selectsOnce(time.Hour, rebase.Signal[int](withdrawn).Into(&n))
-	require.Contains(t, f.runEarly(rebase.StatusPending).LastError, "decode the stored value")
+	require.Contains(t, f.runEarly(rebase.StatusPending).LastError, "its signal cannot be decoded")
 	require.Equal(t, 7, n)
 	f.h = fitting
 	f.runEarly(rebase.StatusPending)
