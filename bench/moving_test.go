@@ -45,13 +45,17 @@ func (m *move) check() {
 	var arriving []movedJob
 	for id, job := range m.moved {
 		delete(staying, id)
+		if job.RunAt <= time.Now().UnixMicro() {
+			job.RunAt = 0 // a job that is due waits from its move
+		}
 		arriving = append(arriving, job)
 	}
 	for range 2 {
 		require.Equal(m, m.listed, m.runFile())
 		require.True(m, maps.Equal(staying, m.oldJobs()), "exactly the moved jobs have left, and the others are unchanged")
 		require.ElementsMatch(m, arriving, collect[movedJob](m, `
-			select task, payload::text, coalesce(idempotency_key, ''), lane, max_attempts, (extract(epoch from run_at) * 1e6)::bigint
+			select task, payload::text, coalesce(idempotency_key, ''), lane, max_attempts,
+				case when run_at <= created_at then 0 else (extract(epoch from run_at) * 1e6)::bigint end
 			from rebase.jobs`))
 	}
 }

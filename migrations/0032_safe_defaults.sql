@@ -3,6 +3,7 @@
 -- workers before schema version 31 have used are dropped, so these workers refuse to start.
 -- Workers mark the waits whose path they check, and keep the failures of steps that precede a wait.
 -- An operator can drop one signal. One function names the kind of a wait, and the facts of a worker get columns.
+-- An enqueue stores a time in the past as the present.
 -- The files in schema/ explain these definitions.
 
 -- The server's own errors do not name the role that can apply this migration.
@@ -21,7 +22,7 @@ begin
     union
     select p.proowner from pg_proc p
     where p.oid = any('{rebase.await, rebase.await_first, rebase.acts, rebase.forget_steps, rebase.journal, rebase.read_path, rebase.ready,
-      rebase.reset_tries}'::regproc[]));
+      rebase.reset_tries, rebase.enqueue, rebase.enqueue_many, rebase.publish, rebase.replace}'::regproc[]));
   select p.pronamespace from pg_proc p where p.oid = 'rebase.pass'::regproc into space;
   able := array(
     select r.name from (select current_user union select pg_get_userbyid(unnest(holders))) r (name)
@@ -501,6 +502,195 @@ begin
         (select e.n from rebase.steps e where e.job = i.id and e.kind = 'signal' and e.name = w.awaits limit 1) is not null)
       else true
       end);
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.enqueue(
+  task            text,
+  payload         jsonb default 'null',
+  run_at          timestamptz default null,
+  delay           interval default '0',
+  max_attempts    integer default null,
+  idempotency_key text default null,
+  lane            text default '',
+  meta            jsonb default null
+) returns bigint
+  language plpgsql volatile security definer
+  set search_path = pg_catalog, pg_temp
+as $$
+#variable_conflict use_column
+declare
+  job   bigint;
+  asked text;
+begin
+  insert into rebase.jobs as j (task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash)
+  values (enqueue.task, coalesce(enqueue.lane, ''), rebase.checked(enqueue.task, enqueue.lane, enqueue.max_attempts, coalesce(enqueue.payload, 'null'), enqueue.meta), enqueue.meta,
+    greatest(coalesce(enqueue.run_at, statement_timestamp() + enqueue.delay), statement_timestamp()),
+    coalesce(enqueue.max_attempts, 3), case enqueue.max_attempts when 3 then '' end,
+    nullif(enqueue.idempotency_key, ''), substring(sha256(convert_to(nullif(enqueue.idempotency_key, ''), 'UTF8')) from 1 for 16))
+  on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
+  returning j.id, (select rebase.wake(enqueue.task, 0)) into job, asked;
+  return job;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.enqueue_many(jobs jsonb) returns table (ord bigint, id bigint)
+  language plpgsql volatile security definer
+  set search_path = pg_catalog, pg_temp
+as $$
+#variable_conflict use_column
+declare
+  item record;
+  job  bigint;
+  ids  bigint[];
+begin
+  if not exists (select from jsonb_array_elements(enqueue_many.jobs) a (value) where a.value ?| array['replace', 'debounce', 'max_wait', 'unique_for', 'sequence', 'after']) then
+    return query
+    with item as materialized (
+      select nextval('rebase.jobs_id_seq'::regclass) as new_id, a.ord, o.*,
+        substring(sha256(convert_to(nullif(o.idempotency_key, ''), 'UTF8')) from 1 for 16) as hash
+      from jsonb_array_elements(enqueue_many.jobs) with ordinality a (value, ord)
+      cross join lateral jsonb_to_record(a.value) as o (
+        task text, payload jsonb, run_at timestamptz, delay interval, max_attempts integer, idempotency_key text, lane text, meta jsonb)
+    ), made as (
+      insert into rebase.jobs as j (id, task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash)
+      select i.new_id, i.task, coalesce(i.lane, ''), rebase.checked(i.task, i.lane, i.max_attempts, coalesce(i.payload, 'null'), i.meta), i.meta,
+        greatest(coalesce(i.run_at, statement_timestamp() + i.delay), statement_timestamp()),
+        coalesce(i.max_attempts, 3), case i.max_attempts when 3 then '' end, nullif(i.idempotency_key, ''), i.hash
+      from item i
+      order by i.task collate "C", i.hash, i.ord
+      on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
+      returning j.id, j.task
+    ), asked as materialized (
+      select rebase.wake(t.task, 0) as answer from (select made.task from made group by made.task) t
+    )
+    select i.ord, made.id
+    from item i
+    left join made on made.id = i.new_id
+    where (select count(asked.answer) from asked) >= 0
+    order by i.ord;
+    return;
+  end if;
+  -- The ids determine the order in a sequence, so they follow the order of the jobs, and not that of the keys.
+  ids := array(
+    select case when a.value ?| array['sequence', 'after'] then nextval('rebase.jobs_id_seq'::regclass) end
+    from jsonb_array_elements(enqueue_many.jobs) a (value));
+  for item in
+    select a.ord, o.*
+    from jsonb_array_elements(enqueue_many.jobs) with ordinality a (value, ord)
+    cross join lateral jsonb_to_record(a.value) as o (
+      task text, payload jsonb, run_at timestamptz, delay interval, max_attempts integer, idempotency_key text, lane text, meta jsonb,
+      replace boolean, debounce interval, max_wait interval, unique_for interval, sequence text, after bigint[], any_outcome boolean)
+    order by o.unique_for is null, o.task collate "C", sha256(convert_to(o.idempotency_key, 'UTF8')), a.ord
+  loop
+    if (item.replace or item.debounce is not null) and item.unique_for is not null
+      or item.max_wait is not null and item.debounce is null
+      or item.debounce is not null and (item.run_at is not null or item.delay is not null) then
+      raise exception 'job %: replace, debounce, max_wait, unique_for, run_at and delay: this combination has no meaning', item.ord
+        using errcode = 'invalid_parameter_value';
+    end if;
+    if item.sequence <> '' or item.after <> '{}' then
+      if item.replace or item.debounce is not null then
+        raise exception 'job %: sequence and after: they cannot be combined with replace or debounce', item.ord using errcode = 'invalid_parameter_value';
+      end if;
+      job := null;
+      if item.unique_for is null or rebase.take_key(item.task, item.idempotency_key, item.unique_for) then
+        job := rebase.enqueue_waiting(ids[item.ord], item.task, item.payload,
+          greatest(coalesce(item.run_at, statement_timestamp() + item.delay), statement_timestamp()), item.max_attempts,
+          nullif(item.idempotency_key, ''), item.lane, item.meta, nullif(item.sequence, ''), nullif(item.after, '{}'), item.any_outcome);
+        perform rebase.touch_key(item.task, item.idempotency_key) where item.unique_for is not null;
+      end if;
+    elsif item.unique_for is not null then
+      job := rebase.enqueue_for(item.task, item.idempotency_key, item.unique_for, item.payload, item.run_at, item.delay, item.max_attempts, item.lane, item.meta);
+    elsif item.debounce is not null then
+      job := rebase.debounce(item.task, item.idempotency_key, item.debounce, item.payload, item.max_wait, item.max_attempts, item.lane, item.meta);
+    elsif item.replace then
+      job := rebase.replace(item.task, item.idempotency_key, item.payload, item.run_at, item.delay, item.max_attempts, item.lane, item.meta);
+    else
+      job := rebase.enqueue(item.task, item.payload, item.run_at, item.delay, item.max_attempts, item.idempotency_key, item.lane, item.meta);
+    end if;
+    ids[item.ord] := job;
+  end loop;
+  return query select m.ord, m.id from unnest(ids) with ordinality m (id, ord) order by 1;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.publish(
+  topic           text,
+  payload         jsonb default 'null',
+  run_at          timestamptz default null,
+  delay           interval default '0',
+  max_attempts    integer default null,
+  idempotency_key text default null,
+  lane            text default '',
+  meta            jsonb default null
+) returns integer
+  language plpgsql volatile security definer
+  set search_path = pg_catalog, pg_temp
+as $$
+#variable_conflict use_column
+declare
+  checked jsonb := rebase.checked(publish.topic, publish.lane, publish.max_attempts, coalesce(publish.payload, 'null'), publish.meta);
+  key     text := publish.topic || ':' || nullif(publish.idempotency_key, '');
+  made    integer;
+  asked   bigint;
+begin
+  with new as (
+    insert into rebase.jobs as j (task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash)
+    select s.task, coalesce(publish.lane, ''), checked, publish.meta,
+      greatest(coalesce(publish.run_at, statement_timestamp() + publish.delay), statement_timestamp()),
+      coalesce(publish.max_attempts, 3), case publish.max_attempts when 3 then '' end, key, substring(sha256(convert_to(key, 'UTF8')) from 1 for 16)
+    from rebase.subscriptions s
+    where s.topic = publish.topic
+    order by s.task
+    on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
+    returning j.task
+  )
+  select count(*), count(rebase.wake(new.task, 0)) from new into made, asked;
+  return made;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.replace(
+  task            text,
+  idempotency_key text,
+  payload         jsonb default 'null',
+  run_at          timestamptz default null,
+  delay           interval default '0',
+  max_attempts    integer default null,
+  lane            text default '',
+  meta            jsonb default null
+) returns bigint
+  language plpgsql volatile security definer
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off
+  set jit = off
+as $$
+#variable_conflict use_column
+declare
+  hash bytea := substring(sha256(convert_to(replace.idempotency_key, 'UTF8')) from 1 for 16);
+  job  bigint;
+begin
+  if coalesce(replace.idempotency_key, '') = '' then
+    raise exception 'idempotency_key: it is missing' using errcode = 'invalid_parameter_value';
+  end if;
+  job := rebase.enqueue(replace.task, replace.payload, replace.run_at, replace.delay, replace.max_attempts, replace.idempotency_key, replace.lane, replace.meta);
+  if job is null then
+    insert into rebase.replacements (task, lane, key, key_hash, payload, meta, max_attempts, slot_zone, run_at, postpones)
+    values (replace.task, coalesce(replace.lane, ''), replace.idempotency_key, hash, coalesce(replace.payload, 'null'), replace.meta, coalesce(replace.max_attempts, 3), case replace.max_attempts when 3 then '' end,
+      greatest(coalesce(replace.run_at, statement_timestamp() + replace.delay), statement_timestamp()), coalesce(replace.run_at > statement_timestamp(), false));
+    perform rebase.wake(replace.task, 0);
+    select j.id from rebase.jobs j where j.task = replace.task and j.key_hash = hash and j.finished_at is null and j.key_hash is not null into job;
+  end if;
+  return job;
 end
 $$;
 -- +goose StatementEnd

@@ -49,6 +49,13 @@ func (r *rig) enqueue(task string, opts *rebase.EnqueueOptions) int64 {
 	return done.ID
 }
 
+// overdue makes a job that has waited for a time.
+func (r *rig) overdue(task string, by time.Duration) {
+	r.t.Helper()
+	_, err := r.pool.Exec(r.t.Context(), `insert into rebase.jobs (task, run_at) values ($1, now() - $2::interval)`, task, by)
+	require.NoError(r.t, err)
+}
+
 // worker returns a worker whose failed jobs are retried after an hour.
 func (r *rig) worker(opts rebase.WorkerOptions) *rebase.Worker {
 	opts.Middleware = []rebase.Middleware{r.m.Middleware}

@@ -167,7 +167,7 @@ func TestMetricsAreEmptyBeforeTheFirstEventAndSafeForConcurrentUse(t *testing.T)
 func TestTheWaitIsMeasuredFromWhenTheJobWasDue(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.enqueue("x", &rebase.EnqueueOptions{RunAt: time.Now().Add(-100 * time.Second)})
+	r.overdue("x", 100*time.Second)
 	r.once("x", rebase.WorkerOptions{}, returns(nil))
 	families, err := r.reg.Gather()
 	require.NoError(t, err)

@@ -220,8 +220,10 @@ func TestDueJobsRunInTheirOrderOneByOne(t *testing.T) {
 	b.mail("second", nil)
 	b.mail("third", nil)
 	b.mail("later", &rebase.EnqueueOptions{Delay: time.Hour})
-	b.mail("first", &rebase.EnqueueOptions{RunAt: time.Now().Add(-time.Hour)})
-	_, err := resize.EnqueueTx(t.Context(), b.queue, b.tx, 1, nil)
+	first := b.mail("first", nil)
+	_, err := b.tx.Exec(t.Context(), `update rebase.jobs set run_at = now() - interval '1 hour' where id = $1`, first)
+	require.NoError(t, err)
+	_, err = resize.EnqueueTx(t.Context(), b.queue, b.tx, 1, nil)
 	require.NoError(t, err)
 	for range 3 {
 		rebasetest.WorkOne(t, b.tx, w, sendMail)

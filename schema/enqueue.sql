@@ -5,6 +5,8 @@
 -- and nothing else. They need a grant. Their helpers have the privileges of the caller, and are public, because the
 -- calling function can have another owner.
 --
+-- A run_at in the past is stored as the present, because readers count a job's wait from it.
+--
 -- A max_attempts of 3 also stands for "not set", so each insert marks a chosen 3 with the slot_zone ''.
 
 -- Returns the payload, or raises an error if Queue.Enqueue would reject the job. The limits are Go's defaults. They
@@ -95,7 +97,8 @@ declare
 begin
   insert into rebase.jobs as j (task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash)
   values (enqueue.task, coalesce(enqueue.lane, ''), rebase.checked(enqueue.task, enqueue.lane, enqueue.max_attempts, coalesce(enqueue.payload, 'null'), enqueue.meta), enqueue.meta,
-    coalesce(enqueue.run_at, statement_timestamp() + coalesce(enqueue.delay, '0')), coalesce(enqueue.max_attempts, 3), case enqueue.max_attempts when 3 then '' end,
+    greatest(coalesce(enqueue.run_at, statement_timestamp() + enqueue.delay), statement_timestamp()),
+    coalesce(enqueue.max_attempts, 3), case enqueue.max_attempts when 3 then '' end,
     nullif(enqueue.idempotency_key, ''), substring(sha256(convert_to(nullif(enqueue.idempotency_key, ''), 'UTF8')) from 1 for 16))
   on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
   returning j.id, (select rebase.wake(enqueue.task, 0)) into job, asked;
@@ -177,7 +180,8 @@ begin
     ), made as (
       insert into rebase.jobs as j (id, task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash)
       select i.new_id, i.task, coalesce(i.lane, ''), rebase.checked(i.task, i.lane, i.max_attempts, coalesce(i.payload, 'null'), i.meta), i.meta,
-        coalesce(i.run_at, statement_timestamp() + coalesce(i.delay, '0')), coalesce(i.max_attempts, 3), case i.max_attempts when 3 then '' end, nullif(i.idempotency_key, ''), i.hash
+        greatest(coalesce(i.run_at, statement_timestamp() + i.delay), statement_timestamp()),
+        coalesce(i.max_attempts, 3), case i.max_attempts when 3 then '' end, nullif(i.idempotency_key, ''), i.hash
       from item i
       order by i.task collate "C", i.hash, i.ord
       on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
@@ -216,7 +220,8 @@ begin
       end if;
       job := null;
       if item.unique_for is null or rebase.take_key(item.task, item.idempotency_key, item.unique_for) then
-        job := rebase.enqueue_waiting(ids[item.ord], item.task, item.payload, coalesce(item.run_at, statement_timestamp() + item.delay), item.max_attempts,
+        job := rebase.enqueue_waiting(ids[item.ord], item.task, item.payload,
+          greatest(coalesce(item.run_at, statement_timestamp() + item.delay), statement_timestamp()), item.max_attempts,
           nullif(item.idempotency_key, ''), item.lane, item.meta, nullif(item.sequence, ''), nullif(item.after, '{}'), item.any_outcome);
         perform rebase.touch_key(item.task, item.idempotency_key) where item.unique_for is not null;
       end if;

@@ -22,7 +22,8 @@ create table rebase.replacements (
   max_attempts integer not null,
   slot_zone    text,
   run_at       timestamptz not null,
-  -- The latest row determines the run time of a waiting job. Otherwise it is due at the earliest of all times.
+  -- The latest row determines the run time of a waiting job. Otherwise it is due at the earliest of all times. A time
+  -- that is not in the future postpones nothing, or each enqueue would move the job to the end of its backlog.
   postpones    boolean not null,
   max_wait     interval,
   created_at   timestamptz not null default statement_timestamp(),
@@ -58,7 +59,7 @@ begin
   if job is null then
     insert into rebase.replacements (task, lane, key, key_hash, payload, meta, max_attempts, slot_zone, run_at, postpones)
     values (replace.task, coalesce(replace.lane, ''), replace.idempotency_key, hash, coalesce(replace.payload, 'null'), replace.meta, coalesce(replace.max_attempts, 3), case replace.max_attempts when 3 then '' end,
-      coalesce(replace.run_at, statement_timestamp() + coalesce(replace.delay, '0')), replace.run_at is not null);
+      greatest(coalesce(replace.run_at, statement_timestamp() + replace.delay), statement_timestamp()), coalesce(replace.run_at > statement_timestamp(), false));
     perform rebase.wake(replace.task, 0);
     select j.id from rebase.jobs j where j.task = replace.task and j.key_hash = hash and j.finished_at is null and j.key_hash is not null into job;
   end if;

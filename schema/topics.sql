@@ -32,7 +32,8 @@ declare
 begin
   with new as (
     insert into rebase.jobs as j (task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash)
-    select s.task, coalesce(publish.lane, ''), checked, publish.meta, coalesce(publish.run_at, statement_timestamp() + coalesce(publish.delay, '0')),
+    select s.task, coalesce(publish.lane, ''), checked, publish.meta,
+      greatest(coalesce(publish.run_at, statement_timestamp() + publish.delay), statement_timestamp()),
       coalesce(publish.max_attempts, 3), case publish.max_attempts when 3 then '' end, key, substring(sha256(convert_to(key, 'UTF8')) from 1 for 16)
     from rebase.subscriptions s
     where s.topic = publish.topic

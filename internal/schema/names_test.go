@@ -127,7 +127,7 @@ func everyFunction(t *testing.T, pool *pgxpool.Pool) {
 	require.NoError(t, q.Check(ctx))
 	require.NoError(t, q.Migrate(ctx))
 
-	at := time.Date(2001, 2, 3, 4, 5, 6, 789012000, time.UTC)
+	at := time.Date(2101, 2, 3, 4, 5, 6, 789012000, time.UTC)
 	full := &rebase.EnqueueOptions{RunAt: at, IdempotencyKey: `k\'"`, Lane: `l\`, MaxAttempts: 4, Meta: map[string]string{`m\`: `{"'\`}}
 	payload := map[string]string{"text": `NULL, "quoted" {braces} \back\slash 'single' ünï`}
 	one, err := q.Enqueue(ctx, "t", payload, full)

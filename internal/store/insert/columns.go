@@ -50,8 +50,7 @@ var (
 		newColumn("lane", "text", func(j *Job) string { return j.Lane }).storedAs(`u.lane`),
 		payloadColumn,
 		newColumn("meta", "text", func(j *Job) *string { return j.Meta }).storedAs(`u.meta::pg_catalog.jsonb`),
-		newColumn("run_at", "timestamptz", func(j *Job) *time.Time { return j.runAt }).
-			storedAs(`coalesce(u.run_at, pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval))`),
+		newColumn("run_at", "timestamptz", func(j *Job) *time.Time { return j.runAt }).storedAs(startOf(`u.run_at`)),
 		newColumn("delay", "text", func(j *Job) string { return j.delay }),
 		newColumn("max_attempts", "int4", func(j *Job) int32 { return j.MaxAttempts }).storedAs(`u.max_attempts`),
 		newColumn("slot_zone", "text", func(j *Job) *string { return j.chosen }).storedAs(`u.slot_zone`),
@@ -69,6 +68,12 @@ var (
 )
 
 const keyHash = `pg_catalog.decode(u.hash, 'hex')`
+
+// startOf returns the time at which a job is due. It is never in the past, because readers count a job's wait from it.
+// The delay is not negative, and it is zero if the job has a RunAt.
+func startOf(runAt string) string {
+	return `greatest(` + runAt + `, pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval))`
+}
 
 func (c columns) inserted() (targets, values string) {
 	stored := slices.DeleteFunc(slices.Clone(c), func(col column) bool { return col.stored == "" })

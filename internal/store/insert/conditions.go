@@ -110,7 +110,7 @@ func intoConditions(sequence, from string) string {
 	return `, conditions as (
   insert into rebase.conditions (id, parked, sequence, place, after, due, any_outcome)
   select made.id, true, ` + sequence + `, case when u.sequence is not null then made.id end, u.after::pg_catalog.int8[],
-    coalesce(u.due, pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval)), u.any_outcome
+    ` + startOf(`u.due`) + `, u.any_outcome
   from ` + from + `
   where u.parked
 )`

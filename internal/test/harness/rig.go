@@ -122,6 +122,9 @@ func (r *Rig) Once(task string, opts *rebase.WorkerOptions, h rebase.Handler) in
 
 func (r *Rig) Enqueue(task string, opts *rebase.EnqueueOptions) int64 {
 	r.T.Helper()
+	if isOverdue(opts) {
+		return r.EnqueueMany(task, 1, opts)[0]
+	}
 	done, err := r.Q.Enqueue(r.T.Context(), task, nil, opts)
 	require.NoError(r.T, err)
 	require.False(r.T, done.Duplicate)
@@ -131,13 +134,7 @@ func (r *Rig) Enqueue(task string, opts *rebase.EnqueueOptions) int64 {
 // EnqueueMany makes n jobs and returns their ids.
 func (r *Rig) EnqueueMany(task string, n int, opts *rebase.EnqueueOptions) []int64 {
 	r.T.Helper()
-	done, err := r.Q.EnqueueMany(r.T.Context(), slices.Repeat([]rebase.Item{{Task: task, Options: opts}}, n))
-	require.NoError(r.T, err)
-	ids := make([]int64, n)
-	for i, d := range done {
-		ids[i] = d.ID
-	}
-	return ids
+	return enqueueCopies(r.T, r.Q, r.Pool, rebase.Item{Task: task, Options: opts}, n)
 }
 
 func (r *Rig) Job(id int64) *rebase.Job {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
@@ -31,13 +33,38 @@ func WithSettings(t *testing.T, pool *pgxpool.Pool, settings map[string]string) 
 // EnqueueMany makes n jobs of the task, with payloads of an ordinary size.
 func EnqueueMany(t testing.TB, pool *pgxpool.Pool, task string, n int, opts *rebase.EnqueueOptions) []int64 {
 	q := rebase.New(pool, &rebase.Options{Logger: Quiet()})
-	items := make([]rebase.Item, n)
-	for i := range items {
-		items[i] = rebase.Item{Task: task, Payload: strings.Repeat("x", 300), Options: opts}
+	return enqueueCopies(t, q, pool, rebase.Item{Task: task, Payload: strings.Repeat("x", 300), Options: opts}, n)
+}
+
+func isOverdue(opts *rebase.EnqueueOptions) bool {
+	return opts != nil && !opts.RunAt.IsZero() && opts.RunAt.Before(time.Now())
+}
+
+// enqueueCopies makes n jobs and returns their ids. Unlike the library, it keeps a RunAt in the past, so that a test
+// gets jobs that have waited since then.
+func enqueueCopies(t testing.TB, q *rebase.Queue, pool *pgxpool.Pool, item rebase.Item, n int) []int64 {
+	t.Helper()
+	items := slices.Repeat([]rebase.Item{item}, n)
+	if !isOverdue(item.Options) {
+		done, err := q.EnqueueMany(t.Context(), items)
+		require.NoError(t, err)
+		return idsOf(done)
 	}
-	done, err := q.EnqueueMany(t.Context(), items)
-	require.NoError(t, err)
-	ids := make([]int64, n)
+	var ids []int64
+	require.NoError(t, pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
+		done, err := q.EnqueueManyTx(t.Context(), tx, items)
+		if err != nil {
+			return err
+		}
+		ids = idsOf(done)
+		_, err = tx.Exec(t.Context(), `update rebase.jobs set run_at = $2 where id = any($1) and run_at <= clock_timestamp()`, ids, item.Options.RunAt)
+		return err
+	}))
+	return ids
+}
+
+func idsOf(done []rebase.Enqueued) []int64 {
+	ids := make([]int64, len(done))
 	for i, d := range done {
 		ids[i] = d.ID
 	}
