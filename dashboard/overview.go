@@ -35,11 +35,11 @@ func (v *view) overview(ctx context.Context) (page, error) {
 }
 
 func (v *view) check(ctx context.Context) (*health.Report, error) {
-	s, err := v.Queue.Stats(ctx)
+	s, err := health.Read(ctx, v.Queue)
 	if err != nil {
 		return nil, err
 	}
-	v.last.Store(s)
+	v.last.Store(s.Stats)
 	return health.Check(ctx, &v.Reader, s)
 }
 

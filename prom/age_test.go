@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
+	"github.com/rebasejobs/rebase/internal/health"
 )
 
 // A slowSource needs some time for its Stats.
@@ -66,7 +67,7 @@ func TestByDefaultNoVerdictIsSharedForMoreThanAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		needsVerdict := func(maxAge time.Duration, jobs int, age time.Duration) bool {
 			earlier := &verdict{at: time.Now().Add(-age), took: time.Second}
-			tasks := []taskState{{TaskStats: rebase.TaskStats{Ready: jobs}}}
+			tasks := []taskState{{TaskStats: health.TaskStats{TaskStats: rebase.TaskStats{Ready: jobs}}}}
 			c := &Collector{maxAge: maxAge, last: answer{tasks: tasks, verdict: earlier}}
 			return c.needsVerdictLocked()
 		}

@@ -12,7 +12,6 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/oldqueue"
 )
@@ -92,9 +91,9 @@ func (r *rig) place(h hiding) (first int64) {
 // finds checks Stats, the verdict and the metrics.
 func (r *rig) finds(h hiding, first int64) {
 	t := r.t
-	s, err := r.q.Stats(t.Context())
+	s, err := health.Read(t.Context(), r.q)
 	require.NoError(t, err)
-	task := s.Tasks[slices.IndexFunc(s.Tasks, func(x rebase.TaskStats) bool { return x.Task == h.task })]
+	task := s.Tasks[slices.IndexFunc(s.Tasks, func(x health.TaskStats) bool { return x.Task == h.task })]
 	var oldest, due time.Time
 	require.NoError(t, r.pool.QueryRow(t.Context(), `
 		select min(run_at), min(run_at) filter (where id = $2) from rebase.jobs where task = $1 and status = 'pending'`, h.task, first).Scan(&oldest, &due))

@@ -33,7 +33,7 @@ type verdict struct {
 }
 
 // judge returns a new verdict, or nil if the source has none. A check that fails counts as incomplete.
-func (c *Collector) judge(ctx context.Context, s *rebase.Stats, earlier *verdict) *verdict {
+func (c *Collector) judge(ctx context.Context, s *health.Stats, earlier *verdict) *verdict {
 	q, ok := c.source.(*rebase.Queue)
 	if !ok {
 		return nil

@@ -18,7 +18,7 @@ func (st *state) backlogs(others []Finding) (list []Finding) {
 			continue
 		}
 		list = append(list, Finding{Kind: KindBacklog, Level: OK, Short: t.Task + " has a backlog", Task: t.Task, Status: rebase.StatusPending,
-			Text: t.Task + " has a backlog: ", Strong: waiting(t), Rest: strings.TrimSpace(". " + format.Trend(&t)),
+			Text: t.Task + " has a backlog: ", Strong: waiting(t), Rest: strings.TrimSpace(". " + format.Trend(&t.TaskStats)),
 			Next: "No job is late yet. If the backlog must end sooner, give the task more slots."})
 	}
 	return list

@@ -15,7 +15,7 @@ import (
 // that would do the work a second time, is not recommended.
 
 // blocked describes all jobs that wait for dead letters of a task, by the oldest dead letter.
-func (st *state) blocked(t rebase.TaskStats) Finding {
+func (st *state) blocked(t TaskStats) Finding {
 	sequences := slices.DeleteFunc(slices.Clone(st.Blocked), func(b rebase.BlockedSequence) bool { return b.Task != t.Task })
 	slices.SortStableFunc(sequences, func(x, y rebase.BlockedSequence) int { return x.Since.Compare(y.Since) })
 	if len(sequences) == 0 && t.AwaitedDeadLetter == 0 {

@@ -13,18 +13,34 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/store/symptom"
 )
 
+type (
+	task     = health.TaskStats
+	counts   = rebase.TaskStats
+	symptoms = symptom.Symptoms
+)
+
+// Stats returns the statistics with the symptoms.
+func (s *scene) Stats() *health.Stats {
+	s.t.Helper()
+	stats, err := health.Read(s.ctx, s.Q)
+	s.must(err)
+	return stats
+}
+
 // served returns statistics in which each of the tasks has a worker.
-func served(tasks ...rebase.TaskStats) *rebase.Stats {
+func served(tasks ...task) *health.Stats {
 	now := time.Now()
+	stats := &health.Stats{Stats: &rebase.Stats{At: now, Workers: []rebase.WorkerStats{{ID: "w", SeenAt: now}}}, Tasks: tasks}
 	for i := range tasks {
 		tasks[i].Workers = 1
 	}
-	return &rebase.Stats{At: now, Tasks: tasks, Workers: []rebase.WorkerStats{{ID: "w", SeenAt: now}}}
+	return stats
 }
 
-func (s *scene) verdictOn(stats *rebase.Stats) *health.Report {
+func (s *scene) verdictOn(stats *health.Stats) *health.Report {
 	s.t.Helper()
 	report, err := health.Check(s.ctx, health.Operator(s.Q), stats)
 	s.must(err)
@@ -32,7 +48,7 @@ func (s *scene) verdictOn(stats *rebase.Stats) *health.Report {
 }
 
 // findingOf returns the first finding of a kind in the verdict on the statistics.
-func (s *scene) findingOf(stats *rebase.Stats, kind health.Kind) health.Finding {
+func (s *scene) findingOf(stats *health.Stats, kind health.Kind) health.Finding {
 	s.t.Helper()
 	report := s.verdictOn(stats)
 	require.Contains(s.t, kinds(report), kind)
@@ -42,18 +58,18 @@ func (s *scene) findingOf(stats *rebase.Stats, kind health.Kind) health.Finding 
 func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
-	require.Empty(t, s.verdictOn(served(rebase.TaskStats{Task: "index", Ready: 4999})).Findings)
-	require.Equal(t, []health.Kind{health.KindRetries}, kinds(s.verdictOn(served(rebase.TaskStats{Task: "index", Ready: 5000, Failing: 3}))))
+	require.Empty(t, s.verdictOn(served(task{TaskStats: counts{Task: "index", Ready: 4999}})).Findings)
+	require.Equal(t, []health.Kind{health.KindRetries}, kinds(s.verdictOn(served(task{TaskStats: counts{Task: "index", Ready: 5000}, Symptoms: symptoms{Failing: 3}}))))
 
-	stats := served(rebase.TaskStats{Task: "embed", Failing: 3}, rebase.TaskStats{Task: "index", Ready: 5000, Growing: true})
+	stats := served(task{TaskStats: counts{Task: "embed"}, Symptoms: symptoms{Failing: 3}}, task{TaskStats: counts{Task: "index", Ready: 5000, Growing: true}})
 	f := s.findingOf(stats, health.KindBacklog)
 	require.Equal(t, "index has a backlog: 5,000 jobs wait. The backlog does not shrink.", f.Sentence)
 	require.Equal(t, "index", f.Task)
 	require.Equal(t, rebase.StatusPending, f.Status)
 
-	var late []rebase.TaskStats // more than the verdict shows
+	var late []task // more than the verdict shows
 	for i := range 6 {
-		late = append(late, rebase.TaskStats{Task: fmt.Sprint("t", i), Ready: 5000, Behind: 10 * time.Minute})
+		late = append(late, task{TaskStats: counts{Task: fmt.Sprint("t", i), Ready: 5000}, Symptoms: symptoms{Behind: 10 * time.Minute}})
 	}
 	require.NotContains(t, kinds(s.verdictOn(served(late...))), health.KindBacklog)
 }
@@ -61,10 +77,10 @@ func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T)
 func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *testing.T) {
 	t.Parallel()
 	rows := newScene(t).verdictOn(served(
-		rebase.TaskStats{Task: "a", Retrying: 7, Ready: 5000},
-		rebase.TaskStats{Task: "b", Retrying: 7, Capped: true, Ready: 4996, Scheduled: 1, Running: 1, ClaimedAhead: 1},
-		rebase.TaskStats{Task: "c", Retrying: 7, Capped: true, Ready: 4997, Scheduled: 1, Running: 1, ClaimedAhead: 1},
-		rebase.TaskStats{Task: "d", Retrying: 7, Capped: true, Ready: 251, Estimated: true},
+		task{TaskStats: counts{Task: "a", Retrying: 7, Ready: 5000}},
+		task{TaskStats: counts{Task: "b", Retrying: 7, Capped: true, Ready: 4996, Scheduled: 1, Running: 1, ClaimedAhead: 1}},
+		task{TaskStats: counts{Task: "c", Retrying: 7, Capped: true, Ready: 4997, Scheduled: 1, Running: 1, ClaimedAhead: 1}},
+		task{TaskStats: counts{Task: "d", Retrying: 7, Capped: true, Ready: 251, Estimated: true}},
 	)).Tasks
 	var got []string
 	for _, row := range rows {
@@ -75,7 +91,7 @@ func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *
 
 func TestTheRowOfATaskShowsEstimatesAsSuch(t *testing.T) {
 	t.Parallel()
-	stats := served(rebase.TaskStats{Task: "post", Capped: true, Estimated: true, Scheduled: 41_234, Parked: 30_123, DeadLetters: 20_123, Growing: true})
+	stats := served(task{TaskStats: counts{Task: "post", Capped: true, Estimated: true, Scheduled: 41_234, Parked: 30_123, DeadLetters: 20_123, Growing: true}})
 	stats.DeadLetters = 90_000
 	stats.DeadLettersEstimated = true
 	row := newScene(t).verdictOn(stats).Tasks[0]
@@ -92,26 +108,26 @@ func TestFindingsShowEstimatesAsSuch(t *testing.T) {
 	ids := s.EnqueueMany("post", 2, ledger())
 	s.MoveSequences()
 	s.Exec(`update rebase.jobs set runs = 9, run_at = now() + interval '1 hour' where id = $1`, ids[0])
-	flood := func(change func(*rebase.TaskStats)) *rebase.Stats {
-		stats := served(rebase.TaskStats{Task: "post", Capped: true, Estimated: true, Ready: 10_123, Scheduled: 40_123, Parked: 20_123})
+	flood := func(change func(*task)) *health.Stats {
+		stats := served(task{TaskStats: counts{Task: "post", Capped: true, Estimated: true, Ready: 10_123, Scheduled: 40_123, Parked: 20_123}})
 		change(&stats.Tasks[0])
 		return stats
 	}
 	const late = 10 * time.Minute
 	for _, c := range []struct {
 		kind   health.Kind
-		change func(*rebase.TaskStats)
+		change func(*task)
 		want   string
 	}{
-		{health.KindBacklog, func(*rebase.TaskStats) {}, "about 10,000 jobs wait"},
-		{health.KindBehind, func(t *rebase.TaskStats) { t.Behind, t.LateJob = late, ids[0] }, "about 10,000 jobs wait"},
-		{health.KindBehind, func(t *rebase.TaskStats) { t.Behind, t.LateJob = late, ids[1] }, "about 20,000 jobs wait"},
-		{health.KindLooping, func(t *rebase.TaskStats) { t.Stuck, t.StuckJob = time.Hour, ids[0] }, "about 50,000 jobs wait"},
+		{health.KindBacklog, func(*task) {}, "about 10,000 jobs wait"},
+		{health.KindBehind, func(t *task) { t.Behind, t.LateJob = late, ids[0] }, "about 10,000 jobs wait"},
+		{health.KindBehind, func(t *task) { t.Behind, t.LateJob = late, ids[1] }, "about 20,000 jobs wait"},
+		{health.KindLooping, func(t *task) { t.Stuck, t.StuckJob = time.Hour, ids[0] }, "about 50,000 jobs wait"},
 	} {
 		require.Contains(t, s.findingOf(flood(c.change), c.kind).Sentence, c.want)
 	}
 
-	unserved := flood(func(t *rebase.TaskStats) { t.Workers, t.Late, t.Behind, t.Drain = 0, late, late, time.Hour })
+	unserved := flood(func(t *task) { t.Workers, t.Late, t.Behind, t.Drain = 0, late, late, time.Hour })
 	require.Equal(t, "No live worker serves task “post”: about 30,000 jobs wait, the oldest for 10 min.", s.findingOf(unserved, health.KindUnserved).Sentence,
 		"without a worker, the backlog does not shrink")
 }

@@ -3,12 +3,11 @@ package health
 import (
 	"context"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
 // Verdict returns the heading for statistics, and the findings as text. It reads nothing else.
-func Verdict(s *rebase.Stats) (heading string, findings []string) {
+func Verdict(s *Stats) (heading string, findings []string) {
 	st := stateOf(context.Background(), &selection.Reader{Now: s.At}, s)
 	st.err = context.Canceled // it reads nothing
 	list := st.find()

@@ -28,10 +28,14 @@ func TestTheOverviewNamesTroubleOutsideTheQueue(t *testing.T) {
 		{rebase.Stats{NotificationQueue: 0.8}, "Act now: the notification queue is filling up", "80 % full. When it is full, enqueues fail."},
 		{rebase.Stats{LeaseExpirations: 3}, "Watch: workers have died", "3 jobs had to be taken back"},
 		{rebase.Stats{AbandonedHandlers: 1}, "Watch: handlers do not stop", "1 handler"},
-		{rebase.Stats{Tasks: []rebase.TaskStats{{Task: "a", Blocked: true}}, Workers: make([]rebase.WorkerStats, 1), SetAside: []rebase.SetAsideJob{{ID: 7, Task: "a", Error: "secret"}}, LeaseExpirations: 1}, "Act now: the database rejects jobs of a, and 1 more thing", "does not let job 7 of a start"},
+		{rebase.Stats{Workers: make([]rebase.WorkerStats, 1), SetAside: []rebase.SetAsideJob{{ID: 7, Task: "a", Error: "secret"}}, LeaseExpirations: 1}, "Act now: the database rejects jobs of a, and 1 more thing", "does not let job 7 of a start"},
 	} {
 		c.stats.At = now
-		heading, problems := health.Verdict(&c.stats)
+		stats := &health.Stats{Stats: &c.stats}
+		for _, j := range c.stats.SetAside {
+			stats.Tasks = append(stats.Tasks, task{TaskStats: counts{Task: j.Task}, Symptoms: symptoms{Blocked: true}})
+		}
+		heading, problems := health.Verdict(stats)
 		require.Equal(t, c.heading, heading)
 		require.Contains(t, strings.Join(problems, "\n"), c.text)
 		require.NotContains(t, strings.Join(problems, "\n"), "secret")

@@ -25,15 +25,15 @@ const (
 )
 
 // allowed returns the time for which a job or a slot of the task may wait.
-func allowed(t rebase.TaskStats) time.Duration { return cmp.Or(t.StartWithin, behind) }
+func allowed(t TaskStats) time.Duration { return cmp.Or(t.StartWithin, behind) }
 
 // tooLong returns the wait from which an operator must act, even if the jobs move.
-func tooLong(t rebase.TaskStats) time.Duration { return cmp.Or(t.StartWithin, symptom.TooLong) }
+func tooLong(t TaskStats) time.Duration { return cmp.Or(t.StartWithin, symptom.TooLong) }
 
 // othersFault reports whether only a few customers suffer, whatever the symptom is. An endpoint is a customer's own
 // server, so only several of them can show a fault of ours. Other lanes can also be shards or priorities, so they must
 // be a small minority.
-func othersFault(t rebase.TaskStats) bool {
+func othersFault(t TaskStats) bool {
 	if t.Task == webhook.Task {
 		return t.TroubledLanes <= max(t.WorkingLanes, 1)
 	}
@@ -41,11 +41,11 @@ func othersFault(t rebase.TaskStats) bool {
 }
 
 // harmLevel is the level of a symptom that is present.
-func harmLevel(t rebase.TaskStats, severe bool) Level {
+func harmLevel(t TaskStats, severe bool) Level {
 	return actIf(severe && !t.Paused && !othersFault(t))
 }
 
-func (st *state) lateLevel(t rebase.TaskStats) Level {
+func (st *state) lateLevel(t TaskStats) Level {
 	switch {
 	case t.Paused, t.Behind <= allowed(t):
 		return OK
@@ -60,7 +60,7 @@ func (st *state) lateLevel(t rebase.TaskStats) Level {
 
 // throttled reports whether a lane's rate starts no job within StartWithin. These limits contradict each other, which
 // is no customer's fault.
-func throttled(t rebase.TaskStats) bool {
+func throttled(t TaskStats) bool {
 	tooSlow := func(l rebase.Limits) bool {
 		return l.Rate.Jobs > 0 && l.Rate.Per/time.Duration(l.Rate.Jobs) > t.StartWithin
 	}
@@ -69,7 +69,7 @@ func throttled(t rebase.TaskStats) bool {
 
 // blockedLevel is the level of jobs whose wait never ends by itself. They need not become late first, unless an
 // endpoint is the cause.
-func (*state) blockedLevel(t rebase.TaskStats) Level {
+func (*state) blockedLevel(t TaskStats) Level {
 	if !t.Blocked {
 		return OK
 	}
@@ -79,8 +79,8 @@ func (*state) blockedLevel(t rebase.TaskStats) Level {
 }
 
 // outcomeLevel returns the level of the jobs that have a fate other than success.
-func outcomeLevel(fate string) func(*state, rebase.TaskStats) Level {
-	return func(_ *state, t rebase.TaskStats) Level {
+func outcomeLevel(fate string) func(*state, TaskStats) Level {
+	return func(_ *state, t TaskStats) Level {
 		waitsForResume := fate == symptom.Failing || fate == symptom.Unfinished
 		switch {
 		case t.Paused && waitsForResume:
@@ -93,7 +93,7 @@ func outcomeLevel(fate string) func(*state, rebase.TaskStats) Level {
 }
 
 // notable reports whether jobs with a fate are worth watching. Many lost jobs stay so until they are repaired.
-func notable(t rebase.TaskStats, fate string) bool {
+func notable(t TaskStats, fate string) bool {
 	switch fate {
 	case symptom.Dead:
 		return !t.LastFailed.IsZero() || t.DeadLetters >= symptom.ManyJobs
@@ -107,18 +107,18 @@ func notable(t rebase.TaskStats, fate string) bool {
 }
 
 // cancelledLevel is at most Watch, because a handler or a caller has decided each cancellation.
-func (*state) cancelledLevel(t rebase.TaskStats) Level {
+func (*state) cancelledLevel(t TaskStats) Level {
 	if t.Cancelled == 0 {
 		return OK
 	}
 	return Watch
 }
 
-func pausedLevel(t rebase.TaskStats, lasted time.Duration) Level {
+func pausedLevel(t TaskStats, lasted time.Duration) Level {
 	return actIf(t.Ready+t.Parked >= symptom.ManyJobs && min(lasted, t.OldestReady) > max(neglected, t.StartWithin))
 }
 
-func (*state) missedLevel(t rebase.TaskStats) Level {
+func (*state) missedLevel(t TaskStats) Level {
 	if t.Paused || t.Missed <= allowed(t) {
 		return OK
 	}

@@ -108,7 +108,6 @@ func TestOlderDeadLettersNeitherHideAnOutageNorChooseItsLane(t *testing.T) {
 func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 	t.Parallel()
 	const long = 20 * time.Minute
-	type task = rebase.TaskStats
 	// ended inserts jobs that have ended at a time.
 	ended := func(task, status, n, at string) string {
 		return `insert into rebase.jobs (task, status, finished_at) select '` + task + `', '` + status + `', ` + at + ` from generate_series(1, ` + n + `);`
@@ -121,30 +120,30 @@ func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 		action    health.Action
 		text      string
 	}{
-		"jobs wait for a retry":     {quiet: 10 * time.Minute, task: task{FailingFor: long, Failing: 1}, action: health.PauseTask, text: "For 20 min, hardly any"},
-		"a job is ready":            {quiet: 299 * time.Second, task: task{FailingFor: 5 * time.Minute, Ready: 1}, action: health.PauseTask},
-		"a job runs":                {task: task{FailingFor: time.Minute, Running: 1}, action: health.PauseTask},
-		"no job fails any more":     {quiet: 5 * time.Minute, task: task{FailingFor: long, Ready: 1}, action: health.Redrive},
-		"one burst":                 {quiet: time.Minute, task: task{FailingFor: 3 * time.Minute}, action: health.Redrive},
-		"more than one burst":       {quiet: time.Minute, task: task{FailingFor: 181 * time.Second}, action: health.PauseTask},
-		"they began the outage":     {quiet: time.Minute, task: task{FailingFor: time.Minute, Ready: 1}, action: health.PauseTask},
-		"they precede the outage":   {quiet: time.Minute, task: task{FailingFor: 59 * time.Second, Ready: 1}, action: health.Redrive},
-		"a pause without an outage": {task: task{Paused: true, Succeeded: 7}, action: health.Redrive, text: "Recently, 7 succeeded."},
-		"webhooks":                  {task: task{Task: webhook.Task, FailingFor: long, Ready: 1}, action: health.Redrive},
+		"jobs wait for a retry":     {quiet: 10 * time.Minute, task: task{Symptoms: symptoms{FailingFor: long, Failing: 1}}, action: health.PauseTask, text: "For 20 min, hardly any"},
+		"a job is ready":            {quiet: 299 * time.Second, task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: 5 * time.Minute}}, action: health.PauseTask},
+		"a job runs":                {task: task{TaskStats: counts{Running: 1}, Symptoms: symptoms{FailingFor: time.Minute}}, action: health.PauseTask},
+		"no job fails any more":     {quiet: 5 * time.Minute, task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: long}}, action: health.Redrive},
+		"one burst":                 {quiet: time.Minute, task: task{Symptoms: symptoms{FailingFor: 3 * time.Minute}}, action: health.Redrive},
+		"more than one burst":       {quiet: time.Minute, task: task{Symptoms: symptoms{FailingFor: 181 * time.Second}}, action: health.PauseTask},
+		"they began the outage":     {quiet: time.Minute, task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: time.Minute}}, action: health.PauseTask},
+		"they precede the outage":   {quiet: time.Minute, task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: 59 * time.Second}}, action: health.Redrive},
+		"a pause without an outage": {task: task{TaskStats: counts{Paused: true}, Symptoms: symptoms{Succeeded: 7}}, action: health.Redrive, text: "Recently, 7 succeeded."},
+		"webhooks":                  {task: task{TaskStats: counts{Task: webhook.Task, Ready: 1}, Symptoms: symptoms{FailingFor: long}}, action: health.Redrive},
 
-		"the task is paused": {lane: "acme", task: task{FailingFor: long, Paused: true, PausedLanes: []string{"acme"}}, action: health.ResumeTask,
+		"the task is paused": {lane: "acme", task: task{TaskStats: counts{Paused: true, PausedLanes: []string{"acme"}}, Symptoms: symptoms{FailingFor: long}}, action: health.ResumeTask,
 			text: "before the task was paused. When the cause is fixed, resume the task. When runs succeed again"},
-		"the lane is paused": {lane: "acme", task: task{FailingFor: long, PausedLanes: []string{"acme"}}, action: health.ResumeLane,
+		"the lane is paused": {lane: "acme", task: task{TaskStats: counts{PausedLanes: []string{"acme"}}, Symptoms: symptoms{FailingFor: long}}, action: health.ResumeLane,
 			text: "before the lane was paused. When the cause is fixed, resume the lane."},
-		"another lane is paused": {lane: "acme", task: task{FailingFor: long, PausedLanes: []string{"other"}}, action: health.PauseLane,
+		"another lane is paused": {lane: "acme", task: task{TaskStats: counts{PausedLanes: []string{"other"}}, Symptoms: symptoms{FailingFor: long}}, action: health.PauseLane,
 			text: "and then resume them. When runs succeed again"},
 
-		"four successes":               {quiet: time.Second, task: task{FailingFor: long}, sql: ended("embed", "succeeded", "4", `now()`), action: health.PauseTask},
-		"cancellations":                {quiet: time.Second, task: task{FailingFor: long}, sql: ended("embed", "cancelled", "5", `now()`), action: health.PauseTask},
-		"successes before the failure": {task: task{FailingFor: long}, sql: ended("embed", "succeeded", "5", `(select max(finished_at) from rebase.jobs)`), action: health.PauseTask},
-		"successes a while ago": {quiet: 2 * time.Minute, task: task{FailingFor: long},
+		"four successes":               {quiet: time.Second, task: task{Symptoms: symptoms{FailingFor: long}}, sql: ended("embed", "succeeded", "4", `now()`), action: health.PauseTask},
+		"cancellations":                {quiet: time.Second, task: task{Symptoms: symptoms{FailingFor: long}}, sql: ended("embed", "cancelled", "5", `now()`), action: health.PauseTask},
+		"successes before the failure": {task: task{Symptoms: symptoms{FailingFor: long}}, sql: ended("embed", "succeeded", "5", `(select max(finished_at) from rebase.jobs)`), action: health.PauseTask},
+		"successes a while ago": {quiet: 2 * time.Minute, task: task{Symptoms: symptoms{FailingFor: long}},
 			sql: ended("embed", "succeeded", "5", `now() - interval '61 s'`), action: health.PauseTask},
-		"successes after many of another task": {task: task{FailingFor: long},
+		"successes after many of another task": {task: task{Symptoms: symptoms{FailingFor: long}},
 			sql: ended("other", "succeeded", "600", `now()`) + ended("embed", "succeeded", "5", `now() + interval '1 hour'`), action: health.Redrive},
 	} {
 		c.task.Task = cmp.Or(c.task.Task, "embed")
@@ -166,7 +165,7 @@ func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 func TestRetriesAreAnOutageAfterAMinuteAndHeadTheVerdictWithItsLengthAfterFive(t *testing.T) {
 	t.Parallel()
 	verdictAfter := func(d time.Duration) string {
-		heading, findings := health.Verdict(served(rebase.TaskStats{Task: "embed", Failing: 3, FailingFor: d}))
+		heading, findings := health.Verdict(served(task{TaskStats: counts{Task: "embed"}, Symptoms: symptoms{Failing: 3, FailingFor: d}}))
 		return heading + ". " + findings[0]
 	}
 	require.NotContains(t, verdictAfter(59*time.Second), "hardly any")

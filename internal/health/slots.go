@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
@@ -106,8 +105,8 @@ func (st *state) allSlots(task string) (slots int) {
 const noticeable = 10 * time.Second
 
 // crowdsOut returns a sentence if the runs of a failing task keep another task waiting, as calls that hang do.
-func (st *state) crowdsOut(t rebase.TaskStats) string {
-	var victim rebase.TaskStats
+func (st *state) crowdsOut(t TaskStats) string {
+	var victim TaskStats
 	for _, other := range st.Tasks {
 		if other.Task != t.Task && !other.Paused && other.OldestReady > victim.OldestReady {
 			victim = other

@@ -98,10 +98,10 @@ func (s *scene) addDeadWorker(id, task, limits string) {
 
 func TestAFailingTaskIsBlamedOnlyForTheWaitThatItsRunsCause(t *testing.T) {
 	t.Parallel()
-	waits := func(task string, seconds time.Duration) rebase.TaskStats {
-		return rebase.TaskStats{Task: task, OldestReady: seconds * time.Second}
+	waits := func(name string, seconds time.Duration) task {
+		return task{TaskStats: counts{Task: name, OldestReady: seconds * time.Second}}
 	}
-	type tasks = []rebase.TaskStats
+	type tasks = []task
 	s := newScene(t)
 	s.IdleWorker("embed", "mail", "pdf", "sms")
 	for name, c := range map[string]struct {
@@ -112,7 +112,7 @@ func TestAFailingTaskIsBlamedOnlyForTheWaitThatItsRunsCause(t *testing.T) {
 	}{
 		"a noticeable wait":        {embed: 5, others: tasks{waits("mail", 10)}, want: " Its jobs have 5 of 5 slots, so jobs of mail have waited for 10 s."},
 		"a short wait":             {embed: 5, others: tasks{waits("mail", 9)}},
-		"a paused task":            {embed: 5, others: tasks{{Task: "mail", Paused: true, OldestReady: time.Minute}}},
+		"a paused task":            {embed: 5, others: tasks{{TaskStats: counts{Task: "mail", Paused: true, OldestReady: time.Minute}}}},
 		"a free slot":              {embed: 4, others: tasks{waits("mail", 10)}},
 		"another task has more":    {embed: 2, pdf: 3, others: tasks{waits("mail", 10)}},
 		"its jobs end immediately": {embed: 5, unstarted: true, others: tasks{waits("mail", 10)}},
@@ -123,7 +123,7 @@ func TestAFailingTaskIsBlamedOnlyForTheWaitThatItsRunsCause(t *testing.T) {
 		s.Exec(`delete from rebase.claims; delete from rebase.jobs`)
 		s.holds("w", "embed", c.embed)
 		s.holds("w", "pdf", c.pdf)
-		embed := rebase.TaskStats{Task: "embed", Failing: 3, FailingFor: 3 * time.Minute, OldestReady: time.Minute, Running: c.embed}
+		embed := task{TaskStats: counts{Task: "embed", OldestReady: time.Minute, Running: c.embed}, Symptoms: symptoms{Failing: 3, FailingFor: 3 * time.Minute}}
 		if c.unstarted {
 			embed.Running, embed.ClaimedAhead = 0, c.embed
 		}

@@ -20,16 +20,16 @@ func (st *state) unservedCause(task string) string {
 }
 
 // expected reports whether the absence of workers is deliberate.
-func expected(t rebase.TaskStats) bool { return t.Paused || max(t.Late, t.Missed) < t.StartWithin }
+func expected(t TaskStats) bool { return t.Paused || max(t.Late, t.Missed) < t.StartWithin }
 
-func allWaiting(t rebase.TaskStats) string { return pendingWait(t, max(t.Ready+t.Parked, 1)) }
+func allWaiting(t TaskStats) string { return pendingWait(t, max(t.Ready+t.Parked, 1)) }
 
 // unserved returns the tasks whose waiting jobs no worker runs, the latest first.
 func (st *state) unserved() (list []Finding) {
-	tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t rebase.TaskStats) bool {
+	tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t TaskStats) bool {
 		return t.Workers > 0 || t.Behind == 0 || t.Ready+t.Parked == 0 || expected(t)
 	})
-	slices.SortStableFunc(tasks, func(x, y rebase.TaskStats) int { return cmp.Compare(y.Late, x.Late) })
+	slices.SortStableFunc(tasks, func(x, y TaskStats) int { return cmp.Compare(y.Late, x.Late) })
 	if len(st.Workers) == 0 {
 		return st.deserted(tasks)
 	}
@@ -52,7 +52,7 @@ func (st *state) unserved() (list []Finding) {
 
 // deserted names the most urgent work that waits while no worker is alive. Jobs that a dead worker holds also wait,
 // until a worker takes them back.
-func (st *state) deserted(due []rebase.TaskStats) []Finding {
+func (st *state) deserted(due []TaskStats) []Finding {
 	f := Finding{Kind: KindNoWorker, Short: "no worker is alive", Text: "No worker is alive: ", Rest: ".", cause: string(KindNoWorker),
 		Next: "Check the processes that run workers: have they ended, or can they not reach the database? If a timer starts them, set StartWithin."}
 	var held, later, schedules int

@@ -178,7 +178,7 @@ func TestStatsReportsMinimumsIfTheSampleFailsOrIsSlow(t *testing.T) {
 			flood := r.task(s, "flood")
 			require.Equal(t, "5,001+", format.Pending(flood, flood.Ready).String())
 			require.Equal(t, "5,000+", format.Dead(s, s.DeadLetters).String())
-			require.Positive(t, flood.Late, "the symptoms are still read")
+			require.Positive(t, flood.OldestReady)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-// Package symptom_test checks the symptoms that Stats reports. The tests of internal/health check which verdict follows
+// Package symptom_test checks the symptoms that health.Read reports. The tests of internal/health check which verdict follows
 // from them.
 package symptom_test
 
@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -41,10 +42,12 @@ func (r rig) run(n int, opts *rebase.EnqueueOptions, h rebase.Handler) []int64 {
 	return ids
 }
 
-func (r rig) symptoms() rebase.TaskStats {
+func (r rig) symptoms() health.TaskStats {
 	r.T.Helper()
-	tasks := r.Stats().Tasks
-	i := slices.IndexFunc(tasks, func(t rebase.TaskStats) bool { return t.Task == task })
+	s, err := health.Read(r.T.Context(), r.Q)
+	require.NoError(r.T, err)
+	tasks := s.Tasks
+	i := slices.IndexFunc(tasks, func(t health.TaskStats) bool { return t.Task == task })
 	require.NotEqual(r.T, -1, i, "Stats lacks the task")
 	return tasks[i]
 }

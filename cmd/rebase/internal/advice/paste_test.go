@@ -51,8 +51,9 @@ func TestEachPrintedCommandIsSafeToPaste(t *testing.T) {
 			alone := s.findings() // the bystanders can change the explanation
 			bystanders.run(s)
 			session(`set transaction isolation level repeatable read; select from rebase.jobs`).run(s)
-			stats := s.Stats()
-			snapshotOf("session")(s, stats)
+			stats, err := health.Read(t.Context(), s.Q)
+			s.must(err)
+			snapshotOf("session")(s, stats.Stats)
 			report, err := health.Check(t.Context(), health.Operator(s.Q), stats)
 			s.must(err)
 			backup := slices.IndexFunc(report.Findings, func(f health.Finding) bool { return f.Kind == health.KindSnapshot })

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/health"
 )
 
 // flooded has a task with estimates, and one with exact numbers.
@@ -32,7 +33,13 @@ func printed(t *testing.T, s *rebase.Stats, json, tty bool, write func(*rebase.S
 
 func TestStatsMarksEstimatesAndMinimums(t *testing.T) {
 	t.Parallel()
-	stats := func(s *rebase.Stats, p *terminal.Printer) error { return p.PrintStats(s, nil) }
+	stats := func(s *rebase.Stats, p *terminal.Printer) error {
+		examined := &health.Stats{Stats: s}
+		for _, task := range s.Tasks {
+			examined.Tasks = append(examined.Tasks, health.TaskStats{TaskStats: task})
+		}
+		return p.PrintStats(examined, nil)
+	}
 	text := printed(t, flooded(), false, false, stats)
 	require.Contains(t, text, "few 1 2 0 0 1 0+ ")
 	require.Contains(t, text, "many about 56,000 about 34,000 about 12,000 3 4 5+ about 70,000 ")
