@@ -6,6 +6,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/insert"
 )
@@ -16,9 +17,10 @@ import (
 // An outcome is the job of a schedule's last slot, or the job of RunOnStart if that is newer. It is zero if it is
 // unknown.
 type outcome struct {
-	ID     int64
-	Status rebase.Status
-	Fired  time.Time
+	ID      int64
+	Status  rebase.Status
+	Fired   time.Time
+	Retries bool // the job has failed, and waits for its next attempt
 }
 
 // examinedJobs is the number of jobs that are read from each index, over all schedules.
@@ -27,7 +29,8 @@ const examinedJobs = 50_000
 // outcomesSQL finds last_job by the primary key, or else the jobs with the key hashes $4. It relies on jobs_key,
 // jobs_dead and jobs_finished_at, and reads $5 entries at most. Without a slot, fired.at is null, and it reads none.
 var outcomesSQL = `
-select s.id, j.id, j.status, j.created_at
+select s.id, j.id, j.status, j.created_at, j.status = 'pending' and exists (
+  select from rebase.jobs p where p.id = j.id and ` + history.RetriesItsError("p", history.LastEntry("p")) + ` offset 0)
 from rows from (unnest($1::text[]), unnest($2::text[]), unnest($3::timestamptz[]), unnest($4::bytea[])) s (id, task, slot, hash)
 cross join lateral (
   select coalesce((select k.fired_at from rebase.schedule_slots k where k.schedule_id = s.id and k.slot = s.slot), nullif(s.slot, '0001-01-01 00:00Z')) as at offset 0) fired
@@ -65,5 +68,5 @@ func (v *view) readOutcomes(ctx context.Context, schedules []*rebase.ScheduleSta
 	var id string
 	var o outcome
 	return v.Pool.Read(ctx, pg.Statement{SQL: outcomesSQL, Args: []any{ids, tasks, slots, hashes, examinedJobs / len(ids)},
-		Rows: pg.Each(func() { into[id] = o }, &id, &o.ID, &o.Status, &o.Fired)})
+		Rows: pg.Each(func() { into[id] = o }, &id, &o.ID, &o.Status, &o.Fired, &o.Retries)})
 }

@@ -25,12 +25,13 @@ var bystanders = sql(`insert into rebase.jobs (task, lane, status, dead, finishe
 		select 'TASK', 'running', 9000, 1, 1, 'busy', now() - interval '80 min' from generate_series(1, 3) returning id)
 	insert into rebase.claims (token, locked_until, lease, worker, ids) select 9000, now() + interval '1 hour', '1 hour', 'busy', array_agg(id) from long`)
 
-// possessionsSQL lists what no pasted command may change. It omits the job $1, and pauses.
+// possessionsSQL lists what no pasted command may change. It omits the job $1, the schedule $2 if a worker can create it again,
+// and pauses.
 const possessionsSQL = `
 select (id, status, fence, attempts, runs)::text from rebase.jobs where id <> $1
 union all select (token, lease)::text from rebase.claims
 union all select (task, lane, slots, jobs, per, burst)::text from rebase.limits where slots is not null
-union all select id from rebase.schedules
+union all select id from rebase.schedules where not (declared and id = $2)
 union all select topic || task from rebase.subscriptions
 order by 1`
 
@@ -72,10 +73,14 @@ func (s *shop) paste(f finding) {
 	if f.Action == "retry-job" || f.Action == "mark-succeeded" {
 		repaired = f.Job
 	}
-	before := harness.List[string](s.Rig, possessionsSQL, repaired)
+	var removed string
+	if f.Action == "delete-schedule" {
+		removed = f.Schedule
+	}
+	before := harness.List[string](s.Rig, possessionsSQL, repaired, removed)
 	for _, line := range f.Commands {
 		s.command(line)
-		require.Equal(s.t, before, harness.List[string](s.Rig, possessionsSQL, repaired), line)
+		require.Equal(s.t, before, harness.List[string](s.Rig, possessionsSQL, repaired, removed), line)
 		if f.Kind == "dead-letters" {
 			require.Equal(s.t, strings.Contains(f.Sentence, sentByHand), strings.Contains(s.printed, sentByHand), "%s lists other jobs than its sentence", line)
 		}

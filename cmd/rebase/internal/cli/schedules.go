@@ -111,11 +111,15 @@ func (a *app) schedules(ctx context.Context, d *database.DB, _ []string) error {
 	if err != nil {
 		return err
 	}
+	failed, err := d.FailedSchedules(ctx)
+	if err != nil {
+		return err
+	}
 	t := a.ScheduleTable()
 	n := 0
 	err = d.Schedules(ctx, func(s *rebase.ScheduleState) error {
 		n++
-		return t.Schedule(s, now)
+		return t.Schedule(s, failed[s.ID], now)
 	})
 	if err != nil {
 		return err

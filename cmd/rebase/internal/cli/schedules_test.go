@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -31,4 +32,22 @@ func TestTheListMarksAScheduleThatNoWorkerDeclares(t *testing.T) {
 	require.Regexp(t, `(?m)^removed .*no worker declares it$`, list)
 	require.NotRegexp(t, `kept .*no worker declares it`, list)
 	require.Regexp(t, `"id":"removed".*"orphaned":true`, d.ok("schedules", "--json"))
+}
+
+func TestTheListShowsAFailedLastRun(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	harness.AvoidClockBoundary()
+	w := rebase.NewWorker(d.q, &rebase.WorkerOptions{Backoff: harness.At(time.Hour)})
+	for task, h := range map[string]rebase.Handler{
+		"dies": die, "fails": func(context.Context, *rebase.Job) error { return harness.ErrBoom }, "works": harness.Succeed,
+	} {
+		require.NoError(t, d.q.SetSchedule(t.Context(), rebase.Schedule{ID: task, Task: task, Every: 24 * time.Hour}))
+		w.Register(task, h, nil)
+	}
+	d.exec(`update rebase.schedules set next_slot = next_slot - interval '24 hours', next_run_at = next_run_at - interval '24 hours'`)
+	_, err := w.RunOnce(t.Context())
+	require.NoError(t, err)
+	require.Regexp(t, `(?m)^dies .*last run failed: job \d+\nfails .*last run failed: job \d+ will run again\nworks .*run time$`, d.ok("schedules"))
+	require.Equal(t, 2, strings.Count(d.ok("schedules", "--json"), `"last_run_failed":true`))
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/store/listing"
+	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 )
 
 // A DB is a connection with a time limit for each statement. If this time or an interrupt ends a statement, pgx also
@@ -153,6 +154,14 @@ func (d *DB) Schedules(ctx context.Context, visit func(*rebase.ScheduleState) er
 		}
 	}
 	return nil
+}
+
+// FailedSchedules returns the last runs that have failed, by schedule.
+func (d *DB) FailedSchedules(ctx context.Context) (map[string]schedules.Failure, error) {
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	failed := map[string]schedules.Failure{}
+	return failed, d.Pool.Read(ctx, schedules.ReadFailed(failed))
 }
 
 // settingsSQL makes a transaction independent of the role's settings. The planner then knows the parameters, which it

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 )
 
 // Schedules: a row in a list, and the JSON of a row.
@@ -19,9 +20,9 @@ func (p *Printer) ScheduleTable() *Table {
 }
 
 // Schedule adds a schedule. With JSON, it prints the schedule immediately. now is the time of the database.
-func (t *Table) Schedule(s *rebase.ScheduleState, now time.Time) error {
+func (t *Table) Schedule(s *rebase.ScheduleState, run schedules.Failure, now time.Time) error {
 	if t.p.JSON {
-		return t.p.PrintJSON(scheduleOf(s))
+		return t.p.PrintJSON(scheduleOf(s, run))
 	}
 	next := onlyIf(!s.NextRunAt.IsZero(), Since(now, s.NextRunAt))
 	last := cmp.Or(onlyIf(!s.LastSlot.IsZero(), Instant(s.LastSlot)), "never")
@@ -38,6 +39,10 @@ func (t *Table) Schedule(s *rebase.ScheduleState, now time.Time) error {
 	case s.Orphaned:
 		state = cell{"no worker declares it", yellow}
 		next = ""
+	case run.Dead:
+		state = cell{fmt.Sprintf("last run failed: job %d", run.Job), red}
+	case run.Job != 0:
+		state = cell{fmt.Sprintf("last run failed: job %d will run again", run.Job), yellow}
 	}
 	t.addToList(Label(s.ID), Label(s.Task), slotsOf(s), Clean(cmp.Or(s.Zone, "UTC")), next, last, warn(format.Number(s.Missed), s.Missed > 0, yellow), from, state)
 	return nil
@@ -79,11 +84,12 @@ type scheduleRecord struct {
 	Error       *string           `json:"error"`
 	Declared    bool              `json:"declared"`
 	Orphaned    bool              `json:"orphaned,omitempty"`
+	LastFailed  bool              `json:"last_run_failed,omitempty"`
 	Meta        map[string]string `json:"meta"`
 	Payload     json.RawMessage   `json:"payload"`
 }
 
-func scheduleOf(s *rebase.ScheduleState) scheduleRecord {
+func scheduleOf(s *rebase.ScheduleState, run schedules.Failure) scheduleRecord {
 	catchUp := fmt.Sprintf("all %d", int(s.CatchUp))
 	switch s.CatchUp {
 	case rebase.CatchUpOne:
@@ -96,6 +102,7 @@ func scheduleOf(s *rebase.ScheduleState) scheduleRecord {
 		ID: s.ID, Task: s.Task, Cron: s.Cron, Every: OrNull(s.Every.Seconds()), Zone: cmp.Or(s.Zone, "UTC"), NextRunAt: OrNull(s.NextRunAt), LastSlot: OrNull(s.LastSlot), Lane: s.Lane,
 		MaxAttempts: s.MaxAttempts, Spread: s.Window.Seconds(), CatchUp: catchUp, NoOverlap: s.NoOverlap, Paused: s.Paused, Missed: s.Missed,
 		Error: OrNull(s.Error), Declared: s.Declared, Orphaned: s.Orphaned, Meta: s.Meta, Payload: payload,
+		LastFailed: run.Job != 0,
 	}
 }
 

@@ -92,6 +92,8 @@ func actionOf(f *health.Finding) string {
 		return LaneLine("pause", f.Task, f.Lane)
 	case health.ResumeLane:
 		return LaneLine("resume", f.Task, f.Lane)
+	case health.DeleteSchedule: // a worker that declares it creates it again
+		return Line("schedules delete", f.Schedule)
 	case health.ResumeSchedule:
 		return Line("schedules resume", f.Schedule)
 	}
