@@ -2,7 +2,8 @@ package main
 
 // The comparison with another commit. With -base, the system "base" takes part in each scenario of rebase. Its workers
 // cannot run in this process, so the program that was built for it runs each of its rounds, on the same server. The
-// scenarios whose systems run at the same time only use that program for their children.
+// scenarios whose systems run at the same time only use that program for their children. In the others, each round of
+// the base is a new process with a new database.
 
 import (
 	"context"

@@ -2,7 +2,11 @@ package main
 
 // The effect of workers on the application's own transactions when commits are slow. A transaction that notifies holds a
 // lock of the whole server until its commit is durable, so the systems run in turn. commit_delay imitates a network
-// disk or a synchronous standby.
+// disk or a synchronous standby, with fsync on and commit_siblings = 0.
+//
+// The value .share divides the commits with workers by those without. River also notifies when it has no workers, so
+// compare the rates as well. The values .p50 and .p99 are the times from the arrival to the commit, which also show
+// short stalls.
 
 import (
 	"context"

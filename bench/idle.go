@@ -2,7 +2,8 @@ package main
 
 // The cost of idle workers: 50 workers in one process without jobs. Each system uses its default poll intervals, because
 // shorter ones would improve its latency and cause more polls. Each worker has three connections. Half a minute includes at
-// least one poll of each system.
+// least one poll of each system. A worker has 5 slots, and is the object that a service creates once, such as a River
+// client or a gue pool. CPU time is read from /proc, so the server must run on this machine.
 //
 // The server counts the transactions. A backend reports its own at most ten seconds late, so the error at the end is
 // compensated by the error at the beginning. The start of 50 workers takes seconds and thousands of transactions, so idleSettle

@@ -1,7 +1,8 @@
 package main
 
 // Jobs that wait for other jobs. Each of them needs a pass in addition to its claim and its result. The handlers check the
-// order.
+// order. A dependency that was already running when its dependent job was enqueued can delay that job by up to 50 ms, as
+// in sequences.wake. Drains also report the CPU time of the server (.server) and of the worker (.client) for each job.
 
 import (
 	"context"

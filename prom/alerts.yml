@@ -119,7 +119,8 @@ groups:
 
       - alert: RebaseNothingStarts
         # The workers can have another job label than the Collector, so only the task connects their series,
-        # and the queue and the node if the counters have those labels.
+        # and the queue and the node if the counters have those labels. Without these labels, the alert fires only
+        # if no job of the task starts in any queue or on any node.
         # A counter appears with the first event of its task. So a new counter counts with its whole value,
         # and the last case uses the gauges for a task that has no counter.
         expr: |

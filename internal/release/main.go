@@ -6,6 +6,26 @@
 //
 // go.work hides these requirements in the repository, but users get exactly the required version, or a newer one. The
 // program reads the root module from git and never from the network. It pushes nothing.
+//
+// # Tag a release
+//
+//  1. Rename "## [Unreleased]" in CHANGELOG.md to "## [1.2.3]", and commit. For the first tag, also update the first
+//     sentence of that section, and the README's limits.
+//  2. Set the newest version of pgx in cmd/rebase/go.mod, run the command require, and commit. Users cannot upgrade the
+//     pgx of an installed program, and go.work gives the tests that version. Read its changelog for changes in
+//     configurations, errors and cancellation. The root module keeps its minimum.
+//  3. Run ./check long.
+//  4. Run this program with the version. It prints the command that publishes the tags.
+//  5. Add the release to internal/test/interop/compat, whose package comment has the steps.
+//
+// # Rehearse a release
+//
+// Run the program in another clone with -proxy DIR. The directory is then a module proxy:
+//
+//	export GOPROXY=file://DIR,https://proxy.golang.org GONOSUMDB=github.com/rebasejobs/rebase
+//	go get github.com/rebasejobs/rebase@v1.2.3
+//
+// Set GOMODCACHE to a new directory for each try, because Go assumes that a version never changes.
 package main
 
 import (

@@ -1,7 +1,7 @@
 package schema_test
 
 // Flyway splits a script into statements with its own parser, which knows only a part of PostgreSQL's syntax. These
-// tests keep our SQL within that part, and need no Java. schema/README.md lists the rules, which hold from Flyway 11.8.
+// tests keep our SQL within that part, and need no Java. The rules hold from Flyway 11.8.
 
 import (
 	"fmt"

@@ -77,6 +77,7 @@ func TestAChildProcessDoesNotInheritTheLock(t *testing.T) {
 	require.Eventually(t, func() bool { return len(reader.Deaths()) == 1 }, time.Minute, time.Millisecond)
 }
 
+// Another user who creates the directory first only makes jobs wait for their leases.
 func TestADoubtfulFileProvesNothing(t *testing.T) {
 	for name, spoil := range map[string]func(path string) error{
 		"empty":                 func(path string) error { return os.Truncate(path, 0) },

@@ -43,6 +43,8 @@ func junk(heads []string) string {
 	return string(b) + "~"
 }
 
+// Unknown notifications have no effect. Every role with USAGE on the schema can call rebase.wake, but many wake-ups for
+// other tasks cause at most one claim in 22 ms.
 func TestHostileNotificationsWakeNobody(t *testing.T) {
 	trips, _ := flood(t, "~", "c:~", "p:", ":", "tt", "ss", "S:", "T:t", " t:t", "c:-1", "c:99999999999999999999", "p:0", "y:", "y:t ", "m:", "d:", "a:", "\x01")
 	require.Less(t, trips, int64(30), "round trips: those of an idle worker and of the one job")
