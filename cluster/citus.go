@@ -133,7 +133,8 @@ func (s *citus) read(ctx context.Context, limit time.Duration) *reading {
 	}
 }
 
-// await reads the catalog for a caller that cannot use the previous reading.
+// await waits until no other caller reads the catalog, and then reads it. It is called if the previous reading is
+// missing, incomplete or expired.
 func (s *citus) await(ctx context.Context) *reading {
 	select {
 	case s.reader <- struct{}{}:

@@ -37,8 +37,8 @@ func readIdentity(ctx context.Context, db rowQuerier) (i identity, err error) {
 	return i, err
 }
 
-// isUnusable recognises a missing table, a missing privilege and a standby. The node's worker reports those that matter
-// to it.
+// isUnusable reports whether the database lacks the table, refuses the role, or is a standby. Such a database has no
+// identity, and that is not an error here. If the cause also prevents jobs from running, the node's worker reports it.
 func isUnusable(err error) bool {
 	_, unconnected := errors.AsType[*pgconn.ConnectError](err)
 	return !unconnected && slices.Contains([]string{"42P01", "42501", "25006"}, sqlState(err))

@@ -35,7 +35,8 @@ func (a *answer) sharedFor() time.Duration {
 	return min(max(restFactor*took, shortestAge), longestAge)
 }
 
-// needsVerdictLocked reports whether the last answer needs a new verdict, instead of the earlier one that it contains.
+// needsVerdictLocked reports whether the scrape must read a new verdict. It reuses the previous one for verdictAge,
+// unless that verdict would be more than a minute old while scrapes still share the answer.
 func (c *Collector) needsVerdictLocked() bool {
 	if c.last.verdict == nil || c.maxAge < 0 {
 		return true

@@ -228,7 +228,9 @@ func upkeepTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string) error
 	return applyReplacements(ctx, tx, task)
 }
 
-// answerTx returns the result of a job whose row no longer has the claim's token.
+// answerTx returns the Result of an attempt whose outcome could not be written, because the job's row has lost the
+// claim's fence. Either the handler has ended the job itself, for example with CompleteTx, or the attempt has lost the
+// job.
 func answerTx(ctx context.Context, tx pg.Tx, a *dispatch.Attempt) (*Result, error) {
 	var mismatches []dispatch.FenceMismatch
 	if err := exec(ctx, tx, recorder.FindMismatches([]*dispatch.Attempt{a}, &mismatches)); err != nil {

@@ -38,8 +38,7 @@ const (
 	OrderPaid   rebase.Task[Event] = "orders.paid"
 )
 
-// A job has three attempts by default and would fail for good after a few seconds without the
-// broker. With this backoff, a thousand attempts last for more than 13 hours.
+// The attempts must outlast an outage of the broker. With this backoff, they last for more than 13 hours.
 const maxAttempts = 1000
 
 var backoff = rebase.Exponential(time.Second, 2, time.Minute)

@@ -142,7 +142,7 @@ func Backoff(n int) time.Duration { return min(time.Second<<min(n, 10), time.Min
 // slow.
 func Pause(took time.Duration) time.Duration { return min(20*took, time.Second+2*took) }
 
-// Cooldown returns the time at which maintenance that began at a given time may continue. Maintenance uses at most a
+// Cooldown returns the time at which a duty that began at the given time may continue. That duty then uses at most a
 // tenth of its loop's time, even while other work is always waiting. The cooldown has no upper limit, so use Pause if
 // jobs wait for its end.
 func Cooldown(began time.Time) time.Time {

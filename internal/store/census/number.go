@@ -20,7 +20,7 @@ const (
 	exact
 )
 
-// A Number is the number of some jobs.
+// A Number is a count of jobs, which is exact, an estimate or only a minimum.
 type Number struct {
 	Jobs      int
 	precision precision

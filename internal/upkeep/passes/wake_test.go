@@ -65,6 +65,9 @@ func handled(h rebase.Handler) func(context.Context, *harness.Rig, int64) error 
 //
 // A rare limit of guarantee 13: after a change without triggers, a parent waits until a worker has found and repaired
 // it.
+//
+// Not promised: a retried job whose children were all added with Parent may run before they have ended, so its handler
+// must call AwaitChildren.
 func TestAParentStartsWithoutAPollHoweverItsLastChildEnds(t *testing.T) {
 	t.Parallel()
 	for name, end := range endings {

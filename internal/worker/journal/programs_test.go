@@ -380,6 +380,8 @@ func (s *sampleScene) assertEffects(name, want string) {
 	assert.Equal(s.T, want, strings.Join(slices.Sorted(slices.Values(s.jobs[id].effects)), " "), name)
 }
 
+// Not promised: a run that only returns or calls CompleteTx after the edited place does not stop. After an edit of the
+// job's payload, or of its steps, the job need not reach its earlier waits.
 func TestEachSampleEndsRightlyOrStopsWithAdviceThatFreesIt(t *testing.T) {
 	s := startSamples(t)
 	stopped := map[string]bool{}

@@ -255,6 +255,8 @@ func TestResultsAreKeptWhileTheDatabaseIsAway(t *testing.T) {
 //     an hour together run for less than 41.5 s.
 //   - A recovered job can wait for rows that its earlier run has locked, and uses an attempt if it then exceeds its
 //     Timeout.
+//
+// Not promised: without lock files, a call of RunOnce recovers no jobs if its context ends during the wait of 41.5 s.
 func TestAnOutageLongerThanTheLeaseCostsNoAttempt(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

@@ -39,10 +39,13 @@ func TestTheDocumentedDuplicateIsThatOfASecondEnqueue(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	var out strings.Builder
+	opts := &rebase.EnqueueOptions{IdempotencyKey: "user-17", UniqueFor: time.Hour}
 	for range 2 {
-		enqueued, err := r.Q.Enqueue(t.Context(), "export", 17, &rebase.EnqueueOptions{IdempotencyKey: "user-17"})
+		enqueued, err := r.Q.Enqueue(t.Context(), "export", 17, opts)
 		fmt.Fprintf(&out, "%+v %v\n", enqueued, err)
 	}
+	require.Equal(t, 1, r.Once("export", nil, harness.Succeed))
+	require.True(t, r.Offer("export", opts).Duplicate, "a click after the job's end")
 	require.Contains(t, documents(t)["docs/guides/enqueueing.md"], out.String())
 }
 

@@ -33,8 +33,8 @@ func (a *agenda) open(tasks ...*task) {
 	a.afterPoll = false
 }
 
-// beginBacklog opens the task. The mean time of its handlers belongs to the last backlog: with it, a worker could claim
-// a burst of long jobs ahead while other workers are idle.
+// beginBacklog opens the task. If the task was closed, it forgets the mean run time of the previous backlog. Otherwise
+// a worker that has last run short jobs could prefetch a burst of long ones, while other workers are idle.
 func (t *task) beginBacklog() {
 	if !t.open {
 		t.Mean = 0
