@@ -29,7 +29,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, queue *rebase.Queue) error {
+func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, pool *pgxpool.Pool, queue *rebase.Queue) error {
 	type list = func(string, ...asynq.ListOption) ([]*asynq.TaskInfo, error)
 	for _, next := range []list{inspector.ListScheduledTasks, inspector.ListRetryTasks, inspector.ListPendingTasks} {
 		for {
@@ -41,10 +41,18 @@ func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, que
 				break
 			}
 			for _, t := range tasks {
-				_, err := queue.Enqueue(ctx, t.Type, json.RawMessage(t.Payload), &rebase.EnqueueOptions{
+				job, err := queue.Enqueue(ctx, t.Type, json.RawMessage(t.Payload), &rebase.EnqueueOptions{
 					IdempotencyKey: t.ID, RunAt: t.NextProcessAt, Meta: t.Headers,
 					MaxAttempts: max(t.MaxRetry-t.Retried, 0) + 1,
 				})
+				if err == nil && job.Duplicate { // an earlier call has moved it, or another queue has used its id
+					var same bool
+					err = pool.QueryRow(ctx, `select payload = coalesce($2::jsonb, 'null') from rebase.jobs where id = $1`,
+						job.ID, t.Payload).Scan(&same)
+					if err == nil && !same {
+						err = fmt.Errorf("job %d has its key, and another payload", job.ID)
+					}
+				}
 				if err != nil {
 					return fmt.Errorf("task %s: %w", t.ID, err)
 				}
@@ -128,7 +136,7 @@ func TestMoverProcess(t *testing.T) {
 	r := harness.NewRigOn(t, pool)
 	client := redis.NewClient(&redis.Options{Addr: os.Getenv("MOVER_REDIS")})
 	client.AddHook(killSwitch{isDue: func() bool { return r.Count("true") >= limit }})
-	require.NoError(t, moveTasks(t.Context(), asynq.NewInspectorFromRedisClient(client), "default", r.Q))
+	require.NoError(t, moveTasks(t.Context(), asynq.NewInspectorFromRedisClient(client), "default", r.Pool, r.Q))
 }
 
 // effects counts the successful runs of each task, in both queues.
@@ -210,7 +218,7 @@ func TestTheCutOverFromAsynqLosesAndRepeatsNoTaskAlthoughTheMoverIsKilled(t *tes
 		require.ErrorContains(t, err, "killed", "%s", out)
 		await("one task is in both queues", func(q *asynq.QueueInfo) bool { return q.Size+limit == all-slots+1 })
 	}
-	require.NoError(t, moveTasks(t.Context(), inspector, "default", r.Q))
+	require.NoError(t, moveTasks(t.Context(), inspector, "default", r.Pool, r.Q))
 	await("Redis is empty", func(q *asynq.QueueInfo) bool { return q.Size == 0 })
 	require.Equal(t, scheduled, r.Count("run_at = $1 and max_attempts = 6", later))
 	require.Equal(t, retrying, r.Count("meta ->> 'aim' = 'retry' and max_attempts = 5 and run_at > now()"))
@@ -224,4 +232,32 @@ func TestTheCutOverFromAsynqLosesAndRepeatsNoTaskAlthoughTheMoverIsKilled(t *tes
 	for n := range all {
 		require.Equal(t, 1, done.runs[n], "runs of task %d", n)
 	}
+}
+
+// asynq's ids are unique only within a queue.
+func TestTheMoverStopsAtATaskWhoseKeyBelongsToAnotherPayload(t *testing.T) {
+	t.Parallel()
+	address := asynq.RedisClientOpt{Addr: startRedis(t)}
+	client, inspector := asynq.NewClient(address), asynq.NewInspector(address)
+	defer client.Close()
+	defer inspector.Close()
+	r := harness.NewRig(t)
+	move := func(name, id string, payload []byte) error {
+		_, err := client.Enqueue(asynq.NewTask("mail", payload), asynq.Queue(name), asynq.TaskID(id))
+		require.NoError(t, err)
+		return moveTasks(t.Context(), inspector, name, r.Pool, r.Q)
+	}
+
+	// PostgreSQL reformats the first payload, and the second becomes null. Neither difference stops a repeated move.
+	for range 2 {
+		require.NoError(t, move("high", "order-7", []byte(`{"user":9007199254740992,"a":1}`)))
+		require.NoError(t, move("high", "empty", nil))
+	}
+
+	err := move("low", "order-7", []byte(`{"user":9007199254740993,"a":1}`))
+	require.ErrorContains(t, err, "task order-7: job 1 has its key, and another payload")
+	left, err := inspector.ListPendingTasks("low")
+	require.NoError(t, err)
+	require.Len(t, left, 1)
+	require.Equal(t, 2, r.Jobs())
 }
