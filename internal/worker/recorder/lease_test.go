@@ -257,6 +257,9 @@ func TestResultsAreKeptWhileTheDatabaseIsAway(t *testing.T) {
 //     Timeout.
 //
 // Not promised: without lock files, a call of RunOnce recovers no jobs if its context ends during the wait of 41.5 s.
+//
+// Guarantee 5 also promises that jobs which come back keep their places in their lanes. From its second crash on, a job
+// that had started waits for the default backoff instead.
 func TestAnOutageLongerThanTheLeaseCostsNoAttempt(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

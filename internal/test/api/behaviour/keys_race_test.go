@@ -105,6 +105,9 @@ func (k *keyRace) handle(ctx context.Context, job *rebase.Job, doc int) error {
 // These are the rare limits of guarantee 6:
 //   - A prefetched job counts as running, so a replacement does not change it.
 //   - If a handler enqueues a replacement for its own job and then fails, the count of attempts is not reset.
+//
+// Guarantee 6 also covers a cancelled attempt: the job that follows it waits until the handler's context has ended, or
+// the lease has expired.
 func TestTheLastChangeOfEachKeyIsSeenByARun(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

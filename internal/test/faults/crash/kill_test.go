@@ -17,6 +17,10 @@ import (
 //
 // A rare limit of guarantee 2: if a restarted job is marked as succeeded, the jobs that wait for it can start before
 // its handler's context has ended.
+//
+// Guarantee 2 also covers these rarer cases, which have their own tests. If an old job cannot be deleted, because of a
+// foreign key or a failing Archive, retention still deletes the others. Restart starts or ends no other job and
+// publishes no event, and its wait holds even after RunNow, Replace or Edit.
 func TestKilledProcessesLoseNothing(t *testing.T) {
 	t.Parallel()
 	b := newBed(t, 5, 3)
