@@ -28,7 +28,7 @@ func TestThePagesNameTheHigherPriority(t *testing.T) {
 	require.Contains(t, job.why(), `It has priority 0, and waits for the jobs of lane "<b>bob@example.org" of task "mail", which have priority 7`)
 	require.NotContains(t, job.body, "<b>bob")
 	require.Equal(t, "Watch: backfill waits for higher priorities", s.get("").heading())
-	require.Contains(t, s.get("").text(), "Lane “<b>bob@example.org” of mail has a higher priority")
+	require.Contains(t, s.get("").text(), `waits for the jobs of lane "<b>bob@example.org" of task "mail"`)
 	require.Contains(t, s.get("task?task=mail").text(), "bob@example.org 7")
 	require.Contains(t, s.get("task?task=mail").body, `w</a></th><td class="n">2</td>`)
 	require.NotContains(t, s.get("task?task=backfill").text(), "Priority")

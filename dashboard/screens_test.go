@@ -101,7 +101,7 @@ var troubles = []struct {
 		s.EnqueueMany("report", 2, nil)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
 	}},
-	{"a full lane", "Watch: lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 1 job.", func(s *site) {
+	{"a full lane", "Watch: lane acme is at its limit", `has been due for 9 min; lane "acme" is at its limit of 1.`, func(s *site) {
 		running := s.EnqueueMany("lanes", 2, &rebase.EnqueueOptions{Lane: "acme"})[0]
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 		harness.NewRigOn(s.t, s.Pool).Claimed(running)
@@ -109,7 +109,7 @@ var troubles = []struct {
 	{"a paused lane", "Watch: lane acme is paused", "Lane “acme” of report is paused: paused by ann", func(s *site) {
 		s.post("task?do=pause-lane&task=report", url.Values{"lane": {"acme"}})
 	}},
-	{"a backlog", "Watch: report is behind", "1 job waits, the oldest for 9 min. 0 of 5 slots run its jobs.", func(s *site) {
+	{"a backlog", "Watch: report is behind", "1 job waits, the oldest for 9 min. Job 1 of report has been due for 9 min; 0 of 5 slots", func(s *site) {
 		s.Enqueue("report", nil)
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 	}},
@@ -144,7 +144,7 @@ var troubles = []struct {
 		s.EnqueueMany("report", 3000, &rebase.EnqueueOptions{MaxAttempts: 8})
 		s.Exec(`update rebase.jobs set attempts = 4, runs = 4, last_error = 'connection refused', run_at = now() + interval '1 hour'`)
 	}},
-	{"workers that start nothing", "Act now: workers start no jobs of report", "500 jobs wait, the oldest for 3 h. No slot is busy, and no limit applies. Read the log of its workers", func(s *site) {
+	{"workers that start nothing", "Act now: workers start no jobs of report", "are busy, and no limit applies. Read the log of its workers", func(s *site) {
 		s.EnqueueMany("report", 500, nil)
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours', created_at = now() - interval '3 hours'`)
 	}},
@@ -161,7 +161,7 @@ var troubles = []struct {
 		s.Enqueue("report", nil)
 		require.NoError(s.t, s.Q.PauseTask(s.t.Context(), "report"))
 	}},
-	{"a lane with a limit that was set at run time", "Watch: lane acme is at its limit", "the oldest for 9 min. Lane “acme” of lanes is at its limit of 2 jobs. Other lanes continue. If this lane should be faster, raise or remove its limit, which was set at run time", func(s *site) {
+	{"a lane with a limit that was set at run time", "Watch: lane acme is at its limit", `lane "acme" is at its limit of 2. The limit protects the other lanes`, func(s *site) {
 		ids := s.EnqueueMany("lanes", 3, &rebase.EnqueueOptions{Lane: "acme"})
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 		harness.NewRigOn(s.t, s.Pool).Claimed(ids[0])

@@ -14,12 +14,16 @@ import (
 func (st *state) backlogs(others []Finding) (list []Finding) {
 	for _, t := range st.Tasks {
 		reported := slices.ContainsFunc(others, func(f Finding) bool { return f.Task == t.Task })
-		if t.Ready < rebase.StatsCap || reported || st.lateLevel(t) != OK {
+		if t.Ready < rebase.StatsCap || reported || st.lateLevel(t) != OK || len(list) == shown {
 			continue
 		}
-		list = append(list, Finding{Kind: KindBacklog, Level: OK, Short: t.Task + " has a backlog", Task: t.Task, Status: rebase.StatusPending,
-			Text: t.Task + " has a backlog: ", Strong: waiting(t), Rest: strings.TrimSpace(". " + format.Trend(&t.TaskStats)),
-			Next: "No job is late yet. If the backlog must end sooner, give the task more slots."})
+		f := Finding{Task: t.Task, Status: rebase.StatusPending, Level: OK, Next: checkAgain,
+			Text: t.Task + " has a backlog: ", Strong: waiting(t), Rest: strings.TrimSpace(". " + format.Trend(&t.TaskStats))}
+		st.explainWait(&f, st.lateJob(t))
+		f.Kind = KindBacklog
+		f.Short = t.Task + " has a backlog"
+		f.Next = "No job is late yet. " + f.Next
+		list = append(list, f)
 	}
 	return list
 }

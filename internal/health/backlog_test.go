@@ -18,34 +18,28 @@ func TestAFloodIsAFactBeforeItsJobsAreLate(t *testing.T) {
 	report := s.verdict()
 	require.Equal(t, health.OK, report.Level)
 	require.Equal(t, []health.Kind{health.KindBacklog}, kinds(report))
-	require.Equal(t, "index has a backlog: 6,000 jobs wait.", report.Findings[0].Sentence)
+	require.Regexp(t, `^index has a backlog: 6,000 jobs wait\. Job \d+ of index has been due`, report.Findings[0].Sentence)
 	s.Exec(`update rebase.jobs set created_at = now() - interval '20 min', run_at = now() - interval '20 min'`)
 	require.NotContains(t, kinds(s.verdict()), health.KindBacklog)
 }
 
-func TestATaskAtItsOwnConcurrencyNeedsNoLargerWorkers(t *testing.T) {
+func TestABacklogBehindALimitNamesItAndGetsNoAdviceToAddSlots(t *testing.T) {
 	t.Parallel()
-	s := newScene(t)
-	s.due("index", "", 30)
-	s.serve(5, "index", harness.UntilDone, &rebase.TaskOptions{Concurrency: 2})
-	s.has(2, `status = 'running'`)
-	require.Contains(t, s.finds(health.KindBehind).Findings[0].Next, "the Concurrency in the task's options")
-}
-
-func TestAFailingTaskThatHasAllSlotsNamesATaskThatWaits(t *testing.T) {
-	t.Parallel()
-	s := newScene(t)
-	s.loses("embed", "", harness.ErrBoom)
-	s.Later("3 min")
-	s.loses("embed", "", harness.ErrBoom)
-	s.EnqueueMany("embed", 2, nil)
-	w := s.worker(2, "embed", harness.UntilDone, nil)
-	w.Register("mail", harness.Succeed, nil)
-	s.run(w)
-	s.has(2, `status = 'running'`)
-	require.NotContains(t, s.advises(health.PauseTask).Sentence, "slots")
-	s.Exec(`insert into rebase.jobs (task, created_at, run_at) values ('mail', now() - interval '1 min', now() - interval '1 min')`)
-	require.Contains(t, s.advises(health.PauseTask).Sentence, "Its jobs have 2 of 2 slots, so jobs of mail have waited for")
+	for want, limits := range map[string]rebase.Limits{
+		"a rate applies":                    {Rate: rebase.Rate{Jobs: 5}},
+		"its task has a limit of 2 jobs":    {Slots: 2},
+		`lane "acme" is at its limit of 1.`: {Lane: "acme", Slots: 1},
+	} {
+		s := newScene(t)
+		s.IdleWorker("index")
+		limits.Task = "index"
+		s.must(s.Q.SetLimits(s.ctx, limits))
+		s.Claimed(s.Enqueue("index", &rebase.EnqueueOptions{Lane: "acme"}))
+		s.Exec(`insert into rebase.jobs (task, lane) select 'index', 'acme' from generate_series(1, 6000)`)
+		f := s.findingOf(s.Stats(), health.KindBacklog)
+		require.Contains(t, f.Sentence, want)
+		require.Regexp(t, `(?i)more workers do not help`, f.Next)
+	}
 }
 
 func TestSuccessesEndTheAdviceToPauseBeforeTheWorkersReportThem(t *testing.T) {

@@ -40,7 +40,7 @@ func TestTheVerdictNamesTheChildThatKeepsItsParentWaiting(t *testing.T) {
 	f := s.finds(health.KindLooping).Findings[0]
 	require.Equal(t, health.Watch, f.Level)
 	require.Equal(t, p.Called, f.Job)
-	require.Contains(t, f.Rest, fmt.Sprintf("job %d of ship, which is due in", p.Called))
+	require.Contains(t, f.Rest, fmt.Sprintf("Job %d of ship is due in", p.Called))
 }
 
 func TestTenThousandWaitingParentsCauseNoFinding(t *testing.T) {

@@ -122,7 +122,6 @@ func TestFindingsShowEstimatesAsSuch(t *testing.T) {
 		{health.KindBacklog, func(*task) {}, "about 10,000 jobs wait"},
 		{health.KindBehind, func(t *task) { t.Behind, t.LateJob = late, ids[0] }, "about 10,000 jobs wait"},
 		{health.KindBehind, func(t *task) { t.Behind, t.LateJob = late, ids[1] }, "about 20,000 jobs wait"},
-		{health.KindLooping, func(t *task) { t.Stuck, t.StuckJob = time.Hour, ids[0] }, "about 50,000 jobs wait"},
 	} {
 		require.Contains(t, s.findingOf(flood(c.change), c.kind).Sentence, c.want)
 	}

@@ -51,7 +51,7 @@ func TestAWorkerThatStartsOnlyHigherPrioritiesIsNotStalled(t *testing.T) {
 	s.due("mail", "bulk", 2)
 	s.Enqueue("mail", &rebase.EnqueueOptions{Lane: "urgent"})
 	f := s.finds(health.KindBehind).Findings[0]
-	require.Contains(t, f.Sentence, "Lane “urgent” of mail has a higher priority")
+	require.Contains(t, f.Sentence, `waits for the jobs of lane "urgent"`)
 	require.NotContains(t, f.Next, "Restart")
 
 	s.due("mail", "urgent", 1)

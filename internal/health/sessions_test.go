@@ -53,7 +53,8 @@ func TestASilentWorkersFindingNamesTheSessionThatHasLockedItsJob(t *testing.T) {
 				require.Equal(t, free.Next, locked.Next)
 				return
 			}
-			require.Contains(t, locked.Sentence, fmt.Sprintf("PostgreSQL process %d (idle in transaction) has locked the row of job %d", pid, job))
+			require.Contains(t, locked.Sentence, fmt.Sprintf("Job %d of pdf was running", job))
+			require.Contains(t, locked.Sentence, fmt.Sprintf("its row is locked by PostgreSQL process %d", pid))
 			require.Contains(t, locked.Command, fmt.Sprintf("pid = %d;", pid))
 			require.NotContains(t, locked.Next, "taking back")
 			if locked.Action == health.Reclaim {

@@ -33,11 +33,17 @@ func Capped(n, limit int) string { return AtLeast(min(n, limit), n >= limit) }
 
 // AtLeast formats a count, which is a lower bound if more is true.
 func AtLeast(n int, more bool) string {
+	if more && n == 0 {
+		return Unknown
+	}
 	if more {
 		return Number(n) + "+"
 	}
 	return Number(n)
 }
+
+// Unknown replaces a lower bound of zero.
+const Unknown = "unknown"
 
 // Plural formats a number with its noun.
 func Plural(n any, what string) string {

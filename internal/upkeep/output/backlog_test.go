@@ -141,7 +141,7 @@ func TestAWorkerThatOutputSlowsWarnsAndGetsNoAdviceToAddSlots(t *testing.T) {
 		require.NoError(t, err)
 		require.NotEmpty(t, report.Findings)
 		f = report.Findings[0]
-		return strings.Contains(f.Sentence, "Jobs of build write more output")
+		return strings.Contains(f.Sentence, `jobs of task "build" write more output`)
 	}, "the verdict names the output")
 	require.Equal(t, "mail", f.Task)
 	require.Contains(t, f.Next, "give it a low Concurrency")

@@ -41,7 +41,7 @@ func TestStatsMarksEstimatesAndMinimums(t *testing.T) {
 		return p.PrintStats(examined, nil)
 	}
 	text := printed(t, flooded(), false, false, stats)
-	require.Contains(t, text, "few 1 2 0 0 1 0+ ")
+	require.Contains(t, text, "few 1 2 0 0 1 unknown ")
 	require.Contains(t, text, "many about 56,000 about 34,000 about 12,000 3 4 5+ about 70,000 ")
 	require.Contains(t, text, "many: The backlog shrinks, and needs about 20 min")
 	require.NotContains(t, text, "few:")

@@ -68,7 +68,7 @@ var explainCases = []explainCase{
 			require.Equal(t, []int{1, 1}, []int{x.Slots, x.Busy})
 		}},
 	{when: "All slots are busy with jobs of another task",
-		variant: `…the slots for its task are busy, 2 of 2`,
+		variant: `…the slots for its task are busy, 2 of 2, and task "other" has the largest share`,
 		worker:  `2, now(), '{}'`, extra: func(d *harness.Rig) { busy(d, "other", ""); busy(d, "other", "") }, reason: rebase.ReasonSlotsBusy},
 	{when: "The task's own limit is reached",
 		variant: `…the slots for its task are busy, 1 of 1`,
