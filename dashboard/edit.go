@@ -6,10 +6,8 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"reflect"
 	"slices"
@@ -36,11 +34,9 @@ type editPage struct {
 	Hidden  bool   // Redact changes the payload
 	Large   bool   // the payload is too long for a form
 	Steps   []stepChoice
-	Fault   string // why the edit was rejected
 
-	Start string    // the typed time; "" keeps the job's time
-	Due   time.Time // zero if the job does not wait for a time
-	Lane  string
+	Due  time.Time // zero if the job does not wait for a time
+	Lane string
 	// LaneVersion identifies the lane from which the operator has started; "" if the form cannot contain the lane.
 	LaneVersion string
 
@@ -69,7 +65,7 @@ func (v *view) editOf(ctx context.Context) (*editPage, error) {
 		return nil, &rebase.StateError{ID: id, Status: j.Status}
 	}
 	shown := v.redacted(j)
-	p := &editPage{ID: id, Task: shown.Task, Dead: j.Status == rebase.StatusFailed, Steps: stepChoices(x.Steps), job: j}
+	p := &editPage{ID: id, Task: shown.Task, Dead: j.Status == rebase.StatusFailed, Steps: v.stepChoices(x.Steps), job: j}
 	p.Hidden = !sameJSON(shown.Payload, j.Payload)
 	p.Large = !p.Hidden && len(j.Payload) > shownPayload
 	if !p.Hidden && !p.Large {
@@ -121,11 +117,13 @@ func versionOf(text string) string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-func stepChoices(steps []rebase.StepInfo) (list []stepChoice) {
+func (v *view) stepChoices(steps []rebase.StepInfo) (list []stepChoice) {
 	listed := map[string]bool{"": true} // a wait for children has no name
 	for _, s := range steps {
+		c := stepChoice{Name: s.Name, Value: url.QueryEscape(s.Name), Wait: s.Kind != rebase.KindStep}
+		c.Checked = v.Ticked("forget", c.Value) || slices.Contains(v.Query["forget"], s.Name) // an address can name steps
 		if !listed[s.Name] {
-			list = append(list, stepChoice{Name: s.Name, Value: url.QueryEscape(s.Name), Wait: s.Kind != rebase.KindStep})
+			list = append(list, c)
 		}
 		listed[s.Name] = true
 	}
@@ -137,25 +135,22 @@ func (v *view) edit(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	for i, s := range p.Steps { // an address can name the steps to forget
-		p.Steps[i].Checked = slices.Contains(v.Query["forget"], s.Name)
-	}
-	return p.page(0), nil
+	return page{file: "edit.html", Title: fmt.Sprintf("Edit job %d", p.ID), Data: p}, nil
 }
 
-func (p *editPage) page(status int) page {
-	return page{file: "edit.html", Title: fmt.Sprintf("Edit job %d", p.ID), Data: p, status: status}
-}
-
-// saveEdit shows the form again if the edit is rejected, so the operator's text is not lost.
 func (v *view) saveEdit(ctx context.Context) (effect, error) {
 	p, err := v.editOf(ctx)
 	if err != nil {
 		return effect{}, err
 	}
-	steps := v.checkedSteps(p)
+	var steps []string
+	for _, s := range p.Steps {
+		if v.Ticked("forget", s.Value) {
+			steps = append(steps, s.Name)
+		}
+	}
 	payload, badPayload := v.newPayload(p)
-	start, badStart := v.newStart(p)
+	start, badStart := v.newStart()
 	lane, badLane := v.newLane(p)
 	err = cmp.Or(badPayload, badStart, badLane)
 	switch {
@@ -167,82 +162,43 @@ func (v *view) saveEdit(ctx context.Context) (effect, error) {
 	default:
 		err = v.Queue.Edit(ctx, p.ID, rebase.Edit{Payload: payload, ForgetSteps: steps, RunAt: start, Lane: lane})
 	}
-	e, err := onJob(p.ID, "edit", err, "payload_changed", payload != nil, "forgotten_steps", len(steps),
+	return onJob(p.ID, "edit", err, "payload_changed", payload != nil, "forgotten_steps", len(steps),
 		"time_changed", !start.IsZero(), "lane_changed", lane != nil)
-	if bad, ok := errors.AsType[*rebase.PayloadError](err); ok {
-		p.Fault = bad.Field + ": " + bad.Reason
-		e.page = p.page(http.StatusBadRequest)
-	}
-	return e, err
 }
 
-// editAgain returns the form with the operator's input, after an edit from an outdated page.
-func (v *view) editAgain(ctx context.Context, outdated *outdatedError) (effect, error) {
-	p, err := v.editOf(ctx)
-	if err != nil {
-		return effect{}, err
-	}
-	v.checkedSteps(p)
-	// the next attempt reports the errors of the fields
-	_, _ = v.newPayload(p)
-	_, _ = v.newStart(p)
-	_, _ = v.newLane(p)
-	p.Fault = outdated.Reason + ". " + outdated.Advice
-	return effect{page: p.page(http.StatusConflict)}, outdated
-}
-
-// checkedSteps returns the names of the selected steps, and checks their boxes in the page.
-func (v *view) checkedSteps(p *editPage) (names []string) {
-	for i, s := range p.Steps {
-		if slices.Contains(v.r.PostForm["forget"], s.Value) {
-			p.Steps[i].Checked = true
-			names = append(names, s.Name)
-		}
-	}
-	return names
-}
-
-// newPayload returns the payload of the form, or nil if the operator has not changed it. It keeps the typed text in the
-// page.
+// newPayload returns the payload of the form, or nil if the operator has not changed it.
 func (v *view) newPayload(p *editPage) (json.RawMessage, error) {
-	refuse := func(reason string) error { return &rebase.PayloadError{Field: "payload", Reason: reason} }
-	text := v.typed("payload")
-	from := v.Query.Get("version")
-	if !v.r.PostForm.Has("payload") || versionOf(text) == from {
+	switch {
+	case !v.typed.Has("payload"):
 		return nil, nil
+	case p.Version == "":
+		return nil, &rebase.PayloadError{Field: "payload", Reason: "it cannot be edited here"}
+	case p.Version != v.Query.Get("payload-version"):
+		return nil, &rebase.PayloadError{Field: "payload", Reason: "it has changed since you opened the form; check the job, and save again to overwrite it"}
 	}
-	if p.Hidden || p.Large {
-		return nil, refuse("it cannot be edited here")
-	}
-	p.Payload = text
-	if from != p.Version {
-		return nil, refuse("it has changed since you opened the form; check the job, and save again to overwrite it")
-	}
-	return parseJSON("payload", text)
+	return parseJSON("payload", v.typed.Get("payload"))
 }
 
-// newStart returns the time of the form, or zero if the field is empty. It keeps the typed text in the page.
-func (v *view) newStart(p *editPage) (time.Time, error) {
-	p.Start = strings.TrimSpace(v.r.PostFormValue("start"))
-	at, ok := notation.ParseStart(v.Now, notation.InUTC(p.Start))
-	if !ok && p.Start != "" {
-		reason := fmt.Sprintf("%q is not a time. Use now, in 90m, in 7d or 2026-12-01 03:12 (UTC)", format.Short(40, p.Start))
+// newStart returns the time of the form, or zero if the field is empty.
+func (v *view) newStart() (time.Time, error) {
+	text := strings.TrimSpace(v.typed.Get("start"))
+	at, ok := notation.ParseStart(v.Now, notation.InUTC(text))
+	if !ok && text != "" {
+		reason := fmt.Sprintf("%q is not a time. Use now, in 90m, in 7d or 2026-12-01 03:12 (UTC)", format.Short(40, text))
 		return at, &rebase.PayloadError{Field: "start", Reason: reason}
 	}
 	return at, nil
 }
 
-// newLane returns the lane of the form, or nil if the operator has not changed it. It keeps the typed text in the page.
+// newLane returns the lane of the form, or nil if the operator has not changed it.
 func (v *view) newLane(p *editPage) (*string, error) {
-	lane := v.r.PostFormValue("lane")
-	if !v.r.PostForm.Has("lane") || versionOf(lane) == v.Query.Get("lane-version") {
+	switch {
+	case !v.typed.Has("lane"):
 		return nil, nil
-	}
-	if p.LaneVersion == "" {
+	case p.LaneVersion == "":
 		return nil, &rebase.PayloadError{Field: "lane", Reason: "it cannot be edited here"}
 	}
-	p.Lane = lane
-	return &lane, nil
+	return new(v.typed.Get("lane")), nil
 }
 
 // changesRedaction reports whether Redact treats the other fields of the job differently with the new payload and lane.

@@ -223,5 +223,5 @@ func TestAnEditThatATriggerBreaksBlamesTheTriggerAndLeadsBackToTheJob(t *testing
 		create trigger audit after update on rebase.jobs for each statement execute function audit()`)
 	page := s.post("edit?do=edit&id="+id, url.Values{"start": {"1h"}})
 	require.Contains(t, page.body, `href="job?id=`+id+`"`)
-	require.Equal(t, "Nothing was changed: the database has rejected the action", page.heading())
+	require.Contains(t, page.text(), "Nothing was changed: the database has rejected the action")
 }

@@ -50,7 +50,7 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	}
 	f, err := v.Filter(v.Query)
 	if err != nil {
-		return page{}, err
+		return v.again(ctx, v.onlyFilter, err), nil
 	}
 	p := &jobsPage{ByTask: f.Status == rebase.StatusPending, MissesBodies: selection.MissesBodies(f.Filter, webhook.Task)}
 	if err := v.list(ctx, &p.Found, f); err != nil {
@@ -82,6 +82,12 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 		}
 	}
 	return page{file: "jobs.html", Title: p.Heading, Data: p}, nil
+}
+
+// onlyFilter returns the screen without jobs.
+func (v *view) onlyFilter(context.Context) (page, error) {
+	const heading = "This filter cannot be used"
+	return page{file: "jobs.html", Title: heading, Data: &jobsPage{Heading: heading, Tabs: v.tabs()}}, nil
 }
 
 // taskNamesSQL reads the small tables only.
@@ -206,6 +212,11 @@ func (v *view) HiddenConditions() url.Values {
 		hidden.Del(name)
 	}
 	return hidden
+}
+
+// Condition returns a field of the filter.
+func (v *view) Condition(name, label, placeholder string) field {
+	return v.Field(name, label, v.Query.Get(name), placeholder)
 }
 
 // Filled returns the optional columns that have a value.

@@ -55,7 +55,7 @@ func (v *view) writeVerdict(w http.ResponseWriter) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
-		report = &health.Report{Level: health.Unknown, Heading: v.trouble(err, 0).Title, At: time.Now().UTC(), Findings: []health.Finding{}}
+		report = &health.Report{Level: health.Unknown, Heading: v.trouble(err).Title, At: time.Now().UTC(), Findings: []health.Finding{}}
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	_ = json.NewEncoder(w).Encode(report) // an error means that the client has gone

@@ -144,7 +144,7 @@ var (
 	elements = strings.Fields(`html head meta title link body header a b nav form input main div h1 h2 p span time ul ol li strong bdi
 		figure svg rect path g text textarea figcaption details summary select pre code section table caption thead tbody tr th td button label datalist option dl dt dd small br fieldset legend`)
 	attributes = strings.Fields(`lang charset name content rel href class id tabindex role action method formaction type value placeholder maxlength list checked selected inputmode open hidden
-		datetime scope rowspan dir viewBox preserveAspectRatio width height x y d rx transform rows colspan spellcheck required`)
+		datetime scope rowspan dir viewBox preserveAspectRatio width height x y d rx transform rows colspan spellcheck required autofocus`)
 )
 
 // requirePlain checks that a page consists of the elements and attributes of the templates, so that no text became markup, and that no

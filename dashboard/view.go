@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"html/template"
+	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -34,7 +35,8 @@ const patience = 2 * time.Second
 // A view is a request and its page. Templates read the exported fields.
 type view struct {
 	*board
-	r *http.Request
+	r     *http.Request
+	began time.Time
 	selection.Reader
 
 	Screen   string     // the path, without its slash: "" for the overview, "jobs"
@@ -47,6 +49,10 @@ type view struct {
 	follows bool                   // the page shows the output of a running job
 	waits   map[int64]listing.Wait // of the jobs that the page lists
 	unknown []string               // the parts that could not be read in time
+
+	typed   url.Values // the operator's input
+	Refusal *notice    // why the screen shows its form again; nil if it does not
+	placed  []string   // the fields that the page has
 
 	page
 }
@@ -70,7 +76,7 @@ var otherOrigin = message(http.StatusForbidden, "Nothing was changed: the reques
 	"If you used a button of this dashboard, a proxy has probably changed the header Host. Let the proxy keep Host, use TLS, or add the address in your browser to the option TrustedOrigins.")
 
 func (b *board) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	v := &view{board: b, r: r, Reader: b.reader, Screen: strings.TrimPrefix(r.URL.Path, "/"), Query: r.URL.Query()}
+	v := &view{board: b, r: r, began: time.Now(), Reader: b.reader, Screen: strings.TrimPrefix(r.URL.Path, "/"), Query: r.URL.Query()}
 	selection.Trim(v.Query)
 	if b.origins.Check(r) != nil {
 		v.page = otherOrigin
@@ -150,7 +156,6 @@ func (v *view) timeLimit() time.Duration {
 func (v *view) read() page {
 	ctx, cancel := context.WithTimeout(v.r.Context(), v.timeLimit())
 	defer cancel()
-	began := time.Now()
 	err := v.head(ctx)
 	if err == nil {
 		var p page
@@ -159,7 +164,7 @@ func (v *view) read() page {
 		}
 	}
 	v.unknown = nil
-	return v.failure(err, time.Since(began))
+	return v.failure(err)
 }
 
 // headSQL relies on jobs_dead.
@@ -245,10 +250,12 @@ var templates = template.Must(template.New("").Funcs(format.Funcs).Funcs(templat
 	"deadLetters": func(n int) string { return format.Capped(n, rebase.StatsCap) },
 }).ParseFS(files, "*.html"))
 
-// Reloads reports whether the page reloads itself every 5 s.
+// Reloads reports whether the page reloads itself every 5 s. Without a script, typing cannot stop a reload. So such
+// a page has no fields, but links to Still in their places.
 func (v *view) Reloads() bool {
 	every := v.Query.Get("every")
-	return every == "5" || v.follows && every != "0"
+	wanted := every == "5" || v.follows && every != "0"
+	return wanted && v.status == 0 && forms[v.Screen] == nil
 }
 
 // Still returns the address of the page without these reloads.
@@ -265,13 +272,16 @@ func (v *view) write(w http.ResponseWriter) {
 		w.WriteHeader(http.StatusSeeOther)
 		return
 	}
+	if v.Refusal != nil { // the head of the page depends on the fields below it
+		_ = templates.ExecuteTemplate(io.Discard, v.file, v) // the next call reports an error
+	}
 	var b bytes.Buffer
 	if err := templates.ExecuteTemplate(&b, v.file, v); err != nil {
 		v.log.Error("rebase: dashboard: writing a page failed", "page", v.file, "error", err)
 		http.Error(w, "This page cannot be shown. The log of the service contains the reason.", http.StatusInternalServerError)
 		return
 	}
-	if v.Reloads() && v.status == 0 {
+	if v.Reloads() {
 		w.Header().Set("Refresh", "5")
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
@@ -282,17 +292,28 @@ func (v *view) write(w http.ResponseWriter) {
 // A notice is a page with a sentence.
 type notice struct {
 	Text, More string
-	Link       *Link // nil if the page leads only to the overview
+	Next       string // what to do after an error of the database
+	Link       *Link  // nil if the page leads only to the overview
+
+	field, reason string // of invalid input
+}
+
+func (n notice) page(status int) page {
+	return page{file: "message.html", Title: n.Text, Data: n, status: status}
 }
 
 func message(status int, text, more string) page {
-	return page{file: "message.html", Title: text, Data: notice{Text: text, More: more}, status: status}
+	return notice{Text: text, More: more}.page(status)
 }
 
 // failure returns the page for an error: of the user, of a job, or of the database.
-func (v *view) failure(err error, spent time.Duration) page {
+func (v *view) failure(err error) page {
 	if e, ok := errors.AsType[*rebase.PayloadError](err); ok {
-		return message(http.StatusBadRequest, "This input cannot be used", e.Field+": "+e.Reason)
+		field := cmp.Or(fieldOf[v.Query.Get("do")+" "+e.Field], e.Field)
+		return notice{Text: "This input cannot be used", More: field + ": " + e.Reason, field: field, reason: e.Reason}.page(http.StatusBadRequest)
+	}
+	if e, ok := errors.AsType[*outdatedError](err); ok {
+		return notice{Text: e.Text, More: e.Advice, Link: v.presentState()}.page(http.StatusConflict)
 	}
 	if e, ok := errors.AsType[*rebase.StateError](err); ok && e.Parent != 0 {
 		return message(http.StatusConflict, fmt.Sprintf("Nothing was changed: job %d still needs this child", e.Parent), "Delete that parent first, or wait until it has succeeded.")
@@ -305,7 +326,7 @@ func (v *view) failure(err error, spent time.Duration) page {
 	if v.r.Method == http.MethodPost {
 		return v.rejection(err)
 	}
-	return v.trouble(err, spent)
+	return v.trouble(err)
 }
 
 // HasWebhooks reports whether there is a screen for webhooks.

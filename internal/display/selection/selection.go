@@ -102,7 +102,7 @@ func (r *Reader) parse(c Field, q url.Values, f *rebase.Filter) error {
 	case *map[string]string:
 		name, value, ok := strings.Cut(s, "=")
 		if !ok {
-			return &rebase.PayloadError{Field: c.Name, Reason: "want NAME=VALUE"}
+			return &rebase.PayloadError{Field: c.Param, Reason: "want NAME=VALUE"}
 		}
 		*field = map[string]string{strings.TrimSpace(name): value}
 	case *int64:

@@ -174,33 +174,18 @@ func (j JSON) hint(s pg.Schema, args []string, raw []byte) string {
 	if len(args) > 0 && namesFile(args[0]) {
 		return ": this is the name of a file. To send its content, redirect it: " + s.Command(j.command) + " < FILE"
 	}
-	syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(raw, new(any)))
-	if ok && 0 < syntax.Offset && syntax.Offset <= int64(len(raw)) {
-		switch characterAt(raw, int(syntax.Offset)-1) {
-		case '“', '”', '„', '‟', '«', '»':
-			return `: this is a typographic quotation mark. JSON needs the plain one: "`
-		case '\'', '‘', '’', '‚':
-			return `: JSON needs double quotation marks: "`
-		}
-	}
 	if !utf8.Valid(raw) {
 		return ": save the file as UTF-8"
 	}
+	hint := format.JSONFault(string(raw))
+	if hint != "" {
+		hint = ": " + hint
+	}
 	fromInput := len(args) == 0 || args[0] == "-"
 	if fromInput && mayBeManyJobs(raw) {
-		return j.many
+		hint += j.many
 	}
-	return ""
-}
-
-// characterAt returns the character to which a byte belongs. The offset of a SyntaxError is after the first or the last
-// byte of a character, depending on the release of Go.
-func characterAt(raw []byte, i int) rune {
-	for i > 0 && !utf8.RuneStart(raw[i]) {
-		i--
-	}
-	r, _ := utf8.DecodeRune(raw[i:])
-	return r
+	return hint
 }
 
 // namesFile reports whether the payload looks like the name of a file, with or without an @ before it, as curl uses it.
