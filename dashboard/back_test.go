@@ -125,3 +125,24 @@ func TestARestartReturnsToTheListOfRunningJobs(t *testing.T) {
 	require.Contains(t, s.send(s.form(question, "Restart", nil)).text(), "The job was restarted.")
 	require.Equal(t, prefix+"jobs?did=restart&status=running&task=a", s.last)
 }
+
+func TestEachActionOnAJobKeepsTheListFromWhichTheOperatorCame(t *testing.T) {
+	t.Parallel()
+	const list = "jobs?task=a"
+	for _, name := range []string{
+		"run a dead letter again", "run a success again", "run now", "restart", "mark", "cancel", "delete", "end a sleep",
+		"send an awaited signal", "send another signal", "forget a step", "copy",
+	} {
+		s := newSite(t, ann())
+		c := formCases()[name]
+		c.prepare(s)
+		page := s.get(s.get(list).links(jobPath(1))[0])
+		require.Contains(t, page.links(""), list, name)
+		if c.page != jobPath(1) {
+			page = s.get(page.links(c.page)[0])
+		}
+		page = s.send(s.form(page, c.button, c.typed))
+		require.Contains(t, page.body, `class="did"`, name)
+		require.Regexp(t, `/jobs\?did=.*&task=a$|/job\?did=.*&list=task%3Da$`, s.last, name)
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
+	"github.com/rebasejobs/rebase/internal/history"
 )
 
 // The screen "edit" changes the payload, the time, the lane and the steps of a job.
@@ -162,8 +163,16 @@ func (v *view) saveEdit(ctx context.Context) (effect, error) {
 	default:
 		err = v.Queue.Edit(ctx, p.ID, rebase.Edit{Payload: payload, ForgetSteps: steps, RunAt: start, Lane: lane})
 	}
-	return onJob(p.ID, "edit", err, "payload_changed", payload != nil, "forgotten_steps", len(steps),
+	return v.onJob(p.ID, "edit", err, "payload_changed", payload != nil, "forgotten_steps", len(steps),
 		"time_changed", !start.IsZero(), "lane_changed", lane != nil)
+}
+
+// editedSince reports whether the job of the address was edited after its form was shown.
+func (v *view) editedSince(ctx context.Context) bool {
+	j, err := v.addressed(ctx)
+	return err == nil && slices.ContainsFunc(j.History, func(a rebase.Attempt) bool {
+		return history.Outcome(a.Outcome) == history.Edited && a.EndedAt.After(v.shown)
+	})
 }
 
 // newPayload returns the payload of the form, or nil if the operator has not changed it.

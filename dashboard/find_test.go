@@ -20,7 +20,7 @@ func TestANumberThatIsAnIDAndAKeyOffersBoth(t *testing.T) {
 	a := s.follow("jobs?find=" + number)
 	require.Equal(t, "1 job with the key "+number, a.heading())
 	require.Contains(t, a.text(), "Open job "+number)
-	require.ElementsMatch(t, []string{jobPath(other), jobPath(order)}, a.links("job?"))
+	require.ElementsMatch(t, []string{jobPath(other), jobPath(order)}, a.jobs())
 }
 
 func TestANumberThatIsOnlyAnIDOrOnlyAKeyOffersNoChoice(t *testing.T) {

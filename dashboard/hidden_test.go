@@ -174,6 +174,6 @@ func TestASearchDoesNotFindHiddenMetaWithoutAValue(t *testing.T) {
 	s.Enqueue("a", &rebase.EnqueueOptions{Meta: map[string]string{"bankrupt": ""}})
 	s.Enqueue("a", nil)
 	const search = "jobs?meta=bankrupt%3D"
-	require.Equal(t, []string{jobPath(1)}, s.get(search).links("job?"))
-	require.Empty(t, siteOn(t, s.Rig, nil).get(search).links("job?"))
+	require.Equal(t, []string{jobPath(1)}, s.get(search).jobs())
+	require.Empty(t, siteOn(t, s.Rig, nil).get(search).jobs())
 }

@@ -33,6 +33,7 @@ type jobsPage struct {
 	Tasks   []string // the names that the field for the task suggests
 	More    bool     // the filter has more than a status and a task
 	Of      string   // the query that selects these jobs
+	List    string   // the filter, to which the actions on a job return
 	Newest  string   // the address of the first page; "" on the first page
 	Older   string   // the address of the next page; "" on the last page
 	Ended   string   // the address of the ended jobs with the same key, if there are unfinished ones
@@ -62,7 +63,8 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 		return page{}, err
 	}
 	p.OtherID, _ = strconv.ParseInt(v.Query.Get("or-job"), 10, 64) // most addresses have none
-	p.Of = q.Encode()
+	p.List = q.Encode()
+	p.Of = p.List
 	p.Heading = p.heading(&f, q)
 	if f.Cursor != "" {
 		p.Newest = selection.Link("jobs", q)

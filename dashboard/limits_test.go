@@ -55,7 +55,7 @@ func TestTheLogNamesTheTaskAndTheLaneOfAnAction(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	s.post("task?do=pause-lane&task=a&lane=acme", nil)
-	require.Equal(t, prefix+"task?task=a", s.last)
+	require.Equal(t, prefix+"task?did=pause-lane&task=a#limits", s.last)
 	require.Len(t, s.Log.Matching("an operator acted", "task=a", "lane=acme"), 1)
 }
 
@@ -107,4 +107,16 @@ func TestALaneWithBlanksAroundItIsRefusedUnlessItExists(t *testing.T) {
 		s.post("task?task=a&do="+do, url.Values{"lane": {"padded "}, "slots": {"1"}})
 	}
 	require.Equal(t, []string{"'padded ', 1, paused, paused by ann; set by ann"}, s.storedLimits())
+}
+
+func TestAChangeOfLimitsIsConfirmedInTheirSection(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", nil)
+	page := s.get("task?task=a")
+	for _, c := range [][2]string{{"Set", "The limits were saved."}, {"Remove", "The limit was removed."}} {
+		page = s.send(s.form(page, c[0], url.Values{"slots": {"2"}}))
+		require.Contains(t, page.text(), "Limits across all workers "+c[1])
+		require.True(t, strings.HasSuffix(s.last, "#limits"), s.last)
+	}
 }

@@ -19,7 +19,8 @@ func (v *view) askMark(ctx context.Context) (question, error) {
 	if err != nil {
 		return question{}, err
 	}
-	q := question{Button: "Mark as succeeded", Reason: true, Back: fmt.Sprint("job?id=", j.ID), Action: fmt.Sprint("job?do=mark&id=", j.ID)}
+	q := v.aboutJob(j, "Mark job %d of %s as succeeded?", "Mark as succeeded")
+	q.Reason = true
 	switch {
 	case j.Status == rebase.StatusRunning:
 		q.Button = "Interrupt and mark as succeeded"
@@ -37,8 +38,6 @@ func (v *view) askMark(ctx context.Context) (question, error) {
 		q.Effects = append(q.Effects, "Its children do not end with it.")
 	}
 	q.Others = v.effects(ctx, listing.Mark, j.ID)
-	v.Hide(j)
-	q.Heading = fmt.Sprintf("Mark job %d of %s as succeeded?", j.ID, j.Task)
 	return q, nil
 }
 
@@ -53,7 +52,7 @@ func (v *view) mark(ctx context.Context) (effect, error) {
 	} else {
 		err = v.Queue.MarkSucceeded(ctx, id, v.reason("marked"))
 	}
-	e, err := onJob(id, "mark", err)
+	e, err := v.onJob(id, "mark", err)
 	if err != nil && restarted {
 		e.page = message(http.StatusConflict, fmt.Sprintf("Job %d %s", id, selection.RestartedOnly), "Go back and mark it again. The cause: "+v.Rejection(reasonOf(err)))
 	}
@@ -61,7 +60,7 @@ func (v *view) mark(ctx context.Context) (effect, error) {
 		return e, err
 	}
 	if j, err := v.Queue.Job(ctx, id); err == nil && format.SucceededByRunning(j) {
-		e, _ = onJob(id, "mark-late", nil)
+		e, _ = v.onJob(id, "mark-late", nil)
 		e.jobs = 0
 	}
 	return e, nil

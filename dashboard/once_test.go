@@ -245,6 +245,10 @@ func (c formCase) requireOneEffect(t *testing.T) form {
 		a := s.send(f)
 		require.Equal(t, before, s.everything())
 		require.Equal(t, times, acted())
+		if c.button == "Save" && strings.Contains(reason, "pressed") {
+			require.Contains(t, a.text(), "The job was edited.")
+			return
+		}
 		require.Equal(t, http.StatusConflict, a.code)
 		require.Contains(t, a.text(), reason)
 	}
@@ -464,4 +468,30 @@ func TestARedriveRunsNoSuccessAgain(t *testing.T) {
 	formCases()["run a success again"].prepare(s)
 	require.Equal(t, "Nothing was changed: the job is succeeded", s.post("confirm?do=redrive&id=1", nil).heading())
 	require.Contains(t, s.post("confirm?do=retry&id=1", nil).text(), "1 job was made pending again.")
+}
+
+func TestADifferentCopyIsNoSecondPress(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", nil)
+	page := s.get("copy?id=1")
+	for _, payload := range []string{"1", "2"} {
+		require.Contains(t, s.send(s.form(page, "Enqueue", url.Values{"payload": {payload}})).text(), "The copy was enqueued.")
+	}
+	require.Equal(t, 3, s.Count("true"))
+}
+
+func TestOnlyTheSameEditIsReportedAsSaved(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", nil)
+	page := s.get("edit?id=1")
+	save := func(payload string) answer { return s.send(s.form(page, "Save", url.Values{"payload": {payload}})) }
+	for range 2 {
+		require.Contains(t, save("1").text(), "The job was edited.")
+	}
+	require.Len(t, s.Job(1).History, 1)
+	require.Regexp(t, `(?s)the job has changed.*>2</textarea>`, save("2").body)
+	s.Exec(`update rebase.jobs set history = '[]'`) // as if the first request had not ended yet
+	require.Contains(t, save("1").heading(), "already pressed")
 }

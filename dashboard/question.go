@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
@@ -22,6 +23,15 @@ type question struct {
 var questions = map[string]func(*view, context.Context) (question, error){
 	"restart": (*view).askRestart, "disable": (*view).askDisable, "unsubscribe": (*view).askUnsubscribe, "mark": (*view).askMark,
 	"reclaim": (*view).askReclaim,
+}
+
+// aboutJob returns the question for the action of the address. Its heading contains the id and the task of the job.
+func (v *view) aboutJob(j *rebase.Job, heading, button string) question {
+	address := v.carryList(url.Values{"id": {fmt.Sprint(j.ID)}})
+	q := question{Heading: fmt.Sprintf(heading, j.ID, v.redacted(j).Task), Button: button, Back: selection.Link("job", address)}
+	address.Set("do", v.Query.Get("do"))
+	q.Action = selection.Link("job", address)
+	return q
 }
 
 func (v *view) askDisable(context.Context) (question, error) {

@@ -104,16 +104,16 @@ func TestTheLinkToTheNextPageContainsNoHiddenLane(t *testing.T) {
 	require.NoError(t, err)
 	require.NotContains(t, string(cursor), "bob@")
 
-	rest := s.get(next).links("job?")
+	rest := s.get(next).jobs()
 	require.Len(t, rest, 15)
-	require.NotContains(t, first.links("job?"), rest[0])
+	require.NotContains(t, first.jobs(), rest[0])
 
 	withLane := strings.Replace(string(cursor), "{", `{"l":"c",`, 1)
 	guess := "jobs?status=pending&cursor=" + base64.RawURLEncoding.EncodeToString([]byte(withLane))
-	require.Equal(t, rest, s.get(guess).links("job?"), "a lane in the address would show which hidden lanes follow it")
+	require.Equal(t, rest, s.get(guess).jobs(), "a lane in the address would show which hidden lanes follow it")
 
 	require.NoError(t, s.Q.Delete(t.Context(), bobs[19]))
-	require.Equal(t, first.links("job?")[0], s.get(next).links("job?")[0], "without the last job of the page, the task begins again")
+	require.Equal(t, first.jobs()[0], s.get(next).jobs()[0], "without the last job of the page, the task begins again")
 }
 
 // The page of a job contains its error three times: below the heading, in the last error and in the history.

@@ -47,7 +47,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 	defer cancel()
 	f := action.Retry.Forecast(limited, v.Pool, keys, []int64{id})
 	if v.Screen != "confirm" && (len(f.Warnings()) > 0 || v.concernsFamily(ctx, id)) {
-		return effect{page: redirect("confirm", url.Values{"do": {do}, "id": {fmt.Sprint(id)}}), about: []any{"job_id", id}, asks: true}, nil
+		return effect{page: redirect("confirm", v.carryList(url.Values{"do": {do}, "id": {fmt.Sprint(id)}})), about: []any{"job_id", id}, asks: true}, nil
 	}
 	e, err := v.changeJob(ctx, do, id)
 	if taken, ok := errors.AsType[*rebase.KeyTakenError](err); ok {

@@ -204,7 +204,7 @@ func TestAJobIsFoundByItsIDAndByItsKey(t *testing.T) {
 	require.Equal(t, "1 job with the key order-7", a.heading(), "the unfinished one is found immediately")
 	m := regexp.MustCompile(`href="([^"]*)">Search ended jobs`).FindStringSubmatch(a.body)
 	require.NotNil(t, m)
-	require.Contains(t, s.get(strings.ReplaceAll(m[1], "&amp;", "&")).body, fmt.Sprintf(`job?id=%d"`, old))
+	require.Contains(t, s.get(strings.ReplaceAll(m[1], "&amp;", "&")).body, fmt.Sprintf(`job?id=%d&`, old))
 	require.Equal(t, "No jobs with the key order-8", s.follow("jobs?find=order-8").heading())
 	require.Equal(t, "No jobs with the key 999", s.follow("jobs?find=999").heading())
 }
@@ -316,7 +316,7 @@ func TestLimitsAreSetAndRemoved(t *testing.T) {
 	s := newSite(t, ann())
 	s.Enqueue("a", nil)
 	a := s.post("task?do=limits&task=a", url.Values{"slots": {"2"}, "jobs": {"100"}, "per": {"minute"}, "reason": {"the partner is slow"}})
-	require.Contains(t, a.text(), "the task 2 100 jobs per minute set by ann: the partner is slow")
+	require.Contains(t, a.text(), "the task 2 slots 100 jobs per minute set by ann: the partner is slow")
 	a = s.post("task?do=pause-lane&task=a", url.Values{"lane": {"acme"}})
 	require.Contains(t, a.text(), "lane acme paused paused by ann")
 	s.post("task?do=limits&task=a&remove=1", nil)

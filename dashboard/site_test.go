@@ -135,7 +135,7 @@ func (s *site) post(path string, values url.Values) answer {
 	if a.location != "" {
 		require.Equal(s.t, http.StatusSeeOther, a.code)
 		s.last = a.location
-		return s.do(httptest.NewRequest(http.MethodGet, a.location, nil))
+		return s.do(httptest.NewRequest(http.MethodGet, strings.Split(a.location, "#")[0], nil))
 	}
 	return a
 }
@@ -177,6 +177,17 @@ func requirePlain(t *testing.T, page string) {
 
 var addresses = regexp.MustCompile(`(href|action|formaction)="([^"]*)"`)
 
+// carriedList matches the filter that the link to a job has for the way back.
+var carriedList = regexp.MustCompile(`&list=.*`)
+
+// jobs returns the links to jobs, without that filter.
+func (a answer) jobs() (list []string) {
+	for _, link := range a.links("job?") {
+		list = append(list, carriedList.ReplaceAllString(link, ""))
+	}
+	return list
+}
+
 // runbookAddress matches the only links that leave the site.
 var runbookAddress = regexp.MustCompile(`^https://github\.com/rebasejobs/rebase/blob/main/docs/operations/runbooks\.md#[a-z-]+$`)
 
@@ -201,6 +212,7 @@ func (s *site) crawl() map[string]answer {
 			require.Empty(s.t, to.Scheme+to.Host, "on %s", here)
 			next := here.ResolveReference(to)
 			require.True(s.t, strings.HasPrefix(next.Path, prefix), "%s on %s", m[2], here)
+			next.RawQuery = carriedList.ReplaceAllString(next.RawQuery, "")
 			if next.Fragment = ""; m[1] == "href" && !strings.Contains(next.RawQuery, "every=") && !varies(here, next) {
 				todo = append(todo, next.String())
 			}

@@ -27,7 +27,7 @@ func TestPendingJobsHaveATabForEachState(t *testing.T) {
 	a := s.get("jobs?task=a")
 	require.Contains(t, a.text(), "ready 60 retrying 2 scheduled 3 running 0 failed 0")
 	require.Contains(t, s.get(a.links("state=scheduled")[0]).heading(), "3 scheduled jobs of a")
-	require.Len(t, s.get(s.get(a.links("state=ready")[0]).links("cursor=")[0]).links("job?"), 10)
+	require.Len(t, s.get(s.get(a.links("state=ready")[0]).links("cursor=")[0]).jobs(), 10)
 	require.Contains(t, s.confirm("confirm?do=cancel&of="+url.QueryEscape("status=pending&state=retrying")).text(), "2 jobs were cancelled")
 	require.Equal(t, 2, s.Count(`status = 'cancelled' and attempts = 1`))
 	require.Equal(t, http.StatusBadRequest, s.get("jobs?state=ready").code)
@@ -54,7 +54,7 @@ func TestPayloadsAreListedAndSearched(t *testing.T) {
 	bob := s.mail("bob@example.org", "4242")
 	s.mail("eve@example.org", "5555")
 	a := s.get("jobs?payload=bob%40")
-	require.Equal(t, []string{jobPath(bob)}, a.links("job?"))
+	require.Equal(t, []string{jobPath(bob)}, a.jobs())
 	require.Contains(t, a.text(), `"to": "bob@example.org"`)
 	require.Contains(t, s.get("confirm?do=cancel&of=payload%3Dbob").text(), "--payload bob")
 
@@ -76,7 +76,7 @@ func TestSearchingAndCopyingRevealNothingThatRedactHides(t *testing.T) {
 	s := newSite(t, opts)
 	id := s.mail("bob@example.org", "4242")
 	for _, visible := range []string{"bob", "XXXX"} {
-		require.Len(t, s.get("jobs?payload="+visible).links("job?"), 1, "only the redacted text determines the result")
+		require.Len(t, s.get("jobs?payload="+visible).jobs(), 1, "only the redacted text determines the result")
 	}
 	require.Equal(t, "No jobs whose payload contains 4242", s.get("jobs?payload=4242").heading())
 	require.Contains(t, s.get("confirm?do=cancel&of=payload%3D4242").heading(), "No unfinished job")
@@ -102,7 +102,7 @@ func TestRedactHidesSequencesAndTheValuesOfSteps(t *testing.T) {
 	for address, a := range s.crawl() {
 		require.NotContains(t, a.body, "hush", address)
 	}
-	require.Empty(t, s.get("jobs?sequence=hush").links("job?"))
+	require.Empty(t, s.get("jobs?sequence=hush").jobs())
 	reader := siteOn(t, s.Rig, nil).get(jobPath(id))
 	require.Contains(t, reader.text(), "ask is done")
 	require.NotContains(t, reader.body, "hush")

@@ -54,7 +54,7 @@ func TestAnOperatorBrowsesWaitingJobsAndCancelsThoseWithTheWrongSignal(t *testin
 		require.Equal(t, http.StatusOK, s.get(tab).code, tab)
 	}
 	wrong := s.get(a.links("unreceived=approve")[0])
-	require.ElementsMatch(t, []string{"job?id=4", "job?id=5"}, wrong.links("job?"))
+	require.ElementsMatch(t, []string{"job?id=4", "job?id=5"}, wrong.jobs())
 	require.Contains(t, wrong.text(), "after signal “approved”was sent “approve”")
 
 	cancel := "confirm?do=cancel&of=" + url.QueryEscape("unreceived=approve")
