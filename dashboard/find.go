@@ -1,11 +1,12 @@
 package dashboard
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
@@ -17,34 +18,22 @@ import (
 // jobs with the key, and that page also offers the job with the id. No index has the keys of ended jobs and of events,
 // so the search for an id does not wait for them. The page of the job links to these searches.
 
-// find leads to the job with an id, or to the jobs with a key.
+// find leads to the job with an id, which may follow a "#", or to the jobs with a key.
 func (v *view) find(ctx context.Context, text string) (page, error) {
-	id, err := v.existingID(ctx, text)
+	id, _ := strconv.ParseInt(strings.TrimPrefix(text, "#"), 10, 64) // there is no job 0
+	err := rebase.ErrNotFound
+	if id != 0 {
+		_, err = v.Queue.Job(ctx, id)
+	}
 	switch {
+	case errors.Is(err, rebase.ErrNotFound):
+		return redirect("jobs", url.Values{v.findKey(ctx, text): {text}}), nil
 	case err != nil:
 		return page{}, err
-	case id == "":
-		return redirect("jobs", url.Values{v.findKey(ctx, text): {text}}), nil
 	case v.glimpse(ctx, rebase.Filter{IdempotencyKey: text, Unfinished: true}):
-		return redirect("jobs", url.Values{"key": {text}, "or-job": {id}}), nil
+		return redirect("jobs", url.Values{"key": {text}, "or-job": {fmt.Sprint(id)}}), nil
 	}
-	return redirect("job", url.Values{"id": {id}, "find": {text}}), nil
-}
-
-// existingID returns the id of the job that a text names, or "" if the text is not the id of a job.
-func (v *view) existingID(ctx context.Context, text string) (string, error) {
-	id, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return "", nil
-	}
-	job, err := v.Queue.Job(ctx, id)
-	if errors.Is(err, rebase.ErrNotFound) {
-		return "", nil
-	}
-	if err != nil {
-		return "", err
-	}
-	return strconv.FormatInt(cmp.Or(job.ID, id), 10), nil
+	return redirect("job", url.Values{"id": {fmt.Sprint(id)}, "find": {text}}), nil
 }
 
 // findKey returns the parameter of the list that has jobs with a key, or "key" if it has found none. Jobs of events

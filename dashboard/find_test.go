@@ -55,3 +55,26 @@ func TestTheSearchForANumberDoesNotRevealAHiddenKey(t *testing.T) {
 	s.Enqueue("order", harness.Keyed(path[len("jobs?find="):]))
 	require.Equal(t, without, s.get(path).location)
 }
+
+func TestTheSearchFindsAPastedID(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, nil)
+	s.Enqueue("mail", nil)
+	s.Enqueue("order", harness.Keyed("#4711"))
+	require.Contains(t, s.follow("jobs?find=+%231+").heading(), "Job 1")
+	require.Equal(t, "1 job with the key #4711", s.follow("jobs?find=%234711+").heading())
+}
+
+func TestTheFilterIgnoresBlanksAroundTypedTextAndStatesThatCaseMatters(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.dead("a", "Smith", 1)
+	s.dead("a", "Smith is away", 1)
+	require.Contains(t, s.get("jobs").body, `<button name="typed" value="1">Filter`)
+	a := s.get("jobs?task=a+&error=+Smith+&typed=1")
+	require.Len(t, a.jobs(), 2)
+	require.Contains(t, a.body, `name="of" value="error=Smith&amp;task=a"`, "an action takes the jobs of the list")
+	require.NotContains(t, a.text(), "lower case")
+	require.Len(t, s.get("jobs?error=Smith+").jobs(), 1, "the link of a group of errors is exact")
+	require.Contains(t, s.get("jobs?error=smith&typed=1").text(), "The search distinguishes upper and lower case")
+}

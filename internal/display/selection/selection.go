@@ -33,10 +33,18 @@ func Of(q url.Values) url.Values {
 	return s
 }
 
-// Trim removes the white space around the ids and the fixed words of a query, which may have been pasted. In a name or
-// in a text to search for, white space has a meaning. A value of only white space remains an error: an empty one would
-// select more jobs.
+// Trim removes the white space around the ids and the fixed words of a query, which may have been pasted. A value of
+// only white space remains an error: an empty one would select more jobs.
+//
+// In a link, white space is a part of a name or of a text to search for. It is removed only if the operator has typed
+// the values, which the filter's form marks with the parameter "typed".
 func Trim(q url.Values) {
+	if q.Has("typed") {
+		q.Del("typed")
+		for _, values := range q {
+			values[0] = strings.TrimSpace(values[0])
+		}
+	}
 	for _, name := range []string{"id", "parent", "family", "status", "state", "waits", "cursor"} {
 		for i, value := range q[name] {
 			q[name][i] = cmp.Or(strings.Join(strings.Fields(value), " "), value)
