@@ -120,3 +120,30 @@ func TestAChangeOfLimitsIsConfirmedInTheirSection(t *testing.T) {
 		require.True(t, strings.HasSuffix(s.last, "#limits"), s.last)
 	}
 }
+
+func TestTheHeadingOfATaskNamesItsLimit(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.serve("a")
+	s.Enqueue("a", nil)
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Lane: "acme", Slots: 1}))
+	require.NotContains(t, s.get("task?task=a").heading(), "limit")
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Slots: 2, Rate: rebase.Rate{Jobs: 9}}))
+	require.Contains(t, s.get("task?task=a").heading(), "; its limit is 2 slots and 9 jobs per second")
+}
+
+func TestATaskWithoutAnyTraceHasNoPage(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Ended(s.Enqueue("ended", nil), rebase.StatusSucceeded)
+	s.serve("served")
+	require.NoError(t, s.Q.PauseTask(t.Context(), "paused"))
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "limited", Slots: 1}))
+	for _, task := range []string{"ended", "served", "paused", "limited"} {
+		require.Equal(t, http.StatusOK, s.get("task?task="+task).code, task)
+	}
+	require.Contains(t, s.post("task?task=limited&do=limits&remove=1", nil).text(), "The limit was removed.")
+	for _, task := range []string{"limited", "mistyped", ""} {
+		require.Equal(t, http.StatusNotFound, s.get("task?task="+task).code, task)
+	}
+}

@@ -178,7 +178,7 @@ func requirePlain(t *testing.T, page string) {
 var addresses = regexp.MustCompile(`(href|action|formaction)="([^"]*)"`)
 
 // carriedList matches the filter that the link to a job has for the way back.
-var carriedList = regexp.MustCompile(`&list=.*`)
+var carriedList = regexp.MustCompile(`&list=[^&]*`)
 
 // jobs returns the links to jobs, without that filter.
 func (a answer) jobs() (list []string) {

@@ -35,15 +35,17 @@ type webhooksPage struct {
 	Enables, Disable bool      // what the store can do
 	All              int       // number of endpoints
 	Counted          bool      // some counts are lower bounds
+	paused           []string  // the result of pausedSQL
 }
 
 // An endpoint is an endpoint with its deliveries.
 type endpoint struct {
 	webhook.EndpointState
 	health.Deliveries
-	Jobs  string // the address of its deliveries
-	Error string // of its latest failure; "" if it is unknown or hidden
-	Lane  string // the id, for actions; "" if it is redacted
+	Jobs   string // the address of its deliveries
+	Error  string // of its latest failure; "" if it is unknown or hidden
+	Paused bool   // its lane or the whole task is paused
+	Lane   string // the id, for actions; "" if it is redacted
 
 	lane string // the id, even if it is redacted
 }
@@ -56,6 +58,9 @@ type delivery struct {
 
 // shownEndpoints is the maximum number of endpoints in the table.
 const shownEndpoints = 500
+
+// pausedSQL returns the paused lanes of a task, and "" if the task is paused. It relies on the primary keys.
+const pausedSQL = `select l.lane from rebase.limits l where l.task = $1 and l.paused union all select '' from rebase.paused p where p.task = $1`
 
 func (v *view) webhooks(ctx context.Context) (page, error) {
 	if !v.HasWebhooks() {
@@ -70,6 +75,9 @@ func (v *view) webhooks(ctx context.Context) (page, error) {
 	_, disables := store.(webhook.Disabler)
 	p := &webhooksPage{Listed: listed, Enables: enables, Disable: disables}
 	byID, more, err := health.CountDeliveries(ctx, v.Pool)
+	if err == nil {
+		err = v.Pool.Read(ctx, pg.Statement{SQL: pausedSQL, Args: []any{webhook.Task}, Rows: pg.Column(&p.paused)})
+	}
 	if err != nil {
 		return page{}, err
 	}
@@ -109,7 +117,8 @@ func (p *webhooksPage) add(v *view, state webhook.EndpointState, counts health.D
 		}
 	}
 	e.Jobs = selection.Link("jobs", jobs)
-	if e.Disabled != "" || e.Fails() {
+	e.Paused = p.TaskPaused() || slices.Contains(p.paused, state.ID)
+	if e.Disabled != "" || e.Paused || e.Fails() {
 		p.Failing = append(p.Failing, e)
 	}
 	p.Endpoints = append(p.Endpoints, e)
@@ -164,6 +173,9 @@ func (v *view) deliveries(ctx context.Context, p *webhooksPage) error {
 	p.Back = s.Back
 	return err
 }
+
+// TaskPaused reports whether all deliveries are paused.
+func (p *webhooksPage) TaskPaused() bool { return slices.Contains(p.paused, "") }
 
 // Task returns the task of deliveries.
 func (*webhooksPage) Task() string { return webhook.Task }
