@@ -53,10 +53,7 @@ type stepChoice struct {
 }
 
 func (v *view) editOf(ctx context.Context) (*editPage, error) {
-	id, err := v.jobID()
-	if err != nil {
-		return nil, err
-	}
+	id := v.jobID()
 	x, err := v.Queue.Explain(ctx, id)
 	if err != nil {
 		return nil, err
@@ -169,7 +166,7 @@ func (v *view) saveEdit(ctx context.Context) (effect, error) {
 
 // editedSince reports whether the job of the address was edited after its form was shown.
 func (v *view) editedSince(ctx context.Context) bool {
-	j, err := v.addressed(ctx)
+	j, err := v.Queue.Job(ctx, v.jobID())
 	return err == nil && slices.ContainsFunc(j.History, func(a rebase.Attempt) bool {
 		return history.Outcome(a.Outcome) == history.Edited && a.EndedAt.After(v.shown)
 	})

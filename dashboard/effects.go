@@ -15,14 +15,10 @@ import (
 func (v *view) effects(ctx context.Context, how listing.Action, ids ...int64) []string {
 	e, err := listing.EffectsOf(ctx, v.Pool, how, ids)
 	if err != nil {
-		return v.unknownEffects(ctx, err)
+		_ = v.optional(ctx, "the effects on other jobs", err) // the clause also reports other errors
+		return []string{format.UnknownEffects}
 	}
 	return format.Effects(e)
-}
-
-func (v *view) unknownEffects(ctx context.Context, err error) []string {
-	_ = v.optional(ctx, "the effects on other jobs", err) // the clause also reports other errors
-	return []string{format.UnknownEffects}
 }
 
 // foresee adds the effects of both buttons to a preview. The end of only the first jobs can start the other selected

@@ -39,17 +39,10 @@ func (v *view) find(ctx context.Context, text string) (page, error) {
 // findKey returns the parameter of the list that has jobs with a key, or "key" if it has found none. Jobs of events
 // have the topic before their key.
 func (v *view) findKey(ctx context.Context, key string) (param string) {
-	for _, search := range []struct {
-		param  string
-		filter rebase.Filter
-	}{
-		{"key", rebase.Filter{IdempotencyKey: key, Unfinished: true}},
-		{"key", rebase.Filter{IdempotencyKey: key, FinishedAfter: time.Unix(0, 0), Newest: true}},
-		{"event", rebase.Filter{EventKey: key, Newest: true}},
-	} {
-		if v.glimpse(ctx, search.filter) {
-			return search.param
-		}
+	ofJob := v.glimpse(ctx, rebase.Filter{IdempotencyKey: key, Unfinished: true}) ||
+		v.glimpse(ctx, rebase.Filter{IdempotencyKey: key, FinishedAfter: time.Unix(0, 0), Newest: true})
+	if !ofJob && v.glimpse(ctx, rebase.Filter{EventKey: key, Newest: true}) {
+		return "event"
 	}
 	return "key"
 }

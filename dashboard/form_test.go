@@ -121,5 +121,5 @@ func TestAPageThatReloadsItselfHasNoFieldThatAReloadWouldErase(t *testing.T) {
 	}
 	a := s.get("job?id=1&every=5")
 	require.Equal(t, "5", a.refresh)
-	require.Contains(t, a.body, `<a href="job?id=1#journal">Stop the refresh to send a signal`)
+	require.Contains(t, a.body, `<a href="job?every=0&amp;id=1#journal">Stop the refresh to send a signal`)
 }

@@ -202,15 +202,11 @@ func (p *jobsPage) heading(f *selection.Selection, q url.Values) string {
 	return strings.ToUpper(text[:1]) + text[1:] + order
 }
 
-// HiddenConditions returns the conditions of the address for which the filter's form has no visible input. The form
-// must send them again, or the list would grow when the operator adds a condition.
+// HiddenConditions returns the conditions of the address for which the page has no field so far. The filter's form must
+// send them again, or the list would grow when the operator adds a condition.
 func (v *view) HiddenConditions() url.Values {
-	visible := []string{"event", "task", "lane", "sequence", "waits", "signal", "unreceived", "key", "after", "before"}
-	if v.Texts() {
-		visible = append(visible, "payload", "error", "meta")
-	}
 	hidden := selection.Of(v.Query)
-	for _, name := range visible {
+	for _, name := range v.placed {
 		hidden.Del(name)
 	}
 	return hidden

@@ -15,7 +15,7 @@ import (
 // The action that marks a job as succeeded. It interrupts a running job only if its question has announced that.
 
 func (v *view) askMark(ctx context.Context) (question, error) {
-	j, err := v.addressed(ctx)
+	j, err := v.Queue.Job(ctx, v.jobID())
 	if err != nil {
 		return question{}, err
 	}
@@ -42,11 +42,9 @@ func (v *view) askMark(ctx context.Context) (question, error) {
 }
 
 func (v *view) mark(ctx context.Context) (effect, error) {
-	id, err := v.jobID()
-	if err != nil {
-		return effect{}, err
-	}
-	restarted := false
+	id := v.jobID()
+	var restarted bool
+	var err error
 	if v.Query.Has("force") {
 		restarted, err = selection.ForceMark(ctx, v.Queue, id, v.reason("marked"))
 	} else {

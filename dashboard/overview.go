@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
 // The overview answers whether an engineer has to act now.
@@ -30,8 +31,11 @@ func (v *view) overview(ctx context.Context) (page, error) {
 	for _, f := range report.Findings {
 		p.Problems = append(p.Problems, problem{f})
 	}
-	p.Sparks, err = v.sparks(ctx)
-	return page{file: "overview.html", Title: report.Title, Data: p}, err
+	outlines, err := activity.OfAll(ctx, v.Pool, v.Now)
+	if err == nil {
+		p.Sparks = outlines
+	}
+	return page{file: "overview.html", Title: report.Title, Data: p}, v.optional(ctx, "the charts", err)
 }
 
 func (v *view) check(ctx context.Context) (*health.Report, error) {
@@ -70,6 +74,3 @@ func (p *overviewPage) HasParked() bool {
 }
 
 type emptyPage struct{ Schema bool }
-
-// ReadOnly reports whether no user can act.
-func (v *view) ReadOnly() bool { return v.Options.Operator == nil }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -56,18 +55,6 @@ func (p *confirmPage) Counted() string {
 		return ""
 	}
 	return strings.Trim(fmt.Sprint(p.counted), "[]")
-}
-
-// counted returns the jobs of the form's preview, or nil if it has not counted all.
-func (v *view) counted() (ids []int64, err error) {
-	for word := range strings.FieldsSeq(v.r.PostFormValue("counted")) {
-		id, err := strconv.ParseInt(word, 10, 64)
-		if err != nil {
-			return nil, &rebase.PayloadError{Field: "counted", Reason: fmt.Sprintf("%.40q is not the number of a job", word)}
-		}
-		ids = append(ids, id)
-	}
-	return ids, nil
 }
 
 // asPreviewed limits a selection to the jobs of its preview. The action must use the returned context.

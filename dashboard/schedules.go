@@ -145,7 +145,7 @@ func (v *view) fire(ctx context.Context, e effect, schedule string) (effect, err
 
 func (v *view) fired() *did {
 	d := &did{Mark: "succeeded", Text: "The schedule has fired."}
-	if id, _ := v.jobID(); id > 0 {
+	if id := v.jobID(); id > 0 {
 		d.Link = &Link{fmt.Sprint("See job ", id), fmt.Sprint("job?id=", id)}
 	}
 	return d
@@ -153,13 +153,11 @@ func (v *view) fired() *did {
 
 // timing describes the slots of a schedule with an interval.
 func timing(every time.Duration) string {
-	for _, unit := range []struct {
-		name string
-		d    time.Duration
-	}{{"h", time.Hour}, {"min", time.Minute}} {
-		if every%unit.d == 0 {
-			return fmt.Sprintf("every %d %s", every/unit.d, unit.name)
-		}
+	switch {
+	case every%time.Hour == 0:
+		return fmt.Sprintf("every %d h", every/time.Hour)
+	case every%time.Minute == 0:
+		return fmt.Sprintf("every %d min", every/time.Minute)
 	}
 	return fmt.Sprintf("every %d s", every/time.Second)
 }

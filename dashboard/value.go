@@ -32,10 +32,7 @@ func (v *view) value(ctx context.Context) (page, error) {
 	if !v.SeesAll() {
 		return message(http.StatusForbidden, "You may not see the values of steps", "Only operators see them, and only if the dashboard has no Redact."), nil
 	}
-	id, err := v.jobID()
-	if err != nil {
-		return page{}, err
-	}
+	id := v.jobID()
 	name := v.Query.Get("name")
 	if reason := payload.CheckTask(name); reason != "" {
 		return page{}, &rebase.PayloadError{Field: "name", Reason: reason}

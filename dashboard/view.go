@@ -129,10 +129,8 @@ func withSlash(r *http.Request) page {
 // storable reports whether PostgreSQL accepts all values of a query. No stored text contains other values.
 func storable(q url.Values) bool {
 	for _, values := range q {
-		for _, s := range values {
-			if !utf8.ValidString(s) || strings.Contains(s, "\x00") {
-				return false
-			}
+		if s := strings.Join(values, " "); !utf8.ValidString(s) || strings.Contains(s, "\x00") {
+			return false
 		}
 	}
 	return true
@@ -248,6 +246,8 @@ var templates = template.Must(template.New("").Funcs(format.Funcs).Funcs(templat
 	"timing":      timing,
 	"link":        func(screen, query string) string { return screen + "?" + query },
 	"deadLetters": func(n int) string { return format.Capped(n, rebase.StatsCap) },
+	"blocked":     func(n int) string { return format.Capped(n, rebase.BlockedCap) },
+	"behind":      func(n int) string { return format.Capped(n, listing.MaxBehind) },
 }).ParseFS(files, "*.html"))
 
 // Reloads reports whether the page reloads itself every 5 s. Without a script, typing cannot stop a reload. So such
@@ -259,12 +259,7 @@ func (v *view) Reloads() bool {
 }
 
 // Still returns the address of the page without these reloads.
-func (v *view) Still() string {
-	if v.follows {
-		return v.Self("every", "0")
-	}
-	return v.Self("every", "")
-}
+func (v *view) Still() string { return v.Self("every", "0") }
 
 func (v *view) write(w http.ResponseWriter) {
 	if v.next != "" {

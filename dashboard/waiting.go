@@ -86,9 +86,6 @@ func kindCounts(jobs map[string]int) (list []kindCount) {
 // Amount formats a count, which can be a lower bound.
 func (w *waiting) Amount(n int) string { return format.AtLeast(n, w.Capped) }
 
-// Behind formats the length of a sequence.
-func (*waiting) Behind(n int) string { return format.Capped(n, listing.MaxBehind) }
-
 // Link returns the address of the pending jobs of a task, or of all tasks. conditions contains names and values.
 func (*waiting) Link(task string, conditions ...string) string {
 	q := url.Values{"status": {string(rebase.StatusPending)}, "task": {task}}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -140,22 +139,22 @@ func (p *webhooksPage) sort() {
 }
 
 func (p *webhooksPage) heading() string {
-	switch n := len(p.Failing); {
-	case !p.Listed && n == 0:
-		return "The latest deliveries"
-	case !p.Listed && n == 1:
-		return "1 endpoint does not take all deliveries"
+	n := len(p.Failing)
+	failing := format.Plural(n, "endpoint")
+	if p.Listed {
+		failing = format.Number(n) + " of " + format.Plural(p.All, "endpoint")
+	}
+	switch {
+	case n == 1:
+		return failing + " does not take all deliveries"
+	case n > 1:
+		return failing + " do not take all deliveries"
 	case !p.Listed:
-		return format.Plural(n, "endpoint") + " do not take all deliveries"
+		return "The latest deliveries"
 	case p.All == 0:
 		return "There are no endpoints"
-	case n == 0:
-		return "No endpoint has trouble with its deliveries"
-	case n == 1:
-		return "1 of " + format.Plural(p.All, "endpoint") + " does not take all deliveries"
-	default:
-		return fmt.Sprintf("%s of %s do not take all deliveries", format.Number(n), format.Plural(p.All, "endpoint"))
 	}
+	return "No endpoint has trouble with its deliveries"
 }
 
 // deliveries reads the latest deliveries that have ended. They are searched by time, for a fraction of the page's time.

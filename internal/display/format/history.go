@@ -55,35 +55,35 @@ func Steps(j *rebase.Job, now time.Time) []Step {
 	var last history.Outcome
 	snoozes := 0
 	for _, a := range j.History {
-		s, known := outcomes[history.Outcome(a.Outcome)]
+		last = history.Outcome(a.Outcome)
+		s, known := outcomes[last]
 		if !known {
 			s = Step{Mark: "pending", Text: a.Outcome}
 		}
 		snoozes++
-		if history.Outcome(a.Outcome) != history.Snoozed {
+		if last != history.Snoozed {
 			snoozes = 0
 		} else if snoozes > 1 { // the latest of them stands for all
 			list = list[:len(list)-1]
 			s.Text = fmt.Sprintf("was snoozed %d times, most recently", snoozes)
 		}
-		last = history.Outcome(a.Outcome)
 		s.At = a.EndedAt
 		s.Worker = a.Worker
 		s.Error = a.Error
 		switch {
-		case history.Outcome(a.Outcome) == history.Marked, history.Outcome(a.Outcome) == history.Edited:
+		case last == history.Marked, last == history.Edited:
 			s.Note = a.Error
 			s.Error = ""
-		case history.Outcome(a.Outcome) == history.Cancelled && a.StartedAt.IsZero():
+		case last == history.Cancelled && a.StartedAt.IsZero():
 			s.Text = "cancelled"
-		case history.Outcome(a.Outcome) == history.Tried:
+		case last == history.Tried:
 			s.Text = fmt.Sprintf("a try of step %q failed", a.Step)
 		case a.Step != "":
 			s.Text = fmt.Sprintf("attempt %d, in step %q, %s", a.Attempt, a.Step, s.Text)
 		default:
 			s.Text = fmt.Sprintf("attempt %d %s", a.Attempt, s.Text)
 		}
-		if history.Outcome(a.Outcome) == history.Crashed {
+		if last == history.Crashed {
 			s.Note = "The job was taken back at " + a.EndedAt.UTC().Format(time.TimeOnly) + " UTC. " + s.Note
 		}
 		if Cause(a) != a.Error {

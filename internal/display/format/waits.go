@@ -144,11 +144,7 @@ func afterJobs(ids []int64) string {
 	case 1:
 		return fmt.Sprint("after job ", ids[0])
 	}
-	text := fmt.Sprintf("after jobs %d, %d", ids[0], ids[1])
-	if more := len(ids) - 2; more > 0 {
-		text += " and " + Number(more) + " more"
-	}
-	return text
+	return "after jobs " + IDs(ids, 2)
 }
 
 // Page is the style of the dashboard.

@@ -120,3 +120,11 @@ func (r *Reader) ToIDs(ctx context.Context, f Selection) (_ rebase.Filter, more 
 	}
 	return byID, false, nil
 }
+
+// MissesBodies reports whether a filter searches payloads, and includes the task that delivers webhooks. The caller
+// passes its name, because this package cannot import package webhook. A search does not decode the bodies of webhooks,
+// because the same filters select jobs for deletion.
+func MissesBodies(f rebase.Filter, webhookTask string) bool {
+	includesWebhooks := f.Task == "" || f.Task == webhookTask
+	return f.PayloadContains != "" && includesWebhooks
+}
