@@ -186,7 +186,7 @@ func formCases() map[string]formCase {
 		"pause from the overview": {page: "", button: "Pause", prepare: all(one, served), restore: resumed},
 		"resume a task":           {page: "task?task=a", button: "Resume", prepare: all(one, paused), restore: paused},
 		"resume a lane":           {page: "", button: "Resume", prepare: all(enqueued(1, &rebase.EnqueueOptions{Lane: "l"}), served, laneStops), restore: laneStops},
-		"pause a lane":            {page: "", button: "Pause the lane", prepare: all(enqueued(5, &rebase.EnqueueOptions{Lane: "l", MaxAttempts: 9}), laneFails, served), restore: laneRuns},
+		"pause a lane":            {page: "", button: "Pause the lane", prepare: all(enqueued(5, &rebase.EnqueueOptions{Lane: "l", MaxAttempts: 1}), laneFails, enqueued(1, &rebase.EnqueueOptions{Lane: "l"}), served), restore: laneRuns},
 		"set limits":              {page: "task?task=a", button: "Set", typed: url.Values{"slots": {"2"}}, prepare: one, restore: limited},
 		"remove limits":           {page: "task?task=a", button: "Remove", prepare: all(one, limited), restore: limited},
 		"unsubscribe":             {page: "confirm?do=unsubscribe&task=a&topic=t", button: "Unsubscribe", prepare: subscribed, restore: subscribed},

@@ -140,7 +140,7 @@ var troubles = []struct {
 		}
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours' where id = $1`, s.Enqueue("zzz-billing", nil))
 	}},
-	{"jobs that fail and run again", "Watch: jobs of report fail and run again", "report: 3,000 waiting jobs have failed and will run again.", func(s *site) {
+	{"jobs that fail and run again", "Watch: jobs of report fail and run again", "report: 3,000 jobs have failed and will run again.", func(s *site) {
 		s.EnqueueMany("report", 3000, &rebase.EnqueueOptions{MaxAttempts: 8})
 		s.Exec(`update rebase.jobs set attempts = 4, runs = 4, last_error = 'connection refused', run_at = now() + interval '1 hour'`)
 	}},

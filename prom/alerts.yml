@@ -77,7 +77,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}The last run of a schedule of task {{ $labels.task }} has failed.'
-          description: 'Its next slot is more than an hour later. Fix the cause, and retry the job that the verdict names.'
+          description: 'Its next slot is more than an hour later. Fix the cause, and run the job that the verdict names again.'
 
       - alert: RebaseOldestReadyJobTooOld
         # Jobs of a paused task wait on purpose. So do jobs that wait for a rate, a limit or a

@@ -767,7 +767,7 @@ tests:
           - exp_labels: {severity: warning, job: shop, task: mail}
             exp_annotations:
               summary: 'The last run of a schedule of task mail has failed.'
-              description: 'Its next slot is more than an hour later. Fix the cause, and retry the job that the verdict names.'
+              description: 'Its next slot is more than an hour later. Fix the cause, and run the job that the verdict names again.'
 
   - name: a task that may wait for 40 minutes, for a higher priority or for a timer
     interval: 1m

@@ -23,7 +23,7 @@ func (st *state) blocked(t TaskStats) Finding {
 	}
 	if len(sequences) == 0 {
 		x := st.explain(t.AwaitedDeadLetter)
-		f := Finding{Kind: KindDependencyFailed, Short: "jobs wait for a dead letter of " + t.Task, Task: t.Task, Job: t.AwaitedDeadLetter, cause: failuresOf(t.Task),
+		f := Finding{Kind: KindDependencyFailed, Short: "jobs wait for a dead letter of " + t.Task, Task: t.Task, Job: t.AwaitedDeadLetter, cause: deadLettersOf(t.Task),
 			Strong: "Jobs with After wait", Rest: fmt.Sprintf(" for job %d of %s, which failed for good%s.", t.AwaitedDeadLetter, t.Task, with(x.Job.LastError))}
 		st.adviseRetry(&f, x)
 		return f
@@ -31,7 +31,7 @@ func (st *state) blocked(t TaskStats) Finding {
 	b := sequences[0]
 	x := st.explain(b.ID)
 	j := x.Job
-	f := Finding{Kind: KindSequenceBlocked, Short: "a sequence of " + b.Task + " is blocked", Task: b.Task, Job: b.ID, cause: failuresOf(t.Task),
+	f := Finding{Kind: KindSequenceBlocked, Short: "a sequence of " + b.Task + " is blocked", Task: b.Task, Job: b.ID, cause: deadLettersOf(t.Task),
 		Strong: jobsWait(b.Waiting, b.Waiting >= rebase.BlockedCap),
 		Rest:   fmt.Sprintf(" behind job %d of %s, which failed for good%s.", b.ID, b.Task, with(j.LastError))}
 	f.Text = st.sequence(&f, j) + " has been blocked for " + st.age(b.Since) + ": "

@@ -33,19 +33,19 @@ func TestJobsThatOnlyWaitForTheirBackoffAfterAnOutageDoNotPage(t *testing.T) {
 			s.play(c, c.now)
 			during := s.verdict()
 			require.Equal(t, health.Act, during.Level)
-			require.Equal(t, health.PauseTask, during.Findings[0].Action)
+			require.Empty(t, during.Findings[0].Action, "the jobs have many attempts left")
 
-			s.play(c, c.now+time.Minute)
-			require.Contains(t, s.verdict().Findings[0].Next, "If new runs still fail on all workers, pause", "a recovery is not yet known")
+			s.play(c, c.now+3*time.Minute)
+			require.Equal(t, health.RunRetries, s.verdict().Findings[0].Action)
 
 			s.play(c, c.now+20*time.Minute)
 			after := s.verdict()
 			require.Equal(t, health.Watch, after.Level, after.Heading)
 			require.Equal(t, "Watch: jobs of sync-crm wait for a retry", after.Heading)
 			f := after.Findings[0]
-			require.Empty(t, f.Action)
+			require.Equal(t, health.RunRetries, f.Action)
 			require.NotContains(t, f.Next, "pause")
-			require.Regexp(t, `No run has returned an error for (19|20) min, and \d+ jobs succeeded in that time\.`, f.Sentence)
+			require.Regexp(t, `Jobs succeed again, and no run has failed for (19|20) min\.`, f.Sentence)
 
 			// The workers' figures lack crashes.
 			s.Exec(`update rebase.jobs set updated_at = now() where status = 'pending'`)

@@ -101,7 +101,8 @@ func notable(t TaskStats, fate string) bool {
 		fifth := t.Failing >= 3 && 4*t.Failing >= t.Succeeded
 		retries := t.Failing > 0 || t.Capped
 		down := t.FailingFor > 0 && retries
-		return fifth || down
+		backlogOfOutage := t.RecoveredFor > 0 && t.Failing >= symptom.ManyJobs
+		return fifth || down || backlogOfOutage
 	}
 	return t.Stuck > 0
 }

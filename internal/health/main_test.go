@@ -145,6 +145,8 @@ func (s *scene) act(f health.Finding) {
 		err = s.Q.Restart(s.ctx, f.Job, 0)
 	case health.Redrive:
 		_, err = s.Q.Redrive(s.ctx, rebase.Filter{Task: f.Task, Lane: f.Lane}, 0)
+	case health.RunRetries:
+		_, err = s.Q.RunNow(s.ctx, rebase.Filter{Task: f.Task, Lane: f.Lane, WaitsFor: "retry"})
 	case health.PauseTask:
 		err = s.Q.PauseTask(s.ctx, f.Task)
 	case health.ResumeTask:

@@ -4,6 +4,8 @@ package health_test
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/store/symptom"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -48,7 +51,6 @@ func TestAnOutageLeadsToAPauseThenToAResumeAndThenToTheRedrive(t *testing.T) {
 
 			f := s.advises(actions[0])
 			require.Equal(t, health.Act, f.Level)
-			require.Contains(t, f.Sentence, "hardly any run has succeeded")
 			require.NotContains(t, f.Sentence, "Recently")
 			s.act(f)
 
@@ -100,27 +102,23 @@ func TestOlderDeadLettersNeitherHideAnOutageNorChooseItsLane(t *testing.T) {
 	s.EnqueueMany("embed", 4, &rebase.EnqueueOptions{Lane: "acme"})
 	s.once("embed", returns(harness.ErrBoom), nil)
 	s.IdleWorker("embed")
-	f := s.finds(health.KindDeadLetters, health.KindRetries).Findings[1]
-	require.Equal(t, health.PauseLane, f.Action)
+	f := s.finds(health.KindRetries, health.KindDeadLetters).Findings[0]
 	require.Equal(t, "acme", f.Lane)
 }
 
 func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 	t.Parallel()
 	const long = 20 * time.Minute
-	// ended inserts jobs that have ended at a time.
-	ended := func(task, status, n, at string) string {
-		return `insert into rebase.jobs (task, status, finished_at) select '` + task + `', '` + status + `', ` + at + ` from generate_series(1, ` + n + `);`
-	}
 	s := newScene(t)
 	for name, c := range map[string]struct {
-		quiet     time.Duration // since the last dead letter
-		task      task
-		lane, sql string
-		action    health.Action
-		text      string
+		quiet  time.Duration // since the last dead letter
+		task   task
+		few    bool
+		lane   string
+		action health.Action
+		text   string
 	}{
-		"jobs wait for a retry":     {quiet: 10 * time.Minute, task: task{Symptoms: symptoms{FailingFor: long, Failing: 1}}, action: health.PauseTask, text: "For 20 min, hardly any"},
+		"jobs wait for a retry":     {quiet: time.Minute, task: task{Symptoms: symptoms{FailingFor: long, Failing: 1}}, action: health.PauseTask, text: "For 20 min, hardly any"},
 		"a job is ready":            {quiet: 299 * time.Second, task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: 5 * time.Minute}}, action: health.PauseTask},
 		"a job runs":                {task: task{TaskStats: counts{Running: 1}, Symptoms: symptoms{FailingFor: time.Minute}}, action: health.PauseTask},
 		"no job fails any more":     {quiet: 5 * time.Minute, task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: long}}, action: health.Redrive},
@@ -132,27 +130,22 @@ func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 		"webhooks":                  {task: task{TaskStats: counts{Task: webhook.Task, Ready: 1}, Symptoms: symptoms{FailingFor: long}}, action: health.Redrive},
 
 		"the task is paused": {lane: "acme", task: task{TaskStats: counts{Paused: true, PausedLanes: []string{"acme"}}, Symptoms: symptoms{FailingFor: long}}, action: health.ResumeTask,
-			text: "before the task was paused. When the cause is fixed, resume the task. When runs succeed again"},
+			text: "When the cause is fixed, resume the task. When runs succeed again"},
 		"the lane is paused": {lane: "acme", task: task{TaskStats: counts{PausedLanes: []string{"acme"}}, Symptoms: symptoms{FailingFor: long}}, action: health.ResumeLane,
-			text: "before the lane was paused. When the cause is fixed, resume the lane."},
+			text: "When the cause is fixed, resume the lane."},
 		"another lane is paused": {lane: "acme", task: task{TaskStats: counts{PausedLanes: []string{"other"}}, Symptoms: symptoms{FailingFor: long}}, action: health.PauseLane,
 			text: "and then resume them. When runs succeed again"},
 
-		"four successes":               {quiet: time.Second, task: task{Symptoms: symptoms{FailingFor: long}}, sql: ended("embed", "succeeded", "4", `now()`), action: health.PauseTask},
-		"cancellations":                {quiet: time.Second, task: task{Symptoms: symptoms{FailingFor: long}}, sql: ended("embed", "cancelled", "5", `now()`), action: health.PauseTask},
-		"successes before the failure": {task: task{Symptoms: symptoms{FailingFor: long}}, sql: ended("embed", "succeeded", "5", `(select max(finished_at) from rebase.jobs)`), action: health.PauseTask},
-		"successes a while ago": {quiet: 2 * time.Minute, task: task{Symptoms: symptoms{FailingFor: long}},
-			sql: ended("embed", "succeeded", "5", `now() - interval '61 s'`), action: health.PauseTask},
-		"successes after many of another task": {task: task{Symptoms: symptoms{FailingFor: long}},
-			sql: ended("other", "succeeded", "600", `now()`) + ended("embed", "succeeded", "5", `now() + interval '1 hour'`), action: health.Redrive},
+		"the task has recovered": {task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: long, RecoveredFor: time.Second}}, action: health.Redrive},
+		"few jobs fail for good": {few: true, task: task{Symptoms: symptoms{FailingFor: long, Failing: 700}}, action: health.Redrive},
 	} {
 		c.task.Task = cmp.Or(c.task.Task, "embed")
 		c.task.Failed = 1
 		s.Exec(`delete from rebase.jobs`)
 		c.task.LastFailed = harness.Ask[time.Time](s.Rig, `insert into rebase.jobs (task, lane, status, dead, finished_at)
 			values ($1, $2, 'failed', true, now() - $3::interval) returning finished_at`, c.task.Task, c.lane, c.quiet)
-		if c.sql != "" {
-			s.Exec(c.sql)
+		if !c.few {
+			c.task.Shortfall = symptom.Dead
 		}
 		stats := served(c.task)
 		stats.At = c.task.LastFailed.Add(c.quiet)
@@ -172,4 +165,118 @@ func TestRetriesAreAnOutageAfterAMinuteAndHeadTheVerdictWithItsLengthAfterFive(t
 	require.Contains(t, verdictAfter(time.Minute), "For 60 s, hardly any run has succeeded.")
 	require.Contains(t, verdictAfter(299*time.Second), "jobs of embed fail and run again")
 	require.Contains(t, verdictAfter(5*time.Minute), "jobs of embed have been failing for 5 min")
+}
+
+func TestAnOutageThatHasEndedDoesNotHideALiveOneWithTheSameError(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	unavailable := errors.New("status 503")
+	s.loses("charge", "", unavailable)
+	s.loses("charge", "", unavailable)
+	s.Later("12 min")
+	s.EnqueueMany("charge", 20, nil)
+	s.once("charge", harness.Succeed, nil)
+	s.loses("notify", "", unavailable)
+	s.Enqueue("notify", nil)
+	s.IdleWorker("charge", "notify")
+
+	report := s.finds(health.KindDeadLetters, health.KindDeadLetters)
+	require.Contains(t, report.Heading, "12 jobs of notify failed")
+	live, ended := report.Findings[0], report.Findings[1]
+	require.Equal(t, []any{"notify", health.Act, health.PauseTask}, []any{live.Task, live.Level, live.Action})
+	require.Equal(t, []any{"charge", health.Act, health.Redrive}, []any{ended.Task, ended.Level, ended.Action})
+	require.Contains(t, ended.Sentence, "Jobs succeed again, and no run has failed for 12 min.")
+	require.NotContains(t, ended.Sentence, "notify")
+}
+
+func TestJobsWithManyAttemptsLeftNeedNoPauseAndTheirRetriesRunAfterTheOutage(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.EnqueueMany("sync", 30, &rebase.EnqueueOptions{MaxAttempts: 25})
+	later := s.Enqueue("sync", &rebase.EnqueueOptions{Delay: day})
+	s.once("sync", returns(harness.ErrBoom), nil)
+	s.Later("12 min")
+	s.IdleWorker("sync")
+	f := s.finds(health.KindRetries).Findings[0]
+	require.Equal(t, health.Act, f.Level)
+	require.Empty(t, f.Action)
+	require.NotContains(t, f.Next, "pause")
+	require.Contains(t, f.Sentence, "30 jobs have failed and will run again. The first failure was 12 min ago.")
+	require.Equal(t, "retry", f.WaitsFor)
+
+	s.must(s.Q.PauseTask(s.ctx, "sync"))
+	require.Contains(t, s.finds(health.KindTaskPaused).Findings[0].Sentence, "30 jobs wait for a retry")
+	s.must(s.Q.ResumeTask(s.ctx, "sync"))
+
+	s.EnqueueMany("sync", 200, nil)
+	s.once("sync", harness.Succeed, nil)
+	f = s.finds(health.KindRetries).Findings[0]
+	require.Equal(t, health.RunRetries, f.Action)
+	s.act(f)
+	s.once("sync", harness.Succeed, nil)
+	s.finds()
+	require.Equal(t, []int64{later}, s.Listed(rebase.Filter{Status: rebase.StatusPending}))
+}
+
+func TestATaskHasRecoveredWhenItsSuccessesAreTooManyForTheEarlierFailures(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		before, after int // the successes around 30 failures
+		action        health.Action
+	}{
+		"four successes after an outage":     {0, 4, ""},
+		"five successes after an outage":     {0, 5, health.RunRetries},
+		"a quarter fails, and a few succeed": {90, 10, ""},
+		"a quarter fails, and many succeed":  {90, 20, health.RunRetries},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t)
+			run := func(n int, h rebase.Handler) {
+				for range n {
+					s.Enqueue("sync", nil)
+				}
+				s.once("sync", h, nil)
+			}
+			run(c.before, harness.Succeed)
+			run(30, returns(harness.ErrBoom))
+			s.Later("2 min")
+			run(c.after, harness.Succeed)
+			s.IdleWorker("sync")
+			require.Equal(t, c.action, s.finds(health.KindRetries).Findings[0].Action)
+		})
+	}
+}
+
+func TestACrashThatHasHealedDoesNotHeadTheVerdictInAnOutage(t *testing.T) {
+	t.Parallel()
+	stats := served(task{TaskStats: counts{Task: "embed"}, Symptoms: symptoms{Failing: 30, FailingFor: time.Minute}})
+	stats.LeaseExpirations = 3
+	heading, _ := health.Verdict(stats)
+	require.Equal(t, "Watch: jobs of embed fail and run again, and 1 more thing", heading)
+}
+
+func TestANightlyJobWithManyAttemptsPagesAfterAnHourOfFailures(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.must(s.Q.SetSchedule(s.ctx, rebase.Schedule{ID: "billing@eu", Task: "bill", Every: day, MaxAttempts: 20}))
+	s.Exec(`update rebase.schedules set next_slot = next_slot - interval '24 hours', next_run_at = next_run_at - interval '24 hours'`)
+	failsAnd := func(pause string) {
+		s.once("bill", func(context.Context, *rebase.Job) error { return harness.ErrBoom }, nil)
+		s.Later(pause)
+	}
+	failsAnd("25 min")
+	s.Exec(`update rebase.jobs set run_at = now()`)
+	failsAnd("25 min")
+	s.IdleWorker("bill")
+	require.NotEqual(t, health.Act, s.verdict().Level)
+
+	s.Later("15 min")
+	s.Exec(`update rebase.workers set seen_at = now()`)
+	f := s.finds(health.KindScheduleFailed).Findings[0]
+	requireFinding(t, health.Finding{Level: health.Act, Task: "bill", Schedule: "billing@eu", Job: 1, Action: health.RunRetries,
+		Sentence: "its last run has been failing for 65 min with “boom”"}, f)
+	s.act(f)
+	s.once("bill", harness.Succeed, nil)
+	s.finds()
 }

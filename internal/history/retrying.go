@@ -1,13 +1,10 @@
 package history
 
-import "slices"
-
-// "This job is retrying" has four forms, because their readers ask different questions. None of them counts an edit.
+// "This job is retrying" has three forms, because their readers ask different questions. None of them counts an edit.
 //
 //	rule             question                               after RateLimited  after a shutdown        after a stop
 //	AwaitsRetry      why is the job not due?                no                 if an attempt was used  yes
 //	RetriesItsError  is last_error why it will run again?   no                 if an attempt was used  yes
-//	LatestRunFailed  should a finding blame a failure?      no                 as for the run before   no
 //	FailedSince      for how long have its runs had errors? counts             as for the run before   does not count
 
 // AwaitsRetry is the SQL condition that a pending job, which awaits no signal and no other job, is in a backoff. job is
@@ -28,27 +25,6 @@ func RetriesItsError(job, last string) string {
 	hasFailed := job + `.attempts > 0 or ` + outcome + ` in ('` + string(Tried) + `', '` + string(Setback) + `', '` + string(Stopped) + `')`
 	nothingSince := last + ` is null or ` + outcome + ` <> '` + string(Snoozed) + `' and ` + last + ` ->> 'run' = ` + job + `.runs::text`
 	return `(` + hasFailed + `) and (` + nothingSince + `)`
-}
-
-// An Entry is the part of an entry that LatestRunFailed reads.
-type Entry struct {
-	Run     int
-	Outcome Outcome
-}
-
-// LatestRunFailed reports whether the latest run of an unfinished job has failed. runs is the job's number of runs. If
-// no entry describes a run, the result is usedAttempt.
-func LatestRunFailed(entries []Entry, runs int, usedAttempt bool) bool {
-	for _, e := range slices.Backward(entries) {
-		switch e.Outcome {
-		case Edited:
-		case Released:
-			runs--
-		default:
-			return e.Run >= runs-1 && e.Outcome != Snoozed && e.Outcome != Stopped
-		}
-	}
-	return usedAttempt
 }
 
 // FailedSince returns, for the job j whose latest ended run has the number run, how many runs in a row have had an

@@ -2,6 +2,12 @@ package history
 
 import "slices"
 
+// An Entry is the part of an entry that Stops reads.
+type Entry struct {
+	Run     int
+	Outcome Outcome
+}
+
 // Stops returns how many runs in a row have stopped, up to the run with the given number. A
 // run that a shutdown has interrupted neither counts nor ends the row. A run that ends in a wait adds no entry.
 // It leaves a gap in the numbers of the runs, and that gap ends the row.

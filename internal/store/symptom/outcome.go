@@ -115,32 +115,43 @@ func (e *examination) setLingering(t *Task) (snoozes bool) {
 	return e.excess(t, snoozing, manyWaits) != nil
 }
 
-// Recovery returns the time for which no run has returned an error, and the successes of that time. Both are zero
-// unless a run has failed, that time is long enough, and it has successes.
-func Recovery(past activity.Past, now time.Time) (lasted time.Duration, successes int) {
-	i := slices.IndexFunc(past, func(p activity.Period) bool { return p.Retried+p.Dead > 0 })
-	if i < 0 {
-		return 0, 0
+// recoveredFor returns the time since the last failure of a task that has recovered, or 0. It is the only rule for
+// that question. A task has recovered if so many jobs have succeeded since then that five of them would have failed at
+// the earlier rate. After ten minutes, one success is enough.
+func (e *examination) recoveredFor(t *Task) time.Duration {
+	s, past := e.of(t.Name), e.past[t.Name]
+	bad := slices.IndexFunc(past, func(p activity.Period) bool { return p.Retried+p.Dead > 0 })
+	if bad < 0 {
+		return 0
 	}
-	lasted, successes = now.Sub(past[i].End), past[:i].Total().Succeeded
-	if lasted < recently || successes == 0 {
-		return 0, 0
+	last := s.dead.newest // the figures have no exact times, are written late, and lack crashes
+	for _, j := range s.sample {
+		if j.failures > 0 && j.runAt.After(e.At) && j.updated.After(last) {
+			last = j.updated
+		}
 	}
-	return lasted, successes
-}
-
-// recovered reports whether the failures have ended, so that failed jobs only wait for their backoff.
-func (e *examination) recovered(t *Task) bool {
-	justFailed := func(j returnedJob) bool { // the figures lack crashes
-		return j.failures > 0 && j.runAt.After(e.At) && e.ago(j.updated) < recently
+	sampleMissesJobs := t.Capped || slices.ContainsFunc(s.sample, func(j returnedJob) bool { return j.jobs > 1 })
+	if last.Before(past[bad].Start) || sampleMissesJobs && last.Before(past[bad].End) {
+		last = past[bad].End
 	}
-	lasted, _ := Recovery(e.past[t.Name], e.At)
-	return lasted > 0 && !slices.ContainsFunc(e.of(t.Name).sample, justFailed)
+	successes := 0
+	for _, j := range s.ended {
+		if !j.cancelled && j.finished.After(last) {
+			successes++
+		}
+	}
+	successes = max(successes, past[:bad].Since(last.Add(time.Minute)).Total().Succeeded)
+	before := past[bad:].Since(past[bad].End.Add(-recently)).Total()
+	likely := successes*(before.Retried+before.Dead) >= 5*before.Runs
+	if likely || successes > 0 && e.ago(last) >= recently {
+		return e.ago(last)
+	}
+	return 0
 }
 
 // keepsFailing reports whether many jobs have failed again and again. One or two failures of a job are ordinary.
 func (e *examination) keepsFailing(t *Task) bool {
-	if e.recovered(t) {
+	if t.RecoveredFor >= recently { // a page must not end between two bursts of retries
 		return false
 	}
 	var list harms
@@ -162,6 +173,7 @@ func (e *examination) dies(t *Task) bool {
 
 // setOutcome sets the shortfall. It needs the results of setFailing and setStuck.
 func (e *examination) setOutcome(t *Task) {
+	t.RecoveredFor = e.recoveredFor(t)
 	snoozes := e.setLingering(t)
 	down := t.FailingFor >= recently
 	hasRetries := t.Failing > 0 || t.Capped

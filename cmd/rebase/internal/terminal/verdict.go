@@ -51,7 +51,7 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 	case f.Job != 0:
 		commands = append(commands, fmt.Sprint("show ", f.Job))
 	case f.Status != "":
-		list := "list" + option("status", string(f.Status)) + option("task", f.Task) + option("lane", f.Lane)
+		list := "list" + option("status", string(f.Status)) + option("task", f.Task) + option("lane", f.Lane) + option("waits-for", f.WaitsFor)
 		if !f.Since.IsZero() {
 			list += option("finished-after", f.Since.UTC().Format(time.RFC3339))
 		}
@@ -84,6 +84,8 @@ func actionOf(f *health.Finding) string {
 		return fmt.Sprint("mark-succeeded ", f.Job)
 	case health.Reclaim:
 		return Line("reclaim --dry-run", f.Worker)
+	case health.RunRetries: // it asks first
+		return "run-now" + option("task", f.Task) + option("lane", f.Lane) + option("waits-for", "retry")
 	case health.PauseTask:
 		return Line("pause", f.Task)
 	case health.ResumeTask:
