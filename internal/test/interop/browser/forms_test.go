@@ -67,7 +67,8 @@ func TestAUserCorrectsARefusedFormAtItsField(t *testing.T) {
 
 			u.Exec(`update rebase.jobs set status = 'cancelled', finished_at = now(), updated_at = now() where task = 'send-welcome' and status = 'pending'`)
 			u.activate(`//button[.="Save"]`)
-			u.inView(`//pre[contains(., "“")]`)
+			u.inView(`//h2[.="Your input"]`) // the payload is longer than a phone's screen
+			require.Contains(t, eval[string](u, `document.querySelector("pre").innerText`), "“")
 			inspect("ended")
 		})
 	}
