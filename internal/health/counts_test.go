@@ -95,8 +95,8 @@ func TestTheRowOfATaskShowsEstimatesAsSuch(t *testing.T) {
 	stats.DeadLetters = 90_000
 	stats.DeadLettersEstimated = true
 	row := newScene(t).verdictOn(stats).Tasks[0]
-	require.Equal(t, "about 11,000", row.Amount(row.Later()))
-	require.Equal(t, "about 20,000", row.Dead())
+	require.Equal(t, "about 11,000", row.Later().String())
+	require.Equal(t, "20,123+", row.Dead())
 	require.Equal(t, "In post, about 30,000 jobs wait for other jobs", row.Summary())
 	require.Equal(t, "The backlog does not shrink.", row.Trend())
 }

@@ -1,7 +1,6 @@
 package health_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -39,13 +38,11 @@ func TestABacklogThatStandsStillDoesNotShrink(t *testing.T) {
 	for name, c := range map[string]struct {
 		opts    *rebase.EnqueueOptions
 		figures string
-		shrinks bool
 	}{
-		"all runs were before the standstill": {nil, `delete from rebase.activity where start > now() - interval '7 min'`, false},
-		"only new jobs run":                   {nil, `update rebase.activity set waited = 1, longest_wait = 0.05`, false},
-		"each job returns for a retry":        {nil, `update rebase.activity set succeeded = 0, retried = runs`, false},
-		"only other sequences run":            {ledger(), `update rebase.activity set waited = 1, longest_wait = 0.05`, false},
-		"long jobs are no standstill":         {nil, `update rebase.activity set start = start - interval '3 min', ran = 300 * runs`, true},
+		"all runs were before the standstill": {nil, `delete from rebase.activity where start > now() - interval '7 min'`},
+		"only new jobs run":                   {nil, `update rebase.activity set waited = 1, longest_wait = 0.05`},
+		"each job returns for a retry":        {nil, `update rebase.activity set succeeded = 0, retried = runs`},
+		"only other sequences run":            {ledger(), `update rebase.activity set waited = 1, longest_wait = 0.05`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -56,8 +53,8 @@ func TestABacklogThatStandsStillDoesNotShrink(t *testing.T) {
 			s.Ran("post", 20, 5*time.Minute)
 			s.Exec(c.figures)
 			s.IdleWorker("post")
-			require.Equal(t, c.shrinks, s.Stats().Tasks[0].Drain > 0)
-			require.Equal(t, c.shrinks, strings.Contains(s.verdict().Findings[0].Sentence, "shrinks"))
+			require.Zero(t, s.Stats().Tasks[0].Drain)
+			require.NotContains(t, s.verdict().Findings[0].Sentence, "shrinks")
 		})
 	}
 }

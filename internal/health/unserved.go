@@ -22,7 +22,7 @@ func (st *state) unservedCause(task string) string {
 // expected reports whether the absence of workers is deliberate.
 func expected(t TaskStats) bool { return t.Paused || max(t.Late, t.Missed) < t.StartWithin }
 
-func allWaiting(t TaskStats) string { return pendingWait(t, max(t.Ready+t.Parked, 1)) }
+func allWaiting(t TaskStats) string { return pendingWait(t.ReadyJobs().Plus(t.ParkedJobs())) }
 
 // unserved returns the tasks whose waiting jobs no worker runs, the latest first.
 func (st *state) unserved() (list []Finding) {

@@ -5,11 +5,9 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/store/symptom"
 )
 
-// The numbers of Stats, and the trend of a backlog. Stats has one mark for all numbers of a task, and one for all dead
-// letters. This file decides to which of the numbers a mark applies, by the rules of package census.
+// The numbers of Stats, and the trend of a backlog. Stats reports which numbers are estimates or minimums.
 
 // A Count is a number of jobs with its precision. The zero value is exactly 0.
 type Count struct {
@@ -26,41 +24,34 @@ const (
 	minimum
 )
 
-// fewToEstimate is the number below which a count is never an estimate.
-const fewToEstimate = 100
+// Ready returns the number of a task's ready jobs.
+func Ready(t *rebase.TaskStats) Count { return pending(t, t.Ready, t.Counted.Ready) }
 
-// Pending returns n, which is a number of ready, scheduled or parked jobs of the task.
-func Pending(t *rebase.TaskStats, n int) Count {
+// Later returns the number of a task's jobs that wait for a time.
+func Later(t *rebase.TaskStats) Count { return pending(t, t.Scheduled-t.Parked, t.Counted.Later) }
+
+// Parked returns the number of a task's jobs that wait for other jobs.
+func Parked(t *rebase.TaskStats) Count { return pending(t, t.Parked, t.Counted.Parked) }
+
+// Scheduled returns the sum of Later and Parked.
+func Scheduled(t *rebase.TaskStats) Count { return Later(t).Plus(Parked(t)) }
+
+func pending(t *rebase.TaskStats, n int, counted bool) Count {
 	switch {
-	case !t.Estimated:
+	case !t.Estimated || counted:
 		return Count{n, exact}
-	case onlyExamined(t):
+	case t.Minimum:
 		return Count{n, minimum}
-	case n < fewToEstimate, n <= rebase.StatsCap && max(t.Ready, t.Scheduled) > rebase.StatsCap: // the mark is for the large number
-		return Count{n, exact}
 	}
 	return Count{n, estimated}
-}
-
-// onlyExamined reports whether the numbers of a task cover only the jobs that Stats has examined, as after an estimate
-// that has failed. These are the jobs in Attempts, and the oldest ready ones.
-func onlyExamined(t *rebase.TaskStats) bool {
-	examined := symptom.ManyJobs
-	for _, n := range t.Attempts {
-		examined += n
-	}
-	return t.Ready+t.Scheduled <= examined
 }
 
 // Dead returns n, which is the number of dead letters of the queue or of a task.
 func Dead(s *rebase.Stats, n int) Count {
-	switch {
-	case !s.DeadLettersEstimated:
-		return Count{n, exact}
-	case s.DeadLetters <= rebase.StatsCap, n < fewToEstimate: // the estimate has failed, or its sample had too few of them
+	if s.DeadLettersEstimated {
 		return Count{n, minimum}
 	}
-	return Count{n, estimated}
+	return Count{n, exact}
 }
 
 // Plus returns the sum of two counts.
@@ -96,8 +87,6 @@ func Trend(t *rebase.TaskStats) string {
 		return "The backlog does not shrink."
 	case t.Drain == 0:
 		return ""
-	case Pending(t, t.Ready).precision == minimum:
-		return "The backlog shrinks."
 	}
 	return "The backlog shrinks, and needs about " + roughly(t.Drain) + " at the present rate."
 }

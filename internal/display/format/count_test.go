@@ -12,59 +12,43 @@ import (
 
 func TestACountShowsItsPrecision(t *testing.T) {
 	t.Parallel()
-	ready := func(n, scheduled int, estimated bool) format.Count {
-		task := &rebase.TaskStats{Ready: n, Scheduled: scheduled, Estimated: estimated, Attempts: map[int]int{0: 251}}
-		return format.Pending(task, n)
-	}
-	dead := func(n, all int) format.Count {
-		return format.Dead(&rebase.Stats{DeadLetters: all, DeadLettersEstimated: true}, n)
-	}
+	estimate := func(n int) format.Count { return format.Ready(&rebase.TaskStats{Ready: n, Estimated: true}) }
+	exact := format.Ready(&rebase.TaskStats{Ready: 17_512})
+	minimum := format.Ready(&rebase.TaskStats{Ready: 251, Estimated: true, Minimum: true})
+	mixed := &rebase.TaskStats{Ready: 7123, Scheduled: 1237, Parked: 3, Estimated: true}
+	mixed.Counted.Ready = true
+	mixed.Counted.Parked = true
 	for _, c := range []struct {
 		count      format.Count
 		text, word string
 	}{
-		{ready(17_512, 0, false), "17,512", "17512"},
-		{ready(169_344, 0, true), "about 170,000", "169344~"},
-		{ready(996_000, 0, true), "about 1 million", "996000~"},
-		{ready(1_234_567, 0, true), "about 1.2 million", "1234567~"},
-		{ready(1234, 1_000_000, true), "1,234", "1234"},
-		{ready(1234, 0, true), "about 1,200", "1234~"},
-		{ready(251, 0, true), "251+", "251+"},
-		{ready(7, 0, false).Plus(ready(20_000, 0, true)), "about 20,000", "20007~"},
-		{ready(251, 0, true).Plus(ready(20_000, 0, true)), "20,251+", "20251+"},
-		{dead(80_000, 90_000), "about 80,000", "80000~"},
-		{dead(3, 90_000), "3+", "3+"},
-		{dead(2500, rebase.StatsCap), "2,500+", "2500+"},
-
-		// The limits of each rule.
-		{ready(99, 1234, true), "99", "99"},
-		{ready(100, 1234, true), "about 100", "100~"},
-		{ready(105, 1234, true), "about 110", "105~"},
-		{ready(1249, 5000, true), "about 1,200", "1249~"},
-		{ready(5000, 5001, true), "5,000", "5000"},
-		{ready(5001, 5001, true), "about 5,000", "5001~"},
-		{ready(994_999, 0, true), "about 990,000", "994999~"},
-		{ready(20, 251, true), "20+", "20+"},
-		{ready(21, 251, true), "21", "21"},
-		{format.Pending(&rebase.TaskStats{Ready: 30_000, Scheduled: 1234, Estimated: true}, 1234), "1,234", "1234"},
-		{format.Pending(&rebase.TaskStats{Ready: 251, Estimated: true, Attempts: map[int]int{0: 151, 1: 100}}, 251), "251+", "251+"},
-		{ready(20_000, 0, true).Plus(ready(7, 0, false)), "about 20,000", "20007~"},
-		{dead(99, 90_000), "99+", "99+"},
-		{dead(100, 90_000), "about 100", "100~"},
-		{dead(2500, rebase.StatsCap+1), "about 2,500", "2500~"},
-		{format.Dead(&rebase.Stats{DeadLetters: 6001}, 6001), "6,001", "6001"},
+		{exact, "17,512", "17512"},
+		{minimum, "251+", "251+"},
+		{estimate(99), "about 99", "99~"},
+		{estimate(105), "about 110", "105~"},
+		{estimate(169_344), "about 170,000", "169344~"},
+		{estimate(994_999), "about 990,000", "994999~"},
+		{estimate(996_000), "about 1 million", "996000~"},
+		{estimate(1_234_567), "about 1.2 million", "1234567~"},
+		{exact.Plus(estimate(20_000)), "about 38,000", "37512~"},
+		{minimum.Plus(estimate(20_000)), "20,251+", "20251+"},
+		{format.Ready(mixed), "7,123", "7123"},
+		{format.Parked(mixed), "3", "3"},
+		{format.Later(mixed), "about 1,200", "1234~"},
+		{format.Scheduled(mixed), "about 1,200", "1237~"},
+		{format.Dead(&rebase.Stats{DeadLettersEstimated: true}, 80_000), "80,000+", "80000+"},
+		{format.Dead(&rebase.Stats{}, 6001), "6,001", "6001"},
 	} {
 		require.Equal(t, c.text, c.count.String())
 		require.Equal(t, c.word, c.count.Word())
 	}
 }
 
-func TestATrendNamesATimeOnlyIfTheSizeIsKnown(t *testing.T) {
+func TestATrendIsASentence(t *testing.T) {
 	t.Parallel()
 	for want, task := range map[string]rebase.TaskStats{
 		"":                             {Ready: 10},
 		"The backlog does not shrink.": {Growing: true},
-		"The backlog shrinks.":         {Ready: 251, Estimated: true, Attempts: map[int]int{0: 251}, Drain: time.Second},
 		"The backlog shrinks, and needs about 29 min at the present rate.": {Ready: 170_000, Estimated: true, Drain: 29 * time.Minute},
 		"The backlog shrinks, and needs about 3 h at the present rate.":    {Drain: 179 * time.Minute},
 	} {

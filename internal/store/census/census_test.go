@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/store/census"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -102,8 +104,8 @@ func TestALargeBacklogIsEstimatedAndSmallNumbersStayExact(t *testing.T) {
 	flood, other := r.task(s, "flood"), r.task(s, "other")
 	require.True(t, flood.Estimated)
 	require.InEpsilon(t, 30_000, flood.Ready, 0.02)
-	require.Equal(t, "about 30,000", format.Pending(flood, flood.Ready).String())
-	require.Equal(t, "1,237", format.Pending(flood, flood.Scheduled).String())
+	require.Equal(t, "about 30,000", format.Ready(flood).String())
+	require.Equal(t, "1,237", format.Scheduled(flood).String())
 	require.Equal(t, 3, flood.Parked)
 	require.Equal(t, 2777, other.Ready)
 	require.False(t, other.Estimated)
@@ -152,35 +154,54 @@ func TestNewerDeadLettersDoNotHideThoseOfAnotherTask(t *testing.T) {
 	require.True(t, r.task(s, "old").Paused)
 }
 
-func TestManyDeadLettersAreEstimatedAndAFewAreNotMultiplied(t *testing.T) {
+func TestTheDeadLettersOfEachTaskAreCountedAfterALargeOutage(t *testing.T) {
 	r := newSparseRig(t)
-	r.addDead("many", 55_000)
-	r.Exec(`insert into rebase.jobs (task, status, dead, finished_at) select 'one' || i, 'failed', true, now() from generate_series(1, 60) i`)
-	s := r.Stats()
-	require.True(t, s.DeadLettersEstimated)
-	require.InEpsilon(t, 55_060, s.DeadLetters, 0.02)
+	r.Exec(`insert into rebase.jobs (task, status, dead, finished_at) select 't' || i % 600, 'failed', true, now() from generate_series(1, 54000) i`)
+	s, sampled := r.stats()
+	require.False(t, sampled || s.DeadLettersEstimated)
+	require.Equal(t, 54_000, s.DeadLetters)
+	require.Len(t, s.Tasks, 600)
 	for _, task := range s.Tasks {
-		if task.Task == "many" {
-			require.InEpsilon(t, 55_000, task.DeadLetters, 0.02)
-		} else {
-			require.Equal(t, 1, task.DeadLetters)
-		}
+		require.Equal(t, 90, task.DeadLetters)
 	}
 }
 
-func TestStatsReportsMinimumsIfTheSampleFailsOrIsSlow(t *testing.T) {
-	for name, sql := range map[string]string{"fails": `select 1 / 0`, "is slow": `select pg_sleep(3600)`} {
+func TestStatsReportsMinimumsAndNoTimeIfTheCensusFailsOrIsSlow(t *testing.T) {
+	for name, c := range map[string]struct{ sql, dead string }{"fails": {`select 1 / 0`, "6,000"}, "is slow": {`select pg_sleep(3600)`, "5,000+"}} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
-			r.add("flood", 6000, ready)
+			r.IdleWorker("flood")
+			r.add("flood", 6000, `now() - interval '40 min'`)
+			r.add("flood", 3, later)
 			r.addDead("flood", 6000)
-			s := r.statsWith(func(sample *pg.Statement) { *sample = pg.Statement{SQL: sql} })
+			r.Ran("flood", 100, 39*time.Minute)
+			require.Positive(t, r.task(r.Stats(), "flood").Drain)
+
+			s := r.statsWith(func(sample *pg.Statement) { *sample = pg.Statement{SQL: c.sql} })
 			flood := r.task(s, "flood")
-			require.Equal(t, "5,001+", format.Pending(flood, flood.Ready).String())
-			require.Equal(t, "5,000+", format.Dead(s, s.DeadLetters).String())
-			require.Positive(t, flood.OldestReady)
+			require.True(t, flood.Minimum)
+			require.Equal(t, "5,001+", format.Ready(flood).String())
+			require.Equal(t, "3", format.Scheduled(flood).String())
+			require.Equal(t, c.dead, format.Dead(s, s.DeadLetters).String())
+			require.Zero(t, flood.Drain)
 		})
 	}
+}
+
+// Each of the three first counts needs less than the census's two seconds.
+func TestTheTimeLimitAppliesToAllStatementsOfARoundTogether(t *testing.T) {
+	r := newRig(t)
+	pool, _ := bridge.Queue(r.Q)
+	ctx := pool.ReadWith(t.Context(), func(_ context.Context, round ...pg.Statement) error {
+		for i := range round {
+			if strings.Contains(round[i].SQL, "rebase.jobs") {
+				round[i] = pg.Statement{SQL: `select pg_sleep(0.8)`}
+			}
+		}
+		return pool.Read(t.Context(), round...)
+	})
+	_, err := new(census.Taker).Take(ctx, pool, census.Request{Tasks: map[string]time.Time{"flood": time.Now()}})
+	require.ErrorContains(t, err, "57014")
 }
 
 func TestASampleReadsALimitedNumberOfPages(t *testing.T) {

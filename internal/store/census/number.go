@@ -12,44 +12,22 @@ import (
 // enoughPages is the number of pages from which an estimate has a standard error of at most about a tenth.
 const enoughPages = 100
 
-type precision int
-
-const (
-	minimum precision = iota
-	estimated
-	exact
-)
-
-// A Number is a count of jobs, which is exact, an estimate or only a minimum.
+// A Number is the result of a count or an estimate.
 type Number struct {
-	Jobs      int
-	precision precision
-	pages     int // the pages of the sample that have such jobs
+	Jobs  int
+	Exact bool // all jobs were counted
+	pages int  // the pages of the sample that have such jobs
 }
-
-// Known reports whether the number is exact or an estimate. Otherwise it is only a minimum.
-func (n Number) Known() bool { return n.precision != minimum }
-
-// Exact reports whether all jobs were counted.
-func (n Number) Exact() bool { return n.precision == exact }
 
 // improvedBy returns the better of two numbers. An estimate is never below a count that has reached its limit.
 func (n Number) improvedBy(other Number) Number {
 	switch {
-	case n.Exact():
+	case n.Exact:
 		return n
-	case other.Exact():
+	case other.Exact:
 		return other
 	}
-	return Number{max(n.Jobs, other.Jobs), max(n.precision, other.precision), max(n.pages, other.pages)}
-}
-
-// counted returns the result of a count.
-func counted(jobs int, complete bool) Number {
-	if complete {
-		return Number{Jobs: jobs, precision: exact}
-	}
-	return Number{Jobs: jobs}
+	return Number{Jobs: max(n.Jobs, other.Jobs), pages: max(n.pages, other.pages)}
 }
 
 // Numbers has a number for each task.
@@ -57,7 +35,7 @@ type Numbers map[string]Number
 
 func (list Numbers) exact() bool {
 	for _, n := range list {
-		if !n.Exact() {
+		if !n.Exact {
 			return false
 		}
 	}
@@ -65,13 +43,13 @@ func (list Numbers) exact() bool {
 }
 
 // worthCounting returns the tasks whose counts would be better than their estimates, and would probably end within
-// the limit that they share. The smallest come first.
-func (list Numbers) worthCounting(limit int) (tasks []string) {
+// the limit that they share. The smallest come first. A number up to small is always worth counting.
+func (list Numbers) worthCounting(limit, small int) (tasks []string) {
 	bySize := func(x, y string) int { return cmp.Or(cmp.Compare(list[x].Jobs, list[y].Jobs), cmp.Compare(x, y)) }
 	for _, task := range slices.SortedFunc(maps.Keys(list), bySize) {
 		n := list[task]
-		goodEnough := n.Jobs > few && n.pages >= enoughPages
-		if !n.Exact() && !goodEnough && n.Jobs <= limit {
+		goodEnough := n.Jobs > small && n.pages >= enoughPages
+		if !n.Exact && !goodEnough && n.Jobs <= limit {
 			tasks = append(tasks, task)
 			limit -= n.Jobs
 		}

@@ -13,12 +13,7 @@ import (
 // The length is a power of two, and a hash picks the page. So all calls read the same pages until the table has
 // doubled: the pages stay in memory, and the estimate does not jitter. A small table is read completely.
 
-const (
-	mostPages = 4096
-	// enoughDead is the number of a task's dead letters that a sample must contain for an estimate. No count corrects
-	// that estimate, and a single dead letter must not look like many.
-	enoughDead = 100
-)
+const mostPages = 4096
 
 // A sample does not change after it has been read.
 type sample struct {
@@ -32,7 +27,7 @@ type sample struct {
 type tally struct{ jobs, pages int }
 
 func newSample() *sample {
-	return &sample{at: time.Now(), found: map[string]map[string]tally{"ready": {}, "later": {}, "parked": {}, "dead": {}}}
+	return &sample{at: time.Now(), found: map[string]map[string]tally{"ready": {}, "later": {}, "parked": {}}}
 }
 
 // sampleSQL reads at most $1 pages. The limit leaves the scan of a range of ctids as the only good plan. No page has
@@ -48,13 +43,12 @@ left join lateral (
   select j.task, j.kind, count(*) as jobs
   from (
     select p.task, case
-      when p.dead then 'dead'
       when p.run_at <= statement_timestamp() then 'ready'
       when p.run_at < ` + schema.Parked + ` then 'later'
       else 'parked' end as kind
     from rebase.jobs p
     where p.ctid > ('(' || page.n || ',0)')::tid and p.ctid < ('(' || page.n + 1 || ',0)')::tid
-    and (p.status = 'pending' or p.dead)
+    and p.status = 'pending'
     limit 300
   ) j
   group by j.task, j.kind
@@ -81,32 +75,17 @@ func (s *sample) outdated() *sample {
 
 // number returns the number of jobs in the table for which a tally stands.
 func (s *sample) number(t tally) Number {
-	switch {
-	case s.complete:
-		return Number{Jobs: t.jobs, precision: exact}
-	case s.stride == 1: // without pages, the number is counted again, and stays exact from one census to the next
-		return Number{Jobs: t.jobs, precision: estimated}
+	if s.stride == 1 { // without pages, a number that is not exact is counted again
+		return Number{Jobs: t.jobs, Exact: s.complete}
 	}
-	return Number{Jobs: t.jobs * s.stride, precision: estimated, pages: t.pages}
+	return Number{Jobs: t.jobs * s.stride, pages: t.pages}
 }
 
-// estimate sets the numbers that are not exact yet.
-func (c *Census) estimate(s *sample, request Request) {
-	for kind, list := range map[string]Numbers{"ready": c.Ready, "later": c.Later, "parked": c.Parked} {
-		for task, n := range list {
-			list[task] = n.improvedBy(s.number(s.found[kind][task]))
-		}
+// estimate returns the numbers of a kind, with estimates for those that are not exact yet.
+func (s *sample) estimate(kind string, counted Numbers) Numbers {
+	list := Numbers{}
+	for task, n := range counted {
+		list[task] = n.improvedBy(s.number(s.found[kind][task]))
 	}
-	if !request.Dead {
-		return
-	}
-	var all tally
-	for task, t := range s.found["dead"] {
-		all.jobs += t.jobs
-		c.Dead[task] = counted(t.jobs, s.complete)
-		if t.jobs >= enoughDead {
-			c.Dead[task] = s.number(t)
-		}
-	}
-	c.AllDead = s.number(all)
+	return list
 }

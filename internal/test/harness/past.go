@@ -64,5 +64,5 @@ func (r *Rig) Flood(task string, n, perMinute int) {
 	r.Exec(`alter table rebase.jobs set (fillfactor = 10)`)
 	r.Exec(`insert into rebase.jobs (task, created_at, run_at)
 		select $1, now() - interval '40 min', now() - interval '40 min' from generate_series(1, $2::int)`, task, n)
-	r.Ran(task, perMinute, 35*time.Minute)
+	r.Ran(task, perMinute, 39*time.Minute)
 }

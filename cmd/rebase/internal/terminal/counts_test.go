@@ -42,10 +42,10 @@ func TestStatsMarksEstimatesAndMinimums(t *testing.T) {
 	}
 	text := printed(t, flooded(), false, false, stats)
 	require.Contains(t, text, "few 1 2 0 0 1 unknown ")
-	require.Contains(t, text, "many about 56,000 about 34,000 about 12,000 3 4 5+ about 70,000 ")
+	require.Contains(t, text, "many about 56,000 about 34,000 about 12,000 3 4 5+ 70,123+ ")
 	require.Contains(t, text, "many: The backlog shrinks, and needs about 20 min")
 	require.NotContains(t, text, "few:")
-	require.Contains(t, text, "dead letters about 80,000")
+	require.Contains(t, text, "dead letters 80,123+")
 	requireMarksInJSON(t, stats)
 }
 
@@ -56,11 +56,11 @@ func TestWatchMarksEstimatesAndMinimums(t *testing.T) {
 	}
 	lines := printed(t, flooded(), false, false, frame)
 	require.Contains(t, lines, "task=few ready=1 oldest=0.0s running=0 scheduled=2 retrying=1 ")
-	require.Regexp(t, `task=many ready=56123~ oldest=0.0s running=7 scheduled=34123~ retrying=5\+ .* dead=80123~`, lines)
-	require.Contains(t, printed(t, &rebase.Stats{DeadLetters: 80_123, DeadLettersEstimated: true}, false, false, frame), "dead=80123~ tasks=0")
+	require.Regexp(t, `task=many ready=56123~ oldest=0.0s running=7 scheduled=34123~ retrying=5\+ .* dead=80123\+`, lines)
+	require.Contains(t, printed(t, &rebase.Stats{DeadLetters: 80_123, DeadLettersEstimated: true}, false, false, frame), "dead=80123+ tasks=0")
 
 	picture := printed(t, flooded(), false, true, frame)
-	require.Contains(t, picture, "about 80,000 dead letters")
+	require.Contains(t, picture, "80,123+ dead letters")
 	require.Contains(t, picture, "few 1 0 2 1 ")
 	require.Contains(t, picture, "many about 56,000 7 about 34,000 5+ ")
 	requireMarksInJSON(t, frame)

@@ -1,0 +1,181 @@
+package symptom
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/upkeep/activity"
+)
+
+// The trend of a task's ready jobs. The figures of the last minutes show how fast they leave, and the newest ready jobs
+// show how fast they arrive. If these measurements do not determine a time, there is none.
+
+const (
+	shortestWait = 30 * time.Second // jobs that wait for less are no backlog
+	// A speed needs a stretch of figures up to the present, and at least one minute before it. The stretch begins with a
+	// minute, so it lasts less than two, and a steady speed is known after less than three.
+	shortestStretch = 50 * time.Second
+	enoughRuns      = 10 // a slow task needs more minutes
+	enoughArrivals  = 5
+)
+
+// A Flow describes the ready jobs of a task.
+type Flow struct {
+	Task       string
+	Ready      int // 0 if no time must be derived from the number
+	Oldest     time.Duration
+	LaneLimits bool // lanes have rates, limits or pauses; ReadTrends itself checks LaneConcurrency
+
+	// ReadTrends sets at most one of these fields.
+	Growing bool
+	Drain   time.Duration
+
+	speed speed
+}
+
+// IsBacklog reports whether the jobs have waited long enough to have a trend.
+func (f *Flow) IsBacklog() bool { return f.Oldest >= shortestWait }
+
+// arrivalsSQL describes the newest $4 jobs of each task that have become due since a time, by jobs_unfinished and
+// jobs_due. If the lanes of a task may differ, it also reports whether older jobs wait in several of them. It assumes
+// that they do if there are more than 20 lanes.
+var arrivalsSQL = `
+select t.i - 1, a.jobs, a.first, a.last,
+  case when t.uneven or exists (select from rebase.workers w where ` + schema.Serving("t.task") + ` and ` + schema.LaneSlots("t.task") + ` is not null)
+  then (` + LanesSQL("t.task", "21", true) + `
+    select count(l.lane) > 20 or count(x.id) > 1
+    from lanes l
+    left join lateral (
+      select p.id from rebase.jobs p
+      where p.finished_at is null and p.crashes = 0 and p.task = t.task and p.lane = l.lane
+      and p.run_at between t.oldest and t.since and p.status = 'pending'
+      order by p.run_at desc limit 1
+    ) x on true)
+  else false end
+from unnest($1::text[], $2::timestamptz[], $3::timestamptz[], $6::boolean[]) with ordinality t (task, oldest, since, uneven, i)
+cross join lateral (
+  select count(*)::int as jobs, coalesce(min(x.run_at), $5) as first, coalesce(max(x.run_at), $5) as last
+  from (` + arrivedSQL(`p.crashes = 0 and p.lane = ''`) + ` union all ` + arrivedSQL(`octet_length(p.lane) > 0`) + ` order by 1 desc limit $4) x
+) a`
+
+func arrivedSQL(index string) string {
+	return `(
+    select p.run_at from rebase.jobs p
+    where p.finished_at is null and ` + index + ` and p.task = t.task and p.run_at > t.since and p.run_at <= $5
+    order by p.run_at desc limit $4)`
+}
+
+// ReadTrends sets the trends of backlogs that were counted at the given time.
+func ReadTrends(ctx context.Context, pool pg.Pool, at time.Time, flows []*Flow) error {
+	if len(flows) == 0 {
+		return nil
+	}
+	var tasks []string
+	for _, f := range flows {
+		tasks = append(tasks, f.Task)
+	}
+	past := map[string]activity.Past{}
+	if err := pool.Read(ctx, activity.ReadPast(tasks, past)); err != nil {
+		return err
+	}
+	var oldest, since []time.Time
+	var uneven []bool
+	for _, f := range flows {
+		f.speed = speedOf(past[f.Task].Since(at.Add(-recently)), at, f.Oldest)
+		oldest = append(oldest, at.Add(-f.Oldest).Add(-time.Minute)) // the count began before at
+		// The older half of the wait is left out, because it contains the flood that has begun the backlog.
+		since = append(since, at.Add(-min(f.Oldest/2, max(f.speed.lasted, 2*time.Minute))))
+		// With limits, the longest lane determines the time. And the runs of a younger backlog look like those of jobs
+		// that pass the old one.
+		uneven = append(uneven, f.LaneLimits || f.speed.leaving < 0.75*f.speed.running)
+	}
+	limit := min(max(5000/len(flows), 100), 1000)
+	var i, jobs int
+	var first, last time.Time
+	var lanesDiffer bool
+	return pool.Read(ctx, pg.Statement{SQL: arrivalsSQL, Args: []any{tasks, oldest, since, limit, at, uneven}, Rows: pg.Each(func() {
+		if jobs < limit { // otherwise the sample may be a part of one large batch
+			first, last = since[i], at
+		}
+		a := arrivals{jobs: jobs, least: float64(jobs) / at.Sub(first).Seconds(), most: float64(jobs) / last.Sub(first).Seconds()}
+		flows[i].judge(a, lanesDiffer)
+	}, &i, &jobs, &first, &last, &lanesDiffer)})
+}
+
+// arrivals are the newest jobs of a backlog.
+type arrivals struct {
+	jobs        int
+	least, most float64 // the bounds of their number in a second
+}
+
+// judge sets the trend. lanesDiffer reports that several lanes may wait, and may not share one speed.
+func (f *Flow) judge(a arrivals, lanesDiffer bool) {
+	s := f.speed
+	fastest := max(s.leaving, s.latest)
+	if lanesDiffer {
+		fastest = max(s.running, s.latest)
+	}
+	// The figures do not show yet how fast the workers take a flood that has only just come.
+	newFlood := f.Oldest < 2*time.Minute && float64(f.Ready) > 2*a.least*f.Oldest.Seconds()
+	f.Growing = a.jobs >= enoughArrivals && a.least >= 0.9*fastest && !newFlood
+
+	shrinksClearly := s.leaving > 0 && a.most <= s.leaving*2/3 // a small difference would multiply the errors of both
+	if s.steady && shrinksClearly && !lanesDiffer && f.Ready > 0 {
+		seconds := min(float64(f.Ready)/(s.leaving-a.most), pg.MaxDelay.Seconds())
+		f.Drain = max(time.Duration(seconds), 1) * time.Second
+	}
+}
+
+// A speed describes the last minutes of a task, in jobs per second.
+type speed struct {
+	running float64 // all runs
+	leaving float64 // the runs of jobs that come from the backlog
+	latest  float64 // leaving, but only in the latest stretch
+	lasted  time.Duration
+	steady  bool // the backlog has existed throughout, each minute had about this speed, and most runs did not fail
+}
+
+// speedOf measures as few minutes as possible, so that a change of the speed soon leaves them.
+func speedOf(past activity.Past, at time.Time, oldest time.Duration) (s speed) {
+	type stretch struct{ jobs, seconds float64 }
+	var stretches []stretch
+	var sum activity.Sum
+	var jobs float64
+	var measured stretch // the sum of the stretches
+	for _, p := range past {
+		age := at.Sub(p.Start)
+		sum.Add(p.Sum)
+		jobs += fromBacklog(p, at, oldest)
+		if age < shortestStretch {
+			continue
+		}
+		seconds := (age - activity.WriteAfter/2).Seconds() // the latest runs are not written yet
+		stretches = append(stretches, stretch{jobs - measured.jobs, seconds - measured.seconds})
+		measured = stretch{jobs, seconds}
+		s = speed{running: float64(sum.Runs) / seconds, leaving: jobs / seconds, latest: stretches[0].jobs / stretches[0].seconds, lasted: age}
+		if len(stretches) > 1 && jobs >= enoughRuns {
+			s.steady = oldest >= age && 2*sum.Retried <= sum.Runs
+			break
+		}
+	}
+	for _, x := range stretches {
+		expected := s.leaving * x.seconds
+		s.steady = s.steady && math.Abs(x.jobs-expected) <= 0.15*expected+1
+	}
+	return s
+}
+
+// fromBacklog returns the number of a period's runs whose jobs come from the backlog. Jobs of other lanes pass it, and
+// add hardly anything to the sum of the waits. A job of the backlog has waited about as long as the longest wait of its
+// period, but the wait of the oldest job cannot have grown faster than the time has passed.
+func fromBacklog(p activity.Period, at time.Time, oldest time.Duration) float64 {
+	age := (at.Sub(p.Start)+max(at.Sub(p.End), 0)).Seconds()/2 + p.Ran/float64(max(p.Runs, 1))
+	wait := min(max(p.LongestWait-30, oldest.Seconds()-age), oldest.Seconds())
+	if wait <= 0 {
+		return float64(p.Runs)
+	}
+	return min(p.Waited/wait, float64(p.Runs))
+}
