@@ -51,6 +51,9 @@ func TestTheListShowsTheNewerOfTheLastSlotAndTheRunOnStart(t *testing.T) {
 	require.Contains(t, s.get("schedules").text(), "outcome unknown", "an older job does not stand for a deleted one")
 	slot := s.Enqueue("report", &rebase.EnqueueOptions{IdempotencyKey: "report@2020-01-01T00:00:00Z"})
 	require.Equal(t, []string{jobPath(slot)}, s.get("schedules").links("job?"))
+	require.NotContains(t, s.get("schedules").text(), "failed")
+	s.Exec(`update rebase.jobs set attempts = 1 where id = $1`, slot)
+	require.Contains(t, s.get("schedules").text(), "failed, will run again")
 	start()
 	require.Equal(t, []string{jobPath(slot + 1)}, s.get("schedules").links("job?"))
 
