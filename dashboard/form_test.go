@@ -39,7 +39,7 @@ func TestARefusedFormKeepsItsInputAndMarksItsField(t *testing.T) {
 		{"send an awaited signal", url.Values{"value": {"yes"}}, "^value: Value of the signal “go” .*line 1, column 1"},
 		{"send another signal", url.Values{"signal": {"stop"}, "value": {"{"}}, "^value: Value .*ends too early"},
 		{"send another signal", url.Values{"signal": {strings.Repeat("x", 300)}, "value": {"4711"}}, "^signal: Name "},
-		{"set limits", url.Values{"lane": {"acme"}, "slots": {"7"}, "jobs": {"1,000"}, "per": {"day"}, "reason": {"slow"}}, "^jobs: Jobs started want a number"},
+		{"set limits", url.Values{"lane": {"acme"}, "slots": {"7"}, "jobs": {"1,000"}, "per": {"day"}, "reason": {"slow"}}, "^jobs: Jobs started enter a number"},
 		{"set limits", url.Values{"jobs": {"99999999999"}}, "^jobs: Jobs started "},
 		{"set limits", url.Values{"lane": {"acme "}}, "^lane: Lane .* blank"},
 	} {

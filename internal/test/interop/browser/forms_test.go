@@ -51,6 +51,7 @@ func TestAUserCorrectsARefusedFormAtItsField(t *testing.T) {
 			u.sees("their server is slow")
 			u.inView(`//span[.="The limits were saved."]`)
 			u.inView(`//button[@aria-label="Remove the limit of lane customer-7"]`)
+			require.Zero(t, eval[int](u, `[...document.querySelectorAll("button, .button")].filter(b => b.getBoundingClientRect().right > innerWidth).length`))
 			inspect("saved")
 
 			u.show("jobs?task=sync-crm")
