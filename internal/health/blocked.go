@@ -7,7 +7,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
-	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -51,20 +50,8 @@ func (st *state) blocked(t TaskStats) Finding {
 		for _, b := range sequences {
 			f.redriven = append(f.redriven, b.ID)
 		}
-		if st.haveKeys(f.redriven) {
-			f.caution = redriveEffects
-		}
 	}
 	return f
-}
-
-// keyedSQL relies on the primary key.
-const keyedSQL = `select exists (select from rebase.jobs j where j.id = any($1::bigint[]) and j.key_hash is not null)`
-
-// haveKeys reports whether one of the dead letters has an idempotency key.
-func (st *state) haveKeys(ids []int64) (keyed bool) {
-	st.read(pg.Statement{SQL: keyedSQL, Args: []any{ids}, Rows: pg.Scan(&keyed)})
-	return keyed
 }
 
 // sequence names the sequence of a job that this user may see, for the start of a sentence. It adds a whole name to the

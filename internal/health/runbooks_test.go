@@ -1,7 +1,6 @@
 package health_test
 
 import (
-	"context"
 	"os"
 	"regexp"
 	"strings"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
@@ -47,19 +45,5 @@ func TestEachKindOfFindingHasARunbook(t *testing.T) {
 	require.Len(t, health.Runbooks, len(kinds))
 	for _, heading := range health.Runbooks {
 		require.NotEmpty(t, runbook(t, heading))
-	}
-}
-
-func TestTheAdviceForDeadLettersMentionsKeysOnlyIfAJobHasOne(t *testing.T) {
-	t.Parallel()
-	for _, key := range []string{"", "order-7"} {
-		for _, sequence := range []string{"", "account-7"} {
-			s := newScene(t)
-			s.Enqueue("mail", &rebase.EnqueueOptions{IdempotencyKey: key, Sequence: sequence, MaxAttempts: 1})
-			s.Once("mail", nil, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
-			findings := s.verdict().Findings
-			require.Len(t, findings, 1)
-			require.Equal(t, key != "", strings.Contains(findings[0].Next, " key"), findings[0].Next)
-		}
 	}
 }

@@ -1,13 +1,5 @@
 package health
 
-import (
-	"fmt"
-	"slices"
-	"strings"
-
-	"github.com/rebasejobs/rebase/internal/pg"
-)
-
 // Sessions that hold up jobs. The server can keep the session of a lost machine for hours, with its locks. Workers skip
 // a locked row and log nothing, so the verdict names the session. This changes the words of a finding, and not its
 // level or its action.
@@ -26,24 +18,4 @@ func (st *state) blameLock(f *Finding, w Worker) {
 	if f.Action == Reclaim {
 		f.Next += " A reclaim does not free a locked job. " + ReclaimCondition
 	}
-}
-
-// sessionStateSQL returns an empty state if the role may not see it.
-const sessionStateSQL = `select coalesce(a.state, '') from pg_stat_activity a where a.pid = $1`
-
-// unnamedClient is the name that Stats reports for a session without an application name.
-const unnamedClient = "client backend"
-
-// process names a session by its pid, followed by its name and its state if they are known.
-func (st *state) process(pid int, name string) string {
-	var activity string
-	if st.access.Sees("pg_stat_activity") {
-		st.read(pg.Statement{SQL: sessionStateSQL, Args: []any{pid}, Rows: pg.Scan(&activity)})
-	}
-	text := fmt.Sprintf("PostgreSQL process %d", pid)
-	known := slices.DeleteFunc([]string{name, activity}, func(s string) bool { return s == "" || s == unnamedClient })
-	if len(known) > 0 {
-		text += " (" + strings.Join(known, ", ") + ")"
-	}
-	return text
 }

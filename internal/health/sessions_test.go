@@ -64,7 +64,7 @@ func TestASilentWorkersFindingNamesTheSessionThatHasLockedItsJob(t *testing.T) {
 	}
 }
 
-func TestTheHolderOfASnapshotIsNamedByItsPidAndState(t *testing.T) {
+func TestTheHolderOfASnapshotIsNamedByItsPid(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
 	pid := s.leavesOpen(`select pg_current_xact_id()`)
@@ -72,9 +72,8 @@ func TestTheHolderOfASnapshotIsNamedByItsPidAndState(t *testing.T) {
 		holder rebase.Horizon
 		want   string
 	}{
-		{rebase.Horizon{Kind: "session", Holder: "client backend", PID: pid}, fmt.Sprintf("PostgreSQL process %d (idle in transaction) has held", pid)},
-		{rebase.Horizon{Kind: "session", Holder: "report", PID: pid}, fmt.Sprintf("PostgreSQL process %d (report, idle in transaction) has held", pid)},
-		{rebase.Horizon{Kind: "session", PID: -1}, "PostgreSQL process -1 has held"}, // the session has ended
+		{rebase.Horizon{Kind: "session", Holder: "client backend", PID: pid}, fmt.Sprintf("PostgreSQL process %d (client backend) has held", pid)},
+		{rebase.Horizon{Kind: "session", Holder: "report", PID: pid}, fmt.Sprintf("PostgreSQL process %d (report) has held", pid)},
 		{rebase.Horizon{Kind: "replication slot", Holder: "standby", PID: pid}, "The replication slot standby has held"},
 	} {
 		stats := s.Stats()

@@ -36,7 +36,6 @@ type Group struct {
 	IDs   []int64 `json:"-"` // the newest failure first
 	Of    string  `json:"-"` // the query that selects these jobs; "" if there is none
 	Blank bool    `json:"-"` // the error has no text
-	Keyed bool    `json:"-"` // a job has an idempotency key
 
 	pieces []string // the texts that all errors contain
 	jobs   []*failure
@@ -47,7 +46,6 @@ type failure struct {
 	id               int64
 	task, lane, text string
 	at               time.Time
-	keyed            bool
 	shape            shape
 	group            *Group
 }
@@ -78,7 +76,7 @@ limit $1`
 
 const (
 	deadColumnsSQL = `
-select d.id, d.task, d.lane, coalesce(left(d.last_error, 4000), ''), d.finished_at, d.key_hash is not null`
+select d.id, d.task, d.lane, coalesce(left(d.last_error, 4000), ''), d.finished_at`
 	latestDeadSQL = ` d.dead and ($2::text = '' or d.task = $2::text) and d.finished_at > coalesce($3::timestamptz, '-infinity')
 order by d.finished_at desc
 limit $1`
@@ -105,9 +103,9 @@ func (r *Reader) Groups(ctx context.Context, task string, since time.Time) ([]*G
 // retriesSQL relies on jobs_unfinished, and examines $3 jobs of the task $2. In each lane, retries are due after the
 // jobs that have not run.
 var retriesSQL = `
-select x.id, x.task, x.lane, coalesce(left(x.last_error, 4000), ''), x.updated_at, x.key_hash is not null
+select x.id, x.task, x.lane, coalesce(left(x.last_error, 4000), ''), x.updated_at
 from (
-  select p.id, p.key_hash, p.task, p.lane, p.last_error, p.updated_at, p.status, p.attempts, p.runs, ` + history.LastEntry("p") + ` as last
+  select p.id, p.task, p.lane, p.last_error, p.updated_at, p.status, p.attempts, p.runs, ` + history.LastEntry("p") + ` as last
   from rebase.jobs p
   where p.finished_at is null and p.crashes = 0 and p.task = $2 and p.run_at < ` + schema.Parked + `
   order by p.task desc, p.lane desc, p.run_at desc, p.id desc
@@ -131,7 +129,7 @@ func (r *Reader) groups(ctx context.Context, st pg.Statement) (list []*Group, er
 	st.Rows = pg.Each(func() {
 		f.shape = shapeOf(f.text)
 		failures = append(failures, new(f))
-	}, &f.id, &f.task, &f.lane, &f.text, &f.at, &f.keyed)
+	}, &f.id, &f.task, &f.lane, &f.text, &f.at)
 	if err := r.Pool.Read(ctx, st); err != nil {
 		return nil, err
 	}
@@ -164,7 +162,6 @@ func (g *Group) count() {
 	for _, f := range g.jobs {
 		f.group = g
 		g.IDs = append(g.IDs, f.id)
-		g.Keyed = g.Keyed || f.keyed
 		if f.lane != g.Lane {
 			g.Lane = ""
 		}

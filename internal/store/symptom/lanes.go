@@ -15,7 +15,7 @@ import (
 
 // setLanes needs the harms that all other symptoms have collected.
 func (e *examination) setLanes(t *Task) {
-	s := e.of(t.Name)
+	s := e.of(t.Task)
 	succeeded := map[string]time.Time{} // the latest success of each lane
 	for _, j := range s.ended {
 		if !j.cancelled {
@@ -50,9 +50,9 @@ func (e *examination) setLanes(t *Task) {
 
 // estimateWorking raises WorkingLanes by the successes since the trouble began, which the sample lacks.
 func (e *examination) estimateWorking(t *Task, began time.Time) {
-	s := e.of(t.Name)
+	s := e.of(t.Task)
 	successes := 0
-	for _, p := range e.past[t.Name] {
+	for _, p := range e.past[t.Task] {
 		if p.Start.After(began) {
 			successes += p.Succeeded
 		}
@@ -64,11 +64,11 @@ func (e *examination) estimateWorking(t *Task, began time.Time) {
 }
 
 // silentSQL returns those of the first 200 endpoints of the task $1 whose requests time out.
-var silentSQL = LanesSQL("$1", "200", false) + `
+var silentSQL = schema.Lanes("$1", "200", false) + `
 select $1, l.lane from lanes l where l.lane is not null and ` + schema.TimesOut("l.lane")
 
 func (e *examination) readSilent() []pg.Statement {
-	if e.tasksWith(func(t *Task) bool { return t.Name == schema.DeliveryTask && (len(t.Returned) > 0 || t.Capped) }) == nil {
+	if e.tasksWith(func(t *Task) bool { return t.Task == schema.DeliveryTask && (len(e.returned[t.Task]) > 0 || t.Capped) }) == nil {
 		return nil
 	}
 	return collect(e, func(s *signs) *[]string { return &s.silent }, func(lane *string) []any { return []any{lane} }, silentSQL, schema.DeliveryTask)
@@ -78,7 +78,7 @@ func (e *examination) readSilent() []pg.Statement {
 // wrong secret or proxy would cause an answer.
 func (e *examination) excuseSilent(t *Task, troubled map[string]time.Time) {
 	silent := 0
-	for _, lane := range e.of(t.Name).silent {
+	for _, lane := range e.of(t.Task).silent {
 		if _, suffers := troubled[lane]; suffers {
 			silent++
 		}

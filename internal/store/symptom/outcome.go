@@ -65,7 +65,7 @@ func manyWaits(jobs, successes float64) bool {
 func (e *examination) excess(t *Task, list harms, many func(jobs, successes float64) bool) harms {
 	slices.SortStableFunc(list, bySince)
 	for i, h := range list {
-		if many(float64(list[i:].jobs()), e.successes(t.Name, h.since)) {
+		if many(float64(list[i:].jobs()), e.successes(t.Task, h.since)) {
 			return list[i:]
 		}
 	}
@@ -82,14 +82,14 @@ func (e *examination) lingers(t *Task, j returnedJob) bool {
 	if !j.running {
 		age -= e.ago(j.runAt)
 	}
-	return age/3 >= t.Usual && age >= max(quietFor, e.StartWithin[t.Name])
+	return age/3 >= t.Usual && age >= max(quietFor, t.StartWithin)
 }
 
 // setLingering sets the symptom of jobs that linger, if they are many. It reports whether many of them have been
 // snoozing for too long. Other waits are never a shortfall: the absence of a signal looks like a weekend, and the
 // caller has chosen a debounce.
 func (e *examination) setLingering(t *Task) (snoozes bool) {
-	s := e.of(t.Name)
+	s := e.of(t.Task)
 	var list, snoozing harms
 	for _, j := range s.sample {
 		if !e.lingers(t, j) {
@@ -119,7 +119,7 @@ func (e *examination) setLingering(t *Task) (snoozes bool) {
 // that question. A task has recovered if so many jobs have succeeded since then that five of them would have failed at
 // the earlier rate. After ten minutes, one success is enough.
 func (e *examination) recoveredFor(t *Task) time.Duration {
-	s, past := e.of(t.Name), e.past[t.Name]
+	s, past := e.of(t.Task), e.past[t.Task]
 	bad := slices.IndexFunc(past, func(p activity.Period) bool { return p.Retried+p.Dead > 0 })
 	if bad < 0 {
 		return 0
@@ -155,7 +155,7 @@ func (e *examination) keepsFailing(t *Task) bool {
 		return false
 	}
 	var list harms
-	for _, j := range e.of(t.Name).sample {
+	for _, j := range e.of(t.Task).sample {
 		if since := j.failingSince(e.At); j.failures >= 3 && e.ago(since) >= quietFor {
 			list = append(list, harm{j.id, j.lane, since, j.jobs})
 		}
@@ -165,7 +165,7 @@ func (e *examination) keepsFailing(t *Task) bool {
 
 // dies reports whether many jobs have become dead letters, in the last minutes or in the last hour.
 func (e *examination) dies(t *Task) bool {
-	latest := e.past[t.Name].Since(e.At.Add(-quietFor)).Total()
+	latest := e.past[t.Task].Since(e.At.Add(-quietFor)).Total()
 	dead := min(latest.Dead, t.Failed) // the figures still contain redriven jobs
 	tenth := dead >= 10 && 9*dead >= latest.Succeeded
 	return tenth || manyErrors(float64(t.Failed), float64(t.Succeeded))

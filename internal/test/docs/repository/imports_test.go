@@ -17,6 +17,7 @@ import (
 // may import packages of that directory and of lower layers. "." is the root package, and * makes each subdirectory an entry of its own.
 var layers = []string{
 	"health",
+	"store/symptom",
 	"display",
 	".",
 	"bridge",
@@ -31,7 +32,7 @@ var layers = []string{
 
 // upward are the imports that may break the order.
 var upward = []string{
-	"store/symptom upkeep/activity", // reads the figures that this duty writes
+	"store/trend upkeep/activity", // reads the figures that this duty writes
 	"health webhook",
 }
 

@@ -1,4 +1,4 @@
-package symptom
+package listing
 
 import (
 	"strconv"
@@ -6,7 +6,6 @@ import (
 	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
-	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // A parent that waits for a child is only as stuck as that child, which may wait for a child of its own. One search
@@ -18,21 +17,20 @@ const (
 	searchedChildren = `20` // of each job
 
 	explainedDescendants = 200
-	sampledDescendants   = 10 // for each job of a sample
 )
 
-// descendantsSQL returns a relation with the unfinished descendants for which the job with the id waits. It reads at
+// DescendantsSQL returns a relation with the unfinished descendants for which the job with the id waits. It reads at
 // most the given number of them. The column children is empty unless the descendant itself waits for children.
 //
 // It relies on the primary keys and on details_open, which it reads from the end, as rebase.ready does.
-func descendantsSQL(id string, most int) string {
+func DescendantsSQL(id string, most int) string {
 	return `(
   with recursive below (id, level, run_at, fails, awaits_signal, children) as (
     select 0::bigint, -1, now(), false, false, array[` + id + `]
     union all
     select p.id, b.level + 1, p.run_at,
       p.status = 'pending' and w.awaits is null and (` + history.RetriesItsError("p", history.LastEntry("p")) + `) is true,
-      (l.waits_for = '` + listing.ForSignal + `' and l.children[1] is null) is true,
+      (l.waits_for = '` + ForSignal + `' and l.children[1] is null) is true,
       case when l.kind = 'children' or p.run_at = ` + schema.Parked + ` then array(
         select d.id from rebase.details d
         where d.parent between p.id and p.id and not d.ended
@@ -56,7 +54,7 @@ func descendantsSQL(id string, most int) string {
 // due, then one that awaits a signal, and last one that only waits for its time.
 var decisiveSQL = `
 select d.id
-from ` + descendantsSQL("$1::bigint", explainedDescendants) + ` d
+from ` + DescendantsSQL("$1::bigint", explainedDescendants) + ` d
 order by d.fails desc, d.children <> '{}', case when d.children <> '{}' then d.level end desc,
   d.run_at > now() and not d.awaits_signal, d.run_at, d.id
 limit 1`

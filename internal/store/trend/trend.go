@@ -1,4 +1,7 @@
-package symptom
+// Package trend finds out whether the ready jobs of a task become more, or when they will be gone. The figures of the
+// last minutes show how fast they leave, and the newest ready jobs show how fast they arrive. If these measurements do
+// not determine a time, there is none.
+package trend
 
 import (
 	"context"
@@ -10,9 +13,6 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
-// The trend of a task's ready jobs. The figures of the last minutes show how fast they leave, and the newest ready jobs
-// show how fast they arrive. If these measurements do not determine a time, there is none.
-
 const (
 	shortestWait = 30 * time.Second // jobs that wait for less are no backlog
 	// A speed needs a stretch of figures up to the present, and at least one minute before it. The stretch begins with a
@@ -20,6 +20,7 @@ const (
 	shortestStretch = 50 * time.Second
 	enoughRuns      = 10 // a slow task needs more minutes
 	enoughArrivals  = 5
+	longestPast     = 10 * time.Minute // over which a speed is measured
 )
 
 // A Flow describes the ready jobs of a task.
@@ -27,9 +28,9 @@ type Flow struct {
 	Task       string
 	Ready      int // 0 if no time must be derived from the number
 	Oldest     time.Duration
-	LaneLimits bool // lanes have rates, limits or pauses; ReadTrends itself checks LaneConcurrency
+	LaneLimits bool // lanes have rates, limits or pauses; Read itself checks LaneConcurrency
 
-	// ReadTrends sets at most one of these fields.
+	// Read sets at most one of these fields.
 	Growing bool
 	Drain   time.Duration
 
@@ -45,7 +46,7 @@ func (f *Flow) IsBacklog() bool { return f.Oldest >= shortestWait }
 var arrivalsSQL = `
 select t.i - 1, a.jobs, a.first, a.last,
   case when t.uneven or exists (select from rebase.workers w where ` + schema.Serving("t.task") + ` and ` + schema.LaneSlots("t.task") + ` is not null)
-  then (` + LanesSQL("t.task", "21", true) + `
+  then (` + schema.Lanes("t.task", "21", true) + `
     select count(l.lane) > 20 or count(x.id) > 1
     from lanes l
     left join lateral (
@@ -68,8 +69,8 @@ func arrivedSQL(index string) string {
     order by p.run_at desc limit $4)`
 }
 
-// ReadTrends sets the trends of backlogs that were counted at the given time.
-func ReadTrends(ctx context.Context, pool pg.Pool, at time.Time, flows []*Flow) error {
+// Read sets the trends of backlogs that were counted at the given time.
+func Read(ctx context.Context, pool pg.Pool, at time.Time, flows []*Flow) error {
 	if len(flows) == 0 {
 		return nil
 	}
@@ -84,7 +85,7 @@ func ReadTrends(ctx context.Context, pool pg.Pool, at time.Time, flows []*Flow) 
 	var oldest, since []time.Time
 	var uneven []bool
 	for _, f := range flows {
-		f.speed = speedOf(past[f.Task].Since(at.Add(-recently)), at, f.Oldest)
+		f.speed = speedOf(past[f.Task].Since(at.Add(-longestPast)), at, f.Oldest)
 		oldest = append(oldest, at.Add(-f.Oldest).Add(-time.Minute)) // the count began before at
 		// The older half of the wait is left out, because it contains the flood that has begun the backlog.
 		since = append(since, at.Add(-min(f.Oldest/2, max(f.speed.lasted, 2*time.Minute))))

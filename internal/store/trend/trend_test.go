@@ -1,4 +1,4 @@
-package symptom_test
+package trend_test
 
 // A time is within a factor of 1.5 of the truth, or there is none.
 
@@ -11,9 +11,24 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
-	"github.com/rebasejobs/rebase/internal/store/symptom"
+	"github.com/rebasejobs/rebase/internal/store/trend"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
+
+func TestMain(m *testing.M) { pgtest.Main(m) }
+
+// A rig has one task, whose past is made with SQL.
+type rig struct{ *harness.Rig }
+
+const task = "t"
+
+func newRig(t *testing.T) rig {
+	t.Parallel()
+	r := harness.NewRig(t)
+	harness.AvoidClockBoundary()
+	return rig{r}
+}
 
 // A drain describes a flood of which 6,000 jobs are left. Its rates are in jobs per minute.
 type drain struct {
@@ -40,12 +55,12 @@ func (r rig) times(d drain) map[string]time.Duration {
 	at := harness.Ask[time.Time](r.Rig, `select now()`)
 	r.Exec(`delete from rebase.activity`)
 	r.Exec(figuresSQL, at, d.age, d.before, d.after, d.changed, d.passing)
-	var flows []*symptom.Flow
+	var flows []*trend.Flow
 	for i := range 24 {
-		flows = append(flows, &symptom.Flow{Task: fmt.Sprint(i/2*5, "/", i%2*15), Ready: 6000, Oldest: time.Duration(d.age) * time.Second})
+		flows = append(flows, &trend.Flow{Task: fmt.Sprint(i/2*5, "/", i%2*15), Ready: 6000, Oldest: time.Duration(d.age) * time.Second})
 	}
 	pool, _ := bridge.Queue(r.Q)
-	require.NoError(r.T, symptom.ReadTrends(r.T.Context(), pool, at, flows))
+	require.NoError(r.T, trend.Read(r.T.Context(), pool, at, flows))
 	times := map[string]time.Duration{}
 	for _, f := range flows {
 		require.False(r.T, f.Growing)
