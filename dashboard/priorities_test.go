@@ -18,7 +18,7 @@ func (s *site) outranked() string {
 	s.Exec(`insert into rebase.workers (id, host, tasks, lease, concurrency, limits)
 		values ('w', 'h', '{mail,backfill}', '5 min', 5, '{"mail": {"priority": 2, "lane_priorities": {"<b>bob@example.org": 5}}}')`)
 	s.Enqueue("mail", &rebase.EnqueueOptions{Lane: "<b>bob@example.org"})
-	return fmt.Sprintf("job?id=%d", s.Enqueue("backfill", &rebase.EnqueueOptions{RunAt: time.Now().Add(-20 * time.Minute)}))
+	return fmt.Sprintf("job?id=%d", s.Enqueue("backfill", &rebase.EnqueueOptions{RunAt: time.Now().Add(-10 * time.Minute)}))
 }
 
 func TestThePagesNameTheHigherPriority(t *testing.T) {

@@ -89,3 +89,17 @@ func TestOutputIsBlamedOnlyIfItSlowsALiveWorkerOfTheTask(t *testing.T) {
 	require.Contains(t, f.Next, "write less")
 	require.Contains(t, f.Next, "All slots are busy")
 }
+
+// The lane is below its limit only because the slots are busy, or between two claims.
+func TestTheAdviceForALimitedLaneNamesItsLimitAndCanBePasted(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease, limits) values ('w', 'h', '{mail}', 2, '5 min', '{"mail": {"lane": 2}}')`)
+	flood := s.due("mail", "big one", 5)
+	other := s.Enqueue("mail", &rebase.EnqueueOptions{Lane: "small"})
+	s.Claimed(flood[0])
+	s.Claimed(other)
+	require.Contains(t, s.verdict().Findings[0].Next, "only up to its limit of 2, and it is running 1.")
+	s.Claimed(flood[1])
+	require.Contains(t, s.verdict().Findings[0].Next, "“rebase limit mail --lane 'big one' --slots N”")
+}

@@ -88,7 +88,7 @@ func Trend(t *rebase.TaskStats) string {
 	case t.Drain == 0:
 		return ""
 	}
-	return "The backlog shrinks, and needs about " + roughly(t.Drain) + " at the present rate."
+	return "The backlog shrinks, and needs about " + roughly(t.Drain) + " at the rate of the last minutes."
 }
 
 // roughly is Age, but rounds to the nearest hour or day. Age would turn 2 h 59 min into 2 h.

@@ -49,8 +49,8 @@ func TestATrendIsASentence(t *testing.T) {
 	for want, task := range map[string]rebase.TaskStats{
 		"":                             {Ready: 10},
 		"The backlog does not shrink.": {Growing: true},
-		"The backlog shrinks, and needs about 29 min at the present rate.": {Ready: 170_000, Estimated: true, Drain: 29 * time.Minute},
-		"The backlog shrinks, and needs about 3 h at the present rate.":    {Drain: 179 * time.Minute},
+		"The backlog shrinks, and needs about 29 min at the rate of the last minutes.": {Ready: 170_000, Estimated: true, Drain: 29 * time.Minute},
+		"The backlog shrinks, and needs about 3 h at the rate of the last minutes.":    {Drain: 179 * time.Minute},
 	} {
 		require.Equal(t, want, format.Trend(&task))
 	}

@@ -99,7 +99,7 @@ func (a *app) limit(ctx context.Context, d *database.DB, f *limitFlags, task str
 		after.Limits = []rebase.Limits{l}
 		plan = "limit " + terminal.Scope(l) + " to " + terminal.DescribeLimits(after, l.Lane)
 	}
-	plan += ". Limits now: " + terminal.DescribeLimits(before, l.Lane)
+	plan += ". Limits now, apart from those in the code: " + terminal.DescribeLimits(before, l.Lane)
 	switch {
 	case a.dryRun && a.JSON:
 		if slices.Contains(before.PausedLanes, l.Lane) { // the pause stays

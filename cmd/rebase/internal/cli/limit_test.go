@@ -63,7 +63,7 @@ func TestLimitAsksBeforeItChanges(t *testing.T) {
 	d := newDesk(t)
 	d.enqueue("call", nil)
 	change := []string{"limit", "call", "--rate", "100/h", "--reason", "ada"}
-	const plan = "limit task call to 100/h (ada). Limits now: none"
+	const plan = "limit task call to 100/h (ada). Limits now, apart from those in the code: none"
 	require.Contains(t, d.fails(5, change...), "This will "+plan+". Standard input is not a terminal; to confirm, pass --yes")
 	require.Equal(t, "would "+plan+"\n", d.ok(append(change, "--dry-run")...))
 	require.JSONEq(t, `{"task": "call", "lane": "", "before": [], "after": [{"lane": "", "slots": null, "rate": {"jobs": 100, "per_seconds": 3600, "burst": 0}, "paused": false, "reason": "ada"}], "dry_run": true}`,
