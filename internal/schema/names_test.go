@@ -151,7 +151,7 @@ func everyFunction(t *testing.T, pool *pgxpool.Pool) {
 	require.Equal(t, []any{"", "", map[string]string(nil), "null"}, []any{bare.IdempotencyKey, bare.Lane, bare.Meta, string(bare.Payload)})
 	require.ElementsMatch(t, ids, listed(t, q, rebase.Filter{}))
 	require.Equal(t, []int64{one.ID}, listed(t, q, rebase.Filter{Status: rebase.StatusPending, Task: "t", Lane: full.Lane, IdempotencyKey: full.IdempotencyKey,
-		Meta: full.Meta, CreatedAfter: at, CreatedBefore: time.Now().AddDate(1, 0, 0)}))
+		Meta: full.Meta, CreatedAfter: time.Now().AddDate(-1, 0, 0), CreatedBefore: time.Now().AddDate(1, 0, 0)}))
 
 	require.NoError(t, q.PauseTask(ctx, "u"))
 	work(t, q, pool, one.ID)
