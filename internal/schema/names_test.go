@@ -146,6 +146,8 @@ func everyFunction(t *testing.T, pool *pgxpool.Pool) {
 	require.NoError(t, err)
 	require.Equal(t, []any{full.IdempotencyKey, full.Lane, 4, full.Meta, at}, []any{job.IdempotencyKey, job.Lane, job.MaxAttempts, job.Meta, job.RunAt})
 	require.JSONEq(t, `{"text": "NULL, \"quoted\" {braces} \\back\\slash 'single' ünï"}`, string(job.Payload))
+	_, err = q.RunNow(ctx, rebase.Filter{IDs: rebase.IDs(one.ID)})
+	require.NoError(t, err)
 	bare, err := q.Job(ctx, many[1].ID)
 	require.NoError(t, err)
 	require.Equal(t, []any{"", "", map[string]string(nil), "null"}, []any{bare.IdempotencyKey, bare.Lane, bare.Meta, string(bare.Payload)})
