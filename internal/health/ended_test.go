@@ -45,7 +45,7 @@ func TestJobsThatOnlyWaitForTheirBackoffAfterAnOutageDoNotPage(t *testing.T) {
 			f := after.Findings[0]
 			require.Equal(t, health.RunRetries, f.Action)
 			require.NotContains(t, f.Next, "pause")
-			require.Regexp(t, `Jobs succeed again, and no run has failed for (19|20) min\.`, f.Sentence)
+			require.Regexp(t, `Jobs succeed again, and no run has failed for at least (19|20) min\.`, f.Sentence)
 
 			// The workers' figures lack crashes.
 			s.Exec(`update rebase.jobs set updated_at = now() where status = 'pending'`)

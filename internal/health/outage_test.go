@@ -185,7 +185,7 @@ func TestAnOutageThatHasEndedDoesNotHideALiveOneWithTheSameError(t *testing.T) {
 	live, ended := report.Findings[0], report.Findings[1]
 	require.Equal(t, []any{"notify", health.Act, health.PauseTask}, []any{live.Task, live.Level, live.Action})
 	require.Equal(t, []any{"charge", health.Act, health.Redrive}, []any{ended.Task, ended.Level, ended.Action})
-	require.Contains(t, ended.Sentence, "Jobs succeed again, and no run has failed for 12 min.")
+	require.Contains(t, ended.Sentence, "Jobs succeed again, and no run has failed for at least 12 min.")
 	require.NotContains(t, ended.Sentence, "notify")
 }
 

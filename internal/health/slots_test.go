@@ -99,7 +99,9 @@ func TestTheAdviceForALimitedLaneNamesItsLimitAndCanBePasted(t *testing.T) {
 	other := s.Enqueue("mail", &rebase.EnqueueOptions{Lane: "small"})
 	s.Claimed(flood[0])
 	s.Claimed(other)
-	require.Contains(t, s.verdict().Findings[0].Next, "only up to its limit of 2, and it is running 1.")
+	f := s.verdict().Findings[0]
+	require.Contains(t, f.Sentence, "its lane has a limit of 2 jobs")
+	require.Contains(t, f.Next, "More workers help only while it stays below that limit.")
 	s.Claimed(flood[1])
 	require.Contains(t, s.verdict().Findings[0].Next, "“rebase limit mail --lane 'big one' --slots N”")
 }

@@ -124,15 +124,17 @@ func (e *examination) recoveredFor(t *Task) time.Duration {
 	if bad < 0 {
 		return 0
 	}
-	last := s.dead.newest // the figures have no exact times, are written late, and lack crashes
+	// The figures have no exact times, are written late, and lack crashes. A retry that succeeds leaves the sample, so
+	// the sample only moves the time forward. Otherwise a task that has recovered could seem to fail again.
+	last := s.dead.newest
+	sampleMissesJobs := t.Capped || slices.ContainsFunc(s.sample, func(j returnedJob) bool { return j.jobs > 1 })
+	if last.Before(past[bad].Start) || sampleMissesJobs && last.Before(past[bad].End) {
+		last = past[bad].End
+	}
 	for _, j := range s.sample {
 		if j.failures > 0 && j.runAt.After(e.At) && j.updated.After(last) {
 			last = j.updated
 		}
-	}
-	sampleMissesJobs := t.Capped || slices.ContainsFunc(s.sample, func(j returnedJob) bool { return j.jobs > 1 })
-	if last.Before(past[bad].Start) || sampleMissesJobs && last.Before(past[bad].End) {
-		last = past[bad].End
 	}
 	successes := 0
 	for _, j := range s.ended {

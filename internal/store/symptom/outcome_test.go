@@ -224,3 +224,14 @@ func TestAJobWithinTheTimeoutOfItsWorkerDoesNotHang(t *testing.T) {
 		require.Equal(t, hanging, r.symptoms().Hanging, timeout)
 	}
 }
+
+// The job that has failed last is the first to leave the sample if its retry succeeds.
+func TestATaskThatHasRecoveredDoesNotSeemToFailAgainWhenARetrySucceeds(t *testing.T) {
+	r := newRig(t)
+	ids := r.run(30, nil, fails)
+	r.run(100, nil, harness.Succeed)
+	r.Exec(`update rebase.jobs set updated_at = now() - interval '5 min' where id = $1`, ids[0])
+	recovered := r.symptoms().RecoveredFor > 0
+	r.Exec(`delete from rebase.jobs where id = any($1)`, ids[1:])
+	require.Equal(t, recovered, r.symptoms().RecoveredFor > 0)
+}
