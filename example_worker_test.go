@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -350,4 +351,52 @@ func ExampleQueue_Follow() {
 		log.Fatal(err)
 	}
 	// Output: run 2: The answer is 42.
+}
+
+// jobLog adds the job's id to each line that is logged with the context of a handler.
+type jobLog struct{ slog.Handler }
+
+func (h jobLog) Handle(ctx context.Context, line slog.Record) error {
+	if job := rebase.JobFrom(ctx); job != nil {
+		line = line.Clone()
+		line.AddAttrs(slog.Int64("job_id", job.ID))
+	}
+	return h.Handler.Handle(ctx, line)
+}
+
+func (h jobLog) WithAttrs(attrs []slog.Attr) slog.Handler { return jobLog{h.Handler.WithAttrs(attrs)} }
+func (h jobLog) WithGroup(name string) slog.Handler       { return jobLog{h.Handler.WithGroup(name)} }
+
+// Code that has only a context logs the id of its job.
+func ExampleJobFrom() {
+	ctx := context.Background()
+	pool, closeDatabase := pgtest.ForExample() // in a service, your own pool
+	defer closeDatabase()
+	queue := rebase.New(pool, nil)
+
+	withoutTime := func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey {
+			return slog.Attr{}
+		}
+		return a
+	}
+	logger := slog.New(jobLog{slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{ReplaceAttr: withoutTime})})
+
+	const SendWelcome rebase.Task[string] = "send-welcome"
+	if _, err := SendWelcome.Enqueue(ctx, queue, "ada@example.org", nil); err != nil {
+		log.Fatal(err)
+	}
+	logger.InfoContext(ctx, "signed up")
+
+	worker := rebase.NewWorker(queue, nil)
+	SendWelcome.Handle(worker, func(ctx context.Context, _ *rebase.Job, _ string) error {
+		logger.InfoContext(ctx, "mail sent")
+		return nil
+	}, nil)
+	if _, err := worker.RunOnce(ctx); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// level=INFO msg="signed up"
+	// level=INFO msg="mail sent" job_id=1
 }

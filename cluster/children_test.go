@@ -18,6 +18,9 @@ func TestAChildRunsOnTheNodeOfItsParent(t *testing.T) {
 	start(t, plain("", rigs...), func(_ *cluster.Node, w *rebase.Worker) {
 		child.Handle(w, func(context.Context, *rebase.Job, any) (string, error) { return "done", nil }, nil)
 		parent.Handle(w, func(ctx context.Context, job *rebase.Job, _ any) (string, error) {
+			if rebase.JobFrom(ctx) != job {
+				t.Error("the context does not contain the job")
+			}
 			return child.Call(ctx, job, "child", nil, nil)
 		}, nil)
 	})
