@@ -309,3 +309,30 @@ func TestEachStoredTimeMovesOrStays(t *testing.T) {
 	require.ElementsMatch(t, strings.Fields(moves+leases+schedules+records), harness.List[string](harness.NewRig(t),
 		`select table_name || '.' || column_name from information_schema.columns where table_schema = 'rebase' and udt_name = 'timestamptz'`))
 }
+
+func TestAdvanceAgesTheJobsThatHaveEndedInTheTest(t *testing.T) {
+	t.Parallel()
+	const child rebase.Workflow[int, int] = "child"
+	b := newBench(t)
+	w := b.worker(func(ctx context.Context, job *rebase.Job, m mail) error {
+		if m.To == "nobody" {
+			return rebase.Permanent(errors.New("no address"))
+		}
+		if m.To == "parent" {
+			if _, err := child.Call(ctx, job, "child", 1, nil); err != nil {
+				return err
+			}
+			return job.Sleep(ctx, "nap", 24*time.Hour)
+		}
+		return nil
+	}, nil)
+	child.Handle(w, func(context.Context, *rebase.Job, int) (int, error) { return 1, nil }, nil)
+	for _, to := range []string{"ada", "nobody", "parent"} {
+		b.mail(to, nil)
+	}
+	rebasetest.WorkAll(t, b.tx, w)
+	rebasetest.Advance(t, b.tx, time.Hour)
+	rebasetest.Advance(t, b.tx, time.Hour)
+	require.Equal(t, []int{2, 2, 2, 2},
+		query[[]int](b, b.tx, `select array_agg(round(extract(epoch from now() - created_at) / 3600)::int) from rebase.jobs`))
+}

@@ -258,3 +258,24 @@ func TestWorkAllFailsWithoutAWorkerOrIfItCannotFindTheNextJob(t *testing.T) {
 	b.exec(`alter table rebase.paused rename to gone`)
 	require.Contains(t, b.failure(func(t rebasetest.TB) { rebasetest.WorkAll(t, b.tx, b.shop()) }), "rebasetest: find the next job: ")
 }
+
+func TestWorkAllLeavesAJobThatAnEarlierHandlerHasPostponedOrCancelled(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.mail("first", nil)
+	cancelled := b.mail("cancelled", nil)
+	b.mail("postponed", &rebase.EnqueueOptions{IdempotencyKey: "k"})
+	b.mail("second", nil)
+	var ran []string
+	rebasetest.WorkAll(t, b.tx, b.worker(func(_ context.Context, _ *rebase.Job, m mail) error {
+		ran = append(ran, m.To)
+		if m.To != "first" {
+			return nil
+		}
+		b.mail("postponed", &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour})
+		b.mail("third", nil)
+		b.exec(`select rebase.cancel($1)`, cancelled)
+		return nil
+	}, nil))
+	require.Equal(t, []string{"first", "second", "third"}, ran)
+}

@@ -67,9 +67,9 @@ type finishedRun struct {
 	mostTries int // the highest MaxAttempts of the steps whose tries have failed
 }
 
-// workTx runs one pending job of the task: the one with the id, due or not, or, if id is 0, the next that is due. The
-// result is nil if there is no job to run.
-func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int64) (*finishedRun, error) {
+// workTx runs one pending job of the task: the one with the id or, if id is 0, the next that is due. If early is true,
+// the job need not be due. The result is nil if there is no job to run.
+func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int64, early bool) (*finishedRun, error) {
 	run := bridge.NewRun(ctx, w, true)
 	defer run.Close()
 	if run.Dispatcher.Task(task) == nil {
@@ -81,10 +81,12 @@ func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int
 	if err := upkeepTx(ctx, tx, run, task); err != nil {
 		return nil, fmt.Errorf("claim: %w", err)
 	}
-	if err := checkNotParked(ctx, tx, id); err != nil {
-		return nil, err
+	if early {
+		if err := hasten(ctx, tx, id); err != nil {
+			return nil, err
+		}
 	}
-	a, err := claimTx(ctx, tx, run, task, id)
+	a, err := claimTx(ctx, tx, run, task, id, early)
 	if err != nil || a == nil {
 		return nil, err
 	}
@@ -120,18 +122,6 @@ func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int
 	return &finishedRun{result, journal.Of(steps).MostTries()}, nil
 }
 
-// checkNotParked returns an error if the job is parked for Sequence or After. As with RunNow, a parent can start early.
-func checkNotParked(ctx context.Context, tx pg.Tx, id int64) error {
-	if id == 0 {
-		return nil
-	}
-	jobs, err := readJobs(ctx, tx, `j.id = $1`, id)
-	if len(jobs) == 1 && jobs[0].Parked() && !jobs[0].WaitsForChildren() {
-		return fmt.Errorf("job %d waits for other jobs by its Sequence or After; run those first", id)
-	}
-	return err
-}
-
 // hastenSQL makes a job with a failed try due, as RunNow does. The trigger of schema/moves.sql then also makes the next
 // try due.
 const hastenSQL = `
@@ -139,10 +129,23 @@ update rebase.jobs j
 set run_at = statement_timestamp()
 where j.id = $1 and j.status = 'pending' and j.run_at > statement_timestamp() and j.history @> '[{"outcome": "tried"}]'`
 
+// hasten prepares a job for an early run. It returns an error if the job is parked for Sequence or After. As with
+// RunNow, a parent can start early.
+func hasten(ctx context.Context, tx pg.Tx, id int64) error {
+	jobs, err := readJobs(ctx, tx, `j.id = $1`, id)
+	if err != nil {
+		return err
+	}
+	if len(jobs) == 1 && jobs[0].Parked() && !jobs[0].WaitsForChildren() {
+		return fmt.Errorf("job %d waits for other jobs by its Sequence or After; run those first", id)
+	}
+	return exec(ctx, tx, pg.Statement{SQL: hastenSQL, Args: []any{id}})
+}
+
 // claimTx claims a job and occupies a slot with it. It returns nil if there is no job.
-func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string, id int64) (a *dispatch.Attempt, err error) {
-	claim, st := run.Claimer.One(task, id)
-	if err := execAll(ctx, tx, pg.Statement{SQL: hastenSQL, Args: []any{id}}, st); err != nil {
+func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string, id int64, early bool) (a *dispatch.Attempt, err error) {
+	claim, st := run.Claimer.One(task, id, early)
+	if err := exec(ctx, tx, st); err != nil {
 		return nil, fmt.Errorf("claim: %w", err)
 	}
 	for i := range claim.Attempts {
@@ -159,8 +162,7 @@ func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string, id int
 // runTx runs the handler on this goroutine, so that it can end a test, and judges its result. After a failed statement
 // of the handler, a savepoint keeps the transaction usable.
 func runTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt) (o dispatch.Outcome, err error) {
-	before, err := tx.Raw.Begin(ctx)
-	if err != nil {
+	if _, err := tx.Exec(ctx, savepointSQL); err != nil {
 		return o, fmt.Errorf("savepoint before the handler of job %d: %w", a.ID, err)
 	}
 	handlerCtx, cancel := context.WithCancelCause(a.Context())
@@ -168,10 +170,9 @@ func runTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt) 
 	run.Dispatcher.Attach(a, cancel)
 	returned := run.Call(run.UnderTest(handlerCtx, reader(tx)), a)
 	cause := context.Cause(handlerCtx)
-	if _, failed := tx.Exec(ctx, `select 1`); failed != nil { // database/sql does not report the state of a transaction
-		err = before.Rollback(ctx)
-	} else {
-		err = before.Commit(ctx) // even if the handler failed: outside a test, its own commits would also remain
+	// The changes remain even if the handler has failed, as its own commits would outside a test.
+	if _, err = tx.Exec(ctx, releaseSQL); err != nil {
+		_, err = tx.Exec(ctx, undoSQL)
 	}
 	if err != nil {
 		return o, fmt.Errorf("the handler of job %d has broken the transaction (it returned: %v; its context: %v): %w", a.ID, returned, cause, err)
