@@ -3,6 +3,7 @@ package claimer_test
 import (
 	"context"
 	"net"
+	"runtime"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
 // A slowConn reads perSecond bytes a second.
@@ -68,4 +70,29 @@ func TestClaimsThatTheServerEndsGetSmaller(t *testing.T) {
 	s := r.Handle("x", &rebase.WorkerOptions{Concurrency: 100, VisibilityTimeout: 3 * time.Second}, harness.Succeed) // 0.75 s for a claim, and 1.5 are needed
 	succeedOneByOne(r, 100)
 	require.NoError(t, s.Stop())
+}
+
+// The garbage collector is a large part of a drain's cost, and a claim stays in memory until its last job has ended.
+func TestAClaimAllocatesMemoryForTheJobsThatItGets(t *testing.T) {
+	pgtest.Alone(t)
+	const wanted = 2000
+	r := harness.NewRig(t)
+	w := r.Worker(nil)
+	w.Register("x", harness.Succeed, nil)
+	s := stepper.NewStepper(t.Context(), w)
+	t.Cleanup(s.Close)
+	allocated := func(jobs int) uint64 {
+		r.Exec(`insert into rebase.jobs (task) select 'x' from generate_series(1, $1::int)`, jobs)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		err := s.Claimer.ClaimSome("x", wanted, true, false)
+		runtime.ReadMemStats(&after)
+		require.NoError(t, err)
+		require.Zero(t, r.Count("status = 'pending'"))
+		return after.TotalAlloc - before.TotalAlloc
+	}
+	allocated(1) // connects, and prepares the statements
+
+	require.Less(t, allocated(1), uint64(200_000))
+	require.Less(t, allocated(wanted)/wanted, uint64(1800))
 }
