@@ -74,7 +74,7 @@ func (s *Journal) Unconfirmed() []string {
 }
 
 // Replayed returns the steps whose replayed errors are in err. As in Blame, it also compares the texts. s may be nil.
-func (s *Journal) Replayed(err error) (steps []string) {
+func (s *Journal) Replayed(err error) []string {
 	if s == nil || err == nil {
 		return nil
 	}
@@ -84,6 +84,7 @@ func (s *Journal) Replayed(err error) (steps []string) {
 	if len(replayed) == 0 {
 		return nil
 	}
+	var steps []string // as a named result, it would be allocated for each job
 	loop.Guarded(func() {
 		defer func() { _ = recover() }() // in a method of the user's error
 		text := payload.ErrorText(err)

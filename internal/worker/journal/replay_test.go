@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
 
 // charge is a step that notes its call, and ends with err.
@@ -122,4 +123,9 @@ func TestALoopThatSavesItsRoundBeforeEachSleepCallsItsStepAgain(t *testing.T) {
 	r.continues(h(harness.ErrBoom)) // only this run shows that the checkpoint skips the wait
 	r.continues(h(harness.ErrBoom), "card")
 	require.Equal(t, succeeded, r.continues(h(nil), "card").Status)
+}
+
+// The worker asks this after each handler.
+func TestAJobWithoutStepsAllocatesNothingForReplayedErrors(t *testing.T) {
+	require.Zero(t, testing.AllocsPerRun(100, func() { journal.Of(nil).Replayed(nil) }))
 }
