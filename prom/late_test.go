@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -109,7 +110,7 @@ func (r *rig) finds(h hiding, first int64) {
 	report, err := health.Check(t.Context(), health.Operator(r.q), s)
 	require.NoError(t, err)
 	i := slices.IndexFunc(report.Findings, func(f health.Finding) bool {
-		oneCustomer := h.served && f.Job == first // which is only watch, if other lanes work
+		oneCustomer := h.served && strings.Contains(f.Sentence, fmt.Sprintf("Job %d of", first)) // which is only watch, if other lanes work
 		return f.Task == h.task && (f.Level == health.Act || oneCustomer)
 	})
 	require.GreaterOrEqual(t, i, 0, "%+v", report.Findings)

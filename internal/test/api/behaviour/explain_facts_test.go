@@ -25,7 +25,7 @@ func TestExplainDecidesFromAllFacts(t *testing.T) {
 	}{
 		"declared limit":       {`select`, rebase.ReasonLaneBusy, "limit of 1"},
 		"raised limit":         {wideLane, rebase.ReasonWaiting, "its lane has a limit of 10 jobs"},
-		"raised limit, full":   {wideLane + `update rebase.workers set concurrency = 1`, rebase.ReasonSlotsBusy, "1 of 1"},
+		"raised limit, full":   {wideLane + `update rebase.workers set concurrency = 1`, rebase.ReasonSlotsBusy, "1 of 1; its lane has a limit of 10 jobs"},
 		"limit of the task":    {wideLane + limit + `('t', '', 1, false, null, 'narrow')`, rebase.ReasonSlotsBusy, "all workers: narrow"},
 		"isolated, paused":     {isolated + `update rebase.workers set limits = '{}';` + limit + `('t', 'x', null, true, null, null)`, rebase.ReasonPaused, "is paused"},
 		"paused, unserved":     {`delete from rebase.workers;` + limit + `('t', 'x', null, true, null, null)`, rebase.ReasonPaused, "is paused"},
