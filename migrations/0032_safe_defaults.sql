@@ -3,7 +3,7 @@
 -- workers before schema version 31 have used are dropped, so these workers refuse to start.
 -- Workers mark the waits whose path they check, and keep the failures of steps that precede a wait.
 -- An operator can drop one signal. One function names the kind of a wait, and the facts of a worker get columns.
--- An enqueue stores a time in the past as the present.
+-- An enqueue stores a time in the past as the present. The functions that run for each row keep their plans.
 -- The files in schema/ explain these definitions.
 
 -- The server's own errors do not name the role that can apply this migration.
@@ -22,7 +22,8 @@ begin
     union
     select p.proowner from pg_proc p
     where p.oid = any('{rebase.await, rebase.await_first, rebase.acts, rebase.forget_steps, rebase.journal, rebase.read_path, rebase.ready,
-      rebase.reset_tries, rebase.enqueue, rebase.enqueue_many, rebase.publish, rebase.replace}'::regproc[]));
+      rebase.reset_tries, rebase.enqueue, rebase.enqueue_many, rebase.publish, rebase.replace, rebase.record_job, rebase.free_key,
+      rebase.unkey_signals, rebase.publish_cancellation, rebase.withdraw_cancellation}'::regproc[]));
   select p.pronamespace from pg_proc p where p.oid = 'rebase.pass'::regproc into space;
   able := array(
     select r.name from (select current_user union select pg_get_userbyid(unnest(holders))) r (name)
@@ -387,7 +388,7 @@ $$;
 create or replace function rebase.acts(of_job bigint) returns table (kind text, name text, at timestamptz)
   language plpgsql stable
   set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
 begin
   return query
@@ -694,6 +695,12 @@ begin
 end
 $$;
 -- +goose StatementEnd
+
+alter function rebase.record_job set plan_cache_mode = force_generic_plan;
+alter function rebase.free_key set jit = off set plan_cache_mode = force_generic_plan;
+alter function rebase.unkey_signals set plan_cache_mode = force_generic_plan;
+alter function rebase.publish_cancellation set plan_cache_mode = force_generic_plan;
+alter function rebase.withdraw_cancellation set plan_cache_mode = force_generic_plan;
 
 -- Each new function gets the owner of the function that calls it, or that it resembles.
 -- +goose StatementBegin

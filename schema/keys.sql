@@ -16,7 +16,7 @@ create index keys_until on rebase.keys (until);
 create or replace function rebase.record_job() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
 begin
   update rebase.keys k
@@ -110,7 +110,7 @@ revoke all on function rebase.enqueue_for from public;
 create or replace function rebase.free_key() returns trigger
   language plpgsql volatile security definer
   set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
 begin
   delete from rebase.keys k where k.task = old.task and k.key_hash = old.key_hash and k.until > clock_timestamp();

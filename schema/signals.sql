@@ -191,7 +191,7 @@ revoke all on function rebase.forward_signals from public;
 create or replace function rebase.unkey_signals() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
 begin
   update rebase.steps e set key_task = null, key_hash = null, item = null where e.job = old.id and e.kind = 'signal' and e.item is not null;

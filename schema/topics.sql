@@ -76,7 +76,7 @@ grant execute on function rebase.keep_source to public;
 create or replace function rebase.publish_cancellation() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
 declare
   its_topic constant text := 'cancelled:' || new.task;
@@ -122,7 +122,7 @@ create or replace trigger rebase_cancelled after update of finished_at on rebase
 create or replace function rebase.withdraw_cancellation() returns trigger
   language plpgsql security definer
   set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
 begin
   delete from rebase.jobs j

@@ -51,7 +51,7 @@ grant execute on function rebase.keep_failures to public;
 create or replace function rebase.acts(of_job bigint) returns table (kind text, name text, at timestamptz)
   language plpgsql stable
   set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
+  set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan
 as $$
 begin
   return query
