@@ -64,6 +64,7 @@ func TestJobsSelectsByEveryFieldOfAFilter(t *testing.T) {
 		{rebase.Filter{Limit: 100}, all},
 	} {
 		require.ElementsMatch(t, c.want, d.Listed(c.f), "%+v", c.f)
+		requireCountOfListing(d, c.f)
 		if c.f.Limit == 0 && c.f.Status != rebase.StatusRunning { // no claim has the running jobs of this test
 			c.f.Newest = true
 			require.ElementsMatch(t, c.want, d.Listed(c.f), "%+v", c.f)
