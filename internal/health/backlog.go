@@ -13,8 +13,8 @@ import (
 // backlogs returns the tasks that have thousands of ready jobs, but none of the other findings.
 func (st *state) backlogs(others []Finding) (list []Finding) {
 	for _, t := range st.Tasks {
-		reported := slices.ContainsFunc(others, func(f Finding) bool { return f.Task == t.Task })
-		if t.Ready < rebase.StatsCap || reported || st.lateLevel(t) != OK || len(list) == shown {
+		ofTask := func(f Finding) bool { return f.Task == t.Task }
+		if t.Ready < rebase.StatsCap || slices.ContainsFunc(others, ofTask) || st.lateLevel(t) != OK || len(list) == shown {
 			continue
 		}
 		f := Finding{Task: t.Task, Status: rebase.StatusPending, Level: OK, Next: checkAgain,
