@@ -45,7 +45,8 @@ func (f *Flow) IsBacklog() bool { return f.Oldest >= shortestWait }
 // that they do if there are more than 20 lanes.
 var arrivalsSQL = `
 select t.i - 1, a.jobs, a.first, a.last,
-  case when t.uneven or exists (select from rebase.workers w where ` + schema.Serving("t.task") + ` and ` + schema.LaneSlots("t.task") + ` is not null)
+  case when t.uneven or t.task in (
+    select n.task from rebase.workers w cross join lateral unnest(w.tasks) n (task) where ` + schema.Alive + ` and ` + schema.LaneSlots("n.task") + ` is not null)
   then (` + schema.Lanes("t.task", "21", true) + `
     select count(l.lane) > 20 or count(x.id) > 1
     from lanes l
