@@ -17,7 +17,7 @@
 //     snapshot of a poll, case 2 holds.
 //
 // So a straggler waits about as long as its own transaction took. From then on, each wake-up marks its task as unread,
-// and only a read that begins afterwards removes the mark. The worker begins that read in its next shift at the latest,
+// and only a read that begins afterwards removes the mark. The worker begins that read by the end of its next shift,
 // whatever other workers do.
 //
 // A worker that releases its locks relies on no notification. It reads all its tasks in each beat of its shift or, if

@@ -15,7 +15,7 @@ const (
 	// Beat is the time between the skims of a crew while enqueues do not notify.
 	Beat = 22 * time.Millisecond
 	// Shift is the time for which one worker reads for its crew. A longer shift gathers more results into one round,
-	// but jobs wait that long if the worker has died.
+	// but jobs wait almost twice as long if the worker has died.
 	Shift = 11 * Beat
 )
 
@@ -48,5 +48,8 @@ func (c Crew) shift(t time.Time) time.Time {
 	}
 	return t.Add(cycle - since)
 }
+
+// lateInShift returns the moment at which the worker's next shift is nearly over.
+func (c Crew) lateInShift(t time.Time) time.Time { return c.end(Shift, c.shift(t)).Add(-2 * Beat) }
 
 func (c Crew) onShift(t time.Time) bool { return c.shift(t).Equal(t) }

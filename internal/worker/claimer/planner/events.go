@@ -15,7 +15,7 @@ func (p *Planner) Notified(task string, now time.Time) {
 	t := p.byName[task]
 	if t != nil {
 		t.throttle.SlotMayBeFree()
-		p.wakeup(t)
+		p.crewWakeup(t, now)
 	}
 	if t != nil || p.sleep.Beating() {
 		p.alarm.Signal.Set()
@@ -23,21 +23,44 @@ func (p *Planner) Notified(task string, now time.Time) {
 }
 
 // wakeup marks the task for a read, unless a beat will read it.
-func (p *Planner) wakeup(t *task) { t.unread = t.unread || !p.sleep.Beating() }
+func (p *Planner) wakeup(t *task, u urgency) {
+	if !p.sleep.Beating() {
+		t.needRead(u)
+	}
+}
+
+// crewWakeup is a wakeup that each member of the crew gets. The member on shift reads for the others, even if its
+// shift ends first.
+func (p *Planner) crewWakeup(t *task, now time.Time) {
+	switch untilShift := p.crew.shift(now).Sub(now); {
+	case untilShift == 0:
+		p.wakeup(t, immediately)
+	case untilShift <= Beat: // by the clock of the member on shift, this worker's shift may have begun
+		p.wakeup(t, inShift)
+	case !t.unread():
+		t.secondReadAt = p.crew.lateInShift(now)
+		p.wakeup(t, secondRead)
+	}
+}
 
 // Yielded records that the worker on shift has no room for the task. All workers read it until that shift ends.
 func (p *Planner) Yielded(task string, now time.Time) {
 	if t := p.byName[task]; t != nil {
 		t.throttle.SlotMayBeFree()
-		t.unread = true
+		t.needRead(inShift)
 		t.sharedUntil = p.crew.end(Shift, now.Add(Beat)) // by the clock of the sender, the next shift may have begun
 		p.alarm.Signal.Set()
 	}
 }
 
-// Placed takes the worker's place in its crew.
+// Placed takes the worker's place in its crew. A member that has left may not have read for its last wake-ups.
 func (p *Planner) Placed(c Crew) {
 	p.crew = c
+	for _, t := range p.tasks {
+		if t.unread() {
+			t.needRead(inShift)
+		}
+	}
 	p.alarm.Signal.Set()
 }
 

@@ -44,7 +44,7 @@ func TestAWakeUpCostsOneSkimOfItsTaskInTheWorkersShift(t *testing.T) {
 		f := newFixture(t).doze().ranked(rank)
 		f.Notified("b", f.now)
 		if rank > 0 {
-			require.Equal(t, time.Duration(rank)*planner.Shift, f.waits())
+			require.Equal(t, time.Duration(rank+1)*planner.Shift-2*planner.Beat, f.waits())
 			f.pass(f.waits())
 		}
 		s := next[*planner.Skim](f)
@@ -55,6 +55,39 @@ func TestAWakeUpCostsOneSkimOfItsTaskInTheWorkersShift(t *testing.T) {
 		f.Skimmed(s, f.now)
 		require.InDelta(t, 3*sec, f.waits(), float64(ms), "until the job that the peek has found")
 	}
+}
+
+func TestASecondReadJoinsTheSkimForAJobOfTheWorkersOwnShift(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze().ranked(1)
+	f.Notified("b", f.now)
+	f.pass(planner.Shift + planner.Beat)
+	f.waits()
+	f.Notified("a", f.now)
+	require.Equal(t, []string{"a", "b"}, f.skims().Tasks)
+	require.Greater(t, f.waits(), 3*planner.Shift)
+}
+
+func TestAWorkerThatMissesTheEndOfItsShiftStillReads(t *testing.T) {
+	t.Parallel()
+	for rank := range 2 {
+		f := newFixture(t).doze().ranked(rank)
+		f.Notified("b", f.now)
+		f.pass(2 * planner.Shift)
+		require.Equal(t, []string{"b"}, f.skims().Tasks)
+	}
+}
+
+func TestAWakeUpIsReadAtTheStartOfTheShiftIfNoOtherMemberMayHaveReadIt(t *testing.T) {
+	t.Parallel()
+	edge := newFixture(t).doze().ranked(1)
+	edge.pass(planner.Shift - planner.Beat)
+	edge.Notified("b", edge.now)
+	require.Equal(t, planner.Beat, edge.waits(), "the clocks may disagree whose shift it is")
+
+	changed := newFixture(t).doze().ranked(2)
+	changed.Notified("b", changed.now)
+	require.Equal(t, planner.Shift, changed.ranked(1).waits(), "the member on shift may have left")
 }
 
 func TestAWorkerWithoutRoomYieldsAndTheOthersReadUntilItsShiftEnds(t *testing.T) {
@@ -76,7 +109,7 @@ func TestAWorkerWithoutRoomYieldsAndTheOthersReadUntilItsShiftEnds(t *testing.T)
 	other.skims()
 	other.pass(ms)
 	other.Notified("b", other.now)
-	require.Equal(t, planner.Shift, other.waits())
+	require.Equal(t, 2*planner.Shift-2*planner.Beat, other.waits())
 }
 
 // Transactions that notify commit one after the other, so a slow disk limits their rate.

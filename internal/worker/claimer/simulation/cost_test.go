@@ -59,15 +59,15 @@ func (s service) run(t *testing.T) (b bill) {
 func TestASingleJobCostsAboutOneRoundTrip(t *testing.T) {
 	t.Parallel()
 	for s, most := range map[service]bill{
-		{tasks: 50, workers: 3, perSecond: 5}:    {rounds: 2.9, lookups: 5, start: 3 * ms},
-		{tasks: 50, workers: 12, perSecond: 5}:   {rounds: 3.5, lookups: 17, start: 3 * ms},
+		{tasks: 50, workers: 3, perSecond: 5}:    {rounds: 2.45, lookups: 4, start: 3 * ms},
+		{tasks: 50, workers: 12, perSecond: 5}:   {rounds: 3.1, lookups: 14, start: 3 * ms},
 		{tasks: 50, workers: 3, perSecond: 100}:  {rounds: 0.8, lookups: 0.2, start: 15 * ms},
 		{tasks: 50, workers: 12, perSecond: 100}: {rounds: 0.85, lookups: 0.2, start: 15 * ms},
 		{tasks: 200, workers: 3, perSecond: 100}: {rounds: 0.8, lookups: 0.2, start: 15 * ms},
 		{tasks: 1, workers: 1, perSecond: 100}:   {rounds: 0.8, lookups: 0.2, start: 15 * ms},
 		{tasks: 50, workers: 3, perSecond: 500}:  {rounds: 0.25, lookups: 0.2, start: 15 * ms},
 
-		{tasks: 50, workers: 3, perSecond: 5, laneSlots: 4}:   {rounds: 2.9, lookups: 5, start: 3 * ms},
+		{tasks: 50, workers: 3, perSecond: 5, laneSlots: 4}:   {rounds: 2.45, lookups: 4, start: 3 * ms},
 		{tasks: 50, workers: 3, perSecond: 100, laneSlots: 4}: {rounds: 1.7, lookups: 0.2, start: 15 * ms}, // each result frees a slot, so it is not delayed
 	} {
 		b := s.run(t)

@@ -62,6 +62,23 @@ func TestASlowFirstClaimDoesNotDelayTheWakeUpsOfALargeCrew(t *testing.T) {
 	require.Less(t, waits[len(waits)*99/100], 5*ms)
 }
 
+// The member on shift may not have done its second read yet, and so not know the job's time.
+func TestAJobWithAShortDelayStartsOnTimeInAnotherMembersShift(t *testing.T) {
+	t.Parallel()
+	waits := waitsOf(t, time.Second, func(w *world) {
+		task := w.addTask(dispatch.Task{}, ms)
+		for range 3 {
+			w.addWorker(5, ms, w.tasks)
+		}
+		w.plan(100)
+		for i := range 100 {
+			delay := time.Duration(i+1) * 10 * ms
+			w.after(time.Duration(i+1)*2*time.Second, func() { w.enqueue([]*job{{task: task}}, delay, ms/2, nil) })
+		}
+	})
+	require.Less(t, waits[len(waits)-1], 10*ms)
+}
+
 // Producers with Notify: Never, plain INSERTs and replication send no notification. The handlers are short, so the worker is idle
 // between two jobs.
 func TestAStreamOfJobsWithoutNotificationsDoesNotWaitForTheFallbackPoll(t *testing.T) {
