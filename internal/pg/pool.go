@@ -135,8 +135,7 @@ func (p Pool) round(ctx context.Context, begin string, statements []Statement) e
 	defer conn.Release() // closes the connection if it is still in a transaction
 	// The trigger on rebase.jobs reads the NotifyMode from this setting.
 	settings := OperatorSettings + `, pg_catalog.set_config('rebase.notify', '` + strconv.Itoa(int(p.Notify)) + `', true)`
-	b := p.Schema.roundBatch(settings, statementTimeout, statements)
-	b.QueuedQueries[0].SQL = begin
+	b := p.Schema.roundBatch(begin, Statement{SQL: settings, Args: []any{statementTimeout}}, statements)
 	if c := conn.Conn(); describes(c.Config().DefaultQueryExecMode) {
 		return p.Schema.AdviseCaller(roundInSteps(ctx, c, b))
 	}

@@ -3,6 +3,7 @@ package pg
 import (
 	"context"
 	"crypto/tls"
+	"slices"
 	"strconv"
 	"time"
 
@@ -53,7 +54,8 @@ const (
 
 // Round runs the statements in one transaction, within limit. If there is no connection, it connects first, again
 // within limit. After an error that IsLost recognises, the transaction may have been committed. After any other error,
-// it was rolled back.
+// it was rolled back. The transaction may be implicit, so a statement must not need a transaction block, as SAVEPOINT
+// and LOCK do.
 func (s *Session) Round(ctx context.Context, limit time.Duration, statements ...Statement) error {
 	if err := s.open(ctx, limit); err != nil {
 		return err
@@ -64,14 +66,15 @@ func (s *Session) Round(ctx context.Context, limit time.Duration, statements ...
 		s.Drop()
 		return Lost(err)
 	}
+	opening := s.opening(limit)
 	if s.undescribed(statements) {
-		if err := roundInSteps(ctx, s.conn, s.batch(limit, statements)); err != nil {
+		if err := roundInSteps(ctx, s.conn, s.schema.roundBatch(beginSQL, opening, statements)); err != nil {
 			return s.failed(ctx, err)
 		}
 		s.remember(statements)
 		return nil
 	}
-	b := s.batch(limit, statements)
+	b := s.batch(opening, statements)
 	start := time.Now()
 	if err := s.conn.SendBatch(ctx, b).Close(); err != nil {
 		return s.failed(ctx, err)
@@ -80,36 +83,43 @@ func (s *Session) Round(ctx context.Context, limit time.Duration, statements ...
 	return nil
 }
 
-// batch is roundBatch for a worker. It also records the server's start time. A server that has restarted, or another
-// one after a failover, may have lost the last commits, and a pooler hides the change.
-func (s *Session) batch(limit time.Duration, statements []Statement) *pgx.Batch {
-	s.begun = false
-	settings, argument := s.settings(limit)
-	b := s.schema.roundBatch(settings, argument, statements)
-	b.QueuedQueries[1].Query(func(rows pgx.Rows) error {
-		if !rows.Next() {
-			return rows.Err()
-		}
-		s.begun = true
-		s.kept.rounds++
-		before := s.server
-		columns := make([]any, len(rows.FieldDescriptions()))
-		columns[len(columns)-1] = &s.server
-		err := rows.Scan(columns...)
-		if err == nil && !before.IsZero() && !before.Equal(s.server) {
-			s.moved()
-		}
-		return err
-	})
-	return b
+// batch returns a round that is sent in one piece. The server runs a batch as one transaction, so a session that has
+// kept the isolation level and the access mode needs no begin and no commit.
+func (s *Session) batch(opening Statement, statements []Statement) *pgx.Batch {
+	if s.kept.checking {
+		return s.schema.batch(slices.Concat([]Statement{opening}, statements)...)
+	}
+	return s.schema.roundBatch(beginSQL, opening, statements)
 }
 
-// roundBatch returns a transaction of the statements, in one batch.
-func (s Schema) roundBatch(settings, argument string, statements []Statement) *pgx.Batch {
-	first := []Statement{{SQL: beginSQL}, {SQL: settings, Args: []any{argument}}}
-	b := s.batch(append(first, statements...)...)
-	b.Queue(commitSQL)
-	return b
+// opening returns the first statement of a round.
+func (s *Session) opening(limit time.Duration) Statement {
+	s.begun = false
+	settings, argument := s.settings(limit)
+	return Statement{SQL: settings, Args: []any{argument}, Rows: s.opened}
+}
+
+// opened reads the result of the opening, whose last column is the server's start time. A server that has restarted, or
+// another one after a failover, may have lost the last commits, and a pooler hides the change.
+func (s *Session) opened(rows pgx.Rows) error {
+	if !rows.Next() {
+		return rows.Err()
+	}
+	s.begun = true
+	s.kept.rounds++
+	before := s.server
+	columns := make([]any, len(rows.FieldDescriptions()))
+	columns[len(columns)-1] = &s.server
+	err := rows.Scan(columns...)
+	if err == nil && !before.IsZero() && !before.Equal(s.server) {
+		s.moved()
+	}
+	return err
+}
+
+// roundBatch returns a transaction block of the statements, in one batch.
+func (s Schema) roundBatch(begin string, settings Statement, statements []Statement) *pgx.Batch {
+	return s.batch(slices.Concat([]Statement{{SQL: begin}, settings}, statements, []Statement{{SQL: commitSQL}})...)
 }
 
 // describes reports whether pgx lets the server describe statements before they run. For a batch, this happens before
