@@ -33,7 +33,7 @@ func HastenResults(d *Dispatcher) {
 func HastenClaims(d *Dispatcher) {
 	d.Lock()
 	defer d.Unlock()
-	d.outbox.overBy = time.Time{}
+	d.outbox.over.by = time.Time{}
 }
 
 // SetLoad sets the number of unrecorded results, and of the jobs that the first task runs.
