@@ -25,7 +25,7 @@ var (
 func shareOfSeeds(n uint64) uint64 { return max(*seeds/n, 1) }
 
 // rareSeeds have situations that the first stories lack, such as a yield at the edge of a shift.
-var rareSeeds = []uint64{1230, 1932, 3863, 3947, 5301, 6143}
+var rareSeeds = []uint64{1230, 1932, 3863, 3947, 5301, 6143, 8824}
 
 // In the stories of fullSeeds, the worker on shift has no room, and has not read a new job or the time of a retry.
 var fullSeeds = []uint64{1805, 2993, 4228, 6166, 8880, 9272, 15123}

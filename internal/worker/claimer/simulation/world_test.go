@@ -21,6 +21,9 @@ import (
 // busy worker, and some round trips. It is shorter than a shift, which a job may only wait for a worker that is dead or frozen.
 const patience = 200 * time.Millisecond
 
+// untilSecondRead is the time from the start of a worker's shift until it reads for a member that is dead or frozen.
+const untilSecondRead = planner.Shift - 2*planner.Beat
+
 // bufferPatience is the same for a job that was claimed ahead. Together with patience, it is less than a second.
 const bufferPatience = 750 * time.Millisecond
 
@@ -222,6 +225,10 @@ func (w *world) check() {
 			if j.metReconnect {
 				shifts++
 			}
+			forOthers := time.Duration(shifts) * planner.Shift
+			if j.absent > 0 {
+				forOthers += untilSecondRead
+			}
 			lacksSlot := j.isolated && !hasSlot(true)
 			switch {
 			case j.silent && !w.isWorkingOn(t):
@@ -230,7 +237,7 @@ func (w *world) check() {
 				j.waiting = time.Time{}
 			case j.waiting.IsZero() || !j.waiting.After(t.blocked):
 				j.waiting = w.now
-			case w.now.Sub(j.waiting) > limit+j.excuse+time.Duration(shifts)*planner.Shift:
+			case w.now.Sub(j.waiting) > limit+j.excuse+forOthers:
 				w.fail("job %d of %s, lane %q, has waited for %v although a slot is free", j.id, t.name(), j.lane, w.now.Sub(j.waiting))
 				return
 			}
