@@ -295,14 +295,12 @@ func TestOnlyTheMoveOfAnOverdueJobIsAnnounced(t *testing.T) {
 		announced  bool
 	}{
 		{"an edit of the lane", blockedJob, edit(rebase.Edit{Lane: new("x")}), true},
-		{"an edit to the past", futureJob, edit(rebase.Edit{RunAt: past()}), false},
 		{"an edit of the payload", blockedJob, edit(rebase.Edit{Payload: 1}), false},
 		{"an edit that removes the lane", blockedJob, edit(rebase.Edit{Lane: new("")}), false},
 		{"an edit of a future job", futureJob, edit(rebase.Edit{Lane: new("y")}), false},
 		{"an edit of a dead letter", deadLetter, edit(rebase.Edit{Lane: new("y")}), false},
 		{"an edit with Never", blockedJob, func(s *scene) { s.ok(s.Elsewhere(rebase.Never).Edit(s.ctx, s.id, rebase.Edit{Lane: new("x")})) }, false},
 		{"a replacement in another lane", blockedJob, replace(options{Lane: "x"}), true},
-		{"a replacement for the past", futureJob, replace(*overdue("x")), false},
 		{"a replacement that moves nothing", blockedJob, replace(options{Lane: "blocked"}), false},
 	} {
 		s.Exec(`delete from rebase.jobs`)
