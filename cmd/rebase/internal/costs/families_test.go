@@ -70,6 +70,7 @@ func withDeadChildren(t *testing.T, children, siblings int) *queue {
 	q := newQueue(t, 1000)
 	q.Exec(deadFamiliesSQL, children, siblings)
 	q.Exec(`delete from rebase.nudges`)
+	q.Exec(`checkpoint`) // vacuum marks a page as visible to all only if the commit of its rows is on disk
 	q.Exec(`vacuum analyze rebase.jobs, rebase.details, rebase.steps, rebase.nudges`)
 	q.last = 3_000_000
 	return q

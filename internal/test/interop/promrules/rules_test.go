@@ -169,7 +169,7 @@ func TestEveryMetricAndLabelOfTheDashboardIsExported(t *testing.T) {
 	}
 	// The dashboard also shows every exported metric, except those that only describe others.
 	for _, f := range queueFamilies(t) {
-		if f.GetName() != "rebase_jobs_capped" {
+		if f.GetName() != "rebase_jobs_capped" && f.GetName() != "rebase_counts_incomplete" {
 			require.Contains(t, slices.Collect(maps.Keys(seen)), f.GetName())
 		}
 	}
