@@ -2,7 +2,6 @@ package browser_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -24,10 +23,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	flag.Parse()
-	if *large == "" { // the measurements need the real limits
-		bridge.Slack = 20
-	}
+	bridge.Slack = 20
 	pgtest.Main(m)
 }
 

@@ -49,7 +49,6 @@ var scenes = map[string]func(t *testing.T) *user{
 	"outage":   outage,
 	"deserted": deserted,
 	"down":     down,
-	"large":    func(t *testing.T) *user { return serve(t, largeRig(t)).browse(1280, 900, 1) },
 }
 
 // trouble is the scene of trouble.sql, with a session that holds an old snapshot.
