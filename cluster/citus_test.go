@@ -28,6 +28,7 @@ func TestCitus(t *testing.T) {
 	url := citusURL(t)
 	for name, test := range map[string]func(*testing.T, string){
 		"each call is atomic with remote rows, and only with the anchor":   testAtomicity,
+		"one queue needs the documented trigger, and is then atomic":       testOneQueue,
 		"a transaction on the node of its tenant prepares nothing":         testLocal,
 		"keys of each type find the node of their shard":                   testRoutes,
 		"bad keys, tables and pools get typed errors":                      testBadInput,
@@ -87,6 +88,33 @@ func testAtomicity(t *testing.T, url string) {
 			}
 		}
 	}
+}
+
+// Guarantee 1, without package cluster.
+func testOneQueue(t *testing.T, url string) {
+	c := newCitus(t, url, 2)
+	r := c.home
+	require.NoError(t, r.Q.Migrate(t.Context()))
+	r.Exec(`create table conflicts (n bigint)`)
+	ordersWithoutJob := func(note string) int {
+		err := doomed(t.Context(), &cluster.Node{Pool: r.Pool}, c.customerOn(2), note, func(tx pgx.Tx) error {
+			return second(r.Q.EnqueueTx(t.Context(), tx, "t", nil, nil))
+		})
+		require.ErrorContains(t, err, "SQLSTATE 40001")
+		return harness.Ask[int](r, `select count(*) from orders where note = $1`, note)
+	}
+	require.Equal(t, 1, ordersWithoutJob("without the trigger"))
+	require.Contains(t, r.RequireSchemaError(r.Q.Check(t.Context())).Reason, "no trigger two_phase")
+	require.Contains(t, r.RequireSchemaError(r.Worker(nil).Run(t.Context())).Reason, "no trigger two_phase")
+
+	manual, err := os.ReadFile(harness.Document("docs/scaling.md"))
+	require.NoError(t, err)
+	r.Exec(string(regexp.MustCompile("create table public.anchor [^`]*").Find(manual)))
+	require.Zero(t, ordersWithoutJob("with the trigger"))
+	require.NoError(t, r.Q.Check(t.Context()))
+	id := r.Enqueue("t", nil)
+	r.Drain(map[string]rebase.Handler{"t": harness.Succeed})
+	r.Ends(id, rebase.StatusSucceeded)
 }
 
 func testLocal(t *testing.T, url string) {
