@@ -97,22 +97,12 @@ func clientWith(d *guard.Dialer, o ClientOptions) *http.Client {
 	}
 }
 
+// newDialer panics on prefixes that could never match, and logs the prefixes of Allow.
 func newDialer(o ClientOptions) *guard.Dialer {
-	if o.Resolver == nil {
-		o.Resolver = net.DefaultResolver
-	}
-	return guard.NewDialer(newRules(o), o.Resolver.LookupNetIP, o.TLS, defaultTimeout)
-}
-
-// newRules panics on prefixes that could never match, and logs the prefixes of Allow.
-func newRules(o ClientOptions) guard.Rules {
 	rules := guard.NewRules(o.Allow, o.NAT64, func(kind string, addr netip.Addr) error { return &BlockedError{Kind: kind, Addr: addr} })
 	if len(rules.Allow) > 0 {
-		logger := o.Logger
-		if logger == nil {
-			logger = slog.Default()
-		}
-		logger.Warn("webhook: the guard lets through addresses that are not public", "prefixes", slices.Clone(rules.Allow))
+		cmp.Or(o.Logger, slog.Default()).Warn("webhook: the guard lets through addresses that are not public", "prefixes", slices.Clone(rules.Allow))
 	}
-	return rules
+	resolver := cmp.Or[Resolver](o.Resolver, net.DefaultResolver)
+	return guard.NewDialer(rules, resolver.LookupNetIP, o.TLS, defaultTimeout)
 }

@@ -9,10 +9,12 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"net/textproto"
 	"net/url"
 	"slices"
+	"strings"
+	"unicode"
 
+	"github.com/rebasejobs/rebase/webhook/internal/guard"
 	"github.com/rebasejobs/rebase/webhook/internal/syntax"
 )
 
@@ -76,17 +78,11 @@ func checkEvents(patterns []string) error {
 
 // reserved are the headers that a delivery or its connection sets. A custom value could forge a signature, or make two
 // parsers disagree on where the request ends. net/http silently drops some of them, which would also surprise the user.
-var reserved = func() map[string]bool {
-	set := map[string]bool{}
-	for _, name := range []string{
-		HeaderID, HeaderTimestamp, HeaderSignature, HeaderDelivery, HeaderAttempt, "Content-Type", "User-Agent",
-		"Host", "Content-Length", "Transfer-Encoding", "Connection",
-		"Keep-Alive", "Proxy-Connection", "TE", "Trailer", "Upgrade", "Expect",
-	} {
-		set[textproto.CanonicalMIMEHeaderKey(name)] = true
-	}
-	return set
-}()
+var reserved = []string{
+	HeaderID, HeaderTimestamp, HeaderSignature, HeaderDelivery, HeaderAttempt, "Content-Type", "User-Agent",
+	"Host", "Content-Length", "Transfer-Encoding", "Connection",
+	"Keep-Alive", "Proxy-Connection", "TE", "Trailer", "Upgrade", "Expect",
+}
 
 // String returns the scheme and the host. It omits the path and the query, because they may contain tokens. fmt does
 // not call String for unexported fields, so do not print a struct that has an Endpoint in such a field.
@@ -118,4 +114,32 @@ func (e Endpoint) clone() Endpoint {
 	e.Events = slices.Clone(e.Events)
 	e.Header = e.Header.Clone()
 	return e
+}
+
+// trimURL removes white space and invisible characters around a pasted URL.
+func trimURL(text string) string {
+	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
+}
+
+// parseURL returns the URL to request, or a *EndpointError.
+func parseURL(text string) (*url.URL, error) {
+	if text != trimURL(text) {
+		return nil, &EndpointError{Field: "URL", Reason: "begins or ends with white space"}
+	}
+	u, err := url.Parse(text)
+	if err != nil {
+		// url.Parse quotes its input in the error.
+		return nil, &EndpointError{Field: "URL", Reason: "is not a URL"}
+	}
+	return requestURL(u)
+}
+
+// requestURL returns a copy of u that can be requested, or a *EndpointError. The client calls it again, because a
+// request may contain a URL that was never validated.
+func requestURL(u *url.URL) (*url.URL, error) {
+	requested, reason := guard.RequestURL(u)
+	if reason != "" {
+		return nil, &EndpointError{Field: "URL", Reason: reason}
+	}
+	return requested, nil
 }

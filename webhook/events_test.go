@@ -14,7 +14,6 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
-	"github.com/rebasejobs/rebase/webhook/internal/table"
 )
 
 // subscriber returns an endpoint that subscribes to the events.
@@ -217,7 +216,7 @@ func TestTheSubscribersOfAnEventAreFoundByTheirIndex(t *testing.T) {
 			if _, err := tx.Exec(ctx, "set local plan_cache_mode = "+mode); err != nil {
 				return err
 			}
-			rows, err := tx.Query(ctx, "explain "+table.SubscribersSQL, []string{"order.12.paid", "*", "order.*", "order.12.*"})
+			rows, err := tx.Query(ctx, "explain "+webhook.SubscribersSQL, []string{"order.12.paid", "*", "order.*", "order.12.*"})
 			if err != nil {
 				return err
 			}

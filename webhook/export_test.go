@@ -33,3 +33,6 @@ func (d *Dispatcher) Options() Options { return d.opts }
 
 // OwnClientOptions returns the options of the client that a dispatcher makes.
 func OwnClientOptions() ClientOptions { return *(&Options{}).clientOptions() }
+
+// SubscribersSQL is for the test of its plan.
+const SubscribersSQL = subscribersSQL

@@ -6,9 +6,7 @@ package webhook
 // therefore printed as an address. The zero Secret has no key. It never signs and never verifies.
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
-	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/base64"
 	"fmt"
@@ -130,14 +128,4 @@ func (s *Secret) UnmarshalText(text []byte) error {
 	}
 	*s = parsed
 	return nil
-}
-
-// mac returns the HMAC of the signed content. It panics if s is the zero Secret, because any sender can compute an HMAC
-// with an empty key. Callers must check for it.
-func (s Secret) mac(id, timestamp string, body []byte) []byte {
-	h := hmac.New(sha256.New, s.bytes())
-	// The parts are written separately, because joining them would copy the body.
-	_, _ = io.WriteString(h, id+"."+timestamp+".")
-	_, _ = h.Write(body)
-	return h.Sum(nil)
 }

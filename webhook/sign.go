@@ -5,8 +5,11 @@ package webhook
 // the signature would still match. The signature covers the bytes that are sent. This file does not encode JSON.
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -80,9 +83,14 @@ func Signature(id string, at time.Time, body []byte, secrets ...Secret) (string,
 	return strings.Join(list, " "), nil
 }
 
-// signature returns an entry of the header.
+// signature returns an entry of the header. It panics if s is the zero Secret, because any sender can compute an HMAC
+// with an empty key. Callers must check for it.
 func (s Secret) signature(id, timestamp string, body []byte) string {
-	return signatureVersion + base64.StdEncoding.EncodeToString(s.mac(id, timestamp, body))
+	h := hmac.New(sha256.New, s.bytes())
+	// The parts are written separately, because joining them would copy the body.
+	_, _ = io.WriteString(h, id+"."+timestamp+".")
+	_, _ = h.Write(body)
+	return signatureVersion + base64.StdEncoding.EncodeToString(h.Sum(nil))
 }
 
 // badSecrets returns why a list of secrets is invalid, or "".

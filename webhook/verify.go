@@ -186,7 +186,6 @@ func single(header http.Header, name string) (string, error) {
 	values := header.Values(name)
 	switch {
 	case len(values) == 0, len(values) == 1 && values[0] == "":
-
 		return "", &VerifyError{Field: name, Err: ErrMissingHeader}
 	case len(values) > 1:
 		return "", &VerifyError{Field: name, Err: ErrBadHeader, Detail: fmt.Sprintf("given %d times", len(values))}
@@ -202,14 +201,11 @@ func parseTimestamp(s string) (time.Time, error) {
 	if len(s) > maxTimestamp {
 		return time.Time{}, bad(fmt.Sprintf("has more than %d digits", maxTimestamp))
 	}
-	if strings.Trim(s, "0123456789") != "" {
-		return time.Time{}, bad("is not a number of seconds")
-	}
-	seconds, err := strconv.ParseInt(s, 10, 64)
+	seconds, err := strconv.ParseUint(s, 10, 64)
 	if err != nil {
 		return time.Time{}, bad("is not a number of seconds")
 	}
-	return time.Unix(seconds, 0).UTC(), nil
+	return time.Unix(int64(seconds), 0).UTC(), nil
 }
 
 // parseSignatures returns the entries of version v1 among the first ten entries. Entries of other versions are ignored,

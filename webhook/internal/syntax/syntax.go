@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/textproto"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -51,15 +50,15 @@ func BadDeliveryID(id string) string {
 	return ""
 }
 
-// BadHeader returns why a header is invalid, or "". reserved contains the canonical names that are not allowed.
+// BadHeader returns why a header is invalid, or "". reserved contains the names that are not allowed.
 // BadHeader checks the names in sorted order, so that the same header always causes the same error.
-func BadHeader(header http.Header, reserved map[string]bool) string {
+func BadHeader(header http.Header, reserved []string) string {
 	for _, name := range slices.Sorted(maps.Keys(header)) {
 		if name == "" || strings.ContainsFunc(name, notToken) {
 			return "name " + Quote(name) + " is not a token"
 		}
 		// The map may contain any spelling, but net/http sends the canonical one.
-		if reserved[textproto.CanonicalMIMEHeaderKey(name)] {
+		if slices.ContainsFunc(reserved, func(r string) bool { return strings.EqualFold(r, name) }) {
 			return "name " + Quote(name) + " is reserved"
 		}
 		for _, value := range header[name] {

@@ -1,8 +1,7 @@
+// Package table creates and updates the tables in which a webhook.PGStore keeps its endpoints. Their versions are
+// separate from those of the queue's tables, because only a service with a PGStore has them. Migrate runs in one
+// transaction under an advisory lock, so any number of processes can call it at the same time.
 package table
-
-// The creation and the updates of the tables. Their versions are separate from those of the queue's tables, because
-// only a service with a PGStore has them. Migrate runs in one transaction under an advisory lock, so any number of
-// processes can call it at the same time.
 
 import (
 	"context"
@@ -31,10 +30,10 @@ const createSchema = "create schema if not exists rebase;"
 
 // Migrate creates the tables, or updates them to the newest version. It does not change newer tables. It waits for
 // locks until ctx ends.
-func (e *Endpoints) Migrate(ctx context.Context) error {
-	err := schema.Change(ctx, e.Pool, e.Pool.Schema.Logger(slog.Default()), func(tx pg.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
+func Migrate(ctx context.Context, pool pg.Pool) error {
+	err := schema.Change(ctx, pool, pool.Schema.Logger(slog.Default()), func(tx pg.Tx, w *schema.Waiter) error { return migrate(ctx, tx, w) })
 	if pg.IsForbidden(err) {
-		return fmt.Errorf("the role is not allowed to create or change the tables; call Migrate as the owner of the schema %s or, if there is no such schema, as a role that may create it: %w", e.Pool.Schema.Name(), err)
+		return fmt.Errorf("the role is not allowed to create or change the tables; call Migrate as the owner of the schema %s or, if there is no such schema, as a role that may create it: %w", pool.Schema.Name(), err)
 	}
 	return err
 }

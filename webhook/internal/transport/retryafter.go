@@ -15,11 +15,10 @@ import (
 // negative, in the past, or neither a number nor a date.
 func RetryAfter(h http.Header, now time.Time, limit time.Duration) time.Duration {
 	value := strings.TrimSpace(h.Get("Retry-After"))
-	if value == "" {
-		return 0
-	}
 	if strings.Trim(value, "0123456789") == "" {
-		return secondsCapped(value, limit)
+		seconds, _ := strconv.ParseUint(value, 10, 64) // 0 for an empty value, and the maximum for one that is too large
+		// The limit comes first, because 9999999999 s overflow a time.Duration.
+		return time.Duration(min(seconds, uint64(limit/time.Second))) * time.Second
 	}
 	at, err := http.ParseTime(value)
 	if err != nil {
@@ -29,14 +28,4 @@ func RetryAfter(h http.Header, now time.Time, limit time.Duration) time.Duration
 		now = sent
 	}
 	return min(max(at.Sub(now), 0), limit)
-}
-
-// secondsCapped converts digits to a duration. It compares before it multiplies, because 9999999999 s overflow a
-// time.Duration.
-func secondsCapped(digits string, limit time.Duration) time.Duration {
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n > int64(limit/time.Second) {
-		return limit // there are only digits, so the number is out of range
-	}
-	return time.Duration(n) * time.Second
 }
