@@ -89,7 +89,7 @@ func (t *Telemetry) endProcess(ctx context.Context, span trace.Span, job *rebase
 		recordError(span, o.err, o.withStack)
 	}
 	of := metric.WithAttributes(attrs...)
-	t.processing.Record(ctx, seconds(began), of)
+	t.processing.Record(ctx, time.Since(began).Seconds(), of)
 	t.consumed.Add(ctx, 1, of)
 }
 

@@ -4,7 +4,7 @@
 package rebaseotel
 
 import (
-	"time"
+	"cmp"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
@@ -68,21 +68,8 @@ func New(opts *Options) *Telemetry {
 	if opts == nil {
 		opts = new(Options)
 	}
-	tracers := opts.TracerProvider
-	meters := opts.MeterProvider
-	if tracers == nil {
-		tracers = otel.GetTracerProvider()
-	}
-	if meters == nil {
-		meters = otel.GetMeterProvider()
-	}
-	t := &Telemetry{
-		tracer:     tracers.Tracer(scope, trace.WithSchemaURL(semconv.SchemaURL)),
-		propagator: opts.Propagator, parent: opts.Parent,
-	}
-	if t.propagator == nil {
-		t.propagator = propagation.TraceContext{}
-	}
+	tracers := cmp.Or(opts.TracerProvider, otel.GetTracerProvider())
+	meters := cmp.Or(opts.MeterProvider, otel.GetMeterProvider())
 	meter := meters.Meter(scope, metric.WithSchemaURL(semconv.SchemaURL))
 	// After an error, an instrument does nothing. OpenTelemetry's error handler receives the error.
 	sent, err := messagingconv.NewClientSentMessages(meter)
@@ -93,11 +80,15 @@ func New(opts *Options) *Telemetry {
 	handle(err)
 	processing, err := messagingconv.NewProcessDuration(meter, bounds)
 	handle(err)
-	t.sent = sent.Inst()
-	t.consumed = consumed.Inst()
-	t.sending = sending.Inst()
-	t.processing = processing.Inst()
-	return t
+	return &Telemetry{
+		tracer:     tracers.Tracer(scope, trace.WithSchemaURL(semconv.SchemaURL)),
+		propagator: cmp.Or[propagation.TextMapPropagator](opts.Propagator, propagation.TraceContext{}),
+		parent:     opts.Parent,
+		sent:       sent.Inst(),
+		consumed:   consumed.Inst(),
+		sending:    sending.Inst(),
+		processing: processing.Inst(),
+	}
 }
 
 func handle(err error) {
@@ -115,6 +106,3 @@ func operation(name string, kind attribute.KeyValue, schema string) []attribute.
 	}
 	return attrs
 }
-
-// seconds returns the time since began.
-func seconds(began time.Time) float64 { return time.Since(began).Seconds() }
