@@ -4,16 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/follow"
 )
 
-// These functions find enqueued jobs in the test's transaction. If a payload cannot be decoded, the test fails. If no
-// job matches, the failure lists the jobs that exist.
+// These functions find jobs and their output in the test's transaction. If a payload cannot be decoded, the test fails.
+// If no job matches, the failure lists the jobs that exist.
 
 // TB contains the methods of *testing.T, *testing.B and *testing.F that the functions of this package use.
 type TB interface {
@@ -79,9 +82,16 @@ func RequireNotEnqueued[T any](t TB, tx pgx.Tx, task rebase.Task[T], match ...fu
 	}
 }
 
-func jobs(t TB, tx pg.Tx, task string) []*rebase.Job {
+// jobs returns the task's jobs as the transaction sees them, in the order of their ids, with the fields of their
+// replacements.
+func jobs(t TB, tx pg.Tx, task string) (all []*rebase.Job) {
 	t.Helper()
-	all, err := jobsTx(t.Context(), tx, task)
+	err := withRollback(t.Context(), tx, func() (err error) {
+		if err = applyReplacements(t.Context(), tx, task); err == nil {
+			all, err = readJobs(t.Context(), tx, `j.task = $1 order by j.id`, task)
+		}
+		return err
+	})
 	if err != nil {
 		t.Fatalf("rebasetest: list the jobs of task %q: %v%s", task, err, whichQueue(t, tx.Raw, tx.Schema))
 	}
@@ -90,21 +100,16 @@ func jobs(t TB, tx pg.Tx, task string) []*rebase.Job {
 
 func matching[T any](t TB, all []*rebase.Job, match []func(T) bool) (found []*rebase.Job) {
 	t.Helper()
+	if len(match) == 0 {
+		return all
+	}
 	for _, job := range all {
-		if len(match) == 0 || accepted(decode[T](t, job), match) {
+		payload := decode[T](t, job)
+		if !slices.ContainsFunc(match, func(accepts func(T) bool) bool { return !accepts(payload) }) {
 			found = append(found, job)
 		}
 	}
 	return found
-}
-
-func accepted[T any](payload T, match []func(T) bool) bool {
-	for _, m := range match {
-		if !m(payload) {
-			return false
-		}
-	}
-	return true
 }
 
 // decode decodes the payload as the task's handler would.
@@ -121,4 +126,29 @@ func areJobs(n int) string {
 		return "is 1"
 	}
 	return fmt.Sprintf("are %d", n)
+}
+
+// Output returns the text that the job with the id has written with Job.Output, in all its runs in the transaction. If
+// the transaction sees no such job, Output fails the test.
+func Output(t TB, tx pgx.Tx, id int64) string {
+	t.Helper()
+	in, _ := tx.(inQueue)
+	db := own(tx)
+	var text strings.Builder
+	for cursor := (follow.Cursor{Job: id}); ; {
+		pages, err := follow.Read(in.pool.ReadWith(t.Context(), reader(db)), in.pool, cursor)
+		if err != nil {
+			t.Fatalf("rebasetest: read the output of job %d: %v%s", id, err, whichQueue(t, tx, db.Schema))
+		}
+		if !pages[0].Exists {
+			t.Fatalf("rebasetest: this transaction sees no job %d%s", id, whichQueue(t, tx, db.Schema))
+		}
+		for _, p := range pages[0].Pieces {
+			text.WriteString(p.Text)
+			cursor.N = p.N
+		}
+		if !pages[0].More {
+			return text.String()
+		}
+	}
 }

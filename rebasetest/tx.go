@@ -26,18 +26,6 @@ import (
 // runs in it must use statement_timestamp(), and not now(). And the handler uses the same transaction as the
 // bookkeeping, so the bookkeeping waits until the handler returns, even after a timeout.
 
-// jobsTx returns the task's jobs as the transaction sees them, in the order of their ids, with the fields of their
-// replacements.
-func jobsTx(ctx context.Context, tx pg.Tx, task string) (jobs []*rebase.Job, err error) {
-	err = withRollback(ctx, tx, func() (err error) {
-		if err = applyReplacements(ctx, tx, task); err == nil {
-			jobs, err = readJobs(ctx, tx, `j.task = $1 order by j.id`, task)
-		}
-		return err
-	})
-	return jobs, err
-}
-
 // readJobs returns the jobs for which a condition on the row j holds.
 func readJobs(ctx context.Context, tx pg.Tx, where string, args ...any) ([]*rebase.Job, error) {
 	st := pg.Statement{SQL: `select ` + schema.JobView + ` from rebase.jobs j where ` + where, Args: args}
