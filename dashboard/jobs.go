@@ -29,7 +29,6 @@ const (
 
 type jobsPage struct {
 	selection.Found
-	Heading string
 	Tasks   []string // the names that the field for the task suggests
 	More    bool     // the filter has more than a status and a task
 	Of      string   // the query that selects these jobs
@@ -65,7 +64,7 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	p.OtherID, _ = strconv.ParseInt(v.Query.Get("or-job"), 10, 64) // most addresses have none
 	p.List = q.Encode()
 	p.Of = p.List
-	p.Heading = p.heading(&f, q)
+	heading := p.heading(&f, q)
 	if f.Cursor != "" {
 		p.Newest = selection.Link("jobs", q)
 	}
@@ -83,13 +82,12 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 			p.Of = q.Encode()
 		}
 	}
-	return page{file: "jobs.html", Title: p.Heading, Data: p}, nil
+	return page{file: "jobs.html", Title: heading, Data: p}, nil
 }
 
 // onlyFilter returns the screen without jobs.
 func (v *view) onlyFilter(context.Context) (page, error) {
-	const heading = "This filter cannot be used"
-	return page{file: "jobs.html", Title: heading, Data: &jobsPage{Heading: heading, Tabs: v.tabs()}}, nil
+	return page{file: "jobs.html", Title: "This filter cannot be used", Data: &jobsPage{Tabs: v.tabs()}}, nil
 }
 
 // taskNamesSQL reads the small tables only.

@@ -8,7 +8,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
-	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -46,13 +45,13 @@ func (v *view) mark(ctx context.Context) (effect, error) {
 	var restarted bool
 	var err error
 	if v.Query.Has("force") {
-		restarted, err = selection.ForceMark(ctx, v.Queue, id, v.reason("marked"))
+		restarted, err = action.ForceMark(ctx, v.Queue, id, v.reason("marked"))
 	} else {
 		err = v.Queue.MarkSucceeded(ctx, id, v.reason("marked"))
 	}
 	e, err := v.onJob(id, "mark", err)
 	if err != nil && restarted {
-		e.page = message(http.StatusConflict, fmt.Sprintf("Job %d %s", id, selection.RestartedOnly), "Go back and mark it again. The cause: "+v.Rejection(reasonOf(err)))
+		e.page = message(http.StatusConflict, fmt.Sprintf("Job %d %s", id, action.RestartedOnly), "Go back and mark it again. The cause: "+v.Rejection(reasonOf(err)))
 	}
 	if err != nil {
 		return e, err

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rebasejobs/rebase/dashboard/internal/chart"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
@@ -15,7 +16,7 @@ import (
 
 type overviewPage struct {
 	*health.Report
-	Sparks   sparks
+	outlines map[string]*activity.Outline // by task; nil if they were not read in time
 	Problems []problem
 }
 
@@ -33,7 +34,7 @@ func (v *view) overview(ctx context.Context) (page, error) {
 	}
 	outlines, err := activity.OfAll(ctx, v.Pool, v.Now)
 	if err == nil {
-		p.Sparks = outlines
+		p.outlines = outlines
 	}
 	return page{file: "overview.html", Title: report.Title, Data: p}, v.optional(ctx, "the charts", err)
 }
@@ -66,7 +67,10 @@ func (v *view) writeVerdict(w http.ResponseWriter) {
 }
 
 // Charted reports whether the table has charts.
-func (p *overviewPage) Charted() bool { return p.Sparks != nil }
+func (p *overviewPage) Charted() bool { return p.outlines != nil }
+
+// Spark returns the small chart of a task.
+func (p *overviewPage) Spark(task string) chart.Spark { return chart.SparkOf(p.outlines[task]) }
 
 // HasParked reports whether the table needs a column for parked jobs.
 func (p *overviewPage) HasParked() bool {

@@ -37,7 +37,7 @@ const slotsSQL = `select k.slot, k.fired_at from rebase.schedule_slots k where k
 
 func (v *view) schedule(ctx context.Context) (page, error) {
 	id := v.Query.Get("schedule")
-	s, err := v.findSchedule(ctx, id)
+	s, err := selection.Schedule(ctx, v.Queue, id)
 	if s == nil {
 		return page{}, cmp.Or(err, rebase.ErrNotFound)
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -17,39 +17,23 @@ import (
 // is deleted is on the same screen.
 
 type schedulesPage struct {
-	Heading string
-	List    []*rebase.ScheduleState
-	Halted  []*rebase.ScheduleState
-	Delete  *rebase.ScheduleState // the schedule to delete, if the user confirms it
-	Last    map[string]outcome    // by schedule
-	First   string                // the id at which the page begins; "" on the first page
-	Next    string                // that of the next page; "" on the last page
+	List   []*rebase.ScheduleState
+	Halted []*rebase.ScheduleState
+	Delete *rebase.ScheduleState // the schedule to delete, if the user confirms it
+	Last   map[string]outcome    // by schedule
+	First  string                // the id at which the page begins; "" on the first page
+	Next   string                // that of the next page; "" on the last page
 }
 
 // shownSchedules is the maximum number of schedules on a page.
 const shownSchedules = 200
 
-// readSchedules returns at most limit schedules without their payloads, from the id first on.
-func (v *view) readSchedules(ctx context.Context, first string, limit int) ([]*rebase.ScheduleState, error) {
-	list, err := bridge.Schedules(ctx, v.Queue, first, limit)
-	return list.([]*rebase.ScheduleState), err
-}
-
-// findSchedule returns nil if the schedule does not exist.
-func (v *view) findSchedule(ctx context.Context, id string) (*rebase.ScheduleState, error) {
-	list, err := v.readSchedules(ctx, id, 1)
-	if len(list) == 0 || list[0].ID != id {
-		return nil, err
-	}
-	return list[0], nil
-}
-
 func (v *view) schedules(ctx context.Context) (page, error) {
 	p := &schedulesPage{Last: map[string]outcome{}, First: v.Query.Get("first")}
 	var err error
-	p.List, err = v.readSchedules(ctx, p.First, shownSchedules+1)
+	p.List, err = selection.Schedules(ctx, v.Queue, p.First, shownSchedules+1)
 	if id := v.Query.Get("delete"); err == nil && id != "" && v.Operator != "" {
-		p.Delete, err = v.findSchedule(ctx, id)
+		p.Delete, err = selection.Schedule(ctx, v.Queue, id)
 	}
 	if err != nil {
 		return page{}, err
@@ -70,9 +54,12 @@ func (v *view) schedules(ctx context.Context) (page, error) {
 			next = s.NextRunAt
 		}
 	}
-	if err := v.optional(ctx, "the last outcomes", v.readOutcomes(ctx, p.List, p.Last)); err != nil {
-		return page{}, err
-	}
+	err = v.optional(ctx, "the last outcomes", v.readOutcomes(ctx, p.List, p.Last))
+	return page{file: "schedules.html", Title: p.heading(v.Now, next), Data: p}, err
+}
+
+// heading describes the schedules. next is their earliest firing, or zero if none fires.
+func (p *schedulesPage) heading(now, next time.Time) string {
 	n := format.Plural(len(p.List), "schedule")
 	paged := p.First != "" || p.Next != ""
 	if paged {
@@ -80,26 +67,23 @@ func (v *view) schedules(ctx context.Context) (page, error) {
 	}
 	switch {
 	case p.Delete != nil:
-		p.Heading = "Delete schedule " + p.Delete.ID + "?"
+		return "Delete schedule " + p.Delete.ID + "?"
 	case len(p.List) == 0 && paged:
-		p.Heading = "There are no more schedules"
+		return "There are no more schedules"
 	case len(p.List) == 0:
-		p.Heading = "There are no schedules"
+		return "There are no schedules"
 	case len(p.Halted) > 0:
-		p.Heading = fmt.Sprintf("%d of %s cannot fire", len(p.Halted), n)
+		return fmt.Sprintf("%d of %s cannot fire", len(p.Halted), n)
 	case next.IsZero() && paged:
-		p.Heading = "No schedule on this page fires: all are paused"
+		return "No schedule on this page fires: all are paused"
 	case next.IsZero():
-		p.Heading = "No schedule fires: all are paused"
-	case next.After(v.Now):
-		p.Heading = fmt.Sprintf("The next of %s fires in %s", n, format.Age(next.Sub(v.Now)))
-	default:
-		p.Heading = "A schedule is due to fire now"
-		if v.Now.Sub(next) > time.Minute {
-			p.Heading = fmt.Sprintf("Schedules are late by %s: no worker fires them", format.Age(v.Now.Sub(next)))
-		}
+		return "No schedule fires: all are paused"
+	case next.After(now):
+		return fmt.Sprintf("The next of %s fires in %s", n, format.Age(next.Sub(now)))
+	case now.Sub(next) > time.Minute:
+		return fmt.Sprintf("Schedules are late by %s: no worker fires them", format.Age(now.Sub(next)))
 	}
-	return page{file: "schedules.html", Title: p.Heading, Data: p}, nil
+	return "A schedule is due to fire now"
 }
 
 // changeSchedule runs an action on a schedule.

@@ -16,10 +16,7 @@ import (
 // The screen "waiting" shows what the jobs that are not due wait for: their number by kind and by signal, and the
 // longest sequences. Each number leads to its jobs. The screen "task" has the same tables for one task.
 
-type waitingPage struct {
-	Heading string
-	Waiting *waiting
-}
+type waitingPage struct{ Waiting *waiting }
 
 // A waiting is a summary of waiting jobs, for templates.
 type waiting struct {
@@ -36,8 +33,7 @@ func (v *view) waiting(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	p := &waitingPage{Heading: w.heading(), Waiting: w}
-	return page{file: "waiting.html", Title: p.Heading, Data: p}, nil
+	return page{file: "waiting.html", Title: w.heading(), Data: waitingPage{w}}, nil
 }
 
 func (v *view) summarize(ctx context.Context, s *rebase.Stats, task string) (*waiting, error) {

@@ -25,7 +25,6 @@ import (
 // endpoint.
 
 type webhooksPage struct {
-	Heading          string
 	Endpoints        []endpoint // at most shownEndpoints
 	Failing          []endpoint
 	Last             []delivery
@@ -100,8 +99,7 @@ func (v *view) webhooks(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	p.Heading = p.heading()
-	return page{file: "webhooks.html", Title: p.Heading, Data: p}, nil
+	return page{file: "webhooks.html", Title: p.heading(), Data: p}, nil
 }
 
 // add adds an endpoint with the counts of its deliveries.

@@ -10,6 +10,7 @@ package format
 // pieces can be cut anywhere.
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -220,4 +221,20 @@ func (l *Log) lastIsOf(piece rebase.Output) bool {
 	last := l.done[len(l.done)-1]
 	sameStream := last.Run == piece.Run && last.Step == piece.Step
 	return sameStream && (len(last.text) == 0 || last.At.Equal(piece.At))
+}
+
+// OutputHeading returns the words that precede a piece, or "" if it continues the previous one. Before the first piece,
+// previous is the zero value.
+func (s Style) OutputHeading(previous, piece rebase.Output) string {
+	if piece.Run == previous.Run && piece.Step == previous.Step && piece.Dropped == 0 {
+		return ""
+	}
+	heading := fmt.Sprint("run ", piece.Run)
+	if piece.Step != "" {
+		heading += ", step " + s.Name(piece.Step)
+	}
+	if piece.Dropped > 0 {
+		heading += "; " + Plural(int(piece.Dropped), "byte") + " dropped before this"
+	}
+	return heading
 }

@@ -7,6 +7,7 @@ package selection
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/url"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
 	"github.com/rebasejobs/rebase/internal/store/listing"
@@ -179,4 +181,19 @@ func Link(screen string, query url.Values) string {
 // promises.
 func SlotKey(schedule string, slot time.Time) string {
 	return schedule + "@" + slot.UTC().Format(time.RFC3339)
+}
+
+// Schedules returns at most limit schedules without their payloads, from the id first on.
+func Schedules(ctx context.Context, q *rebase.Queue, first string, limit int) ([]*rebase.ScheduleState, error) {
+	list, err := bridge.Schedules(ctx, q, first, limit)
+	return list.([]*rebase.ScheduleState), err
+}
+
+// Schedule returns a schedule without its payload, or nil if it does not exist.
+func Schedule(ctx context.Context, q *rebase.Queue, id string) (*rebase.ScheduleState, error) {
+	list, err := Schedules(ctx, q, id, 1)
+	if len(list) == 0 || list[0].ID != id {
+		return nil, err
+	}
+	return list[0], nil
 }

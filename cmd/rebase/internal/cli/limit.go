@@ -94,10 +94,10 @@ func (a *app) limit(ctx context.Context, d *database.DB, f *limitFlags, task str
 		return err
 	}
 	after := &rebase.TaskStats{}
-	plan := "remove the limits of " + terminal.Scope(l)
+	plan := "remove the limits of " + terminal.Scope(task, l.Lane)
 	if f.sets() {
 		after.Limits = []rebase.Limits{l}
-		plan = "limit " + terminal.Scope(l) + " to " + terminal.DescribeLimits(after, l.Lane)
+		plan = "limit " + terminal.Scope(task, l.Lane) + " to " + terminal.DescribeLimits(after, l.Lane)
 	}
 	plan += ". Limits now, apart from those in the code: " + terminal.DescribeLimits(before, l.Lane)
 	switch {
@@ -167,6 +167,6 @@ func (a *app) showLimits(ctx context.Context, d *database.DB, t *rebase.TaskStat
 	if some, err := a.PrintLimits(t, lane); some || err != nil {
 		return err
 	}
-	fmt.Fprintf(a.Err, "%s has no limits\n", terminal.Scope(rebase.Limits{Task: t.Task, Lane: lane}))
+	fmt.Fprintf(a.Err, "%s has no limits\n", terminal.Scope(t.Task, lane))
 	return a.noteUnknown(ctx, d, t.Task)
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
-	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 )
 
 // The command output prints the text that a job has written. As with watch, an interrupt is a normal end of --follow.
@@ -43,7 +42,7 @@ func (a *app) output(ctx context.Context, d *database.DB, follow bool) error {
 		}
 		pieces = d.Queue.Follow(ctx, id)
 	}
-	printer := a.OutputPrinter(a.Err, follow)
+	printer := a.OutputPrinter(follow)
 	defer printer.Close()
 	for piece, err := range pieces {
 		if err != nil && follow && ctx.Err() != nil {
@@ -57,16 +56,9 @@ func (a *app) output(ctx context.Context, d *database.DB, follow bool) error {
 		}
 	}
 	if follow {
-		a.printEnd(ctx, d, printer, id)
+		if job, err := d.Job(ctx, id); err == nil && job.FinishedAt != nil { // the job may have been retried since
+			printer.PrintEnd(job.Status)
+		}
 	}
 	return nil
-}
-
-// printEnd prints how a followed job has ended. It prints nothing if the job cannot be read, or was already retried.
-func (a *app) printEnd(ctx context.Context, d *database.DB, printer *terminal.OutputPrinter, id int64) {
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
-	if job, err := d.Queue.Job(ctx, id); err == nil && job.FinishedAt != nil {
-		printer.PrintEnd(job.Status)
-	}
 }

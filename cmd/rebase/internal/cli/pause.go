@@ -7,7 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
@@ -49,7 +48,7 @@ func (a *app) resumeCommand() *cobra.Command {
 		Example: "  rebase resume call-partner --lane customer-7\n  rebase resume call-partner --lane customer-7 --end-hold",
 	})
 	cmd.Flags().BoolVar(&f.endHold, "end-hold", false, "end the wait after a service has refused calls, instead of a pause")
-	a.completeFlag(cmd, "lane", a.stoppedLanes)
+	completeFlag(cmd, "lane", a.stoppedLanes)
 	return cmd
 }
 
@@ -97,8 +96,6 @@ type pauseRecord struct {
 	HoldEnded *bool  `json:"hold_ended,omitempty"`
 }
 
-func scope(task, lane string) string { return terminal.Scope(rebase.Limits{Task: task, Lane: lane}) }
-
 func (f *pauseFlags) pause(a *app, ctx context.Context, d *database.DB, args []string) (err error) {
 	task := args[0]
 	limited, cancel := d.Limit(ctx)
@@ -117,7 +114,7 @@ func (f *pauseFlags) pause(a *app, ctx context.Context, d *database.DB, args []s
 	if err := a.noteUnknown(ctx, d, task); err != nil {
 		return err
 	}
-	return a.PrintResult(pauseRecord{Task: task, Lane: f.lane, Paused: new(true)}, "paused "+scope(task, f.lane))
+	return a.PrintResult(pauseRecord{Task: task, Lane: f.lane, Paused: new(true)}, "paused "+terminal.Scope(task, f.lane))
 }
 
 func (f *pauseFlags) resume(a *app, ctx context.Context, d *database.DB, args []string) error {
@@ -145,23 +142,23 @@ func (f *pauseFlags) resume(a *app, ctx context.Context, d *database.DB, args []
 func endPause(ctx context.Context, d *database.DB, task, lane string) (r pauseRecord, text string, err error) {
 	r = pauseRecord{Task: task, Lane: lane, Paused: new(false)}
 	if lane == "" {
-		return r, "resumed " + scope(task, lane), d.Queue.ResumeTask(ctx, task)
+		return r, "resumed " + terminal.Scope(task, lane), d.Queue.ResumeTask(ctx, task)
 	}
 	stops, unread := d.Stops(ctx, task, lane, notedStops) // ResumeLane has the better error
 	err = d.Queue.ResumeLane(ctx, task, lane)
 	if unread == nil && !slices.Contains(stops, database.Stop{Lane: lane}) {
-		return r, scope(task, lane) + " was not paused", err
+		return r, terminal.Scope(task, lane) + " was not paused", err
 	}
-	return r, "resumed " + scope(task, lane), err
+	return r, "resumed " + terminal.Scope(task, lane), err
 }
 
 func endHold(ctx context.Context, d *database.DB, task, lane string) (r pauseRecord, text string, err error) {
 	ended, _, err := action.EndHold(ctx, d.Queue, task, lane)
 	r = pauseRecord{Task: task, Lane: lane, HoldEnded: &ended}
 	if !ended {
-		return r, scope(task, lane) + " was not on hold", err
+		return r, terminal.Scope(task, lane) + " was not on hold", err
 	}
-	return r, "ended the hold of " + scope(task, lane), err
+	return r, "ended the hold of " + terminal.Scope(task, lane), err
 }
 
 // notedStops is the maximum number of pauses and holds that resume names.
@@ -179,7 +176,7 @@ func (a *app) noteStops(ctx context.Context, d *database.DB, task, lane string) 
 		if s.Hold {
 			state, words = "on hold. If the service accepts calls again", "resume --end-hold"
 		}
-		fmt.Fprintf(a.Err, "note: %s is still %s:\n  %s\n", scope(task, s.Lane), state, a.Command(terminal.LaneLine(words, task, s.Lane)))
+		fmt.Fprintf(a.Err, "note: %s is still %s:\n  %s\n", terminal.Scope(task, s.Lane), state, a.Command(terminal.LaneLine(words, task, s.Lane)))
 	}
 	if len(stops) > notedStops {
 		fmt.Fprintf(a.Err, "note: there are more pauses or holds. To list them:\n  %s\n", a.Command(terminal.Line("limit", task)))

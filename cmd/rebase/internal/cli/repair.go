@@ -15,7 +15,6 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
-	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
 // The commands mark-succeeded and edit repair a job in its place. They take ids and no filter: each repair is a
@@ -44,9 +43,9 @@ func (a *app) markCommand() *cobra.Command {
 }
 
 func (a *app) forceMark(ctx context.Context, d *database.DB, id int64, reason string) error {
-	restarted, err := selection.ForceMark(ctx, d.Queue, id, reason)
+	restarted, err := action.ForceMark(ctx, d.Queue, id, reason)
 	if restarted && err != nil {
-		fmt.Fprintf(a.Err, "warning: job %d %s. Repeat this command\n", id, selection.RestartedOnly)
+		fmt.Fprintf(a.Err, "warning: job %d %s. Repeat this command\n", id, action.RestartedOnly)
 	}
 	return err
 }
@@ -68,7 +67,7 @@ is lost: save it first with show --json.`
 
 type editFlags struct {
 	edit        rebase.Edit
-	delay       input.Age
+	delay       time.Duration
 	delayed     bool // --delay is set, possibly to zero
 	runAt, lane string
 }
@@ -120,7 +119,7 @@ func (a *app) edit(ctx context.Context, d *database.DB, f *editFlags, args []str
 		if err != nil {
 			return err
 		}
-		edit.RunAt = now.Add(time.Duration(f.delay))
+		edit.RunAt = now.Add(f.delay)
 	}
 	if payload == nil && len(edit.ForgetSteps) == 0 && !edit.NewPath && edit.DropSignal == 0 && edit.RunAt.IsZero() && edit.Lane == nil {
 		return input.Invalid("payload", "", "is missing: pass a payload, or --forget-step, --new-path, --drop-signal, --run-at, --delay or --lane")

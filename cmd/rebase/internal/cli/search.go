@@ -23,9 +23,9 @@ import (
 
 func (a *app) addFilter(cmd *cobra.Command, f *input.Filter, limit int) {
 	f.AddTo(cmd, limit)
-	a.completeFlag(cmd, "task", a.taskNames)
-	a.completeFlag(cmd, "waits-for", fixed(listing.Kinds...))
-	a.completeFlag(cmd, "status", fixed(slices.Concat(f.Statuses, f.Named, []string{"all"})...))
+	completeFlag(cmd, "task", a.taskNames)
+	completeFlag(cmd, "waits-for", fixed(listing.Kinds...))
+	completeFlag(cmd, "status", fixed(slices.Concat(f.Statuses, f.Named, []string{"all"})...))
 }
 
 // A search reads the jobs that the flags select.

@@ -27,8 +27,6 @@ func (a *app) noteUnknown(ctx context.Context, d *database.DB, task string) erro
 // completionTimeout is the time after which a completion returns no names.
 const completionTimeout = 500 * time.Millisecond
 
-type completer = func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective)
-
 // completing queries the database for names. It ignores errors, because a shell cannot show them during a completion.
 func (a *app) completing(cmd *cobra.Command, ask func(context.Context, *database.DB) ([]string, error)) ([]string, cobra.ShellCompDirective) {
 	badSchema := a.readSchema(cmd, nil)
@@ -74,14 +72,12 @@ func (a *app) scheduleIDs(cmd *cobra.Command, args []string, _ string) ([]string
 	})
 }
 
-func fixed(names ...string) completer {
-	return func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-		return names, cobra.ShellCompDirectiveNoFileComp
-	}
+func fixed(names ...string) cobra.CompletionFunc {
+	return cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp)
 }
 
 // completeFlag registers a completion. It panics if the flag does not exist, the only error that cobra returns here.
-func (a *app) completeFlag(cmd *cobra.Command, flag string, f completer) {
+func completeFlag(cmd *cobra.Command, flag string, f cobra.CompletionFunc) {
 	if err := cmd.RegisterFlagCompletionFunc(flag, f); err != nil {
 		panic(err)
 	}

@@ -70,7 +70,7 @@ func Code(err error) int {
 		return Conflict
 	case unconfirmed:
 		return NotConfirmed
-	case schema, pg.LacksObject(err), database.Forbidden(err) != "":
+	case schema, pg.LacksObject(err), pg.IsForbidden(err):
 		return Schema
 	}
 	return Failed

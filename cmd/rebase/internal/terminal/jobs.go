@@ -197,7 +197,7 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 	} else if j.FinishedAt != nil && j.RunAt.Equal(schema.LastTime) {
 		runAt = "" // it was cancelled while it waited
 	}
-	p.fields(p.Out,
+	p.fields(
 		"id", fmt.Sprint(j.ID),
 		"task", Label(j.Task),
 		"lane", Label(j.Lane),

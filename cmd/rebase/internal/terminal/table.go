@@ -156,7 +156,7 @@ func (p *Printer) fit(text string, at int) string {
 }
 
 // fields prints names and values, one per line, and skips empty values.
-func (p *Printer) fields(w io.Writer, pairs ...string) {
+func (p *Printer) fields(pairs ...string) {
 	wide := 0
 	for i := 0; i < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
@@ -165,7 +165,7 @@ func (p *Printer) fields(w io.Writer, pairs ...string) {
 	}
 	for i := 0; i < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
-			fmt.Fprintf(w, "%s  %s\n", p.paint(dim, fmt.Sprintf("%-*s", wide, pairs[i])), pairs[i+1])
+			fmt.Fprintf(p.Out, "%s  %s\n", p.paint(dim, fmt.Sprintf("%-*s", wide, pairs[i])), pairs[i+1])
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -191,7 +191,7 @@ func (m *model) forceMark(rt *rapid.T) {
 			restarted = restarted || strings.Contains(sql, "'outcome', 'restarted'")
 		}
 	}
-	interrupted, err := selection.ForceMark(m.t.Context(), q, j.id, "by hand")
+	interrupted, err := action.ForceMark(m.t.Context(), q, j.id, "by hand")
 	done()
 	require.Equal(rt, []bool{wasRunning, wasRunning}, []bool{interrupted, acted})
 	require.NoError(rt, cmp.Or(append(errs, nil)...))

@@ -10,10 +10,11 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/pg/dial"
 )
 
-// The flags that name a database or a cluster. Flags take precedence over the environment. Errors do not quote a value
-// of --nodes, because it contains a password.
+// The flags that name a database or a cluster. Flags take precedence over the environment. Errors do not quote an
+// address, because it contains a password.
 
 // A Target contains the values of --database-url, --schema, --citus and --nodes.
 type Target struct {
@@ -58,7 +59,7 @@ func (t Target) Cluster(env func(string) string) (table string, nodes []Node, er
 		err = errors.New("--nodes can't be used with --citus or --database-url")
 	case len(t.Nodes) > 0:
 		nodes, err = parseNodes("--nodes", t.Nodes)
-	case t.Citus != "" || t.URL != "" || len(listed) == 0:
+	case hasAddress || len(listed) == 0:
 		table = cmp.Or(t.Citus, env("REBASE_CITUS"))
 	case env("REBASE_CITUS") != "":
 		err = errors.New("REBASE_NODES and REBASE_CITUS are both set: unset one")
@@ -88,4 +89,26 @@ func parseNodes(field string, values []string) (nodes []Node, err error) {
 		nodes = append(nodes, Node{name, config})
 	}
 	return nodes, nil
+}
+
+// Address returns the pool's configuration. It does no I/O.
+func (t Target) Address(env func(string) string) (*pgxpool.Config, error) {
+	field := "--database-url"
+	address := t.URL
+	if address == "" {
+		field = "DATABASE_URL"
+		address = env(field)
+	}
+	if address == "" {
+		return nil, &UsageError{"--database-url", "", "set it, or the environment variable DATABASE_URL. To use PGHOST and the like, set it to postgres://"}
+	}
+	return parseAddress(field, address)
+}
+
+func parseAddress(field, address string) (*pgxpool.Config, error) {
+	config, err := dial.Parse(address)
+	if err != nil {
+		return nil, &UsageError{field, "(not shown)", err.Error()}
+	}
+	return config, nil
 }
