@@ -63,6 +63,18 @@ func Each(f func(), dest ...any) func(pgx.Rows) error {
 	}
 }
 
+// Replan is a condition that makes the server plan a prepared statement for each execution. It is for lookups in a
+// caller's transaction, whose settings are not ours to change. A plan that the server has kept since a table was small
+// reads the whole table until the next analyze. A new plan uses the table's present size.
+//
+// The condition is true, because $1 must not be null; an earlier part of the statement must determine its type. A plan
+// for the actual arguments drops the subquery. A generic plan contains it, and so its estimate of about 60,000 is never
+// the cheaper one. With plan_cache_mode = force_generic_plan, the subquery still does not run, and the estimate is
+// below the default jit_above_cost.
+//
+// An SQL function would be cheaper, but an enqueue must also work while that function's migration is late.
+const Replan = `($1 is not null or (select pg_catalog.count(*) from pg_catalog.generate_series(1, 5000000)) is null)`
+
 // Channel is the channel of all notifications. They are "t:task" (a job became pending), "y:task" (the worker on shift
 // has no room), "m:crew:members" (a crew changed), "l:task" (a pause or a limit changed), "c:id" (a running job was
 // cancelled or restarted), "o:task" (an overdue job was moved), "s:" (a schedule changed) and "p:nonce" (a ping).

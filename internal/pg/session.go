@@ -25,7 +25,7 @@ type Session struct {
 	shared  bool // a round has met another process than that of its handshake, so no connection keeps settings again
 
 	// described contains the statements that pgx has a description of. It is nil if pgx keeps none.
-	described map[string]struct{}
+	described map[string]bool
 	mode      pgx.QueryExecMode // the mode in which conn sends statements
 }
 
@@ -146,15 +146,7 @@ func roundInSteps(ctx context.Context, conn *pgx.Conn, whole *pgx.Batch) error {
 
 // undescribed reports whether one of the statements must be described first. Otherwise the round is one batch.
 func (s *Session) undescribed(statements []Statement) bool {
-	if !describes(s.mode) {
-		return false
-	}
-	for i := range statements {
-		if _, ok := s.described[statements[i].SQL]; !ok {
-			return true
-		}
-	}
-	return false
+	return describes(s.mode) && slices.ContainsFunc(statements, func(st Statement) bool { return !s.described[st.SQL] })
 }
 
 // remember records the statements that are described now. pgx keeps descriptions in two of its modes.
@@ -163,10 +155,10 @@ func (s *Session) remember(statements []Statement) {
 		return
 	}
 	if s.described == nil {
-		s.described = map[string]struct{}{}
+		s.described = map[string]bool{}
 	}
-	for i := range statements {
-		s.described[statements[i].SQL] = struct{}{}
+	for _, st := range statements {
+		s.described[st.SQL] = true
 	}
 }
 

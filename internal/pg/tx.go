@@ -1,6 +1,7 @@
 package pg
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/jackc/pgx/v5"
@@ -20,6 +21,25 @@ type Querier interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 	// Translates returns the schema for which statements are translated. The types of pgx lack this method.
 	Translates() Schema
+}
+
+// Run sends the statements one after the other, and stops at the first error. Unlike a batch, this also works in a
+// transaction of database/sql.
+func Run(ctx context.Context, db Querier, statements ...Statement) error {
+	for _, st := range statements {
+		rows, err := db.Query(ctx, st.SQL, st.Args...)
+		if err != nil {
+			return err
+		}
+		if st.Rows != nil {
+			err = st.Rows(rows)
+		}
+		rows.Close()
+		if err := cmp.Or(err, rows.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Translates implements Querier.

@@ -58,10 +58,7 @@ func (t *Tx) check(ctx context.Context) error {
 	if err == nil {
 		err = errors.Join(rows.Err(), rows.Close())
 	}
-	if state, ok := errors.AsType[interface {
-		error
-		SQLState() string
-	}](err); ok && state.SQLState() == "25P01" { // no_active_sql_transaction
+	if pg.SQLState(err) == "25P01" { // no_active_sql_transaction
 		err = t.refuse(fmt.Sprintf("%T is not in a transaction", t.tx))
 	}
 	if err == nil {

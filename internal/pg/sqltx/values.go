@@ -69,18 +69,8 @@ func (t *types) argument(a any) (any, error) {
 type row struct{ rows pgx.Rows }
 
 func (r row) Scan(dest ...any) error {
-	defer r.rows.Close()
-	if !r.rows.Next() {
-		if err := r.rows.Err(); err != nil {
-			return err
-		}
-		return pgx.ErrNoRows
-	}
-	if err := r.rows.Scan(dest...); err != nil {
-		return err
-	}
-	r.rows.Close()
-	return r.rows.Err()
+	_, err := pgx.CollectOneRow(r.rows, func(first pgx.CollectableRow) (any, error) { return nil, first.Scan(dest...) })
+	return err
 }
 
 // A rows implements pgx.Rows. Its values are in the text format.
