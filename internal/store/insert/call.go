@@ -2,12 +2,10 @@ package insert
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -21,38 +19,21 @@ type sender struct {
 	notify int32 // the NotifyMode
 }
 
-// run sends a statement and reads its result.
-func (s sender) run(ctx context.Context, st pg.Statement) error {
-	rows, err := s.db.Query(ctx, st.SQL, st.Args...)
-	if err != nil {
-		return err
-	}
-	if st.Rows != nil {
-		return st.Rows(rows)
-	}
-	rows.Close()
-	return rows.Err()
-}
-
 // InTx inserts the jobs in the caller's transaction. A parent must precede its children. notify is the NotifyMode.
 func InTx(ctx context.Context, tx pg.Querier, jobs []*Job, notify int32) error {
-	s := sender{tx, notify}
-	if err := s.enqueueOrUndo(ctx, jobs); err != nil {
-		return Error(tx.Translates(), err)
+	err := sender{tx, notify}.enqueueOrUndo(ctx, jobs)
+	if err == nil {
+		err = pg.Run(ctx, tx, findDuplicates(jobs)...)
 	}
-	for _, st := range findDuplicates(jobs) {
-		if err := s.run(ctx, st); err != nil {
-			return Error(tx.Translates(), err)
-		}
-	}
-	return nil
+	return Error(tx.Translates(), err)
 }
 
 // Commit is InTx in a transaction of its own. When the insert has returned, the jobs are in the table. If reading the
 // ids of duplicates fails after that, the ids stay 0, and the insert must not be repeated.
 func Commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err error) {
 	for range 10 { // the default isolation of the role may be REPEATABLE READ
-		if err = commit(ctx, pool, jobs, notify); !hasState(err, "40001", "40P01") {
+		err = commit(ctx, pool, jobs, notify)
+		if code := pg.SQLState(err); code != "40001" && code != "40P01" { // serialization_failure, deadlock_detected
 			break
 		}
 		for _, j := range jobs {
@@ -86,7 +67,7 @@ func commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err e
 // enqueue makes the jobs and finds out which are duplicates. The ids of duplicates are still 0.
 func (s sender) enqueue(ctx context.Context, jobs []*Job) error {
 	if j := jobs[0]; len(jobs) == 1 && j.holdsKey() && !j.parked {
-		return s.run(ctx, pg.Statement{SQL: holdOneTxSQL, Args: holdOneColumns.values(j, s.notify), Rows: j.readOne})
+		return pg.Run(ctx, s.db, pg.Statement{SQL: holdOneTxSQL, Args: holdOneColumns.values(j, s.notify), Rows: j.readOne})
 	}
 	if err := s.checkParents(ctx, jobs); err != nil {
 		return err
@@ -119,6 +100,36 @@ type ReferenceError struct {
 
 func (e *ReferenceError) Error() string { return e.Field + ": " + e.Reason }
 
+// checkNamed returns a *ReferenceError if the option of a job names an id that the statement does not return.
+func (s sender) checkNamed(ctx context.Context, jobs []*Job, sql, option, fault string, named func(*Job) []int64) error {
+	var all []int64
+	for _, j := range jobs {
+		all = append(all, named(j)...)
+	}
+	if all == nil {
+		return nil
+	}
+	slices.Sort(all)
+	found, err := s.sortedIDs(ctx, sql, slices.Compact(all))
+	if err != nil {
+		return err
+	}
+	for i, j := range jobs {
+		for _, id := range named(j) {
+			if _, ok := slices.BinarySearch(found, id); !ok {
+				return &ReferenceError{i, option, fmt.Sprintf("job %d %s", id, fault)}
+			}
+		}
+	}
+	return nil
+}
+
+func (s sender) sortedIDs(ctx context.Context, sql string, arg any) (ids []int64, err error) {
+	err = pg.Run(ctx, s.db, pg.Statement{SQL: sql, Args: []any{arg}, Rows: pg.Column(&ids)})
+	slices.Sort(ids)
+	return ids, err
+}
+
 // where returns the jobs that match.
 func where(jobs []*Job, match func(*Job) bool) (some []*Job) {
 	for _, j := range jobs {
@@ -127,11 +138,6 @@ func where(jobs []*Job, match func(*Job) bool) (some []*Job) {
 		}
 	}
 	return some
-}
-
-func hasState(err error, codes ...string) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && slices.Contains(codes, pgErr.Code)
 }
 
 // Error returns the error of an enqueue, or nil.

@@ -157,24 +157,5 @@ and ` + pg.Replan
 
 // checkAfter returns a *ReferenceError if a job is to wait for one that does not exist.
 func (s sender) checkAfter(ctx context.Context, jobs []*Job) error {
-	var named []int64
-	for _, j := range jobs {
-		named = append(named, j.after...)
-	}
-	if named == nil {
-		return nil
-	}
-	slices.Sort(named)
-	existing, err := s.sortedIDs(ctx, existingSQL, slices.Compact(named))
-	if err != nil {
-		return err
-	}
-	for i, j := range jobs {
-		for _, id := range j.after {
-			if _, ok := slices.BinarySearch(existing, id); !ok {
-				return &ReferenceError{i, "after", fmt.Sprintf("job %d does not exist", id)}
-			}
-		}
-	}
-	return nil
+	return s.checkNamed(ctx, jobs, existingSQL, "after", "does not exist", func(j *Job) []int64 { return j.after })
 }

@@ -1,12 +1,11 @@
 package insert
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -59,37 +58,12 @@ and ` + pg.Replan
 
 // checkParents returns a *ReferenceError if a job names a parent that cannot wait for it.
 func (s sender) checkParents(ctx context.Context, jobs []*Job) error {
-	names := func(j *Job) bool { return j.parent != nil && !j.isChild() }
-	var parents []int64
-	for _, j := range where(jobs, names) {
-		parents = append(parents, *j.parent)
-	}
-	if parents == nil {
-		return nil
-	}
-	unfinished, err := s.sortedIDs(ctx, parentsSQL, slices.Compact(parents))
-	if err != nil {
-		return err
-	}
-	for i, j := range jobs {
-		if !names(j) {
-			continue
+	return s.checkNamed(ctx, jobs, parentsSQL, "parent", "does not exist or has ended", func(j *Job) []int64 {
+		if j.parent == nil || j.isChild() {
+			return nil
 		}
-		if _, ok := slices.BinarySearch(unfinished, *j.parent); !ok {
-			return &ReferenceError{i, "parent", fmt.Sprintf("job %d does not exist or has ended", *j.parent)}
-		}
-	}
-	return nil
-}
-
-func (s sender) sortedIDs(ctx context.Context, sql string, arg any) ([]int64, error) {
-	rows, err := s.db.Query(ctx, sql, arg)
-	if err != nil {
-		return nil, err
-	}
-	ids, err := pgx.CollectRows(rows, pgx.RowTo[int64])
-	slices.Sort(ids)
-	return ids, err
+		return []int64{*j.parent}
+	})
 }
 
 const drawSQL = `select ` + nextID + ` from pg_catalog.generate_series(1, $1::pg_catalog.int4)`
@@ -149,12 +123,8 @@ func (s sender) refuseChild(ctx context.Context, jobs []*Job, child *Job) error 
 		return &ReferenceError{index, "children", fmt.Sprintf("a child with the task %q has the idempotency key of another job of this call", child.Task)}
 	}
 	taken := &TakenError{Index: index, Task: child.Task}
-	var ord int64
-	err := s.run(ctx, pg.Statement{SQL: duplicatesSQL, Args: keyColumns.arrays([]*Job{child}), Rows: pg.Each(func() {}, &ord, &taken.Holder)})
-	if err != nil {
-		return err
-	}
-	return taken
+	err := pg.Run(ctx, s.db, pg.Statement{SQL: duplicatesSQL, Args: keyColumns.arrays([]*Job{child}), Rows: pg.Scan(new(int64), &taken.Holder)})
+	return cmp.Or(err, error(taken))
 }
 
 // enqueueOrUndo is enqueue in the caller's transaction, where a refused child must leave no rows. Only a call that has a
@@ -163,24 +133,21 @@ func (s sender) enqueueOrUndo(ctx context.Context, jobs []*Job) error {
 	if !slices.ContainsFunc(jobs, func(j *Job) bool { return j.isChild() && j.hasKey() }) {
 		return s.enqueue(ctx, jobs)
 	}
-	if err := s.run(ctx, pg.Statement{SQL: `savepoint rebase_family`}); err != nil {
+	if err := pg.Run(ctx, s.db, pg.Statement{SQL: `savepoint rebase_family`}); err != nil {
 		return err
 	}
 	refusal := s.enqueue(ctx, jobs)
 	_, taken := errors.AsType[*TakenError](refusal)
 	_, invalid := errors.AsType[*ReferenceError](refusal)
+	release := pg.Statement{SQL: `release savepoint rebase_family`}
 	switch {
 	case taken || invalid:
-		if err := s.run(ctx, pg.Statement{SQL: `rollback to savepoint rebase_family`}); err != nil {
-			return err
-		}
+		err := pg.Run(ctx, s.db, pg.Statement{SQL: `rollback to savepoint rebase_family`}, release)
+		return cmp.Or(err, refusal)
 	case refusal != nil: // a statement has failed, as it can in any other enqueue
 		return refusal
 	}
-	if err := s.run(ctx, pg.Statement{SQL: `release savepoint rebase_family`}); err != nil {
-		return err
-	}
-	return refusal
+	return pg.Run(ctx, s.db, release)
 }
 
 // settle decides which jobs are duplicates, from the keys that are known to be taken. If several jobs of the call have
@@ -220,7 +187,7 @@ func (s sender) insertKeys(ctx context.Context, jobs []*Job) (agree bool, err er
 // wrong is rolled back. Each repetition knows more taken keys, and one is usually enough.
 func (s sender) insertDependentKeys(ctx context.Context, jobs []*Job) error {
 	for sql := `savepoint rebase_keys`; ; sql = `rollback to savepoint rebase_keys` {
-		if err := s.run(ctx, pg.Statement{SQL: sql}); err != nil {
+		if err := pg.Run(ctx, s.db, pg.Statement{SQL: sql}); err != nil {
 			return err
 		}
 		agree, err := s.insertKeys(ctx, jobs)
@@ -228,7 +195,7 @@ func (s sender) insertDependentKeys(ctx context.Context, jobs []*Job) error {
 			return err
 		}
 		if agree {
-			return s.run(ctx, pg.Statement{SQL: `release savepoint rebase_keys`})
+			return pg.Run(ctx, s.db, pg.Statement{SQL: `release savepoint rebase_keys`})
 		}
 	}
 }

@@ -111,7 +111,7 @@ func (s sender) insert(ctx context.Context, jobs []*Job) error {
 	if j := jobs[0]; len(jobs) == 1 && !j.isLinked() {
 		return s.insertOne(ctx, j)
 	}
-	return s.run(ctx, manyStatement(jobs, s.notify))
+	return pg.Run(ctx, s.db, manyStatement(jobs, s.notify))
 }
 
 func (s sender) insertOne(ctx context.Context, j *Job) error {

@@ -69,7 +69,7 @@ func (s *Sharer) insert(ctx context.Context, to sender, jobs []*Job, callEnded *
 	}
 	st := shared.statement(jobs, to.notify)
 	st.Args = append(st.Args, timeLeft{time.Now().Add(maxTableWait), callEnded})
-	if err := to.run(ctx, st); err != nil || jobs[0].ID != 0 {
+	if err := pg.Run(ctx, to.db, st); err != nil || jobs[0].ID != 0 {
 		return err
 	}
 	var hasTrigger bool
