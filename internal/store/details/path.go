@@ -4,6 +4,7 @@ import (
 	"context"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -33,8 +34,12 @@ type Origin struct {
 	Skippable bool // an edit or a retry may have led the job away from the entry
 }
 
+// largestEager is the size of the largest value that Path reads.
+const largestEager = 8 << 10
+
 // pathSQL returns the time as a number, because its text depends on the application's DateStyle.
-var pathSQL = journalColumns + `,
+var pathSQL = `
+select waits, name, n, value, coalesce(size, 0), coalesce(tries, 0), coalesce(error, ''), kept is true, remaining,
   (pg_catalog.date_part('epoch', at) operator(pg_catalog.*) 1000000)::pg_catalog.int8, call, skippable,
   (select not rebase.is_checked($1::pg_catalog.int8))
 from rebase.read_path($1::pg_catalog.int8, $2::pg_catalog.int4)` + readsSteps
@@ -53,25 +58,35 @@ func NewPath() Path {
 	return Path{Entries: map[Key]Entry{}, Tolerated: map[string]bool{}, Kept: map[string]bool{}, Versions: map[string]int{}}
 }
 
-// add moves the row into the path.
-func (p *Path) add(r *journalRow) {
+// add adds a row of pathSQL.
+func (p *Path) add(k Key, e Entry) {
 	switch {
-	case r.Call != callTolerated:
-		r.addTo(p.Entries)
-	case r.Size > 0:
-		p.Versions[r.key.Name], _ = strconv.Atoi(string(r.Value)) // rebase.store_version stores an integer
-	case r.key.Name != "": // only rebase.job_version reads the row of a reset
-		p.Tolerated[r.key.Name] = true
-		p.Kept[r.key.Name] = r.Kept
+	case e.Call != callTolerated:
+		if !p.Entries[k].Done() { // a value replaces the tries of its step
+			p.Entries[k] = e
+		}
+	case e.Size > 0:
+		p.Versions[k.Name], _ = strconv.Atoi(string(e.Value)) // rebase.store_version stores an integer
+	case k.Name != "": // only rebase.job_version reads the row of a reset
+		p.Tolerated[k.Name] = true
+		p.Kept[k.Name] = e.Kept
 	}
 }
 
-// Path is Journal with the Origin of each entry, and with the rows that are no entries.
+// Path reads what earlier runs have stored.
 func (s *Steps) Path(ctx context.Context) (Path, error) {
 	path := NewPath()
-	var r journalRow
-	read := pg.Each(func() { path.add(&r) }, append(r.fields(), &r.At, &r.Call, &r.Skippable, &path.Unchecked)...)
-	err := s.run(ctx, pg.Statement{SQL: pathSQL, Args: []any{s.Job, LargestEager}, Rows: read})
+	var k Key
+	var e Entry
+	var remaining *int64
+	read := pg.Each(func() {
+		if remaining != nil {
+			e.Due = time.Now().Add(time.Duration(*remaining) * time.Microsecond)
+		}
+		path.add(k, e)
+		e = Entry{}
+	}, &k.Wait, &k.Name, &k.N, &e.Value, &e.Size, &e.Tries, &e.Error, &e.Kept, &remaining, &e.At, &e.Call, &e.Skippable, &path.Unchecked)
+	err := s.run(ctx, pg.Statement{SQL: pathSQL, Args: []any{s.Job, largestEager}, Rows: read})
 	return path, err
 }
 

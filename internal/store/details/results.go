@@ -49,23 +49,6 @@ cross join lateral (
 on conflict (id) do update
 set awaits = excluded.awaits, due = excluded.due`
 
-// waits returns the statement for those of the attempts whose jobs begin to wait.
-func waits(list []*dispatch.Attempt) []pg.Statement {
-	var ids, fences []int64
-	var names []string
-	for _, a := range list {
-		if w := a.Outcome.Wait; w != nil && !w.Timer {
-			ids = append(ids, a.ID)
-			fences = append(fences, a.Claim.Token)
-			names = append(names, w.Name)
-		}
-	}
-	if ids == nil {
-		return nil
-	}
-	return []pg.Statement{{SQL: waitsSQL, Args: []any{ids, fences, names}}}
-}
-
 // stopsSQL stores the time at which a run has stopped the jobs $1, whose fences are minus the tokens $2. These jobs have
 // steps, so they are marked as detailed. The stop of an unchecked job must not begin its check; see rebase.is_checked.
 const stopsSQL = `
@@ -76,21 +59,6 @@ cross join lateral (select from rebase.jobs x where x.id = u.id and x.fence = -u
 on conflict (id) do update
 set stopped_at = excluded.stopped_at, stopped_unchecked = excluded.stopped_unchecked`
 
-// stops returns the statement for those of the attempts that have stopped.
-func stops(list []*dispatch.Attempt) []pg.Statement {
-	var ids, fences []int64
-	for _, a := range list {
-		if a.Outcome.Kind == history.Stopped {
-			ids = append(ids, a.ID)
-			fences = append(fences, a.Claim.Token)
-		}
-	}
-	if ids == nil {
-		return nil
-	}
-	return []pg.Statement{{SQL: stopsSQL, Args: []any{ids, fences}}}
-}
-
 // replaysSQL gives up the failure of the step $3 of each job of $1 whose attempt is recorded. The fences are minus the
 // tokens $2. It commits together with the refund of the attempt, so no job gets that refund twice for one step.
 const replaysSQL = `
@@ -98,40 +66,51 @@ select rebase.keep_errors(u.id, array[u.name], false)
 from rows from (unnest($1::bigint[]), unnest($2::bigint[]), unnest($3::text[])) as u (id, fence, name)
 cross join lateral (select from rebase.jobs x where x.id = u.id and x.fence = -u.fence and x.status = 'pending' limit 1) j`
 
-// replays returns the statement for those of the attempts whose handlers have returned a replayed error.
-func replays(list []*dispatch.Attempt) []pg.Statement {
-	var ids, fences []int64
-	var names []string
-	for _, a := range list {
-		for _, name := range a.Outcome.Replayed {
-			ids = append(ids, a.ID)
-			fences = append(fences, a.Claim.Token)
-			names = append(names, name)
-		}
-	}
-	if ids == nil {
-		return nil
-	}
-	return []pg.Statement{{SQL: replaysSQL, Args: []any{ids, fences, names}}}
-}
-
 // Ended returns the statements that follow the results of a round. They store the waits, the stops, the failures that
 // are given up, and what the handlers have set last.
-func Ended(list []*dispatch.Attempt) (all []pg.Statement) {
-	var set, fences []int64
+func Ended(list []*dispatch.Attempt) []pg.Statement {
+	var set, waiting, stopped, replayed attempts
 	var results, progress []*string
+	var waits, steps []string
 	for _, a := range list {
 		result, last := a.Last()
 		mayHaveOldResult := a.Detailed && a.Again
 		if result != nil || last != nil || mayHaveOldResult {
-			set = append(set, a.ID)
-			fences = append(fences, a.Claim.Token)
+			set.add(a)
 			results = append(results, result)
 			progress = append(progress, last)
 		}
+		if w := a.Outcome.Wait; w != nil && !w.Timer {
+			waiting.add(a)
+			waits = append(waits, w.Name)
+		}
+		if a.Outcome.Kind == history.Stopped {
+			stopped.add(a)
+		}
+		for _, name := range a.Outcome.Replayed {
+			replayed.add(a)
+			steps = append(steps, name)
+		}
 	}
-	if set != nil {
-		all = append(all, pg.Statement{SQL: resultsSQL, Args: []any{set, fences, results, progress}})
+	return slices.Concat(
+		set.statement(resultsSQL, results, progress),
+		waiting.statement(waitsSQL, waits),
+		stopped.statement(stopsSQL),
+		replayed.statement(replaysSQL, steps))
+}
+
+// attempts are the arguments $1 and $2 of these statements.
+type attempts struct{ ids, tokens []int64 }
+
+func (list *attempts) add(a *dispatch.Attempt) {
+	list.ids = append(list.ids, a.ID)
+	list.tokens = append(list.tokens, a.Claim.Token)
+}
+
+// statement returns nil if the list is empty.
+func (list *attempts) statement(sql string, more ...any) []pg.Statement {
+	if list.ids == nil {
+		return nil
 	}
-	return slices.Concat(all, waits(list), stops(list), replays(list))
+	return []pg.Statement{{SQL: sql, Args: append([]any{list.ids, list.tokens}, more...)}}
 }

@@ -89,7 +89,7 @@ and ` + pg.Replan
 // Droppable returns the id by which rebase.drop_signal finds the signal that a wait has received. It returns 0 if the
 // job has begun another wait since, because earlier code has then accepted the signal.
 func (s *Steps) Droppable(ctx context.Context, k Key) (id int64, err error) {
-	err = s.run(ctx, pg.Statement{SQL: droppableSQL, Args: []any{s.Job, k.Name, k.N}, Rows: pg.Each(func() {}, &id)})
+	err = s.run(ctx, pg.Statement{SQL: droppableSQL, Args: []any{s.Job, k.Name, k.N}, Rows: pg.Scan(&id)})
 	return id, err
 }
 
