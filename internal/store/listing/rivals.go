@@ -2,7 +2,7 @@ package listing
 
 import (
 	"context"
-	"iter"
+	"math"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -30,25 +30,6 @@ func (c *candidates) add(j keyedJob) {
 	}
 }
 
-// rivals lists the rivals of the candidates, and possibly other jobs of the selection.
-func (c *candidates) rivals(ctx context.Context, pool pg.Pool, selection []Part) iter.Seq2[keyedJob, error] {
-	return func(yield func(keyedJob, error) bool) {
-		for _, whole := range selection {
-			for part, err := range c.narrow(ctx, pool, whole) {
-				if err != nil {
-					yield(keyedJob{}, err)
-					return
-				}
-				for j, err := range keyedJobs(ctx, pool, stretch, part) {
-					if !yield(j, err) || err != nil {
-						return
-					}
-				}
-			}
-		}
-	}
-}
-
 // rivalStretch replaces stretch in rivalsSQL and successesSQL, which read no value that can be large.
 const rivalStretch = 50_000
 
@@ -68,34 +49,32 @@ from (
 ) j`
 }
 
-// narrow returns subsets of a part that together contain its rivals.
-func (c *candidates) narrow(ctx context.Context, pool pg.Pool, whole Part) iter.Seq2[Part, error] {
-	return func(yield func(Part, error) bool) {
-		if c.tooMany || whole.Filter.hasMembers() {
-			yield(whole, nil)
-			return
+// eachRival calls visit for the rivals in a part, and possibly for other jobs of that part.
+func (c *candidates) eachRival(ctx context.Context, pool pg.Pool, whole Part, visit func(keyedJob)) error {
+	if c.tooMany || whole.Filter.hasMembers() {
+		return eachKeyed(ctx, pool, []Part{whole}, math.MaxInt, visit)
+	}
+	w := whole.Filter.walks()[0]
+	from := w.start()
+	if whole.From != nil {
+		from = *whole.From
+	}
+	args := whole.Filter.args(nil, from, 0)
+	args["stretch"] = rivalStretch
+	args["last_id"] = c.lastID
+	args["hashes"] = c.hashes
+	for after := new(schema.FirstTime); after != nil; {
+		args["after"] = *after
+		found := *whole.Filter
+		st := pg.Number(w.rivalsSQL()).With(args)
+		st.Rows = pg.Scan(&found.IDs, &after)
+		err := pool.Read(ctx, st)
+		if err == nil && len(found.IDs) > 0 {
+			err = eachKeyed(ctx, pool, []Part{{&found, whole.From}}, math.MaxInt, visit)
 		}
-		w := whole.Filter.walks()[0]
-		from := w.start()
-		if whole.From != nil {
-			from = *whole.From
-		}
-		args := whole.Filter.args(nil, from, 0)
-		args["stretch"] = rivalStretch
-		args["last_id"] = c.lastID
-		args["hashes"] = c.hashes
-		for after := new(schema.FirstTime); after != nil; {
-			args["after"] = *after
-			found := *whole.Filter
-			st := pg.Number(w.rivalsSQL()).With(args)
-			st.Rows = pg.Scan(&found.IDs, &after)
-			if err := pool.Read(ctx, st); err != nil {
-				yield(Part{}, err)
-				return
-			}
-			if len(found.IDs) > 0 && !yield(Part{&found, whole.From}, nil) {
-				return
-			}
+		if err != nil {
+			return err
 		}
 	}
+	return nil
 }
