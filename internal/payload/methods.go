@@ -1,7 +1,7 @@
 package payload
 
-// The methods by which a type replaces the encoding of encoding/json. The checks of this package do not enter such a
-// type, because its fields need not appear in its JSON.
+// The methods and the fields that encoding/json uses. The checks of this package do not enter a type with such a method,
+// because its fields need not appear in its JSON.
 
 import (
 	"encoding"
@@ -48,4 +48,21 @@ func decodesItself(t reflect.Type) bool {
 		return true
 	}
 	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+}
+
+// embeddedStruct returns the struct that the field embeds, also through a pointer, or nil.
+func embeddedStruct(f reflect.StructField) reflect.Type {
+	t := f.Type
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if !f.Anonymous || t.Kind() != reflect.Struct {
+		return nil
+	}
+	return t
+}
+
+// isVisible reports whether encoding/json uses the field, or the fields that it embeds.
+func isVisible(f reflect.StructField) bool {
+	return f.Tag.Get("json") != "-" && (f.IsExported() || embeddedStruct(f) != nil)
 }

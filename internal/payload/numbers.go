@@ -67,22 +67,12 @@ func reachesInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
 		return reachesInterface(t.Elem(), seen)
 	case reflect.Struct:
 		for f := range t.Fields() {
-			if isDecoded(f) && reachesInterface(f.Type, seen) {
+			if isVisible(f) && reachesInterface(f.Type, seen) {
 				return true
 			}
 		}
 	}
 	return false
-}
-
-// isDecoded reports whether encoding/json can set the field, or the fields that it embeds.
-func isDecoded(f reflect.StructField) bool {
-	t := f.Type
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	embedded := f.Anonymous && t.Kind() == reflect.Struct
-	return f.Tag.Get("json") != "-" && (f.IsExported() || embedded)
 }
 
 // A numberWalk turns the json.Numbers in interfaces into float64, except those that this would round. It enters each
@@ -115,7 +105,7 @@ func (w numberWalk) value(v reflect.Value) {
 		}
 	case reflect.Struct:
 		for f, fv := range v.Fields() {
-			if isDecoded(f) {
+			if isVisible(f) {
 				w.value(fv)
 			}
 		}

@@ -242,18 +242,13 @@ func flatten(t reflect.Type, outer []int, seen map[reflect.Type]bool) (fields []
 		tag := f.Tag.Get("json")
 		name, options, _ := strings.Cut(tag, ",")
 		index := slices.Concat(outer, f.Index)
-		target := f.Type
-		if target.Kind() == reflect.Pointer {
-			target = target.Elem()
-		}
-		embedded := f.Anonymous && target.Kind() == reflect.Struct
-		visible := f.IsExported() || embedded
+		embedded := embeddedStruct(f)
 		switch {
-		case tag == "-" || !visible:
+		case !isVisible(f):
 		case !usualTag.MatchString(tag):
 			return nil, false
-		case embedded && name == "":
-			inner, ok := flatten(target, index, seen)
+		case embedded != nil && name == "":
+			inner, ok := flatten(embedded, index, seen)
 			if !ok {
 				return nil, false
 			}

@@ -24,11 +24,7 @@ import (
 // method cannot be checked: an escaped \ufffd in it is rejected, unless the value is a byte slice and returns its own
 // bytes, as RawMessage does.
 func hiddenFault(v any) (reason string) {
-	defer func() {
-		if r := recover(); r != nil {
-			reason = Storable("encoding it panicked: "+PanicText(r), maxReason)
-		}
-	}()
+	defer reportPanic(&reason)
 	w := valueWalk{seen: map[walkVisit]bool{}}
 	why := w.value(reflect.ValueOf(v), 0)
 	if why == "" {
@@ -131,24 +127,14 @@ func (w *valueWalk) contents(v reflect.Value, depth int) string {
 // the outer struct, whatever methods the embedded one has, and even if its type is not exported.
 func (w *valueWalk) fields(v reflect.Value, depth int) string {
 	for f, fv := range v.Fields() {
-		tag := f.Tag.Get("json")
-		name, _, _ := strings.Cut(tag, ",")
-		t := f.Type
-		if t.Kind() == reflect.Pointer {
-			t = t.Elem()
-		}
-		embedded := f.Anonymous && t.Kind() == reflect.Struct
-		visible := f.IsExported() || embedded
-		if tag == "-" || !visible {
+		if !isVisible(f) {
 			continue
 		}
-		var why string
-		if embedded && name == "" {
-			why = w.embedded(fv, depth+1)
-		} else {
-			why = w.value(fv, depth+1)
+		visit := w.value
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name == "" && embeddedStruct(f) != nil {
+			visit = w.embedded
 		}
-		if why != "" {
+		if why := visit(fv, depth+1); why != "" {
 			return "." + f.Name + why
 		}
 	}
