@@ -34,17 +34,12 @@ const (
 
 // An Expr is a parsed expression. It never changes, and is safe for concurrent use.
 type Expr struct {
-	source string
-
 	// Bit n of a mask is set if the value n matches. Sunday is only 0.
 	minute, hour, dom, month, dow uint64
 
 	bothDays bool // day of month and day of week must both match
 	fixed    bool // neither minute nor hour begins with *
 }
-
-// String returns the expression that was passed to Parse.
-func (e *Expr) String() string { return e.source }
 
 // Next returns the first slot after the given instant, in UTC. It returns the zero time if there is none within 400
 // years, or none before the year 10000.

@@ -42,7 +42,6 @@ func FuzzParse(f *testing.F) {
 		}
 		require.LessOrEqual(t, len(expr), 256)
 		require.Regexp(t, grammar, expr)
-		require.Equal(t, expr, e.String())
 		require.False(t, e.Next(start, time.UTC).IsZero())
 		newOracle(t, expr)
 	})

@@ -165,7 +165,6 @@ func TestSyntax_ShortFormsMeanTheirLongForms(t *testing.T) {
 		"1,1,1 0 * * *":         "1 0 * * *",
 	} {
 		a, b := mustParse(t, short), mustParse(t, full)
-		require.Equal(t, short, a.String(), "String is the source")
 		at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 		for range 40 {
 			require.Equal(t, b.Next(at, time.UTC), a.Next(at, time.UTC), "%s and %s", short, full)
