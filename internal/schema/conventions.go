@@ -2,7 +2,11 @@ package schema
 
 import (
 	"encoding/json"
+	"errors"
+	"strings"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Values with a special meaning in stored data. Released binaries rely on them, so they cannot change.
@@ -64,3 +68,13 @@ const (
 	CrewLock    = "7240" // the hash of a list of tasks, shared by the workers that take shifts for them
 	PassLock    = "7239" // 0, for rebase.pass; 1, for rebase.repair
 )
+
+// IsKeyTaken reports whether err is a unique_violation of jobs_key, and not of an index of the application. During
+// REINDEX CONCURRENTLY, the index has a twin whose name continues with _ccnew or _ccold.
+func IsKeyTaken(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || pgErr.Code != "23505" {
+		return false
+	}
+	return pgErr.ConstraintName == "jobs_key" || strings.HasPrefix(pgErr.ConstraintName, "jobs_key_cc")
+}

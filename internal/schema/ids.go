@@ -30,9 +30,9 @@ where has_sequence_privilege('rebase.jobs_id_seq', 'select, usage')`
 func idProblems(ctx context.Context, pool pg.Pool) []Problem {
 	var highest, last *int64
 	var readable bool
-	err := pool.Try(ctx, pg.Statement{SQL: idsSQL, Rows: pg.Each(func() {}, &highest, &last, &readable)})
+	err := pool.Try(ctx, pg.Statement{SQL: idsSQL, Rows: pg.Scan(&highest, &last, &readable)})
 	if err == nil && last == nil && readable {
-		err = pool.Try(ctx, pg.Statement{SQL: lastIDSQL, Rows: pg.Each(func() {}, &last)})
+		err = pool.Try(ctx, pg.Statement{SQL: lastIDSQL, Rows: pg.Scan(&last)})
 	}
 	p := Problem{Repair: pool.Schema.SQL(advanceSQL)}
 	switch {

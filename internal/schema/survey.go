@@ -66,25 +66,10 @@ func TakeSurvey(ctx context.Context, db Beginner, chosen pg.Schema) Survey {
 		return Survey{Schema: chosen}
 	}
 	defer raw.Rollback(ctx) // also restores the settings
-	s, err := survey(ctx, pg.Tx{Raw: raw, Schema: chosen})
-	if err != nil {
-		return Survey{Schema: chosen}
-	}
-	return s
-}
-
-func survey(ctx context.Context, tx pg.Tx) (Survey, error) {
-	s := Survey{Schema: tx.Schema, Presence: Missing}
-	if _, err := tx.Exec(ctx, surveySettingsSQL); err != nil {
-		return s, err
-	}
-	rows, err := tx.Query(ctx, surveySQL)
-	if err != nil {
-		return s, err
-	}
+	s := Survey{Schema: chosen, Presence: Missing}
 	var name string
 	var allowed, used bool
-	_, err = pgx.ForEachRow(rows, []any{&name, &allowed, &used}, func() error {
+	add := pg.Each(func() {
 		_, invalid := pg.NewSchema(name) // a schema that was renamed can have any name, but no program can choose it
 		switch {
 		case name != s.Schema.Name():
@@ -98,9 +83,11 @@ func survey(ctx context.Context, tx pg.Tx) (Survey, error) {
 		default:
 			s.Presence = Unused
 		}
-		return nil
-	})
-	return s, err
+	}, &name, &allowed, &used)
+	if pg.Run(ctx, pg.Tx{Raw: raw, Schema: chosen}, pg.Statement{SQL: surveySettingsSQL}, pg.Statement{SQL: surveySQL, Rows: add}) != nil {
+		return Survey{Schema: chosen}
+	}
+	return s
 }
 
 // namedOthers is the number of other queues that a sentence names.
