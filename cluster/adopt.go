@@ -97,11 +97,10 @@ func (m member) cut(ctx context.Context, tx pgx.Tx, twin *Node, stated time.Time
 		return cut, nil
 	}
 	for _, table := range []string{"rebase.schedules", "rebase.jobs"} {
-		shared, err := newestShared(ctx, tx, twin, table, cut)
+		cut, err = newestShared(ctx, tx, twin, table, cut)
 		if err != nil {
 			return cut, fmt.Errorf("compare %s with node %q: %w", table, twin.Name, err)
 		}
-		cut = shared
 	}
 	return cut, nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
@@ -71,7 +72,7 @@ func (s *citus) prepare(ctx context.Context) error {
 	if len(r.tenants.shards) < 2 {
 		return schemaError(fmt.Sprintf("table %q must have at least two shards", s.table))
 	}
-	if _, err := s.coordinator.node.Pool.Exec(ctx, unmarkSQL); err != nil && sqlState(err) != "42501" {
+	if _, err := s.coordinator.node.Pool.Exec(ctx, unmarkSQL); err != nil && pg.SQLState(err) != "42501" {
 		// insufficient_privilege
 		return fmt.Errorf("keep the functions of rebase local to the coordinator: %w", err)
 	}
@@ -140,7 +141,7 @@ func (s *citus) anchor(ctx context.Context, tx pgx.Tx, node *Node) (err error) {
 	if sql == "" {
 		sql = s.borrow(ctx, r)
 	}
-	if _, err = tx.Exec(ctx, sql); sqlState(err) == "42501" { // insufficient_privilege
+	if _, err = tx.Exec(ctx, sql); pg.SQLState(err) == "42501" { // insufficient_privilege
 		return fmt.Errorf("grant INSERT on it and USAGE on its schema, on the coordinator and with citus.enable_ddl_propagation on: %w", err)
 	}
 	return err

@@ -9,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // A catalog is what the coordinator of Citus knows at one time: the nodes, and the shards of two tables. It never
@@ -104,7 +106,7 @@ func readCatalog(ctx context.Context, pool *pgxpool.Pool, table string, old *cat
 func checkCoordinator(ctx context.Context, pool *pgxpool.Pool) error {
 	var group int32
 	switch err := pool.QueryRow(ctx, groupSQL).Scan(&group); {
-	case sqlState(err) == "42P01":
+	case pg.SQLState(err) == "42P01":
 		return schemaError("the database does not have the extension citus")
 	case err != nil:
 		return err
@@ -135,7 +137,7 @@ func readLayout(ctx context.Context, pool *pgxpool.Pool, table string) (*layout,
 	l := new(layout)
 	var maxima, groups []int32
 	err := pool.QueryRow(ctx, layoutSQL, table).Scan(&l.keyType, &maxima, &groups)
-	if errors.Is(err, pgx.ErrNoRows) || sqlState(err) == "42602" { // invalid_name
+	if errors.Is(err, pgx.ErrNoRows) || pg.SQLState(err) == "42602" { // invalid_name
 		return nil, nil
 	}
 	if err != nil {

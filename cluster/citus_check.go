@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The cluster moves transactions from the coordinator of Citus to its nodes, where some SQL fails that works on the
@@ -100,7 +101,7 @@ func checkReach(ctx context.Context, node *pgxpool.Pool, table string) ([]string
 		err = node.QueryRow(ctx, unreachedSQL).Scan(&unreached)
 	}
 	const advice = "Each node needs its own credentials for the others, in pg_dist_authinfo or .pgpass"
-	switch code := sqlState(err); {
+	switch code := pg.SQLState(err); {
 	case strings.HasPrefix(code, "08"): // connection_exception
 		return []string{fmt.Sprintf("the node cannot read the shards of other nodes as this role: %v. %s", err, advice)}, nil
 	case code != "":

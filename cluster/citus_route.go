@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The node of a key follows from its hash and the catalog. Citus computes the hash, once for each key. Any node can do
@@ -70,7 +71,7 @@ func keyText(key any) (text, reason string) {
 }
 
 // isBadValue recognises the class data_exception.
-func isBadValue(err error) bool { return strings.HasPrefix(sqlState(err), "22") }
+func isBadValue(err error) bool { return strings.HasPrefix(pg.SQLState(err), "22") }
 
 // hashOf returns the hash of a key.
 func (s *citus) hashOf(ctx context.Context, key typedKey, members []member) (hash int32, err error) {

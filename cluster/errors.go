@@ -1,10 +1,7 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -45,12 +42,4 @@ func errUnmigrated() error {
 
 func schemaError(reason string) error {
 	return &rebase.SchemaError{Supports: schema.NewestVersion(), Reason: reason}
-}
-
-// sqlState returns the SQLSTATE of err, or "".
-func sqlState(err error) string {
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return e.Code
-	}
-	return ""
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // Each database stores its name and a random id in rebase.node, and a copy of the database has both. A database that is
@@ -41,7 +43,7 @@ func readIdentity(ctx context.Context, db rowQuerier) (i identity, err error) {
 // identity, and that is not an error here. If the cause also prevents jobs from running, the node's worker reports it.
 func isUnusable(err error) bool {
 	_, unconnected := errors.AsType[*pgconn.ConnectError](err)
-	return !unconnected && slices.Contains([]string{"42P01", "42501", "25006"}, sqlState(err))
+	return !unconnected && slices.Contains([]string{"42P01", "42501", "25006"}, pg.SQLState(err))
 }
 
 // A kinship is the result of comparing a database with the other members.

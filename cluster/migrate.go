@@ -126,6 +126,16 @@ select pg_catalog.setval('rebase.jobs_id_seq', $1::bigint)
 from rebase.jobs_id_seq
 where last_value < $1::bigint`
 
+// strikeSQL deletes the old entry of a server that has returned under another name.
+const strikeSQL = `
+delete from rebase_cluster.nodes
+where address = $1 and name <> all($2::text[])`
+
+const enterSQL = `
+insert into rebase_cluster.nodes (name, address)
+values ($1, $2)
+on conflict do nothing`
+
 // admit gives a node its name. Unless the node is a copy or is in the roster, admit then prepares it, and enters it.
 func (c *Cluster) admit(ctx context.Context, m member, members []member, roster []entry) error {
 	if err := m.inherit(ctx, members); err != nil {
@@ -143,10 +153,10 @@ func (c *Cluster) admit(ctx context.Context, m member, members []member, roster 
 		return fmt.Errorf("copy the subscriptions: %w", err)
 	}
 	// The entry comes last, because the next call skips a node that has one.
-	if err := strike(ctx, c.home.Pool, m.address, namesOf(members)); err != nil {
+	if _, err := c.home.Pool.Exec(ctx, strikeSQL, m.address, namesOf(members)); err != nil {
 		return fmt.Errorf("delete its former name from rebase_cluster.nodes: %w", err)
 	}
-	if err := enter(ctx, c.home.Pool, m); err != nil {
+	if _, err := c.home.Pool.Exec(ctx, enterSQL, m.Name, m.address); err != nil {
 		return fmt.Errorf("enter it in rebase_cluster.nodes: %w", err)
 	}
 	return nil

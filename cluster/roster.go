@@ -5,6 +5,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // The roster is a table on the home node with a row for each node that Migrate has admitted. A source forgets a node
@@ -38,20 +40,10 @@ order by name`
 func readRoster(ctx context.Context, home *pgxpool.Pool) ([]entry, error) {
 	rows, _ := home.Query(ctx, readRosterSQL) // CollectRows returns the error
 	entries, err := pgx.CollectRows(rows, pgx.RowToStructByPos[entry])
-	if sqlState(err) == "42P01" { // undefined_table
+	if pg.SQLState(err) == "42P01" { // undefined_table
 		return nil, nil
 	}
 	return entries, err
-}
-
-const enterSQL = `
-insert into rebase_cluster.nodes (name, address)
-values ($1, $2)
-on conflict do nothing`
-
-func enter(ctx context.Context, home *pgxpool.Pool, m member) error {
-	_, err := home.Exec(ctx, enterSQL, m.Name, m.address)
-	return err
 }
 
 const storeLeftSQL = `
@@ -63,15 +55,5 @@ func storeLeft(ctx context.Context, home *pgxpool.Pool, e entry) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	_, err := home.Exec(ctx, storeLeftSQL, e.Name, e.Address, e.Left)
-	return err
-}
-
-// strikeSQL deletes the old entry of a server that has returned under another name.
-const strikeSQL = `
-delete from rebase_cluster.nodes
-where address = $1 and name <> all($2::text[])`
-
-func strike(ctx context.Context, home *pgxpool.Pool, address string, listed []string) error {
-	_, err := home.Exec(ctx, strikeSQL, address, listed)
 	return err
 }
