@@ -52,3 +52,16 @@ func (s stack) index(mark func(func() error) error) int {
 
 // onHandlersGoroutine reports whether the caller runs inside RunHandler.
 func onHandlersGoroutine() bool { return callers().has(RunHandler) }
+
+// InPlainStep reports whether the innermost step of the calling goroutine has no transaction. s may be nil.
+func (s *Journal) InPlainStep() bool {
+	if s == nil {
+		return false
+	}
+	if running, _ := s.handover.counts(); running == 0 {
+		return false
+	}
+	frames := callers()
+	step := frames.index(runStep)
+	return step >= 0 && !frames[:step].has(runInTx)
+}
