@@ -9,6 +9,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -23,7 +24,7 @@ import (
 // that the worker no longer holds.
 type Lost struct {
 	*loop.Timer
-	Config
+	upkeep.Env
 
 	mu     sync.Mutex // guards the following fields
 	claims []*lostClaim
@@ -44,8 +45,8 @@ const lostFor = 2 * time.Second
 const claimedSQL = `select unnest(k.ids) from rebase.claims k where k.token = $1`
 
 // NewLost returns a duty that is due when a claim is lost.
-func NewLost(c Config) *Lost {
-	return &Lost{Timer: loop.NewTimer(c.Dispatcher.Record, loop.Never), Config: c}
+func NewLost(env upkeep.Env) *Lost {
+	return &Lost{Timer: loop.NewTimer(env.Dispatcher.Record, loop.Never), Env: env}
 }
 
 // Add starts the search for claims that were sent at a given time.

@@ -9,6 +9,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
+	"github.com/rebasejobs/rebase/internal/upkeep"
 )
 
 // unservedSQL finds tasks with a due job and without a live worker. It finds the tasks by a loose scan of
@@ -62,14 +63,14 @@ const UnservedPeriod = 2 * time.Minute
 // or its workers may not run yet.
 type Unserved struct {
 	*loop.Timer
-	Config
+	upkeep.Env
 	declared []string // the ids of the worker's schedules
 	known    map[string]bool
 }
 
 // NewUnserved returns a duty that is first due at the given time.
-func NewUnserved(c Config, at time.Time, declared []string) *Unserved {
-	return &Unserved{Timer: loop.NewTimer(c.Dispatcher.Record, at), Config: c, declared: declared}
+func NewUnserved(env upkeep.Env, at time.Time, declared []string) *Unserved {
+	return &Unserved{Timer: loop.NewTimer(env.Dispatcher.Record, at), Env: env, declared: declared}
 }
 
 // Do logs what has changed since the last query. At the first one, this worker's own row may not exist yet, so its

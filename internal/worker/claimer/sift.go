@@ -60,7 +60,7 @@ func (k *Claimer) claimAroundRejected(c *planner.Claim, cause error) error {
 	if s.setAside == 0 && s.claimedJobs() == before {
 		return cause
 	}
-	k.d.Wake("")
+	k.d.Wake()
 	return nil
 }
 

@@ -32,7 +32,7 @@ func TestNothingIsClaimedWhileNoLeaseCanBeRenewed(t *testing.T) {
 	t.Parallel()
 	run := runWithoutDatabase(t)
 	claims := func() bool {
-		run.Dispatcher.Wake("")
+		run.Dispatcher.Wake()
 		_, ok := run.Claimer.Next().(*planner.Claim)
 		return ok
 	}
@@ -55,7 +55,7 @@ func TestOnlyAClaimThatTookTooLongHalvesTheNext(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			run := runWithoutDatabase(t)
 			claim := func() *planner.Claim {
-				run.Dispatcher.Wake("")
+				run.Dispatcher.Wake()
 				step := run.Claimer.Next()
 				require.IsType(t, new(planner.Claim), step)
 				return step.(*planner.Claim)
@@ -83,7 +83,7 @@ func TestAHangingConnectionDelaysNoWork(t *testing.T) {
 		}()
 		synctest.Wait()
 		require.True(t, run.Listener.Ordered())
-		run.Dispatcher.Wake("a")
+		run.Dispatcher.Wake()
 		<-done
 		require.Zero(t, time.Since(began))
 		require.False(t, run.Listener.Ordered(), "locks that come later must be given up")

@@ -49,6 +49,6 @@ func (r *Recorder) releaseRestarted(ctx context.Context) error {
 	if len(r.restarted) > 0 {
 		r.Renew.By(time.Now().Add(time.Second / 5))
 	}
-	r.d.Wake("")
+	r.d.Wake()
 	return nil
 }

@@ -81,7 +81,7 @@ func TestAPollOfOnlyTheNewestJobsLeavesTheBookmarkAsItIs(t *testing.T) {
 	t.Parallel()
 	f := bookmarked(t)
 	f.Overdue("a")
-	f.d.Wake("a")
+	f.claimTask("a")
 	poll := f.earlyPoll("a").Polls[0]
 	require.False(t, poll.FromHeads())
 	require.Zero(t, poll.Bookmark)

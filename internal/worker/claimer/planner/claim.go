@@ -52,10 +52,9 @@ func (p *Planner) ClaimOf(r *Room) *Claim {
 			want--
 		}
 		if want > 0 && !t.throttled() {
-			counted := p.counts(t)
 			requests = append(requests, turns.Request{
 				Task: &t.turns, Want: want, Slots: t.RoomLocked(), Group: r.limitingGroup(t, want),
-				Counted: counted, Unlimited: !counted, LastStop: t.throttle.LastStop(),
+				Counted: p.counts(t), LastStop: t.throttle.LastStop(),
 			})
 		}
 	}

@@ -65,15 +65,13 @@ func (p *Planner) Placed(c Crew) {
 }
 
 // Enqueued records that this process has enqueued a job of the task. notifies reports that sleeping workers are
-// notified, and committed that the transaction has ended. Enqueued reports whether this worker serves the task.
-func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time) bool {
+// notified, and committed that the transaction has ended.
+func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time) {
 	t := p.byName[task]
 	noWakeup := !notifies || !p.sleep.Asleep()
 	gapEnds := p.pace.sent.Add(shortGap)
 	switch {
-	case t == nil:
-		return false
-	case p.sleep.Beating():
+	case t == nil, p.sleep.Beating():
 	case notifies && p.sleep.Settled():
 		// The notification usually arrives before the reply to the commit. If it does not follow, the connection has
 		// broken unnoticed.
@@ -87,7 +85,6 @@ func (p *Planner) Enqueued(task string, notifies, committed bool, now time.Time)
 	case noWakeup: // one of the polls finds the job when it is committed
 		p.pollQuickly(now)
 	}
-	return true
 }
 
 // Listening records that the connection for notifications works, or has broken. In both cases the worker holds no

@@ -19,9 +19,9 @@ func afterAStream(t *testing.T, poll time.Duration) *fixture {
 	f.Polled(p, f.now)
 	f.floors = true
 	f.pass(time.Minute)
-	f.d.Wake("")
+	f.d.Wake()
 	f.delivers(f.claim(), "a", "")
-	f.d.Wake("")
+	f.d.Wake()
 	f.claimsNothing()
 	return f
 }
@@ -42,14 +42,14 @@ func TestOnlySlowPollsThatKeepMeetingDueJobsAreDelayed(t *testing.T) {
 	for _, backlog := range []bool{false, true} {
 		f := newFixture(t)
 		for range 3 {
-			f.d.Wake("")
+			f.d.Wake()
 			f.claimsNothing()
 			p := f.poll()
 			f.pass(40 * ms)
 			p.Found.Paused[p.Polls[0].Task] = backlog
 			f.Polled(p, f.now)
 		}
-		f.d.Wake("")
+		f.d.Wake()
 		f.claimsNothing()
 		if backlog {
 			require.Positive(t, f.waits())
@@ -93,7 +93,7 @@ func TestATaskThatHadNoRoomDuringAPollIsPolledBeforeItsClaim(t *testing.T) {
 	f.pass(f.waits())
 	f.pollsNothing()
 	dispatch.SetLoad(f.d, 0, 0)
-	f.d.Wake("")
+	f.d.Wake()
 	require.Equal(t, []planner.TaskPoll{{Task: "a"}}, f.earlyPoll("a").Polls)
 }
 
@@ -101,7 +101,7 @@ func TestATaskThatHadNoRoomDuringAPollIsPolledBeforeItsClaim(t *testing.T) {
 func (f *fixture) busyPoll(after, takes time.Duration) (fromHeads bool) {
 	f.t.Helper()
 	f.pass(after)
-	f.d.Wake("")
+	f.d.Wake()
 	poll := f.poll()
 	require.True(f.t, poll.Early)
 	fromHeads = poll.Polls[0].FromHeads()

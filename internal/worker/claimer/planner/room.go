@@ -121,8 +121,8 @@ func (p *Planner) claimsAhead() bool {
 // needsFreeSlot reports whether the next claim of the task would take tokens. No token is returned, so its jobs must
 // start immediately. Jobs that are claimed ahead would take each slot before them.
 func (p *Planner) needsFreeSlot(t *task) bool {
-	mayHaveRate := t.Rate > 0 || t.LaneRate > 0 || t.limits.Overridden
-	return mayHaveRate && p.counts(t) && t.hasJobs() && t.RoomLocked() > 0
+	mayHaveRate := t.Rate > 0 || p.ratesLanes(t)
+	return mayHaveRate && t.hasJobs() && t.RoomLocked() > 0
 }
 
 // nextIsolated returns the task of which the claim also takes an isolated job, or nil. Such a job needs a free slot,

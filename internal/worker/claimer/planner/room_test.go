@@ -40,7 +40,7 @@ func TestAWorkerClaimsAheadWhatItsSlotsFinishDuringAClaim(t *testing.T) {
 			claim := f.claim()
 			f.pass(c.claim + 10)
 			f.Claimed(claim, f.now)
-			f.d.Wake("")
+			f.d.Wake()
 		}
 		c.task.Mean = mean
 		require.Equal(t, c.task.Limit+c.ahead, f.claim().Asks()[0].Jobs, name)
@@ -52,7 +52,7 @@ func TestNothingIsClaimedAheadWithTheMeanOfAnEarlierBacklog(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).doze()
 	f.d.Task("a").Mean = ms
-	f.d.Wake("a")
+	f.claimTask("a")
 	require.Equal(t, 5, f.claim().Room())
 }
 
@@ -60,7 +60,7 @@ func TestNothingIsClaimedAheadWithTheMeanOfAnEarlierBacklog(t *testing.T) {
 func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a"})
-	f.d.Wake("")
+	f.d.Wake()
 	f.claimsNothing()
 	f.d.Task("a").Mean = ms
 	f.d.Alarm.ClaimNow()
@@ -79,7 +79,7 @@ func TestTheEndOfAnIsolatedJobCausesTheClaimOfTheNextOne(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a"}).doze()
 	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: []dispatch.Attempt{{Task: "a", Row: dispatch.Row{Plain: true, Crashes: 1}}}})
-	f.d.Wake("a")
+	f.claimTask("a")
 	f.claimsNothing()
 	poll := f.poll()
 	poll.Found.Isolated["a"] = []string{""}
@@ -120,7 +120,7 @@ func TestAHigherPriorityIsClaimedWhileLowerJobsAreBuffered(t *testing.T) {
 	f.d.Task("a").Mean = ms
 	low := slices.Repeat([]dispatch.Attempt{{Task: "a"}}, 10)
 	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: low})
-	f.d.Wake("b")
+	f.claimTask("b")
 	require.Equal(t, []string{"b"}, tasksOf(f.claim()))
 }
 
@@ -131,12 +131,12 @@ func quickTasks(t *testing.T, names ...string) *fixture {
 		tasks = append(tasks, &dispatch.Task{Name: name})
 	}
 	f := newFixture(t, tasks...)
-	f.d.Wake("")
+	f.d.Wake()
 	f.claimsNothing()
 	for _, task := range tasks {
 		task.Mean = time.Microsecond
 	}
-	f.d.Wake("")
+	f.d.Wake()
 	return f
 }
 

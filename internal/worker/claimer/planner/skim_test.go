@@ -153,7 +153,7 @@ func TestOneSlowClaimDoesNotMakeAWorkerBeat(t *testing.T) {
 	claim := f.claim()
 	f.pass(300 * ms)
 	f.Claimed(claim, f.now)
-	f.d.Wake("")
+	f.d.Wake()
 	f.doze()
 	for range 24 {
 		f.pass(50 * ms)
@@ -249,7 +249,7 @@ func TestThePollAfterAFullSkimReachesBackToTheLastCompleteRead(t *testing.T) {
 		f.Polled(poll, f.now)
 	}
 	f.pass(ms)
-	f.d.Wake("a")
+	f.claimTask("a")
 	slowPoll()
 	f.claimsNothing()
 	slowPoll()

@@ -28,9 +28,9 @@ func TestAnEnqueueInATransactionStartsQuickPolls(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).idle()
 	f.pollIntervals(6)
-	require.True(t, f.Enqueued("a", true, false, f.now))
+	f.Enqueued("a", true, false, f.now)
 	require.Equal(t, []time.Duration{20 * ms, 20 * ms, 40 * ms, 80 * ms, 160 * ms}, f.pollIntervals(5))
-	require.False(t, f.Enqueued("unserved", true, false, f.now))
+	f.Enqueued("unserved", true, false, f.now)
 	require.Equal(t, 320*ms, f.waits())
 }
 
@@ -56,7 +56,7 @@ func TestAJobThatIsFoundStartsTheSeriesOfPollsAgain(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).idle()
 	f.pollIntervals(6)
-	f.d.Wake("a")
+	f.claimTask("a")
 	f.delivers(f.claim(), "a", "")
 	f.pass(f.waits())
 	f.claimsNothing()
@@ -103,7 +103,7 @@ func TestAWakeUpDuringAPollLeadsToAClaimOfItsTask(t *testing.T) {
 	f.pass(f.waits())
 	poll := f.poll()
 	poll.Found.Lanes["a"] = []string{""}
-	f.d.Wake("b")
+	f.claimTask("b")
 	f.Polled(poll, f.now)
 	require.ElementsMatch(t, []string{"a", "b"}, tasksOf(f.claim()))
 }
@@ -154,7 +154,7 @@ func TestARejectedJobIsTriedAgainDuringTheBacklogOfAnotherTask(t *testing.T) {
 	f.Rejected.Add(rejected.Job{ID: 1, Task: "a"}, f.now)
 	for _, want := range [][]string{{"b"}, {"a", "b"}} {
 		f.pass(600 * ms)
-		f.d.Wake("b")
+		f.claimTask("b")
 		claim := f.claim()
 		require.ElementsMatch(t, want, tasksOf(claim))
 		f.delivers(claim, "b", "")

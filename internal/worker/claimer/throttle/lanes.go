@@ -45,9 +45,6 @@ func (l *Lanes) AllowsIsolated(lane string) bool { return !l.isolated[lane] }
 // Add throttles lanes, each for the time until its next token, but at most for longest. A lane that is already
 // throttled keeps its time. isolated reports that the waiting jobs are isolated ones.
 func (l *Lanes) Add(waits map[string]time.Duration, isolated bool, longest time.Duration, now time.Time) {
-	if len(waits) == 0 {
-		return
-	}
 	if l.names == nil {
 		l.names = map[string]bool{}
 		l.isolated = map[string]bool{}

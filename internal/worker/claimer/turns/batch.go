@@ -66,7 +66,7 @@ func (b *Batch) chooseLanes() {
 		p.Lanes = p.tier.front(min(left, p.Want+spare))
 		p.fromQueue = len(p.Lanes)
 		left -= len(p.Lanes) - 1
-		if p.Unlimited {
+		if !p.Counted { // no lane of the task has a limit, so the batch may name any lane
 			urgent := p.Task.Lanes.above(p.tier)
 			p.Lanes = slices.Insert(p.Lanes, 0, urgent...)
 			p.guessed = len(urgent)

@@ -68,13 +68,12 @@ func (o *Order) ServedIsolated() { o.isolated++ }
 
 // A Request is what a claim may take of one task.
 type Request struct {
-	Task      *Task
-	Want      int         // the maximum number of jobs
-	Slots     int         // how many of them the task's own limit lets start immediately
-	Group     string      // Want applies to all requests of this group together; "" for none
-	Counted   bool        // the task needs counted batches
-	Unlimited bool        // no lane of the task has a limit, so a batch may name any lane
-	LastStop  stop.Reason // of the task's last claim
+	Task     *Task
+	Want     int         // the maximum number of jobs
+	Slots    int         // how many of them the task's own limit lets start immediately
+	Group    string      // Want applies to all requests of this group together; "" for none
+	Counted  bool        // the task needs counted batches
+	LastStop stop.Reason // of the task's last claim
 }
 
 // A Room is the size of a claim.
