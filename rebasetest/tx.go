@@ -106,8 +106,7 @@ func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int
 		return nil, fmt.Errorf("read job %d after its attempt: %w", a.ID, err)
 	}
 	result.Job = jobs[0]
-	_, _, steps := a.Ending()
-	return &finishedRun{result, journal.Of(steps).MostTries()}, nil
+	return &finishedRun{result, journal.Of(a).MostTries()}, nil
 }
 
 // hastenSQL makes a job with a failed try due, as RunNow does. The trigger of schema/moves.sql then also makes the next

@@ -173,6 +173,14 @@ func Guarded(f func()) (returned bool) {
 	return returned
 }
 
+// Examine calls f, and ignores a panic or a runtime.Goexit in a method of the user's error.
+func Examine(f func()) {
+	Guarded(func() {
+		defer func() { _ = recover() }()
+		f()
+	})
+}
+
 // Ended reports whether a loop must end: quit is closed, or ctx has ended.
 func Ended(ctx context.Context, quit <-chan struct{}) bool {
 	select {

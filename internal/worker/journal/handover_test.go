@@ -52,8 +52,7 @@ func (d *deploy) dispatcher() *dispatch.Dispatcher { return bridge.CurrentRun(d.
 
 // handedOver reports whether a step of the running job waits for the handover, or was refused.
 func (d *deploy) handedOver() bool {
-	_, _, steps := dispatch.Claims(d.dispatcher())[0].Attempts[0].Ending()
-	return journal.Of(steps).Omission() != nil
+	return journal.Of(&dispatch.Claims(d.dispatcher())[0].Attempts[0]).Omission() != nil
 }
 
 // begin begins the shutdown.

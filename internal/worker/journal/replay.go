@@ -85,8 +85,7 @@ func (s *Journal) Replayed(err error) []string {
 		return nil
 	}
 	var steps []string // as a named result, it would be allocated for each job
-	loop.Guarded(func() {
-		defer func() { _ = recover() }() // in a method of the user's error
+	loop.Examine(func() {
 		text := payload.ErrorText(err)
 		for step, replay := range replayed {
 			if errors.Is(err, replay) || strings.Contains(text, replay.Error()) {

@@ -127,5 +127,5 @@ func TestALoopThatSavesItsRoundBeforeEachSleepCallsItsStepAgain(t *testing.T) {
 
 // The worker asks this after each handler.
 func TestAJobWithoutStepsAllocatesNothingForReplayedErrors(t *testing.T) {
-	require.Zero(t, testing.AllocsPerRun(100, func() { journal.Of(nil).Replayed(nil) }))
+	require.Zero(t, testing.AllocsPerRun(100, func() { (*journal.Journal)(nil).Replayed(nil) }))
 }
