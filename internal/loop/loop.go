@@ -50,15 +50,8 @@ func (s Signal) Wait(d time.Duration, done <-chan struct{}) {
 	}
 }
 
-// Sleep waits for d or until done is closed.
-func Sleep(d time.Duration, done <-chan struct{}) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-done:
-	}
-}
+// Sleep waits for d or until done is closed. Nothing can set a nil signal.
+func Sleep(d time.Duration, done <-chan struct{}) { Signal(nil).Wait(max(d, 0), done) }
 
 // Min returns the earlier time.
 func Min(a, b time.Time) time.Time {

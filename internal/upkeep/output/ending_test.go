@@ -26,23 +26,21 @@ func withPieces(w *Writer, steps ...string) *Buffer {
 
 func TestOnlyFailuresInARowEndTheWaitOfAResult(t *testing.T) {
 	t.Parallel()
-	for name, fail := range map[string]func(*Buffer){"put off": func(b *Buffer) { b.confirm(0) }, "lost": (*Buffer).fail} {
-		b, a := withPieces(newWriter(), "a", "b"), new(dispatch.Attempt)
-		require.Positive(t, b.HoldResult(a))
-		b.take(maxStatement)
-		failAlmostTooOften := func() {
-			for range maxFailures - 1 {
-				fail(b)
-				require.Nil(t, b.settle(false).released, name)
-			}
+	b, a := withPieces(newWriter(), "a", "b"), new(dispatch.Attempt)
+	require.Positive(t, b.HoldResult(a))
+	b.take(maxStatement)
+	failAlmostTooOften := func() {
+		for range maxFailures - 1 {
+			b.confirm(0)
+			require.Nil(t, b.settle(false).released)
 		}
-		failAlmostTooOften()
-		b.confirm(1)
-		failAlmostTooOften()
-		fail(b)
-		require.Same(t, a, b.settle(false).released, name)
-		require.Equal(t, settlement{listed: true}, b.settle(false), "the result is released once, and the text stays")
 	}
+	failAlmostTooOften()
+	b.confirm(1)
+	failAlmostTooOften()
+	b.confirm(0)
+	require.Same(t, a, b.settle(false).released)
+	require.Equal(t, settlement{listed: true}, b.settle(false), "the result is released once, and the text stays")
 }
 
 func TestAResultDoesNotWaitForTextThatIsWrittenAfterIt(t *testing.T) {

@@ -2,13 +2,12 @@ package output
 
 import (
 	"bytes"
+	"cmp"
 	"unicode/utf8"
 )
 
 // A handler writes any bytes, and cuts them anywhere. PostgreSQL stores only valid UTF-8 without NUL. The invariant: the
 // stored text does not depend on where the writes were cut.
-
-const replacement = "\ufffd"
 
 // cutUnfinished splits off the last bytes of b if they are the beginning of a character.
 func cutUnfinished(b []byte) (whole, unfinished []byte) {
@@ -24,22 +23,12 @@ func cutUnfinished(b []byte) (whole, unfinished []byte) {
 	return b, nil
 }
 
-// storable returns b with each invalid byte and each NUL replaced. It does not change b.
+// storable returns b with each invalid byte and each NUL replaced by U+FFFD. It does not change b.
 func storable(b []byte) []byte {
 	if utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 {
 		return b
 	}
-	text := make([]byte, 0, len(b))
-	for len(b) > 0 {
-		r, size := utf8.DecodeRune(b)
-		if r == 0 || r == utf8.RuneError {
-			text = append(text, replacement...)
-		} else {
-			text = append(text, b[:size]...)
-		}
-		b = b[size:]
-	}
-	return text
+	return bytes.Map(func(r rune) rune { return cmp.Or(r, utf8.RuneError) }, b)
 }
 
 // fitting returns the length of the longest beginning of a valid text that has at most room bytes, and cuts no character.

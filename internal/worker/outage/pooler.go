@@ -2,6 +2,7 @@ package outage
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -55,9 +56,6 @@ func isForwardedLogin(err error) bool {
 	if isConnect || !ok || pgErr.Severity != "FATAL" { // PgBouncer does not translate the severity
 		return false
 	}
-	switch pgErr.Code {
-	case "28000", "28P01", "3D000", "42501", "55000": // the role, its password, the database, CONNECT, allow_connections
-		return true
-	}
-	return false
+	// the role, its password, the database, CONNECT, allow_connections
+	return slices.Contains([]string{"28000", "28P01", "3D000", "42501", "55000"}, pgErr.Code)
 }

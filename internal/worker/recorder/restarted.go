@@ -35,17 +35,15 @@ func (r *Recorder) releaseRestarted(ctx context.Context) error {
 		return nil
 	}
 	ids, fences := fencesOf(r.restarted)
-	var id int64
-	locked := map[int64]bool{}
-	rows := pg.Each(func() { locked[id] = true }, &id)
-	err := r.session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: letGoSQL, Args: []any{ids, fences, r.Notify}, Rows: rows})
+	var locked []int64
+	err := r.session.Round(ctx, r.Lease.Round(), pg.Statement{SQL: letGoSQL, Args: []any{ids, fences, r.Notify}, Rows: pg.Column(&locked)})
 	if pg.IsRejected(err) { // renewals must go on, and the statement changes nothing once the lease has expired
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	r.restarted = slices.DeleteFunc(r.restarted, func(a *dispatch.Attempt) bool { return !locked[a.ID] })
+	r.restarted = slices.DeleteFunc(r.restarted, func(a *dispatch.Attempt) bool { return !slices.Contains(locked, a.ID) })
 	if len(r.restarted) > 0 {
 		r.Renew.By(time.Now().Add(time.Second / 5))
 	}

@@ -62,13 +62,11 @@ const fewJobs = 50
 
 // succeed returns the statements that write the plain successes of a round.
 func (r *Recorder) succeed(round *dispatch.Round) []pg.Statement {
-	ids, fences := make([]int64, len(round.Plain)), make([]int64, len(round.Plain))
+	ids, fences := fencesOf(round.Plain)
 	byClaim := map[int64][]int64{}
 	now := time.Now()
 	oldest := now
-	for i, a := range round.Plain {
-		ids[i] = a.ID
-		fences[i] = a.Claim.Token
+	for _, a := range round.Plain {
 		byClaim[a.Claim.Token] = append(byClaim[a.Claim.Token], a.ID)
 		if a.Ahead {
 			oldest = loop.Min(oldest, a.Began())

@@ -107,7 +107,7 @@ func (p *Planner) close(t *task) {
 	t.recheck = 0
 	t.recheckAt = loop.Never
 	t.turns.Lanes.Clear()
-	p.rescues.closed(t)
+	p.rescues.dropRecheck(t)
 	t.open = false
 }
 

@@ -28,11 +28,8 @@ func (r *rescues) recheck(t *task, hasRoom bool) {
 	r.rechecked[t] = hasRoom
 }
 
-// resumed ends a recheck whose claim an event has also made due.
-func (r *rescues) resumed(t *task) { delete(r.rechecked, t) }
-
-// closed ends a recheck that has found no job to claim.
-func (r *rescues) closed(t *task) { delete(r.rechecked, t) }
+// dropRecheck ends a recheck that has found no job to claim, or whose claim an event has also made due.
+func (r *rescues) dropRecheck(t *task) { delete(r.rechecked, t) }
 
 func (r *rescues) claimed(t *task, jobs int) {
 	if r.rechecked[t] && jobs > 0 {

@@ -17,8 +17,7 @@ const (
 	// Limit is the maximum number of entries. Claims search the list of ids sequentially.
 	Limit = 100
 
-	first   = time.Second
-	longest = time.Minute
+	longest = time.Minute // the limit of loop.Backoff
 )
 
 // A Job is set aside. If ID is 0, the entry stands for all jobs of the task.
@@ -55,7 +54,7 @@ func (l *List) Add(j Job, now time.Time) (added Job, isNew bool) {
 		j.Tries = l.jobs[i].Tries
 		l.jobs = slices.Delete(l.jobs, i, i+1)
 	}
-	j.until = now.Add(min(first<<min(j.Tries, 10), longest))
+	j.until = now.Add(loop.Backoff(j.Tries))
 	j.Tries++
 	at, _ := slices.BinarySearchFunc(l.jobs, j.until, func(o Job, t time.Time) int { return o.until.Compare(t) })
 	l.jobs = slices.Insert(l.jobs, at, j)
