@@ -24,9 +24,6 @@ type Alarm struct {
 	low        int  // the claimer waits until at most this many jobs are buffered
 }
 
-// newAlarm returns an alarm whose claim and poll are due.
-func newAlarm() Alarm { return Alarm{Signal: loop.NewSignal()} }
-
 // bringForward changes one of the times, unless it is already earlier.
 func (a *Alarm) bringForward(at *time.Time, t time.Time) {
 	if at.After(t) {

@@ -17,13 +17,11 @@ func (d *Dispatcher) TaskBehindLocked() (task string) {
 		return ""
 	}
 	bytes := map[string]int{}
-	for _, c := range d.held {
-		for i := range c.Attempts {
-			if a := &c.Attempts[i]; a.state != settled {
-				bytes[a.Task] += a.textBytes
-				if bytes[a.Task] > bytes[task] {
-					task = a.Task
-				}
+	for a := range d.attempts {
+		if a.state != settled {
+			bytes[a.Task] += a.textBytes
+			if bytes[a.Task] > bytes[task] {
+				task = a.Task
 			}
 		}
 	}
