@@ -89,7 +89,7 @@ func TestAConnectionThatBreaksBetweenRenewalsEndsTheSeriesAndMakesOneDue(t *test
 
 	quit := make(chan struct{})
 	s.Recorder.Quit = quit
-	s.Recorder.Lost = func(error) { close(quit) }
+	s.Recorder.Failed = func(error) { close(quit) }
 	s.Recorder.Run()
 	_, renewing := s.Recorder.RenewingFor(time.Now())
 	require.False(t, renewing)

@@ -10,27 +10,10 @@ import (
 // The log lines of stopped runs. In each rolling deploy, an old worker stops the jobs that the new code has begun. These
 // stops all have the same cause, so a task gets one line in a minute for them.
 
-// stopLines has the latest line of each task about a Version that is too low.
-type stopLines map[string]stopLine
-
+// A stopLine is the latest line of a task about a Version that is too low.
 type stopLine struct {
 	at      time.Time
 	omitted int // the stops since
-}
-
-// admit reports whether a stop gets a line, and how many stops of the task have got none since its last line.
-func (s *stopLines) admit(task string, now time.Time) (omitted int, ok bool) {
-	if *s == nil {
-		*s = stopLines{}
-	}
-	last := (*s)[task]
-	if now.Sub(last.at) < time.Minute {
-		last.omitted++
-		(*s)[task] = last
-		return 0, false
-	}
-	(*s)[task] = stopLine{at: now}
-	return last.omitted, true
 }
 
 // reportStop logs a run that has stopped with ErrMismatch.
@@ -46,7 +29,14 @@ func (r *Recorder) reportStop(a *dispatch.Attempt, now time.Time) {
 			append(fields, "retry_in", o.Delay, "error", payload.Storable(o.Err, 500))...)
 		return
 	}
-	if omitted, ok := r.stopLines.admit(a.Task, now); ok {
-		r.Log.Warn("rebase: a job has stopped, because it needs a higher Version", append(fields, "omitted", omitted)...)
+	if r.stopLines == nil {
+		r.stopLines = map[string]stopLine{}
 	}
+	last := r.stopLines[a.Task]
+	if now.Sub(last.at) < time.Minute {
+		r.stopLines[a.Task] = stopLine{at: last.at, omitted: last.omitted + 1}
+		return
+	}
+	r.stopLines[a.Task] = stopLine{at: now}
+	r.Log.Warn("rebase: a job has stopped, because it needs a higher Version", append(fields, "omitted", last.omitted)...)
 }
