@@ -50,3 +50,12 @@ func TestDeleteTakesSucceededChildrenWithTheirParent(t *testing.T) {
 		require.Zero(t, d.count("true"), status)
 	}
 }
+
+// A search by the time of the end finds the children before their parent, and they fill more than a batch.
+func TestDeleteTakesSucceededChildrenThatItFindsBeforeTheirParent(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.end(d.fanOut(1100), rebase.StatusCancelled, 0, "")
+	d.okWithoutTimeout("delete", "--finished-after", "24h", "--status", "all", "--yes")
+	require.Zero(t, d.count("true"))
+}
