@@ -117,6 +117,32 @@ func TestAChildThatHasEndedBeforeAdvanceStillPrecedesTheDeadline(t *testing.T) {
 	require.Equal(t, "parcel", b.finish(w, id))
 }
 
+// The signal and the end of the child both happen while the job sleeps, so Select must compare their stored times.
+func TestFinishKeepsASignalBeforeTheLaterEndOfAChild(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	w := rebase.NewWorker(b.queue, nil)
+	var first rebase.Case
+	order.Handle(w, func(ctx context.Context, job *rebase.Job, takes time.Duration) (string, error) {
+		shipment, err := ship.Start(ctx, job, "ship", takes, nil)
+		if err != nil {
+			return "", err
+		}
+		if err := job.Sleep(ctx, "a day", 24*time.Hour); err != nil {
+			return "", err
+		}
+		first, err = job.Select(ctx, "outcome", 0, withdrawn, shipment)
+		return "", err
+	}, nil)
+	ship.Handle(w, func(ctx context.Context, job *rebase.Job, takes time.Duration) (string, error) {
+		return "parcel", job.Sleep(ctx, "on its way", takes)
+	}, nil)
+	id := b.order(time.Hour)
+	require.NoError(t, withdrawn.SendTx(t.Context(), b.queue, b.tx, id, "not needed"))
+	rebasetest.Finish(t, b.tx, w, order.Task(), id)
+	require.Equal(t, withdrawn, first)
+}
+
 func TestFinishNamesAChildWithoutAHandler(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
