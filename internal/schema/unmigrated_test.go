@@ -126,6 +126,19 @@ func TestOperationsRefuseASchemaThatLacksAMigrationUntilItIsApplied(t *testing.T
 	}
 }
 
+func TestACallThatHasNotReadAVersionDoesNotEndTheRefusals(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRigOn(t, pgtest.Empty(t))
+	limits := rebase.Limits{Task: "t", Slots: 1}
+	requireMigrationAdvice(r, r.Q.SetLimits(t.Context(), limits), "without a schema")
+
+	r.MigrateTo(schema.NewestVersion() - 1)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.ErrorIs(t, r.Q.SetLimits(ended, limits), context.Canceled)
+	requireMigrationAdvice(r, r.Q.SetLimits(t.Context(), limits), "on an older schema")
+}
+
 func TestALateMigrationStopsNoCallOfTheApplication(t *testing.T) {
 	t.Parallel()
 	r := atVersion(t, schema.NewestVersion()-1)
