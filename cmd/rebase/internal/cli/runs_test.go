@@ -52,8 +52,10 @@ func TestFireRunsAMissedSlotOnce(t *testing.T) {
 	d.fails(3, "schedules", "fire", "other", "--slot", "2020-03-02")
 	require.Equal(t, "fired the slot 2020-03-02T06:00:00+01:00 of schedule s\n", d.ok("schedules", "fire", "s", "--slot", "2020-03-02 06:00+01"))
 	require.Contains(t, d.ok("schedules", "fire", "s", "--slot", "2020-03-02T05:00:00Z"), "has already fired")
+	require.JSONEq(t, `{"id": "s", "done": false}`, d.ok("schedules", "fire", "s", "--slot", "2020-03-02T05:00:00Z", "--json"))
 	require.Equal(t, 1, d.count("true"))
 
 	d.ok("schedules", "fire", "s")
 	require.Len(t, decode[row](t, d.ok("schedules", "runs", "s", "--json")), 1)
+	require.JSONEq(t, `{"id": "s", "done": true}`, d.ok("schedules", "fire", "s", "--slot", "2020-03-03T05:00:00Z", "--json"))
 }
