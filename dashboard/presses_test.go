@@ -49,6 +49,23 @@ func TestAnOperatorWithTheGrantsOfThePreviousReleaseCanPressAfterTheMigration(t 
 	require.Contains(t, s.post("?do=pause&task=a", shown).heading(), "already pressed")
 }
 
+func TestTheMigrationLetsOnlyRolesThatMayChangeJobsRecordPresses(t *testing.T) {
+	t.Parallel()
+	owner := harness.NewRigOn(t, pgtest.Empty(t))
+	owner.MigrateTo(31)
+	roles := map[string]string{}
+	for _, right := range []string{"select", "insert", "update", "delete"} {
+		roles[right] = owner.NewRole(right)
+		owner.Exec(`grant ` + right + ` on rebase.jobs to ` + roles[right])
+	}
+	owner.MigrateTo(schema.NewestVersion())
+	for right, role := range roles {
+		records := harness.Ask[bool](owner, `select bool_and(has_table_privilege($1::text::regrole, 'rebase.button_presses', p))
+			from unnest('{select,insert,update,delete}'::text[]) p`, role)
+		require.Equal(t, right == "update" || right == "delete", records, right)
+	}
+}
+
 func TestAPressDeletesThePressesThatAreMoreThanAWeekOld(t *testing.T) {
 	t.Parallel()
 	owner := newSite(t, nil)
