@@ -81,6 +81,17 @@ func TestOnlyAWorkerWithAnArchiveDeletesFromAQueueThatHasOne(t *testing.T) {
 	require.Zero(t, finished(r))
 }
 
+func TestADeployThatOnlyAddsAnArchiveStopsTheDeletionsOfOldWorkers(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	old := purger(r, keeping(day, day), nil)
+	require.NoError(t, old.Purge())
+	require.NoError(t, purger(r, keeping(day, day), discard).Purge())
+	aged(r, "1 year")
+	require.NoError(t, old.Purge())
+	require.Equal(t, 3, finished(r))
+}
+
 func TestAnOldWorkerStopsItsSweepWhenADeployKeepsJobsLonger(t *testing.T) {
 	t.Parallel()
 	for _, longer := range []time.Duration{-1, 400 * day} {
