@@ -33,6 +33,9 @@ func TestDeleteAndItsPreviewsLeaveAChildThatItsParentNeeds(t *testing.T) {
 	r := d.run("delete", "--task", "part", "--dry-run")
 	require.Contains(t, r.err, "note: this leaves 2 jobs")
 	require.Contains(t, r.out, "would delete 0 jobs")
+	require.NotContains(t, r.err, "key")
+	require.Contains(t, d.fails(5, "delete", "--task", "part"), "This will delete 2 jobs", "the parent can succeed before the answer")
+	require.NotContains(t, d.confirmAfter(func() {}, "delete", "--task", "part").err, "since the question")
 	require.Contains(t, d.run("delete", "--task", "part", "--yes").out, "deleted 0 of 2 jobs")
 	require.Equal(t, 3, d.count("true"))
 }

@@ -127,6 +127,9 @@ func TestALaneHasTheDeclaredRateUntilOneIsSet(t *testing.T) {
 		d.ok("limit", "t", "--lane", "acme", "--rate", "2/hour", "--reason", "ada", "--yes"))
 	require.Regexp(t, `\nt +100/min  declared.*\nt +\(each\) +5/min +declared.*\nt +acme +2/h +ada\n`, d.ok("limit", "t"))
 	require.Regexp(t, `"lane_rate":{"jobs":5,"per_seconds":60.*"lane":"acme","slots":null,"rate":{"jobs":2,"per_seconds":3600`, d.ok("limit", "t", "--json"))
+
+	d.ok("pause", "t", "--lane", "bolt")
+	require.Regexp(t, `\nt +bolt +5/min +declared.*\nt +bolt +paused `, d.ok("limit", "t", "--lane", "bolt"))
 }
 
 // answer is standard input. It calls a function between the question and the answer.

@@ -59,3 +59,13 @@ func TestPurgeLeavesAJobThatWasStillNeededAtTheTimeOfItsQuestion(t *testing.T) {
 	require.Contains(t, r.err, "left 1 job")
 	require.Equal(t, 2, d.count("true"))
 }
+
+func TestJobsThatALimitOrATimeLeavesOutHaveNotEnteredTheFilter(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.ended(3, "a", rebase.StatusFailed, time.Hour)
+	require.NotContains(t, d.confirmAfter(func() {}, "delete", "--task", "a", "--limit", "1").err, "since the question")
+	r := d.confirmAfter(func() { d.enqueue("a", nil) }, "delete", "--task", "a", "--created-before", "1us")
+	require.NotContains(t, r.err, "since the question")
+	require.Equal(t, 1, d.count("true"))
+}

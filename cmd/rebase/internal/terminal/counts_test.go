@@ -69,7 +69,8 @@ func TestWatchMarksEstimatesAndMinimums(t *testing.T) {
 func requireMarksInJSON(t *testing.T, write func(*rebase.Stats, *terminal.Printer) error) {
 	s := flooded()
 	s.Tasks[0].Capped = true
+	s.Tasks[1].Minimum = true
 	json := printed(t, s, true, false, write)
-	require.Regexp(t, `"capped":true,"estimated":false.*"capped":true,"estimated":true`, json)
+	require.Regexp(t, `"capped":true,"estimated":false,"minimum":false.*"capped":true,"estimated":true,"minimum":true`, json)
 	require.Contains(t, json, `"dead_letters_estimated":true`)
 }
