@@ -41,6 +41,7 @@ func TestARefusedFormKeepsItsInputAndMarksItsField(t *testing.T) {
 		{"send another signal", url.Values{"signal": {strings.Repeat("x", 300)}, "value": {"4711"}}, "^signal: Name "},
 		{"set limits", url.Values{"lane": {"acme"}, "slots": {"7"}, "jobs": {"1,000"}, "per": {"day"}, "reason": {"slow"}}, "^jobs: Jobs started enter a number"},
 		{"set limits", url.Values{"jobs": {"99999999999"}}, "^jobs: Jobs started "},
+		{"set limits", url.Values{"slots": {"0"}}, "^slots: Slots .*above zero"},
 		{"set limits", url.Values{"lane": {"acme "}}, "^lane: Lane .* blank"},
 	} {
 		s, _ := hookSite(t)
@@ -122,4 +123,12 @@ func TestAPageThatReloadsItselfHasNoFieldThatAReloadWouldErase(t *testing.T) {
 	a := s.get("job?id=1&every=5")
 	require.Equal(t, "5", a.refresh)
 	require.Contains(t, a.body, `<a href="job?every=0&amp;id=1#journal">Stop the refresh to send a signal`)
+}
+
+func TestARefusedEditKeepsItsTickedSteps(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	formCases()["forget a step"].prepare(s)
+	a := s.send(s.form(s.get("edit?id=1"), "Save", url.Values{"forget": {"charge"}, "start": {"soon"}}))
+	require.Contains(t, a.body, `name="forget" value="charge" checked`)
 }

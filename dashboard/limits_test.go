@@ -107,6 +107,10 @@ func TestALaneWithBlanksAroundItIsRefusedUnlessItExists(t *testing.T) {
 		s.post("task?task=a&do="+do, url.Values{"lane": {"padded "}, "slots": {"1"}})
 	}
 	require.Equal(t, []string{"'padded ', 1, paused, paused by ann; set by ann"}, s.storedLimits())
+
+	s.Exec(`delete from rebase.jobs`) // its limits alone let the operator resume the lane
+	s.post("task?task=a&do=resume-lane", url.Values{"lane": {"padded "}})
+	require.Equal(t, []string{"'padded ', 1, set by ann"}, s.storedLimits())
 }
 
 func TestAChangeOfLimitsIsConfirmedInTheirSection(t *testing.T) {
@@ -130,6 +134,7 @@ func TestTheHeadingOfATaskNamesItsLimit(t *testing.T) {
 	require.NotContains(t, s.get("task?task=a").heading(), "limit")
 	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Slots: 2, Rate: rebase.Rate{Jobs: 9}}))
 	require.Contains(t, s.get("task?task=a").heading(), "; its limit is 2 slots and 9 jobs per second")
+	require.Contains(t, s.get("task?task=a").heading(), "a runs 0 jobs under a limit of 2,")
 }
 
 func TestATaskWithoutAnyTraceHasNoPage(t *testing.T) {

@@ -251,6 +251,9 @@ func (c formCase) requireOneEffect(t *testing.T) form {
 		}
 		require.Equal(t, http.StatusConflict, a.code)
 		require.Contains(t, a.text(), reason)
+		if strings.Contains(reason, "pressed") {
+			require.NotContains(t, a.body, `method="post"`, "a new form would invite a second effect")
+		}
 	}
 	c.prepare(s)
 	f := s.form(s.get(c.page), c.button, c.typed)
@@ -492,6 +495,10 @@ func TestOnlyTheSameEditIsReportedAsSaved(t *testing.T) {
 	}
 	require.Len(t, s.Job(1).History, 1)
 	require.Regexp(t, `(?s)the job has changed.*>2</textarea>`, save("2").body)
-	s.Exec(`update rebase.jobs set history = '[]'`) // as if the first request had not ended yet
+	for _, typed := range []url.Values{{"start": {"in 1h"}}, {"forget": {"charge"}}} {
+		typed.Set("payload", "1")
+		require.Contains(t, s.send(s.form(page, "Save", typed)).text(), "the job has changed", typed)
+	}
+	s.Later("1 h") // as if the edit were an earlier one, and the first request had not ended yet
 	require.Contains(t, save("1").heading(), "already pressed")
 }

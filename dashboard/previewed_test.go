@@ -1,6 +1,7 @@
 package dashboard_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"html"
@@ -41,6 +42,7 @@ func TestAnActionLeavesAJobThatHasEnteredItsFilterSinceThePreview(t *testing.T) 
 		{"run", "Run now", "", "now()", fails},
 		{"delete", "Delete", "status=succeeded", "now()", succeeds},
 		{"delete", "Delete", "ended-after=1h", "now()", succeeds},
+		{"delete", "Delete", "ended-before=2100-01-01", "now()", succeeds},
 		{"redrive", "Redrive", "", "now()", dies},
 		{"cancel", "Cancel", "lane=slow", "now()", edit(rebase.Edit{Lane: new("slow")})},
 		{"delete", "Delete", "payload=4711", "now()", edit(rebase.Edit{Payload: json.RawMessage(`4711`)})},
@@ -111,4 +113,51 @@ func TestThePreviewOfRunNowCountsOnlyTheJobsThatItChanges(t *testing.T) {
 	page := s.get("confirm?do=run&of=task%3Da")
 	require.Equal(t, "Run now 2 pending jobs of a?", page.heading())
 	require.Contains(t, s.send(s.form(page, "Run now 2 jobs", nil)).text(), "2 jobs were made due.")
+}
+
+// A cancellation still applies after further runs, and a retry leaves no entry in the history.
+func TestAnActionOnTickedJobsLeavesOneThatItsPreviewHasNotCounted(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.EnqueueMany("a", 2, nil)
+	dead := s.dead("a", "boom", 1)[0]
+	f := s.form(s.get("confirm?do=cancel&id=1&id=2&id=3"), "Cancel 2 jobs", nil)
+	require.NoError(t, s.Q.Retry(t.Context(), dead))
+	require.Contains(t, s.send(f).text(), "2 jobs were cancelled.")
+	require.Equal(t, rebase.StatusPending, s.Status(dead))
+}
+
+func TestAnActionReportsAJobThatWasEnqueuedAfterThePreview(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.EnqueueMany("a", 2, nil)
+	f := s.form(s.get("confirm?do=cancel&of=task%3Da"), "Cancel 2 jobs", nil)
+	s.Enqueue("a", nil)
+	require.Contains(t, s.send(f).text(), "2 jobs were cancelled. The action left 1 job that had changed or arrived")
+}
+
+// With the ids of its first jobs, the action would leave all others.
+func TestAPreviewThatHasNotCountedAllJobsDoesNotLimitItsActionToThem(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Exec(`insert into rebase.jobs (task, run_at) select 'a', now() + interval '1 h' from generate_series(0, $1)`, rebase.StatsCap)
+	page := s.get("confirm?do=run&of=task%3Da")
+	require.Contains(t, page.heading(), "5,000+")
+	require.NotRegexp(t, `name="counted" value="\d`, page.body)
+}
+
+func TestTheButtonsOfAFindingSelectOnlyTheRetriesOfItsLane(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	harness.AvoidClockBoundary()
+	s.EnqueueMany("a", 3, &rebase.EnqueueOptions{Lane: "acme"})
+	s.Once("a", &rebase.WorkerOptions{Backoff: harness.At(time.Hour)}, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+	s.Later("2 min")
+	s.EnqueueMany("a", 6, nil)
+	s.Once("a", nil, harness.Succeed)
+	s.serve("a")
+	page := s.get("")
+	const retries = "lane=acme&task=a&waits=retry"
+	require.Equal(t, []string{"confirm?do=run&of=" + url.QueryEscape(retries)}, page.links("do=run"), page.text())
+	require.Contains(t, page.links("jobs?"), "jobs?lane=acme&status=pending&task=a&waits=retry")
 }
