@@ -138,9 +138,10 @@ func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 
 		"the task has recovered": {task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: long, RecoveredFor: time.Second}}, action: health.Redrive},
 		"few jobs fail for good": {few: true, task: task{Symptoms: symptoms{FailingFor: long, Failing: 700}}, action: health.Redrive},
+		"many among successes":   {few: true, task: task{Symptoms: symptoms{FailingFor: long, Failing: 1, Failed: symptom.ManyJobs}}, action: health.PauseTask},
 	} {
 		c.task.Task = cmp.Or(c.task.Task, "embed")
-		c.task.Failed = 1
+		c.task.Failed = max(c.task.Failed, 1)
 		s.Exec(`delete from rebase.jobs`)
 		c.task.LastFailed = harness.Ask[time.Time](s.Rig, `insert into rebase.jobs (task, lane, status, dead, finished_at)
 			values ($1, $2, 'failed', true, now() - $3::interval) returning finished_at`, c.task.Task, c.lane, c.quiet)
@@ -279,4 +280,42 @@ func TestANightlyJobWithManyAttemptsPagesAfterAnHourOfFailures(t *testing.T) {
 	s.act(f)
 	s.once("bill", harness.Succeed, nil)
 	s.finds()
+}
+
+func TestManyRetriesStayInTheVerdictAfterTheirOutageHoweverManyJobsSucceed(t *testing.T) {
+	t.Parallel()
+	for failing, want := range map[int]int{symptom.ManyJobs - 1: 0, symptom.ManyJobs: 1} {
+		_, findings := health.Verdict(served(task{TaskStats: counts{Task: "embed"}, Symptoms: symptoms{Failing: failing, Succeeded: 9000, RecoveredFor: time.Minute}}))
+		require.Len(t, findings, want)
+	}
+}
+
+// The verdict shows only five tasks with one symptom.
+func TestLargerTroublesThatHaveEndedComeAfterALiveOne(t *testing.T) {
+	t.Parallel()
+	for name, ended := range map[string]symptoms{
+		"retries":                {Failing: 30, RecoveredFor: time.Minute},
+		"recovered dead letters": {Failed: 9, LastFailed: time.Now(), RecoveredFor: time.Minute},
+		"old dead letters":       {Failed: 9, LastFailed: time.Now().Add(-10 * time.Minute)},
+	} {
+		var tasks []task
+		for _, name := range []string{"a", "b", "c", "d", "e"} {
+			tasks = append(tasks, task{TaskStats: counts{Task: name}, Symptoms: ended})
+		}
+		for _, live := range []symptoms{{Failing: 3}, {Behind: 10 * time.Minute}} {
+			heading, _ := health.Verdict(served(append(tasks, task{TaskStats: counts{Task: "live"}, Symptoms: live})...))
+			require.Contains(t, heading, " live ", name)
+		}
+	}
+}
+
+func TestRetriesThatAreDueGetNoAdviceToRunThem(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.EnqueueMany("sync", 3, nil)
+	s.once("sync", returns(harness.ErrBoom), nil)
+	for scheduled, action := range map[int]health.Action{0: "", 3: health.RunRetries} {
+		stats := served(task{TaskStats: counts{Task: "sync", Scheduled: 1 + scheduled, Parked: 1}, Symptoms: symptoms{Failing: 3, RecoveredFor: time.Minute}})
+		require.Equal(t, action, s.findingOf(stats, health.KindRetries).Action)
+	}
 }

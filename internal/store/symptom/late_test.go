@@ -69,3 +69,23 @@ func TestAScheduleThatNoWorkerFiresIsMissed(t *testing.T) {
 	require.Equal(t, "digest", s.MissedSchedule)
 	require.Zero(t, s.MissedJob)
 }
+
+func TestAFailingJobIsAMissedSlotOnlyIfItFailsRepeatedlyAndNoSlotFollowsSoon(t *testing.T) {
+	r := newRig(t)
+	require.NoError(t, r.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "bill", Task: task, Every: 24 * time.Hour}))
+	r.Exec(`update rebase.schedules set next_slot = next_slot - interval '24 hours', next_run_at = next_run_at - interval '24 hours'`)
+	r.work(fails)
+	r.Later("2 hours")
+	require.Empty(t, r.symptoms().MissedSchedule, "it has failed only once")
+
+	r.work(fails)
+	for change, missed := range map[string]bool{
+		`false, j.slot, j.slot + '61 min'`:                    true,
+		`false, j.slot, j.slot + '1 hour'`:                    false,
+		`true, j.slot, j.slot + '61 min'`:                     false,
+		`false, j.slot + '1 hour', j.slot + interval '1 day'`: false,
+	} {
+		r.Exec(`update rebase.schedules set (paused, last_slot, next_slot) = (` + change + `) from rebase.jobs j`)
+		require.Equal(t, missed, r.symptoms().MissedJobRetries, change)
+	}
+}

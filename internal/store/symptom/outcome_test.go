@@ -235,3 +235,26 @@ func TestATaskThatHasRecoveredDoesNotSeemToFailAgainWhenARetrySucceeds(t *testin
 	r.Exec(`delete from rebase.jobs where id = any($1)`, ids[1:])
 	require.Equal(t, recovered, r.symptoms().RecoveredFor > 0)
 }
+
+func TestAfterTenMinutesOneSuccessShowsARecoveryAndCancellationsDoNot(t *testing.T) {
+	r := newRig(t)
+	r.run(3, &rebase.EnqueueOptions{MaxAttempts: 1}, fails)
+	r.Later("12 min")
+	for _, id := range r.EnqueueMany(task, 6, nil) {
+		require.NoError(t, r.Q.Cancel(t.Context(), id, ""))
+	}
+	require.Zero(t, r.symptoms().RecoveredFor)
+	r.run(1, nil, harness.Succeed)
+	r.lasts(12, r.symptoms().RecoveredFor)
+}
+
+func TestTheFailingJobIsTheOneThatBeganToFailFirst(t *testing.T) {
+	r := newRig(t)
+	r.Enqueue(task, &rebase.EnqueueOptions{Delay: 4 * time.Minute})
+	first := r.run(1, nil, fails)[0]
+	r.Later("5 min")
+	r.run(1, nil, fails)
+	s := r.symptoms()
+	require.Len(t, s.FailingJobs, 3)
+	require.Equal(t, first, s.FailingJob)
+}

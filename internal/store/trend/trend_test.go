@@ -114,6 +114,10 @@ func TestATimeCoversAllReadyJobsAndNeedsLanesThatShareTheirSpeed(t *testing.T) {
 		require.NoError(r.T, r.Q.SetLimits(r.T.Context(), rebase.Limits{Task: task, Lane: "big", Slots: 1}))
 	}
 	exec := func(sql string) func(rig) { return func(r rig) { r.Exec(sql) } }
+	const deadWorker = `insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at, limits)
+		values ('dead', 'h', '{t}', 5, '5 min', now() - interval '1 h', '{"t": {"lane": 1}}')`
+	const notArrivals = `insert into rebase.jobs (task, run_at)
+		select x.* from (values ('t', now() + interval '1 h'), ('u', now() - interval '20 s')) x, generate_series(1, 300)`
 	for name, c := range map[string]struct {
 		steps   []func(rig)
 		minutes float64
@@ -130,6 +134,8 @@ func TestATimeCoversAllReadyJobsAndNeedsLanesThatShareTheirSpeed(t *testing.T) {
 		"large batches arrive":      {[]func(rig){func(r rig) { r.flood(1500, `'big'`, "100 s") }}, 0},
 		"no worker":                 {[]func(rig){exec(`delete from rebase.workers`)}, 0},
 		"a paused task":             {[]func(rig){exec(`insert into rebase.paused (task) values ('t')`)}, 0},
+		"a dead worker's limit":     {[]func(rig){others, exec(deadWorker)}, 40},
+		"later jobs, another task":  {[]func(rig){exec(notArrivals)}, 30},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
@@ -164,4 +170,13 @@ func TestANewFloodIsNotAGrowingBacklog(t *testing.T) {
 	s := r.Stats().Tasks[0]
 	require.False(t, s.Growing)
 	require.Zero(t, s.Drain)
+}
+
+func TestAFewArrivalsDoNotProveThatABacklogGrows(t *testing.T) {
+	r := newRig(t)
+	r.flood(100, `''`, "40 min")
+	r.flood(4, `''`, "10 s")
+	require.False(t, r.Stats().Tasks[0].Growing)
+	r.flood(1, `''`, "10 s")
+	require.True(t, r.Stats().Tasks[0].Growing)
 }
