@@ -166,3 +166,48 @@ func TestAWorkerWarnsIfItsRetentionKeepsLessThanTheOneThatItReplaces(t *testing.
 	require.Equal(t, 1, warnings(keeping(time.Hour, day), discard))
 	require.Equal(t, 1, warnings(keeping(time.Hour, day), nil))
 }
+
+func TestARetentionThatSetsOrChangesOnlyOneTimeIsStored(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	for _, c := range []struct {
+		deployed *rebase.WorkerOptions
+		kept     []string
+	}{
+		{keeping(0, -1), []string{"failed"}},
+		{keeping(-1, -1), []string{"cancelled", "failed", "succeeded"}},
+		{keeping(-1, 0), []string{"cancelled", "succeeded"}},
+	} {
+		r.Exec("delete from rebase.jobs")
+		require.NoError(t, purger(r, c.deployed, nil).Purge())
+		aged(r, "1 year")
+		require.NoError(t, purger(r, nil, nil).Purge())
+		require.Equal(t, c.kept, harness.List[string](r, "select status from rebase.jobs where finished_at is not null order by 1"))
+	}
+}
+
+func TestAWorkerDeletesNothingUntilItHasStoredAndReadTheRetention(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	aged(r, "1 year")
+	setter, follower := purger(r, keeping(-1, day), nil), purger(r, nil, nil)
+	r.Exec("alter table rebase.retention_policy rename archive to hidden")
+	require.Error(t, setter.Purge())
+	require.Error(t, follower.Purge())
+	require.Equal(t, 3, finished(r))
+
+	r.Exec("alter table rebase.retention_policy rename hidden to archive")
+	require.NoError(t, setter.Purge())
+	require.NoError(t, follower.Purge())
+	require.Equal(t, 2, finished(r))
+}
+
+// In nanoseconds, 585 years would overflow to less than a year.
+func TestAStoredTimeThatADurationCannotHoldKeepsJobsIndefinitely(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Exec("insert into rebase.retention_policy (succeeded, failed, archive) values ('585 years', '585 years', false)")
+	aged(r, "1 year")
+	require.NoError(t, purger(r, nil, nil).Purge())
+	require.Equal(t, 3, finished(r))
+}
