@@ -78,3 +78,51 @@ func TestADeadWorkerKeepsNoSchedule(t *testing.T) {
 	r.Exec(`update rebase.workers set seen_at = now() - interval '1 hour'`)
 	require.NoError(t, once(r, cleaner(r, "images")))
 }
+
+func TestEachDeclarationOfAWorkerIsChecked(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	startCleaner(r, "orders", "orders")
+	amongOthers := func(s rebase.Schedule) *rebase.Worker {
+		w := declaring(r, rebase.Schedule{ID: "a", Cron: harness.DistantCron(), Task: "orders"})
+		w.Schedule(s)
+		w.Schedule(rebase.Schedule{ID: "z", Cron: harness.DistantCron(), Task: "orders"})
+		return w
+	}
+	rival := rebase.Schedule{ID: "cleanup", Cron: harness.DistantCron(), Task: "images"}
+	requireRefused(t, once(r, amongOthers(rival)), "task", `for the task "orders"`)
+	local := rebase.Schedule{ID: "local", Every: time.Hour + time.Second, Zone: "Asia/Tokyo", Task: "t"}
+	requireRefused(t, once(r, amongOthers(local)), "zone", "use Cron")
+}
+
+func TestADeadWorkerThatHandledBothTasksAllowsNoRenaming(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	startCleaner(r, "orders", "orders")
+	r.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at)
+		values ('dead', 'h', '{orders, images}', 1, '5 min', now() - interval '1 hour')`)
+	requireRefused(t, once(r, cleaner(r, "images", "images")), "task", `for the task "orders"`)
+}
+
+// The verdict advises the operator to delete such a schedule.
+func TestADeclaredScheduleIsOrphanedOnlyIfAllLiveWorkersReportThatTheyLackIt(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	require.NoError(t, once(r, cleaner(r, "orders")))
+	set(r, rebase.Schedule{ID: "stored", Cron: harness.DistantCron(), Task: "orders"})
+	for workers, orphaned := range map[string]bool{
+		`('{}', '0')`:                          true,
+		`('{}', '0'), ('{cleanup}', '0')`:      false,
+		`('{}', '0'), (null, '0')`:             false,
+		`('{}', '0'), ('{cleanup}', '1 hour')`: true,
+		`('{}', '0'), (null, '1 hour')`:        true,
+		`('{}', '1 hour')`:                     false,
+	} {
+		r.Exec(`delete from rebase.workers;
+			insert into rebase.workers (id, host, tasks, concurrency, lease, schedules, seen_at)
+			select gen_random_uuid(), 'h', '{}', 1, '5 min', w.schedules::text[], now() - w.silence::interval
+			from (values ` + workers + `) w (schedules, silence)`)
+		require.Equal(t, orphaned, state(r, "cleanup").Orphaned, workers)
+		require.False(t, state(r, "stored").Orphaned, workers)
+	}
+}

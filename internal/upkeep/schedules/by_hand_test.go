@@ -11,7 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -43,7 +45,8 @@ func fireAt(r *harness.Rig, slot time.Time) bool {
 func TestAMissedSlotFiresOnce(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	set(r, rebase.Schedule{ID: "s", Cron: "0 9 * * *", Zone: "Asia/Tokyo", Task: "t", Lane: "north", Payload: 7})
+	set(r, rebase.Schedule{ID: "s", Cron: "0 9 * * *", Zone: "Asia/Tokyo", Task: "t", Lane: "north", Payload: 7,
+		MaxAttempts: 2, Meta: map[string]string{"k": "v"}})
 	require.NoError(t, r.Q.PauseSchedule(t.Context(), "s"))
 	monday, tuesday := instant(t, "2020-03-02T00:00:00Z"), instant(t, "2020-03-03T00:00:00Z")
 	require.True(t, fireAt(r, tuesday))
@@ -52,6 +55,8 @@ func TestAMissedSlotFiresOnce(t *testing.T) {
 	require.Equal(t, "s@2020-03-03T00:00:00Z", j.IdempotencyKey)
 	require.Equal(t, "north", j.Lane)
 	require.JSONEq(t, "7", string(j.Payload))
+	require.Equal(t, 2, j.MaxAttempts)
+	require.Equal(t, map[string]string{"k": "v"}, j.Meta)
 	require.True(t, fireAt(r, monday))
 	require.Equal(t, tuesday, state(r, "s").LastSlot)
 
@@ -75,6 +80,40 @@ func TestAWorkerAndAnOperatorDoNotRepeatEachOthersSlots(t *testing.T) {
 	require.Equal(t, 3, r.Jobs())
 	r.Exec(`delete from rebase.jobs`)
 	require.False(t, fireAt(r, first))
+}
+
+func TestAMissedSlotWakesAWorkerElsewhere(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	set(r, rebase.Schedule{ID: "s", Cron: "0 0 29 2 *", Task: "t"})
+	w := r.Worker(&rebase.WorkerOptions{PollInterval: harness.NoPolls})
+	w.Register("t", harness.Succeed, nil)
+	r.Start(w)
+	r.WaitForSleep(w)
+	r.SkipHeartbeats()
+	require.True(t, fireAt(harness.NewRigOn(t, r.Pool), instant(t, "2020-02-29T00:00:00Z")))
+	r.Ends(onlyJob(r).ID, rebase.StatusSucceeded)
+}
+
+func TestOnlyAFailureOfTheLastSlotIsThatOfItsSchedule(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	set(r, rebase.Schedule{ID: "s", Cron: "0 0 29 2 *", Task: "t"})
+	pool, _ := bridge.Queue(r.Q)
+	failures := func() map[string]schedules.Failure {
+		failed := map[string]schedules.Failure{}
+		require.NoError(t, pool.Read(t.Context(), schedules.ReadFailed(failed)))
+		return failed
+	}
+	fireAt(r, instant(t, "2016-02-29T00:00:00Z"))
+	id := onlyJob(r).ID
+	require.Empty(t, failures(), "its job has not run yet")
+	r.Ended(id, rebase.StatusFailed)
+	require.Equal(t, map[string]schedules.Failure{"s": {Job: id, Dead: true}}, failures())
+
+	fireAt(r, instant(t, "2020-02-29T00:00:00Z"))
+	r.Once("t", nil, harness.Succeed)
+	require.Empty(t, failures(), "a later slot has succeeded")
 }
 
 func TestOnlyAPastSlotCanBeFired(t *testing.T) {

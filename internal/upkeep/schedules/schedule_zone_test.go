@@ -57,6 +57,9 @@ func TestAStoredLongIntervalWithAZoneKeepsFiring(t *testing.T) {
 	require.NoError(t, once(r, declaring(r, s)))
 	require.Equal(t, s.Zone, onlyJob(r).Slot.Location().String())
 
+	another := s
+	another.ID = "another"
+	requireRefused(t, r.Q.SetSchedule(t.Context(), another), "zone", "use Cron")
 	s.Every = 48 * time.Hour
 	requireRefused(t, once(r, declaring(r, s)), "zone", "use Cron")
 }
