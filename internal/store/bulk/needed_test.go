@@ -145,3 +145,21 @@ func TestOnlyItsOwnHandlerDeletesTheChildrenOfARunningParent(t *testing.T) {
 	require.Equal(t, 1, deleted)
 	require.Equal(t, 1, r.Jobs())
 }
+
+func TestAHandlerCannotDeleteTheChildrenOfAWaitingJobOfItsTask(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	waiting := fanOut(r, 1)
+	r.Exec(`update rebase.jobs set run_at = now() + interval '1 hour' where id = $1`, waiting)
+	child := r.Listed(rebase.Filter{Parent: waiting})[0]
+	r.Enqueue("report", nil)
+	var one, all error
+	require.Equal(t, 1, r.Once("report", nil, func(ctx context.Context, _ *rebase.Job) error {
+		one = r.Q.Delete(ctx, child)
+		_, all = r.Q.DeleteAll(ctx, rebase.Filter{Task: "part"})
+		return nil
+	}))
+	require.ErrorAs(t, one, new(*rebase.StateError))
+	require.NoError(t, all)
+	require.Equal(t, 1, r.Count(`task = 'part'`))
+}

@@ -47,20 +47,32 @@ func TestRedriveLeavesAJobOnlyIfANewerOneWithItsKeyHasSucceeded(t *testing.T) {
 	}
 }
 
+func TestRedriveLeavesAJobBetweenTwoSuccessesOfItsKey(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	for range 2 {
+		endedWithKey(r, "price", "a", rebase.StatusFailed)
+		endedWithKey(r, "price", "a", rebase.StatusSucceeded)
+	}
+	_, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)
+	require.NoError(t, err)
+	require.Empty(t, pending(r))
+}
+
 func TestRedriveReadsTheLaterJobsOnceForAllKeys(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
-	add := func(status string, n int) {
+	add := func(status string, firstKey int) {
 		r.Exec(`insert into rebase.jobs (task, status, dead, finished_at, idempotency_key, key_hash)
-			select 't', $1::text, $1::text = 'failed', now(), i::text, substr(sha256(i::text::bytea), 1, 16) from generate_series(1, $2::int) i`, status, n)
+			select 't', $1::text, $1::text = 'failed', now(), i::text, substr(sha256(i::text::bytea), 1, 16) from generate_series($2::int, 5100) i`, status, firstKey)
 	}
 	others := func(n int) {
 		r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'other', 'succeeded', now() from generate_series(1, $1::int)`, n)
 	}
-	add("failed", 5100)
+	add("failed", 1)
 	others(50_000)
-	add("succeeded", 4000)
+	add("succeeded", 1101) // the last keys are beyond those whose hashes a choice keeps
 	others(6000)
 
 	pool, _ := bridge.Queue(r.Q)
@@ -72,7 +84,7 @@ func TestRedriveReadsTheLaterJobsOnceForAllKeys(t *testing.T) {
 	n, err := r.Q.Redrive(counting, rebase.Filter{}, 0)
 	require.NoError(t, err)
 	require.Equal(t, 1100, n)
-	require.Zero(t, r.Count(`status = 'pending' and id <= 4000`))
+	require.Zero(t, r.Count(`status = 'pending' and id > 1100`))
 	require.Equal(t, 2, searches)
 }
 
