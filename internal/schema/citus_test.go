@@ -1,6 +1,7 @@
 package schema_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -34,12 +35,15 @@ func TestRunAndCheckRefuseCitusWithoutTheTriggerIfATableIsDistributed(t *testing
 		sql     string
 		refused bool
 	}{
-		"no table is distributed":    {sql: `select`},
-		"local and reference tables": {sql: `insert into pg_dist_partition values ('n', 's', 0), ('n', 't', 2)`},
-		"a distributed table":        {sql: distributed, refused: true},
-		"a table with one shard":     {sql: `insert into pg_dist_partition values ('n', 's', 3)`, refused: true},
-		"the trigger":                {sql: distributed + trigger},
-		"a disabled trigger":         {sql: distributed + trigger + `alter table rebase.jobs disable trigger two_phase`, refused: true},
+		"no table is distributed":      {sql: `select`},
+		"local and reference tables":   {sql: `insert into pg_dist_partition values ('n', 's', 0), ('n', 't', 2)`},
+		"a distributed table":          {sql: distributed, refused: true},
+		"a table with one shard":       {sql: `insert into pg_dist_partition values ('n', 's', 3)`, refused: true},
+		"the trigger":                  {sql: distributed + trigger},
+		"a disabled trigger":           {sql: distributed + trigger + `alter table rebase.jobs disable trigger two_phase`, refused: true},
+		"a table with ranges":          {sql: `insert into pg_dist_partition values ('r', 'c', 0)`, refused: true},
+		"a trigger that always fires":  {sql: distributed + trigger + `alter table rebase.jobs enable always trigger two_phase`},
+		"the trigger of another table": {sql: distributed + strings.Replace(trigger, "rebase.jobs", "rebase.paused", 1), refused: true},
 		"package cluster": {
 			sql:     distributed + `create schema rebase_cluster; create table rebase_cluster.anchors ()`,
 			refused: !otherschema.Schema.IsDefault(),

@@ -97,3 +97,19 @@ func TestAWorkerRefusesToStartWithoutEachOfItsGrants(t *testing.T) {
 	require.Equal(t, 1, owner.Count(`runs = 0`))
 	require.Equal(t, 1, w.Once("t", nil, harness.Succeed))
 }
+
+func TestMigration32CopiesTheGrantsOfEveryRoleAndAddsNoOthers(t *testing.T) {
+	t.Parallel()
+	r := atVersion(t, 31)
+	setter, firer := r.NewRole("setter"), r.NewRole("firer")
+	r.Exec(`grant select on rebase.workers to public; grant insert on rebase.schedules to public, ` + setter + `, ` + firer + `;
+		grant insert on rebase.jobs to ` + firer)
+	r.MigrateTo(32)
+	may := func(role, privilege, table string) bool {
+		return harness.Ask[bool](r, `select has_table_privilege($1::name, 'rebase.' || $2, $3)`, role, table, privilege)
+	}
+	require.True(t, may("public", "select", "retention_policy"))
+	require.False(t, may("public", "update", "retention_policy"))
+	require.True(t, may(firer, "insert", "schedule_slots"))
+	require.False(t, may(setter, "insert", "schedule_slots"), "a row there would keep a slot from firing")
+}

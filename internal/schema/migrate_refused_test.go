@@ -1,18 +1,21 @@
 package schema_test
 
-// From version 27 on, Migrate leaves a migration to another role if its own role is refused. Each such migration begins
-// with a check that names a role that can apply it.
+// From version 27 on, each migration begins with a check that names a role that can apply it.
 
 import (
 	"fmt"
+	"io/fs"
+	"regexp"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/migrations"
 )
 
 // dumpSQL takes the locks of pg_dump.
@@ -55,6 +58,29 @@ func TestMigrateAsksForASuperuserIfNoRoleOwnsAllThatAMigrationChanges(t *testing
 	require.NoError(t, admin.Q.Migrate(t.Context()))
 	requireNewest(admin)
 	require.Empty(t, repairs(owner))
+}
+
+// changedObject matches the statements that only the owner of an existing table or function may run.
+var changedObject = regexp.MustCompile(`(?m)^(?:alter|create or replace) ((?:table|function) rebase\.\w+)`)
+
+func TestMigration32AsksForTheOwnerOfEachObjectThatItChanges(t *testing.T) {
+	t.Parallel()
+	admin, roles := ownedAt(t, 31)
+	stranger := admin.NewRole("stranger")
+	migration, err := fs.ReadFile(migrations.FS, "0032_safe_defaults.sql")
+	require.NoError(t, err)
+	objects := changedObject.FindAllStringSubmatch(string(migration), -1)
+	require.NotEmpty(t, objects)
+	for _, object := range objects {
+		tx := admin.Begin(pgx.TxOptions{})
+		_, err := tx.Exec(t.Context(), `alter `+object[1]+` owner to `+stranger+`; set local role `+roles["owner"])
+		if pg.SQLState(err) != "42883" { // otherwise the function is new
+			require.NoError(t, err)
+			_, err = tx.Exec(t.Context(), string(migration))
+			require.ErrorContains(t, err, "migrate as a superuser, or as a member of", object[1])
+		}
+		require.NoError(t, tx.Rollback(t.Context()))
+	}
 }
 
 // The migrations cannot read the owners of functions, so the new ones stay with the member.
