@@ -153,6 +153,33 @@ func TestAnInterruptedHandlerStopsOnPurposeWithCompleteTx(t *testing.T) {
 	}
 }
 
+func TestOnlyACompleteTxInsideItsTransactionSavesAnInterruptedStep(t *testing.T) {
+	t.Parallel()
+	for _, place := range []string{"in a Step", "before a StepTx"} {
+		t.Run(place, func(t *testing.T) {
+			r := newRig(t)
+			job, _ := r.interrupt(rebase.ErrShutdown, func(ctx context.Context, job *rebase.Job, f work) (int, error) {
+				if err := job.SetResult(0); err != nil { // CompleteTx needs the result of a Workflow
+					return 0, err
+				}
+				rollBack := func() error { return harness.Complete(context.WithoutCancel(ctx), r.Rig, job, false) }
+				if place == "in a Step" {
+					return rebase.Step(ctx, job, "import", func(ctx context.Context) (int, error) {
+						n, _ := f(ctx)
+						return n, rollBack()
+					})
+				}
+				if err := rollBack(); err != nil {
+					return 0, err
+				}
+				return rebase.StepTx(ctx, job, "import", inTx(job, f))
+			})
+			require.Equal(t, pending, job.Status)
+			require.Zero(t, r.rows("rebase.steps"))
+		})
+	}
+}
+
 func TestPermanentAfterAnInterruptionIsADeadLetter(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"handler", "Step"} {

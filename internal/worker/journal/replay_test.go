@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 )
@@ -43,10 +44,26 @@ func TestAFailedStepDoesNotRunAgainAfterItsFallbackHasBegunToWait(t *testing.T) 
 	require.Equal(t, succeeded, r.continues(r.invoicing(nil), "card").Status)
 }
 
+func TestAJobKeepsItsFailureWhenANewPathLeadsToAnotherWait(t *testing.T) {
+	r := newRig(t)
+	r.continues(r.invoicing(harness.ErrBoom), "card", "invoice")
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{NewPath: true}))
+	for range 2 {
+		r.continues(inOrder(r.tolerating("card", nil), sleeping("reminder")))
+	}
+}
+
+// A silentError wraps an error without its text.
+type silentError struct{ error }
+
+func (silentError) Error() string   { return "the payment has failed" }
+func (e silentError) Unwrap() error { return e.error }
+
 func TestAReturnedReplayCostsNoAttemptOnlyOnce(t *testing.T) {
 	t.Parallel()
 	for name, wrap := range map[string]func(error) error{
 		"unchanged": func(err error) error { return err },
+		"silent":    func(err error) error { return silentError{err} },
 		"as text":   func(err error) error { return fmt.Errorf("pay: %v", err) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -65,6 +82,40 @@ func TestAReturnedReplayCostsNoAttemptOnlyOnce(t *testing.T) {
 			require.Equal(t, []string{"failed card", "snoozed card", "failed card", "failed card"}, history(job))
 		})
 	}
+}
+
+func TestARunGivesUpAllFailuresThatItReturnsAndNoOther(t *testing.T) {
+	r := newRig(t)
+	h := func(ctx context.Context, job *rebase.Job) error {
+		failing := func(name string) error {
+			return second(rebase.Step(ctx, job, name, func(context.Context) (int, error) {
+				r.note(name)
+				return 0, harness.ErrBoom
+			}))
+		}
+		_ = failing("card")
+		err := errors.Join(failing("mail"), failing("sms"), job.Sleep(ctx, "pause", 0))
+		outcome, _ := bridge.Outcome(job, nil, err) // of a span
+		r.note(outcome)
+		return err
+	}
+	r.continues(h, "card", "mail", "sms", "failed")
+	r.continues(h, "snoozed", "mail", "sms", "failed")
+}
+
+func TestAJobKeepsNoFailureThatAnInterruptionHasCaused(t *testing.T) {
+	r := newRig(t)
+	h := func(ctx context.Context, job *rebase.Job, f work) (int, error) {
+		detached := context.WithoutCancel(ctx)
+		n, _ := rebase.Step(detached, job, "import", func(context.Context) (int, error) {
+			n, _ := f(ctx)
+			return n, ctx.Err()
+		})
+		return n, job.Sleep(detached, "pause", 0)
+	}
+	r.interrupt(rebase.ErrLeaseLost, h)
+	require.Equal(t, 1, r.rows("rebase.steps where kind = 'wait'"))
+	require.Equal(t, "100", r.resume(h))
 }
 
 func TestAStepThatWasStillRunningAtAWaitIsCalledAgain(t *testing.T) {

@@ -94,19 +94,42 @@ func TestEachKindOfWaitIsMarkedUnlessTheJobIsUnchecked(t *testing.T) {
 	}
 }
 
-func TestAnUncheckedJobStopsAtAValueThatDoesNotFitAndStaysUnchecked(t *testing.T) {
+func TestAnUnmarkedPatchOrOutcomeOfAChildLeavesItsJobUnchecked(t *testing.T) {
 	r := newRig(t)
-	r.continues(r.flow, "ask")
-	r.Exec(beforeMigration)
-	job := r.runDue(func(ctx context.Context, job *rebase.Job) error {
-		if _, err := rebase.Step(ctx, job, "ask", returning("text")); err != nil {
-			return r.step(ctx, job, "refund")
-		}
-		return nil
-	})
-	require.True(t, isStopped(job))
-	require.Contains(t, job.LastError, `step "ask": decode the stored value`)
-	r.continues(r.changed(), "check")
+	for _, c := range []struct {
+		kind, name string
+		checked    bool
+	}{
+		{"step", "patched: p", false}, {"step", "result of child", false}, {"try", "result of child", false},
+		{"step", "charge", true}, {"try", "charge", true},
+	} {
+		r.Exec(`delete from rebase.steps`)
+		r.Exec(`insert into rebase.steps (job, kind, name, value, tries) values ($1, $2, $3, 'true', 1)`, r.id, c.kind, c.name)
+		require.Equal(t, c.checked, harness.Ask[bool](r.Rig, `select rebase.is_checked($1)`, r.id), "%s %s", c.kind, c.name)
+	}
+}
+
+func TestAnUncheckedJobStopsAtAValueThatDoesNotFitAndStaysUnchecked(t *testing.T) {
+	t.Parallel()
+	for name, details := range map[string]string{
+		"without details": `delete from rebase.details`,
+		"with details":    `insert into rebase.details (id) select id from rebase.jobs on conflict do nothing`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			r.continues(r.flow, "ask")
+			r.Exec(beforeMigration + details)
+			job := r.runDue(func(ctx context.Context, job *rebase.Job) error {
+				if _, err := rebase.Step(ctx, job, "ask", returning("text")); err != nil {
+					return r.step(ctx, job, "refund")
+				}
+				return nil
+			})
+			require.True(t, isStopped(job))
+			require.Contains(t, job.LastError, `step "ask": decode the stored value`)
+			r.continues(r.changed(), "check")
+		})
+	}
 }
 
 func TestAnUncheckedJobGetsTheFailureOfATryThatHasBecomeAStep(t *testing.T) {

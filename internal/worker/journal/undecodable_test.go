@@ -86,7 +86,9 @@ func TestNewerCodeReceivesTheSignalAtWhichAJobHasStopped(t *testing.T) {
 			r.runNow()
 			r.run(notesSignals(r, receivers[any]()[name]), pending, "yes")
 
-			require.Equal(t, "signal", field(r.Q.Edit(t.Context(), r.id, drop)), "the job has acted on the signal")
+			err := r.Q.Edit(t.Context(), r.id, drop)
+			require.Equal(t, "signal", field(err), "the job has acted on the signal")
+			require.ErrorContains(t, err, `has stored the steps ["apply 0"`)
 			r.runNow()
 			require.NotContains(t, r.run(notesSignals(r, receive), pending).LastError, "--drop-signal")
 			require.Equal(t, rebase.ReasonStopped, r.Explain(r.id).Reason)
@@ -132,6 +134,19 @@ func TestAWaitKeepsItsDeadlineWhenItsSignalIsDropped(t *testing.T) {
 	require.Equal(t, deadline, r.Explain(r.id).Awaits.Deadline)
 	r.send(7)
 	r.run(r.flow, succeeded, 7, "ship")
+}
+
+func TestAnOperatorDropsTheSignalOfADeadLetter(t *testing.T) {
+	r := newRig(t)
+	r.sendJSON(`"yes"`)
+	drop := r.stopsAtSignal(r.await)
+	r.runNow()
+	r.run(answering(rebase.Permanent(harness.ErrBoom)), failed)
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, drop))
+	require.Equal(t, 1, r.Count(`history -> -1 ->> 'error' = 'dropped a signal'`))
+	r.retry()
+	r.send(7)
+	r.run(r.await, succeeded, 7)
 }
 
 func TestAJobStopsAlthoughItsHandlerIgnoresAnUndecodableSignal(t *testing.T) {

@@ -80,6 +80,7 @@ func TestAWorkflowWhoseResultJSONEmptiesFailsBeforeItsHandlerRuns(t *testing.T) 
 	r.Start(w)
 	r.Until(func() bool { return r.Job(r.id).FinishedAt != nil }, "the job has ended")
 	require.Equal(t, failed, r.Job(r.id).Status)
+	require.Equal(t, 1, r.Job(r.id).Runs)
 	require.Contains(t, r.Job(r.id).LastError, "$.ResultMetadata.values")
 	require.Empty(t, r.seen)
 }

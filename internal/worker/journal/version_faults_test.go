@@ -245,12 +245,28 @@ func (v *versioned) timeOutInFullPool() {
 	require.Zero(v.T, harness.Ask[int](v.Rig, `select count(*) from rebase.workers`))
 }
 
+// shutDownInFullPool is timeOutInFullPool for a shutdown.
+func (v *versioned) shutDownInFullPool() {
+	v.Exec(`update rebase.jobs set run_at = now(), attempts = 0`)
+	busy := v.Another(func(c *pgxpool.Config) { c.MaxConns = 1 })
+	conn, err := busy.Pool.Acquire(v.T.Context())
+	require.NoError(v.T, err)
+	defer conn.Release()
+	w := busy.Worker(&rebase.WorkerOptions{ShutdownTimeout: harness.Patience})
+	w.Register(task, harness.Succeed, &rebase.TaskOptions{Version: 2})
+	running := busy.Start(w)
+	v.Until(func() bool { return v.Status(v.id) == rebase.StatusRunning }, "the job is claimed")
+	require.NoError(v.T, v.StopNow(w, running))
+	v.Exec(`delete from rebase.workers`)
+}
+
 func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *testing.T) {
 	t.Parallel()
 	faults := map[string]func(*versioned){
 		"a crash":                       func(v *versioned) { v.crash(2, false) },
 		"a crash with a prefetched job": func(v *versioned) { v.crash(2, true) },
 		"a timeout in a full pool":      (*versioned).timeOutInFullPool,
+		"a shutdown in a full pool":     (*versioned).shutDownInFullPool,
 	}
 	pasts := map[string]struct {
 		make func(*versioned)
@@ -308,4 +324,12 @@ func TestAnEditDoesNotBeginAJobThatAWorkerHasGivenBack(t *testing.T) {
 	v.Exec(`update rebase.jobs set runs = 1`)
 	require.NoError(t, v.Q.Edit(t.Context(), v.id, rebase.Edit{Payload: 7}))
 	require.Equal(t, 2, v.run(2, harness.Succeed))
+}
+
+// A run that ends with a wait has no entry in the history.
+func TestAJobKeepsVersion0WhenAnEditForgetsItsOnlyWait(t *testing.T) {
+	v := newVersioned(t)
+	v.run(0, following("zz"))
+	require.NoError(t, v.Q.Edit(t.Context(), v.id, rebase.Edit{ForgetSteps: []string{"zz"}}))
+	require.Equal(t, 0, v.run(2, harness.Succeed))
 }
