@@ -336,3 +336,18 @@ func TestAdvanceAgesTheJobsThatHaveEndedInTheTest(t *testing.T) {
 	require.Equal(t, []int{2, 2, 2, 2},
 		query[[]int](b, b.tx, `select array_agg(round(extract(epoch from now() - created_at) / 3600)::int) from rebase.jobs`))
 }
+
+func TestAdvanceOnAPoolAgesAnEarlierDeadLetterAndItsSteps(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("order", nil)
+	require.NoError(t, rebase.Signal[int]("paid").Send(t.Context(), r.Q, id, 1))
+	r.Once("order", nil, func(ctx context.Context, job *rebase.Job) error {
+		_, _, err := rebase.Signal[int]("paid").Await(ctx, job, 0)
+		return rebase.Permanent(err)
+	})
+	rebasetest.Advance(t, r.Pool, time.Hour)
+	require.Equal(t, []int{1, 1, 1}, harness.List[int](r, `
+		select round(extract(epoch from now() - moved) / 3600)::int
+		from rebase.jobs j, rebase.steps e, unnest(array[j.created_at, e.at, e.received]) moved`))
+}

@@ -127,6 +127,8 @@ func TestATimeCoversAllReadyJobsAndNeedsLanesThatShareTheirSpeed(t *testing.T) {
 		"one lane with a limit":     {[]func(rig){limit}, 30},
 		"a limit of one of several": {[]func(rig){others, limit}, 0},
 		"LaneConcurrency":           {[]func(rig){others, exec(`update rebase.workers set limits = '{"t": {"lane": 1}}'`)}, 0},
+		"LaneRate":                  {[]func(rig){others, exec(`update rebase.workers set limits = '{"t": {"lane_rate": 1, "lane_burst": 1}}'`)}, 0},
+		"many parked jobs":          {[]func(rig){others, exec(`update rebase.jobs set run_at = '9999-12-31 00:00Z' where lane <> 'big'`)}, 0},
 		"a paused lane":             {[]func(rig){others, exec(`insert into rebase.limits (task, lane, paused) values ('t', 'l1', true)`)}, 0},
 		"a younger backlog":         {[]func(rig){others, exec(`update rebase.activity set waited = waited / 2`)}, 0},
 		"jobs that pass":            {[]func(rig){exec(`update rebase.activity set waited = waited / 2`)}, 60},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/lease"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
@@ -76,6 +77,19 @@ func TestAClaimThatCanDelayOtherJobsIsDeletedWithTheNextResults(t *testing.T) {
 			require.Equal(t, 1, w.run(dispatch.Attempt{}))
 		})
 	}
+}
+
+// The key of a surplus job was not read.
+func TestTheClaimOfASurplusJobIsDeletedWithTheNextResults(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newTrickle()
+		w.Receive(time.Now(), &dispatch.Claim{Token: 100, Attempts: []dispatch.Attempt{{Task: "a", Surplus: true}}})
+		givenBack := w.TakeRound(time.Now(), 100, 10_000)
+		givenBack.Ended[0] = history.StatusPending
+		w.Confirm(givenBack)
+		require.Equal(t, 1, w.run(dispatch.Attempt{}))
+	})
 }
 
 func TestTheClaimsOfALostRoundAreDeletedWithItsRepetition(t *testing.T) {

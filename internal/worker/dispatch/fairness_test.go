@@ -163,4 +163,5 @@ func TestUnreadableRowsAreRefusedOrPutAside(t *testing.T) {
 		return r.Count("status = 'pending' and attempts = 0 and run_at > now() + interval '30 seconds'") == aside
 	}, "they are put aside")
 	r.Logged(aside, "ERROR", "a row can't be read and is put aside")
+	r.Logged(1, "No/Where", "time/tzdata")
 }

@@ -17,6 +17,7 @@ func TestExplainDecidesFromAllFacts(t *testing.T) {
 	const limit = `insert into rebase.limits (task, lane, slots, paused, held_until, reason) values `
 	const wideLane = limit + `('t', 'x', 10, false, null, 'wide');`
 	const isolated = `update rebase.jobs set crashes = 2 where id = 2;`
+	const laneRate = `update rebase.workers set limits = '{"t": {"lane_rate": 5, "lane_burst": 5}}';`
 	r := harness.NewRig(t)
 	for name, c := range map[string]struct {
 		sql    string
@@ -31,6 +32,16 @@ func TestExplainDecidesFromAllFacts(t *testing.T) {
 		"paused, unserved":     {`delete from rebase.workers;` + limit + `('t', 'x', null, true, null, null)`, rebase.ReasonPaused, "is paused"},
 		"returned RateLimited": {`update rebase.jobs set history = '[{"outcome": "snoozed"}]';` + limit + `('t', 'x', 10, false, '2999-01-01Z', 'wide')`, rebase.ReasonRateLimited, "2999-01-01 00:00:00Z"},
 		"replaced":             {wideLane + `select rebase.replace('t', 'k')`, "replaced", "a newer enqueue with its key"},
+		"declared rate":        {`update rebase.workers set limits = '{"t": {"rate": 5, "burst": 5}}'`, rebase.ReasonWaiting, "a rate applies"},
+		"declared lane rate":   {laneRate, rebase.ReasonWaiting, "a rate applies"},
+		"lane rate, no lane":   {laneRate + `update rebase.jobs set lane = ''`, rebase.ReasonWaiting, "no limit applies"},
+		"lane limit, no lane":  {`update rebase.jobs set lane = ''`, rebase.ReasonWaiting, "no limit applies"},
+		"rate of the lane": {`update rebase.workers set limits = '{}';
+			insert into rebase.limits (task, lane, jobs, per, burst) values ('t', 'x', 5, '1 s', 5)`, rebase.ReasonWaiting, "a rate applies"},
+		"full group": {`update rebase.workers set concurrency = 5, tasks = '{t,u,big}', limits = '{"t": {"slots": 1, "group": "g"}, "u": {"slots": 1, "group": "g"}}';
+			update rebase.jobs set task = 'u' where id = 1;
+			insert into rebase.jobs (id, task, status, fence) values (3, 'big', 'running', 7), (4, 'big', 'running', 7);
+			update rebase.claims set ids = '{1,3,4}'`, rebase.ReasonSlotsBusy, `task "u" has the largest share`},
 		"short lease": {`update rebase.workers set lease = '3 s', seen_at = now() - interval '10 s';
 			update rebase.jobs set status = 'running', fence = 7, locked_by = 'w'`, rebase.ReasonWorkerDied, "up to a minute before it takes the job back"},
 	} {

@@ -93,3 +93,15 @@ func TestALargeIntegerInAnAnyArrivesAsItWasSent(t *testing.T) {
 		require.Equal(t, map[string]any{"user": json.Number("1790000000000000001"), "count": 3.0}, harness.Await(t, arrived))
 	}
 }
+
+// A filter can be the payload of a job that deletes other jobs.
+func TestAnEmptyListOfIDsStillSelectsNothingAfterJSON(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Enqueue("mail", nil)
+	raw, err := json.Marshal(rebase.Filter{Task: "mail", IDs: rebase.IDs()})
+	require.NoError(t, err)
+	var f rebase.Filter
+	require.NoError(t, json.Unmarshal(raw, &f))
+	require.Empty(t, r.Listed(f))
+}
