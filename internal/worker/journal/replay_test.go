@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -116,6 +118,30 @@ func TestAJobKeepsNoFailureThatAnInterruptionHasCaused(t *testing.T) {
 	r.interrupt(rebase.ErrLeaseLost, h)
 	require.Equal(t, 1, r.rows("rebase.steps where kind = 'wait'"))
 	require.Equal(t, "100", r.resume(h))
+}
+
+// While the handler's goroutine is in a step, other goroutines get the error of an outage before the context ends.
+func TestAJobKeepsNoFailureThatAnOutageHasCaused(t *testing.T) {
+	r := newRig(t)
+	r.Effects()
+	r.continues(func(ctx context.Context, job *rebase.Job) error {
+		packing := make(chan struct{})
+		var payment sync.WaitGroup
+		payment.Go(func() {
+			<-packing
+			_ = effect(ctx, job, "card", func(tx pgx.Tx) error {
+				return second(tx.Exec(ctx, `select pg_terminate_backend(pg_backend_pid())`))
+			})
+			_ = r.await(ctx, job)
+		})
+		return second(rebase.Step(ctx, job, "pack", func(context.Context) (int, error) {
+			close(packing)
+			payment.Wait()
+			return 1, nil
+		}))
+	})
+	require.Equal(t, 1, r.rows("rebase.steps where kind = 'wait'"))
+	require.Equal(t, succeeded, r.continues(r.invoicing(nil), "card").Status)
 }
 
 func TestAStepThatWasStillRunningAtAWaitIsCalledAgain(t *testing.T) {

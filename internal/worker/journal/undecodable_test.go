@@ -3,8 +3,10 @@ package journal_test
 // A signal that the handler cannot decode stops its job, until newer code decodes it or an operator drops it.
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -147,6 +149,26 @@ func TestAnOperatorDropsTheSignalOfADeadLetter(t *testing.T) {
 	r.retry()
 	r.send(7)
 	r.run(r.await, succeeded, 7)
+}
+
+func TestARunningOrCancelledJobKeepsTheSignalThatAnEditTriesToDrop(t *testing.T) {
+	r := newRig(t)
+	r.sendJSON(`"yes"`)
+	drop := r.stopsAtSignal(r.await)
+	refusedAs := func() rebase.Status {
+		refusal, _ := errors.AsType[*rebase.StateError](r.Q.Edit(t.Context(), r.id, drop))
+		return cmp.Or(refusal, new(rebase.StateError)).Status
+	}
+	r.runNow()
+	require.Equal(t, drop, r.stopsAtSignal(func(ctx context.Context, job *rebase.Job) error {
+		r.note(refusedAs())
+		return r.await(ctx, job)
+	}, rebase.StatusRunning))
+
+	require.NoError(t, r.Q.Cancel(t.Context(), r.id, ""))
+	require.Equal(t, rebase.StatusCancelled, refusedAs())
+	r.retry()
+	require.Equal(t, drop, r.stopsAtSignal(r.await))
 }
 
 func TestAJobStopsAlthoughItsHandlerIgnoresAnUndecodableSignal(t *testing.T) {
