@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/jackc/pgx/v5 v5.11.0
-	github.com/rebasejobs/rebase v0.0.0-20270105182014-e1a03a9f8225
+	github.com/rebasejobs/rebase v0.0.0-20270105192404-3a37991be978
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/metric v1.47.0

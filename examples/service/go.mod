@@ -10,7 +10,7 @@ replace (
 require (
 	github.com/jackc/pgx/v5 v5.11.0
 	github.com/prometheus/client_golang v1.15.1
-	github.com/rebasejobs/rebase v0.0.0-20270105182014-e1a03a9f8225
+	github.com/rebasejobs/rebase v0.0.0-20270105192404-3a37991be978
 	github.com/rebasejobs/rebase/prom v0.0.0-00010101000000-000000000000
 	github.com/stretchr/testify v1.11.1
 )
