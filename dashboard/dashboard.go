@@ -42,8 +42,8 @@ type Options struct {
 	// and so on. It returns "" for a user who may only read. The name is in the log line of each
 	// action and in the reason of a cancellation or a marked success. If nil, no user can act.
 	Operator func(*http.Request) string
-	// Redact removes the data that no user may see from a copy of each job. For a user who may only read, it gets the
-	// job without payload, Meta, result, progress note and errors. If nil, operators see everything.
+	// Redact removes the data that no user may see from a copy of each job. If nil, operators see everything. With or
+	// without it, a user who may only read sees no payloads, Meta, results, progress notes or errors.
 	//
 	// Remove errors from both LastError and History. Some pages pass a job that has only a Task, and a Lane or a
 	// Sequence. With Redact, no user sees checkpoints or the values of steps and signals.

@@ -121,6 +121,34 @@ func TestRedactRevealsNothingThatTheDefaultHides(t *testing.T) {
 	}
 }
 
+// Redact may decide by a field that readers do not see whether to hide one that they do see.
+func TestAReaderSeesNothingThatRedactHidesFromOperators(t *testing.T) {
+	t.Parallel()
+	for name, isPersonal := range map[string]func(*rebase.Job) bool{
+		"Meta":    func(j *rebase.Job) bool { return j.Meta["personal"] == "yes" },
+		"payload": func(j *rebase.Job) bool { return strings.Contains(string(j.Payload), "personal") },
+		"error":   func(j *rebase.Job) bool { return j.LastError == "personal" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			redact := func(j *rebase.Job) {
+				if isPersonal(j) {
+					j.IdempotencyKey = ""
+				}
+			}
+			reader := newSite(t, &dashboard.Options{Redact: redact})
+			opts := &rebase.EnqueueOptions{IdempotencyKey: "hush-key", Meta: map[string]string{"personal": "yes"}}
+			job, err := reader.Q.Enqueue(t.Context(), "mail", "personal", opts)
+			require.NoError(t, err)
+			reader.Exec(`update rebase.jobs set last_error = 'personal'`)
+			for _, path := range []string{jobPath(job.ID), "jobs?task=mail"} {
+				require.Contains(t, siteOn(t, reader.Rig, nil).get(path).text(), "hush-key", path)
+				require.NotRegexp(t, "hush-key|personal", reader.get(path).body, path)
+			}
+		})
+	}
+}
+
 func TestTheFormForLimitsDoesNotConfirmAHiddenLane(t *testing.T) {
 	t.Parallel()
 	s := redacting(t, redactTexts)

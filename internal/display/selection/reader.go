@@ -20,8 +20,12 @@ type Reader struct {
 	Now      time.Time         // the current time, by the database's clock
 }
 
-// Hide removes the text that this user may not see from a job.
+// Hide removes the text that this user may not see from a job. Redact comes first, because it may decide by the payload
+// or by Meta whether to hide a field that readers see.
 func (r *Reader) Hide(j *rebase.Job) {
+	if r.Redact != nil {
+		r.Redact(j)
+	}
 	if r.Operator == "" {
 		j.Payload = nil
 		j.Meta = nil
@@ -31,9 +35,6 @@ func (r *Reader) Hide(j *rebase.Job) {
 		for i := range j.History {
 			j.History[i].Error = ""
 		}
-	}
-	if r.Redact != nil {
-		r.Redact(j)
 	}
 }
 
@@ -104,15 +105,14 @@ func Jobs(ctx context.Context, q *rebase.Queue, f rebase.Filter, v listing.View)
 // dashboard.
 const redactedPage = 51
 
-// View returns the view for jobs that Hide gets. For an operator, Redact needs whole jobs: it may parse the payload,
-// or remove its values from errors.
+// View returns the view for jobs that Hide gets. Redact needs whole jobs: it may parse the payload, or remove its
+// values from errors.
 func (r *Reader) View(shown listing.Payloads) listing.View {
-	view := listing.View{Payloads: shown}
-	if r.Redact != nil {
-		view = listing.View{Payloads: listing.WholePayloads, Page: redactedPage, HideLanes: true}
+	switch {
+	case r.Redact != nil:
+		return listing.View{Payloads: listing.WholePayloads, Page: redactedPage, HideLanes: true}
+	case !r.Texts():
+		return listing.View{Payloads: listing.NoPayloads}
 	}
-	if !r.Texts() {
-		view.Payloads = listing.NoPayloads
-	}
-	return view
+	return listing.View{Payloads: shown}
 }
