@@ -168,6 +168,19 @@ $$;
 -- +goose StatementEnd
 grant execute on function rebase.job_version to public;
 
+-- +goose StatementBegin
+create or replace function rebase.has_version(job bigint) returns boolean
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return exists (select from rebase.steps s where s.job = has_version.job and s.kind = 'code');
+end
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.has_version to public;
+
 -- A constant default gives the existing rows their value without reading them.
 alter table rebase.steps add column marked boolean default false;
 alter table rebase.steps alter column marked drop default;
@@ -715,7 +728,7 @@ begin
     select n.id, model.proowner::regrole as heir
     from (values ('rebase.job_version'::regproc, 'rebase.read_path'::regproc), ('rebase.keep_errors', 'rebase.read_path'),
       ('rebase.mark_wait', 'rebase.read_path'), ('rebase.is_checked', 'rebase.read_path'), ('rebase.drop_signal', 'rebase.forget_steps'),
-      ('rebase.wait_of', 'rebase.ready')) n (id, model)
+      ('rebase.wait_of', 'rebase.ready'), ('rebase.has_version', 'rebase.read_path')) n (id, model)
     join pg_proc model on model.oid = n.model
     join pg_proc own on own.oid = n.id and own.proowner <> model.proowner
   loop

@@ -221,7 +221,7 @@ func TestAJobKeepsItsVersionAndFinishNamesAStopByALowerOne(t *testing.T) {
 		require.Contains(t, message, fmt.Sprintf("needs Version 2, but this worker has Version %d", lower))
 	}
 	require.Equal(t, rebase.StatusSucceeded, rebasetest.Finish(t, b.tx, b.versioned(3, h), sendMail, id).Status)
-	require.Equal(t, []int{2, 0, 2}, seen, "code without a Version starts, and stops at its first wait")
+	require.Equal(t, []int{2, 2}, seen, "code with a lower Version does not start")
 }
 
 // recordedPath returns the file that CheckPath writes for a job of Version 1.

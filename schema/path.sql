@@ -78,6 +78,18 @@ end
 $$;
 grant execute on function rebase.store_version to public;
 
+-- Reports whether code with a Version has run the job. As a subquery, it would make each claim 3% more expensive.
+create or replace function rebase.has_version(job bigint) returns boolean
+  language plpgsql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+begin
+  return exists (select from rebase.steps s where s.job = has_version.job and s.kind = 'code');
+end
+$$;
+grant execute on function rebase.has_version to public;
+
 -- Returns the version of a job. It is null if the job has not begun, so that it will get the Version of its next worker.
 -- A caller whose code has a Version, and has claimed the job, sets before_latest_run.
 --

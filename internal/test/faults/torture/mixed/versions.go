@@ -25,14 +25,12 @@ type release struct {
 	pool    *pgxpool.Pool
 }
 
-// startSQL notes nothing for a run that has lost its job, because a failover may have lost its claim. Code without a
-// Version stops a newer job only at its first step, so such a start is also left out.
+// startSQL notes nothing for a run that has lost its job, because a failover may have lost its claim.
 const startSQL = `
 insert into mixed.version_runs
 select j.id, mixed.life(j.id), $3::integer, j.locked_by, $4::integer
 from rebase.jobs j
-where j.id = $1::bigint and j.fence = $2::bigint
-and ($4 > 0 or not exists (select from rebase.steps s where s.job = j.id and s.kind = 'code' and s.value::text <> '0'))`
+where j.id = $1::bigint and j.fence = $2::bigint`
 
 func (r release) handle(ctx context.Context, j *rebase.Job, p payload) error {
 	if _, err := r.pool.Exec(ctx, startSQL, j.ID, j.Fence, j.Version, r.version); err != nil {
