@@ -1,6 +1,7 @@
 package listing_test
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"testing"
@@ -88,22 +89,84 @@ func TestRedriveReadsTheLaterJobsOnceForAllKeys(t *testing.T) {
 	require.Equal(t, 2, searches)
 }
 
+func withoutTimeForAChoice(t *testing.T, r *harness.Rig) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	t.Cleanup(cancel)
+	pool, _ := bridge.Queue(r.Q)
+	return pool.ReadWith(ctx, func(_ context.Context, all ...pg.Statement) error {
+		if strings.Contains(all[len(all)-1].SQL, "as holder") {
+			return context.DeadlineExceeded
+		}
+		return pool.Read(ctx, all...)
+	})
+}
+
 func TestARedriveWithoutTimeForAChoiceStillLeavesAnOldPayload(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	endedWithKey(r, "price", "a", rebase.StatusFailed)
 	endedWithKey(r, "price", "a", rebase.StatusSucceeded)
 	lone := endedWithKey(r, "price", "b", rebase.StatusFailed)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-	defer cancel()
-	pool, _ := bridge.Queue(r.Q)
-	late := pool.ReadWith(ctx, func(_ context.Context, all ...pg.Statement) error {
-		if strings.Contains(all[len(all)-1].SQL, "as holder") {
-			return context.DeadlineExceeded
-		}
-		return pool.Read(ctx, all...)
-	})
-	_, err := r.Q.Redrive(late, rebase.Filter{}, 0)
+	_, err := r.Q.Redrive(withoutTimeForAChoice(t, r), rebase.Filter{}, 0)
 	require.NoError(t, err)
 	require.Equal(t, []int64{lone}, pending(r))
+}
+
+// The parent would get the old failure of its child, and could refund an order that the newer job has shipped.
+func TestRedriveLeavesTheAncestorsOfAChildThatANewerJobHasSuperseded(t *testing.T) {
+	t.Parallel()
+	for name, contextOf := range map[string]func(*testing.T, *harness.Rig) context.Context{
+		"with a choice":    func(t *testing.T, _ *harness.Rig) context.Context { return t.Context() },
+		"without a choice": withoutTimeForAChoice,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			startsAndDies := func(child rebase.Workflow[int, int]) rebase.Handler {
+				return func(ctx context.Context, job *rebase.Job) error {
+					_, err := child.Start(ctx, job, "child", 0, harness.Keyed(job.IdempotencyKey))
+					return cmp.Or(err, rebase.Permanent(harness.ErrBoom))
+				}
+			}
+			r.Enqueue("purchase", harness.Keyed("superseded"))
+			r.Enqueue("purchase", harness.Keyed("other"))
+			r.Once("purchase", nil, startsAndDies("order"))
+			r.Once("order", nil, startsAndDies("ship"))
+			r.Once("ship", nil, func(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) })
+			require.Equal(t, 6, r.Count(`dead`))
+			endedWithKey(r, "ship", "superseded", rebase.StatusSucceeded)
+
+			n, err := r.Q.Redrive(contextOf(t, r), rebase.Filter{}, 0)
+			require.NoError(t, err)
+			require.Equal(t, 3, n)
+			require.Equal(t, 3, r.Count(`dead and idempotency_key = 'superseded'`))
+			require.Len(t, r.Log.Matching("Redrive has left a job"), 3)
+		})
+	}
+}
+
+func TestRedriveTakesAParentThatHasContinuedWithoutItsSupersededChild(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	order := func(ctx context.Context, job *rebase.Job) error {
+		child, err := rebase.Workflow[int, int]("warm").Start(ctx, job, "child", 0, harness.Keyed("cache"))
+		if err == nil {
+			_, _, err = child.Await(ctx, job)
+		}
+		if err == nil {
+			_, err = rebase.Step(ctx, job, "pay", func(context.Context) (int, error) { return 1, nil })
+		}
+		return cmp.Or(err, rebase.Permanent(harness.ErrBoom))
+	}
+	parent := r.Enqueue("order", nil)
+	r.Once("order", nil, order)
+	r.Once("warm", nil, func(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) })
+	r.PassAll()
+	r.Once("order", nil, order)
+	require.Equal(t, 2, r.Count(`dead`))
+	endedWithKey(r, "warm", "cache", rebase.StatusSucceeded)
+
+	_, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)
+	require.NoError(t, err)
+	require.Equal(t, []int64{parent}, pending(r))
 }
