@@ -6,6 +6,7 @@ package payload
 import (
 	"bytes"
 	"encoding/json"
+	"math"
 	"reflect"
 	"strconv"
 	"strings"
@@ -132,11 +133,13 @@ func setFloat(v reflect.Value) {
 	}
 }
 
-// rounds reports whether text is an integer that f does not preserve. f must have its value, and must also be encoded
-// with its digits: a float64 holds 2^60, but JSON prints it as 1152921504606847000.
+// rounds reports whether text is an integer that f does not preserve. f must be encoded with its digits: a float64 holds
+// 2^60, but JSON prints it as 1152921504606847000. If text can be an id of 64 bits, f must also have its exact value.
+// A larger number is probably a float such as 5.972e24, which jsonb prints as an integer.
 func rounds(text string, f float64) bool {
 	if len(text) <= exactDigits || strings.ContainsAny(text, ".eE") {
 		return false
 	}
-	return strconv.FormatFloat(f, 'f', 0, 64) != text || strconv.FormatFloat(f, 'f', -1, 64) != text
+	changesID := math.Abs(f) <= math.MaxUint64 && strconv.FormatFloat(f, 'f', 0, 64) != text
+	return changesID || strconv.FormatFloat(f, 'f', -1, 64) != text
 }

@@ -15,6 +15,7 @@ const largeID json.Number = "1790000000000000001"
 func TestOnlyAnIntegerThatFloat64WouldRoundBecomesANumber(t *testing.T) {
 	t.Parallel()
 	huge := "1" + strings.Repeat("0", 400)
+	earth := "5972" + strings.Repeat("0", 21) // jsonb prints a large float without its exponent
 	for text, want := range map[string]any{
 		"7":                     7.0,
 		"-0.5":                  -0.5,
@@ -22,6 +23,8 @@ func TestOnlyAnIntegerThatFloat64WouldRoundBecomesANumber(t *testing.T) {
 		"0.1234567890123456789": 0.1234567890123456789,
 		"9007199254740992":      float64(1 << 53),
 		"100000000000000000000": 1e20,
+		earth:                   5.972e24,
+		earth[:24] + "1":        json.Number(earth[:24] + "1"),
 		`"9007199254740993"`:    "9007199254740993",
 		"9007199254740993":      json.Number("9007199254740993"),
 		"-9007199254740993":     json.Number("-9007199254740993"),
