@@ -115,8 +115,8 @@ func (a *app) schedules(ctx context.Context, d *database.DB, _ []string) error {
 		return err
 	}
 	failed, err := d.FailedSchedules(ctx)
-	if err != nil {
-		return err
+	if err != nil { // for example, the role may read only the schedules
+		fmt.Fprintln(a.Err, "note: the list does not show which last runs have failed: "+terminal.Clean(a.message(err)))
 	}
 	t := a.ScheduleTable()
 	n := 0

@@ -50,4 +50,11 @@ func TestTheListShowsAFailedLastRun(t *testing.T) {
 	require.NoError(t, err)
 	require.Regexp(t, `(?m)^dies .*last run failed: job \d+\nfails .*last run failed: job \d+ will run again\nworks .*run time$`, d.ok("schedules"))
 	require.Equal(t, 2, strings.Count(d.ok("schedules", "--json"), `"last_run_failed":true`))
+
+	// A service that sets schedules may read no errors of jobs.
+	d.env = map[string]string{"DATABASE_URL": d.urlAs(harness.Role(t, d.pool, "producer", "scheduler"))}
+	r := d.run("schedules")
+	require.Zero(t, r.code, r.err)
+	require.Regexp(t, `(?m)^dies .*\nfails .*\nworks `, r.out)
+	require.Contains(t, r.err, "note: the list does not show which last runs have failed")
 }
