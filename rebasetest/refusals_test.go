@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -65,6 +67,19 @@ func TestDatabaseWithoutTheSchemaIsToldSo(t *testing.T) {
 		b := newBenchOn(t, pgtest.Empty(t))
 		require.Contains(t, b.failure(func(tb rebasetest.TB) { f(tb, b) }), `the schema "rebase" is missing or too old: `, name)
 	}
+}
+
+// Without prepared statements, the error of a statement arrives with its rows.
+func TestDatabaseWithoutTheSchemaIsToldSoWithoutPreparedStatements(t *testing.T) {
+	t.Parallel()
+	config := pgtest.Empty(t).Config()
+	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
+	pool, err := pgxpool.NewWithConfig(t.Context(), config)
+	require.NoError(t, err)
+	t.Cleanup(pool.Close)
+	b := newBenchOn(t, pool)
+	text := b.failure(func(tb rebasetest.TB) { rebasetest.CheckPath(tb, b.tx, &rebase.Job{ID: 1, Task: "t"}, "x") })
+	require.Contains(t, text, "is missing or too old")
 }
 
 func TestPausedTaskIsNotRun(t *testing.T) {

@@ -35,18 +35,7 @@ func readJobs(ctx context.Context, tx pg.Tx, where string, args ...any) ([]*reba
 
 // exec runs a worker's statement in the transaction.
 func exec(ctx context.Context, tx pg.Tx, st pg.Statement) error {
-	rows, err := tx.Query(ctx, st.SQL, st.Args...)
-	if err != nil {
-		return tx.Schema.AdviseCaller(err)
-	}
-	defer rows.Close()
-	if st.Rows != nil {
-		if err := st.Rows(rows); err != nil {
-			return err
-		}
-	}
-	rows.Close()
-	return tx.Schema.AdviseCaller(rows.Err())
+	return tx.Schema.AdviseCaller(pg.Run(ctx, tx, st))
 }
 
 // A finishedRun is a Result with what only Finish and WorkAll need.
