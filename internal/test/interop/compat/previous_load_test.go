@@ -31,8 +31,10 @@ var (
 	reportTime = flag.Duration("report", 0, "the minimum time for which an upgrade under load waits for a report")
 )
 
-// reportSQL also reads rebase.keys, because some upgrades do not wait for readers of rebase.jobs.
-const reportSQL = `select (select count(*) from rebase.jobs), (select count(*) from rebase.keys)`
+// reportSQL locks all tables of the queue, as pg_dump does, because a migration waits only for the tables that it changes.
+const reportSQL = `do $$ begin
+  execute (select format('lock table %s in access share mode', string_agg('rebase.' || tablename, ', ')) from pg_tables where schemaname = 'rebase');
+end $$`
 
 // produce starts the producers. The returned function stops them, requires that no transaction has failed, and returns their output.
 func produce(t *testing.T, r *harness.Rig) (stop func() string) {
@@ -90,6 +92,10 @@ func TestAnUpgradeUnderLoadAbortsNoTransaction(t *testing.T) {
 	go func() { migrated <- r.Q.Migrate(t.Context()) }()
 	session := fmt.Sprintf("session %d ", report.Conn().PgConn().PID())
 	r.Until(func() bool { return len(migrated) > 0 || len(r.Log.Matching(session)) > 0 }, "Migrate ends, or waits for the report")
+	isNew := versionOf(t, previous) < schema.NewestVersion()
+	if isNew && strings.Contains(schema.LockSQL(schema.NewestVersion()), string(schema.StopsReaders)) {
+		require.Empty(t, migrated, "the report must make Migrate wait")
+	}
 	waiting := harness.Ask[time.Time](r, `select greatest(max(applied_at), $1) from rebase.migrations`, began)
 	requireProgress()
 	harness.Pause(*reportTime)
