@@ -3,8 +3,6 @@ package schema_test
 // These tests check the errors that a newcomer's first mistakes cause: each text explains what
 // to do, or at least names the function that was called.
 
-//lint:file-ignore SA1019 Deprecated functions must keep working.
-
 import (
 	"context"
 	"database/sql"

@@ -5,8 +5,6 @@ package schema_test
 // operator for everything that the library's statements use, all of which raise when they are
 // called. Its texts and times are also written in unusual ways.
 
-//lint:file-ignore SA1019 Deprecated functions must keep working.
-
 import (
 	"bytes"
 	"context"

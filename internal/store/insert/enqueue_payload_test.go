@@ -3,8 +3,6 @@ package insert_test
 // Payloads from the program to the handler, and what is refused on the way. "Before any
 // SQL" is taken at its word: the transaction of these tests panics when it is used.
 
-//lint:file-ignore SA1019 Deprecated functions must keep working.
-
 import (
 	"context"
 	"encoding/json"

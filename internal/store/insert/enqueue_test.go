@@ -3,8 +3,6 @@ package insert_test
 // How a job gets into the table, and what the table then contains: the row, the options, the
 // two transactions (the caller's and the queue's own), one job and many.
 
-//lint:file-ignore SA1019 Deprecated functions must keep working.
-
 import (
 	"context"
 	"database/sql"

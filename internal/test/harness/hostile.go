@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// decoyFunctionsSQL makes a function in "evil" for each of pg_catalog with one of the names
-// $1; decoyOperatorsSQL makes all operators on the types that the table has.
+// DecoyFunctionsSQL makes a function in "evil" for each one in pg_catalog that the setting decoy.names lists.
+// DecoyOperatorsSQL makes all operators on the types that the table has.
 const (
 	DecoyFunctionsSQL = `
 do $do$

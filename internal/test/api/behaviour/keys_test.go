@@ -2,8 +2,6 @@ package behaviour_test
 
 // What happens to an enqueue whose idempotency key is taken: Replace, Debounce, MaxWait and UniqueFor.
 
-//lint:file-ignore SA1019 Deprecated functions must keep working.
-
 import (
 	"context"
 	"encoding/json"

@@ -5,8 +5,6 @@ package behaviour_test
 // because no SQL is made from it. The text of a row or an error stays inside the one record of
 // the log that it belongs to.
 
-//lint:file-ignore SA1019 Deprecated functions must keep working.
-
 import (
 	"context"
 	"encoding/json"

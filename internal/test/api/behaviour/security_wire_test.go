@@ -6,8 +6,6 @@ package behaviour_test
 // that is done in its transaction (names_test.go has the rest of that); and the password of an
 // address never appears in a text.
 
-//lint:file-ignore SA1019 Deprecated functions must keep working.
-
 import (
 	"context"
 	"fmt"

@@ -1,7 +1,5 @@
 package sqltest_test
 
-//lint:file-ignore SA1019 Deprecated functions must keep working.
-
 import (
 	"context"
 	"database/sql"
