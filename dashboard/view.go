@@ -60,7 +60,7 @@ type view struct {
 // A page is the result of a screen.
 type page struct {
 	file   string // the template
-	Title  string // the title of the browser's tab
+	Title  string // the title of the browser's tab; some templates also use it as their heading
 	Data   any
 	status int // the HTTP status of the response; if zero, 200
 	next   string

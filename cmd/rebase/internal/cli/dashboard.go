@@ -30,9 +30,9 @@ import (
 // All local users can connect, so each path begins with a secret. A cookie would also go to the other ports of this
 // machine. The pages send a Referer only to their own origin, and their handler gets the path without the secret.
 
-const dashboardLong = `Serves web pages that show the queue and can change it, until you press Ctrl-C. They are on this machine
-only, at the address that the command prints. The log and the reasons of cancellations contain your
-user name.
+const dashboardLong = `Serves web pages that show the queue and can change it, until you press Ctrl-C. The command prints their
+address. Unless you set --listen, only this machine can open it. The log and the reasons of cancellations
+contain your user name.
 
 The address contains a secret, which is new at each start. Anyone who has the address can read all jobs
 and change them. The connection is not encrypted, so for other machines, put the dashboard into your
