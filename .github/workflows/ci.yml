@@ -31,19 +31,18 @@ jobs:
           fetch-depth: 0 # ./check builds the nested modules with an earlier commit
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
       - run: ./check lint
 
   test:
-    name: Go ${{ matrix.go }}, PostgreSQL ${{ matrix.postgres }}
+    name: PostgreSQL ${{ matrix.postgres }}
     runs-on: ubuntu-24.04
     # On two cores, .ci/run takes about 40 minutes, and the long form several hours. A job may take at most six hours.
     timeout-minutes: ${{ github.event_name == 'schedule' && 355 || 90 }}
     strategy:
       fail-fast: false
       matrix:
-        go: ["1.26", stable] # the oldest that go.mod allows, and the newest
         postgres: ["15", "16", "17", "18", "19"]
     env:
       GOTOOLCHAIN: local
@@ -55,8 +54,11 @@ jobs:
           fetch-depth: 0 # the tests build earlier releases
       - uses: actions/setup-go@v6
         with:
-          go-version: ${{ matrix.go }}
+          go-version: stable
           cache-dependency-path: "**/go.sum"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26 # for the peers in bench/node
       - name: PostgreSQL ${{ matrix.postgres }}, not started
         run: |
           sudo mkdir -p /etc/postgresql-common/createcluster.d
@@ -80,7 +82,7 @@ jobs:
         if: failure() || cancelled()
         uses: actions/upload-artifact@v6
         with:
-          name: output-go-${{ matrix.go }}-postgres-${{ matrix.postgres }}-attempt-${{ github.run_attempt }}
+          name: output-postgres-${{ matrix.postgres }}-attempt-${{ github.run_attempt }}
           path: .ci/output/
           include-hidden-files: true
           if-no-files-found: ignore

@@ -11,9 +11,8 @@
 //
 //  1. Rename "## [Unreleased]" in CHANGELOG.md to "## [1.2.3]", and commit. For the first tag, also update the first
 //     sentence of that section, and the README's limits.
-//  2. Set the newest version of pgx in cmd/rebase/go.mod, run the command require, and commit. Users cannot upgrade the
-//     pgx of an installed program, and go.work gives the tests that version. Read its changelog for changes in
-//     configurations, errors and cancellation. The root module keeps its minimum.
+//  2. Upgrade pgx in all modules, run the command require, and commit. Users cannot upgrade the pgx of an installed
+//     program. Read its changelog for changes in configurations, errors and cancellation.
 //  3. Run ./check long.
 //  4. Run this program with the version. It prints the command that publishes the tags.
 //  5. Add the release to internal/test/interop/compat, whose package comment has the steps.

@@ -137,13 +137,13 @@ func repository(t *testing.T, function string) (dir string) {
 	mustGit(t, "init", "--quiet", "--initial-branch=main")
 	files := map[string]string{
 		"CHANGELOG.md":      "## [0.1.0]\n",
-		"go.work":           "go 1.26\n",
-		"go.mod":            "module " + root + "\n\ngo 1.26\n",
+		"go.work":           "go 1.27\n",
+		"go.mod":            "module " + root + "\n\ngo 1.27\n",
 		"rebase.go":         "package rebase\n\nfunc " + function + "() {}\n",
-		example + "/go.mod": "module " + root + "/" + example + "\n\ngo 1.26\n",
+		example + "/go.mod": "module " + root + "/" + example + "\n\ngo 1.27\n",
 	}
 	for _, name := range nested {
-		files[name+"/go.mod"] = "module " + root + "/" + name + "\n\ngo 1.26\n"
+		files[name+"/go.mod"] = "module " + root + "/" + name + "\n\ngo 1.27\n"
 		files[name+"/go.sum"] = ""
 		files[name+"/main.go"] = caller(function)
 	}

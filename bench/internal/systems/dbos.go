@@ -1,8 +1,7 @@
 package systems
 
-// DBOS for Go, in a child process (dbos/main.go). It requires a newer pgx than rebase does, so it is a module outside the
-// workspace, which is built at the first use. It connects only to the benchmark's server: it has no key for Conductor, and
-// the child does not get the environment variables that would configure one.
+// DBOS for Go, in a child process (dbos/main.go). It is built at the first use. It connects only to the benchmark's
+// server: it has no key for Conductor, and the child does not get the environment variables that would configure one.
 
 import (
 	"context"
@@ -60,7 +59,6 @@ func openDBOS(mode string) func(context.Context, string, int) (Client, error) {
 
 func buildDBOS(ctx context.Context, program string) (err error) {
 	cmd := exec.CommandContext(ctx, "go", "build", "-buildvcs=false", "-o", program, ".")
-	cmd.Env = append(os.Environ(), "GOWORK=off")
 	if cmd.Dir, err = dirOf("dbos/main.go"); err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ var graphileSystem = &System{
 	Name:  "graphile",
 	Slots: 96,
 	Node:  "graphile",
-	About: "graphile-worker 0.18.0 on Node.js; localQueue 500, completeJobBatchDelay 0; addJobs",
+	About: "graphile-worker 0.18.1 on Node.js; localQueue 500, completeJobBatchDelay 0; addJobs",
 	Open: openNode("graphile", remoteQueue{
 		tables: []string{"graphile_worker._private_jobs"},
 		unfinished: `
@@ -32,7 +32,7 @@ var pgbossSystem = &System{
 	Name:  "pgboss",
 	Slots: 1000,
 	Node:  "pgboss",
-	About: "pg-boss 12.38.0 on Node.js; one worker, batches of its concurrency, pollingInterval 0.5 s, burstWhenBatchFull; insert",
+	About: "pg-boss 12.45.0 on Node.js; one worker, batches of its concurrency, pollingInterval 0.5 s, burstWhenBatchFull; insert",
 	Open: openNode("pgboss", remoteQueue{
 		tables:     []string{"pgboss.job"},
 		unfinished: "select exists(select from pgboss.job where name = '" + task + "' and state < 'completed')",

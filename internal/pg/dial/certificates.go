@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// From version 5.13 on, pgx reads the files of sslcert and sslkey at each connect. It keeps their names in a private
+// pgx reads the files of sslcert and sslkey at each connect. It keeps their names in a private
 // field of pgconn.Config, for the address of each tls.Config. Only Config.Copy passes them on. So a certificate cannot
 // move to another configuration. Instead, the other settings must move to the configuration that has the certificate.
 

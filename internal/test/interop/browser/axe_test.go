@@ -19,7 +19,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
-const axeVersion = "4.14.1"
+const axeVersion = "4.14.2"
 
 // axe returns the source of axe-core.
 func axe(t *testing.T) string {

@@ -16,7 +16,7 @@ import (
 // merges returns the parts of an expression that drop the label queue, or match series without it.
 func merges(t *testing.T, expr string) (parts []string) {
 	t.Helper()
-	tree, err := parser.ParseExpr(expr)
+	tree, err := promQL.ParseExpr(expr)
 	require.NoError(t, err)
 	parser.Inspect(tree, func(n parser.Node, _ []parser.Node) error {
 		switch n := n.(type) {

@@ -17,7 +17,7 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/stretchr/testify/require"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // exported returns the series of the package, by name, with their labels.
@@ -41,9 +41,11 @@ func exported(t *testing.T) map[string][]string {
 	return series
 }
 
+var promQL = parser.NewParser(parser.Options{})
+
 // check reports names in an expression that no metric has. It returns the metrics that the expression uses.
 func check(expr string, series map[string][]string) (used, wrong []string) {
-	tree, err := parser.ParseExpr(expr)
+	tree, err := promQL.ParseExpr(expr)
 	if err != nil {
 		return nil, []string{err.Error()}
 	}
@@ -255,7 +257,7 @@ func TestNoAlertDependsOnASingleScrape(t *testing.T) {
 		if a.Alert == "RebaseMetricsAbsent" {
 			continue // failed scrapes are its condition
 		}
-		tree, err := parser.ParseExpr(a.Expr)
+		tree, err := promQL.ParseExpr(a.Expr)
 		require.NoError(t, err)
 		parser.Inspect(tree, func(n parser.Node, path []parser.Node) error {
 			if _, ok := n.(*parser.VectorSelector); ok {

@@ -1,4 +1,4 @@
-package newpgx_test
+package pools_test
 
 // A pool of pgxpool.New2 does not reveal how it connects. So everything works that needs no connection of its own.
 
