@@ -76,8 +76,8 @@ func jsonKind(description string) string {
 	return "the value"
 }
 
-// declaredPath replaces each part of a path that is not the name of a field in t. From Go 1.27 on, a path also
-// contains the keys of maps.
+// declaredPath replaces each part of a path that is not the name of a field in t. A path also contains the keys
+// of maps.
 func declaredPath(path string, t reflect.Type) string {
 	if path == "" {
 		return ""

@@ -63,7 +63,7 @@ func finishes(t *testing.T, check func() string) string {
 
 func TestEachCheckFinishesForLinkedModels(t *testing.T) {
 	t.Parallel()
-	v := invoice{ID: "in_\ufffd", First: &level1{ID: "cus_1"}} // U+FFFD causes the walk of the value
+	v := invoice{ID: "in_\ufffd", First: &level1{ID: "cus_1"}} // U+FFFD causes a second encoding
 	require.Empty(t, finishes(t, func() string { return payload.Emptied(reflect.TypeFor[invoice]()) }))
 	require.Empty(t, finishes(t, func() string {
 		_, reason := payload.Encode(v, 1000)

@@ -6,29 +6,24 @@ package payload
 import (
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"reflect"
+	"slices"
 )
 
-// jsonV2 reports whether encoding/json is built on encoding/json/v2, which is the default from Go 1.27 on. It then also
-// calls MarshalJSONTo, UnmarshalJSONFrom and AppendText. Go 1.26 lacks the types to declare the first two.
-var jsonV2 = func() bool {
-	_, ok := reflect.TypeFor[*json.Number]().MethodByName("MarshalJSONTo")
-	return ok
-}()
+// The interfaces whose methods encoding/json calls.
+var (
+	encoders = []reflect.Type{
+		reflect.TypeFor[json.Marshaler](), reflect.TypeFor[jsonv2.MarshalerTo](),
+		reflect.TypeFor[encoding.TextMarshaler](), reflect.TypeFor[encoding.TextAppender](),
+	}
+	decoders = []reflect.Type{
+		reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[jsonv2.UnmarshalerFrom](), reflect.TypeFor[encoding.TextUnmarshaler](),
+	}
+)
 
 // hasEncoder reports whether t has a method that encoding/json calls to encode it.
-func hasEncoder(t reflect.Type) bool {
-	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) || hasV2Encoder(t)
-}
-
-// hasV2Encoder is hasEncoder for the methods that only encoding/json/v2 calls.
-func hasV2Encoder(t reflect.Type) bool {
-	if !jsonV2 {
-		return false
-	}
-	_, streams := t.MethodByName("MarshalJSONTo")
-	return streams || t.Implements(reflect.TypeFor[encoding.TextAppender]())
-}
+func hasEncoder(t reflect.Type) bool { return slices.ContainsFunc(encoders, t.Implements) }
 
 // encodesItself reports whether t or a pointer to it has an encoder.
 func encodesItself(t reflect.Type) bool {
@@ -43,11 +38,7 @@ func encodesItself(t reflect.Type) bool {
 
 // decodesItself reports whether a pointer to t has a method that encoding/json calls to decode it.
 func decodesItself(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	if _, streams := p.MethodByName("UnmarshalJSONFrom"); streams && jsonV2 {
-		return true
-	}
-	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+	return slices.ContainsFunc(decoders, reflect.PointerTo(t).Implements)
 }
 
 // embeddedStruct returns the struct that the field embeds, also through a pointer, or nil.

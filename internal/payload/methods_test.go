@@ -1,5 +1,3 @@
-//go:build go1.27
-
 package payload_test
 
 import (
@@ -25,6 +23,17 @@ func (s summary) MarshalJSONTo(e *jsontext.Encoder) error {
 type digest []byte
 
 func (digest) AppendText(b []byte) ([]byte, error) { return append(b, "digest"...), nil }
+
+type (
+	appendedText struct{ text string }
+	streamedText struct{ text string }
+)
+
+func (a appendedText) AppendText(b []byte) ([]byte, error) { return append(b, a.text...), nil }
+
+func (s streamedText) MarshalJSONTo(e *jsontext.Encoder) error {
+	return e.WriteToken(jsontext.String(s.text))
+}
 
 func TestTheMethodsOfJSONv2ReplaceTheEncodingOfTheirType(t *testing.T) {
 	t.Parallel()

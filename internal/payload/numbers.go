@@ -4,8 +4,10 @@ package payload
 // such an integer as a json.Number. Only a type with an interface, and a text with a long number, need that work.
 
 import (
-	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
+	"errors"
 	"math"
 	"reflect"
 	"strconv"
@@ -16,17 +18,15 @@ import (
 // exactDigits is the length up to which a float64 holds all integers.
 const exactDigits = 15
 
+var exactOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(decodeNumber)))
+
 // unmarshal is json.Unmarshal, except for the integers that it would round.
 func unmarshal(raw []byte, v any) error {
 	mayRound := v != nil && hasInterface(reflect.TypeOf(v)) && hasLongDigits(raw)
-	if !mayRound || !json.Valid(raw) { // a Decoder would ignore text after the value
+	if !mayRound {
 		return json.Unmarshal(raw, v)
 	}
-	d := json.NewDecoder(bytes.NewReader(raw))
-	d.UseNumber()
-	err := d.Decode(v)
-	numberWalk{}.value(reflect.ValueOf(v))
-	return err
+	return jsonv2.Unmarshal(raw, v, exactOptions)
 }
 
 func hasLongDigits(raw []byte) bool {
@@ -76,61 +76,25 @@ func reachesInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
 	return false
 }
 
-// A numberWalk turns the json.Numbers in interfaces into float64, except those that this would round. It enters each
-// pointer, map and slice once, because the caller's value may have had a cycle before the decoding.
-type numberWalk map[walkVisit]bool
-
-func (w numberWalk) value(v reflect.Value) {
-	if !v.IsValid() || !hasInterface(v.Type()) || w.repeats(v) {
-		return
+// decodeNumber decodes a number into the interface that p points to. It leaves all other values to the decoder,
+// including an interface that holds a pointer, because the decoder fills the target of that pointer.
+func decodeNumber(d *jsontext.Decoder, p any) error {
+	v := reflect.ValueOf(p).Elem()
+	takesAnyValue := v.Kind() == reflect.Interface && v.NumMethod() == 0 && v.Elem().Kind() != reflect.Pointer
+	if !takesAnyValue || d.PeekKind() != jsontext.KindNumber {
+		return errors.ErrUnsupported
 	}
-	switch v.Kind() {
-	case reflect.Interface:
-		if v.Elem().IsValid() && v.Elem().Type() == reflect.TypeFor[json.Number]() {
-			setFloat(v)
-		} else {
-			w.value(v.Elem())
-		}
-	case reflect.Pointer:
-		w.value(v.Elem())
-	case reflect.Slice, reflect.Array:
-		for i := range v.Len() {
-			w.value(v.Index(i))
-		}
-	case reflect.Map:
-		element := reflect.New(v.Type().Elem()).Elem() // the map's own elements cannot be set
-		for it := v.MapRange(); it.Next(); {
-			element.SetIterValue(it)
-			w.value(element)
-			v.SetMapIndex(it.Key(), element)
-		}
-	case reflect.Struct:
-		for f, fv := range v.Fields() {
-			if isVisible(f) {
-				w.value(fv)
-			}
-		}
+	token, err := d.ReadToken()
+	if err != nil {
+		return err
 	}
-}
-
-// repeats reports whether the walk has entered v before.
-func (w numberWalk) repeats(v reflect.Value) bool {
-	if v.Kind() != reflect.Pointer && v.Kind() != reflect.Map && v.Kind() != reflect.Slice {
-		return false
-	}
-	here := visitOf(v)
-	seen := w[here]
-	w[here] = true
-	return seen
-}
-
-// setFloat replaces the json.Number in the interface v with a float64, unless that loses the number.
-func setFloat(v reflect.Value) {
-	text := v.Elem().String()
-	f, err := strconv.ParseFloat(text, 64)
-	if err == nil && !rounds(text, f) && v.CanSet() && v.NumMethod() == 0 {
+	text := token.String()
+	if f, err := strconv.ParseFloat(text, 64); err == nil && !rounds(text, f) {
 		v.Set(reflect.ValueOf(f))
+	} else {
+		v.Set(reflect.ValueOf(json.Number(text)))
 	}
+	return nil
 }
 
 // rounds reports whether text is an integer that f does not preserve. f must be encoded with its digits: a float64 holds

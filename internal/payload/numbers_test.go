@@ -1,6 +1,7 @@
 package payload_test
 
 import (
+	"database/sql/driver"
 	"encoding/json"
 	"strings"
 	"testing"
@@ -78,6 +79,17 @@ func TestDecodeReachesEachInterfaceAndChangesNothingElse(t *testing.T) {
 		Nested: map[string]any{"list": []any{map[string]any{"Large": largeID, "Small": 1.0}}},
 		Typed:  1790000000000000001, Number: "1", Own: keepsNumbers{json.Number("1")}, Skipped: json.Number("1"),
 	}, got)
+}
+
+func TestDecodeFillsANamedInterfaceAndThePointerInAnInterface(t *testing.T) {
+	t.Parallel()
+	var id int64
+	got := struct {
+		Named, Small driver.Value
+		Filled       any
+	}{Filled: &id}
+	require.NoError(t, payload.Decode([]byte(`{"Named": `+largeID+`, "Small": 1, "Filled": `+largeID+`}`), &got))
+	require.Equal(t, []any{largeID, 1.0, int64(1790000000000000001)}, []any{got.Named, got.Small, id})
 }
 
 func TestALargeIntegerHidesNoError(t *testing.T) {
