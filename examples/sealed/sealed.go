@@ -112,12 +112,12 @@ func envelopeOf(raw []byte) (*envelope, error) {
 	if !sealed {
 		return nil, nil
 	}
-	colon := strings.LastIndexByte(rest, ':') // the name of a key may also contain one
-	if colon < 0 {
+	key, encoded, found := strings.CutLast(rest, ":") // the name of a key may also contain one
+	if !found {
 		return nil, errors.New("it names no key")
 	}
-	data, err := base64.StdEncoding.DecodeString(rest[colon+1:])
-	return &envelope{Key: rest[:colon], Data: data}, err
+	data, err := base64.StdEncoding.DecodeString(encoded)
+	return &envelope{Key: key, Data: data}, err
 }
 
 // objectEnvelopeOf reads {"key": …, "data": …}, which an earlier version of this file stored. If you have no such

@@ -1,6 +1,7 @@
 package cron_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -36,9 +37,9 @@ func (c instantsCase) check(t *testing.T) {
 		require.False(t, e.Next(at, loc).Before(instant(t, c.complete)), "%s in %s: a further slot", c.expr, c.zone)
 	}
 	// Prev must return the same slots, beginning with the last one.
-	for i := len(c.want) - 1; i >= 0; i-- {
-		require.Equal(t, c.want[i], minute(e.Prev(at, loc)), "%s in %s, backwards", c.expr, c.zone)
-		at = instant(t, c.want[i]).Add(-1)
+	for _, want := range slices.Backward(c.want) {
+		require.Equal(t, want, minute(e.Prev(at, loc)), "%s in %s, backwards", c.expr, c.zone)
+		at = instant(t, want).Add(-1)
 	}
 }
 

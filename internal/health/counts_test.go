@@ -58,10 +58,10 @@ func (s *scene) findingOf(stats *health.Stats, kind health.Kind) health.Finding 
 func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T) {
 	t.Parallel()
 	s := newScene(t)
-	require.Empty(t, s.verdictOn(served(task{TaskStats: counts{Task: "index", Ready: 4999}})).Findings)
-	require.Equal(t, []health.Kind{health.KindRetries}, kinds(s.verdictOn(served(task{TaskStats: counts{Task: "index", Ready: 5000}, Symptoms: symptoms{Failing: 3}}))))
+	require.Empty(t, s.verdictOn(served(task{Task: "index", Ready: 4999})).Findings)
+	require.Equal(t, []health.Kind{health.KindRetries}, kinds(s.verdictOn(served(task{Task: "index", Ready: 5000, Failing: 3}))))
 
-	stats := served(task{TaskStats: counts{Task: "embed"}, Symptoms: symptoms{Failing: 3}}, task{TaskStats: counts{Task: "index", Ready: 5000, Growing: true}})
+	stats := served(task{Task: "embed", Failing: 3}, task{Task: "index", Ready: 5000, Growing: true})
 	f := s.findingOf(stats, health.KindBacklog)
 	require.Equal(t, "index has a backlog: 5,000 jobs wait. The backlog does not shrink.", f.Sentence)
 	require.Equal(t, "index", f.Task)
@@ -69,7 +69,7 @@ func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T)
 
 	var late []task // more than the verdict shows
 	for i := range 6 {
-		late = append(late, task{TaskStats: counts{Task: fmt.Sprint("t", i), Ready: 5000}, Symptoms: symptoms{Behind: 10 * time.Minute}})
+		late = append(late, task{Task: fmt.Sprint("t", i), Ready: 5000, Behind: 10 * time.Minute})
 	}
 	require.NotContains(t, kinds(s.verdictOn(served(late...))), health.KindBacklog)
 }
@@ -77,10 +77,10 @@ func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T)
 func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *testing.T) {
 	t.Parallel()
 	rows := newScene(t).verdictOn(served(
-		task{TaskStats: counts{Task: "a", Retrying: 7, Ready: 5000}},
-		task{TaskStats: counts{Task: "b", Retrying: 7, Capped: true, Ready: 4996, Scheduled: 1, Running: 1, ClaimedAhead: 1}},
-		task{TaskStats: counts{Task: "c", Retrying: 7, Capped: true, Ready: 4997, Scheduled: 1, Running: 1, ClaimedAhead: 1}},
-		task{TaskStats: counts{Task: "d", Retrying: 7, Capped: true, Ready: 251, Estimated: true}},
+		task{Task: "a", Retrying: 7, Ready: 5000},
+		task{Task: "b", Retrying: 7, Capped: true, Ready: 4996, Scheduled: 1, Running: 1, ClaimedAhead: 1},
+		task{Task: "c", Retrying: 7, Capped: true, Ready: 4997, Scheduled: 1, Running: 1, ClaimedAhead: 1},
+		task{Task: "d", Retrying: 7, Capped: true, Ready: 251, Estimated: true},
 	)).Tasks
 	var got []string
 	for _, row := range rows {
@@ -91,7 +91,7 @@ func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *
 
 func TestTheRowOfATaskShowsEstimatesAsSuch(t *testing.T) {
 	t.Parallel()
-	stats := served(task{TaskStats: counts{Task: "post", Capped: true, Estimated: true, Scheduled: 41_234, Parked: 30_123, DeadLetters: 20_123, Growing: true}})
+	stats := served(task{Task: "post", Capped: true, Estimated: true, Scheduled: 41_234, Parked: 30_123, DeadLetters: 20_123, Growing: true})
 	stats.DeadLetters = 90_000
 	stats.DeadLettersEstimated = true
 	row := newScene(t).verdictOn(stats).Tasks[0]
@@ -109,7 +109,7 @@ func TestFindingsShowEstimatesAsSuch(t *testing.T) {
 	s.MoveSequences()
 	s.Exec(`update rebase.jobs set runs = 9, run_at = now() + interval '1 hour' where id = $1`, ids[0])
 	flood := func(change func(*task)) *health.Stats {
-		stats := served(task{TaskStats: counts{Task: "post", Capped: true, Estimated: true, Ready: 10_123, Scheduled: 40_123, Parked: 20_123}})
+		stats := served(task{Task: "post", Capped: true, Estimated: true, Ready: 10_123, Scheduled: 40_123, Parked: 20_123})
 		change(&stats.Tasks[0])
 		return stats
 	}

@@ -33,7 +33,7 @@ func TestTheOverviewNamesTroubleOutsideTheQueue(t *testing.T) {
 		c.stats.At = now
 		stats := &health.Stats{Stats: &c.stats}
 		for _, j := range c.stats.SetAside {
-			stats.Tasks = append(stats.Tasks, task{TaskStats: counts{Task: j.Task}, Symptoms: symptoms{Blocked: true}})
+			stats.Tasks = append(stats.Tasks, task{Task: j.Task, Blocked: true})
 		}
 		heading, problems := health.Verdict(stats)
 		require.Equal(t, c.heading, heading)

@@ -42,7 +42,7 @@ func TestListsOfFewJobsDoNotReadTheRowsOfOthers(t *testing.T) {
 	}{
 		{"ready jobs", func(ctx context.Context) int {
 			found := new(selection.Found)
-			require.NoError(t, r.Search(ctx, found, selection.Selection{Filter: rebase.Filter{Status: rebase.StatusPending}, State: "ready"}, 50))
+			require.NoError(t, r.Search(ctx, found, selection.Selection{Status: rebase.StatusPending, State: "ready"}, 50))
 			return len(found.Jobs)
 		}, 5, 300},
 		{"few dead letters", dead("rare"), 10, 300},

@@ -159,7 +159,7 @@ func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 func TestRetriesAreAnOutageAfterAMinuteAndHeadTheVerdictWithItsLengthAfterFive(t *testing.T) {
 	t.Parallel()
 	verdictAfter := func(d time.Duration) string {
-		heading, findings := health.Verdict(served(task{TaskStats: counts{Task: "embed"}, Symptoms: symptoms{Failing: 3, FailingFor: d}}))
+		heading, findings := health.Verdict(served(task{Task: "embed", Failing: 3, FailingFor: d}))
 		return heading + ". " + findings[0]
 	}
 	require.NotContains(t, verdictAfter(59*time.Second), "hardly any")
@@ -251,7 +251,7 @@ func TestATaskHasRecoveredWhenItsSuccessesAreTooManyForTheEarlierFailures(t *tes
 
 func TestACrashThatHasHealedDoesNotHeadTheVerdictInAnOutage(t *testing.T) {
 	t.Parallel()
-	stats := served(task{TaskStats: counts{Task: "embed"}, Symptoms: symptoms{Failing: 30, FailingFor: time.Minute}})
+	stats := served(task{Task: "embed", Failing: 30, FailingFor: time.Minute})
 	stats.LeaseExpirations = 3
 	heading, _ := health.Verdict(stats)
 	require.Equal(t, "Watch: jobs of embed fail and run again, and 1 more thing", heading)
@@ -285,7 +285,7 @@ func TestANightlyJobWithManyAttemptsPagesAfterAnHourOfFailures(t *testing.T) {
 func TestManyRetriesStayInTheVerdictAfterTheirOutageHoweverManyJobsSucceed(t *testing.T) {
 	t.Parallel()
 	for failing, want := range map[int]int{symptom.ManyJobs - 1: 0, symptom.ManyJobs: 1} {
-		_, findings := health.Verdict(served(task{TaskStats: counts{Task: "embed"}, Symptoms: symptoms{Failing: failing, Succeeded: 9000, RecoveredFor: time.Minute}}))
+		_, findings := health.Verdict(served(task{Task: "embed", Failing: failing, Succeeded: 9000, RecoveredFor: time.Minute}))
 		require.Len(t, findings, want)
 	}
 }
@@ -300,10 +300,10 @@ func TestLargerTroublesThatHaveEndedComeAfterALiveOne(t *testing.T) {
 	} {
 		var tasks []task
 		for _, name := range []string{"a", "b", "c", "d", "e"} {
-			tasks = append(tasks, task{TaskStats: counts{Task: name}, Symptoms: ended})
+			tasks = append(tasks, task{Task: name, Symptoms: ended})
 		}
 		for _, live := range []symptoms{{Failing: 3}, {Behind: 10 * time.Minute}} {
-			heading, _ := health.Verdict(served(append(tasks, task{TaskStats: counts{Task: "live"}, Symptoms: live})...))
+			heading, _ := health.Verdict(served(append(tasks, task{Task: "live", Symptoms: live})...))
 			require.Contains(t, heading, " live ", name)
 		}
 	}
@@ -315,7 +315,7 @@ func TestRetriesThatAreDueGetNoAdviceToRunThem(t *testing.T) {
 	s.EnqueueMany("sync", 3, nil)
 	s.once("sync", returns(harness.ErrBoom), nil)
 	for scheduled, action := range map[int]health.Action{0: "", 3: health.RunRetries} {
-		stats := served(task{TaskStats: counts{Task: "sync", Scheduled: 1 + scheduled, Parked: 1}, Symptoms: symptoms{Failing: 3, RecoveredFor: time.Minute}})
+		stats := served(task{Task: "sync", Scheduled: 1 + scheduled, Parked: 1, Failing: 3, RecoveredFor: time.Minute})
 		require.Equal(t, action, s.findingOf(stats, health.KindRetries).Action)
 	}
 }

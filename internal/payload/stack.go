@@ -69,8 +69,8 @@ func shortStack(stack string) string {
 // withoutDetails returns a line of a stack without its arguments, its offset or the number of its goroutine.
 func withoutDetails(line string) string {
 	line = strings.TrimSuffix(line, "\n")
-	if i := strings.LastIndex(line, "("); i >= 0 && strings.HasSuffix(line, ")") {
-		return line[:i]
+	if call, _, found := strings.CutLast(line, "("); found && strings.HasSuffix(line, ")") {
+		return call
 	}
 	line, _, _ = strings.Cut(line, " +0x")
 	line, _, _ = strings.Cut(line, " in goroutine ")

@@ -7,6 +7,7 @@ package chart
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -81,9 +82,9 @@ func Of(ring activity.Ring, now time.Time, sums []activity.Sum) *Set {
 		s.draw(sums, "Run time", times(total.Ran, total.LongestRun), Seconds,
 			layer{"plain", "on average", func(s activity.Sum) float64 { return mean(s.Ran, s.Runs) }}),
 	}
-	for i := len(sums) - 1; i >= 0; i-- {
-		if sums[i].Runs > 0 {
-			s.Rows = append(s.Rows, Row{s.start(i), sums[i]})
+	for i, sum := range slices.Backward(sums) {
+		if sum.Runs > 0 {
+			s.Rows = append(s.Rows, Row{s.start(i), sum})
 		}
 	}
 	return s

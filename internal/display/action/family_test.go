@@ -110,6 +110,6 @@ func TestARedriveTakesTheJobsOfEachRoundAndStatusTogether(t *testing.T) {
 	}
 	const failed, cancelled = rebase.StatusFailed, rebase.StatusCancelled
 	groups := []rebase.Filter{of(failed, 1, 3, 4), of(cancelled, 2)}
-	f := action.Families{Outlook: family.Outlook{Rounds: map[int64]int{1: 2, 2: 1}}}
+	f := action.Families{Rounds: map[int64]int{1: 2, 2: 1}}
 	require.Equal(t, []rebase.Filter{of(failed, 3, 4), of(cancelled, 2), of(failed, 1)}, f.InRounds(groups))
 }

@@ -69,7 +69,7 @@ var States = []string{listing.Ready, listing.Retrying, listing.Scheduled}
 
 // Filter returns the selection of a query. It returns a *rebase.PayloadError for a value that is not valid.
 func (r *Reader) Filter(q url.Values) (f Selection, err error) {
-	f = Selection{State: q.Get("state"), Filter: rebase.Filter{Cursor: q.Get("cursor")}}
+	f = Selection{State: q.Get("state"), Cursor: q.Get("cursor")}
 	for _, c := range Fields {
 		listsJobs := c.Param == "id" && len(q["id"]) > 0 // an empty id is an error, and must not select every job
 		if q.Get(c.Param) == "" && !listsJobs {

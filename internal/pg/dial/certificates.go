@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// pgx reads the files of sslcert and sslkey at each connect. It keeps their names in a private
-// field of pgconn.Config, for the address of each tls.Config. Only Config.Copy passes them on. So a certificate cannot
-// move to another configuration. Instead, the other settings must move to the configuration that has the certificate.
+// pgx reads the files of sslcert and sslkey at each connect. It keeps their names in a private field of
+// pgconn.Config, for the address of each tls.Config. Only Config.Copy passes them on. So a certificate cannot move to
+// another configuration. Instead, the other settings must move to the configuration that has the certificate.
 
 // CopySettings copies the exported fields, including those that later versions of pgx and Go add.
 func CopySettings[T pgconn.Config | tls.Config](to, from *T) {

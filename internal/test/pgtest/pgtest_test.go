@@ -6,6 +6,7 @@ package pgtest_test
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -107,8 +108,8 @@ func TestConnectionNotGivenBackFailsItsTestButDoesNotHangIt(t *testing.T) {
 	pool := pgtest.New(r)
 	conn, err := pool.Acquire(t.Context())
 	require.NoError(t, err)
-	for i := len(r.cleanups) - 1; i >= 0; i-- {
-		r.cleanups[i]()
+	for _, v := range slices.Backward(r.cleanups) {
+		v()
 	}
 	require.Equal(t, []string{"pgtest: 1 connections of the pool were not given back"}, r.errors)
 	require.Error(t, conn.Ping(t.Context()), "the database was dropped all the same")

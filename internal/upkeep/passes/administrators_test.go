@@ -114,7 +114,7 @@ func (s *site) triggers() string {
 
 func (s *site) newItem() (rebase.Item, *record) {
 	s.names++
-	j := &record{plan: plan{Name: s.names, Fails: s.oneIn(4), Awaits: s.oneIn(6)}, served: !s.oneIn(5)}
+	j := &record{Name: s.names, Fails: s.oneIn(4), Awaits: s.oneIn(6), served: !s.oneIn(5)}
 	item := rebase.Item{Task: "served", Payload: j.plan, Options: &j.opts}
 	if !j.served {
 		item.Task = "unserved"

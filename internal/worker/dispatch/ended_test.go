@@ -70,7 +70,7 @@ func TestEndedClaimsAreDeletedTogether(t *testing.T) {
 
 func TestAClaimThatCanDelayOtherJobsIsDeletedWithTheNextResults(t *testing.T) {
 	t.Parallel()
-	for _, job := range []dispatch.Attempt{{Row: dispatch.Row{Keyed: true}}, {Lane: "limited"}} {
+	for _, job := range []dispatch.Attempt{{Keyed: true}, {Lane: "limited"}} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newTrickle()
 			w.run(job)

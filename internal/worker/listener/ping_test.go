@@ -43,13 +43,13 @@ func listenOverPipe(t *testing.T) *piped {
 		}()
 		return client, nil
 	}
-	p.Listener = &listener.Listener{Config: listener.Config{
+	p.Listener = &listener.Listener{
 		Lease: lease.Lease(5 * time.Minute), Log: harness.Quiet(), Base: t.Context(), Quit: t.Context().Done(),
 		Connect:      func(ctx context.Context) (*pgx.Conn, error) { return pgx.ConnectConfig(ctx, config) },
 		Connectivity: pg.NewConnectivity(harness.Quiet(), "", nil),
 		Renew:        loop.NewTimer(loop.NewSignal(), loop.Never),
 		Listening:    p.works.Store,
-	}}
+	}
 	go p.Run()
 	synctest.Wait()
 	return p
@@ -101,12 +101,10 @@ func TestAConnectionEndsIfItsPingHasNotArrivedAfterTenSeconds(t *testing.T) {
 				require.NotEmpty(t, p.heartbeat())
 				time.Sleep(5 * time.Second)
 				meanwhile(t, p)
-				time.Sleep(5 * time.Second)
-				synctest.Wait()
+				synctest.Sleep(5 * time.Second)
 				require.NotZero(t, p.Connection())
 				require.True(t, p.works.Load())
-				time.Sleep(time.Millisecond)
-				synctest.Wait()
+				synctest.Sleep(time.Millisecond)
 				require.Zero(t, p.Connection())
 				require.False(t, p.works.Load(), "a worker that is not notified of the end continues to sleep")
 			})

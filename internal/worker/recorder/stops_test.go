@@ -24,7 +24,7 @@ func lineOfStop(r *recorder.Recorder, task string, v *dispatch.Versions, now tim
 
 func TestEachTaskGetsOneLineInAMinuteAboutAVersionThatIsTooLow(t *testing.T) {
 	t.Parallel()
-	r, start := &recorder.Recorder{Config: recorder.Config{Worker: "w"}}, time.Now()
+	r, start := &recorder.Recorder{Worker: "w"}, time.Now()
 	for i, c := range []struct {
 		task    string
 		after   time.Duration

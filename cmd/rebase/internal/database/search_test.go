@@ -23,7 +23,7 @@ func TestAPageOfASearchIsLimitedInBytes(t *testing.T) {
 	_, err = d.Pool.Exec(t.Context(), `insert into rebase.jobs (task, payload)
 		select 'x', to_jsonb(array_fill(1e99999, array[10])) from generate_series(1, 20)`)
 	require.NoError(t, err)
-	s := &database.Search{DB: d, Statuses: []string{""}, View: listing.View{Payloads: listing.WholePayloads}}
+	s := &database.Search{DB: d, Statuses: []string{""}, Payloads: listing.WholePayloads}
 	pages := map[*rebase.Job]int{} // by their last jobs; nil at the end of the search
 	require.NoError(t, s.Each(t.Context(), 0, func(*rebase.Job) error {
 		pages[s.Last]++

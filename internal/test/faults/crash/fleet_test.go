@@ -32,7 +32,7 @@ type Proc struct {
 // NewFleet prepares a fleet on a database whose tables are there. pool is for the
 // fleet's own notes and questions.
 func NewFleet(pool *pgxpool.Pool, dir string, config WorkerConfig) *Fleet {
-	return &Fleet{config: config, Fleet: child.Fleet{Dir: dir}, pool: pool, record: record{pool: pool}}
+	return &Fleet{config: config, Dir: dir, pool: pool, record: record{pool: pool}}
 }
 
 // Start starts one more process, with a name of its own.

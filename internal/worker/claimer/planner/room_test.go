@@ -78,7 +78,7 @@ func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 func TestTheEndOfAnIsolatedJobCausesTheClaimOfTheNextOne(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a"}).doze()
-	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: []dispatch.Attempt{{Task: "a", Row: dispatch.Row{Plain: true, Crashes: 1}}}})
+	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: []dispatch.Attempt{{Task: "a", Plain: true, Crashes: 1}}})
 	f.claimTask("a")
 	f.claimsNothing()
 	poll := f.poll()
@@ -142,7 +142,7 @@ func quickTasks(t *testing.T, names ...string) *fixture {
 
 // receive gives the dispatcher a claim with n jobs of a size.
 func (f *fixture) receive(task string, n, size int) *dispatch.Claim {
-	jobs := slices.Repeat([]dispatch.Attempt{{Task: task, Row: dispatch.Row{Size: size}}}, n)
+	jobs := slices.Repeat([]dispatch.Attempt{{Task: task, Size: size}}, n)
 	c := &dispatch.Claim{Token: int64(len(dispatch.Claims(f.d)) + 1), Attempts: jobs}
 	f.d.Receive(f.now, c)
 	return c

@@ -70,7 +70,7 @@ type bufferedJob struct {
 func newWorld(t *testing.T, seed uint64) *world {
 	now := time.Now()
 	return &world{
-		clock: clock{now: now}, t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), began: now,
+		now: now, t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), began: now,
 		byName: map[string]*task{}, nextXID: 1, cost: cost{rounds: map[string]int{}},
 	}
 }

@@ -153,7 +153,7 @@ func (o *Order) Pause() { o.exhausted = nil }
 
 // IsolatedBatch returns the batch for one isolated job of the task.
 func IsolatedBatch(t *Task) *Batch {
-	part := Part{Request: Request{Task: t, Want: 1}, Queued: t.Lanes.Len()}
+	part := Part{Task: t, Want: 1, Queued: t.Lanes.Len()}
 	return &Batch{Counted: true, Isolated: true, Wanted: 1, Parts: []Part{part}}
 }
 
