@@ -31,7 +31,7 @@ func TestTheRootModuleRaisesNothingAboveWhatPgxRequires(t *testing.T) {
 	t.Parallel()
 	const pgx = "github.com/jackc/pgx/v5"
 	list := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.GoMod}}", pgx)
-	list.Env = append(list.Environ(), "GOWORK=off") // the minimum, and not the version that the command line requires
+	list.Env = append(list.Environ(), "GOWORK=off") // the version that this go.mod requires
 	file, err := list.Output()
 	require.NoError(t, err)
 	ofPgx := requirements(t, strings.TrimSpace(string(file)))
