@@ -44,10 +44,11 @@ var roles = [][]string{{"worker", "service"}, {"producer"}, {"enqueuer"}, {"oper
 
 // repeatsGrants reports whether docs/upgrading.md tells the administrator to repeat the role's grants.
 func repeatsGrants(release string, kinds []string) bool {
-	if slices.Index(releases, release) >= slices.Index(releases, schema23) {
-		return false
+	isOlderThan := func(other string) bool { return slices.Index(releases, release) < slices.Index(releases, other) }
+	if slices.Contains(kinds, "operator") {
+		return isOlderThan(schema32)
 	}
-	return slices.Contains(kinds, "operator") || kinds[0] == "reader"
+	return kinds[0] == "reader" && isOlderThan(schema23)
 }
 
 // grantsOf returns the file with the grants that a library documents. A release has its own file only if it has changed
@@ -74,15 +75,6 @@ func grantFrom(r *harness.Rig, file, role string, kinds []string) {
 	}
 }
 
-// grantOfTheChangelog returns the only grant that an administrator must give by hand, without its role.
-func grantOfTheChangelog(t testing.TB) string {
-	text, err := os.ReadFile(harness.Root("CHANGELOG.md"))
-	require.NoError(t, err)
-	grants := regexp.MustCompile("`(GRANT [^`]* TO )operator`").FindAllStringSubmatch(string(text), -1)
-	require.Len(t, grants, 1)
-	return grants[0][1]
-}
-
 // oldRoles creates the roles that a release documents. After the upgrade, the returned function requires that they have the rights of
 // new ones. That function returns a database with the new roles, and the names of an old and a new worker.
 func oldRoles(r *harness.Rig, release string) (requireRights func() (fresh *harness.Rig, oldWorker, newWorker string)) {
@@ -98,9 +90,6 @@ func oldRoles(r *harness.Rig, release string) (requireRights func() (fresh *harn
 			kind := kinds[0]
 			if repeatsGrants(release, kinds) {
 				grantFrom(r, grantsOf(today), old[kind], kinds)
-			}
-			if kind == "operator" {
-				r.Exec(grantOfTheChangelog(r.T) + old[kind])
 			}
 			documented[kind] = harness.Role(r.T, fresh.Pool, kinds...)
 			require.Equal(r.T, harness.List[string](fresh, rightsSQL, documented[kind]), harness.List[string](r, rightsSQL, old[kind]), kind)

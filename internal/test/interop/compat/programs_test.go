@@ -45,8 +45,6 @@ var oldestOf = map[string]string{
 	"produce":  previous,
 	"operate":  previous,
 	"cancel":   previous,
-	"deliver":  previous,
-	"unedited": previous,
 }
 
 // commands returns the programs that are built with a library.
