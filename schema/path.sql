@@ -4,7 +4,7 @@
 -- A run must reach the job's latest wait before it begins anything new. Three facts prevent a false stop:
 --   failed     A step that fails stores no value, so it would look new in each run. If the handler continues to a wait, a
 --              row of the kind failed records the step's name. The other functions ignore that kind. While the row is
---              kept, later runs get an error there without a call.
+--              kept, later runs get an error there without a call. Its column error has a Failure of package details.
 --   skippable  After an edit or a retry, the job can take another branch, and need not reach the rows of the old one.
 --   marked     A worker of schema version 31 records failed steps only for some tasks, and its other jobs need not have
 --              one path. So a run that checks the path marks its waits; see rebase.is_checked. The outcome of a child

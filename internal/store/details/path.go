@@ -2,6 +2,7 @@ package details
 
 import (
 	"context"
+	"encoding/json"
 	"strconv"
 	"strings"
 	"time"
@@ -47,15 +48,21 @@ from rebase.read_path($1::pg_catalog.int8, $2::pg_catalog.int4)` + readsSteps
 // A Path is all that earlier runs of a job have stored.
 type Path struct {
 	Entries   map[Key]Entry
-	Tolerated map[string]bool // the names that Tolerate has stored
-	Kept      map[string]bool // those of them whose failures the job keeps
-	Unchecked bool            // see rebase.is_checked
-	Versions  map[string]int  // what Begin and StoreVersion have stored, by its name
+	Tolerated map[string]bool    // the names that Tolerate has stored
+	Kept      map[string]Failure // those of them whose failures the job keeps
+	Unchecked bool               // see rebase.is_checked
+	Versions  map[string]int     // what Begin and StoreVersion have stored, by its name
+}
+
+// A Failure is what a job keeps of a step's errors, as JSON in the column error. It is zero in a row of schema version 32.
+type Failure struct {
+	Causes   []string `json:"causes"`   // of the failed calls, in their order; the last one applies to all further calls
+	Followed bool     `json:"followed"` // another step was stored after the failure
 }
 
 // NewPath returns the path of a job that has stored nothing.
 func NewPath() Path {
-	return Path{Entries: map[Key]Entry{}, Tolerated: map[string]bool{}, Kept: map[string]bool{}, Versions: map[string]int{}}
+	return Path{Entries: map[Key]Entry{}, Tolerated: map[string]bool{}, Kept: map[string]Failure{}, Versions: map[string]int{}}
 }
 
 // add adds a row of pathSQL.
@@ -69,7 +76,11 @@ func (p *Path) add(k Key, e Entry) {
 		p.Versions[k.Name], _ = strconv.Atoi(string(e.Value)) // rebase.store_version stores an integer
 	case k.Name != "": // only rebase.job_version reads the row of a reset
 		p.Tolerated[k.Name] = true
-		p.Kept[k.Name] = e.Kept
+		if e.Kept {
+			var f Failure
+			_ = json.Unmarshal([]byte(e.Error), &f) // an empty text leaves it zero
+			p.Kept[k.Name] = f
+		}
 	}
 }
 
@@ -120,9 +131,25 @@ const tolerateSQL = `
 select rebase.tolerate($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.text[]),
   rebase.keep_errors($1::pg_catalog.int8, $4::pg_catalog.text[], true)`
 
-// Tolerate stores that the handler has continued without the values of these steps, of which some have failed.
-func (s *Steps) Tolerate(ctx context.Context, names, failed []string) error {
-	return s.run(ctx, pg.Statement{SQL: tolerateSQL, Args: []any{s.Job, s.Token, names, failed}})
+// failuresSQL stores the texts $3 in the rows of the failed steps $2 of the job $1. It relies on steps_pkey.
+const failuresSQL = `
+update rebase.steps
+set error = ($3::pg_catalog.text[])[pg_catalog.array_position($2::pg_catalog.text[], name)]
+where job operator(pg_catalog.=) $1::pg_catalog.int8 and kind operator(pg_catalog.=) 'failed'
+and name operator(pg_catalog.=) any($2::pg_catalog.text[]) and ` + pg.Replan
+
+// Tolerate stores that the handler has continued without the values of the steps with these names. It also keeps the
+// failures, whose steps are among the names or were tolerated earlier.
+func (s *Steps) Tolerate(ctx context.Context, names []string, failures map[string]Failure) error {
+	var failed, texts []string
+	for name, f := range failures {
+		text, _ := json.Marshal(f) // strings can be encoded
+		failed = append(failed, name)
+		texts = append(texts, string(text))
+	}
+	return s.run(ctx,
+		pg.Statement{SQL: tolerateSQL, Args: []any{s.Job, s.Token, names, failed}},
+		pg.Statement{SQL: failuresSQL, Args: []any{s.Job, failed, texts}})
 }
 
 // mark returns a further column for a statement that may store a wait with the name $3 for the job $1. nth is the SQL

@@ -1,7 +1,7 @@
 package journal_test
 
 // Guarantee 22: unchanged programs whose path depends on the world outside, which the generator does not make. Each ends
-// rightly, or stops with an error whose advice frees it. The two exceptions break rules of docs/guides/workflows.md.
+// rightly, or stops with an error whose advice frees it. The exception breaks a rule of docs/guides/workflows.md.
 
 import (
 	"cmp"
@@ -219,6 +219,7 @@ var samples = map[string]sample{
 		return x.seq("z")
 	}},
 	"a branch on the error of a card that stays declined": {want: "invoice ship", run: branchesOnTheError(1000)},
+	"a branch on the error of a card that recovers":       {want: "invoice ship", unchecked: "card invoice ship", run: branchesOnTheError(1)},
 	"a branch on the value of a card that recovers": {want: "invoice ship", run: func(x sampleRun) error {
 		declined, err := rebase.Step(x.ctx, x.job, "card", func(context.Context) (bool, error) { return x.effect("card", 1) != nil, nil })
 		if declined {
@@ -316,7 +317,6 @@ var samples = map[string]sample{
 		}
 		return nil
 	}},
-	"wrong: a branch on the error of a card that recovers": {want: "card invoice ship", run: branchesOnTheError(1)},
 }
 
 func (x sampleRun) eachStoredKey(names string) error {

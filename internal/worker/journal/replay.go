@@ -7,9 +7,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/payload"
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/details"
 )
 
@@ -17,23 +19,48 @@ import (
 // card. The step must not succeed in a later run. So the job keeps the failure, and a run that has not reached the latest
 // barrier gets an error without a call. After that barrier the step is called, as in a loop that retries it after a Sleep.
 //
-// The replayed error has no type. A handler that returns it has either not recognised it, or has only postponed it. The
-// job then gives the failure up, and runs again without using an attempt. A failure is kept only once, so each step
-// causes at most one such run.
+// The replayed error answers errors.Is, but not errors.As. It notes each question that it cannot answer. The first run
+// went on to something that is stored. So a run is misled if it asks such a question, and then begins something new or
+// gives its own answer before it reaches anything stored. It is also misled if it returns the error at that place, for
+// example after a comparison with ==. Nothing begins in a misled run, and it ends in one of two ways:
+//
+//   - If a step was stored after the failure, the job stops, because another call could follow its own fallback.
+//   - Otherwise the job gives the failure up, and runs again without using an attempt. So it does if the handler has only
+//     postponed the error, and returns it later. A failure is kept only once, so each step causes at most one such run.
 
-// failedAmong returns those of the steps whose errors the handler has got, unless the worker has caused these errors.
-func (s *Journal) failedAmong(steps []string) (failed []string) {
-	if s.attempt.Handler.Err() != nil {
-		return nil
+// A replay is the kept failure of a step, as this run has returned it.
+type replay struct {
+	text  string
+	asked atomic.Bool // a question is unanswered, and the run has reached nothing stored since
+	// passed reports that the run has reached something stored since the latest error. Journal.mu guards it.
+	passed bool
+}
+
+func (r *replay) Error() string { return r.text }
+
+// A replayedError is the error of one call.
+type replayedError struct {
+	*replay
+	cause string // see cause.go
+}
+
+func (e *replayedError) Is(target error) bool {
+	switch own := target.(type) { // the worker's questions mislead no handler
+	case *replay:
+		return own == e.replay
+	case *replayedError:
+		return own.replay == e.replay
 	}
-	for _, step := range steps {
-		hasError := s.latest(func(f fault) bool { return f.step == step }).err != nil
-		omitted := s.omissions.find(func(o omission) bool { return o.key == details.Key{Name: step} }) != nil
-		if hasError && !omitted {
-			failed = append(failed, step)
-		}
+	is, certain := matches(e.cause, target)
+	if !certain {
+		e.asked.Store(true)
 	}
-	return failed
+	return is
+}
+
+func (e *replayedError) As(any) bool {
+	e.asked.Store(true)
+	return false
 }
 
 // Replay returns the error that replaces the call of a step that Begin has admitted, or nil if the step must run. A
@@ -42,23 +69,145 @@ func (s *Journal) Replay(ctx context.Context, key details.Key) error {
 	s.mu.Lock()
 	p := &s.path
 	// An edit, a checkpoint or a new value lets the job leave its path, but does not undo its fallback.
-	if !p.kept[key.Name] || p.reachedLatestBarrier() || s.isNested(ctx) {
+	if _, kept := p.kept[key.Name]; !kept || p.reachedLatestBarrier() || s.isNested(ctx) {
 		s.mu.Unlock()
 		return nil
 	}
-	if p.replayed == nil {
-		p.replayed = map[string]error{}
-	}
-	if p.replayed[key.Name] == nil {
-		p.replayed[key.Name] = fmt.Errorf("rebase: %s has failed in an earlier run", CallOf(key))
-	}
-	if p.resumed && !slices.Contains(p.unconfirmed, key.Name) {
-		p.unconfirmed = append(p.unconfirmed, key.Name)
-	}
-	err := p.replayed[key.Name]
+	err := p.replay(key)
 	s.mu.Unlock()
 	s.forget(key, true)
 	return err
+}
+
+// replay returns the error for the next call of a step whose failure is kept.
+func (p *path) replay(key details.Key) error {
+	step := key.Name
+	if p.replayed[step] == nil {
+		p.replayed[step] = &replay{text: fmt.Sprintf("rebase: %s has failed in an earlier run", CallOf(key))}
+	}
+	p.replayed[step].passed = false
+	if p.resumed && !slices.Contains(p.unconfirmed, step) {
+		p.unconfirmed = append(p.unconfirmed, step)
+	}
+	err := &replayedError{replay: p.replayed[step]}
+	if causes := p.kept[step].Causes; len(causes) > 0 {
+		calls := len(p.failureOf(step).causes)
+		err.cause = causes[min(calls, len(causes)-1)]
+	}
+	return err
+}
+
+// confirm records that the run has reached something stored, so the replayed errors have not misled it.
+func (p *path) confirm() {
+	for _, r := range p.replayed {
+		r.asked.Store(false)
+		r.passed = true
+	}
+}
+
+// misleading returns the steps that have misled the run if it now leaves its path. returned are those whose errors the
+// handler has returned.
+func (p *path) misleading(returned []string) (steps []string) {
+	for step, r := range p.replayed {
+		asked := r.asked.Load()
+		unrecognised := !r.passed && slices.Contains(returned, step)
+		// A checkpoint or an edit explains another branch, unless the handler has asked for a kind of failure. A row without
+		// causes answers no question, so not even the usual one for context.Canceled.
+		askedForKind := asked && len(p.kept[step].Causes) > 0
+		leaves := (asked || unrecognised) && p.ahead() != nil
+		if leaves || askedForKind && !p.reachedLatestBarrier() {
+			steps = append(steps, step)
+		}
+	}
+	slices.Sort(steps)
+	return steps
+}
+
+const misledAdvice = "to branch on a kind of failure, return it as the step's value; " +
+	"to call the step again, although the job may have reacted to its failure, run: "
+
+// endIfMisledLocked is called before the run leaves its path. If the run is misled, it ends the run and returns the
+// error for the handler. returned is as in misleading.
+func (s *Journal) endIfMisledLocked(returned []string) error {
+	p := &s.path
+	if p.givenUp != nil {
+		return p.replayed[p.givenUp[0]]
+	}
+	steps := p.misleading(returned)
+	if steps == nil {
+		return nil
+	}
+	followed := slices.DeleteFunc(slices.Clone(steps), func(step string) bool { return !p.kept[step].Followed })
+	if len(followed) > 0 {
+		call := CallOf(details.Key{Name: followed[0]})
+		return s.stopLocked(call + " has failed in an earlier run, and the handler has not recognised the replayed error; " +
+			misledAdvice + s.forgetCommand(followed))
+	}
+	p.givenUp = steps
+	s.attempt.Interrupt(p.replayed[steps[0]])
+	return p.replayed[steps[0]]
+}
+
+// endIfMisled is endIfMisledLocked for a call that stores something, and is neither a step nor a wait.
+func (s *Journal) endIfMisled() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.path.replayed) == 0 || callers().has(runStep) { // the step around the call was admitted
+		return nil
+	}
+	return s.endIfMisledLocked(nil)
+}
+
+// Answered is called with the handler's answer, and ends the run if that answer shows that it was misled. It returns the
+// steps whose failures the job gives up unless it stops, and the error that then counts. s may be nil.
+func (s *Journal) Answered(err error) (givenUp []string, _ error) {
+	if s == nil {
+		return nil, nil
+	}
+	s.mu.Lock()
+	replayed := maps.Clone(s.path.replayed)
+	s.mu.Unlock()
+	if len(replayed) == 0 {
+		return nil, nil
+	}
+	returned := returnedAmong(replayed, err)
+	shows := returned != nil || s.isOwnAnswer(err)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if shows || s.path.givenUp != nil {
+		if misled := s.endIfMisledLocked(returned); returned == nil {
+			err = misled
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(returned, s.path.givenUp)))), err
+}
+
+// returnedAmong returns the steps whose replayed errors are in err. As in Blame, it also compares the texts.
+func returnedAmong(replayed map[string]*replay, err error) (steps []string) {
+	loop.Examine(func() {
+		text := payload.ErrorText(err)
+		for step, r := range replayed {
+			if errors.Is(err, r) || strings.Contains(text, r.text) {
+				steps = append(steps, step)
+			}
+		}
+	})
+	return steps
+}
+
+// isOwnAnswer reports whether the handler's branch has decided its answer, and not a shutdown, a timeout, an outage, a
+// panic or a wait.
+func (s *Journal) isOwnAnswer(err error) (own bool) {
+	_, wait, _ := s.attempt.Ending()
+	e := s.config.Errors
+	if wait != nil || s.attempt.Handler.Err() != nil || s.Omission() != nil || s.Panicked() != nil || e.IsPanic(err) {
+		return false
+	}
+	loop.Examine(func() {
+		unavailable := pg.SQLState(err) != "" && e.IsUnavailable(err)
+		own = e.IsPermanent(err) || !unavailable && !e.IsCut(err)
+	})
+	return own
 }
 
 // Unconfirmed returns the replayed steps whose failures a run gives up when it begins to wait: the checkpoint has led it
@@ -71,28 +220,4 @@ func (s *Journal) Unconfirmed() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.path.unconfirmed)
-}
-
-// Replayed returns the steps whose replayed errors are in err. As in Blame, it also compares the texts. s may be nil.
-func (s *Journal) Replayed(err error) []string {
-	if s == nil || err == nil {
-		return nil
-	}
-	s.mu.Lock()
-	replayed := maps.Clone(s.path.replayed)
-	s.mu.Unlock()
-	if len(replayed) == 0 {
-		return nil
-	}
-	var steps []string // as a named result, it would be allocated for each job
-	loop.Examine(func() {
-		text := payload.ErrorText(err)
-		for step, replay := range replayed {
-			if errors.Is(err, replay) || strings.Contains(text, replay.Error()) {
-				steps = append(steps, step)
-			}
-		}
-	})
-	slices.Sort(steps)
-	return steps
 }

@@ -204,5 +204,5 @@ func TestALoopThatSavesItsRoundBeforeEachSleepCallsItsStepAgain(t *testing.T) {
 
 // The worker asks this after each handler.
 func TestAJobWithoutStepsAllocatesNothingForReplayedErrors(t *testing.T) {
-	require.Zero(t, testing.AllocsPerRun(100, func() { (*journal.Journal)(nil).Replayed(nil) }))
+	require.Zero(t, testing.AllocsPerRun(100, func() { _, _ = (*journal.Journal)(nil).Answered(nil) }))
 }

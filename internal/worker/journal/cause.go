@@ -1,0 +1,74 @@
+package journal
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/payload"
+)
+
+// An error cannot be stored, but the answers of errors.Is can. A cause lists a digest of the type and the text of each
+// error in a tree, separated by blanks. A target matches if its digest is listed.
+//
+// A cause is open if the absence of a digest proves nothing, for example because an error has its own method Is. The
+// empty cause of a row that an older worker has stored is also open.
+
+const (
+	openCause  = "?"
+	maxDigests = 32 // of one cause; this also ends a cycle of Unwrap
+)
+
+// causeOf returns the cause of an error. If open is true, that cause is open.
+func causeOf(err error, open bool) string {
+	if replayed, ok := err.(*replayedError); ok {
+		return replayed.cause
+	}
+	var words []string
+	closed := false
+	loop.Examine(func() { words, closed = digestsOf(err) })
+	if open || !closed {
+		words = append(words, openCause)
+	}
+	return strings.Join(words, " ")
+}
+
+// digestsOf returns the digests of the errors in a tree. closed reports that errors.Is matches no other error.
+func digestsOf(root error) (digests []string, closed bool) {
+	closed = true
+	for rest := []error{root}; len(rest) > 0; rest = rest[1:] {
+		err := rest[0]
+		if err == nil {
+			continue
+		}
+		if len(digests) == maxDigests {
+			return digests, false
+		}
+		digests = append(digests, digestOf(err))
+		if _, own := err.(interface{ Is(error) bool }); own {
+			closed = false
+		}
+		switch e := err.(type) {
+		case interface{ Unwrap() error }:
+			rest = append(rest, e.Unwrap())
+		case interface{ Unwrap() []error }:
+			rest = append(rest, e.Unwrap()...)
+		}
+	}
+	return digests, closed
+}
+
+func digestOf(err error) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%T %s", err, payload.ErrorText(err))))
+}
+
+// matches returns the answer of errors.Is for an error with the cause, and reports whether that answer is certain.
+func matches(cause string, target error) (is, certain bool) {
+	words := strings.Fields(cause)
+	if slices.Contains(words, digestOf(target)) {
+		return true, true
+	}
+	return false, cause != "" && !slices.Contains(words, openCause)
+}
