@@ -381,7 +381,7 @@ func (s *sampleScene) assertEffects(name, want string) {
 }
 
 // Not promised: a run that only returns or calls CompleteTx after the edited place does not stop. After an edit of the
-// job's payload, or of its steps, the job need not reach its earlier waits.
+// job's steps, the job need not reach its earlier waits.
 func TestEachSampleEndsRightlyOrStopsWithAdviceThatFreesIt(t *testing.T) {
 	s := startSamples(t)
 	stopped := map[string]bool{}
