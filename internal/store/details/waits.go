@@ -93,6 +93,25 @@ func (s *Steps) Droppable(ctx context.Context, k Key) (id int64, err error) {
 	return id, err
 }
 
+// continuedSQL relies on steps_pkey. A wait that has received its signal before schema version 32 has no time of receipt.
+// Its signal cannot be dropped, and its worker has accepted it.
+const continuedSQL = `
+select e.received is null or exists (
+  select from rebase.steps l
+  where l.job operator(pg_catalog.=) e.job and l.kind operator(pg_catalog.=) any('{step,try,wait}') and l.at operator(pg_catalog.>) e.received)
+from rebase.steps e
+where e.job operator(pg_catalog.=) $1::pg_catalog.int8 and e.kind operator(pg_catalog.=) 'wait'
+and e.name operator(pg_catalog.=) $2::pg_catalog.text and e.n operator(pg_catalog.=) $3::pg_catalog.int8
+and ` + pg.Replan
+
+// Continued reports whether the job has stored a step or a wait since this wait received its signal.
+func (s *Steps) Continued(ctx context.Context, k Key) (continued bool, err error) {
+	ctx, stop := lingering(ctx, ctx) // a stored outcome is also returned after the end of ctx
+	defer stop()
+	err = s.run(ctx, pg.Statement{SQL: continuedSQL, Args: []any{s.Job, k.Name, k.N}, Rows: pg.Scan(&continued)})
+	return continued, err
+}
+
 // StartedSQL makes the new child $1 end with its parent. It runs under the application's settings, and relies on the
 // primary key.
 const StartedSQL = `update rebase.details set started = true where id operator(pg_catalog.=) $1::pg_catalog.int8 and ` + pg.Replan

@@ -8,11 +8,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"regexp"
 	"strconv"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -192,5 +194,99 @@ func TestTheErrorOfAnUndecodableSignalDoesNotContainItsValue(t *testing.T) {
 		drop := r.stopsAtSignal(notesSignals(r, receivers[secret]()["Await"]))
 		require.NotContains(t, r.Job(r.id).LastError, "4711.5")
 		require.NoError(t, r.Q.Edit(t.Context(), r.id, drop))
+	}
+}
+
+// sendNothing sends a signal without a value.
+func (r *rig) sendNothing() { r.Exec(`select rebase.signal($1, $2)`, r.id, string(approved)) }
+
+// receiving returns handlers that note the value of one signal, by the name of their call.
+func receiving[T any]() map[string]func(*rig) rebase.Handler {
+	all := map[string]func(*rig) rebase.Handler{}
+	for call, receive := range receivers[T]() {
+		all[call+" "+reflect.TypeFor[T]().String()] = func(r *rig) rebase.Handler {
+			return func(ctx context.Context, job *rebase.Job) error {
+				_, err := receive(ctx, job)
+				if err == nil {
+					r.note("received")
+				}
+				return err
+			}
+		}
+	}
+	return all
+}
+
+func TestASignalWithoutAValueStopsAJobThatNeedsOne(t *testing.T) {
+	t.Parallel()
+	for _, all := range []map[string]func(*rig) rebase.Handler{receiving[bool](), receiving[string](), receiving[fieldA](), receiving[time.Time]()} {
+		for name, handler := range all {
+			t.Run(name, func(t *testing.T) {
+				r := newRig(t)
+				r.sendNothing()
+				drop := r.stopsAtSignal(handler(r))
+				require.Contains(t, r.Job(r.id).LastError, "it has no value, but the handler needs a ")
+				r.runNow()
+				require.Equal(t, drop, r.stopsAtSignal(handler(r)), "the stored signal is still missing its value")
+				require.NoError(t, r.Q.Edit(t.Context(), r.id, drop))
+				r.run(handler(r), pending)
+				require.NotNil(t, r.Explain(r.id).Awaits)
+			})
+		}
+	}
+}
+
+// An optional records that it was decoded, also from null.
+type optional struct{ Set bool }
+
+func (o *optional) UnmarshalJSON([]byte) error { o.Set = true; return nil }
+
+func TestATypeWithoutDataOrWithANullReceivesASignalWithoutAValue(t *testing.T) {
+	t.Parallel()
+	for _, all := range []map[string]func(*rig) rebase.Handler{
+		receiving[struct{}](), receiving[any](), receiving[*bool](), receiving[[]int](), receiving[map[string]int](),
+		receiving[json.RawMessage](), receiving[pgtype.Bool](), receiving[optional](),
+	} {
+		for name, handler := range all {
+			t.Run(name, func(t *testing.T) {
+				r := newRig(t)
+				r.sendNothing()
+				r.run(handler(r), succeeded, "received")
+			})
+		}
+	}
+}
+
+func TestASleepAndASelectWithoutIntoNeedNoValue(t *testing.T) {
+	r := newRig(t)
+	r.sendNothing()
+	r.sendNothing()
+	r.run(inOrder(sleeping(string(approved)), func(ctx context.Context, job *rebase.Job) error {
+		return second(job.Select(ctx, "next", time.Hour, approved))
+	}), succeeded)
+}
+
+func TestAJobThatHasContinuedAfterASignalWithoutAValueKeepsItsZeroValue(t *testing.T) {
+	t.Parallel()
+	for call, receive := range receivers[bool]() {
+		for _, next := range []string{"step", "wait", "unknown"} {
+			t.Run(call+" "+next, func(t *testing.T) {
+				r := newRig(t)
+				then := map[string]rebase.Handler{"step": r.stepping("reject"), "wait": sleeping("pause"), "unknown": answering(nil)}[next]
+				r.sendNothing()
+				r.Once(task, &rebase.WorkerOptions{Backoff: harness.At(time.Hour)}, func(ctx context.Context, job *rebase.Job) error {
+					return errors.Join(second(receivers[any]()[call](ctx, job)), then(ctx, job), harness.ErrBoom)
+				})
+				if next == "unknown" {
+					r.Exec(`update rebase.steps set received = null`)
+				}
+				r.seen = nil
+				r.continues(func(ctx context.Context, job *rebase.Job) error {
+					v, err := receive(ctx, job)
+					r.note(v, err)
+					return nil
+				}, false, nil)
+			})
+		}
 	}
 }
