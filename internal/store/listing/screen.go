@@ -110,12 +110,12 @@ func (k *Keys) screenChoice(ctx context.Context, pool pg.Pool, c *choice) error 
 	return nil
 }
 
-// Screen returns the jobs of a batch that must stay. keys has those that no choice has covered, and those of superseded
-// children, whose parents may have continued. Denies has already judged the other keys.
-func (k *Keys) Screen(ctx context.Context, pool pg.Pool, ids []int64, keys map[int64]JobKey) (left Report, err error) {
+// Screen returns the jobs of a batch that must stay. unchosen has the keys of the jobs that no choice has covered. Denies
+// has already judged the other keys.
+func (k *Keys) Screen(ctx context.Context, pool pg.Pool, ids []int64, unchosen map[int64]JobKey) (left Report, err error) {
 	c := k.newChoice()
 	for _, id := range ids {
-		if j, ok := keys[id]; ok && k.Lacks(j) {
+		if j, ok := unchosen[id]; ok {
 			c.add(keyedJob{JobKey: j, id: id})
 		}
 	}
@@ -127,10 +127,10 @@ func (k *Keys) Screen(ctx context.Context, pool pg.Pool, ids []int64, keys map[i
 		return nil, err
 	}
 	for _, id := range ids {
-		if parent := continued[id]; parent != 0 {
-			left = append(left, Left{ID: id, Cause: Continued, Other: parent})
-		} else if l, old := k.superseded(id, keys[id].key); old {
+		if l, old := k.superseded(id, unchosen[id].key); old {
 			left = append(left, l)
+		} else if parent := continued[id]; parent != 0 {
+			left = append(left, Left{ID: id, Cause: Continued, Other: parent})
 		}
 	}
 	return left, nil

@@ -112,37 +112,32 @@ func TestARedriveWithoutTimeForAChoiceStillLeavesAnOldPayload(t *testing.T) {
 	require.Equal(t, []int64{lone}, pending(r))
 }
 
-// The parent would get the old failure of its child, and could refund an order that the newer job has shipped.
-func TestRedriveLeavesTheAncestorsOfAChildThatANewerJobHasSuperseded(t *testing.T) {
+func TestTheParentOfASupersededChildIsRedrivenAndOnlyFailsAgain(t *testing.T) {
 	t.Parallel()
-	for name, contextOf := range map[string]func(*testing.T, *harness.Rig) context.Context{
-		"with a choice":    func(t *testing.T, _ *harness.Rig) context.Context { return t.Context() },
-		"without a choice": withoutTimeForAChoice,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := harness.NewRig(t)
-			startsAndDies := func(child rebase.Workflow[int, int]) rebase.Handler {
-				return func(ctx context.Context, job *rebase.Job) error {
-					_, err := child.Start(ctx, job, "child", 0, harness.Keyed(job.IdempotencyKey))
-					return cmp.Or(err, rebase.Permanent(harness.ErrBoom))
-				}
-			}
-			r.Enqueue("purchase", harness.Keyed("superseded"))
-			r.Enqueue("purchase", harness.Keyed("other"))
-			r.Once("purchase", nil, startsAndDies("order"))
-			r.Once("order", nil, startsAndDies("ship"))
-			r.Once("ship", nil, func(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) })
-			require.Equal(t, 6, r.Count(`dead`))
-			endedWithKey(r, "ship", "superseded", rebase.StatusSucceeded)
-
-			n, err := r.Q.Redrive(contextOf(t, r), rebase.Filter{}, 0)
-			require.NoError(t, err)
-			require.Equal(t, 3, n)
-			require.Equal(t, 3, r.Count(`dead and idempotency_key = 'superseded'`))
-			require.Len(t, r.Log.Matching("Redrive has left a job"), 3)
-		})
+	r := harness.NewRig(t)
+	order := func(ctx context.Context, job *rebase.Job) error {
+		child, err := rebase.Workflow[int, int]("ship").Start(ctx, job, "ship", 0, harness.Keyed("a"))
+		if err != nil {
+			return err
+		}
+		_, failed, err := child.Await(ctx, job)
+		if failed != nil {
+			return rebase.Permanent(failed)
+		}
+		return err
 	}
+	parent := r.Enqueue("order", nil)
+	r.Once("order", nil, order)
+	r.Once("ship", nil, dies)
+	r.PassAll()
+	r.Once("order", nil, order)
+	endedWithKey(r, "ship", "a", rebase.StatusSucceeded)
+
+	_, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)
+	require.NoError(t, err)
+	require.Equal(t, []int64{parent}, pending(r))
+	r.Once("order", nil, order)
+	require.Equal(t, 2, r.Count(`dead`))
 }
 
 func TestRedriveTakesAParentThatHasContinuedWithoutItsSupersededChild(t *testing.T) {
@@ -170,3 +165,5 @@ func TestRedriveTakesAParentThatHasContinuedWithoutItsSupersededChild(t *testing
 	require.NoError(t, err)
 	require.Equal(t, []int64{parent}, pending(r))
 }
+
+func dies(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) }
