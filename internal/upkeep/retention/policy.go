@@ -105,24 +105,29 @@ func (s *Sweep) queuePolicy(ctx context.Context) (Policy, error) {
 	return queue, nil
 }
 
-// keeps returns the time for which this worker must keep the jobs of a kind.
-func (s *Sweep) keeps(ctx context.Context, k kind) (time.Duration, error) {
+// keeps returns the times for which this worker must keep jobs.
+func (s *Sweep) keeps(ctx context.Context) (Policy, error) {
 	queue, err := s.queuePolicy(ctx)
 	if err != nil {
-		return 0, err
+		return Policy{}, err
 	}
 	if queue.archive && !s.Own.archive {
 		s.warnOnce(queue, "rebase: this worker deletes no old jobs, because the queue's Retention has an Archive; "+
 			"if no worker has that function any more, set a Retention without it")
-		return indefinitely, nil
+		return Policy{succeeded: indefinitely, failed: indefinitely}, nil
 	}
 	if s.Own != (Policy{}) && s.Own != queue {
 		s.warnOnce(queue, "rebase: a worker that started later has stored another Retention for the queue; this worker applies the longer times")
 	}
+	return Policy{succeeded: max(queue.succeeded, s.Own.succeeded), failed: max(queue.failed, s.Own.failed)}, nil
+}
+
+// of returns the time for the jobs of a kind.
+func (p Policy) of(k kind) time.Duration {
 	if k == deadLetters {
-		return max(queue.failed, s.Own.failed), nil
+		return p.failed
 	}
-	return max(queue.succeeded, s.Own.succeeded), nil
+	return p.succeeded
 }
 
 // warnOnce logs a warning about the policy of the queue, unless the last warning was about the same one.
