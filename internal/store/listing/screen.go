@@ -2,7 +2,8 @@ package listing
 
 import (
 	"context"
-	"math"
+	"errors"
+	"fmt"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/family"
@@ -10,6 +11,8 @@ import (
 
 // A redrive that no operator has confirmed screens its jobs. It leaves a job if a newer job with its key has succeeded,
 // or if its parent has continued without it. The previews find the jobs for their warnings with the same searches.
+//
+// Retention keeps the rows that these searches read; see internal/upkeep/retention/evidence.go.
 //
 // No index has the keys of finished jobs. So one search serves all keys of a choice, and reads each later job once.
 
@@ -39,13 +42,7 @@ from (
 
 // findSuccesses records the newest job that has succeeded for each free key of the choice.
 func (k *Keys) findSuccesses(ctx context.Context, pool pg.Pool, c *choice) error {
-	first := int64(math.MaxInt64)
-	for key, id := range c.oldest {
-		if c.holders[key] == 0 {
-			first = min(first, id)
-		}
-	}
-	if first == math.MaxInt64 {
+	if c.searchFrom == 0 {
 		return nil
 	}
 	if k.succeeded == nil {
@@ -55,11 +52,15 @@ func (k *Keys) findSuccesses(ctx context.Context, pool pg.Pool, c *choice) error
 	if len(hashes) < len(c.oldest) { // they are too many to send with each statement, or unknown
 		hashes = nil
 	}
-	for after := &first; after != nil; {
+	for after := new(c.searchFrom); after != nil; {
 		var ids []int64
 		var tasks, digits []string
 		st := pg.Statement{SQL: successesSQL, Args: []any{*after, rivalStretch, hashes}, Rows: pg.Scan(&ids, &tasks, &digits, &after)}
-		if err := pool.Read(ctx, st); err != nil {
+		err := pool.Read(ctx, st)
+		if errors.Is(err, context.DeadlineExceeded) {
+			return fmt.Errorf("the search for newer jobs with the same keys ran out of time; allow more, or call Retry, which does not search: %w", err)
+		}
+		if err != nil {
 			return err
 		}
 		for i, id := range ids {
@@ -72,8 +73,9 @@ func (k *Keys) findSuccesses(ctx context.Context, pool pg.Pool, c *choice) error
 }
 
 // superseded reports whether findSuccesses has found a newer job with the key.
-func (k *Keys) superseded(id int64, key key) (Left, bool) {
-	return Left{ID: id, Cause: Superseded, Other: k.succeeded[key]}, k.succeeded[key] > id
+func (k *Keys) superseded(id int64, j JobKey) (Left, bool) {
+	newer := k.succeeded[j.key]
+	return Left{ID: id, Cause: Superseded, Other: newer}, newer > id && j.supersedable()
 }
 
 // nobody owns a key if the screening leaves all of its competitors.
@@ -100,8 +102,8 @@ func (k *Keys) screenChoice(ctx context.Context, pool pg.Pool, c *choice) error 
 		c.oldest[key] = nobody
 	}
 	for _, j := range c.competitors {
-		_, old := k.superseded(j.id, j.key)
-		passes := !old && continued[j.id] == 0
+		_, old := k.superseded(j.id, j.JobKey)
+		passes := !old && continued[j.id].Parent == 0
 		first := c.oldest[j.key] == nobody || j.id < c.oldest[j.key]
 		if passes && first {
 			c.oldest[j.key] = j.id
@@ -127,10 +129,14 @@ func (k *Keys) Screen(ctx context.Context, pool pg.Pool, ids []int64, unchosen m
 		return nil, err
 	}
 	for _, id := range ids {
-		if l, old := k.superseded(id, unchosen[id].key); old {
+		l, old := k.superseded(id, unchosen[id])
+		switch link := continued[id]; {
+		case old:
 			left = append(left, l)
-		} else if parent := continued[id]; parent != 0 {
-			left = append(left, Left{ID: id, Cause: Continued, Other: parent})
+		case link.Bond == family.Orphaned:
+			left = append(left, Left{ID: id, Cause: Orphaned, Other: link.Parent})
+		case link.Parent != 0:
+			left = append(left, Left{ID: id, Cause: Continued, Other: link.Parent})
 		}
 	}
 	return left, nil

@@ -7,11 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -167,3 +169,121 @@ func TestRedriveTakesAParentThatHasContinuedWithoutItsSupersededChild(t *testing
 }
 
 func dies(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) }
+
+const comment rebase.Signal[int] = "comment"
+
+func TestNoNewerJobSupersedesOneWithASignalToItsKey(t *testing.T) {
+	t.Parallel()
+	awaits := func(ctx context.Context, job *rebase.Job) error {
+		_, _, err := comment.Await(ctx, job, time.Hour)
+		return cmp.Or(err, dies(ctx, job))
+	}
+	selects := func(ctx context.Context, job *rebase.Job) error {
+		_, err := job.Select(ctx, "next", time.Hour, comment)
+		return cmp.Or(err, dies(ctx, job))
+	}
+	toKey := func(r *harness.Rig) {
+		require.NoError(r.T, pgx.BeginFunc(r.T.Context(), r.Pool, func(tx pgx.Tx) error {
+			_, err := comment.SendOrStartTx(r.T.Context(), r.Q, tx, rebase.Item{Task: "digest", Options: harness.Keyed("ada")}, 1)
+			return err
+		}))
+	}
+	during := func(wait rebase.Handler) func(*harness.Rig) {
+		return func(r *harness.Rig) {
+			r.Enqueue("digest", harness.Keyed("ada"))
+			r.Once("digest", nil, wait)
+			toKey(r)
+			r.PassAll()
+		}
+	}
+	forwarded := func(r *harness.Rig) {
+		toKey(r)
+		r.Ended(1, rebase.StatusSucceeded)
+		r.PassAll()
+	}
+	toID := func(r *harness.Rig) {
+		require.NoError(r.T, comment.Send(r.T.Context(), r.Q, r.Enqueue("digest", harness.Keyed("ada")), 1))
+	}
+	for name, c := range map[string]struct {
+		send     func(*harness.Rig)
+		handler  rebase.Handler
+		redriven int
+	}{
+		"not received":               {toKey, dies, 1},
+		"received by Await":          {toKey, awaits, 1},
+		"received by Select":         {toKey, selects, 1},
+		"received by an open Await":  {during(awaits), awaits, 1},
+		"received by an open Select": {during(selects), selects, 1},
+		"forwarded":                  {forwarded, dies, 1},
+		"forwarded and received":     {forwarded, awaits, 1},
+		"an approval by id":          {toID, awaits, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			c.send(r)
+			r.Once("digest", nil, c.handler)
+			dead := harness.List[int64](r, `select id from rebase.jobs where dead`)
+			require.Len(t, dead, 1)
+			endedWithKey(r, "digest", "ada", rebase.StatusSucceeded)
+
+			forecast, err := new(listing.Keys).Forecast(t.Context(), poolOf(r), dead)
+			require.NoError(t, err)
+			require.Len(t, forecast.Outdated, 1-c.redriven)
+			n, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)
+			require.NoError(t, err)
+			require.Equal(t, c.redriven, n)
+		})
+	}
+}
+
+// withEndlessSearch returns a context in which each search for newer jobs runs out of time.
+func withEndlessSearch(r *harness.Rig) context.Context {
+	ctx, cancel := context.WithTimeout(r.T.Context(), time.Hour)
+	r.T.Cleanup(cancel)
+	pool := poolOf(r)
+	return pool.ReadWith(ctx, func(_ context.Context, all ...pg.Statement) error {
+		if strings.Contains(all[len(all)-1].SQL, "as found") {
+			return context.DeadlineExceeded
+		}
+		return pool.Read(ctx, all...)
+	})
+}
+
+func TestTheDeadLetterOfASlotIsRedrivenWithoutASearch(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := endedWithKey(r, "report", "daily@2027-01-01T00:00:00Z", rebase.StatusFailed)
+	r.Exec(`update rebase.jobs set slot = '2027-01-01 00:00Z', slot_zone = 'UTC'`)
+	_, err := new(listing.Keys).Forecast(withEndlessSearch(r), poolOf(r), []int64{id})
+	require.NoError(t, err)
+	n, err := r.Q.Redrive(withEndlessSearch(r), rebase.Filter{}, 0)
+	require.NoError(t, err)
+	require.Equal(t, 1, n)
+	require.Empty(t, r.Log.Matching("WARN"))
+}
+
+func TestASearchThatRunsOutOfTimeNamesRetry(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := endedWithKey(r, "price", "a", rebase.StatusFailed)
+	_, err := r.Q.Redrive(withEndlessSearch(r), rebase.Filter{}, 0)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	require.ErrorContains(t, err, "Retry")
+	require.Empty(t, pending(r))
+	require.NoError(t, r.Q.Retry(withEndlessSearch(r), id))
+}
+
+func TestRedriveSkipsAChildWhoseParentIsGoneAndLogsThat(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	parent := r.Enqueue("order", nil)
+	r.Once("order", nil, harness.Calls("charge"))
+	r.Once("charge", nil, dies)
+	require.NoError(t, r.Q.Delete(t.Context(), parent))
+	r.PassAll()
+	n, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)
+	require.NoError(t, err)
+	require.Zero(t, n)
+	require.Len(t, r.Log.Matching("job 1, is gone", "Retry"), 1)
+}
