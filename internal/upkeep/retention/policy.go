@@ -4,6 +4,8 @@ package retention
 // it once, before its first deletion. It does not store it again, so the old workers of a rolling deploy leave the new
 // setting alone. Every worker reads the row before each batch, and deletes no job that the row or its own setting
 // keeps.
+//
+// A field that a worker does not set never shortens the row, because another service may have set it.
 
 import (
 	"cmp"
@@ -16,7 +18,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
-// A Policy is a rebase.Retention with its defaults. The zero value means that none is set.
+// A Policy is a rebase.Retention. A time is zero if it is not set.
 type Policy struct {
 	succeeded, failed time.Duration // the times for which jobs are kept
 	archive           bool
@@ -33,10 +35,12 @@ var defaults = Policy{succeeded: 3 * 24 * time.Hour, failed: 30 * 24 * time.Hour
 
 // NewPolicy returns the policy for the fields of a rebase.Retention.
 func NewPolicy(succeeded, failed time.Duration, archive bool) Policy {
-	if succeeded == 0 && failed == 0 && !archive {
-		return Policy{}
-	}
-	return Policy{keptFor(cmp.Or(succeeded, defaults.succeeded)), keptFor(cmp.Or(failed, defaults.failed)), archive}
+	return Policy{keptFor(succeeded), keptFor(failed), archive}
+}
+
+// or returns p with the times of other in place of those that are not set.
+func (p Policy) or(other Policy) Policy {
+	return Policy{cmp.Or(p.succeeded, other.succeeded), cmp.Or(p.failed, other.failed), p.archive}
 }
 
 func (p Policy) String() string {
@@ -60,13 +64,21 @@ func column(d time.Duration) string {
 	return pg.Interval(d)
 }
 
+// mergedSQL is the row after a worker has stored its policy. $4 and $5 are true for the times that it does not set. The
+// default replaces only a shorter time, which a service may just have removed from its options. A negative time is the
+// longest one. Only a worker that sets both times removes an Archive.
+const mergedSQL = `(
+  case when $4::boolean and p.succeeded not between '0' and excluded.succeeded then p.succeeded else excluded.succeeded end,
+  case when $5::boolean and p.failed not between '0' and excluded.failed then p.failed else excluded.failed end,
+  excluded.archive or p.archive and ($4::boolean or $5::boolean))`
+
 // storePolicySQL does not rewrite an unchanged row, because a program that calls RunOnce stores it at each call.
 const storePolicySQL = `
 insert into rebase.retention_policy as p (succeeded, failed, archive)
 values ($1::interval, $2::interval, $3::boolean)
 on conflict (single) do update
-set succeeded = excluded.succeeded, failed = excluded.failed, archive = excluded.archive
-where (p.succeeded, p.failed, p.archive) <> (excluded.succeeded, excluded.failed, excluded.archive)`
+set (succeeded, failed, archive) = ` + mergedSQL + `
+where (p.succeeded, p.failed, p.archive) <> ` + mergedSQL
 
 const policySQL = `
 select (extract(epoch from least(greatest(p.succeeded, '-1 day'), '250 years')) * 1000000)::bigint,
@@ -88,19 +100,19 @@ func readPolicy(p *Policy) pg.Statement {
 func (s *Sweep) queuePolicy(ctx context.Context) (Policy, error) {
 	var round []pg.Statement
 	var replaced Policy
+	queue := s.Own.or(defaults) // if there is no row
 	if s.unstored {
-		args := []any{column(s.Own.succeeded), column(s.Own.failed), s.Own.archive}
+		args := []any{column(queue.succeeded), column(queue.failed), queue.archive, s.Own.succeeded == 0, s.Own.failed == 0}
 		round = append(round, readPolicy(&replaced), pg.Statement{SQL: storePolicySQL, Args: args})
 	}
-	queue := cmp.Or(s.Own, defaults) // if there is no row
 	if err := s.Session.Round(ctx, s.Lease.Round(), append(round, readPolicy(&queue))...); err != nil {
 		return Policy{}, err
 	}
 	s.unstored = false
-	losesArchive := replaced.archive && !s.Own.archive
-	if losesArchive || s.Own.succeeded < replaced.succeeded || s.Own.failed < replaced.failed {
+	losesArchive := replaced.archive && !queue.archive
+	if losesArchive || queue.succeeded < replaced.succeeded || queue.failed < replaced.failed {
 		s.Log.Warn("rebase: this worker has replaced the queue's Retention by one that keeps less",
-			"old", replaced.String(), "new", s.Own.String(), "worker", s.Worker)
+			"old", replaced.String(), "new", queue.String(), "worker", s.Worker)
 	}
 	return queue, nil
 }
@@ -113,13 +125,17 @@ func (s *Sweep) keeps(ctx context.Context) (Policy, error) {
 	}
 	if queue.archive && !s.Own.archive {
 		s.warnOnce(queue, "rebase: this worker deletes no old jobs, because the queue's Retention has an Archive; "+
-			"if no worker has that function any more, set a Retention without it")
+			"if no worker has that function any more, set both times of a Retention without it")
 		return Policy{succeeded: indefinitely, failed: indefinitely}, nil
 	}
-	if s.Own != (Policy{}) && s.Own != queue {
+	if s.Own == (Policy{}) {
+		return queue, nil
+	}
+	if s.Own.or(queue) != queue {
 		s.warnOnce(queue, "rebase: a worker that started later has stored another Retention for the queue; this worker applies the longer times")
 	}
-	return Policy{succeeded: max(queue.succeeded, s.Own.succeeded), failed: max(queue.failed, s.Own.failed)}, nil
+	own := s.Own.or(defaults)
+	return Policy{succeeded: max(queue.succeeded, own.succeeded), failed: max(queue.failed, own.failed)}, nil
 }
 
 // of returns the time for the jobs of a kind.

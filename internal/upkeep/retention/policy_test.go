@@ -122,11 +122,55 @@ func TestAWorkerNeverDeletesWhatItsOwnRetentionKeeps(t *testing.T) {
 	require.Equal(t, 3, finished(r))
 }
 
-func TestAnExplicitTimeReplacesTheWholeStoredRetention(t *testing.T) {
+func TestAZeroTimeNeverShortensWhatAnotherServiceKeeps(t *testing.T) {
+	t.Parallel()
+	for _, long := range []time.Duration{-1, 400 * day} {
+		for _, c := range []struct {
+			payouts, thumbnails *rebase.WorkerOptions
+			kept                []string
+		}{
+			{keeping(0, long), keeping(time.Hour, 0), []string{"failed"}},
+			{keeping(long, 0), keeping(0, time.Hour), []string{"cancelled", "succeeded"}},
+		} {
+			r := harness.NewRig(t)
+			require.NoError(t, purger(r, c.payouts, nil).Purge())
+			aged(r, "1 year")
+			require.NoError(t, purger(r, c.thumbnails, nil).Purge())
+			require.Equal(t, c.kept, harness.List[string](r, "select status from rebase.jobs where finished_at is not null order by 1"))
+			require.Empty(t, r.Log.Matching("WARN", "another Retention"))
+		}
+	}
+}
+
+func TestOnlyAWorkerThatSetsBothTimesRemovesAnArchive(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	require.NoError(t, purger(r, nil, discard).Purge())
+	aged(r, "1 year")
+	require.NoError(t, purger(r, keeping(time.Hour, 0), nil).Purge())
+	require.NoError(t, purger(r, keeping(0, time.Hour), nil).Purge())
+	require.Equal(t, 3, finished(r))
+	require.Len(t, r.Log.Matching("WARN", "deletes no old jobs", "both times"), 2)
+	require.NoError(t, purger(r, keeping(time.Hour, time.Hour), nil).Purge())
+	require.Zero(t, finished(r))
+}
+
+func TestAServiceThatRemovesAShortTimeGetsTheDefault(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	require.NoError(t, purger(r, keeping(time.Hour, time.Hour), nil).Purge())
+	aged(r, "1 day")
+	require.NoError(t, purger(r, keeping(time.Hour, 0), nil).Purge())
+	require.NoError(t, purger(r, nil, nil).Purge())
+	require.Equal(t, 1, finished(r))
+	require.Equal(t, 1, r.Count("dead"))
+}
+
+func TestTwoExplicitTimesReplaceTheWholeStoredRetention(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	require.NoError(t, purger(r, keeping(-1, -1), discard).Purge())
-	r.Once("other", keeping(3*day, 0), harness.Succeed)
+	r.Once("other", keeping(3*day, 30*day), harness.Succeed)
 	aged(r, "29 days")
 	aged(r, "31 days")
 	r.Once("other", nil, harness.Succeed)
@@ -158,7 +202,7 @@ func TestAWorkerWarnsIfItsRetentionKeepsLessThanTheOneThatItReplaces(t *testing.
 	require.Zero(t, warnings(keeping(day, day), nil), "the first setting")
 	require.Zero(t, warnings(keeping(0, -1), discard), "it keeps more")
 	require.Zero(t, warnings(keeping(0, -1), discard), "a restart")
-	require.Equal(t, 1, warnings(keeping(day, 0), nil))
+	require.Equal(t, 1, warnings(keeping(day, 30*day), nil))
 	line := fmt.Sprint(r.Log.Matching("WARN", "keeps less"))
 	require.Contains(t, line, "Succeeded: 72h0m0s, Failed: indefinitely, Archive: true")
 	require.Contains(t, line, "Succeeded: 24h0m0s, Failed: 720h0m0s, Archive: false")
@@ -176,7 +220,7 @@ func TestARetentionThatSetsOrChangesOnlyOneTimeIsStored(t *testing.T) {
 	}{
 		{keeping(0, -1), []string{"failed"}},
 		{keeping(-1, -1), []string{"cancelled", "failed", "succeeded"}},
-		{keeping(-1, 0), []string{"cancelled", "succeeded"}},
+		{keeping(0, day), []string{"cancelled", "succeeded"}},
 	} {
 		r.Exec("delete from rebase.jobs")
 		require.NoError(t, purger(r, c.deployed, nil).Purge())
