@@ -70,7 +70,7 @@ func (p *program) endsWithItsExitCode(t *testing.T) {
 		code int
 		args string
 	}{
-		{0, "check"}, {0, "enqueue t"}, {1, "stats --database-url host=/nowhere"}, {2, "lst"}, {2, "--nope"},
+		{0, "check"}, {0, "enqueue t null"}, {1, "stats --database-url host=/nowhere"}, {2, "lst"}, {2, "--nope"},
 		{3, "show 999"}, {4, "retry 1"}, {5, "cancel 1 2"}, {0, "--help"}, {0, "--version"},
 	} {
 		cmd := p.command(t, strings.Fields(c.args)...)
@@ -152,8 +152,7 @@ func (p *program) isInterruptedAtAQuestion(t *testing.T) {
 	require.Equal(t, 130, cmd.ProcessState.ExitCode())
 }
 
-// Files and pipes contain payloads. Cron and CI systems provide an empty input or none, and the commands in a loop share
-// its input.
+// Cron and CI systems provide an empty input or none, and the commands in a loop share its input.
 func (p *program) enqueuesWhatAShellRedirects(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "payload.json"), []byte(`{"from": "shell"}`), 0o600))
@@ -162,14 +161,14 @@ func (p *program) enqueuesWhatAShellRedirects(t *testing.T) {
 		script, payload string
 		jobs            int
 	}{
-		{`$REBASE enqueue $TASK < payload.json`, `{"from": "shell"}`, 1},
-		{`cat payload.json | $REBASE enqueue $TASK`, `{"from": "shell"}`, 1},
 		{`$REBASE enqueue $TASK - < payload.json`, `{"from": "shell"}`, 1},
-		{`$REBASE enqueue $TASK < /dev/null`, `null`, 1},
-		{`$REBASE enqueue $TASK <&-`, `null`, 1},
-		{`: | $REBASE enqueue $TASK`, `null`, 1},
-		{`: > empty; $REBASE enqueue $TASK < empty`, `null`, 1},
-		{`while read id; do $REBASE enqueue $TASK --key $id; done < ids`, `null`, 3},
+		{`cat payload.json | $REBASE enqueue $TASK -`, `{"from": "shell"}`, 1},
+		{`$REBASE enqueue $TASK < payload.json || test $? = 2`, `null`, 0},
+		{`false | $REBASE enqueue $TASK || test $? = 2`, `null`, 0},
+		{`false | $REBASE enqueue $TASK - || test $? = 2`, `null`, 0},
+		{`$REBASE enqueue $TASK null < /dev/null`, `null`, 1},
+		{`$REBASE enqueue $TASK null <&-`, `null`, 1},
+		{`cat ids | while read id; do $REBASE enqueue $TASK null --key $id; done`, `null`, 3},
 	} {
 		task := fmt.Sprint("redirected-", i)
 		cmd := p.command(t)

@@ -27,6 +27,6 @@ var wakesEachSleeper = step{run: func(s *shop) {
 			Awaits string
 		}
 		s.must(json.Unmarshal([]byte(line), &job))
-		s.shell(fmt.Sprintf("rebase signal %d '%s'", job.ID, job.Awaits))
+		s.shell(fmt.Sprintf("rebase signal %d '%s' null", job.ID, job.Awaits))
 	}
 }}

@@ -19,7 +19,7 @@ func TestALaneWithALongSequenceEndsFromItsLastJob(t *testing.T) {
 func TestCancelEndsTheJobsOfItsArgumentsBeforeThoseThatTheyWaitFor(t *testing.T) {
 	t.Parallel()
 	d := ordered(t)
-	d.ok("enqueue", "t")
+	d.ok("enqueue", "t", "null")
 	require.Equal(t, "cancelled job 5\ncancelled job 3\ncancelled job 2\ncancelled job 1\n", d.ok("cancel", "1", "2", "3", "5", "--yes"))
 }
 

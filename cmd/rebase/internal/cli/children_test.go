@@ -23,11 +23,11 @@ func TestShowListAndWaitingNameTheAwaitedChildOrEvents(t *testing.T) {
 	require.Contains(t, d.ok("show", selects, "--json"), fmt.Sprintf(`"signals":["withdrawn"],"children":[%d]`, p.Selected))
 	require.Contains(t, d.ok("list", "--signal", "withdrawn"), fmt.Sprintf("after signal withdrawn or child %d, or in 6d23h", p.Selected))
 
-	require.Contains(t, d.run("signal", selects, "outcome").err, "does not wait for this signal")
+	require.Contains(t, d.run("signal", selects, "outcome", "null").err, "does not wait for this signal")
 	waiting := d.ok("waiting")
 	require.Regexp(t, `(?s)children +1\nsignal +1\n.*withdrawn +order +1\n.*ship +check +1\nship +order +1`, waiting)
 	require.NotContains(t, waiting, "outcome")
-	require.Empty(t, d.run("signal", selects, "withdrawn").err)
+	require.Empty(t, d.run("signal", selects, "withdrawn", "null").err)
 }
 
 func TestShowNamesTheGrandchildThatFails(t *testing.T) {

@@ -146,7 +146,7 @@ func TestEachCommandWorksOnTheNamedNodeOnly(t *testing.T) {
 	t.Parallel()
 	eu, us := newDesk(t), newDesk(t)
 	eu.setNodes(eu.downAs("eu"), us.as("us"))
-	eu.ok("enqueue", "mail", "--node", "us")
+	eu.ok("enqueue", "mail", "null", "--node", "us")
 	require.Equal(t, "paused task mail\n", eu.ok("pause", "mail", "--node", "us"))
 	require.Equal(t, 1, us.count("task = 'mail'"))
 	require.Contains(t, eu.ok("list", "--node", "us"), "mail")

@@ -86,7 +86,7 @@ func TestStatsNamesHungSlots(t *testing.T) {
 	d.until("the job runs", func() bool {
 		return d.count("started_at is not null") == 1 && !strings.Contains(d.ok("stats"), "no live workers")
 	})
-	d.ok("enqueue", "sync", "--delay", "1h")
+	d.ok("enqueue", "sync", "null", "--delay", "1h")
 	d.exec(`update rebase.jobs set started_at = started_at - interval '16 minutes', run_at = now() - interval '16 minutes', created_at = now() - interval '16 minutes'`)
 	require.Regexp(t, `(?ms)^sync [^\n]* hung$.* rebase show 1\n`, d.ok("stats"))
 }

@@ -26,13 +26,13 @@ func TestEnqueueTakesEveryOption(t *testing.T) {
 	require.Equal(t, 7, j.MaxAttempts)
 	require.Equal(t, "acme", j.Lane)
 	require.WithinDuration(t, j.CreatedAt.Add(2*time.Hour), j.RunAt, time.Second)
-	require.Equal(t, "no job enqueued: job 1 has the key\n", d.ok("enqueue", "send-mail", "--key", "k"))
-	require.JSONEq(t, `{"id": 1, "duplicate": true}`, d.ok("enqueue", "send-mail", "--key", "k", "--json"))
+	require.Equal(t, "no job enqueued: job 1 has the key\n", d.ok("enqueue", "send-mail", "null", "--key", "k"))
+	require.JSONEq(t, `{"id": 1, "duplicate": true}`, d.ok("enqueue", "send-mail", "null", "--key", "k", "--json"))
 
 	d.stdin = `[1, 2]`
 	d.ok("enqueue", "sum", "-", "--run-at", "2031-05-06T07:08:09Z")
 	require.Equal(t, 1, d.count(`task = 'sum' and payload = '[1, 2]' and run_at = '2031-05-06 07:08:09Z'`))
-	require.Equal(t, "note: no live worker serves task nothing\n", d.run("enqueue", "nothing").err)
+	require.Equal(t, "note: no live worker serves task nothing\n", d.run("enqueue", "nothing", "null").err)
 	require.Equal(t, 1, d.count(`task = 'nothing' and payload = 'null'`))
 }
 
@@ -45,19 +45,19 @@ func TestEnqueueRefusesWhatCantBeStored(t *testing.T) {
 		{`payload`, "t", "{"},
 		{`payload`, "t", `"\u0000"`},
 		{`payload "-": is longer than 2,097,152 bytes`, "t", "-"},
-		{`task`, ""},
-		{`--run-at "tomorrow": want a time`, "t", "--run-at", "tomorrow"},
-		{`--run-at "2031-05-06T07:08:09Z": can't be used with --delay`, "t", "--run-at", "2031-05-06T07:08:09Z", "--delay", "1m"},
-		{`--max-attempts "0": must be at least 1`, "t", "--max-attempts", "0"},
-		{`--meta "x": want NAME=VALUE`, "t", "--meta", "x"},
-		{`--meta "x=2": the name occurs twice`, "t", "--meta", "x=1", "--meta", "x=2"},
-		{`"5 months" for "--delay"`, "t", "--delay", "5 months"},
-		{`lane`, "t", "--lane", strings.Repeat("x", 256)},
-		{`--replace: there is no idempotency key`, "t", "--replace"},
-		{`--debounce: 5s is given without an idempotency key`, "t", "--debounce", "5s"},
-		{`--max-wait: 1m0s is given without Debounce`, "t", "--key", "k", "--max-wait", "1m"},
-		{`--unique-for: 24h0m0s is given with Replace or Debounce`, "t", "--key", "k", "--unique-for", "1d", "--replace"},
-		{`--parent "0": want the number of a job`, "t", "--parent", "0"},
+		{`task`, "", "null"},
+		{`--run-at "tomorrow": want a time`, "t", "null", "--run-at", "tomorrow"},
+		{`--run-at "2031-05-06T07:08:09Z": can't be used with --delay`, "t", "null", "--run-at", "2031-05-06T07:08:09Z", "--delay", "1m"},
+		{`--max-attempts "0": must be at least 1`, "t", "null", "--max-attempts", "0"},
+		{`--meta "x": want NAME=VALUE`, "t", "null", "--meta", "x"},
+		{`--meta "x=2": the name occurs twice`, "t", "null", "--meta", "x=1", "--meta", "x=2"},
+		{`"5 months" for "--delay"`, "t", "null", "--delay", "5 months"},
+		{`lane`, "t", "null", "--lane", strings.Repeat("x", 256)},
+		{`--replace: there is no idempotency key`, "t", "null", "--replace"},
+		{`--debounce: 5s is given without an idempotency key`, "t", "null", "--debounce", "5s"},
+		{`--max-wait: 1m0s is given without Debounce`, "t", "null", "--key", "k", "--max-wait", "1m"},
+		{`--unique-for: 24h0m0s is given with Replace or Debounce`, "t", "null", "--key", "k", "--unique-for", "1d", "--replace"},
+		{`--parent "0": want the number of a job`, "t", "null", "--parent", "0"},
 	} {
 		require.Contains(t, d.fails(2, append([]string{"enqueue"}, c[1:]...)...), c[0])
 	}
@@ -110,8 +110,8 @@ func TestRetryOfASucceededJobAsksAPerson(t *testing.T) {
 func TestRunAtTakesADate(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	d.ok("enqueue", "t", "--run-at", "2031-05-06")
-	d.ok("enqueue", "t", "--run-at", "2031-05-06 00:00:00Z")
+	d.ok("enqueue", "t", "null", "--run-at", "2031-05-06")
+	d.ok("enqueue", "t", "null", "--run-at", "2031-05-06 00:00:00Z")
 	require.Equal(t, 2, d.count(`run_at = '2031-05-06 00:00:00Z'`))
 }
 
@@ -120,7 +120,7 @@ func TestSpacesAroundNamesAreVisible(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	const task = " mail"
-	require.Equal(t, neverUsed+"note: no live worker serves task \" mail\"\n", d.run("enqueue", task, "--lane", "a\u00a0", "--key", "a  b", "--meta", "x= y").err)
+	require.Equal(t, neverUsed+"note: no live worker serves task \" mail\"\n", d.run("enqueue", task, "null", "--lane", "a\u00a0", "--key", "a  b", "--meta", "x= y").err)
 	require.Equal(t, "paused task \" mail\"\n", d.ok("pause", task))
 	require.Equal(t, "resumed task \" mail\"\n", d.ok("resume", task))
 	d.exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', array['sms', $1], 1, '1 h')`, task)
@@ -210,9 +210,9 @@ func TestEnqueueTellsOfATaskThatNobodyServes(t *testing.T) {
 	w.Register("served", func(context.Context, *rebase.Job) error { return nil }, nil)
 	d.work(w)
 	d.until("the worker is known", func() bool { return strings.Contains(d.ok("stats"), "served") })
-	require.Empty(t, d.run("enqueue", "served").err)
-	require.Contains(t, d.run("enqueue", "severd", "--key", "k", "--json").err, "no live worker serves task severd")
-	require.Empty(t, d.run("enqueue", "severd", "--key", "k").err)
+	require.Empty(t, d.run("enqueue", "served", "null").err)
+	require.Contains(t, d.run("enqueue", "severd", "null", "--key", "k", "--json").err, "no live worker serves task severd")
+	require.Empty(t, d.run("enqueue", "severd", "null", "--key", "k").err)
 }
 
 // The options for taken keys and for parents have the names of the SQL functions.
@@ -232,13 +232,13 @@ func TestEnqueueReplacesDebouncesAndAddsChildren(t *testing.T) {
 	d.ok("enqueue", "index", "3", "--key", "pause", "--debounce", "2h", "--max-wait", "1d")
 	require.Equal(t, 1, d.count(`idempotency_key = 'pause' and run_at between now() + interval '1 h' and now() + interval '2 h'`))
 
-	d.ok("enqueue", "index", "--key", "once", "--unique-for", "1d")
+	d.ok("enqueue", "index", "null", "--key", "once", "--unique-for", "1d")
 	d.exec(`update rebase.jobs set status = 'succeeded', finished_at = now() where idempotency_key = 'once'`)
-	require.Contains(t, d.ok("enqueue", "index", "--key", "once", "--unique-for", "1d"), "no job enqueued")
+	require.Contains(t, d.ok("enqueue", "index", "null", "--key", "once", "--unique-for", "1d"), "no job enqueued")
 
 	report, err := d.q.Enqueue(t.Context(), "send-report", nil, &rebase.EnqueueOptions{Children: []rebase.Item{{Task: "render-page"}}})
 	require.NoError(t, err)
-	d.ok("enqueue", "render-page", "--parent", fmt.Sprint(report.ID))
+	d.ok("enqueue", "render-page", "null", "--parent", fmt.Sprint(report.ID))
 	n, err := d.q.Count(t.Context(), rebase.Filter{Parent: report.ID})
 	require.NoError(t, err)
 	require.Equal(t, 2, n[rebase.StatusPending])
@@ -247,8 +247,8 @@ func TestEnqueueReplacesDebouncesAndAddsChildren(t *testing.T) {
 func TestAJobOfTheCommandLineGetsTheMaxAttemptsOfItsTaskUnlessTheFlagIsSet(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	d.ok("enqueue", "x")
-	d.ok("enqueue", "x", "--max-attempts", "3")
+	d.ok("enqueue", "x", "null")
+	d.ok("enqueue", "x", "null", "--max-attempts", "3")
 	w := rebase.NewWorker(d.q, nil)
 	w.Register("x", func(context.Context, *rebase.Job) error { return nil }, &rebase.TaskOptions{MaxAttempts: 10})
 	_, err := w.RunOnce(t.Context())

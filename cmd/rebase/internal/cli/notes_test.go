@@ -18,8 +18,8 @@ func TestDoubtfulInputGetsANote(t *testing.T) {
 		note, out string
 		args      []string
 	}{
-		{"--run-at is empty, so it is ignored", "enqueued job 1", []string{"enqueue", "a", "--run-at", ""}},
-		{"--key is empty, so it is ignored", "enqueued job 2", []string{"enqueue", "b", "--key", ""}},
+		{"--run-at is empty, so it is ignored", "enqueued job 1", []string{"enqueue", "a", "null", "--run-at", ""}},
+		{"--key is empty, so it is ignored", "enqueued job 2", []string{"enqueue", "b", "null", "--key", ""}},
 		{`--task occurs 2 times; only the last value applies, "b"`, "would cancel 1 job (b 1)", []string{"cancel", "--task", "a", "--task", "b", "--dry-run"}},
 		{"--slots 010 is an octal number, and means 8. For 10, leave out the leading zero", "to 8 slots", []string{"limit", "a", "--slots", "010", "--dry-run"}},
 		{"--timeout occurs 2 times", "ok: ", []string{"--timeout", "1min", "check", "--timeout", "2 minutes"}},
@@ -32,9 +32,7 @@ func TestDoubtfulInputGetsANote(t *testing.T) {
 	for _, args := range [][]string{{"--limit", "08"}, {"--task", "a", "--task", "a"}, {"--id", "1", "--id", "2"}, {"--status", "pending", "--status", "failed"}} {
 		require.Empty(t, d.run(append([]string{"list"}, args...)...).err, args)
 	}
-	d.piped = true
-	require.Contains(t, d.run("enqueue", "a").err, "note: standard input is empty, so the payload is null")
-	require.Equal(t, 3, d.count(`payload = 'null' and run_at <= now() and idempotency_key is null`))
+	require.Equal(t, 2, d.count(`payload = 'null' and run_at <= now() and idempotency_key is null`))
 }
 
 func TestANoteDoesNotContainAnAddress(t *testing.T) {

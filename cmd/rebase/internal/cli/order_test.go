@@ -29,10 +29,10 @@ func die(context.Context, *rebase.Job) error     { return rebase.Permanent(io.Er
 // ordered enqueues the sequence 1, 2, the job 3 after both, and the job 4 after that one. Job 1 has its turn.
 func ordered(t *testing.T) *desk {
 	d := newDesk(t)
-	d.ok("enqueue", "t", "--sequence", "account-7")
-	d.ok("enqueue", "t", "--sequence", "account-7")
-	d.ok("enqueue", "t", "--after", "1,2")
-	d.ok("enqueue", "t", "--after", "3")
+	d.ok("enqueue", "t", "null", "--sequence", "account-7")
+	d.ok("enqueue", "t", "null", "--sequence", "account-7")
+	d.ok("enqueue", "t", "null", "--after", "1,2")
+	d.ok("enqueue", "t", "null", "--after", "3")
 	d.drain("other", succeed)
 	return d
 }
@@ -56,16 +56,16 @@ func TestListAndShowNameWhatAParkedJobWaitsFor(t *testing.T) {
 func TestEnqueueNamesTheFlagOfAnInvalidCondition(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	require.Regexp(t, `(?m)^rebase: --after: .*404`, d.fails(2, "enqueue", "t", "--after", "404"))
-	require.Contains(t, d.fails(2, "enqueue", "t", "--after", ""), "--after")
-	require.Contains(t, d.fails(2, "enqueue", "t", "--sequence", strings.Repeat("s", 256)), "--sequence")
+	require.Regexp(t, `(?m)^rebase: --after: .*404`, d.fails(2, "enqueue", "t", "null", "--after", "404"))
+	require.Contains(t, d.fails(2, "enqueue", "t", "null", "--after", ""), "--after")
+	require.Contains(t, d.fails(2, "enqueue", "t", "null", "--sequence", strings.Repeat("s", 256)), "--sequence")
 	require.Zero(t, d.count("true"))
 }
 
 func TestRunNowAndItsPreviewLeaveOutParkedJobs(t *testing.T) {
 	t.Parallel()
 	d := ordered(t)
-	d.ok("enqueue", "t", "--delay", "1h")
+	d.ok("enqueue", "t", "null", "--delay", "1h")
 	for _, mode := range []string{"--dry-run", "--yes"} {
 		require.Contains(t, d.fails(4, "run-now", "2", mode), `waits in sequence "account-7" behind job 1`)
 		r := d.run("run-now", "--task", "t", mode, "--json")

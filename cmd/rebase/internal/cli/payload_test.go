@@ -35,14 +35,12 @@ func TestPayloadFilesOfEveryUnicodeEncodingMeanTheSame(t *testing.T) {
 		inUTF16(binary.LittleEndian, "\ufeff"+text), inUTF16(binary.BigEndian, "\ufeff"+text),
 	}
 	for _, input := range inputs {
-		d.stdin, d.piped = input, true
-		d.ok("enqueue", "t")
-		d.piped = false
+		d.stdin = input
 		d.ok("enqueue", "t", "-")
 	}
 	d.ok("enqueue", "t", "\ufeff"+text)
-	require.Equal(t, 2*len(inputs)+1, d.count(`payload = '`+text+`'`))
-	require.Equal(t, 2*len(inputs)+1, d.count("true"))
+	require.Equal(t, len(inputs)+1, d.count(`payload = '`+text+`'`))
+	require.Equal(t, len(inputs)+1, d.count("true"))
 }
 
 func TestRefusedPayloadsNameTheCauseAndTheRightForm(t *testing.T) {
@@ -50,7 +48,7 @@ func TestRefusedPayloadsNameTheCauseAndTheRightForm(t *testing.T) {
 	d := newDesk(t)
 	file := filepath.Join(t.TempDir(), "payload")
 	require.NoError(t, os.WriteFile(file, []byte("{}"), 0o600))
-	const redirect = "this is the name of a file. To send its content, redirect it: rebase enqueue TASK < FILE\n"
+	const redirect = "this is the name of a file. To send its content, redirect it: rebase enqueue TASK - < FILE\n"
 	for _, c := range [][2]string{
 		{file, redirect}, {"payload.json", redirect}, {"@payload.json", redirect}, {"@-", redirect},
 		{`{“to”: 1}`, `typographic quotation mark. JSON needs the plain one: "`},
@@ -59,7 +57,6 @@ func TestRefusedPayloadsNameTheCauseAndTheRightForm(t *testing.T) {
 	} {
 		require.Contains(t, d.fails(2, "enqueue", "t", c[0]), c[1])
 	}
-	d.piped = true
 	for _, c := range [][2]string{
 		{inUTF16(binary.LittleEndian, "\ufeff{}") + "x", "something follows the JSON value"},
 		{inUTF16(binary.LittleEndian, "{}"), "at byte 1"},
@@ -67,7 +64,7 @@ func TestRefusedPayloadsNameTheCauseAndTheRightForm(t *testing.T) {
 		{`{"to": ada}`, `payload: unexpected 'a' at byte 7 ($["to"])`},
 	} {
 		d.stdin = c[0]
-		require.Contains(t, d.fails(2, "enqueue", "t"), c[1])
+		require.Contains(t, d.fails(2, "enqueue", "t", "-"), c[1])
 	}
 	require.Zero(t, d.count("true"))
 }
@@ -75,35 +72,61 @@ func TestRefusedPayloadsNameTheCauseAndTheRightForm(t *testing.T) {
 func TestTheRefusalOfAFileOfJobsNamesTheRecipe(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	d.piped = true
 	const recipe, line = `"Enqueue a file of jobs" in docs/reference/sql.md`, `{"email": "ada@example.org"}` + "\n"
 	for name, file := range map[string]string{
 		"CSV": "email,name\nada@example.org,Ada\n", "CSV with quotes": `"email","name"` + "\n", "JSON Lines": line + line,
 		"more than a payload": "[" + strings.Repeat(line+",", 50_000) + "1]", "more than is read": strings.Repeat(line, 80_000),
 	} {
 		d.stdin = file
-		require.Contains(t, d.fails(2, "enqueue", "t"), recipe, name)
 		require.Contains(t, d.fails(2, "enqueue", "t", "-"), recipe, name)
 	}
 	d.stdin = strings.Repeat(line, 80_000)
 	require.NotContains(t, d.fails(2, "signal", "1", "approved", "-"), recipe)
 	d.stdin = "{\n\"to\": ada\n}"
-	require.NotContains(t, d.fails(2, "enqueue", "t"), recipe, "one payload with a mistake")
+	require.NotContains(t, d.fails(2, "enqueue", "t", "-"), recipe, "one payload with a mistake")
 	require.Zero(t, d.count("true"))
 }
 
-// In a loop over a list, each command can read the rest of the list. The same applies to a script that the shell reads from
-// a pipe. If a command used such lines as a payload, they would be lost without a message.
-func TestTheRestOfAListIsNoPayload(t *testing.T) {
+// A missing value must not become null, which a handler decodes to order 0 or to false.
+func TestEnqueueAndSignalRequireTheirValue(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	d.piped = true
-	for _, d.stdin = range []string{"2\n", "2\n3\n", "systemctl restart shop\n", "\n"} {
-		require.Contains(t, d.fails(2, "enqueue", "t"), "Add the argument - to send it, or < /dev/null for a job without a payload")
+	d.enqueue("order", nil)
+	const repair = " is missing. Pass it as JSON, pass - to read it from standard input, or pass null for none"
+	for _, d.stdin = range []string{"", `{"order": 7}`} {
+		require.Contains(t, d.fails(2, "enqueue", "ship"), "enqueue: the payload"+repair)
+		require.Contains(t, d.fails(2, "signal", "1", "approved"), "signal: the value"+repair)
 	}
-	require.Zero(t, d.count("true"))
-	d.ok("enqueue", "t", `{"id": 1}`)
-	require.Equal(t, 1, d.count(`payload = '{"id": 1}'`), "an argument comes first")
+	require.Equal(t, 1, d.count("true"))
+	require.NotContains(t, d.ok("show", "1"), "approved")
+}
+
+// A command before the pipe has failed, and has printed nothing.
+func TestAnEmptyInputIsRefused(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.ok("enqueue", "order", "7")
+	for _, d.stdin = range []string{"", "\n", "\ufeff"} {
+		require.Contains(t, d.fails(2, "enqueue", "ship", "-"), "payload")
+		require.Contains(t, d.fails(2, "signal", "1", "approved", "-"), "value")
+		require.Contains(t, d.fails(2, "edit", "1", "-", "--lane", "urgent"), "payload")
+	}
+	require.Equal(t, 1, d.count("true"))
+	require.Equal(t, 1, d.count("payload = '7' and lane = ''"))
+	require.NotContains(t, d.ok("show", "1"), "approved")
+}
+
+// In a loop over a list, each command could read the rest of the list. Java and "docker exec -i" leave the input open.
+func TestOnlyTheDashReadsStandardInput(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	for _, args := range [][]string{{"enqueue", "t", "null"}, {"signal", "1", "go", "true"}, {"edit", "1", "--lane", "urgent"}} {
+		var out, errs strings.Builder
+		s := d.streams(&out, &errs)
+		s.In = quiet{strings.NewReader("[2]"), func() { t.Errorf("%v has read its input", args) }}
+		require.Zero(t, cli.Run(t.Context(), args, s), errs.String())
+	}
+	require.Equal(t, 1, d.count("payload = 'null' and lane = 'urgent'"))
 }
 
 // A quiet input calls a function when it is read, and contains nothing until it is closed.
@@ -121,28 +144,12 @@ func (q quiet) Read(p []byte) (int, error) {
 func TestAnInterruptEndsTheWaitForAPayload(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	for _, args := range [][]string{{"enqueue", "t", "-"}, {"enqueue", "t"}} {
-		in, writer := io.Pipe()
-		ctx, cancel := context.WithCancel(t.Context())
-		var out, errs strings.Builder
-		s := d.streams(&out, &errs)
-		s.In, s.InPiped = quiet{in, cancel}, true
-		require.Equal(t, 130, cli.Run(ctx, args, s), errs.String())
-		require.NoError(t, writer.Close())
-	}
-	require.Zero(t, d.count("true"))
-}
-
-// Java and "docker exec -i" leave the input of a command open. The job is then enqueued without a payload.
-func TestEnqueueDoesNotWaitForAnInputThatStaysSilent(t *testing.T) {
-	t.Parallel()
-	d := newDesk(t)
 	in, writer := io.Pipe()
-	defer func() { require.NoError(t, writer.Close()) }()
+	ctx, cancel := context.WithCancel(t.Context())
 	var out, errs strings.Builder
 	s := d.streams(&out, &errs)
-	s.In, s.InPiped = in, true
-	require.Zero(t, cli.Run(t.Context(), []string{"enqueue", "t"}, s))
-	require.Contains(t, errs.String(), "note: standard input was empty for 5s, so the payload is null.")
-	require.Equal(t, 1, d.count("payload = 'null'"))
+	s.In = quiet{in, cancel}
+	require.Equal(t, 130, cli.Run(ctx, []string{"enqueue", "t", "-"}, s), errs.String())
+	require.NoError(t, writer.Close())
+	require.Zero(t, d.count("true"))
 }

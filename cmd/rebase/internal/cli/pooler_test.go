@@ -14,7 +14,7 @@ func TestCommandsWorkRepeatedlyBehindAPooler(t *testing.T) {
 	d := newDesk(t)
 	address := pgtest.Pooler(t, d.pool).URL
 	for range 3 {
-		for _, args := range [][]string{{"migrate"}, {"check"}, {"enqueue", "mail"}, {"stats"}, {"list"}, {"pause", "mail"}, {"resume", "mail"}} {
+		for _, args := range [][]string{{"migrate"}, {"check"}, {"enqueue", "mail", "null"}, {"stats"}, {"list"}, {"pause", "mail"}, {"resume", "mail"}} {
 			d.ok(append(args, "--database-url", address)...)
 		}
 	}

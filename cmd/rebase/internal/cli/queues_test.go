@@ -22,7 +22,7 @@ func forgetful(t *testing.T) *desk {
 	d := twoQueues(t)
 	d.exec(`drop schema rebase cascade`)
 	d.ok("migrate", "--schema", "app_jobs")
-	d.ok("enqueue", "mail", "--schema", "app_jobs")
+	d.ok("enqueue", "mail", "null", "--schema", "app_jobs")
 	return d
 }
 
@@ -48,7 +48,7 @@ func TestASecondQueueIsCreatedWithANoteAndStaysMarkedAsUnused(t *testing.T) {
 	require.Contains(t, d.ok("watch", "--count", "1"), "has never been used", "the frame replaces the whole screen")
 	d.terminal = false
 	for _, args := range [][]string{
-		{"pause", "mail"}, {"check"}, {"stats", "--json"}, {"list"}, {"show", "1"}, {"watch", "--count", "1"}, {"migrate"}, {"enqueue", "mail"},
+		{"pause", "mail"}, {"check"}, {"stats", "--json"}, {"list"}, {"show", "1"}, {"watch", "--count", "1"}, {"migrate"}, {"enqueue", "mail", "null"},
 	} {
 		r := d.run(args...)
 		require.Equal(t, 1, strings.Count(r.err, note), "%v: %s", args, r.err)
@@ -71,7 +71,7 @@ func TestReportsNameTheirSchemaUnlessItIsTheDefaultAndOnlyOne(t *testing.T) {
 	expect("")
 	d.ok("migrate", "--schema", "app_jobs")
 	expect(note + otherQueues)
-	d.ok("enqueue", "mail", "--schema", "app_jobs")
+	d.ok("enqueue", "mail", "null", "--schema", "app_jobs")
 	d.exec(`drop schema rebase cascade`)
 	expect(`note: this is the queue in the schema "app_jobs"`+"\n", "--schema", "app_jobs")
 }

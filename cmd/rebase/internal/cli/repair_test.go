@@ -58,17 +58,17 @@ func TestEditChangesOnlyWhatItIsGiven(t *testing.T) {
 	require.Contains(t, d.fails(3, "edit", "9", "2"), "there is no job 9")
 	require.Contains(t, d.ok("show", "1"), "ch_1")
 
-	d.piped = true
+	d.stdin = `{"n": 3}`
 	r := d.run("edit", "1", "--forget-step", "charge", "--json")
-	require.Equal(t, result{out: `{"id":1,"done":true,"dry_run":false,"error":null}` + "\n", err: "note: standard input is empty, so the payload is unchanged\n"}, r)
+	require.Equal(t, result{out: `{"id":1,"done":true,"dry_run":false,"error":null}` + "\n"}, r)
 	require.JSONEq(t, `{"n": 1}`, string(d.job(1).Payload))
 	require.NotContains(t, d.ok("show", "1"), "ch_1")
 
-	d.stdin = `{"n": 3}`
-	d.ok("edit", "1")
+	require.Contains(t, d.fails(2, "edit", "1"), "pass a payload")
+	d.ok("edit", "1", "-")
 	require.JSONEq(t, `{"n": 3}`, string(d.job(1).Payload))
 	d.ok("cancel", "1")
-	require.Contains(t, d.fails(4, "edit", "1"), "job 1 is cancelled")
+	require.Contains(t, d.fails(4, "edit", "1", "-"), "job 1 is cancelled")
 }
 
 func TestRedriveNamesEachJobThatItLeaves(t *testing.T) {

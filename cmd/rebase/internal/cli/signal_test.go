@@ -33,18 +33,18 @@ func TestShowListsTheStepsAndSignalContinuesTheJob(t *testing.T) {
 	require.Contains(t, d.run("run-now", "1", "--dry-run").err, "then waits again")
 	require.Contains(t, d.run("run-now", "--task", "order", "--dry-run").err, "then waits again")
 
-	r := d.run("signal", "1", "aproved")
+	r := d.run("signal", "1", "aproved", "null")
 	require.Zero(t, r.code)
 	require.Regexp(t, `^note: the job does not wait for this signal now, and keeps it: .*waits for "approved"`, r.err)
 	require.Regexp(t, `(?s)waits for "approved".*\n  step +charge +done +\S+ \S+ +"ch_1\\u202e"\n  await +approved +open +20\S+ \S+ +20\S+ \S+\n  signal +aproved +not received `, d.ok("show", "1"))
 	require.Regexp(t, `"awaits":"approved",.*"steps":\[{"kind":"step",.*"value":"ch_1\\u202e","size":9},{"kind":"await",.*"signals":\[{"kind":"signal","name":"aproved"`, d.ok("show", "1", "--json"))
 
-	d.piped, d.stdin = true, "\ufeff{\"by\": \"ada\"}\r\n"
-	require.Equal(t, result{out: `{"id":1,"name":"approved","awaited":true}` + "\n"}, d.run("signal", "1", "approved", "--json"))
+	d.stdin = "\ufeff{\"by\": \"ada\"}\r\n"
+	require.Equal(t, result{out: `{"id":1,"name":"approved","awaited":true}` + "\n"}, d.run("signal", "1", "approved", "-", "--json"))
 	d.drain("order", order(72*time.Hour))
 	require.Equal(t, rebase.StatusSucceeded, d.job(1).Status)
 	require.Regexp(t, `await +approved +received +waited from 20.*{"by": "ada"}`, d.ok("show", "1"))
-	require.Contains(t, d.fails(4, "signal", "1", "approved"), "succeeded")
+	require.Contains(t, d.fails(4, "signal", "1", "approved", "null"), "succeeded")
 }
 
 func TestShowMarksTheTimeOfEachEndedWaitAsItsBeginning(t *testing.T) {
@@ -78,11 +78,11 @@ func TestSignalRefusesWhatCannotBeSent(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	d.enqueue("order", nil)
-	require.Equal(t, "rebase: signal: there is no job 2\n", d.fails(3, "signal", "2", "approved"))
-	require.Contains(t, d.fails(2, "signal", "approved", "1"), `id "approved"`)
-	require.Contains(t, d.fails(2, "signal", "1", ""), "name")
+	require.Equal(t, "rebase: signal: there is no job 2\n", d.fails(3, "signal", "2", "approved", "null"))
+	require.Contains(t, d.fails(2, "signal", "approved", "1", "null"), `id "approved"`)
+	require.Contains(t, d.fails(2, "signal", "1", "", "null"), "name")
 	require.Contains(t, d.fails(2, "signal", "1", "approved", "{'by': 1}"), "double quotation marks")
-	require.Contains(t, d.fails(2, "signal", "1", "approved", "value.json"), "rebase signal ID NAME < FILE")
+	require.Contains(t, d.fails(2, "signal", "1", "approved", "value.json"), "rebase signal ID NAME - < FILE")
 	require.Contains(t, d.fails(2, "signal", "1", "approved", `"`+strings.Repeat("x", 1<<16)+`"`), "value")
 	require.NotContains(t, d.ok("show", "1"), "steps")
 }
