@@ -80,6 +80,7 @@ func (a *app) cancelCommand() *cobra.Command {
 	cmd := a.bulkCommand(c, &cobra.Command{Short: "Cancel jobs that have not ended", Long: cancelLong,
 		Example: "  rebase cancel 17\n  rebase cancel --task send-receipt --lane customer-7 --reason 'sent twice'"})
 	cmd.Flags().StringVar(&c.Reason, "reason", "", "reason, which becomes the job's last error")
+	input.AllowEmpty(cmd, "reason")
 	return cmd
 }
 

@@ -51,6 +51,7 @@ func (a *app) limitCommand() *cobra.Command {
 	flags.Var(&f.rate, "rate", "maximum number of jobs that start in a period, such as 100/min or 5/s")
 	flags.IntVar(&f.burst, "burst", 0, "number of jobs that can start together after a pause; by default, those of a tenth of a second")
 	flags.StringVar(&f.reason, "reason", "", "reason, which show and stats print; by default, the present reason or your user name")
+	input.AllowEmpty(cmd, "reason")
 	flags.BoolVar(&f.remove, "remove", false, "return to the limits that the code declares")
 	return cmd
 }
@@ -58,15 +59,12 @@ func (a *app) limitCommand() *cobra.Command {
 // sets reports whether the flags contain a limit.
 func (f *limitFlags) sets() bool { return f.slots > 0 || f.rate.Jobs > 0 }
 
-// check reports flags that do not fit together. An empty value is an error, because the variable of a script may be
-// empty by mistake. The command would then limit the whole task instead of a lane.
+// check reports flags that do not fit together.
 func (f *limitFlags) check(task string, s pg.Schema) error {
 	given := func(name string) bool { return f.cmd.Flags().Changed(name) }
 	switch {
 	case task == "":
 		return input.Invalid("limit: argument", task, "want the name of a task")
-	case given("lane") && f.lane == "":
-		return input.Invalid("--lane", "", "needs a value. To limit the whole task, leave it out")
 	case given("slots") && f.slots < 1:
 		return input.Invalid("--slots", fmt.Sprint(f.slots), "must be at least 1. To start no jobs, use '"+s.Command("pause TASK")+"', with --lane for one lane")
 	case given("burst") && f.burst < 1:

@@ -68,17 +68,10 @@ func (a *app) stoppedLanes(cmd *cobra.Command, args []string, _ string) ([]strin
 	})
 }
 
-// taskCommand rejects an empty lane, because the variable of a script may be empty by mistake.
 func (a *app) taskCommand(f *pauseFlags, run func(*app, context.Context, *database.DB, []string) error, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = input.Takes(1, 1)
 	cmd.ValidArgsFunction = a.taskNames
 	cmd.Flags().StringVar(&f.lane, "lane", "", cmd.Name()+" only this lane of the task")
-	cmd.PreRunE = func(*cobra.Command, []string) error {
-		if cmd.Flags().Changed("lane") && f.lane == "" {
-			return input.Invalid("--lane", "", "needs a value. To "+cmd.Name()+" the whole task, leave it out")
-		}
-		return nil
-	}
 	cmd.RunE = a.everywhere(fanOut{run: func(a *app, ctx context.Context, d *database.DB, args []string) error {
 		if err := d.Migrated(ctx); err != nil {
 			return err

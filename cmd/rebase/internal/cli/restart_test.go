@@ -149,6 +149,6 @@ func TestEditMovesAJobInTimeAndBetweenLanes(t *testing.T) {
 	} {
 		require.Contains(t, d.fails(2, append([]string{"edit", "1", "7"}, flags...)...), flags[0])
 	}
-	require.Equal(t, "note: --lane is empty, so the job gets no lane\n", d.run("edit", "1", "--lane", "", "--delay", "0s").err)
+	require.Equal(t, result{out: "edited job 1\n"}, d.run("edit", "1", "--lane", "", "--delay", "0s"))
 	require.Equal(t, 1, d.count(`lane = '' and run_at <= now() and payload = 'null'`))
 }

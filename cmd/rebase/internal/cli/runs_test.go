@@ -48,7 +48,7 @@ func TestFireRunsAMissedSlotOnce(t *testing.T) {
 	d := newDesk(t)
 	require.NoError(t, d.q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: "0 6 * * *", Zone: "Europe/Berlin", Task: "t"}))
 	require.Contains(t, d.fails(2, "schedules", "fire", "s", "--slot", "2020-03-02"), "2020-03-02T06:00:00+01:00")
-	require.Contains(t, d.fails(2, "schedules", "fire", "s", "--slot", ""), "want a time")
+	require.Contains(t, d.fails(2, "schedules", "fire", "s", "--slot", ""), "needs a value")
 	d.fails(3, "schedules", "fire", "other", "--slot", "2020-03-02")
 	require.Equal(t, "fired the slot 2020-03-02T06:00:00+01:00 of schedule s\n", d.ok("schedules", "fire", "s", "--slot", "2020-03-02 06:00+01"))
 	require.Contains(t, d.ok("schedules", "fire", "s", "--slot", "2020-03-02T05:00:00Z"), "has already fired")

@@ -93,10 +93,9 @@ func (f *Filter) Check() (err error) {
 	return err
 }
 
-// CheckChoice reports an error unless either args, which are ids, or the flags select jobs. A flag without a value is
-// an error, because the variable of a script may be empty by mistake. The command would then change too many jobs.
+// CheckChoice reports an error unless either args, which are ids, or the flags select jobs.
 func (f *Filter) CheckChoice(args []string) error {
-	var selects, empty []string
+	var selects []string
 	f.set.VisitAll(func(flag *pflag.Flag) {
 		if !flag.Changed {
 			return
@@ -105,14 +104,9 @@ func (f *Filter) CheckChoice(args []string) error {
 		if !pages || len(args) > 0 {
 			selects = append(selects, "--"+flag.Name)
 		}
-		if value := flag.Value.String(); value == "" || value == "[]" {
-			empty = append(empty, "--"+flag.Name)
-		}
 	})
 	partial := f.Limit > 0 || f.values.Cursor != ""
 	switch {
-	case len(empty) > 0:
-		return &UsageError{empty[0], "", "needs a value. To select jobs by other flags only, leave it out"}
 	case f.values.Family != 0 && partial:
 		return &UsageError{"--family", fmt.Sprint(f.values.Family), "can't be used with --limit or --cursor, which could select children without their parent"}
 	case len(args) > 0 && len(selects) > 0:

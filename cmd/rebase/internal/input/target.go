@@ -28,13 +28,11 @@ type Node struct {
 	Config *pgxpool.Config
 }
 
-// QueueSchema returns the schema of the queue. given reports whether the command line has --schema. It does no I/O.
-func (t Target) QueueSchema(given bool, env func(string) string) (pg.Schema, error) {
+// QueueSchema returns the schema of the queue. It does no I/O.
+func (t Target) QueueSchema(env func(string) string) (pg.Schema, error) {
 	field, name := "--schema", t.Schema
-	if !given {
+	if name == "" {
 		field, name = "REBASE_SCHEMA", env("REBASE_SCHEMA")
-	} else if name == "" { // an empty variable of a script would select another queue
-		return pg.Schema{}, Invalid(field, name, "needs a value")
 	}
 	s, reason := pg.NewSchema(name)
 	if reason != "" {
