@@ -91,13 +91,18 @@ func (m *measure) untyped(v any, depth int) {
 	}
 }
 
-// maxIndirections ends a cycle that has only pointers and interfaces. json.Marshal reports it.
+// maxIndirections ends a cycle that has only pointers and interfaces. json.Marshal would overflow the stack, which
+// ends the process.
 const maxIndirections = 16
 
 // value measures v, whose type has the shape s.
 func (m *measure) value(v reflect.Value, s *shape, depth int) {
 	for n := 0; s.kind == reflect.Pointer || s.kind == reflect.Interface; n++ {
-		if v.IsNil() || n == maxIndirections {
+		if v.IsNil() {
+			return
+		}
+		if n == maxIndirections {
+			m.tooDeep = true
 			return
 		}
 		v = v.Elem()
