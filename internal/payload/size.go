@@ -3,7 +3,8 @@ package payload
 // json.Marshal has no limit: it needs several times the size of its result, and a small value with shared parts can
 // have an enormous result. So a value is measured first, without a copy and without a call of its methods. The
 // invariant: the measured size is never larger than the JSON, so no value that fits is rejected. A part that may be
-// left out, or that encodes itself, counts as empty. The exact check follows the encoding.
+// left out, or that encodes itself, counts as empty. The exact check follows the encoding. The
+// measure also finds the losses that depend on the value, which Emptied cannot see in its type.
 
 import (
 	"bytes"
@@ -24,22 +25,29 @@ func LeastSize(v any, limit int) (size int, fits bool) {
 	if raw, ok := v.(json.RawMessage); ok {
 		return len(raw), countedSize(raw, 0, limit) <= int64(sizeLimit(limit))
 	}
-	m := measure{limit: sizeLimit(limit), levels: maxNesting}
-	m.untyped(v, 0)
+	m := measured(v, limit, maxNesting)
 	return m.size, !m.exceeded()
 }
 
 // TooLarge returns the reason why the JSON of v cannot fit the limit, or "" if it may fit.
-func TooLarge(v any, limit int) (reason string) { return exceeds(v, limit, maxNesting) }
+func TooLarge(v any, limit int) (reason string) {
+	m := measured(v, limit, maxNesting)
+	return m.excess(v)
+}
 
-func exceeds(v any, limit, levels int) (reason string) {
+func measured(v any, limit, levels int) measure {
 	m := measure{limit: sizeLimit(limit), levels: levels}
 	m.untyped(v, 0)
+	return m
+}
+
+// excess returns the reason why v, which m has measured, is too large or too deep, or "".
+func (m *measure) excess(v any) (reason string) {
 	switch {
 	case m.tooDeep:
-		return fmt.Sprintf("nesting deeper than %d, or a cycle, in a %.100s", levels, reflect.TypeOf(v))
+		return fmt.Sprintf("nesting deeper than %d, or a cycle, in a %.100s", m.levels, reflect.TypeOf(v))
 	case m.exceeded():
-		return "at least " + overSize(int64(m.size), limit, "")
+		return "at least " + overSize(int64(m.size), m.limit, "")
 	}
 	return ""
 }
@@ -50,6 +58,10 @@ type measure struct {
 	limit, levels int
 	size          int
 	tooDeep       bool
+
+	// The reasons to refuse a value with such a part, or "".
+	user    string // the user of a URL
+	message string // a message of Protocol Buffers that hides its data
 }
 
 func (m *measure) exceeded() bool { return m.tooDeep || m.size > m.limit }
@@ -121,6 +133,12 @@ func (m *measure) value(v reflect.Value, s *shape, depth int) {
 }
 
 func (m *measure) fields(v reflect.Value, s *shape, depth int) {
+	switch {
+	case v.Type() == userinfoType:
+		m.user = "a url.URL has a user, which JSON would drop; store the URL as a string"
+	case s.hidesData:
+		m.message = fmt.Sprintf("the fields of a %.100s are unexported, so JSON would drop them; %s", v.Type(), protobufAdvice)
+	}
 	if !m.enter(len("{"), depth) {
 		return
 	}
@@ -192,6 +210,8 @@ func leastCompacted(raw []byte) int {
 type shape struct {
 	kind   reflect.Kind // Invalid if the type encodes itself
 	fields []field      // of a struct: those that are certain to be encoded, unless they are empty
+
+	hidesData bool // it is a message of Protocol Buffers with the opaque API
 }
 
 type field struct {
@@ -219,6 +239,7 @@ func shapeOf(t reflect.Type) *shape {
 		s.kind = reflect.Invalid
 	case t.Kind() == reflect.Struct:
 		s.fields = certainFields(t)
+		s.hidesData = slices.ContainsFunc(reflect.VisibleFields(t), hidesData)
 	}
 	shapes.Store(t, s)
 	return s
