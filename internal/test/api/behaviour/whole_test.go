@@ -4,9 +4,14 @@ package behaviour_test
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
 	"net/url"
 	"testing"
+	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -105,4 +110,86 @@ func TestOnlyAURLWithAUserIsRefused(t *testing.T) {
 			require.NoError(t, err, "%T as %s", v, place)
 		}
 	}
+}
+
+// storeTyped passes v to each call that knows the type of its reader, and returns the errors.
+func storeTyped[T any](r *harness.Rig, v T) map[string]error {
+	ctx := r.T.Context()
+	task, signal := rebase.Task[T]("other"), rebase.Signal[T]("approved")
+	id := r.Enqueue("import", nil)
+	errs := map[string]error{}
+	_, errs["Enqueue"] = task.Enqueue(ctx, r.Q, v, nil)
+	_, errs["Item"] = r.Q.EnqueueMany(ctx, []rebase.Item{task.Item(v, nil)})
+	require.NoError(r.T, pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error {
+		_, errs["EnqueueTx"] = task.EnqueueTx(ctx, r.Q, tx, v, nil)
+		_, errs["PublishTx"] = rebase.Topic[T]("paid").PublishTx(ctx, r.Q, tx, v, nil)
+		_, errs["SendOrStartTx"] = signal.SendOrStartTx(ctx, r.Q, tx, rebase.Item{Task: "other", Options: harness.Keyed("k")}, v)
+		return nil
+	}))
+	errs["Send"] = signal.Send(ctx, r.Q, id, v)
+	r.Once("import", nil, func(ctx context.Context, job *rebase.Job) error {
+		_, errs["Start"] = rebase.Workflow[T, int]("other").Start(ctx, job, "start", v, nil)
+		return nil
+	})
+	require.Len(r.T, errs, 7)
+	return errs
+}
+
+type paymentOutcome struct {
+	Receipt string
+	Err     error
+}
+
+func TestATypedCallRefusesAValueThatItsTypeCannotDecode(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	declined := paymentOutcome{"r-1", errors.New("declined")}
+	for _, errs := range []map[string]error{
+		storeTyped(r, declined), storeTyped(r, []*paymentOutcome{{}, &declined}), storeTyped[fmt.Stringer](r, time.Second),
+	} {
+		for call, err := range errs {
+			require.ErrorAs(t, err, new(*rebase.PayloadError), call)
+			require.ErrorContains(t, err, "its own type cannot decode it", call)
+		}
+	}
+	require.ErrorContains(t, storeTyped(r, declined)["Enqueue"], "Err of type error")
+	require.Zero(t, r.Count("task = 'other'"))
+	require.Panics(t, func() {
+		rebase.Task[paymentOutcome]("other").Schedule(r.Worker(nil), rebase.Schedule{ID: "declared", Every: time.Hour}, declined)
+	})
+}
+
+// A decodingPeriod decodes its interface itself, as the types of many SDKs do.
+type decodingPeriod struct{ Length fmt.Stringer }
+
+func (p *decodingPeriod) UnmarshalJSON(raw []byte) error {
+	var plain struct{ Length time.Duration }
+	err := json.Unmarshal(raw, &plain)
+	p.Length = plain.Length
+	return err
+}
+
+func TestAnInterfaceThatNeedsNoDecodingIsAccepted(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	declined := paymentOutcome{"r-1", errors.New("declined")}
+	type ignored struct {
+		Receipt string
+		Err     error `json:"-"`
+	}
+	for name, errs := range map[string]map[string]error{
+		"a nil field":              storeTyped(r, paymentOutcome{Receipt: "r-1"}),
+		"an ignored field":         storeTyped(r, ignored(declined)),
+		"a type with a decoder":    storeTyped(r, decodingPeriod{time.Second}),
+		"a reader of another type": storeTyped[any](r, declined),
+	} {
+		for call, err := range errs {
+			require.NoError(t, err, "%s in %s", name, call)
+		}
+	}
+	_, err := r.Q.Enqueue(t.Context(), "other", declined, nil)
+	require.NoError(t, err)
+	got, _, err := throughAStep(r, paymentOutcome{Receipt: "r-1"})
+	require.NoError(t, err)
+	require.Equal(t, "r-1", got.Receipt)
 }
