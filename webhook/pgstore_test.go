@@ -80,8 +80,8 @@ func TestPGStoreHoldsNoSecretReadable(t *testing.T) {
 	}
 }
 
-// Endpoint returns the documented errors for unknown, deleted and disabled endpoints. Put enables an endpoint again. Delete
-// and Disable can be repeated, and the first reason remains.
+// Endpoint returns the documented errors for unknown, deleted and disabled endpoints. Delete and Disable can be repeated,
+// and the first reason remains.
 func TestPGStoreDeleteAndDisable(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -102,14 +102,54 @@ func TestPGStoreDeleteAndDisable(t *testing.T) {
 	require.NoError(t, r.pool.QueryRow(ctx, `select disabled_reason from rebase.webhook_endpoints`).Scan(&reason))
 	require.Equal(t, "status 410\ufffd\ufffd", reason)
 
-	require.NoError(t, s.Put(ctx, "shop", r.endpoint("a.test")))
-	_, err = s.Endpoint(ctx, "shop")
-	require.NoError(t, err)
 	for range 2 {
 		require.NoError(t, s.Delete(ctx, "shop"))
 	}
 	_, err = s.Endpoint(ctx, "shop")
 	require.ErrorIs(t, err, webhook.ErrNotFound)
+}
+
+// A service calls Put at each start, or to rotate a secret.
+func TestPutLeavesAnEndpointThatAnOperatorHasDisabled(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := r.pgStore()
+	ctx := t.Context()
+	const operator = "disabled by ada: the domain has a new owner"
+	for id, reasons := range map[string][]string{
+		"alone": {operator}, "without a reason": {""}, "after a 410": {"status 410", operator}, "before a 410": {operator, "status 410"},
+	} {
+		require.NoError(t, s.Put(ctx, id, r.endpoint("a.test")))
+		for _, reason := range reasons {
+			require.NoError(t, s.Disable(ctx, id, reason))
+		}
+		for _, host := range []string{"a.test", "b.test"} {
+			require.NoError(t, s.Put(ctx, id, r.endpoint(host)))
+			_, err := s.Endpoint(ctx, id)
+			require.ErrorIs(t, err, webhook.ErrDisabled, id)
+		}
+		require.NoError(t, s.Enable(ctx, id))
+		e, err := s.Endpoint(ctx, id)
+		require.NoError(t, err)
+		require.Equal(t, r.endpoint("b.test").URL, e.URL)
+	}
+}
+
+// A customer repairs the receiver, and saves the same URL.
+func TestPutEnablesAnEndpointThatWasGone(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	s := r.pgStore()
+	to := receive(t, func(n int, w http.ResponseWriter) {
+		if n == 1 {
+			w.WriteHeader(http.StatusGone)
+		}
+	})
+	d := r.dispatcher(s, &webhook.Options{DisableGone: true})
+	for _, want := range []rebase.Status{rebase.StatusCancelled, rebase.StatusSucceeded} {
+		require.NoError(t, s.Put(t.Context(), "shop", r.endpoint(to.addr)))
+		require.Equal(t, want, r.attempt(d, r.send(d).JobID).Status)
+	}
 }
 
 // Put rejects endpoints that could not be used or would be changed by the encoding. The error contains the field.
