@@ -47,6 +47,7 @@ create table rebase.jobs (
   -- True if the job may have rows in rebase.details, rebase.conditions or rebase.steps, or if another job depends on
   -- it. Otherwise it is null. Only such jobs fire the triggers of passes.sql.
   detailed        boolean,
+  expires_at      timestamptz, -- no run begins after this time; null if the job does not expire. See expiry.sql.
   -- Claims, results and indexes use fence, finished_at and dead, and people read status. The check rejects a statement
   -- that changes only some of them. dead is not a generated column, because PostgreSQL would rebuild the whole row at
   -- each change of status.

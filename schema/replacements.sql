@@ -27,6 +27,7 @@ create table rebase.replacements (
   postpones    boolean not null,
   max_wait     interval,
   created_at   timestamptz not null default statement_timestamp(),
+  expires_at   timestamptz,
   primary key (task, key_hash, id)
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 500, autovacuum_vacuum_cost_delay = 0);
 
@@ -191,10 +192,10 @@ begin
     -- The insert waits for transactions that are making a job with the same key. The job gets the id of the row, so
     -- that rows which are committed later can be compared with it.
     with made as (
-      insert into rebase.jobs as j (id, task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash, created_at, updated_at)
+      insert into rebase.jobs as j (id, task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash, created_at, updated_at, expires_at)
       select l.id, l.task, l.lane, l.payload, l.meta,
         least(l.run_at, l.created_at + greatest(least(extract(epoch from l.max_wait), 1e12), 0) * interval '1 second'),
-        l.max_attempts, l.slot_zone, l.key, l.key_hash, l.created_at, l.created_at
+        l.max_attempts, l.slot_zone, l.key, l.key_hash, l.created_at, l.created_at, l.expires_at
       from rows from (unnest($1::text[]), unnest($2::bytea[])) with ordinality as u (task, hash, ord)
       cross join lateral (select * from rebase.replacements r where r.task = u.task and r.key_hash = u.hash order by r.id limit 1) l
       where current_setting('rebase.replace', true) = 'true' and not (select current_setting('rebase.behind', true)::jsonb) @> to_jsonb(u.ord)
@@ -204,7 +205,7 @@ begin
         limit 1) is null
       order by l.task, l.key_hash
       on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
-      returning j.id, j.task, j.key_hash
+      returning j.id, j.task, j.key_hash, rebase.remind(j.id, j.expires_at)
     ), gone as (
       delete from rebase.replacements r
       where r.ctid = any(array(
@@ -268,11 +269,12 @@ begin
       lane = case when w.newer and w.lane <> '' then w.lane else j.lane end,
       max_attempts = case when w.newer then w.max_attempts else j.max_attempts end,
       slot_zone = case when w.newer then w.slot_zone else j.slot_zone end,
+      expires_at = case when w.newer then w.expires_at else j.expires_at end,
       attempts = case when not w.newer or j.crashes <> 0 or w.retried then j.attempts else 0 end,
       run_at = case when j.crashes = 0 then w.due else greatest(w.due, least(j.run_at, j.updated_at + interval '1 hour')) end
     from waiting w
     where j.ctid = w.job
-    returning j.id, j.task, w.place, w.newer
+    returning j.id, j.task, w.place, w.newer, rebase.remind(j.id, j.expires_at)
   ), gone as (
     delete from rebase.replacements r
     where r.ctid = any(array(select c.place from changed c))

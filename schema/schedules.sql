@@ -32,6 +32,7 @@ create table rebase.schedules (
   last_job        bigint,
   created_at      timestamptz not null default statement_timestamp(),
   updated_at      timestamptz not null default statement_timestamp(),
+  expires_in      interval, -- of each job, from the time at which its slot fires; null if the jobs do not expire
   constraint schedules_names check (octet_length(id) between 1 and 200 and octet_length(task) between 1 and 255 and octet_length(lane) <= 255),
   constraint schedules_attempts check (max_attempts >= 1),
   constraint schedules_times check (isfinite(next_slot) and isfinite(next_run_at))

@@ -61,7 +61,8 @@ revoke all on function rebase.move_signals from public;
 
 -- Sends a signal to the key of an item that the caller has just enqueued. holder is the job that had the key then, or 0
 -- if it had already ended. The result is false if 1,000 signals are waiting. mode is as in rebase.wake, and the other
--- parameters are columns of the item.
+-- parameters are columns of the item. Its ExpiresIn is the setting rebase.expires_in, because a released function cannot
+-- get a further parameter.
 --
 -- It needs no grant of its own: the role must be able to send signals and to insert jobs.
 create or replace function rebase.signal_key(
@@ -85,7 +86,8 @@ begin
   if fits then
     insert into rebase.steps (job, kind, name, n, value, key_task, key_hash, item)
     values (holder, 'signal', name, nextval('rebase.jobs_id_seq'), value::text::json, task, hash, jsonb_build_object(
-      'lane', lane, 'payload', payload, 'meta', meta, 'run_at', run_at, 'max_attempts', max_attempts, 'slot_zone', slot_zone, 'key', idempotency_key));
+      'lane', lane, 'payload', payload, 'meta', meta, 'run_at', run_at, 'max_attempts', max_attempts, 'slot_zone', slot_zone, 'key', idempotency_key,
+      'expires_in', nullif(current_setting('rebase.expires_in', true), '')));
   end if;
   insert into rebase.nudges (job) values (holder);
   perform rebase.wake(task, mode);
@@ -104,22 +106,22 @@ create or replace function rebase.forward_key(its_task text, hash bytea, mode in
 as $$
 declare
   ended constant bigint[] := rebase.left_over(its_task, hash);
-  holder bigint; made bigint;
+  holder bigint; made bigint; reminded boolean;
 begin
   if ended = '{}' then
     return true;
   end if;
   select j.id from rebase.jobs j where j.task = its_task collate "C" and j.key_hash = hash and j.finished_at is null into holder;
   if holder is null and (select r.id from rebase.replacements r where r.task = its_task collate "C" and r.key_hash = hash limit 1) is null then
-    insert into rebase.jobs as j (task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash, detailed)
-    select its_task, s.item ->> 'lane', s.item -> 'payload', nullif(s.item -> 'meta', 'null'), greatest((s.item ->> 'run_at')::timestamptz, statement_timestamp()),
-      (s.item ->> 'max_attempts')::integer, s.item ->> 'slot_zone', s.item ->> 'key', hash, true
+    insert into rebase.jobs as j (task, lane, payload, meta, run_at, max_attempts, slot_zone, idempotency_key, key_hash, detailed, expires_at)
+    select its_task, s.item ->> 'lane', s.item -> 'payload', nullif(s.item -> 'meta', 'null'), s.due,
+      (s.item ->> 'max_attempts')::integer, s.item ->> 'slot_zone', s.item ->> 'key', hash, true, s.due + (s.item ->> 'expires_in')::interval
     from (
-      select e.item from rebase.steps e
+      select e.item, greatest((e.item ->> 'run_at')::timestamptz, statement_timestamp()) as due from rebase.steps e
       where e.key_hash = hash and e.key_task = its_task collate "C" and array_position(ended, e.job) is not null
       order by e.n limit 1 for update) s
     on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
-    returning j.id into made;
+    returning j.id, rebase.remind(j.id, j.expires_at) into made, reminded;
     holder := made;
   end if;
   if holder is null then

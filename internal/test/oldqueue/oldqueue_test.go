@@ -16,7 +16,8 @@ func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // Workers empty or fill these tables themselves, and their size does not depend on the queue's age.
 var transient = []string{
-	"buckets", "button_presses", "claims", "lane_buckets", "node", "nudges", "paused", "repairs", "replacements", "retention_policy",
+	"buckets", "button_presses", "claims", "expiry_reminders", "lane_buckets", "node", "nudges", "paused", "repairs", "replacements",
+	"retention_policy",
 }
 
 func TestTheOldQueueFillsEachTableAndIsAtRest(t *testing.T) {
