@@ -289,7 +289,7 @@ func TestAdvanceRejectsInvalidArguments(t *testing.T) {
 	}
 	require.Equal(t, "rebasetest: Advance: d is -1s, and must not be negative", failure(b.tx, -time.Second))
 	require.Equal(t, "rebasetest: Advance: d is 100000h0m0s, and must be at most ten years", failure(b.tx, 100_000*time.Hour))
-	require.Equal(t, "rebasetest: Advance: nil db", failure(nil, time.Second))
+	require.Equal(t, "rebasetest: nil db", failure(nil, time.Second))
 	require.NoError(t, b.tx.Rollback(t.Context()))
 	require.Contains(t, failure(b.tx, time.Second), pgx.ErrTxClosed.Error())
 }

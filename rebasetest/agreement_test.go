@@ -1,6 +1,6 @@
 package rebasetest_test
 
-// Each case runs in a test's transaction and with a real worker. The handlers must see the same in both.
+// Each case runs in a test's transaction, with a pool, and with a real worker. The handlers must see the same in all.
 
 import (
 	"context"
@@ -215,21 +215,21 @@ func (c agreement) worker(s *stage) *rebase.Worker {
 }
 
 // work runs the jobs of subject, and then those of observer, which must be due.
-func (c agreement) work(t *testing.T, tx pgx.Tx, w *rebase.Worker) {
+func (c agreement) work(t *testing.T, db rebasetest.DB, w *rebase.Worker) {
 	pending := func(task rebase.Task[int]) []*rebase.Job {
-		return slices.DeleteFunc(rebasetest.Enqueued(t, tx, task), func(j *rebase.Job) bool { return j.Status != rebase.StatusPending })
+		return slices.DeleteFunc(rebasetest.Enqueued(t, db, task), func(j *rebase.Job) bool { return j.Status != rebase.StatusPending })
 	}
 	for range c.want {
 		if jobs := pending(subject); len(jobs) > 0 {
-			rebasetest.WorkJob(t, tx, w, jobs[0])
+			rebasetest.WorkJob(t, db, w, jobs[0])
 		}
 	}
 	for range pending(observer) {
-		rebasetest.WorkOne(t, tx, w, observer)
+		rebasetest.WorkOne(t, db, w, observer)
 	}
 }
 
-func TestHandlersSeeTheSameInATransactionAsInAWorker(t *testing.T) {
+func TestHandlersSeeTheSameInATestAsInAWorker(t *testing.T) {
 	t.Parallel()
 	for name, c := range agreements {
 		t.Run(name, func(t *testing.T) {
@@ -244,6 +244,13 @@ func TestHandlersSeeTheSameInATransactionAsInAWorker(t *testing.T) {
 			require.Equal(t, c.want, s.seen, "in a transaction")
 			require.NoError(t, tx.Rollback(t.Context()))
 			require.Zero(t, r.Count(`true`)+harness.Ask[int](r, `select count(*) from rebase.subscriptions`), "nothing was committed")
+
+			own := harness.NewRig(t)
+			s = &stage{Rig: own, db: own.Pool}
+			s.subscribe = func() { rebasetest.Subscribe(t, own.Pool, c.worker(s)) }
+			c.begin(s)
+			c.work(t, own.Pool, c.worker(s))
+			require.Equal(t, c.want, s.seen, "with a pool")
 
 			s = &stage{Rig: r, db: r.Pool}
 			once := func() {

@@ -12,9 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/pg"
 )
 
 // CheckPath compares the lines of path.go with a file. It never overwrites a file, so a second run of a test cannot
@@ -24,8 +23,8 @@ import (
 // that has ended with the file testdata/paths/TASK+NAME.vVERSION.txt, and shows the difference. If that file is missing,
 // CheckPath writes it and fails the test. Commit the file.
 //
-//	ended := rebasetest.Finish(t, tx, worker, Fulfil, order.ID)
-//	rebasetest.CheckPath(t, tx, ended, "approved")
+//	ended := rebasetest.Finish(t, pool, worker, Fulfil, order.ID)
+//	rebasetest.CheckPath(t, pool, ended, "approved")
 //
 // Give each path through the handler its own name, such as "approved" and "timed-out".
 //
@@ -34,23 +33,28 @@ import (
 // that are words of a name. The other keys of a map count as fields, so the test must use the same ones in each run.
 //
 // CheckPath does not check that the handler still has the path of the older jobs. [Finish] can test that.
-func CheckPath(t TB, tx pgx.Tx, job *rebase.Job, name string) {
+func CheckPath(t TB, db DB, job *rebase.Job, name string) {
 	t.Helper()
 	if job == nil {
 		t.Fatalf("rebasetest: CheckPath: nil job")
 		return
 	}
-	db := own(tx)
-	now, err := readJobs(t.Context(), db, `j.id = $1 and j.task = $2`, job.ID, job.Task)
+	d := open(t, db, nil)
+	now, err := d.job(t.Context(), job.Task, job.ID)
 	switch {
 	case err != nil:
-		t.Fatalf("rebasetest: read job %d: %v%s", job.ID, err, whichQueue(t, tx, db.Schema))
-	case len(now) == 0:
-		t.Fatalf("rebasetest: this transaction sees no job %d of task %q%s", job.ID, job.Task, whichQueue(t, tx, db.Schema))
-	case now[0].FinishedAt == nil:
-		t.Fatalf("rebasetest: CheckPath: job %d of task %q has not ended; call Finish first:%s", job.ID, job.Task, list(t, db, now))
+		t.Fatalf("rebasetest: read job %d: %v%s", job.ID, err, whichQueue(t, d))
+	case now == nil:
+		t.Fatalf("rebasetest: %v sees no job %d of task %q%s", d, job.ID, job.Task, whichQueue(t, d))
+	case now.FinishedAt == nil:
+		t.Fatalf("rebasetest: CheckPath: job %d of task %q has not ended; call Finish first:%s", job.ID, job.Task, list(t, d, []*rebase.Job{now}))
 	}
-	version, lines, err := readPath(t.Context(), db, now[0])
+	var version int
+	var lines []string
+	err = d.read(t.Context(), func(tx pg.Tx) (err error) {
+		version, lines, err = readPath(t.Context(), tx, now)
+		return err
+	})
 	if err != nil {
 		t.Fatalf("rebasetest: read the path of job %d: %v", job.ID, err)
 	}

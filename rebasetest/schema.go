@@ -2,6 +2,7 @@ package rebasetest
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 
 	"github.com/jackc/pgx/v5"
@@ -9,62 +10,59 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/pg/sqltx"
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// In wraps tx so that this package finds a queue whose schema is not "rebase". The functions that take a worker do not
-// need it. Your own statements in the transaction are not affected.
+// In wraps db so that this package finds a queue whose schema is not "rebase". The functions that take a worker do not
+// need it.
 //
-//	tx = rebasetest.In(queue, tx)
-//	rebasetest.RequireEnqueued(t, tx, SendWelcome)
+//	rebasetest.RequireEnqueued(t, rebasetest.In(queue, pool), SendWelcome)
 //
-// If tx is nil, the result works only with [Advance], which then uses the queue's pool.
-func In(queue *rebase.Queue, tx pgx.Tx) pgx.Tx {
+// If db is a transaction, the result can replace it, and your own statements are not affected. If db is a pool, pass
+// the result only to this package. If db is nil, In uses the queue's pool.
+func In(queue *rebase.Queue, db DB) pgx.Tx {
 	pool, _ := bridge.Queue(queue)
-	return inQueue{tx, pool}
+	if in, ok := db.(inQueue); ok {
+		db = in.db
+	}
+	if db == nil {
+		db = pool.Pool
+	}
+	tx, ok := db.(pgx.Tx)
+	if !ok {
+		tx = sqltx.Failing(errors.New("rebasetest: In has got a pool, so its result is not a transaction"))
+	}
+	return inQueue{tx, db, pool}
 }
 
-// An inQueue is a transaction that knows its queue. In the zero value, the schema is "rebase".
+// An inQueue is a DB that knows its queue.
 type inQueue struct {
 	pgx.Tx
-	pool pg.Pool
+	db    DB
+	queue pg.Pool
 }
 
-// Begin returns a savepoint that also knows the queue.
+// Begin returns a transaction or a savepoint that also knows the queue.
 func (in inQueue) Begin(ctx context.Context) (pgx.Tx, error) {
-	tx, err := in.Tx.Begin(ctx)
+	tx, err := in.db.Begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return inQueue{tx, in.pool}, nil
-}
-
-// own returns the Tx for the statements of this package.
-func own(tx pgx.Tx) pg.Tx {
-	in, _ := tx.(inQueue)
-	return in.pool.Join(tx)
-}
-
-// ownOf is own for the queue of a worker.
-func ownOf(tx pgx.Tx, w *rebase.Worker) pg.Tx {
-	if w == nil { // the caller reports that
-		return own(tx)
-	}
-	pool, _ := bridge.Queue(bridge.QueueOf(w))
-	return pool.Join(tx)
+	return inQueue{tx, tx, in.queue}, nil
 }
 
 // means is the way in which a test chooses a schema.
 const means = "Options.Schema and rebasetest.In"
 
-func survey(t TB, db schema.Beginner, s pg.Schema) schema.Survey {
+func survey(t TB, db database) schema.Survey {
 	// an interrupted statement would end the connection
-	return schema.TakeSurvey(context.WithoutCancel(t.Context()), db, s)
+	return schema.TakeSurvey(context.WithoutCancel(t.Context()), db, db.queue.Schema)
 }
 
 // whichQueue returns the last line for a failure that the wrong queue can cause, or "" if that is unlikely.
-func whichQueue(t TB, db schema.Beginner, chosen pg.Schema) string {
-	s := survey(t, db, chosen)
+func whichQueue(t TB, db database) string {
+	s := survey(t, db)
 	if s.Presence == schema.Used && len(s.Others) == 0 {
 		return ""
 	}
@@ -73,12 +71,12 @@ func whichQueue(t TB, db schema.Beginner, chosen pg.Schema) string {
 
 // warnWithoutIn logs a warning if a call that succeeds has probably used the wrong queue. It does not fail the test,
 // which may assert that the default queue stays empty.
-func warnWithoutIn(t TB, db schema.Beginner) {
+func warnWithoutIn(t TB, db database) {
 	t.Helper()
-	if _, chosen := db.(inQueue); chosen {
+	if db.chosen {
 		return
 	}
-	s := survey(t, db, pg.Schema{})
+	s := survey(t, db)
 	if s.Presence == schema.Used || len(s.Others) == 0 {
 		return
 	}

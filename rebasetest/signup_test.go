@@ -54,35 +54,30 @@ func TestDocumentedTestRuns(t *testing.T) {
 	pool, mailer := pgtest.New(t), Mailer{}
 	queue := rebase.New(pool, nil)
 	testSignUpSendsAWelcome(t, pool, queue, &mailer)
-	require.Zero(t, query[int](&bench{T: t}, pool, "select count(*)::int from rebase.jobs"), "nothing is left behind")
 }
 
 func testSignUpSendsAWelcome(t *testing.T, pool *pgxpool.Pool, queue *rebase.Queue, mailer *Mailer) {
-	tx, err := pool.Begin(t.Context())
-	require.NoError(t, err)
-	defer tx.Rollback(context.Background())
-
-	// The code under test, in the test's transaction.
-	require.NoError(t, SignUp(t.Context(), tx, queue, "ada@example.org"))
+	// The code under test.
+	require.NoError(t, SignUp(t.Context(), pool, queue, "ada@example.org"))
 
 	// The job that it has enqueued.
-	job := rebasetest.RequireEnqueued(t, tx, SendWelcome, func(w Welcome) bool {
+	job := rebasetest.RequireEnqueued(t, pool, SendWelcome, func(w Welcome) bool {
 		return w.Email == "ada@example.org"
 	})
 	require.Equal(t, 3, job.MaxAttempts)
-	rebasetest.RequireNotEnqueued(t, tx, SendInvoice)
+	rebasetest.RequireNotEnqueued(t, pool, SendInvoice)
 
-	// The job's handler, which uses the test's transaction as its database.
+	// The job's handler, which opens its own transactions.
 	worker := rebase.NewWorker(queue, nil)
-	RegisterMail(worker, tx, mailer)
+	RegisterMail(worker, pool, mailer)
 
 	mailer.Err = errors.New("greylisted")
-	result := rebasetest.WorkOne(t, tx, worker, SendWelcome)
+	result := rebasetest.WorkOne(t, pool, worker, SendWelcome)
 	require.Equal(t, rebase.EventFailed, result.Outcome)
 	require.Equal(t, rebase.StatusPending, result.Job.Status)
 
 	mailer.Err = nil
-	result = rebasetest.WorkJob(t, tx, worker, result.Job) // runs immediately, although it is not due
+	result = rebasetest.WorkJob(t, pool, worker, result.Job) // runs immediately, although it is not due
 	require.Equal(t, rebase.EventSucceeded, result.Outcome)
 }
 
@@ -90,9 +85,9 @@ func TestDocumentationShowsTheTestThatRuns(t *testing.T) {
 	t.Parallel()
 	source, err := os.ReadFile("signup_test.go")
 	require.NoError(t, err)
-	_, rest, found := strings.Cut(string(source), "mailer *Mailer) {\n\ttx, err")
+	_, rest, found := strings.Cut(string(source), "mailer *Mailer) {\n\t// The code")
 	require.True(t, found)
-	body, _, found := strings.Cut("\ttx, err"+rest, "\n}\n")
+	body, _, found := strings.Cut("\t// The code"+rest, "\n}\n")
 	require.True(t, found)
 	doc, err := os.ReadFile("doc.go")
 	require.NoError(t, err)

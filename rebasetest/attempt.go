@@ -12,31 +12,18 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
-	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/insert"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 	"github.com/rebasejobs/rebase/internal/worker/recorder"
 )
 
-// This file runs one attempt in the test's transaction. The code and the statements of a worker claim, run and record
-// the job, but they commit nothing, and no worker runs.
+// This file runs one attempt. The code and the statements of a worker claim, run and record the job, but no worker runs.
+// With a pool, the claim commits before the handler starts, and the result after it has returned.
 //
-// There are two differences from a worker. The transaction began before its jobs were enqueued, so a statement that
-// runs in it must use statement_timestamp(), and not now(). And the handler uses the same transaction as the
-// bookkeeping, so the bookkeeping waits until the handler returns, even after a timeout.
-
-// readJobs returns the jobs for which a condition on the row j holds.
-func readJobs(ctx context.Context, tx pg.Tx, where string, args ...any) ([]*rebase.Job, error) {
-	st := pg.Statement{SQL: `select ` + schema.JobView + ` from rebase.jobs j where ` + where, Args: args}
-	jobs, err := bridge.ReadJobs(st, func(st pg.Statement) error { return exec(ctx, tx, st) })
-	return jobs.([]*rebase.Job), err
-}
-
-// exec runs a worker's statement in the transaction.
-func exec(ctx context.Context, tx pg.Tx, st pg.Statement) error {
-	return tx.Schema.AdviseCaller(pg.Run(ctx, tx, st))
-}
+// There are two differences from a worker. The test's transaction began before its jobs were enqueued, so a statement
+// that runs in it must use statement_timestamp(), and not now(). And the handler runs on the test's goroutine, so the
+// bookkeeping waits until the handler returns, even after a timeout.
 
 // A finishedRun is a Result with what only Finish and WorkAll need.
 type finishedRun struct {
@@ -44,39 +31,65 @@ type finishedRun struct {
 	mostTries int // the highest MaxAttempts of the steps whose tries have failed
 }
 
-// workTx runs one pending job of the task: the one with the id or, if id is 0, the next that is due. If early is true,
+// attempt runs one pending job of the task: the one with the id or, if id is 0, the next that is due. If early is true,
 // the job need not be due. The result is nil if there is no job to run.
-func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int64, early bool) (*finishedRun, error) {
+func attempt(ctx context.Context, db database, w *rebase.Worker, task string, id int64, early bool) (*finishedRun, error) {
 	run := bridge.NewRun(ctx, w, true)
 	defer run.Close()
 	if run.Dispatcher.Task(task) == nil {
 		return nil, fmt.Errorf("the worker has no handler for task %q, only for %q", task, run.Recorder.Tasks)
 	}
-	if err := run.Use(ctx, tx.Raw); err != nil {
-		return nil, fmt.Errorf("claim: %w", err)
-	}
-	if err := upkeepTx(ctx, tx, run, task); err != nil {
-		return nil, fmt.Errorf("claim: %w", err)
-	}
-	if early {
-		if err := hasten(ctx, tx, id); err != nil {
-			return nil, err
+	var a *dispatch.Attempt
+	err := db.change(ctx, func(tx pg.Tx) (err error) {
+		if err := prepare(ctx, db, tx, run, task); err != nil {
+			return fmt.Errorf("claim: %w", err)
 		}
-	}
-	a, err := claimTx(ctx, tx, run, task, id, early)
+		if early {
+			if err := hasten(ctx, tx, id); err != nil {
+				return err
+			}
+		}
+		a, err = claimTx(ctx, tx, run, task, id, early)
+		return err
+	})
 	if err != nil || a == nil {
 		return nil, err
 	}
-	o, err := runTx(ctx, tx, run, a)
+	if a.Outcome, err = handle(ctx, db, run, a); err != nil {
+		return nil, err
+	}
+	var result *Result
+	err = db.change(ctx, func(tx pg.Tx) (err error) {
+		result, err = conclude(ctx, tx, run, a)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	a.Outcome = o
+	return &finishedRun{result, journal.Of(a).MostTries()}, nil
+}
+
+// prepare does what a worker has done before it claims a job of the task.
+func prepare(ctx context.Context, db database, tx pg.Tx, run *bridge.Run, task string) (err error) {
+	if db.commits() {
+		run.Dispatcher.FailureDelay = 0 // no heartbeat could reveal an outage in that time
+		err = run.Subscribe(ctx, tx, "")
+	} else {
+		err = run.Use(ctx, db.tx)
+	}
+	if err != nil {
+		return err
+	}
+	return upkeepTx(ctx, tx, run, task)
+}
+
+// conclude stores the output and the outcome of an attempt, with all that follows from them.
+func conclude(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt) (*Result, error) {
 	if err := execAll(ctx, tx, run.Output.InTx()...); err != nil {
 		return nil, fmt.Errorf("store the output of job %d: %w", a.ID, err)
 	}
-	if o.Kind == history.Cancelled { // the statement that records this also publishes it
-		if err := run.Subscribe(ctx, tx, insert.CancelledTopic+task); err != nil {
+	if a.Outcome.Kind == history.Cancelled { // the statement that records this also publishes it
+		if err := run.Subscribe(ctx, tx, insert.CancelledTopic+a.Task); err != nil {
 			return nil, fmt.Errorf("record the result of job %d: %w", a.ID, err)
 		}
 	}
@@ -95,7 +108,7 @@ func workTx(ctx context.Context, tx pg.Tx, w *rebase.Worker, task string, id int
 		return nil, fmt.Errorf("read job %d after its attempt: %w", a.ID, err)
 	}
 	result.Job = jobs[0]
-	return &finishedRun{result, journal.Of(a).MostTries()}, nil
+	return result, nil
 }
 
 // hastenSQL makes a job with a failed try due, as RunNow does. The trigger of schema/moves.sql then also makes the next
@@ -135,25 +148,58 @@ func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string, id int
 	return a, nil
 }
 
-// runTx runs the handler on this goroutine, so that it can end a test, and judges its result. After a failed statement
-// of the handler, a savepoint keeps the transaction usable.
-func runTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attempt) (o dispatch.Outcome, err error) {
-	if _, err := tx.Exec(ctx, savepointSQL); err != nil {
-		return o, fmt.Errorf("savepoint before the handler of job %d: %w", a.ID, err)
-	}
+// handle runs the handler on this goroutine, so that it can end a test, and judges its result.
+func handle(ctx context.Context, db database, run *bridge.Run, a *dispatch.Attempt) (o dispatch.Outcome, err error) {
 	handlerCtx, cancel := context.WithCancelCause(a.Context())
 	defer cancel(nil)
 	run.Dispatcher.Attach(a, cancel)
-	returned := run.Call(run.UnderTest(handlerCtx, reader(tx)), a)
-	cause := context.Cause(handlerCtx)
-	// The changes remain even if the handler has failed, as its own commits would outside a test.
-	if _, err = tx.Exec(ctx, releaseSQL); err != nil {
+	var returned, cause error
+	call := func(ctx context.Context) {
+		returned = run.Call(ctx, a)
+		cause = context.Cause(handlerCtx)
+	}
+	if db.commits() {
+		call(handlerCtx)
+		err = awaitUnlocked(ctx, db, a.ID)
+	} else {
+		err = inSavepoint(ctx, db.queue.Join(db.tx), func() { call(run.UnderTest(handlerCtx, db.reader())) })
+	}
+	if err != nil {
+		return o, fmt.Errorf("the handler of job %d %w (it returned: %v; its context: %v)", a.ID, err, returned, cause)
+	}
+	return run.Judge(cause, a, returned), nil
+}
+
+// inSavepoint keeps the test's transaction usable after a failed statement of the handler. Otherwise the changes remain,
+// even if the handler has failed, as its own commits would outside a test.
+func inSavepoint(ctx context.Context, tx pg.Tx, handler func()) error {
+	if _, err := tx.Exec(ctx, savepointSQL); err != nil {
+		return fmt.Errorf("has got no savepoint: %w", err)
+	}
+	handler()
+	_, err := tx.Exec(ctx, releaseSQL)
+	if err != nil {
 		_, err = tx.Exec(ctx, undoSQL)
 	}
 	if err != nil {
-		return o, fmt.Errorf("the handler of job %d has broken the transaction (it returned: %v; its context: %v): %w", a.ID, returned, cause, err)
+		return fmt.Errorf("has broken the transaction: %w", err)
 	}
-	return run.Judge(cause, a, returned), nil
+	return nil
+}
+
+// awaitUnlocked waits until no transaction holds the job's row, because the statement that records a result skips a
+// locked row. The server ends an interrupted transaction only after the handler has returned.
+func awaitUnlocked(ctx context.Context, db database, id int64) error {
+	err := db.query(ctx,
+		pg.Statement{SQL: `set local lock_timeout = '10s'`},
+		pg.Statement{SQL: `select from rebase.jobs where id = $1 for no key update`, Args: []any{id}})
+	switch {
+	case pg.IsLockTimeout(err):
+		return errors.New("has returned, but a transaction still locks the job; commit it or roll it back")
+	case err != nil:
+		return fmt.Errorf("has returned, but the job cannot be read: %w", err)
+	}
+	return nil
 }
 
 // recordTx writes the outcome, unless CompleteTx has already ended the job or the handler has lost it.
@@ -218,7 +264,7 @@ func answerTx(ctx context.Context, tx pg.Tx, a *dispatch.Attempt) (*Result, erro
 		return &Result{Outcome: rebase.EventLeaseLost, Err: cmp.Or(err, rebase.ErrLeaseLost)}, nil
 	}
 	if errors.Is(err, dispatch.ErrNotCommitted) {
-		err = nil // the handler returned nil, and its CompleteTx is in this transaction
+		err = nil // the handler returned nil, and its CompleteTx has taken effect
 	}
 	return &Result{Outcome: rebase.EventSucceeded, Err: err}, nil
 }
