@@ -30,6 +30,25 @@ func ChildMeta(ctx context.Context) map[string]string {
 	return nil
 }
 
+// Package otel gives each call of a function of Task.HandleBatch a span, although middleware runs for each job.
+
+// A BatchWrapper must call call once, with ctx or a context derived from it, and return its error. first is a *rebase.Job
+// of the batch, and jobs are the contexts of all its jobs.
+type BatchWrapper func(ctx context.Context, first any, jobs []context.Context, call func(context.Context) error) error
+
+type batchWrapperKey struct{}
+
+// WithBatchWrapper returns a context for a handler. If its job joins a batch, wrap surrounds the call.
+func WithBatchWrapper(ctx context.Context, wrap BatchWrapper) context.Context {
+	return context.WithValue(ctx, batchWrapperKey{}, wrap)
+}
+
+// BatchWrapperOf returns that wrapper, or nil.
+func BatchWrapperOf(ctx context.Context) BatchWrapper {
+	wrap, _ := ctx.Value(batchWrapperKey{}).(BatchWrapper)
+	return wrap
+}
+
 // Package webhook needs an error that uses an attempt, like rebase.RetryAfter, and stops a lane, like
 // rebase.RateLimited.
 

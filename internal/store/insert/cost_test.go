@@ -53,6 +53,8 @@ func TestLookupsStayCheapWhenTheTablesOutgrowTheirStatistics(t *testing.T) {
 		"Parent":                     func() { inTx(item(rebase.EnqueueOptions{IdempotencyKey: key, Parent: id})) },
 		"CompleteTx":                 func() { r.Exec(recorder.CompleteTxSQL, id, 7, "1 s") },
 		"its result":                 func() { r.Exec(details.ResultTxSQL, id, "1") },
+		"Batch.CompleteTx":           func() { r.Exec(recorder.CompleteBatchTxSQL, []int64{id}, []int64{7}, "1 s") },
+		"its results":                func() { r.Exec(details.ResultsTxSQL, []int64{id}, []string{"1"}) },
 		"SaveTx":                     func() { r.Exec(details.SaveSQL, id, 7, "1") },
 		"rebase.enqueue_for":         func() { r.Exec(`select rebase.enqueue_for('t', $1, '1 hour')`, key) },
 		"rebase.replace":             func() { r.Exec(`select rebase.replace('t', $1)`, key) },

@@ -10,7 +10,7 @@ func Begin(d *Dispatcher, a *Attempt, now time.Time) {
 	d.Lock()
 	defer d.Unlock()
 	d.unbuffer(a)
-	d.begin(a, now)
+	d.takeSlot(a, now)
 }
 
 // Release gives back the jobs that have not started, as Stop does, and continues.
@@ -34,6 +34,19 @@ func HastenClaims(d *Dispatcher) {
 	d.Lock()
 	defer d.Unlock()
 	d.outbox.over.by = time.Time{}
+}
+
+// HastenRests ends the BatchInterval of all tasks.
+func HastenRests(d *Dispatcher) {
+	d.Lock()
+	defer d.Unlock()
+	now := time.Now()
+	for _, t := range d.Tasks {
+		if t.RestsLocked() {
+			t.restsUntil = now
+		}
+	}
+	d.arm(now)
 }
 
 // SetLoad sets the number of unrecorded results, and of the jobs that the first task runs.

@@ -1,0 +1,92 @@
+// Package batch_test tests Task.HandleBatch with real workers.
+package batch_test
+
+import (
+	"context"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+)
+
+func TestMain(m *testing.M) {
+	if url := os.Getenv(childVariable); url != "" {
+		runChild(url)
+	}
+	pgtest.Main(m)
+}
+
+// Index is the task of the tests. The payloads of its jobs are 0, 1, 2 and so on.
+const Index rebase.Task[int] = "index"
+
+type batch = rebase.Batch[int]
+
+// A fixture is a rig that records the calls of its workers.
+type fixture struct {
+	*harness.Rig
+
+	mu    sync.Mutex
+	calls []batch
+}
+
+// setUp enqueues jobs without options.
+func setUp(t *testing.T, jobs int) *fixture {
+	f := &fixture{Rig: harness.NewRig(t)}
+	f.enqueue(jobs, func(int) *rebase.EnqueueOptions { return nil })
+	return f
+}
+
+func (f *fixture) enqueue(jobs int, options func(n int) *rebase.EnqueueOptions) {
+	var items []rebase.Item
+	for n := range jobs {
+		items = append(items, Index.Item(n, options(n)))
+	}
+	for part := range slices.Chunk(items, 5000) {
+		_, err := f.Q.EnqueueMany(f.T.Context(), part)
+		require.NoError(f.T, err)
+	}
+}
+
+// worker returns a worker whose calls are recorded. It retries immediately, unless the options have a Backoff.
+func (f *fixture) worker(of *rebase.WorkerOptions, opts *rebase.BatchOptions, call func(context.Context, batch) error) *rebase.Worker {
+	w := f.Worker(of)
+	Index.HandleBatch(w, func(ctx context.Context, b batch) error {
+		f.mu.Lock()
+		f.calls = append(f.calls, slices.Clone(b))
+		f.mu.Unlock()
+		return call(ctx, b)
+	}, opts)
+	return w
+}
+
+func (f *fixture) runOnce(w *rebase.Worker) {
+	f.T.Helper()
+	_, err := w.RunOnce(f.T.Context())
+	require.NoError(f.T, err)
+}
+
+// sizes returns the number of jobs in each call so far.
+func (f *fixture) sizes() (sizes []int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, b := range f.calls {
+		sizes = append(sizes, len(b))
+	}
+	return sizes
+}
+
+// await waits until n jobs satisfy the condition.
+func (f *fixture) await(where string, n int) {
+	f.T.Helper()
+	f.Until(func() bool { return f.Count(where) == n }, "%d jobs have %s", n, where)
+}
+
+const unfinished = `finished_at is null`
+
+func succeed(context.Context, batch) error { return nil }
