@@ -12,12 +12,13 @@
 //     goose_rebase before goose runs.
 //
 // The directory schema of the repository contains the present definitions, with
-// their comments. Its README explains how to write a new file from them.
+// their comments. Migrate gives them to a new database in one step. The README of
+// that directory explains how to write a new file from them.
 //
-// From the first tagged version on, the file of a released migration does not
-// change. A new file removes no table and no column, but it can replace or drop
-// functions and triggers. An older binary goes on working as long as the new
-// row's min_reader is not above the newest version that it knows.
+// The file of a released migration does not change. A new file removes no table
+// and no column, but it can replace or drop functions and triggers. An older
+// binary goes on working as long as the new row's min_reader is not above the
+// newest version that it knows.
 package migrations
 
 import "embed"

@@ -1,6 +1,11 @@
 -- The schema and its version. All objects of rebase are in the schema "rebase".
 
-create schema rebase;
+-- "if not exists" needs CREATE on the database, even if an administrator has already made the schema.
+do $$ begin
+  if pg_catalog.to_regnamespace('rebase') is null then
+    create schema rebase;
+  end if;
+end $$;
 
 -- One row for each migration that has been applied.
 create table rebase.migrations (

@@ -248,3 +248,18 @@ begin
 end
 $$;
 revoke all on function rebase.signal from public;
+
+-- A role that may write jobs through the owner's default privileges may also send signals, which a worker needs.
+do $$
+declare
+  writer text;
+begin
+  for writer in
+    select distinct case when a.grantee = 0 then 'public' else a.grantee::regrole::text end
+    from pg_catalog.pg_class c
+    cross join lateral pg_catalog.aclexplode(c.relacl) a
+    where c.oid = 'rebase.jobs'::regclass and a.privilege_type in ('INSERT', 'UPDATE')
+  loop
+    execute pg_catalog.format('grant execute on function rebase.signal to %s', writer);
+  end loop;
+end $$;

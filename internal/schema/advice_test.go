@@ -6,6 +6,7 @@ package schema_test
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -14,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -78,7 +80,7 @@ func TestMigrateTellsWhoMay(t *testing.T) {
 	empty := harness.NewRigOn(t, pgtest.Empty(t))
 	err := as(empty, "").Q.Migrate(ctx)
 	denied(t, err, "Migrate")
-	require.ErrorContains(t, err, "rebase: migrate: version 1: the role may not change the schema; migrate as its owner")
+	require.ErrorContains(t, err, fmt.Sprintf("rebase: migrate: version %d: the role may not change the schema; migrate as its owner", schema.NewestVersion()))
 
 	err = as(harness.NewRig(t), "").Q.Migrate(ctx)
 	denied(t, err, "Migrate")

@@ -19,30 +19,28 @@ const (
 var annotation = regexp.MustCompile(`(?m)^-- \+goose .*\n`)
 
 // Script returns the migrations above a version, for a tool that runs them in a transaction. Each makes one try to get
-// its locks.
+// its locks. For version 0, Script returns the newest schema in one step.
 func Script(s pg.Schema, after int) string {
+	if after <= 0 {
+		checks := checkHidingSQL()
+		if !s.IsDefault() {
+			checks = checkOwnSQL + checks
+		}
+		return s.SQL(checks + "\n" + installSQL())
+	}
 	var b strings.Builder
 	for _, m := range allMigrations() {
 		if m.version <= after {
 			continue
 		}
 		b.WriteString("-- " + m.name + "\n")
-		if m.version == 1 {
-			if !s.IsDefault() {
-				b.WriteString(checkOwnSQL)
-			}
-			b.WriteString(checkHidingSQL())
-		}
 		roleCheck, changes := m.split()
 		b.WriteString(annotation.ReplaceAllString(roleCheck, ""))
 		if locks := migrationLocks[m.version]; locks != nil {
 			b.WriteString(stopVacuumSQL(locks) + lockSQL(locks, longestTry))
 		}
 		b.WriteString(shortTimeoutSQL + annotation.ReplaceAllString(changes, ""))
-		if after > 0 { // otherwise one role creates all objects
-			b.WriteString(m.handOver())
-		}
-		b.WriteString("\n")
+		b.WriteString(m.handOver() + "\n")
 	}
 	if b.Len() == 0 {
 		return ""

@@ -17,8 +17,10 @@ import (
 func TestTheScriptRestoresTheLockTimeoutOfTheTransaction(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
+	before := schema.NewestVersion() - 1
+	r.MigrateTo(before)
 	tx := r.Begin(pgx.TxOptions{})
-	_, err := tx.Exec(t.Context(), "set local lock_timeout = '7s';"+schema.Script(pg.Schema{}, 0))
+	_, err := tx.Exec(t.Context(), "set local lock_timeout = '7s';"+schema.Script(pg.Schema{}, before))
 	require.NoError(t, err)
 	var timeout string
 	require.NoError(t, tx.QueryRow(t.Context(), `show lock_timeout`).Scan(&timeout))
@@ -27,7 +29,7 @@ func TestTheScriptRestoresTheLockTimeoutOfTheTransaction(t *testing.T) {
 
 func TestTheScriptHasNoAnnotationOfGoose(t *testing.T) {
 	t.Parallel()
-	require.NotContains(t, schema.Script(pg.Schema{}, 0), "+goose")
+	require.NotContains(t, schema.Script(pg.Schema{}, 1), "+goose")
 	require.Empty(t, schema.Script(pg.Schema{}, schema.NewestVersion()))
 }
 

@@ -1,6 +1,6 @@
 package schema_test
 
-// The directory schema/ is the source of the SQL, and the migrations bring databases to it. The tests of this file compare the catalogs
+// The directory schema/ is the source of the SQL, and the migrations bring older databases to it. The tests of this file compare the catalogs
 // of the two, and write the next migration from their differences.
 
 import (
@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,24 +19,28 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/migrations"
+	present "github.com/rebasejobs/rebase/schema"
 )
 
 var migrationName = flag.String("migration", "", "write the next migration, with this name, from the files in schema/")
 
 func TestTheSourceIsTheMigratedSchema(t *testing.T) {
 	t.Parallel()
-	source := readSource(t)
+	source := present.SQL()
 	want := catalogOf(t, build(t, source))
-	got := catalogOf(t, pgtest.New(t))
+	numbered := harness.NewRigOn(t, pgtest.Empty(t))
+	written, err := fs.Glob(migrations.FS, "*.sql")
+	require.NoError(t, err)
+	numbered.ApplyFiles(0, len(written))
+	got := catalogOf(t, numbered.Pool)
 	different := differences(want, got)
 	if *migrationName != "" {
 		require.NotEmpty(t, different, "the migrations already contain everything")
-		written, err := fs.Glob(migrations.FS, "*.sql")
-		require.NoError(t, err)
 		version := len(written) + 1
 		path := harness.Root(fmt.Sprintf("migrations/%04d_%s.sql", version, *migrationName))
 		require.NoError(t, os.WriteFile(path, []byte(nextMigration(source, different, got, version)), 0o644))
@@ -50,10 +55,11 @@ func TestTheSourceIsTheMigratedSchema(t *testing.T) {
 
 func TestTheReadmeOfTheSourceListsEachTableWithItsFile(t *testing.T) {
 	t.Parallel()
-	files, err := os.ReadDir(harness.Root("schema"))
+	files, err := filepath.Glob(harness.Root("schema/*.sql"))
 	require.NoError(t, err)
 	rows := readmeRow.FindAllStringSubmatch(readSourceFile(t, "README.md"), -1)
-	require.Len(t, rows, len(files)-1, "each file except the README has a row")
+	require.Len(t, rows, len(files), "each file has a row")
+	var joined strings.Builder
 	createTable := regexp.MustCompile(`(?m)^create table rebase\.(\w+)`)
 	for _, row := range rows {
 		var tables []string
@@ -61,7 +67,9 @@ func TestTheReadmeOfTheSourceListsEachTableWithItsFile(t *testing.T) {
 			tables = append(tables, "`"+match[1]+"`")
 		}
 		require.Equal(t, strings.Join(tables, ", "), strings.TrimSpace(row[2]), row[1])
+		fmt.Fprintf(&joined, "-- %s\n%s\n", row[1], readSourceFile(t, row[1]))
 	}
+	require.True(t, joined.String() == present.SQL(), "schema/embed.go must list the files of the README, in its order")
 }
 
 func TestTheComparisonFindsEachKindOfDifference(t *testing.T) {
@@ -98,7 +106,7 @@ func TestTheComparisonFindsEachKindOfDifference(t *testing.T) {
 		_, err = tx.Exec(t.Context(), change)
 		after := map[string]string{}
 		if err == nil {
-			after, err = readCatalog(t, tx)
+			after, err = readCatalog(t, tx, pg.Schema{})
 		}
 		require.NoError(t, tx.Rollback(t.Context()))
 		require.NoError(t, err, change)
@@ -108,7 +116,7 @@ func TestTheComparisonFindsEachKindOfDifference(t *testing.T) {
 
 func TestAWrittenMigrationContainsTheChangedFunctionsAndTriggers(t *testing.T) {
 	t.Parallel()
-	source := readSource(t)
+	source := present.SQL()
 	for _, edit := range [][2]string{
 		{"-- a retry\n", "-- it's only a comment\n\n"},
 		{"'it waited for job %s, which", "'it waited for job %s,  which"},
@@ -168,15 +176,6 @@ func readSourceFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// readSource joins the files in the order of the README.
-func readSource(t *testing.T) string {
-	var files []string
-	for _, row := range readmeRow.FindAllStringSubmatch(readSourceFile(t, "README.md"), -1) {
-		files = append(files, readSourceFile(t, row[1]))
-	}
-	return strings.Join(files, "\n")
-}
-
 func build(t *testing.T, source string) *pgxpool.Pool {
 	pool := pgtest.Empty(t)
 	_, err := pool.Exec(t.Context(), source)
@@ -227,10 +226,10 @@ select name, string_agg(definition, '; ' order by definition) from object group 
 var literalOrGap = regexp.MustCompile(`'[^']*'|"[^"]*"|(?:\s|--.*)+`)
 
 // readCatalog returns the definitions of the objects by their kinds and names, without comments and layout.
-func readCatalog(t *testing.T, tx pgx.Tx) (map[string]string, error) {
+func readCatalog(t *testing.T, tx pgx.Tx, s pg.Schema) (map[string]string, error) {
 	catalog := map[string]string{}
 	var name, definition string
-	rows, _ := tx.Query(t.Context(), catalogSQL) // ForEachRow returns the error
+	rows, _ := tx.Query(t.Context(), s.SQL(catalogSQL)) // ForEachRow returns the error
 	_, err := pgx.ForEachRow(rows, []any{&name, &definition}, func() error {
 		catalog[name] = literalOrGap.ReplaceAllStringFunc(definition, func(match string) string {
 			if match[0] == '\'' || match[0] == '"' {
@@ -243,9 +242,13 @@ func readCatalog(t *testing.T, tx pgx.Tx) (map[string]string, error) {
 	return catalog, err
 }
 
-func catalogOf(t *testing.T, pool *pgxpool.Pool) (catalog map[string]string) {
+func catalogOf(t *testing.T, pool *pgxpool.Pool) map[string]string {
+	return catalogIn(t, pool, pg.Schema{})
+}
+
+func catalogIn(t *testing.T, pool *pgxpool.Pool, s pg.Schema) (catalog map[string]string) {
 	require.NoError(t, pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) (err error) {
-		catalog, err = readCatalog(t, tx)
+		catalog, err = readCatalog(t, tx, s)
 		return err
 	}))
 	return catalog

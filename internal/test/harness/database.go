@@ -173,7 +173,7 @@ func (r *Rig) SchemaOf() []string {
 	return List[string](r, `
 		select format('%s %s %s %s %s', table_name, ordinal_position, column_name, data_type, column_default) from information_schema.columns where table_schema = 'rebase'
 		union all select indexdef from pg_indexes where schemaname = 'rebase'
-		union all select pg_get_functiondef(oid) || coalesce(proacl::text, '') from pg_proc where pronamespace = 'rebase'::regnamespace
+		union all select regexp_replace(pg_get_functiondef(oid), '(\s|--[^\n]*)+', ' ', 'g') || coalesce(proacl::text, '') from pg_proc where pronamespace = 'rebase'::regnamespace
 		union all select conrelid::regclass || conname || pg_get_constraintdef(oid) from pg_constraint where connamespace = 'rebase'::regnamespace
 		union all select relname || coalesce(reloptions::text, '') from pg_class where relnamespace = 'rebase'::regnamespace
 		union all select format('%s %s', version, min_reader) from rebase.migrations

@@ -4,11 +4,16 @@ package harness
 
 import (
 	"context"
+	"fmt"
 	"io/fs"
+	"strings"
+	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/migrations"
 )
 
@@ -48,6 +53,15 @@ func (r *Rig) ApplyFiles(after, last int) {
 		require.NoError(r.T, err)
 		r.Exec(string(sql))
 	}
+}
+
+// ScriptUpTo returns a script that creates an older version of a schema from the numbered files, as earlier releases
+// printed it.
+func ScriptUpTo(t testing.TB, s pg.Schema, version int) string {
+	first, err := fs.ReadFile(migrations.FS, "0001_jobs.sql")
+	require.NoError(t, err)
+	later, _, _ := strings.Cut(schema.Script(s, 1), fmt.Sprintf("\n-- %04d_", version+1))
+	return s.SQL(strings.ReplaceAll(string(first), "-- +goose", "--")) + later
 }
 
 // Owners returns the roles that own the tables and functions of a schema.

@@ -14,7 +14,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"io/fs"
 	"sync"
 	"time"
 
@@ -22,7 +21,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/migrations"
+	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/schema"
 )
 
 // template returns the template's name, or "" if there is none. The first call
@@ -45,11 +45,7 @@ func (s *server) template() (string, error) {
 // sharedTemplate returns the private server's template, which the first
 // process that uses the server makes.
 func (s *server) sharedTemplate(ctx context.Context) (string, error) {
-	hash, err := migrationsHash()
-	if err != nil {
-		return "", err
-	}
-	name := "rebase_template_" + hash
+	name := "rebase_template_" + schemaHash()
 	return name, s.admin(ctx, func(conn *pgx.Conn) error {
 		var ready bool
 		err := conn.QueryRow(ctx, "select exists (select from pg_database where datname = $1 and not datallowconn)", name).Scan(&ready)
@@ -87,17 +83,8 @@ func migrate(ctx context.Context, url string) error {
 	return rebase.New(pool, nil).Migrate(ctx)
 }
 
-// migrationsHash changes with every change of a migration. It is computed once:
-// the files are embedded.
-var migrationsHash = sync.OnceValues(func() (string, error) {
-	h := sha256.New()
-	err := fs.WalkDir(migrations.FS, ".", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		content, err := fs.ReadFile(migrations.FS, path)
-		fmt.Fprintf(h, "%s %d\n%s", path, len(content), content)
-		return err
-	})
-	return fmt.Sprintf("%x", h.Sum(nil)[:8]), err
+// schemaHash changes with every change of the schema that a new database gets.
+var schemaHash = sync.OnceValue(func() string {
+	sum := sha256.Sum256([]byte(schema.Script(pg.Schema{}, 0)))
+	return fmt.Sprintf("%x", sum[:8])
 })

@@ -92,9 +92,7 @@ func TestTheOwnerOfANamedQueueGetsTheObjectsThatASuperuserAdds(t *testing.T) {
 	admin := harness.NewRigOn(t, pgtest.Empty(t))
 	owner := admin.Migrators()["owner"]
 	name, _ := pg.NewSchema("billing_jobs")
-	upTo25, _, found := strings.Cut(schema.Script(name, 0), "-- 0026_")
-	require.True(t, found)
-	admin.As(owner).Exec(upTo25)
+	admin.As(owner).Exec(harness.ScriptUpTo(t, name, 25))
 	admin.Exec(`alter function billing_jobs.restarted_at owner to current_user`) // as if a superuser had applied migration 25
 
 	q := rebase.New(admin.Pool, &rebase.Options{Schema: "billing_jobs"})

@@ -14,7 +14,7 @@ import (
 )
 
 // layers are the directories of internal/, from the highest to the lowest. A package belongs to the nearest directory that is listed. It
-// may import packages of that directory and of lower layers. "." is the root package, and * makes each subdirectory an entry of its own.
+// may import packages of that directory and of lower layers. "." is the root package, "source" is schema/, and * makes each subdirectory an entry of its own.
 var layers = []string{
 	"health",
 	"store/symptom",
@@ -24,7 +24,7 @@ var layers = []string{
 	"worker/* upkeep",
 	"store",
 	"schema",
-	"pg payload cron migrations",
+	"pg payload cron migrations source",
 	"worker/dispatch", // the jobs that a worker holds, which all layers pass around
 	"relay",
 	"history lease loop",
@@ -54,7 +54,7 @@ func ownImports(t *testing.T, pkg string) map[string][]string {
 	const module = "github.com/rebasejobs/rebase"
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", `{{.ImportPath}} {{join .Imports " "}}`, pkg).Output()
 	require.NoError(t, err)
-	short := strings.NewReplacer(module+"/internal/", "", module+"/", "", module, ".")
+	short := strings.NewReplacer(module+"/schema", "source", module+"/internal/", "", module+"/", "", module, ".")
 	imports := map[string][]string{}
 	for line := range strings.Lines(string(out)) {
 		var own []string

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/golang-migrate/migrate/v4"
@@ -40,8 +39,7 @@ func eachProject(t *testing.T, test func(*testing.T, project)) {
 	for _, name := range []string{"rebase", "billing_jobs"} {
 		s, _ := pg.NewSchema(name)
 		whole := schema.Script(s, 0)
-		old, _, found := strings.Cut(whole, fmt.Sprintf("\n-- %04d_", upgradedFrom+1))
-		require.True(t, found)
+		old := harness.ScriptUpTo(t, s, upgradedFrom)
 		for history, scripts := range map[string][]string{"new": {whole}, "upgrade": {old, schema.Script(s, upgradedFrom)}} {
 			t.Run(name+"/"+history, func(t *testing.T) {
 				t.Parallel()
