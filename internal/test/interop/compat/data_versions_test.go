@@ -152,7 +152,9 @@ func TestJobsThatAReleaseHasPatchedOrStoppedEndAsTheyWouldHaveThere(t *testing.T
 					want := maps.Clone(want)
 					if next.library == today {
 						s.migrate()
-						want["true"] = checkedAndSent // it has neither stopped nor a Version, so its path is not checked
+					}
+					if next.library == today && versionOf(t, release) < 32 {
+						want["true"] = checkedAndSent // its waits have no mark, so its path is not checked
 					}
 					s.clearAll()
 					s.work(next.library, edition, next.version)

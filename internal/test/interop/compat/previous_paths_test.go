@@ -1,12 +1,11 @@
 package compat
 
-// Jobs that wait at the upgrade end as the previous release would have ended them, although today's workers always check
-// the path. Each turn of a worker takes each job to its next wait.
+// Jobs that wait at the upgrade end as the previous release would have ended them. Each turn of a worker takes each job
+// to its next wait.
 
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -18,34 +17,17 @@ import (
 )
 
 // takeTurn ends each wait, lets each stopped order try again, and runs the orders.
-func (s *shop) takeTurn(library string, o orderOptions) {
+func (s *shop) takeTurn(library string, version int) {
 	s.t.Helper()
 	s.Exec(`select rebase.signal(j.id, c.awaits) from rebase.jobs j join rebase.conditions c on c.id = j.id and c.due = j.run_at and c.awaits is not null`)
 	s.Exec(`update rebase.jobs j set run_at = now() where ` + isStopped)
-	run(s.t, build(s.t, library, "orders"), s.Pool, s.user, original, fmt.Sprintf(`{"Strict": %t, "Version": %d}`, o.Strict, o.Version))
-}
-
-// orderOptions are the TaskOptions of both libraries. Today's library ignores Strict.
-type orderOptions struct {
-	Strict  bool
-	Version int
-}
-
-// freeIgnored follows the upgrade step for a task with a Version and without Strict. The path of its waiting jobs is
-// checked, although they have no record of an ignored error.
-func (s *shop) freeIgnored() {
-	for _, name := range []string{"ignored 1", "ignored 2"} {
-		if id := s.orders[name]; strings.HasPrefix(s.states()[name], "stopped") {
-			require.Contains(s.t, s.Job(id).LastError, fmt.Sprintf("rebase edit %d --new-path", id))
-			require.NoError(s.t, s.Q.Edit(s.t.Context(), id, rebase.Edit{NewPath: true, RunAt: time.Now().Add(-time.Hour)}))
-		}
-	}
+	run(s.t, build(s.t, library, "orders"), s.Pool, s.user, original, fmt.Sprintf(`{"Version": %d}`, version))
 }
 
 // deploy begins orders with the previous release, and lets the libraries take the turns. It migrates before these turns
 // if today's library has one. The number in the name of an order is that of the turns which it has had before them.
 // deploy returns the states in which the previous release would leave the orders.
-func (s *shop) deploy(o orderOptions, turns []string) (want map[string]string) {
+func (s *shop) deploy(version int, turns []string) (want map[string]string) {
 	want = map[string]string{}
 	place := func(kind string, had int, end string) {
 		name := fmt.Sprint(kind, " ", had)
@@ -55,26 +37,16 @@ func (s *shop) deploy(o orderOptions, turns []string) (want map[string]string) {
 	for _, had := range []int{2, 1, 0} {
 		place("plain", had, sent)
 		place("ignored", had, sent)
-		// A paced loop stops in its second turn if its path is checked. Today's workers check the jobs that they begin,
-		// and those that have a Version.
-		switch {
-		case o.Strict && had == 2:
-			place("paced", had, "stopped: a")
-		case o == orderOptions{} && had > 0:
-			place("paced", had, "succeeded: a b c d")
-		}
+		place("paced", had, "stopped: a") // its second turn takes another path
 		if had > 0 {
-			s.takeTurn(previous, o)
+			s.takeTurn(previous, version)
 		}
 	}
 	if slices.Contains(turns, today) {
 		s.migrate()
 	}
 	for _, library := range turns {
-		s.takeTurn(library, o)
-		if o.Version > 0 && !o.Strict && library == today {
-			s.freeIgnored()
-		}
+		s.takeTurn(library, version)
 	}
 	return want
 }
@@ -83,27 +55,26 @@ func TestWaitingJobsEndAsTheyWouldHaveThroughAnUpgradeAndARollback(t *testing.T)
 	pgtest.InCheck(t)
 	t.Parallel()
 	const old = previous
-	for _, o := range []orderOptions{{}, {Strict: true}, {Version: 2}, {Strict: true, Version: 2}} {
+	for _, version := range []int{0, 2} {
 		for name, turns := range map[string][]string{
 			"no upgrade":               {old, old, old, old},
 			"an upgrade":               {today, today, today, today},
 			"an old worker goes first": {old, today, today, today},
-			"both in turn":             {today, old, today, old, today, today}, // a freed order can stop again after an old worker
+			"both in turn":             {today, old, today, old},
 			"a rollback":               {today, today, old, old},
 		} {
-			t.Run(fmt.Sprintf("%+v, %s", o, name), func(t *testing.T) {
+			t.Run(fmt.Sprintf("Version %d, %s", version, name), func(t *testing.T) {
 				t.Parallel()
 				s := shopOf(t, previous)
-				want := s.deploy(o, turns)
+				want := s.deploy(version, turns)
 				require.Equal(t, want, s.states())
 				require.Zero(t, s.Count(`attempts > 1 or status = 'pending' and attempts > 0`))
-				require.Zero(t, s.Count(`status = 'succeeded' and history @> '[{"outcome": "stopped"}]' and not history @> '[{"outcome": "edited"}]'`))
+				require.Zero(t, s.Count(`status = 'succeeded' and history @> '[{"outcome": "stopped"}]'`))
 			})
 		}
 	}
 }
 
-// That release does not know the column of a worker's timeout, and takes a job without one for hung after 15 minutes.
 func TestThePreviousCommandLineKnowsTheLongTimeoutOfTodaysWorker(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

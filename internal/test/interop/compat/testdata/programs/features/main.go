@@ -8,6 +8,7 @@ import (
 	"errors"
 	"log"
 	"os"
+	"reflect"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -57,7 +58,7 @@ func main() {
 		return err
 	}))
 	check(q.SetLimits(ctx, rebase.Limits{Task: "limited", Slots: 1, Rate: rebase.Rate{Jobs: 100}}))
-	check(q.SetLimits(ctx, rebase.Limits{Task: "limited", Lane: "paused", Paused: true}))
+	check(pauseLane(ctx, q, "limited", "paused"))
 	enqueue("limited", 0, options{Lane: "paused"})
 	enqueue("limited", 0, options{Lane: "open"})
 	check(q.SetSchedule(ctx, rebase.Schedule{ID: "interval", Every: 72 * time.Hour, Task: "tick"}))
@@ -66,6 +67,19 @@ func main() {
 	check(store.Migrate(ctx))
 	secret := must(webhook.ParseSecret("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))
 	check(store.Put(ctx, "shop", webhook.Endpoint{URL: "https://example.org/hooks", Secrets: []webhook.Secret{secret}, Events: []string{"order.paid"}}))
+}
+
+// pauseLane uses PauseLane if the library has it, and otherwise the field Limits.Paused.
+func pauseLane(ctx context.Context, q *rebase.Queue, task, lane string) error {
+	type pauser interface {
+		PauseLane(ctx context.Context, task, lane string) error
+	}
+	if p, ok := any(q).(pauser); ok {
+		return p.PauseLane(ctx, task, lane)
+	}
+	limits := rebase.Limits{Task: task, Lane: lane}
+	reflect.ValueOf(&limits).Elem().FieldByName("Paused").SetBool(true)
+	return q.SetLimits(ctx, limits)
 }
 
 const paid rebase.Topic[int] = "order.paid"
