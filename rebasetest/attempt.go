@@ -18,7 +18,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/recorder"
 )
 
-// This file runs one attempt. The code and the statements of a worker claim, run and record the job, but no worker runs.
+// This file runs one attempt, or those of a batch. The code and the statements of a worker claim, run and record the job, but no worker runs.
 // With a pool, the claim commits before the handler starts, and the result after it has returned.
 //
 // There are two differences from a worker. The test's transaction began before its jobs were enqueued, so a statement
@@ -31,42 +31,54 @@ type finishedRun struct {
 	mostTries int // the highest MaxAttempts of the steps whose tries have failed
 }
 
-// attempt runs one pending job of the task: the one with the id or, if id is 0, the next that is due. If early is true,
-// the job need not be due. The result is nil if there is no job to run.
-func attempt(ctx context.Context, db database, w *rebase.Worker, task string, id int64, early bool) (*finishedRun, error) {
+// A choice selects the pending jobs of a task that a helper runs.
+type choice struct {
+	task  string
+	id    int64 // if 0, the job that has been due longest
+	early bool  // the job need not be due
+	batch bool  // also the next due jobs, up to the task's BatchOptions.Size
+}
+
+// attempt runs the chosen jobs. The result is empty if there is no job to run.
+func attempt(ctx context.Context, db database, w *rebase.Worker, c choice) (runs []finishedRun, err error) {
 	run := bridge.NewRun(ctx, w, true)
 	defer run.Close()
-	if run.Dispatcher.Task(task) == nil {
-		return nil, fmt.Errorf("the worker has no handler for task %q, only for %q", task, run.Recorder.Tasks)
+	switch task := run.Dispatcher.Task(c.task); {
+	case task == nil:
+		return nil, fmt.Errorf("the worker has no handler for task %q, only for %q", c.task, run.Recorder.Tasks)
+	case c.batch && task.BatchSize == 0:
+		return nil, errors.New("its handler was not registered with HandleBatch; call WorkOne")
 	}
-	var a *dispatch.Attempt
-	err := db.change(ctx, func(tx pg.Tx) (err error) {
-		if err := prepare(ctx, db, tx, run, task); err != nil {
+	var all []*dispatch.Attempt
+	err = db.change(ctx, func(tx pg.Tx) (err error) {
+		if err := prepare(ctx, db, tx, run, c.task); err != nil {
 			return fmt.Errorf("claim: %w", err)
 		}
-		if early {
-			if err := hasten(ctx, tx, id); err != nil {
+		if c.early {
+			if err := hasten(ctx, tx, c.id); err != nil {
 				return err
 			}
 		}
-		a, err = claimTx(ctx, tx, run, task, id, early)
+		all, err = claimTx(ctx, tx, run, c)
 		return err
 	})
-	if err != nil || a == nil {
+	if err != nil || len(all) == 0 {
 		return nil, err
 	}
-	if a.Outcome, err = handle(ctx, db, run, a); err != nil {
+	if err := handle(ctx, db, run, all); err != nil {
 		return nil, err
 	}
-	var result *Result
-	err = db.change(ctx, func(tx pg.Tx) (err error) {
-		result, err = conclude(ctx, tx, run, a)
-		return err
+	err = db.change(ctx, func(tx pg.Tx) error {
+		for _, a := range all {
+			result, err := conclude(ctx, tx, run, a)
+			if err != nil {
+				return err
+			}
+			runs = append(runs, finishedRun{result, journal.Of(a).MostTries()})
+		}
+		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return &finishedRun{result, journal.Of(a).MostTries()}, nil
+	return runs, err
 }
 
 // prepare does what a worker has done before it claims a job of the task.
@@ -131,43 +143,83 @@ func hasten(ctx context.Context, tx pg.Tx, id int64) error {
 	return exec(ctx, tx, pg.Statement{SQL: hastenSQL, Args: []any{id}})
 }
 
-// claimTx claims a job and occupies a slot with it. It returns nil if there is no job.
-func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string, id int64, early bool) (a *dispatch.Attempt, err error) {
-	claim, st := run.Claimer.One(task, id, early)
-	if err := exec(ctx, tx, st); err != nil {
-		return nil, fmt.Errorf("claim: %w", err)
+// claimTx claims the chosen jobs, and gives them slots.
+func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, c choice) (all []*dispatch.Attempt, err error) {
+	d := run.Dispatcher
+	task := d.Task(c.task)
+	most := 1
+	if c.batch {
+		most = task.BatchSize
 	}
-	for i := range claim.Attempts {
-		if o := claim.Attempts[i].Outcome; o.Kind == history.Broken {
-			return nil, fmt.Errorf("claim: %s", o.Err)
+	var claims []*dispatch.Claim
+	for range most {
+		claim, st := run.Claimer.One(c.task, c.id, c.early)
+		if err := exec(ctx, tx, st); err != nil {
+			return nil, fmt.Errorf("claim: %w", err)
 		}
+		if len(claim.Attempts) == 0 {
+			break
+		}
+		a := &claim.Attempts[0]
+		if a.Outcome.Kind == history.Broken {
+			return nil, fmt.Errorf("claim: %s", a.Outcome.Err)
+		}
+		claims = append(claims, claim)
+		all = append(all, a)
 	}
-	run.Dispatcher.OnEvent = nil
-	run.Dispatcher.Start = func(started *dispatch.Attempt) { a = started }
-	run.Dispatcher.Receive(time.Now(), claim)
-	return a, nil
+	d.OnEvent = nil
+	d.Start = func(*dispatch.Attempt) {}
+	d.Concurrency = most // retries and large jobs need more than one slot
+	task.Limit = most
+	d.Receive(time.Now(), claims...)
+	return all, nil
 }
 
-// handle runs the handler on this goroutine, so that it can end a test, and judges its result.
-func handle(ctx context.Context, db database, run *bridge.Run, a *dispatch.Attempt) (o dispatch.Outcome, err error) {
-	handlerCtx, cancel := context.WithCancelCause(a.Context())
-	defer cancel(nil)
-	run.Dispatcher.Attach(a, cancel)
-	var returned, cause error
-	call := func(ctx context.Context) {
-		returned = run.Call(ctx, a)
-		cause = context.Cause(handlerCtx)
+// A handling is the call of one job's handler.
+type handling struct {
+	*dispatch.Attempt
+	returned, cause error
+}
+
+// handle runs the handlers on this goroutine, so that they can end a test, and sets the outcomes of the attempts. The
+// handlers of a batch wait for each other, so each of them runs the next one while it waits.
+func handle(ctx context.Context, db database, run *bridge.Run, all []*dispatch.Attempt) (err error) {
+	var begun []*handling
+	runRest := func() {
+		for len(begun) < len(all) {
+			h := &handling{Attempt: all[len(begun)]}
+			begun = append(begun, h)
+			h.call(db, run)
+		}
 	}
+	run.Dispatcher.RunPeers = runRest
 	if db.commits() {
-		call(handlerCtx)
-		err = awaitUnlocked(ctx, db, a.ID)
+		runRest()
+		err = awaitUnlocked(ctx, db, all)
 	} else {
-		err = inSavepoint(ctx, db.queue.Join(db.tx), func() { call(run.UnderTest(handlerCtx, db.reader())) })
+		err = inSavepoint(ctx, db.queue.Join(db.tx), runRest)
+	}
+	if err != nil && len(begun) == 0 {
+		return fmt.Errorf("the handler of job %d %w", all[0].ID, err)
 	}
 	if err != nil {
-		return o, fmt.Errorf("the handler of job %d %w (it returned: %v; its context: %v)", a.ID, err, returned, cause)
+		return fmt.Errorf("the handler of job %d %w (it returned: %v; its context: %v)", all[0].ID, err, begun[0].returned, begun[0].cause)
 	}
-	return run.Judge(cause, a, returned), nil
+	for _, h := range begun {
+		h.Outcome = run.Judge(h.cause, h.Attempt, h.returned)
+	}
+	return nil
+}
+
+func (h *handling) call(db database, run *bridge.Run) {
+	ctx, cancel := context.WithCancelCause(h.Context())
+	defer cancel(nil)
+	run.Dispatcher.Attach(h.Attempt, cancel)
+	if !db.commits() {
+		ctx = run.UnderTest(ctx, db.reader())
+	}
+	h.returned = run.Call(ctx, h.Attempt)
+	h.cause = context.Cause(ctx)
 }
 
 // inSavepoint keeps the test's transaction usable after a failed statement of the handler. Otherwise the changes remain,
@@ -187,12 +239,16 @@ func inSavepoint(ctx context.Context, tx pg.Tx, handler func()) error {
 	return nil
 }
 
-// awaitUnlocked waits until no transaction holds the job's row, because the statement that records a result skips a
+// awaitUnlocked waits until no transaction holds the jobs' rows, because the statement that records a result skips a
 // locked row. The server ends an interrupted transaction only after the handler has returned.
-func awaitUnlocked(ctx context.Context, db database, id int64) error {
+func awaitUnlocked(ctx context.Context, db database, all []*dispatch.Attempt) error {
+	var ids []int64
+	for _, a := range all {
+		ids = append(ids, a.ID)
+	}
 	err := db.query(ctx,
 		pg.Statement{SQL: `set local lock_timeout = '10s'`},
-		pg.Statement{SQL: `select from rebase.jobs where id = $1 for no key update`, Args: []any{id}})
+		pg.Statement{SQL: `select from rebase.jobs where id = any($1::bigint[]) for no key update`, Args: []any{ids}})
 	switch {
 	case pg.IsLockTimeout(err):
 		return errors.New("has returned, but a transaction still locks the job; commit it or roll it back")
