@@ -19,8 +19,9 @@ import (
 // page; see listing.Preview.
 
 // changedBy returns the first jobs of the filter that the action changes, at most rebase.StatsCap of them. statuses is
-// the result of Selected. With an error, it returns the jobs so far.
-func (v *view) changedBy(ctx context.Context, a *action.Action, f rebase.Filter, statuses []string) (ids []int64, err error) {
+// the result of Selected, and named means that the operator has selected the jobs by their ids. With an error, it returns
+// the jobs so far.
+func (v *view) changedBy(ctx context.Context, a *action.Action, f rebase.Filter, statuses []string, named bool) (ids []int64, err error) {
 	switch len(statuses) {
 	case 0:
 		return nil, nil
@@ -38,7 +39,7 @@ func (v *view) changedBy(ctx context.Context, a *action.Action, f rebase.Filter,
 		if err != nil {
 			return ids, err
 		}
-		if a.Takes(j, v.Now) && !seen.Has(j.ID) {
+		if a.Takes(j, v.Now, named) && !seen.Has(j.ID) {
 			seen.Add(j.ID)
 			ids = append(ids, j.ID)
 		}
@@ -89,7 +90,7 @@ func (v *view) entered(a *action.Action, s selection.Selection, counted []int64,
 	if err != nil {
 		return
 	}
-	ids, err := v.changedBy(ctx, a, f, a.Selected(s.Filter))
+	ids, err := v.changedBy(ctx, a, f, a.Selected(s.Filter), s.IDs != nil)
 	least := more || err != nil || len(ids) == rebase.StatsCap
 	known := setOf(counted)
 	for _, l := range left {

@@ -62,7 +62,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 
 // shareKeys assigns the keys of the context, so that the redrives of several statuses take one job of each key.
 func (v *view) shareKeys(ctx context.Context, f rebase.Filter) error {
-	ids, err := v.changedBy(ctx, action.Redrive, f, action.Redrive.Selected(f))
+	ids, err := v.changedBy(ctx, action.Redrive, f, action.Redrive.Selected(f), f.IDs != nil)
 	if err != nil {
 		return err
 	}

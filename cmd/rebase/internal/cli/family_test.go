@@ -30,8 +30,24 @@ func TestCommandsNameTheChildrenOfAWaitingParent(t *testing.T) {
 	require.NotContains(t, shown, "9999-")
 	require.Contains(t, d.ok("show", id, "--json"), `"children":{"failed":1,"pending":1}`)
 	require.Contains(t, d.run("run-now", id, "--dry-run").err, "without waiting for its children")
-	require.Contains(t, d.run("run-now", "--task", "root", "--dry-run").err, "without waiting for its children")
+	require.Contains(t, d.run("run-now", "--id", id, "--dry-run").err, "without waiting for its children")
 	require.Contains(t, d.run("cancel", id).err, "rebase cancel --family "+id)
+}
+
+func TestRunNowStartsAParentBeforeItsChildrenOnlyByItsID(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	id := d.family()
+	for _, search := range [][]string{{"--task", "root"}, {"--family", id}, {"--status", "all"}} {
+		r := d.run(append([]string{"run-now", "--yes"}, search...)...)
+		require.Equal(t, "brought forward 0 of 0 jobs\n", r.out)
+		require.Contains(t, r.err, "this leaves out")
+	}
+	require.Contains(t, d.ok("list", "--task", "root"), "after its children")
+	require.Equal(t, "brought forward 1 of 1 job\n", d.run("run-now", "--id", id, "--yes").out)
+	other := d.family()
+	require.Equal(t, "brought forward job "+other+"\n", d.run("run-now", other).out)
+	require.NotContains(t, d.ok("list", "--task", "root"), "after its children")
 }
 
 func TestCommandsSelectAFamily(t *testing.T) {

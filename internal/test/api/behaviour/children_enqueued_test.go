@@ -97,11 +97,23 @@ func TestChildrenAndEventsWorkInEveryModeOfThePool(t *testing.T) {
 	require.Equal(t, 8, harness.Ask[int](r, `select count(*) from rebase.details where result = '7'`))
 }
 
-func TestRunNowStartsAParentOnceBeforeItsChildrenHaveEnded(t *testing.T) {
+func TestRunNowWithoutItsIDStartsNoParentBeforeItsChildrenHaveEnded(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	r.Enqueue("report", &rebase.EnqueueOptions{Children: parts(1, nil)})
-	_, err := r.Q.RunNow(t.Context(), rebase.Filter{Task: "report"})
+	id := r.Enqueue("report", &rebase.EnqueueOptions{Children: parts(1, &rebase.EnqueueOptions{Delay: time.Hour})})
+	for _, f := range []rebase.Filter{{Task: "report"}, {Family: id}, {Status: rebase.StatusPending}} {
+		require.NoError(t, second(r.Q.RunNow(t.Context(), f)))
+		require.True(t, r.Job(id).WaitsForChildren())
+	}
+	require.Equal(t, 1, r.Once("part", nil, harness.Succeed))
+	require.Equal(t, 1, r.Once("report", nil, harness.Succeed))
+}
+
+func TestRunNowStartsANamedParentOnceBeforeItsChildrenHaveEnded(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("report", &rebase.EnqueueOptions{Children: parts(1, nil)})
+	_, err := r.Q.RunNow(t.Context(), rebase.Filter{IDs: rebase.IDs(id)})
 	require.NoError(t, err)
 	require.Equal(t, 1, r.Once("report", nil, harness.Succeed))
 	require.Equal(t, 1, r.Once("part", nil, harness.Succeed))

@@ -57,13 +57,11 @@ func (m *model) bulk(rt *rapid.T) {
 	default:
 		ids = those(func(j *modelJob) bool {
 			waits := !j.due || j.awaits != 0
-			awaitsTurn := m.parked[j.id] && m.sequence[j.id]
-			return j.status == rebase.StatusPending && waits && !awaitsTurn
+			return j.status == rebase.StatusPending && waits && !m.parked[j.id]
 		})
 		n, err = q.RunNow(ctx, f)
 		for _, id := range ids {
 			m.jobs[id].due = true
-			delete(m.parked, id)
 			delete(m.later, id)
 		}
 	}
