@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/internal/test/harness"
@@ -225,9 +226,13 @@ func TestNoNewerJobSupersedesOneWithASignalToItsKey(t *testing.T) {
 			r.Once("digest", nil, c.handler)
 			dead := harness.List[int64](r, `select id from rebase.jobs where dead`)
 			require.Len(t, dead, 1)
-			endedWithKey(r, "digest", "ada", rebase.StatusSucceeded)
-
+			newer := r.Enqueue("digest", harness.Keyed("ada"))
 			forecast, err := new(listing.Keys).Forecast(t.Context(), poolOf(r), dead)
+			require.NoError(t, err)
+			require.Equal(t, c.redriven == 1, action.RepairOf(forecast.Left[0]) == action.KeepBoth, "no advice to delete signals")
+
+			r.Ended(newer, rebase.StatusSucceeded)
+			forecast, err = new(listing.Keys).Forecast(t.Context(), poolOf(r), dead)
 			require.NoError(t, err)
 			require.Len(t, forecast.Outdated, 1-c.redriven)
 			n, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)

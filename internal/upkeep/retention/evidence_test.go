@@ -4,6 +4,7 @@ package retention_test
 
 import (
 	"context"
+	"runtime"
 	"testing"
 	"time"
 
@@ -235,34 +236,50 @@ func TestManyKeyedSuccessesAreDeletedEvenIfTheyEndedAtTheSameTime(t *testing.T) 
 	}
 }
 
-// buffersOfASweep returns the pages of the queue's tables and indexes that a sweep reads.
-func buffersOfASweep(r *harness.Rig) int {
-	buffers := func() int {
+// costOfASweep returns the buffers of the queue's tables and indexes that a sweep needs, and the most bytes that it
+// keeps between two steps.
+func costOfASweep(r *harness.Rig) (buffers, memory int) {
+	fetched := func() int {
 		r.Exec(`select pg_stat_force_next_flush()`)
 		return harness.Ask[int](r, `select sum(pg_stat_get_blocks_fetched(oid))::int from pg_class where relnamespace = 'rebase'::regnamespace`)
 	}
+	heap := func() int {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
 	r.Exec(`vacuum analyze rebase.jobs`)
-	before := buffers()
+	before := fetched()
 	s := purger(r, nil, nil)
-	require.NoError(r.T, s.Purge())
+	idle := heap()
+	for more := true; more; {
+		var err error
+		more, err = s.PurgeTurn()
+		require.NoError(r.T, err)
+		memory = max(memory, heap()-idle)
+	}
 	s.Close() // a session reports its figures when it ends
 	const othersSQL = `select count(*)::int from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()`
 	r.Until(func() bool { return harness.Ask[int](r, othersSQL) == 0 }, "the sweep's session has ended")
-	return buffers() - before
+	return fetched() - before, memory
 }
 
-func TestBesideManyDeadLettersASweepOfKeyedJobsNeedsAtMostTwiceTheBuffers(t *testing.T) {
+// The search costs about 5,000 buffers here, and the deletion of a job about 15.
+func TestBesideManyDeadLettersASweepNeedsAtMostTwiceTheBuffersAndBoundedMemory(t *testing.T) {
 	pgtest.InCheck(t)
-	t.Parallel()
+	pgtest.Alone(t)
 	r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
 	r.StopAutovacuum()
 	addKeyed(r, "failed", 1, 100_000, "5 days", "1 ms")
-	for _, jobs := range []int{100, 1000, 3600, 10_000, 120_000} {
-		addKeyed(r, "cancelled", 200_000, jobs, "4 days", "1 ms") // no dead letter needs these
-		plain := buffersOfASweep(r)
-		addKeyed(r, "succeeded", 200_000, jobs, "4 days", "1 ms")
-		keyed := buffersOfASweep(r)
-		t.Logf("%d jobs: %d buffers without the search, %d with it", jobs, plain, keyed)
-		require.Zero(t, r.Count(`not dead`))
-	}
+	jobs := harness.Rounds(1000, 250_000)
+
+	addKeyed(r, "cancelled", 200_000, jobs, "4 days", "1 ms") // these cause no search
+	plain, _ := costOfASweep(r)
+	addKeyed(r, "succeeded", 200_000, jobs, "4 days", "1 ms")
+	keyed, memory := costOfASweep(r)
+	t.Logf("%d jobs: %d buffers without a search; %d buffers and %d bytes with it", jobs, plain, keyed, memory)
+	require.Zero(t, r.Count(`not dead`))
+	require.Less(t, keyed, 2*plain)
+	require.Less(t, memory, 1<<20+50*min(jobs, 100_000))
 }
