@@ -96,7 +96,7 @@ func (a *app) deleteCommand() *cobra.Command {
 
 const runNowLong = `Makes pending jobs due immediately. They may be scheduled for later, or wait for their next attempt.
 Jobs that are already due do not change, and neither do jobs that wait for their turn in a sequence
-or for the jobs of After.`
+or for the jobs of After. A parent starts before its children have ended only if you pass its id.`
 
 func (a *app) runNowCommand() *cobra.Command {
 	c := &change{Action: action.RunNow, verb: "bring forward", done: "brought forward"}
