@@ -118,7 +118,7 @@ func TestArchiveAndTriggersRunUnderTheSettingsOfTheApplication(t *testing.T) {
 	for _, archive := range []func(context.Context, pgx.Tx, []*rebase.Job) error{archive, nil} {
 		r.Exec("truncate app.audit")
 		aged(r, "1 year")
-		w := rebase.NewWorker(rebase.New(pool, nil), &rebase.WorkerOptions{Retention: rebase.Retention{Succeeded: day, Archive: archive}})
+		w := rebase.NewWorker(rebase.New(pool, nil), &rebase.WorkerOptions{Retention: rebase.Retention{Succeeded: day, Failed: day, Archive: archive}})
 		w.Register("other", harness.Succeed, nil)
 		s := stepper.NewStepper(t.Context(), w)
 		require.NoError(t, s.Purge())
