@@ -17,7 +17,8 @@ begin
     select c.relowner from pg_class c where c.oid = any('{rebase.jobs, rebase.replacements, rebase.schedules}'::regclass[])
     union
     select p.proowner from pg_proc p
-    where p.oid = any('{rebase.enqueue_many, rebase.apply_keys, rebase.signal_key, rebase.forward_key}'::regproc[]));
+    where p.oid = any('{rebase.enqueue_many, rebase.apply_keys, rebase.await, rebase.signal_key, rebase.forward_key,
+      rebase.await_first}'::regproc[]));
   select p.pronamespace from pg_proc p where p.oid = 'rebase.pass'::regproc into space;
   able := array(
     select r.name from (select current_user union select pg_get_userbyid(unnest(holders))) r (name)
@@ -355,6 +356,48 @@ $$;
 -- +goose StatementEnd
 
 -- +goose StatementBegin
+create or replace function rebase.await(job bigint, token bigint, name text, nth bigint, timeout interval, sleeps boolean, out outcome text, out remaining bigint)
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set enable_bitmapscan = off set jit = off
+as $$
+#variable_conflict use_column
+declare
+  ends timestamptz; receipt timestamptz; its_key_task text;
+begin
+  perform rebase.hold_job(await.job, token, false);
+  select e.value, e.deadline from rebase.steps e where e.job = await.job and e.kind = 'wait' and e.name = await.name and e.n = nth into outcome, ends;
+  if outcome is not null then
+    return;
+  end if;
+  ends := coalesce(ends, statement_timestamp() + timeout);
+  if await.name = '' then
+    select '[null]' where (
+      select k.id from rebase.details k -- as in rebase.ready
+      where k.parent between await.job and await.job and not k.ended
+      order by k.parent desc, k.id desc limit 1) is null
+    into outcome;
+  else
+    delete from rebase.steps e
+    where e.ctid = (
+      select x.ctid from rebase.steps x
+      where x.job = await.job and x.kind = 'signal' and x.name = await.name and x.at <= ends
+      order by x.n limit 1)
+    returning '[' || e.value::text || ']', statement_timestamp(), e.key_task into outcome, receipt, its_key_task;
+  end if;
+  if outcome is null and ends <= statement_timestamp() then
+    outcome := '[]';
+  end if;
+  remaining := case when outcome is null then extract(epoch from ends - statement_timestamp()) * 1000000 end;
+  insert into rebase.steps (job, kind, name, n, deadline, sleeps, value, received, key_task)
+  values (await.job, 'wait', await.name, nth, case when await.name <> '' then ends end, await.sleeps, outcome::json, receipt, its_key_task)
+  on conflict (job, kind, name, n) do update
+  set value = excluded.value, received = excluded.received, key_task = excluded.key_task where excluded.value is not null;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
 create or replace function rebase.signal_key(
   holder bigint, name text, value jsonb, mode integer,
   task text, lane text, payload jsonb, meta jsonb, run_at timestamptz, max_attempts integer, slot_zone text, idempotency_key text, hash bytea
@@ -418,13 +461,52 @@ begin
   if made is null then
     insert into rebase.nudges (job) values (holder);
   else
-    update rebase.steps e set n = -e.n, key_task = null, key_hash = null, item = null
+    update rebase.steps e set n = -e.n, key_hash = null, item = null
     where e.ctid = (select x.ctid from rebase.steps x where x.job = made order by x.n limit 1);
     perform rebase.wake(its_task, mode);
   end if;
   return true;
 exception when lock_not_available then
   return false;
+end
+$$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+create or replace function rebase.await_first(job bigint, token bigint, name text, nth bigint, timeout interval, signals text[], children bigint[],
+  out outcome text, out remaining bigint)
+  language plpgsql
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set enable_bitmapscan = off set jit = off set plan_cache_mode = force_generic_plan
+as $$
+#variable_conflict use_column
+declare
+  ends timestamptz; first record; receipt timestamptz; its_key_task text;
+begin
+  perform rebase.hold_job(await_first.job, token, false);
+  select e.value, e.deadline from rebase.steps e
+  where e.job = await_first.job and e.kind = 'wait' and e.name = await_first.name and e.n = nth into outcome, ends;
+  if outcome is not null then
+    return;
+  end if;
+  ends := coalesce(ends, statement_timestamp() + timeout);
+  select * from rebase.first_event(await_first.job, await_first.signals, await_first.children) into first;
+  if first.happened <= ends and first.signal is not null then
+    delete from rebase.steps e where e.job = await_first.job and e.kind = 'signal' and e.name = first.signal and e.n = first.nth
+    returning '[{"signal":' || to_json(e.name)::text || ',"value":' || e.value::text || '}]', statement_timestamp(), e.key_task
+    into outcome, receipt, its_key_task;
+  elsif first.happened <= ends then
+    outcome := '[{"child":' || first.child || '}]';
+  elsif ends <= statement_timestamp() then
+    outcome := '[]';
+  end if;
+  remaining := case when outcome is null then extract(epoch from ends - statement_timestamp()) * 1000000 end;
+  insert into rebase.steps (job, kind, name, n, deadline, value, signals, children, received, key_task)
+  values (await_first.job, 'wait', await_first.name, nth, ends, outcome::json, coalesce(await_first.signals, '{}'), coalesce(await_first.children, '{}'),
+    receipt, its_key_task)
+  on conflict (job, kind, name, n) do update
+  set sleeps = false, value = excluded.value, signals = excluded.signals, children = excluded.children, received = excluded.received,
+    key_task = excluded.key_task;
 end
 $$;
 -- +goose StatementEnd

@@ -21,6 +21,9 @@
 -- that has not succeeded. And the oldest signal loses its key when a pass makes a job for it: otherwise a handler that
 -- never receives it would run indefinitely. Its n becomes negative, so that no signal of a slower transaction goes
 -- before it.
+--
+-- The column key_task also marks the job that has got the signal: it stays in such an oldest signal, and in the wait that
+-- receives a signal. No other job does the work of these signals, so Redrive lets no newer job supersede a marked one.
 
 -- Returns the jobs with which signals of the key are left over.
 create or replace function rebase.left_over(task text, hash bytea) returns bigint[]
@@ -131,7 +134,7 @@ begin
   if made is null then
     insert into rebase.nudges (job) values (holder);
   else
-    update rebase.steps e set n = -e.n, key_task = null, key_hash = null, item = null
+    update rebase.steps e set n = -e.n, key_hash = null, item = null
     where e.ctid = (select x.ctid from rebase.steps x where x.job = made order by x.n limit 1);
     perform rebase.wake(its_task, mode);
   end if;

@@ -29,7 +29,7 @@ create table rebase.steps (
   kind     text collate "C",
   name     text collate "C",               -- '' in a wait for children
   value    json,                           -- not jsonb, because later runs must get the same bytes as the first one
-  key_task text collate "C",               -- these three are null except in a signal to a key; see signals.sql
+  key_task text collate "C",               -- these three belong to a signal to a key, whose wait keeps key_task; see signals.sql
   key_hash bytea,
   item     jsonb,
   -- size: of a step's value in bytes, so that no reader has to decompress it; null before version 23
@@ -158,7 +158,7 @@ create or replace function rebase.await(job bigint, token bigint, name text, nth
 as $$
 #variable_conflict use_column
 declare
-  ends timestamptz; receipt timestamptz;
+  ends timestamptz; receipt timestamptz; its_key_task text;
 begin
   perform rebase.hold_job(await.job, token, false);
   select e.value, e.deadline from rebase.steps e where e.job = await.job and e.kind = 'wait' and e.name = await.name and e.n = nth into outcome, ends;
@@ -178,15 +178,16 @@ begin
       select x.ctid from rebase.steps x
       where x.job = await.job and x.kind = 'signal' and x.name = await.name and x.at <= ends
       order by x.n limit 1)
-    returning '[' || e.value::text || ']', statement_timestamp() into outcome, receipt;
+    returning '[' || e.value::text || ']', statement_timestamp(), e.key_task into outcome, receipt, its_key_task;
   end if;
   if outcome is null and ends <= statement_timestamp() then
     outcome := '[]';
   end if;
   remaining := case when outcome is null then extract(epoch from ends - statement_timestamp()) * 1000000 end;
-  insert into rebase.steps (job, kind, name, n, deadline, sleeps, value, received)
-  values (await.job, 'wait', await.name, nth, case when await.name <> '' then ends end, await.sleeps, outcome::json, receipt)
-  on conflict (job, kind, name, n) do update set value = excluded.value, received = excluded.received where excluded.value is not null;
+  insert into rebase.steps (job, kind, name, n, deadline, sleeps, value, received, key_task)
+  values (await.job, 'wait', await.name, nth, case when await.name <> '' then ends end, await.sleeps, outcome::json, receipt, its_key_task)
+  on conflict (job, kind, name, n) do update
+  set value = excluded.value, received = excluded.received, key_task = excluded.key_task where excluded.value is not null;
 end
 $$;
 grant execute on function rebase.await to public;
