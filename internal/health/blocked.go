@@ -70,14 +70,15 @@ func (st *state) sequence(f *Finding, j *rebase.Job) string {
 type twin struct {
 	ID     int64
 	Status rebase.Status
+	Misses bool // the dead letter has signals to its key, which the twin has not got
 }
 
 // twinSQL returns the unfinished twin of the dead letter $1 by jobs_key. If there is none, it searches for one that has
 // succeeded. No index has the keys of those, so it reads the 1,000 jobs after the dead letter, and the newest 1,000
 // jobs, by the primary key.
 const twinSQL = `
-select x.id, x.status
-from (select p.id, p.task, p.key_hash from rebase.jobs p where p.id = $1 and p.key_hash is not null limit 1) d
+select x.id, x.status, d.signalled
+from (select j.id, j.task, j.key_hash, ` + listing.SignalledSQL + ` as signalled from rebase.jobs j where j.id = $1 and j.key_hash is not null limit 1) d
 cross join lateral (
   (select p.id, p.status from rebase.jobs p where p.finished_at is null and p.task = d.task and p.key_hash = d.key_hash and p.id <> d.id)
   union all
@@ -87,7 +88,7 @@ cross join lateral (
     union all
     (select p.id, p.status, p.task, p.key_hash from rebase.jobs p where p.id > d.id order by p.id desc limit 1000)
   ) s
-  where s.status = 'succeeded' and s.task = d.task and s.key_hash = d.key_hash
+  where s.status = 'succeeded' and s.task = d.task and s.key_hash = d.key_hash and not d.signalled
   limit 1
 ) x`
 
@@ -96,13 +97,15 @@ func (st *state) adviseRetry(f *Finding, x *rebase.Explanation) {
 	j := x.Job
 	twins := rows[twin](st, twinSQL, j.ID)
 	needs := func(r action.Repair) bool {
-		return len(twins) > 0 && r == action.RepairOf(listing.Left{ID: j.ID, Other: twins[0].ID, InSequence: f.Kind == KindSequenceBlocked})
+		return len(twins) > 0 && r == action.RepairOf(listing.Left{ID: j.ID, Other: twins[0].ID, InSequence: f.Kind == KindSequenceBlocked, Signalled: twins[0].Misses})
 	}
 	switch {
 	case st.err != nil || j.Status != rebase.StatusFailed:
 		f.Next = fmt.Sprintf("Examine job %d.", f.Job)
 	case needs(action.Repeat):
 		f.Next = fmt.Sprintf("Job %d is older and has the same key. When it has ended, retry job %d.", twins[0].ID, j.ID)
+	case needs(action.KeepBoth):
+		f.Next = fmt.Sprintf("Job %d is newer and has the same key, but not the same signals. When it has ended, retry job %d.", twins[0].ID, j.ID)
 	case len(twins) > 0 && twins[0].Status == rebase.StatusSucceeded:
 		f.Action = MarkSucceeded
 		f.Next = fmt.Sprintf("Job %d has the same key and has succeeded, so a retry would do the work twice. Mark job %d as succeeded.", twins[0].ID, j.ID)

@@ -6,9 +6,12 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -31,4 +34,27 @@ func TestTheLogAndTheFindingOfABlockedDeliveryNameTheOptionThatAllowsIt(t *testi
 	i := slices.IndexFunc(findings, func(f health.Finding) bool { return f.Kind == health.KindDeadLetters })
 	require.NotEqual(t, -1, i)
 	require.Contains(t, findings[i].Sentence, remedy)
+}
+
+func TestTheVerdictTakesNoNewerJobForTheWorkOfADeadLetterWithSignalsToItsKey(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	tx := s.Begin(pgx.TxOptions{})
+	dead, err := rebase.Signal[int]("comment").SendOrStartTx(s.ctx, s.Q, tx, rebase.Item{Task: "digest", Options: harness.Keyed("ada")}, 1)
+	s.must(err)
+	s.must(tx.Commit(s.ctx))
+	s.Enqueue("report", &rebase.EnqueueOptions{After: []int64{dead.ID}})
+	s.Ended(dead.ID, rebase.StatusFailed)
+	s.PassAll()
+	s.AgeJobs("1 hour")
+	finding := func() health.Finding {
+		findings := s.verdict().Findings
+		i := slices.IndexFunc(findings, func(f health.Finding) bool { return f.Kind == health.KindDependencyFailed })
+		require.NotEqual(t, -1, i)
+		return findings[i]
+	}
+	newer := s.Enqueue("digest", harness.Keyed("ada"))
+	require.Contains(t, finding().Next, "but not the same signals")
+	s.Ended(newer, rebase.StatusSucceeded)
+	require.Equal(t, health.RetryJob, finding().Action)
 }
