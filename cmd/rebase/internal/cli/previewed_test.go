@@ -47,7 +47,7 @@ func TestACommandLeavesAJobThatHasEnteredItsFilterSinceTheQuestion(t *testing.T)
 	require.Equal(t, rebase.StatusFailed, d.job(late).Status)
 }
 
-func TestPurgeLeavesAJobThatWasStillNeededAtTheTimeOfItsQuestion(t *testing.T) {
+func TestPurgeDeletesAnOldJobThatBecameUnneededDuringItsQuestionButNoNewerOne(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	old, needed := d.enqueue("a", nil), d.enqueue("a", nil)
@@ -55,9 +55,8 @@ func TestPurgeLeavesAJobThatWasStillNeededAtTheTimeOfItsQuestion(t *testing.T) {
 	d.end(old, rebase.StatusSucceeded, time.Hour, "")
 	d.end(needed, rebase.StatusSucceeded, time.Hour, "")
 	r := d.confirmAfter(func() { d.end(waiter, rebase.StatusSucceeded, 0, "") }, "purge", "--older-than", "1m")
-	require.Contains(t, r.out, "deleted 1 job")
-	require.Contains(t, r.err, "left 1 job")
-	require.Equal(t, 2, d.count("true"))
+	require.Contains(t, r.out, "deleted 2 jobs")
+	require.Equal(t, rebase.StatusSucceeded, d.job(waiter).Status)
 }
 
 func TestJobsThatALimitOrATimeLeavesOutHaveNotEnteredTheFilter(t *testing.T) {

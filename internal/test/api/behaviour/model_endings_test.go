@@ -211,17 +211,29 @@ func (m *model) isNeeded(j *modelJob) bool {
 	return j.status == rebase.StatusSucceeded && p != nil && p.status != rebase.StatusSucceeded
 }
 
-// purge deletes all that has ended, except the children of unfinished parents.
+// purge deletes all that has ended, except the jobs that others need.
 func (m *model) purge(rt *rapid.T) {
 	m.exec("update rebase.jobs set finished_at = finished_at - interval '1 s' where finished_at is not null")
-	for range 3 { // each generation can outlast its parent by one sweep
+	for range 4 { // each generation can outlast its parent by one sweep, and so can a success its dead letter
 		require.NoError(rt, m.workers[0].Purge())
 		m.deleted(m.anyIDs(func(j *modelJob) bool {
 			p := m.jobs[m.parents[j.id]]
 			parentNeedsIt := p != nil && p.status != rebase.StatusSucceeded
-			return j.finished() && !parentNeedsIt && !m.holdsUpSequence(j)
+			return j.finished() && !parentNeedsIt && !m.holdsUpSequence(j) && !m.supersedes(j)
 		})...)
 	}
+}
+
+// supersedes reports whether the job is the newest success of its key, and is newer than a dead letter with that key.
+func (m *model) supersedes(j *modelJob) bool {
+	withKey := func(status rebase.Status) []int64 {
+		return m.anyIDs(func(o *modelJob) bool { return o.status == status && o.task == j.task && o.key == j.key })
+	}
+	if j.key == "" || j.status != rebase.StatusSucceeded {
+		return false
+	}
+	successes, dead := withKey(rebase.StatusSucceeded), withKey(rebase.StatusFailed)
+	return j.id == successes[len(successes)-1] && len(dead) > 0 && dead[0] < j.id
 }
 
 // timePasses makes everything due that waits.
