@@ -1,5 +1,6 @@
 -- +goose Up
 -- Jobs can expire. The new columns are empty, so no table is read or rewritten.
+-- A claim shows that its worker is shutting down.
 -- The files in schema/ explain these definitions.
 
 -- The server's own errors do not name the role that can apply this migration.
@@ -14,7 +15,7 @@ begin
     return;
   end if;
   holders := array(
-    select c.relowner from pg_class c where c.oid = any('{rebase.jobs, rebase.replacements, rebase.schedules}'::regclass[])
+    select c.relowner from pg_class c where c.oid = any('{rebase.jobs, rebase.replacements, rebase.schedules, rebase.claims}'::regclass[])
     union
     select p.proowner from pg_proc p
     where p.oid = any('{rebase.enqueue_many, rebase.apply_keys, rebase.await, rebase.signal_key, rebase.forward_key,
@@ -41,6 +42,7 @@ end $$;
 alter table rebase.jobs add column expires_at timestamptz;
 alter table rebase.replacements add column expires_at timestamptz;
 alter table rebase.schedules add column expires_in interval;
+alter table rebase.claims add column ending boolean not null default false;
 
 create table rebase.expiry_reminders (
   at  timestamptz,

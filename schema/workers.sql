@@ -11,7 +11,8 @@ create table rebase.claims (
   made         xid8 not null default pg_current_xact_id(), -- see floors.sql
   tasks        text[] collate "C", -- of the jobs; null if unknown, as in the rows of older workers
   lanes        text[] collate "C", -- of the jobs; null if unknown. Only counted claims store them.
-  versioned    text[] collate "C"  -- the tasks for which the worker has a Version; null if there is none. See path.sql.
+  versioned    text[] collate "C", -- the tasks for which the worker has a Version; null if there is none. See path.sql.
+  ending       boolean not null default false -- the worker is shutting down, so its death is no crash
 ) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 500, autovacuum_vacuum_cost_delay = 0);
 
 -- Lists of ids do not compress well, and the attempt took a tenth of a claim's time.

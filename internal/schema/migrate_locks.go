@@ -60,7 +60,10 @@ var migrationLocks = map[int][]Lock{
 		{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders},
 		{Table: "workers", Mode: StopsReaders}, {Table: "claims", Mode: StopsReaders},
 	},
-	33: {{Table: "schedules", Mode: StopsReaders}, {Table: "jobs", Mode: StopsReaders}, {Table: "replacements", Mode: StopsReaders}},
+	33: {
+		{Table: "schedules", Mode: StopsReaders}, {Table: "jobs", Mode: StopsReaders},
+		{Table: "replacements", Mode: StopsReaders}, {Table: "claims", Mode: StopsReaders},
+	},
 }
 
 const (

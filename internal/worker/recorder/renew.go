@@ -22,7 +22,7 @@ import (
 // rebase.claims.
 const renewClaimsSQL = `
 update rebase.claims k
-set locked_until = now() + $2::interval
+set locked_until = now() + $2::interval, lease = $2::interval, ending = $3::boolean
 where k.ctid = any(array(
   select c.ctid
   from rebase.claims c
@@ -53,6 +53,7 @@ where j.ctid = x.ctid`
 // A renewal contains the results of one round.
 type renewal struct {
 	*dispatch.Holding
+	terms
 	kept       []int64 // tokens whose claims were extended
 	mismatches []dispatch.FenceMismatch
 }
@@ -60,7 +61,7 @@ type renewal struct {
 // renew extends all leases and then sends a heartbeat. If the worker holds no job, one round does both. If the database
 // rejects this round, renew sends the renewal alone, to find out whether leases can be extended.
 func (r *Recorder) renew(ctx context.Context) error {
-	n := &renewal{Holding: r.d.Holding()}
+	n := &renewal{Holding: r.d.Holding(), terms: r.terms()}
 	began := time.Now()
 	var also []pg.Statement
 	idle := len(n.Tokens) == 0
@@ -105,7 +106,7 @@ func (r *Recorder) extend(ctx context.Context, n *renewal) error {
 }
 
 func (r *Recorder) extendClaims(n *renewal) pg.Statement {
-	return pg.Statement{SQL: renewClaimsSQL, Args: []any{n.Tokens, pg.Interval(time.Duration(r.Lease))}, Rows: pg.Column(&n.kept)}
+	return pg.Statement{SQL: renewClaimsSQL, Args: []any{n.Tokens, pg.Interval(n.lease), n.ending}, Rows: pg.Column(&n.kept)}
 }
 
 func (r *Recorder) extendJobs(n *renewal) pg.Statement {
@@ -116,7 +117,7 @@ func (r *Recorder) extendJobs(n *renewal) pg.Statement {
 			tooks[i] = new(pg.Interval(n.Took[i]))
 		}
 	}
-	return pg.Statement{SQL: renewJobsSQL, Args: []any{ids, fences, tooks, pg.Interval(time.Duration(r.Lease))}}
+	return pg.Statement{SQL: renewJobsSQL, Args: []any{ids, fences, tooks, pg.Interval(n.lease)}}
 }
 
 // extended ends the attempts that have lost their jobs. If a claim was not extended, because its row was locked or it

@@ -35,7 +35,7 @@ func TestTheStatementsOfWorkersChangeOnlyWhatIsTheirs(t *testing.T) {
 		{harm: "the reaper moves the end of a valid lease", statement: "clampSQL",
 			given: `update rebase.claims set locked_until = now() + interval '10 s'`,
 			want:  `select locked_until <= now() + interval '10 s' from rebase.claims`},
-		{harm: "a worker trusts a lease that Reclaim has ended", statement: "renewClaimsSQL", args: []any{tokens, "1 hour"},
+		{harm: "a worker trusts a lease that Reclaim has ended", statement: "renewClaimsSQL", args: []any{tokens, "1 hour", false},
 			given: `update rebase.claims set lease = '0'`,
 			want:  `select locked_until <= now() from rebase.claims`},
 		{harm: "a running job loses its claim", statement: "emptyClaimsSQL", args: []any{tokens, 0},
