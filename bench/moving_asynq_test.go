@@ -43,7 +43,7 @@ func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, poo
 			for _, t := range tasks {
 				job, err := queue.Enqueue(ctx, t.Type, json.RawMessage(t.Payload), &rebase.EnqueueOptions{
 					IdempotencyKey: t.ID, RunAt: t.NextProcessAt, Meta: t.Headers,
-					MaxAttempts: max(t.MaxRetry-t.Retried, 0) + 1,
+					MaxAttempts: max(t.MaxRetry, t.Retried) + 1,
 				})
 				if err == nil && job.Duplicate { // an earlier call has moved it, or another queue has used its id
 					var same bool
@@ -52,6 +52,10 @@ func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, poo
 					if err == nil && !same {
 						err = fmt.Errorf("job %d has its key, and another payload", job.ID)
 					}
+				}
+				if err == nil && t.Retried > 0 {
+					_, err = pool.Exec(ctx, `update rebase.jobs set attempts = $2, last_error = left($3, 4000) where id = $1`,
+						job.ID, t.Retried, t.LastErr)
 				}
 				if err != nil {
 					return fmt.Errorf("task %s: %w", t.ID, err)
@@ -221,7 +225,7 @@ func TestTheCutOverFromAsynqLosesAndRepeatsNoTaskAlthoughTheMoverIsKilled(t *tes
 	require.NoError(t, moveTasks(t.Context(), inspector, "default", r.Pool, r.Q))
 	await("Redis is empty", func(q *asynq.QueueInfo) bool { return q.Size == 0 })
 	require.Equal(t, scheduled, r.Count("run_at = $1 and max_attempts = 6", later))
-	require.Equal(t, retrying, r.Count("meta ->> 'aim' = 'retry' and max_attempts = 5 and run_at > now()"))
+	require.Equal(t, retrying, r.Count("meta ->> 'aim' = 'retry' and attempts = 1 and max_attempts = 6 and last_error <> '' and run_at > now()"))
 
 	require.NoError(t, r.Q.ResumeTask(t.Context(), "mail"))
 	_, err := r.Q.RunNow(t.Context(), rebase.Filter{Task: "mail"})

@@ -68,9 +68,13 @@ func (m gueMove) mustStay(job *gue.Job, outcome string) { m.listed[job.ID.String
 
 func (m gueMove) mustMove(job *gue.Job, key string) {
 	var runAt time.Time
-	require.NoError(m, m.pool.QueryRow(m.Context(), `select run_at from gue_jobs where job_id = $1`, job.ID.String()).Scan(&runAt))
+	var failures int
+	var lastError string
+	const query = `select run_at, error_count, coalesce(last_error, '') from gue_jobs where job_id = $1`
+	require.NoError(m, m.pool.QueryRow(m.Context(), query, job.ID.String()).Scan(&runAt, &failures, &lastError))
 	m.moved[job.ID.String()] = movedJob{
-		Task: job.Type, Payload: cmp.Or(string(job.Args), "null"), Key: key, Lane: job.Queue, MaxAttempts: math.MaxInt32, RunAt: runAt.UnixMicro(),
+		Task: job.Type, Payload: cmp.Or(string(job.Args), "null"), Key: key, Lane: job.Queue,
+		Attempts: failures, MaxAttempts: math.MaxInt32, LastError: lastError, RunAt: runAt.UnixMicro(),
 	}
 }
 

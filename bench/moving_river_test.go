@@ -107,9 +107,13 @@ func (m riverMove) mustMove(id int64, key string) {
 	job, err := m.client.JobGet(m.Context(), id)
 	require.NoError(m, err)
 	delete(m.listed, fmt.Sprint(id))
+	var lastError string
+	for _, e := range job.Errors {
+		lastError = e.Error
+	}
 	m.moved[fmt.Sprint(id)] = movedJob{
 		Task: job.Kind, Payload: string(job.EncodedArgs), Key: key,
-		MaxAttempts: job.MaxAttempts - job.Attempt, RunAt: job.ScheduledAt.UnixMicro(),
+		Attempts: job.Attempt, MaxAttempts: job.MaxAttempts, LastError: lastError, RunAt: job.ScheduledAt.UnixMicro(),
 	}
 }
 
@@ -287,5 +291,7 @@ func TestJobsMovedFromRiverRunAsOftenAsTheyHadAttemptsLeft(t *testing.T) {
 		for left, n := range runs {
 			require.EqualValues(t, left, n.Load(), "unique: %v", unique)
 		}
+		// A handler can recognise its last attempt by a number in the payload.
+		m.await(`select bool_and(attempts = (payload ->> 'id')::int + 1) from rebase.jobs`)
 	}
 }

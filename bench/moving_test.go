@@ -30,7 +30,8 @@ type move struct {
 // A movedJob contains the fields that must not change.
 type movedJob struct {
 	Task, Payload, Key, Lane string
-	MaxAttempts              int
+	Attempts, MaxAttempts    int
+	LastError                string
 	RunAt                    int64 // in microseconds
 }
 
@@ -54,7 +55,7 @@ func (m *move) check() {
 		require.Equal(m, m.listed, m.runFile())
 		require.True(m, maps.Equal(staying, m.oldJobs()), "exactly the moved jobs have left, and the others are unchanged")
 		require.ElementsMatch(m, arriving, collect[movedJob](m, `
-			select task, payload::text, coalesce(idempotency_key, ''), lane, max_attempts,
+			select task, payload::text, coalesce(idempotency_key, ''), lane, attempts, max_attempts, coalesce(last_error, ''),
 				case when run_at <= created_at then 0 else (extract(epoch from run_at) * 1e6)::bigint end
 			from rebase.jobs`))
 	}

@@ -1,9 +1,9 @@
 -- These statements move the waiting jobs of gue into rebase. Stop gue's workers first, adapt the three marked places,
--- and run both statements in one session. Write a line into "case job_type" for each type that has an idempotency key
--- in rebase. Otherwise a later duplicate also runs.
+-- and run all statements in one session, as the owner of the queue. Write a line into "case job_type" for each type
+-- that has an idempotency key in rebase. Otherwise a later duplicate also runs.
 --
--- A moved job keeps its arguments and its time, and its queue becomes a lane. It is still retried indefinitely,
--- unless you lower max_attempts. Its backoff starts again. Priorities and errors are not moved.
+-- A moved job keeps its arguments, its time, its count of attempts and its last error. Its queue becomes a lane. It is
+-- still retried indefinitely, unless you lower max_attempts. Priorities are not moved.
 --
 -- All other jobs stay in gue, and the result lists their ids. You can run the statements again. These are the
 -- outcomes:
@@ -24,6 +24,10 @@ exception when data_exception then
   return null;
 end $$;
 
+create or replace function pg_temp.resume(job bigint, used integer, error text) returns bigint language sql as $$
+  update rebase.jobs set attempts = least(used, max_attempts - 1), last_error = left(error, 4000) where id = job returning id
+$$;
+
 with jobs as materialized (
   select *, pg_temp.json_or_null(args) as payload from gue_jobs order by run_at, job_id for update skip locked
 ), tried as (
@@ -32,10 +36,10 @@ with jobs as materialized (
     when queue not in ('', 'eu') then 'other queue'           -- adapt: the queues whose jobs may run
     when payload is null then 'not JSON'
     when octet_length(payload::text) > 1048576 then 'too large'
-    when rebase.enqueue(job_type, payload, run_at => run_at, lane => queue, max_attempts => 2147483647,
+    when pg_temp.resume(rebase.enqueue(job_type, payload, run_at => run_at, lane => queue, max_attempts => 2147483647,
       idempotency_key => case job_type                        -- adapt: the same keys as in your new enqueues
         when 'credit' then 'credit-' || (payload ->> 'Reference')
-      end) is null then 'key taken'
+      end), error_count, last_error) is null then 'key taken'
     else 'moved'
   end as outcome
   from jobs

@@ -1,20 +1,20 @@
--- This statement moves the waiting jobs of River into rebase. Stop River's clients first, and adapt the three marked
--- places.
+-- These statements move the waiting jobs of River into rebase. Stop River's clients first, adapt the three marked
+-- places, and run both statements in one session, as the owner of the queue.
 --
 -- River stores only a hash of each unique key, so the statement must build the same keys as your new enqueues. Here,
 -- sync-order is unique by its arguments, and digest also by a ByPeriod of one day. That is the day of ScheduledAt in
 -- UTC, and not the day of the enqueue.
 --
--- A moved job keeps its arguments, its time and its remaining attempts. It gets a new id, and its backoff starts
--- again. Queues, priorities, tags, errors and metadata, including the count of snoozes, are not moved. A moved periodic
--- job has no Slot, so leave its kind out of the list if the new handler reads job.Slot.
+-- A moved job keeps its arguments, its time, its count of attempts and its last error. It gets a new id. Queues,
+-- priorities, tags and metadata, including the count of snoozes, are not moved. A moved periodic job has no Slot, so
+-- leave its kind out of the list if the new handler reads job.Slot.
 --
 -- For enqueues with UniqueFor, the key of a moved job stays taken until 24 hours after the job is due, even if it
 -- fails. The key of a completed job stays taken until 24 hours after its end ("key copied"). Other enqueues ignore
 -- these times.
 --
 -- All other jobs stay in River. The result lists their ids, except for completed and cancelled jobs. You can run the
--- statement again. These are the outcomes:
+-- statements again. These are the outcomes:
 --
 --   not ported    The kind is not in your list. Add it when rebase has its handler.
 --   running       A client runs the job, or has died with it. Let River finish or rescue it.
@@ -28,8 +28,12 @@
 --   key taken     Another job has taken the key in rebase. If the job is a duplicate, delete it in River. Otherwise,
 --                 correct the key.
 
+create or replace function pg_temp.resume(job bigint, used integer, error text) returns bigint language sql as $$
+  update rebase.jobs set attempts = used, last_error = left(error, 4000) where id = job returning id
+$$;
+
 with jobs as materialized (
-  select *, greatest(max_attempts - attempt, 1) as attempts_left,
+  select *, greatest(max_attempts, attempt + 1) as allowed,
     greatest(coalesce(finalized_at, greatest(scheduled_at, now())) + '24 hours' - now(), '0') as unique_for,
     kind in ('mail', 'sync-order', 'digest') as ported, -- adapt: the kinds that have a handler in rebase
     coalesce(substring(queue from '^customer-(.+)'), '') as lane, -- adapt: the lanes of your new enqueues, or ''
@@ -52,11 +56,10 @@ with jobs as materialized (
     when coalesce(metadata -> 'river:resumable_step', metadata -> 'river:resumable_cursor') is not null then 'partly done'
     when octet_length(args::text) > 1048576 then 'too large'
     when unique_key is not null and key is null then 'key unknown'
-    when case when unique_key is null
-      then rebase.enqueue(kind, args, lane => lane, run_at => scheduled_at, max_attempts => attempts_left)
-      else rebase.enqueue_for(kind, key, unique_for, args, lane => lane, run_at => scheduled_at,
-        max_attempts => attempts_left)
-    end is null then 'key taken'
+    when pg_temp.resume(case when unique_key is null
+      then rebase.enqueue(kind, args, lane => lane, run_at => scheduled_at, max_attempts => allowed)
+      else rebase.enqueue_for(kind, key, unique_for, args, lane => lane, run_at => scheduled_at, max_attempts => allowed)
+    end, attempt, errors[cardinality(errors)] ->> 'error') is null then 'key taken'
     else 'moved'
   end as outcome
   from jobs

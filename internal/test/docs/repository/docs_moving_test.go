@@ -8,9 +8,11 @@ import (
 	"context"
 	"errors"
 	"math"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -204,4 +206,104 @@ func TestTheRemediesForGueKeepAJobThatFailsOrIsInterrupted(t *testing.T) {
 	require.Equal(t, rebase.StatusPending, job.Status)
 	require.Equal(t, failures, job.Attempts)
 	require.Equal(t, math.MaxInt32, job.MaxAttempts)
+}
+
+// The running job has its key, so the order of the two calls decides whether its successor is a duplicate.
+func TestASuccessorThatFollowsCompleteTxMayHaveTheSameKey(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	key := &rebase.EnqueueOptions{IdempotencyKey: "account-7"}
+	r.Enqueue("import", key)
+	var pages atomic.Int32
+	r.Once("import", nil, func(ctx context.Context, job *rebase.Job) error {
+		return pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error {
+			if err := job.CompleteTx(ctx, tx); err != nil || pages.Add(1) == 5 {
+				return err
+			}
+			_, err := r.Q.EnqueueTx(ctx, tx, "import", nil, key)
+			return err
+		})
+	})
+	require.Equal(t, 5, r.Count(`status = 'succeeded'`))
+}
+
+func TestASnoozeAfterOneReceiversRefusalDelaysNoOtherJobOfTheLane(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	ids := r.EnqueueMany("deliver", 5, &rebase.EnqueueOptions{Lane: "tenant"})
+	r.Once("deliver", &rebase.WorkerOptions{Concurrency: 1}, func(_ context.Context, job *rebase.Job) error {
+		if job.ID == ids[0] {
+			return rebase.Snooze(time.Hour)
+		}
+		return nil
+	})
+	require.Equal(t, 4, r.Count(`status = 'succeeded'`))
+}
+
+func TestASubscriberRecordsTheFinalFailureOnceAfterAShutdownAndATimeout(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	const check, record rebase.Task[any] = "check", "record-failure"
+	id := r.Enqueue(string(check), &rebase.EnqueueOptions{MaxAttempts: 1})
+	started := make(chan struct{})
+	start := func() (*rebase.Worker, *harness.Running) {
+		w := r.Worker(nil)
+		w.Register(string(check), func(ctx context.Context, job *rebase.Job) error {
+			started <- struct{}{}
+			return harness.UntilDone(ctx, job)
+		}, nil)
+		check.Failed().Subscribe(w, record)
+		running := r.Start(w)
+		harness.Await(t, started)
+		return w, running
+	}
+	require.NoError(t, r.StopNow(start()))
+	require.Zero(t, r.Count(`task = 'record-failure'`))
+
+	w, _ := start()
+	harness.TimeOut(w)
+	r.Ends(id, rebase.StatusFailed)
+	require.Equal(t, 1, r.Count(`task = 'record-failure'`))
+}
+
+func TestCancelAllWithTheStatusPendingLeavesARunningJob(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	running, waiting := r.Enqueue("export", nil), r.Enqueue("export", &rebase.EnqueueOptions{Delay: time.Hour})
+	r.Once("export", nil, func(ctx context.Context, _ *rebase.Job) error {
+		_, err := r.Q.CancelAll(ctx, rebase.Filter{IDs: rebase.IDs(running, waiting), Status: rebase.StatusPending}, "unwanted")
+		return err
+	})
+	require.Equal(t, rebase.StatusSucceeded, r.Status(running))
+	require.Equal(t, rebase.StatusCancelled, r.Status(waiting))
+}
+
+func TestTheRecipeForWeightsSharesTenSlotsAndLetsTheLastQueueBorrowThem(t *testing.T) {
+	t.Parallel()
+	options := map[string]*rebase.TaskOptions{
+		"critical": {ConcurrencyGroup: "critical", Concurrency: 6, Priority: 2},
+		"default":  {ConcurrencyGroup: "default", Concurrency: 3, Priority: 1},
+		"low":      nil,
+	}
+	for _, want := range []map[string]int{{"critical": 6, "default": 3, "low": 1}, {"low": 10}} {
+		r := harness.NewRig(t)
+		for task := range want {
+			r.EnqueueMany(task, 20, nil)
+		}
+		started := make(chan string, 10)
+		w := r.Worker(&rebase.WorkerOptions{Concurrency: 10})
+		for task, opts := range options {
+			w.Register(task, func(ctx context.Context, job *rebase.Job) error {
+				started <- job.Task
+				return harness.UntilDone(ctx, job)
+			}, opts)
+		}
+		running := r.Start(w)
+		got := map[string]int{}
+		for range 10 {
+			got[harness.Await(t, started)]++
+		}
+		require.NoError(t, r.StopNow(w, running))
+		require.Equal(t, want, got)
+	}
 }
