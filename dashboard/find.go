@@ -37,11 +37,15 @@ func (v *view) find(ctx context.Context, text string) (page, error) {
 }
 
 // findKey returns the parameter of the list that has jobs with a key, or "key" if it has found none. Jobs of events
-// have the topic before their key.
+// have the topic before their key. A JSON object that is not a job's key selects by the fields of the payload.
 func (v *view) findKey(ctx context.Context, key string) (param string) {
 	ofJob := v.glimpse(ctx, rebase.Filter{IdempotencyKey: key, Unfinished: true}) ||
 		v.glimpse(ctx, rebase.Filter{IdempotencyKey: key, FinishedAfter: time.Unix(0, 0), Newest: true})
-	if !ofJob && v.glimpse(ctx, rebase.Filter{EventKey: key, Newest: true}) {
+	switch {
+	case ofJob:
+	case v.ByFields(key):
+		return "fields"
+	case v.glimpse(ctx, rebase.Filter{EventKey: key, Newest: true}):
 		return "event"
 	}
 	return "key"

@@ -48,6 +48,9 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	if text := strings.TrimSpace(v.Query.Get("find")); text != "" {
 		return v.find(ctx, text)
 	}
+	if text := v.Query.Get("payload"); v.ByFields(text) { // each parameter has one meaning, also in actions and commands
+		return page{next: v.Self("payload", "", "fields", text)}, nil
+	}
 	f, err := v.Filter(v.Query)
 	if err != nil {
 		return v.again(ctx, v.onlyFilter, err), nil
@@ -161,7 +164,8 @@ func describe(q url.Values) string {
 	for _, c := range [][2]string{
 		{"task", " of %s"}, {"lane", " in lane %s"}, {"sequence", " in sequence %s"}, {"key", " with the key %s"}, {"event", " of events with the key %s"},
 		{"signal", " awaiting the signal %s"}, {"unreceived", " with the unreceived signal %s"},
-		{"payload", " whose payload contains %s"}, {"parent", " for which job %s waits"}, {"family", " in the family of job %s"},
+		{"fields", " whose payload has %s"}, {"payload", " whose payload contains %s"},
+		{"parent", " for which job %s waits"}, {"family", " in the family of job %s"},
 	} {
 		if rest.Has(c[0]) {
 			fmt.Fprintf(&text, c[1], format.Short(60, rest.Get(c[0])))

@@ -88,6 +88,7 @@ func TestTheFilterFormKeepsEachConditionOfTheAddress(t *testing.T) {
 			}
 			if user == nil {
 				q.Del("payload")
+				q.Del("fields")
 			}
 			page := s.get("jobs?" + q.Encode())
 			require.Equal(t, http.StatusOK, page.code, page.text())

@@ -47,6 +47,7 @@ var Fields = []Field{
 		fits: func(j *rebase.Job, f *rebase.Filter) bool { return j.Sequence == f.Sequence }},
 	{Name: "EventKey", Param: "event", Flag: "event-key", Help: "jobs of the events that were published with this key",
 		fits: func(j *rebase.Job, f *rebase.Filter) bool { return strings.HasSuffix(j.IdempotencyKey, ":"+f.EventKey) }},
+	{Name: "Payload", Param: "fields", Flag: "payload-fields", Help: "jobs whose payload has the fields of this `JSON`, such as '{\"customer\": 7}'"},
 	{Name: "PayloadContains", Param: "payload", Flag: "payload", Help: "jobs whose payload contains this text",
 		fits: func(j *rebase.Job, f *rebase.Filter) bool {
 			return bytes.Contains(j.Payload, []byte(f.PayloadContains))

@@ -42,7 +42,8 @@ func (r *Reader) matches(ctx context.Context, f Selection, limit int) iter.Seq2[
 				return
 			}
 			r.Hide(job)
-			if wanted.match(job, &f.Filter) && !yield(job, nil) {
+			visible := r.SeesAll() || wanted.match(job, &f.Filter)
+			if visible && !yield(job, nil) {
 				return
 			}
 		}
@@ -126,5 +127,8 @@ func (r *Reader) ToIDs(ctx context.Context, f Selection) (_ rebase.Filter, more 
 // because the same filters select jobs for deletion.
 func MissesBodies(f rebase.Filter, webhookTask string) bool {
 	includesWebhooks := f.Task == "" || f.Task == webhookTask
-	return f.PayloadContains != "" && includesWebhooks
+	return SearchesPayloads(f) && includesWebhooks
 }
+
+// SearchesPayloads reports whether a filter has a condition on payloads.
+func SearchesPayloads(f rebase.Filter) bool { return f.Payload != nil || f.PayloadContains != "" }

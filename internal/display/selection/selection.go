@@ -8,6 +8,7 @@ package selection
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/url"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
+	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -97,6 +99,9 @@ func (r *Reader) Filter(q url.Values) (f Selection, err error) {
 	return f, nil
 }
 
+// ByFields reports whether a text that this user searches for selects jobs by the fields of their payloads.
+func (r *Reader) ByFields(text string) bool { return r.SeesAll() && payload.IsObject(text) }
+
 // parse sets a field of the filter to its value in the query.
 func (r *Reader) parse(c Field, q url.Values, f *rebase.Filter) error {
 	s := q.Get(c.Param)
@@ -115,6 +120,14 @@ func (r *Reader) parse(c Field, q url.Values, f *rebase.Filter) error {
 			return &rebase.PayloadError{Field: c.Param, Reason: "want NAME=VALUE"}
 		}
 		*field = map[string]string{strings.TrimSpace(name): value}
+	case *any:
+		if !r.SeesAll() { // the database compares the stored payloads, so its answer would reveal them
+			return &rebase.PayloadError{Field: c.Param, Reason: "you may not see whole payloads, so you cannot select jobs by their fields"}
+		}
+		if _, reason := payload.EncodeFields(json.RawMessage(s)); reason != "" {
+			return &rebase.PayloadError{Field: c.Param, Reason: reason}
+		}
+		*field = json.RawMessage(s)
 	case *int64:
 		id, err := strconv.ParseInt(s, 10, 64)
 		if err != nil {

@@ -65,7 +65,7 @@ var bulkCalls = []bulkCall{
 
 var bulkFields = []string{
 	"Lane", "Task", "Sequence", "Family", "Parent", "IDs", "Meta", "PayloadContains", "EventKey", "IdempotencyKey", "ErrorContains",
-	"Status", "Unfinished", "Created", "Finished", "Newest", "Cursor",
+	"Status", "Unfinished", "Created", "Finished", "Newest", "Cursor", "Payload", "indexed Payload",
 }
 
 // Guarantees 13, 15 and 16.
@@ -202,6 +202,12 @@ func (m *crowdModel) narrow(f *rebase.Filter, field string) {
 		keep(func(j *crowdJob) bool { return j.Meta == "x" })
 	case field == "PayloadContains":
 		f.PayloadContains = "needle"
+		keep(func(j *crowdJob) bool { return j.Payload.Tag == "needle" })
+	case strings.HasSuffix(field, "Payload"):
+		if field == "indexed Payload" {
+			m.Exec(`create index on rebase.jobs using gin (payload jsonb_path_ops)`)
+		}
+		f.Payload = map[string]string{"Tag": "needle"}
 		keep(func(j *crowdJob) bool { return j.Payload.Tag == "needle" })
 	case field == "EventKey":
 		f.EventKey = "x"

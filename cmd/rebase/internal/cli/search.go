@@ -68,7 +68,7 @@ func (s *search) listing(payloads bool) terminal.Listing {
 // noteBodies prints a note if a search cannot see the bodies of webhooks.
 func (a *app) noteBodies(s *search) {
 	if !a.JSON && selection.MissesBodies(s.Filter, webhook.Task) {
-		fmt.Fprintln(a.Err, "note: --payload does not see the bodies of webhooks. To find a delivery, use --meta, or --lane with its endpoint")
+		fmt.Fprintln(a.Err, "note: a search in payloads does not see the bodies of webhooks. To find a delivery, use --meta, or --lane with its endpoint")
 	}
 }
 

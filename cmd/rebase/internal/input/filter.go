@@ -52,6 +52,8 @@ func (f *Filter) AddTo(cmd *cobra.Command, limit int) {
 			f.set.StringSliceVar(&f.status, c.Flag, nil, c.Help+" (default "+usual+")")
 		case *string:
 			f.set.StringVar(field, c.Flag, "", c.Help)
+		case *any:
+			f.set.Var(fieldsFlag{field}, c.Flag, c.Help)
 		case *int64:
 			f.set.Int64Var(field, c.Flag, 0, c.Help)
 		case **rebase.IDList:

@@ -2,6 +2,7 @@ package input
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,8 +11,10 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/notation"
 	"github.com/rebasejobs/rebase/internal/display/selection"
+	"github.com/rebasejobs/rebase/internal/payload"
 )
 
 // The values of flags and arguments. Each value is checked when it is parsed, before the command connects. The error
@@ -59,6 +62,27 @@ func (f *momentFlag) resolve(now time.Time) time.Time {
 		*f = momentFlag(at.UTC().Format(time.RFC3339Nano))
 	}
 	return selection.Bound(at)
+}
+
+// A fieldsFlag sets Filter.Payload.
+type fieldsFlag struct{ value *any }
+
+func (f fieldsFlag) Type() string { return "JSON" }
+
+func (f fieldsFlag) String() string {
+	raw, _ := (*f.value).(json.RawMessage)
+	return string(raw)
+}
+
+func (f fieldsFlag) Set(s string) error {
+	if !json.Valid([]byte(s)) {
+		return errors.New(cmp.Or(format.JSONFault(s), "want JSON") + `; for example '{"customer": 7}'`)
+	}
+	if _, reason := payload.EncodeFields(json.RawMessage(s)); reason != "" {
+		return errors.New(reason)
+	}
+	*f.value = json.RawMessage(s)
+	return nil
 }
 
 // ParseMeta parses the values of --meta, NAME=VALUE.
