@@ -86,6 +86,12 @@ var otherBranches = map[string]func(context.Context, *rig, *rebase.Job, error) e
 	"a wait": func(ctx context.Context, _ *rig, job *rebase.Job, _ error) error {
 		return job.Sleep(ctx, "review", time.Hour)
 	},
+	"a patch": func(ctx context.Context, r *rig, job *rebase.Job, _ error) error {
+		if patched, err := job.Patched(ctx, "check"); err == nil {
+			r.note(patched)
+		}
+		return nil
+	},
 	"a checkpoint": func(ctx context.Context, r *rig, job *rebase.Job, _ error) error {
 		if job.Save(ctx, "failed") == nil {
 			r.note("saved")
