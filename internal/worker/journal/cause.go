@@ -18,7 +18,7 @@ import (
 
 const (
 	openCause  = "?"
-	maxDigests = 32 // of one cause; this also ends a cycle of Unwrap
+	maxDigests = 32 // of one cause
 )
 
 // causeOf returns the cause of an error. If open is true, that cause is open.

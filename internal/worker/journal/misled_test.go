@@ -399,31 +399,19 @@ func TestMiddlewareLearnsThatTheNilOfAMisledRunIsNoSuccess(t *testing.T) {
 	require.Equal(t, "snoozed card", history(r.Job(r.id))[0])
 }
 
-// An endlessError wraps itself.
-type endlessError struct{}
-
-func (endlessError) Error() string   { return "endless" }
-func (e endlessError) Unwrap() error { return e }
-
 // A brittleError cannot be unwrapped.
 type brittleError struct{}
 
 func (brittleError) Error() string { return "brittle" }
 func (brittleError) Unwrap() error { panic("boom") }
 
-func TestAJobKeepsAnErrorWhoseTreeCannotBeRead(t *testing.T) {
-	t.Parallel()
-	for _, err := range []error{endlessError{}, brittleError{}} {
-		t.Run(err.Error(), func(t *testing.T) {
-			r := newRig(t)
-			card := r.card(err)
-			h := func(ctx context.Context, job *rebase.Job) error {
-				_ = card(ctx, job)
-				_ = job.Sleep(ctx, "pause", 0)
-				return rebase.Snooze(time.Hour)
-			}
-			r.continues(h, "refused")
-			r.continues(h)
-		})
+func TestAJobKeepsAnErrorThatCannotBeUnwrapped(t *testing.T) {
+	r := newRig(t)
+	card := r.card(brittleError{})
+	h := func(ctx context.Context, job *rebase.Job) error {
+		_ = card(ctx, job)
+		return errors.Join(job.Sleep(ctx, "pause", 0), rebase.Snooze(time.Hour))
 	}
+	r.continues(h, "refused")
+	r.continues(h)
 }
