@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -20,7 +21,8 @@ type discard struct {
 
 // discard returns the error that replaces the value of a step whose context was cancelled.
 func (s *Journal) discard(ctx context.Context, key details.Key) error {
-	if cause := context.Cause(s.attempt.Handler); cause != nil { // the worker has its own rules for each cause
+	cause := cmp.Or(context.Cause(s.attempt.Handler), context.Cause(ctx))
+	if s.attempt.Handler.Err() != nil || cause == s.config.Errors.LeaseLost { // the worker has its own rules for these causes
 		return fmt.Errorf("rebase: %s: %w", CallOf(key), cause)
 	}
 	// The cause of ctx is a sibling's error, which must not be taken for that of this step.

@@ -121,7 +121,7 @@ func TestAnEditMakesOnlyTheEntriesOfItsJobSkippable(t *testing.T) {
 	r.store(r.id, stepRow("own", "1"))
 	r.store(r.id, notEntries...)
 	r.store(r.Enqueue("other", nil), stepRow("of another job", "1"))
-	require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{Payload: 2}))
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{NewPath: true}))
 	require.Equal(t, []string{"own"}, r.skippable())
 }
 
