@@ -68,6 +68,9 @@ func (e edition) handle(ctx context.Context, job *rebase.Job, payload string) er
 	if strings.HasPrefix(payload, "ignored") {
 		_, _ = rebase.Step(ctx, job, "mail", func(context.Context) (any, error) { return nil, errors.New("no address") })
 	}
+	if err := prepare(ctx, job, payload); err != nil {
+		return err
+	}
 	first := "reserve"
 	if e == renamed {
 		first = "hold"
@@ -84,6 +87,44 @@ func (e edition) handle(ctx context.Context, job *rebase.Job, payload string) er
 		return err
 	}
 	return stage(ctx, job, "ship", "arrived")
+}
+
+// A declinedError is the failure of a card.
+type declinedError struct{}
+
+func (declinedError) Error() string { return "declined" }
+
+// prepare makes the calls with which some kinds of orders begin. The kind is the first word of the payload.
+func prepare(ctx context.Context, job *rebase.Job, payload string) error {
+	charge := func(recovered bool) error {
+		_, err := rebase.StepTx(ctx, job, "card", func(ctx context.Context, tx pgx.Tx) (any, error) {
+			if !recovered {
+				return nil, declinedError{}
+			}
+			_, err := tx.Exec(ctx, `insert into public.effects (job, step) values ($1, 'card')`, job.ID)
+			return nil, err
+		})
+		return err
+	}
+	switch kind, _, _ := strings.Cut(payload, " "); kind {
+	case "fallback":
+		_ = charge(job.Runs > 1)
+	case "errors.Is":
+		if err := charge(false); !errors.Is(err, declinedError{}) {
+			return err
+		}
+	case "errors.As":
+		if err := charge(false); !errors.As(err, new(declinedError)) {
+			return err
+		}
+	case "question":
+		yes, _, err := rebase.Signal[bool]("answer").Await(ctx, job, 0)
+		if err == nil && yes {
+			return rebase.Permanent(errors.New("no test sends this answer"))
+		}
+		return err
+	}
+	return nil
 }
 
 func check(ctx context.Context, job *rebase.Job) error {
