@@ -15,7 +15,8 @@ import (
 )
 
 // Retries and redrives of jobs with idempotency keys. A preview counts only the jobs that will run, and warns of old
-// payloads. A button without a preview leads to one if its job may be outdated, or concerns its family.
+// payloads. A button without a preview leads to one if its job may be outdated, concerns its family, or has
+// failed after a timeout.
 
 // forecast adds the jobs that will stay, and the warnings, to a preview.
 func (v *view) forecast(p *confirmPage) {
@@ -38,6 +39,7 @@ func (v *view) forecast(p *confirmPage) {
 		return slices.ContainsFunc(f.Left, func(l listing.Left) bool { return l.ID == j.ID })
 	})
 	v.foreseeFamilies(p, ids)
+	p.Notes = append(p.Notes, action.TimeoutNotes(v.r.Context(), v.Pool, ids)...)
 }
 
 // retryJob makes one finished job pending.
@@ -46,7 +48,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 	limited, cancel := context.WithTimeout(ctx, v.patience)
 	defer cancel()
 	f := action.Retry.Forecast(limited, v.Pool, keys, []int64{id})
-	if v.Screen != "confirm" && (len(f.Warnings()) > 0 || v.concernsFamily(ctx, id)) {
+	if v.Screen != "confirm" && (len(f.Warnings()) > 0 || v.hasNotes(ctx, id)) {
 		return effect{page: redirect("confirm", v.carryList(url.Values{"do": {do}, "id": {fmt.Sprint(id)}})), about: []any{"job_id", id}, asks: true}, nil
 	}
 	e, err := v.changeJob(ctx, do, id)
@@ -58,6 +60,11 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 		e.page = message(http.StatusConflict, "Nothing was changed: another job has the same key", text)
 	}
 	return e, err
+}
+
+// hasNotes reports whether the preview of the job's retry concerns its family or a timeout.
+func (v *view) hasNotes(ctx context.Context, id int64) bool {
+	return v.concernsFamily(ctx, id) || action.TimeoutNotes(ctx, v.Pool, []int64{id}) != nil
 }
 
 // shareKeys assigns the keys of the context, so that the redrives of several statuses take one job of each key.

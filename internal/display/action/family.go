@@ -55,6 +55,7 @@ func (f Families) Warnings() []string {
 
 // A Note contains whole sentences, and the steps that they advise.
 type Note struct {
+	Topic   string // the dashboard's label; if "", "family"
 	Text    string
 	Steps   []Step
 	Runbook string // the address of the runbook, if the operator must decide

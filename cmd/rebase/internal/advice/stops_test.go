@@ -4,6 +4,8 @@ package advice_test
 
 import (
 	"context"
+	"errors"
+	"net/url"
 	"regexp"
 	"strings"
 	"time"
@@ -145,3 +147,36 @@ var dropsTheSignal = step{claim: dropClaim, recipe: true, run: func(s *shop) {
 	require.NotEmpty(s.t, command)
 	s.shell(command)
 }}
+
+// needsApproval fails after the timeout. The name of its signal needs quotes in a shell.
+func needsApproval(ctx context.Context, job *rebase.Job) error {
+	_, ok, err := rebase.Signal[bool]("the $answer").Await(ctx, job, time.Minute)
+	if err == nil && !ok {
+		return rebase.Permanent(errors.New("no approval"))
+	}
+	return err
+}
+
+var approvedTooLate = step{run: func(s *shop) {
+	deploys(needsApproval).run(s)
+	s.Exec(`update rebase.steps set deadline = now()`)
+	sh("rebase run-now ID\nrebase signal ID 'the $answer' true").run(s)
+	invoiceHas(`status = 'failed'`).run(s)
+}}
+
+// waitsAgain takes the step that the preview of the command, or the dashboard's question, names for a timeout.
+func waitsAgain(command, query string) step {
+	const note = `although the signal has arrived since.*?`
+	return step{buttons: true, run: func(s *shop) {
+		if !s.dashboard {
+			s.command(s.fill(command))
+			s.shell(s.match(s.printed, note+`(rebase edit [^\n]*)`))
+			return
+		}
+		form := s.open("GET", s.match(s.open("GET", "confirm?"+s.fill(query)), note+`href="([^"]*)"`))
+		ticked := s.match(form, `name="forget" value="([^"]*)" checked`)
+		name, err := url.QueryUnescape(ticked)
+		s.must(err)
+		s.must(s.Q.Edit(s.t.Context(), s.ids["ID"], rebase.Edit{ForgetSteps: []string{name}}))
+	}}
+}

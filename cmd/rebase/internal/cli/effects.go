@@ -150,7 +150,7 @@ func (a *app) noteCancelled(ctx context.Context, s *search) {
 	}
 }
 
-// noteFamilies prints the notes, and stores the preview in the change.
+// noteFamilies prints the notes on relatives and on timeouts, and stores the preview of the relatives in the change.
 func (a *app) noteFamilies(ctx context.Context, d *database.DB, c *change, ids []int64) {
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
@@ -158,7 +158,7 @@ func (a *app) noteFamilies(ctx context.Context, d *database.DB, c *change, ids [
 	if ctx.Err() != nil {
 		return
 	}
-	for _, note := range c.families.Notes() {
+	for _, note := range append(c.families.Notes(), action.TimeoutNotes(limited, d.Pool, ids)...) {
 		fmt.Fprintln(a.Err, "note: "+terminal.Clean(note.Text))
 		for _, step := range note.Steps {
 			fmt.Fprintln(a.Err, "  "+a.Command(step.Args))
