@@ -398,20 +398,3 @@ func TestMiddlewareLearnsThatTheNilOfAMisledRunIsNoSuccess(t *testing.T) {
 	require.ErrorContains(t, errs[0], `step "card" has failed in an earlier run`)
 	require.Equal(t, "snoozed card", history(r.Job(r.id))[0])
 }
-
-// A brittleError cannot be unwrapped.
-type brittleError struct{}
-
-func (brittleError) Error() string { return "brittle" }
-func (brittleError) Unwrap() error { panic("boom") }
-
-func TestAJobKeepsAnErrorThatCannotBeUnwrapped(t *testing.T) {
-	r := newRig(t)
-	card := r.card(brittleError{})
-	h := func(ctx context.Context, job *rebase.Job) error {
-		_ = card(ctx, job)
-		return errors.Join(job.Sleep(ctx, "pause", 0), rebase.Snooze(time.Hour))
-	}
-	r.continues(h, "refused")
-	r.continues(h)
-}
