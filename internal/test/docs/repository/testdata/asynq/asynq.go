@@ -7,7 +7,7 @@ import "time"
 type ListOption any
 
 type TaskInfo struct {
-	ID, Type          string
+	ID, Type, LastErr string
 	Payload           []byte
 	Headers           map[string]string
 	MaxRetry, Retried int
