@@ -13,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 // waysToRate are the ways to give the lane "a" of the task "rated" one token an hour.
@@ -55,7 +56,7 @@ func TestAWorkerWithoutAFreeSlotTakesNoToken(t *testing.T) {
 			id := r.Enqueue("rated", inLane("a"))
 			d := bridge.CurrentRun(w).Dispatcher
 			d.Lock()
-			d.Task("short").Mean = time.Microsecond
+			dispatch.SetMean(d.Task("short"), time.Microsecond)
 			d.Alarm.EndWait()
 			d.Unlock()
 			r.Q.Wake()

@@ -57,6 +57,13 @@ func SetLoad(d *Dispatcher, unsaved, running int) {
 	d.Tasks[0].slots.running = running
 }
 
+// SetMean makes it look as if many handlers of the task had taken this time. The caller holds the lock of a dispatcher
+// that is in use.
+func SetMean(t *Task, mean time.Duration) {
+	t.Mean = mean
+	t.Samples = 1_000_000
+}
+
 // Claims returns the claims that the worker holds.
 func Claims(d *Dispatcher) (all []*Claim) {
 	d.Lock()

@@ -42,16 +42,23 @@ func TestAWorkerClaimsAheadWhatItsSlotsFinishDuringAClaim(t *testing.T) {
 			f.Claimed(claim, f.now)
 			f.d.Wake()
 		}
-		c.task.Mean = mean
+		dispatch.SetMean(&c.task, mean)
 		require.Equal(t, c.task.Limit+c.ahead, f.claim().Asks()[0].Jobs, name)
 	}
+}
+
+func TestAWorkerClaimsAheadOnlyFourJobsForEachOneThatItHasMeasured(t *testing.T) {
+	t.Parallel()
+	f := quickTasks(t, "a")
+	f.d.Task("a").Samples = 3
+	require.Equal(t, 5+3*4, f.claim().Room())
 }
 
 // Other workers may be idle, and the jobs may be far longer than the last ones.
 func TestNothingIsClaimedAheadWithTheMeanOfAnEarlierBacklog(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).doze()
-	f.d.Task("a").Mean = ms
+	dispatch.SetMean(f.d.Task("a"), ms)
 	f.claimTask("a")
 	require.Equal(t, 5, f.claim().Room())
 }
@@ -62,7 +69,7 @@ func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 	f := newFixture(t, &dispatch.Task{Name: "a"})
 	f.d.Wake()
 	f.claimsNothing()
-	f.d.Task("a").Mean = ms
+	dispatch.SetMean(f.d.Task("a"), ms)
 	f.d.Alarm.ClaimNow()
 	claim := f.claim()
 	require.Greater(t, claim.Room(), 5)
@@ -117,7 +124,7 @@ func TestAHigherPriorityIsClaimedWhileLowerJobsAreBuffered(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, &dispatch.Task{Name: "a"}, &dispatch.Task{Name: "b", Priority: 1})
 	f.claimsNothing()
-	f.d.Task("a").Mean = ms
+	dispatch.SetMean(f.d.Task("a"), ms)
 	low := slices.Repeat([]dispatch.Attempt{{Task: "a"}}, 10)
 	f.d.Receive(f.now, &dispatch.Claim{Token: 1, Attempts: low})
 	f.claimTask("b")
@@ -134,7 +141,7 @@ func quickTasks(t *testing.T, names ...string) *fixture {
 	f.d.Wake()
 	f.claimsNothing()
 	for _, task := range tasks {
-		task.Mean = time.Microsecond
+		dispatch.SetMean(task, time.Microsecond)
 	}
 	f.d.Wake()
 	return f
