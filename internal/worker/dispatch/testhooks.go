@@ -77,6 +77,9 @@ func Claims(d *Dispatcher) (all []*Claim) {
 // Waiting reports whether the handler has not started.
 func (a *Attempt) Waiting() bool { return a.state == buffered }
 
+// Batch returns a value that identifies the batch of an attempt that has begun.
+func (a *Attempt) Batch() (id any, batched bool) { return a.batch, a.batch != nil }
+
 // Settled reports whether the dispatcher has forgotten the job.
 func (a *Attempt) Settled() bool { return a.state == settled }
 

@@ -101,6 +101,9 @@ func (w *world) invent() {
 			t.declared.Limit = limits[t.declared.Group]
 		}
 	}
+	if w.withBatches {
+		w.inventBatches()
+	}
 	for i := range 1 + w.random.IntN(4) {
 		tasks := w.tasks
 		if i > 0 && w.oneIn(4) {

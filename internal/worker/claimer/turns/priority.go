@@ -116,7 +116,7 @@ func partsOf(requests []Request) (parts []Part) {
 	for _, r := range requests {
 		unlaned := r.Task.Lanes.tierOf("")
 		for _, t := range r.Task.Lanes.tiers {
-			guessed := t == unlaned && !r.Counted
+			guessed := t == unlaned && !r.isAlone()
 			if guessed {
 				t.guess()
 			}
