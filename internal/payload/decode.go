@@ -36,6 +36,9 @@ func (e *decodeError) Unwrap() error { return e.err }
 func decodeFault(err error, raw []byte, target reflect.Type) (text string) {
 	text = fmt.Sprintf("its type has rejected it with a %T", err)
 	defer func() { _ = recover() }() // in a method of the user's error or type
+	if e, ok := errors.AsType[*SealError](err); ok {
+		return e.Text
+	}
 	if e, ok := errors.AsType[*json.InvalidUnmarshalError](err); ok {
 		return e.Error()
 	}

@@ -55,7 +55,8 @@ func (s *typeSearch) visit(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if s.wanted(t) {
 		return true
 	}
-	if seen[t] || decodesItself(t) {
+	opaque := decodesItself(t) && !isSealed(t)
+	if seen[t] || opaque {
 		return false
 	}
 	seen[t] = true

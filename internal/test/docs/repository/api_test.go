@@ -30,7 +30,7 @@ import (
 // packages are those that users can import, by the names of their files.
 var packages = map[string]string{
 	"rebase": ".", "rebasetest": "rebasetest", "webhook": "webhook", "prom": "prom", "otel": "otel", "dashboard": "dashboard",
-	"cluster": "cluster", "migrations": "migrations", "schema": "schema", "patterns": "examples/patterns",
+	"cluster": "cluster", "migrations": "migrations", "schema": "schema", "sealed": "sealed", "patterns": "examples/patterns",
 }
 
 // The promise covers each package that a program can import, even an example.

@@ -101,7 +101,7 @@ var imported = []string{
 	"github.com/rebasejobs/rebase/internal/test/docs/repository/testdata/asynq",
 	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib", "github.com/stretchr/testify/require",
 	"github.com/rebasejobs/rebase", "github.com/rebasejobs/rebase/cluster", "github.com/rebasejobs/rebase/dashboard", "github.com/rebasejobs/rebase/internal/test/pgtest", "github.com/rebasejobs/rebase/migrations", "github.com/rebasejobs/rebase/rebasetest",
-	"github.com/rebasejobs/rebase/webhook",
+	"github.com/rebasejobs/rebase/sealed", "github.com/rebasejobs/rebase/webhook",
 }
 
 // foreign marks blocks of other libraries' Go, which are not checked here.

@@ -115,7 +115,7 @@ func TestOnlyMainOfAnExampleImportsAnInternalPackage(t *testing.T) {
 func TestUsersProgramsContainNoPackageForTests(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".", "./cluster", "./dashboard", "./webhook").Output()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".", "./cluster", "./dashboard", "./sealed", "./webhook").Output()
 	require.NoError(t, err)
 	require.Contains(t, string(out), "/internal/worker/recorder\n")
 	for pkg := range strings.FieldsSeq(string(out)) {
