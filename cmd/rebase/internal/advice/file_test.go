@@ -56,7 +56,7 @@ func TestTheRecipeForCSVTakesEachColumnByItsName(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		"name,email\nAda,a@example.org\nAda,b@example.org\n",
-		"Email, NAME\na@example.org,Ada\nb@example.org,Ada",
+		"Email, NAME\na@example.org, Ada\n b@example.org, Ada",
 		"\ufeff\"Name\",\"Email\"\r\nAda,a@example.org\r\nAda,b@example.org\r\n",
 		"id,email,user's town,name\n1,a@example.org,London,Ada\n2,b@example.org,,Ada\n",
 	} {
