@@ -40,14 +40,14 @@ const (
 )`
 )
 
-// familySQL is insertManySQL for jobs that can have a row in rebase.details.
-var familySQL = keyedBatch{
+// insertFamily is insertMany for jobs that can have a row in rebase.details.
+var insertFamily = keyedBatch{
 	columns: linkColumns,
 	id:      drawnID,
 	targets: keyedTargets + `, detailed`,
 	values:  keyedValues + `, case when ` + linked + ` then true end`,
 	also:    intoDetails,
-}.sql()
+}.forms()
 
 // parentsSQL returns those of the jobs $1 that are unfinished. It relies on jobs_pkey.
 const parentsSQL = `

@@ -28,6 +28,10 @@ func (p *Planned) CheckSlot(t, now time.Time) error {
 	return &Error{ID: payload.Storable(p.ID, 100), Field: "slot", Reason: reason}
 }
 
+// ExpiryFromNow is the expires_at of a job that the schedule s makes by hand, or at a start. That of a missed slot would
+// have passed.
+const ExpiryFromNow = `statement_timestamp() + nullif(s.expires_in, '0')`
+
 // fireSlotSQL returns no row if the schedule does not exist, and otherwise the number of jobs that it has made. Like
 // fireSQL, it locks the schedule before it inserts the slot. last_slot remembers one slot for longer than
 // schedule_slots. The new version stops a firing whose snapshot does not contain this job. It relies on the primary keys
@@ -45,13 +49,14 @@ with s as materialized (
   set last_slot = greatest(p.last_slot, $2::timestamptz), version = p.version + 1
   where p.id = $1 and exists (select from slot)
 ), made as (
-  insert into rebase.jobs (task, lane, payload, meta, max_attempts, slot, slot_zone, idempotency_key, key_hash)
-  select s.task, s.lane, s.payload, s.meta, s.max_attempts, $2::timestamptz, s.zone, k.key, ` + keyHashSQL("k.key") + `
+  insert into rebase.jobs (task, lane, payload, meta, max_attempts, slot, slot_zone, idempotency_key, key_hash, expires_at)
+  select s.task, s.lane, s.payload, s.meta, s.max_attempts, $2::timestamptz, s.zone, k.key, ` + keyHashSQL("k.key") + `,
+    ` + ExpiryFromNow + `
   from s
   cross join slot
   cross join lateral (select ` + slotKeySQL("s.id", "$2::timestamptz") + `) k (key)
   on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
-  returning task
+  returning task, rebase.watch_expiry(id, expires_at)
 ), asked as materialized (
   select rebase.wake(made.task, $3::int) as answer from made
 )

@@ -113,7 +113,7 @@ with u as (
     end
   from free u
   where s.id = u.id
-  returning s.id, s.task, s.lane, s.payload, s.meta, s.max_attempts, s.zone, u.unfinished is not null as overlaps,
+  returning s.id, s.task, s.lane, s.payload, s.meta, s.max_attempts, s.zone, s.run_offset, s.expires_in, u.unfinished is not null as overlaps,
     case when s.no_overlap then s.last_job end as job
 ), slot as (
   insert into rebase.schedule_slots (schedule_id, slot)
@@ -124,8 +124,9 @@ with u as (
   on conflict do nothing
   returning schedule_id, slot
 ), made as (
-  insert into rebase.jobs as j (id, task, lane, payload, meta, max_attempts, slot, slot_zone, idempotency_key, key_hash)
-  select coalesce(m.job, nextval('rebase.jobs_id_seq'::regclass)), m.task, m.lane, m.payload, m.meta, m.max_attempts, k.slot, m.zone, k.key, ` + keyHashSQL("k.key") + `
+  insert into rebase.jobs as j (id, task, lane, payload, meta, max_attempts, slot, slot_zone, idempotency_key, key_hash, expires_at)
+  select coalesce(m.job, nextval('rebase.jobs_id_seq'::regclass)), m.task, m.lane, m.payload, m.meta, m.max_attempts, k.slot, m.zone, k.key, ` + keyHashSQL("k.key") + `,
+    k.slot + m.run_offset + nullif(m.expires_in, '0')
   from (
     select slot.schedule_id, slot.slot, ` + slotKeySQL("slot.schedule_id", "slot.slot") + ` as key
     from slot
@@ -133,7 +134,7 @@ with u as (
   join moved m on m.id = k.schedule_id
   order by m.task, k.key
   on conflict (task, key_hash) where finished_at is null and key_hash is not null do nothing
-  returning j.task
+  returning j.task, rebase.watch_expiry(j.id, j.expires_at)
 ), asked as materialized (
   select rebase.wake(t.task, $9::int) as answer
   from (select made.task from made group by made.task) t

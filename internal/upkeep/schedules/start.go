@@ -24,11 +24,11 @@ with free as materialized (
   set last_job = nextval('rebase.jobs_id_seq'::regclass), version = s.version + 1
   from free
   where s.id = $1 and not s.paused and s.last_job is not distinct from free.last_job
-  returning s.last_job, s.task, s.lane, s.payload, s.meta, s.max_attempts, statement_timestamp(), s.zone
+  returning s.last_job, s.task, s.lane, s.payload, s.meta, s.max_attempts, statement_timestamp(), s.zone, ` + ExpiryFromNow + `
 ), made as (
-  insert into rebase.jobs (id, task, lane, payload, meta, max_attempts, slot, slot_zone)
+  insert into rebase.jobs (id, task, lane, payload, meta, max_attempts, slot, slot_zone, expires_at)
   select * from started
-  returning task
+  returning task, rebase.watch_expiry(id, expires_at)
 )
 select rebase.wake(made.task, $2::int) from made`
 

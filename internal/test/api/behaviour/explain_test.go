@@ -182,6 +182,11 @@ var explainCases = []explainCase{
 	{when: "It has succeeded", row: `status = 'succeeded', finished_at = now(), attempts = 2, locked_by = 'w'`, reason: rebase.ReasonSucceeded},
 	{when: "It has failed", row: `status = 'failed', dead = true, finished_at = now(), attempts = 3, locked_by = 'w', last_error = '550 no such mailbox'`, reason: rebase.ReasonFailed},
 	{when: "It was cancelled", row: `last_error = '421 try again later'`, extra: func(d *harness.Rig) { d.Cancel("cancelled by ann: the order was withdrawn") }, reason: rebase.ReasonCancelled},
+	{when: "It will expire", row: `expires_at = now() + interval '71 h'`, reason: rebase.ReasonUnserved},
+	{when: "It has expired, and still waits", row: `expires_at = now()`, worker: fiveSlots, reason: rebase.ReasonExpired},
+	{when: "It has expired, and no worker is alive", row: `expires_at = now()`, reason: rebase.ReasonExpired},
+	{when: "It has expired", row: `expires_at = now()`, reason: rebase.ReasonExpired,
+		extra: func(d *harness.Rig) { d.Exec(`select rebase.expire(array[$1::bigint], 0)`, harness.Invoice) }},
 	// The error of the attempt before is not why it was cancelled.
 	{when: "It was cancelled without a reason",
 		variant: `was cancelled at TIME`,
@@ -258,7 +263,7 @@ func TestEveryReasonHasItsSentence(t *testing.T) {
 		seen[c.reason] = true
 		fmt.Fprintf(&b, "%s (%s): %s\n", c.when, c.reason, sentences[i])
 	}
-	require.Len(t, seen, 25, "a row for each Reason")
+	require.Len(t, seen, 26, "a row for each Reason")
 	compareRecord(t, b.String())
 }
 

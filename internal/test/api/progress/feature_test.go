@@ -35,6 +35,7 @@ var features = []struct {
 	{"mailboxes", 30, mailboxes},
 	{"operators", 60, operators},
 	{"roles", 30, roles},
+	{"expiry", 30, expiry},
 }
 
 // A feature describes what an area adds to a story. All fields are optional.

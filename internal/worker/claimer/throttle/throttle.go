@@ -22,6 +22,8 @@ const (
 	LastRecheck  = time.Second
 	// firstLockRecheck is the time after which another worker has usually finished counting.
 	firstLockRecheck = 2 * time.Millisecond
+	// longestRest limits the wait after a claim of expired jobs.
+	longestRest = 250 * time.Millisecond
 )
 
 // A Task is the state of one task's limits. The zero value is not throttled.
@@ -65,6 +67,15 @@ func (t *Task) Stopped(reason stop.Reason, tokens time.Duration, now time.Time) 
 		t.until = now.Add(t.recheck)
 	default:
 		t.throttled = false
+	}
+}
+
+// OnlyExpired follows Stopped if all jobs of the claim had expired. Such jobs take no slot, so a flood of them would keep
+// the claimer from lower priorities. The task therefore waits, as for a token, a few times as long as that claim took.
+func (t *Task) OnlyExpired(took time.Duration, now time.Time) {
+	rest := min(3*took, longestRest)
+	if !t.throttled || t.until.Before(now.Add(rest)) {
+		t.Stopped(stop.NoToken, rest, now)
 	}
 }
 
