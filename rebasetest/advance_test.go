@@ -299,12 +299,13 @@ func TestEachStoredTimeMovesOrStays(t *testing.T) {
 	t.Parallel()
 	const (
 		moves = `jobs.run_at jobs.created_at jobs.updated_at jobs.started_at conditions.due steps.at steps.deadline steps.received keys.until
-			replacements.run_at replacements.created_at limits.held_until buckets.full_at lane_buckets.full_at details.stopped_at `
+			replacements.run_at replacements.created_at limits.held_until buckets.full_at lane_buckets.full_at details.stopped_at
+			jobs.expires_at replacements.expires_at `
 		leases    = `jobs.locked_until claims.locked_until workers.started_at workers.seen_at `
 		schedules = `jobs.slot schedules.next_slot schedules.next_run_at schedules.last_slot schedules.created_at schedules.updated_at
 			schedule_slots.slot schedule_slots.fired_at `
 		records = `jobs.finished_at limits.updated_at paused.paused_at subscriptions.created_at migrations.applied_at counters.hour
-			activity.start repairs.checked_at output.at button_presses.pressed_at`
+			activity.start repairs.checked_at output.at button_presses.pressed_at expiry_reminders.at`
 	)
 	require.ElementsMatch(t, strings.Fields(moves+leases+schedules+records), harness.List[string](harness.NewRig(t),
 		`select table_name || '.' || column_name from information_schema.columns where table_schema = 'rebase' and udt_name = 'timestamptz'`))

@@ -13,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/insert"
+	"github.com/rebasejobs/rebase/internal/upkeep/expiry"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 	"github.com/rebasejobs/rebase/internal/worker/journal"
 	"github.com/rebasejobs/rebase/internal/worker/recorder"
@@ -172,7 +173,19 @@ func claimTx(ctx context.Context, tx pg.Tx, run *bridge.Run, c choice) (all []*d
 	d.Concurrency = most // retries and large jobs need more than one slot
 	task.Limit = most
 	d.Receive(time.Now(), claims...)
-	return all, nil
+	return withoutExpired(ctx, tx, run, all)
+}
+
+// withoutExpired records the ends of the jobs that have expired immediately before their claims, and returns the others.
+func withoutExpired(ctx context.Context, tx pg.Tx, run *bridge.Run, all []*dispatch.Attempt) (living []*dispatch.Attempt, err error) {
+	for _, a := range all {
+		if a.Outcome.Kind != history.Cancelled {
+			living = append(living, a)
+		} else if _, err := conclude(ctx, tx, run, a); err != nil {
+			return nil, err
+		}
+	}
+	return living, nil
 }
 
 // A handling is the call of one job's handler.
@@ -301,10 +314,15 @@ func followTx(ctx context.Context, tx pg.Tx, run *bridge.Run, a *dispatch.Attemp
 
 // upkeepTx does the work of a worker between attempts: it makes parents due, and applies the task's replacements.
 func upkeepTx(ctx context.Context, tx pg.Tx, run *bridge.Run, task string) error {
-	if err := execAll(ctx, tx, run.Releaser.InTx()...); err != nil {
+	if err := settleTx(ctx, tx, run); err != nil {
 		return err
 	}
 	return applyReplacements(ctx, tx, task)
+}
+
+// settleTx cancels the expired jobs, and then makes the ready ones due.
+func settleTx(ctx context.Context, tx pg.Tx, run *bridge.Run) error {
+	return execAll(ctx, tx, append([]pg.Statement{expiry.InTx(run.Recorder.Notify)}, run.Releaser.InTx()...)...)
 }
 
 // answerTx returns the Result of an attempt whose outcome could not be written, because the job's row has lost the
