@@ -13,7 +13,7 @@ import (
 
 // labels are the fields of actions that an operator fills in.
 var labels = map[string]string{
-	"payload": "Payload", "start": "Earliest start", "lane": "Lane", "forget": "Steps to forget", "signal": "Signal",
+	"payload": "Payload", "start": "Earliest start", "expires_in": "Expires in", "lane": "Lane", "forget": "Steps to forget", "signal": "Signal",
 	"value": "Value", "slots": "Slots", "jobs": "Jobs started", "per": "Period", "reason": "Reason",
 }
 

@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -56,6 +57,8 @@ func TestEnqueueRefusesWhatCantBeStored(t *testing.T) {
 		{`--replace: there is no idempotency key`, "t", "null", "--replace"},
 		{`--debounce: 5s is given without an idempotency key`, "t", "null", "--debounce", "5s"},
 		{`--max-wait: 1m0s is given without Debounce`, "t", "null", "--key", "k", "--max-wait", "1m"},
+		{`--expires-in: 20ns is less than a millisecond`, "t", "null", "--expires-in", "20ns"},
+		{`must be more than 0`, "t", "null", "--expires-in", "0"},
 		{`--unique-for: 24h0m0s is given with Replace or Debounce`, "t", "null", "--key", "k", "--unique-for", "1d", "--replace"},
 		{`--parent "0": want the number of a job`, "t", "null", "--parent", "0"},
 	} {
@@ -231,6 +234,12 @@ func TestEnqueueReplacesDebouncesAndAddsChildren(t *testing.T) {
 
 	d.ok("enqueue", "index", "3", "--key", "pause", "--debounce", "2h", "--max-wait", "1d")
 	require.Equal(t, 1, d.count(`idempotency_key = 'pause' and run_at between now() + interval '1 h' and now() + interval '2 h'`))
+
+	var code struct{ ID int64 }
+	require.NoError(t, json.Unmarshal([]byte(d.ok("enqueue", "code", "null", "--delay", "1h", "--expires-in", "10m", "--json")), &code))
+	require.Equal(t, 1, d.count(`task = 'code' and expires_at = run_at + interval '10 min'`))
+	require.Regexp(t, `(?m)^\s*expiry +\d{4}-`, d.ok("show", fmt.Sprint(code.ID)))
+	require.Regexp(t, `"expires_at": ?"\d{4}-`, d.ok("show", fmt.Sprint(code.ID), "--json"))
 
 	d.ok("enqueue", "index", "null", "--key", "once", "--unique-for", "1d")
 	d.exec(`update rebase.jobs set status = 'succeeded', finished_at = now() where idempotency_key = 'once'`)

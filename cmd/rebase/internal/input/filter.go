@@ -205,6 +205,6 @@ func FlagOf(field string) string {
 	}
 	flags := map[string]string{"Cursor": "--cursor", "sequence": "--sequence", "after": "--after",
 		"replace": "--replace", "debounce": "--debounce", "max_wait": "--max-wait", "unique_for": "--unique-for", "parent": "--parent",
-		"slots": "--slots", "rate": "--rate", "reason": "--reason"}
+		"expires_in": "--expires-in", "slots": "--slots", "rate": "--rate", "reason": "--reason"}
 	return cmp.Or(flags[field], field)
 }

@@ -86,6 +86,7 @@ type jobRecord struct {
 	Lane           string            `json:"lane"`
 	Status         rebase.Status     `json:"status"`
 	RunAt          *time.Time        `json:"run_at"`
+	ExpiresAt      *time.Time        `json:"expires_at"`
 	Attempts       int               `json:"attempts"`
 	MaxAttempts    int               `json:"max_attempts"`
 	Runs           int               `json:"runs"`
@@ -127,7 +128,7 @@ func recordOf(j *rebase.Job, waits Waits) jobRecord {
 		IdempotencyKey: OrNull(j.IdempotencyKey), LockedBy: OrNull(j.LockedBy), LockedUntil: j.LockedUntil, StartedAt: j.StartedAt,
 		FinishedAt: j.FinishedAt, LastError: OrNull(j.LastError), Slot: OrNull(j.Slot), CreatedAt: j.CreatedAt, UpdatedAt: j.UpdatedAt,
 		Meta: j.Meta, Payload: j.Payload, Parent: OrNull(j.Parent), Progress: OrNull(j.Progress), Result: j.Result,
-		Sequence: OrNull(j.Sequence), After: j.After, Parked: j.Parked(), Awaits: waits[j.ID].Name,
+		Sequence: OrNull(j.Sequence), After: j.After, Parked: j.Parked(), Awaits: waits[j.ID].Name, ExpiresAt: j.ExpiresAt,
 	}
 	hasConditions := j.Sequence != "" || j.After != nil
 	if hasConditions && j.RunAt.Equal(schema.LastTime) {
@@ -217,6 +218,7 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		"slot", at(&j.Slot),
 		"created", at(&j.CreatedAt),
 		"run at", runAt,
+		"expiry", at(j.ExpiresAt),
 		"started", at(j.StartedAt),
 		"finished", at(j.FinishedAt),
 		"locked by", Clean(j.LockedBy),

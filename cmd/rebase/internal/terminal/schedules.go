@@ -65,7 +65,7 @@ func slotsOf(s *rebase.ScheduleState) string {
 	return text.String()
 }
 
-// A scheduleRecord is a row of rebase.schedules. Every and Spread are in seconds.
+// A scheduleRecord is a row of rebase.schedules. Every, ExpiresIn and Spread are in seconds.
 type scheduleRecord struct {
 	ID          string            `json:"id"`
 	Task        string            `json:"task"`
@@ -76,6 +76,7 @@ type scheduleRecord struct {
 	LastSlot    *time.Time        `json:"last_slot"`
 	Lane        string            `json:"lane"`
 	MaxAttempts int               `json:"max_attempts"`
+	ExpiresIn   *float64          `json:"expires_in"`
 	Spread      float64           `json:"spread"`
 	CatchUp     string            `json:"catch_up"`
 	NoOverlap   bool              `json:"no_overlap"`
@@ -102,7 +103,7 @@ func scheduleOf(s *rebase.ScheduleState, run schedules.Failure) scheduleRecord {
 		ID: s.ID, Task: s.Task, Cron: s.Cron, Every: OrNull(s.Every.Seconds()), Zone: cmp.Or(s.Zone, "UTC"), NextRunAt: OrNull(s.NextRunAt), LastSlot: OrNull(s.LastSlot), Lane: s.Lane,
 		MaxAttempts: s.MaxAttempts, Spread: s.Window.Seconds(), CatchUp: catchUp, NoOverlap: s.NoOverlap, Paused: s.Paused, Missed: s.Missed,
 		Error: OrNull(s.Error), Declared: s.Declared, Orphaned: s.Orphaned, Meta: s.Meta, Payload: payload,
-		LastFailed: run.Job != 0,
+		LastFailed: run.Job != 0, ExpiresIn: OrNull(s.ExpiresIn.Seconds()),
 	}
 }
 
