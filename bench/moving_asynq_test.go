@@ -41,9 +41,13 @@ func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, poo
 				break
 			}
 			for _, t := range tasks {
+				var expiresIn time.Duration
+				if !t.Deadline.IsZero() {
+					expiresIn = max(min(time.Until(t.Deadline), t.Deadline.Sub(t.NextProcessAt)), time.Millisecond)
+				}
 				job, err := queue.Enqueue(ctx, t.Type, json.RawMessage(t.Payload), &rebase.EnqueueOptions{
 					IdempotencyKey: t.ID, RunAt: t.NextProcessAt, Meta: t.Headers,
-					MaxAttempts: max(t.MaxRetry, t.Retried) + 1,
+					MaxAttempts: max(t.MaxRetry, t.Retried) + 1, ExpiresIn: expiresIn,
 				})
 				if err == nil && job.Duplicate { // an earlier call has moved it, or another queue has used its id
 					var same bool
@@ -264,4 +268,25 @@ func TestTheMoverStopsAtATaskWhoseKeyBelongsToAnotherPayload(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, left, 1)
 	require.Equal(t, 2, r.Jobs())
+}
+
+func TestAMovedTaskKeepsItsDeadline(t *testing.T) {
+	t.Parallel()
+	address := asynq.RedisClientOpt{Addr: startRedis(t)}
+	client, inspector := asynq.NewClient(address), asynq.NewInspector(address)
+	defer client.Close()
+	defer inspector.Close()
+	for task, opts := range map[string][]asynq.Option{
+		"none":    nil,
+		"passed":  {asynq.Deadline(time.Now().Add(-time.Hour))},
+		"pending": {asynq.Deadline(time.Now().Add(3 * time.Hour))},
+		"delayed": {asynq.Deadline(time.Now().Add(3 * time.Hour)), asynq.ProcessIn(time.Hour)},
+	} {
+		_, err := client.Enqueue(asynq.NewTask(task, []byte("1")), opts...)
+		require.NoError(t, err)
+	}
+	r := harness.NewRig(t)
+	require.NoError(t, moveTasks(t.Context(), inspector, "default", r.Pool, r.Q))
+	require.Equal(t, []string{"delayed 3", "none", "passed 0", "pending 3"},
+		harness.List[string](r, `select concat_ws(' ', task, round(extract(epoch from expires_at - now()) / 3600)) from rebase.jobs order by task`))
 }
