@@ -400,3 +400,33 @@ func ExampleJobFrom() {
 	// level=INFO msg="signed up"
 	// level=INFO msg="mail sent" job_id=1
 }
+
+// One call gets all three jobs. The function fails one of them, and the others succeed.
+func ExampleTask_HandleBatch() {
+	ctx := context.Background()
+	pool, closeDatabase := pgtest.ForExample() // in a service, your own pool
+	defer closeDatabase()
+	queue := rebase.New(pool, &rebase.Options{Logger: slog.New(slog.DiscardHandler)})
+
+	const Index rebase.Task[string] = "index"
+
+	_, err := queue.EnqueueMany(ctx, []rebase.Item{Index.Item("apples", nil), Index.Item("", nil), Index.Item("pears", nil)})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	worker := rebase.NewWorker(queue, nil)
+	Index.HandleBatch(worker, func(_ context.Context, batch rebase.Batch[string]) error {
+		for _, j := range batch {
+			if j.Payload == "" {
+				j.Err = rebase.Permanent(errors.New("the document is empty"))
+			}
+		}
+		fmt.Println("one request with", len(batch.Payloads()), "of", len(batch), "documents")
+		return nil
+	}, &rebase.BatchOptions{Size: 500})
+	if _, err := worker.RunOnce(ctx); err != nil { // a service calls Run instead
+		log.Fatal(err)
+	}
+	// Output: one request with 2 of 3 documents
+}

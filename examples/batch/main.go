@@ -1,4 +1,4 @@
-// Batch passes many jobs to one function, which writes them with one statement. batch.go is the code to copy.
+// Batch passes many jobs to one function, which writes them with one statement. index.go has that function.
 //
 // The program indexes 250 documents in batches of 100. One document is empty, and only its job fails.
 //
