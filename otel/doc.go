@@ -7,8 +7,8 @@
 //	worker := rebase.NewWorker(queue, &rebase.WorkerOptions{Middleware: []rebase.Middleware{tel.Middleware}})
 //	_, err := tel.EnqueueTx(ctx, queue, tx, SendWelcome.Item(Welcome{"ada@example.org"}, nil))
 //
-// Each enqueue, each attempt and each step that runs gets a span. The job's Meta carries the trace context from the
-// enqueue to the worker.
+// Each enqueue, each attempt, each step that runs and each call of a batch gets a span. The job's Meta carries the
+// trace context from the enqueue to the worker.
 //
 // By default, an attempt begins its own trace, with a link to the enqueue. Set [Options].Parent to see the request, the
 // enqueue and the attempt in one trace.

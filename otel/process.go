@@ -14,6 +14,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 )
 
 // Middleware creates a span for each attempt and each of its steps, and calls the handler with the attempt's span. Add
@@ -22,6 +23,7 @@ import (
 // Call Run with a context that has no span. Otherwise all attempts are children of that span or, with Options.Parent,
 // have a link to it.
 func (t *Telemetry) Middleware(next rebase.Handler) rebase.Handler {
+	wrapBatch := t.batch
 	return func(ctx context.Context, job *rebase.Job) (err error) {
 		began := time.Now()
 		ctx, span := t.startProcess(ctx, job)
@@ -35,7 +37,7 @@ func (t *Telemetry) Middleware(next rebase.Handler) rebase.Handler {
 				panic(v)
 			}
 		}()
-		err = next(ctx, job)
+		err = next(bridge.WithBatchWrapper(ctx, wrapBatch), job)
 		returned = true
 		return err
 	}
