@@ -1,6 +1,7 @@
 -- +goose Up
 -- Jobs can expire. The new columns are empty, so no table is read or rewritten.
 -- A claim shows that its worker is shutting down.
+-- The autoscaler's function counts batches.
 -- The files in schema/ explain these definitions.
 
 -- The server's own errors do not name the role that can apply this migration.
@@ -19,7 +20,7 @@ begin
     union
     select p.proowner from pg_proc p
     where p.oid = any('{rebase.enqueue_many, rebase.apply_keys, rebase.await, rebase.signal_key, rebase.forward_key,
-      rebase.await_first}'::regproc[]));
+      rebase.await_first, rebase.demand}'::regproc[]));
   select p.pronamespace from pg_proc p where p.oid = 'rebase.pass'::regproc into space;
   able := array(
     select r.name from (select current_user union select pg_get_userbyid(unnest(holders))) r (name)
@@ -644,6 +645,95 @@ $$;
 -- +goose StatementEnd
 grant execute on function rebase.check_expiry to public;
 
+-- +goose StatementBegin
+create or replace function rebase.batch_sizes() returns table (task text, size integer)
+  language sql stable security definer
+  set search_path = pg_catalog, pg_temp
+  set jit = off
+as $$
+  select n.task, min(s.size)
+  from rebase.workers w, unnest(w.tasks) n (task),
+    coalesce((w.limits -> n.task ->> 'fits')::int, (w.limits -> n.task ->> 'batch')::int, 1) s (size)
+  where w.seen_at > now() - least(w.lease, interval '90 seconds')
+  and exists (select from rebase.workers p where p.limits @? '$.*.batch')
+  group by n.task
+  having min(s.size) > 1;
+$$;
+-- +goose StatementEnd
+grant execute on function rebase.batch_sizes to public;
+
+-- +goose StatementBegin
+create or replace function rebase.demand() returns integer
+  language sql stable
+  set search_path = pg_catalog, pg_temp
+  set enable_seqscan = off set jit = off
+as $$
+  with recursive closed (task, lane) as materialized ( -- the empty lane is the whole task
+    select task, '' from rebase.paused
+    union all
+    select task, lane from rebase.limits where paused or held_until > now()
+  ), tasks (task) as (
+    (select task from rebase.jobs where finished_at is null and crashes = 0 order by task limit 1)
+    union all
+    select (select task from rebase.jobs where finished_at is null and crashes = 0 and task > t.task order by task limit 1)
+    from tasks t where t.task is not null
+  ), open (task, lanes) as materialized ( -- with the lanes of its first 1,000 due jobs
+    select t.task, array(
+      select lane from rebase.jobs
+      where finished_at is null and octet_length(lane) > 0 and task = t.task and run_at <= now()
+      order by run_at limit 1000)
+    from tasks t where (t.task, '') not in (table closed)
+  ), searched (task, lane) as ( -- all lanes of a task, if the backlog of a closed lane may hide the due ones
+    select o.task, '' collate "C" from open o
+    where cardinality(o.lanes) = 1000 and exists (select from unnest(o.lanes) lane where (o.task, lane) in (table closed))
+    union all
+    select s.task, (
+      select lane from rebase.jobs
+      where finished_at is null and crashes = 0 and task = s.task and lane > s.lane
+      order by lane limit 1)
+    from searched s where s.lane is not null
+  ), lanes (task, lane) as (
+    select task, unnest(lanes || ''::text) from open
+    union
+    select task, lane from searched
+  ), batched (task, size) as materialized (
+    select task collate "C", size from rebase.batch_sizes() where (task, '') not in (table closed)
+  ), in_lanes (task) as not materialized (
+    select l.task from lanes l, lateral (
+      select from rebase.jobs
+      where finished_at is null and crashes = 0 and task = l.task and lane = l.lane and run_at <= now()
+      order by run_at limit 1000) j
+    where (l.task, l.lane) not in (table closed)
+  ), due as (
+    select from in_lanes where task not in (select task from batched)
+    union all
+    select from rebase.jobs -- jobs that have crashed their workers
+    where finished_at is null and crashes <> 0 and run_at <= now()
+    and (task, '') not in (table closed) and (task, lane) not in (table closed)
+    limit 1000
+  ), batches (slots) as ( -- the lanes of 1,000 jobs would show too few
+    select ceil(count(*) / b.size::float8)
+    from batched b, lateral (
+      (select lane from rebase.jobs
+      where finished_at is null and crashes = 0 and task = b.task and lane = '' and run_at <= now()
+      order by run_at limit 50000)
+      union all
+      (select lane from rebase.jobs
+      where finished_at is null and octet_length(lane) > 0 and task = b.task and run_at <= now()
+      order by run_at limit 50000)
+      limit least(1000 * b.size, 50000)) j
+    where (b.task, j.lane) not in (table closed)
+    group by b.task, b.size
+  )
+  select greatest(least((select count(*) from due) + (select coalesce(sum(slots), 0) from batches), 1000), (
+    exists (select from in_lanes where task in (select task from batched)) -- the backlog of a closed lane can hide them
+    or exists (select from rebase.claims)
+    or exists (select from rebase.nudges)
+    or exists (select from rebase.replacements)
+    or exists (select from rebase.schedules where not paused and error is null and next_run_at <= now()))::int)::int;
+$$;
+-- +goose StatementEnd
+
 -- Each new function gets the owner of the function that calls it, or that it resembles.
 -- +goose StatementBegin
 do $$
@@ -657,7 +747,8 @@ begin
     select n.id, model.proowner::regrole as heir
     from (values
       ('rebase.remind'::regproc, 'rebase.pass'::regproc), ('rebase.watch_expiry', 'rebase.pass'), ('rebase.expire', 'rebase.pass'),
-      ('rebase.check_expiry', 'rebase.pass'), ('rebase.expiry_of', 'rebase.enqueue_many'), ('rebase.add_expiry', 'rebase.enqueue_many')
+      ('rebase.check_expiry', 'rebase.pass'), ('rebase.expiry_of', 'rebase.enqueue_many'), ('rebase.add_expiry', 'rebase.enqueue_many'),
+      ('rebase.batch_sizes', 'rebase.reclaim')
     ) n (id, model)
     join pg_proc model on model.oid = n.model
     join pg_proc own on own.oid = n.id and own.proowner <> model.proowner
