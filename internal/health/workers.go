@@ -28,13 +28,15 @@ type Worker struct {
 	Alive    bool
 	Held     int
 	Slotless int        // those of the held jobs that have left their slots
+	Batched  int        // those that run in batches
+	Batches  int        // the slots that these occupy
 	IDs      []int64    // the first jobs that it holds, the oldest first
 	Since    *time.Time // the start of the first one; nil if it has not started
 	Until    *time.Time // the end of the last lease
 }
 
 // Busy returns the number of occupied slots. A worker can hold more jobs, because it claims some ahead.
-func (w Worker) Busy() int { return min(w.Held-w.Slotless, w.Slots) }
+func (w Worker) Busy() int { return min(w.Held-w.Slotless-w.Batched+w.Batches, w.Slots) }
 
 // Jobs returns the address of the jobs that the worker holds.
 func (w Worker) Jobs() string {
@@ -58,7 +60,7 @@ const knownSQL = `(
 // silent worker also holds the restarted jobs that wait for its leases, because Reclaim also frees them.
 func workersSQL(where string) string {
 	return `
-select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.alive, h.n, h.slotless, h.ids, h.since, h.until
+select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.alive, h.n, h.slotless, b.jobs, b.slots, h.ids, h.since, h.until
 from ` + knownSQL + ` w
 cross join lateral (
   select count(*)::int as n, (count(*) filter (where ` + schema.Slotless + `))::int as slotless,
@@ -71,6 +73,12 @@ cross join lateral (
     offset 0) x
   where k.worker = w.id
 ) h
+cross join lateral (
+  select count(*)::int as jobs, (count(*) filter (where s.leads))::int as slots
+  from (select w.id, ` + schema.HasBatches + `) o (id, has_batches)
+  cross join lateral ` + schema.HeldInSlots(`o.has_batches and k.worker = o.id`) + ` s
+  where s.batched
+) b
 where ` + where + `
 order by w.id
 limit ` + fmt.Sprint(MaxWorkers)

@@ -138,6 +138,7 @@ func TestThePanelsShowAWorkerWithShortJobsAsBusy(t *testing.T) {
 	series := []object{
 		{"series": `rebase_jobs_running{task="mail"}`, "values": "0"},
 		{"series": `rebase_jobs_claimed_ahead{task="mail"}`, "values": "40"},
+		{"series": `rebase_task_busy_slots{task="mail"}`, "values": "5"},
 		{"series": `rebase_task_slots{task="mail"}`, "values": "5"},
 	}
 	raw, err := yaml.Marshal(object{"tests": []object{{"interval": "1m", "input_series": series, "promql_expr_test": checks}}})
