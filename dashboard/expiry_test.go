@@ -34,5 +34,5 @@ func TestThePagesShowAnExpiryAndACopyGetsOneOfItsOwn(t *testing.T) {
 	require.Contains(t, s.get("job?id="+number).text(), "expired, and was cancelled")
 
 	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: harness.DistantCron(), Task: "mail", ExpiresIn: 10 * time.Minute}))
-	require.Contains(t, s.get("schedule?id=s").text(), "They expire after 10 min.")
+	require.Contains(t, s.get("schedule?schedule=s").text(), "They expire after 10 min.")
 }

@@ -25,6 +25,7 @@ type row struct {
 	Meta           map[string]string `json:"meta"`
 	Status         string            `json:"status"`
 	RunAt          time.Time         `json:"run_at"`
+	ExpiresAt      *time.Time        `json:"expires_at"`
 	Attempts       int               `json:"attempts"`
 	MaxAttempts    int               `json:"max_attempts"`
 	Runs           int               `json:"runs"`

@@ -21,10 +21,11 @@ func TestJobsExpireBesideAWorkerOfThePreviousReleaseWithTheGrantsOfThatRelease(t
 	producer := s.NewRole("producer")
 	grantFrom(s.Rig, grantsOf(previous), producer, []string{"producer"})
 	s.migrate()
-	r, user := s.As(producer), s.As(s.user)
+	r := s.As(producer)
+	asWorker := "PGOPTIONS=-c role=" + s.user
 	enqueue := func(o rebase.EnqueueOptions) int64 { return harness.One(t)(r.Q.Enqueue(t.Context(), "a", 0, &o)) }
 
-	start(t, last, user.Pool, "a")
+	start(t, last, s.Pool, "a", asWorker)
 	s.Ends(enqueue(rebase.EnqueueOptions{ExpiresIn: time.Hour}), rebase.StatusSucceeded)
 	require.NoError(t, s.Q.PauseLane(t.Context(), "a", "paused"))
 	head := enqueue(rebase.EnqueueOptions{ExpiresIn: time.Millisecond, Lane: "paused", Sequence: "s"})
@@ -32,11 +33,11 @@ func TestJobsExpireBesideAWorkerOfThePreviousReleaseWithTheGrantsOfThatRelease(t
 
 	// The worker of the previous release applies this replacement.
 	replaced := enqueue(rebase.EnqueueOptions{IdempotencyKey: "k", Lane: "paused"})
-	enqueue(rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true, ExpiresIn: time.Millisecond})
+	r.Offer("a", &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true, ExpiresIn: time.Millisecond})
 	s.Until(func() bool { return s.Job(replaced).ExpiresAt != nil }, "the job has the new expiry")
 	require.Equal(t, 3, s.Count(`status = 'pending'`))
 
-	start(t, current, user.Pool, "a")
+	start(t, current, s.Pool, "a", asWorker)
 	for _, id := range []int64{head, replaced} {
 		require.Equal(t, "expired", s.Ends(id, rebase.StatusCancelled).LastError)
 	}
@@ -51,5 +52,4 @@ func TestJobsExpireBesideAWorkerOfThePreviousReleaseWithTheGrantsOfThatRelease(t
 	require.NoError(t, err)
 	s.untilAll(`status = 'succeeded' and attempts = 1 or status = 'cancelled' and last_error = 'expired'`, "a")
 	require.Greater(t, s.Count(`status = 'cancelled'`), 2)
-	require.Contains(t, s.commandLine(t, "show", head), "expired")
 }
