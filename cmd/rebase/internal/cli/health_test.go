@@ -91,6 +91,23 @@ func TestStatsNamesHungSlots(t *testing.T) {
 	require.Regexp(t, `(?ms)^sync [^\n]* hung$.* rebase show 1\n`, d.ok("stats"))
 }
 
+func TestStatsShowsTheBatchesThatAreRunning(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	for range 30 {
+		d.enqueue("index", nil)
+	}
+	require.NotContains(t, d.ok("stats"), "BATCHES")
+	w := rebase.NewWorker(d.q, nil)
+	rebase.Task[any]("index").HandleBatch(w, func(context.Context, rebase.Batch[any]) error {
+		<-t.Context().Done()
+		return nil
+	}, &rebase.BatchOptions{Size: 20})
+	d.work(w)
+	d.until("two batches run", func() bool { return strings.Contains(d.ok("stats"), " 2 of up to 20 jobs") })
+	require.Contains(t, d.ok("stats", "--json"), `"slots":5,"busy_slots":2,"batch_size":20,`)
+}
+
 func TestStatsNamesAHeldLane(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)

@@ -77,7 +77,7 @@ func TestSmallBatchesAreShownAsBusySlots(t *testing.T) {
 	}
 	x := f.Explain(f.Enqueue(string(Index), nil))
 	require.Equal(t, rebase.ReasonSlotsBusy, x.Reason)
-	require.Contains(t, x.String(), "the slots for its task are busy, 5 of 5")
+	require.Contains(t, x.String(), "the slots for its task are busy, 5 of 5, with 10 jobs in batches")
 	require.Contains(t, f.Explain(f.Enqueue("other", nil)).String(), `5 of 5, and task "index" has the largest share`)
 }
 
@@ -102,6 +102,16 @@ func TestTheSlotsOfRetriesAndOfLargeJobsAreCounted(t *testing.T) {
 			f.RenewUntil(w, func() bool { return f.stats().BusySlots() == c.slots }, "Stats counts the calls")
 		})
 	}
+}
+
+func TestExplainNamesTheInterval(t *testing.T) {
+	t.Parallel()
+	f := setUp(t, 1)
+	f.blocked(&rebase.BatchOptions{Interval: time.Minute})
+	f.await(`status = 'running'`, 1)
+	x := f.Explain(f.Enqueue(string(Index), nil))
+	require.Equal(t, rebase.ReasonWaiting, x.Reason)
+	require.Contains(t, x.String(), "are busy, with 1 job in batches, and jobs collect for the next batch for up to 1m")
 }
 
 func TestTheAutoscalersQueryCountsTheBatchesOfABacklog(t *testing.T) {
