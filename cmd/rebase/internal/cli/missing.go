@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
@@ -21,7 +20,7 @@ import (
 
 // changeByFlags changes the jobs that the flags select.
 func (a *app) changeByFlags(ctx context.Context, d *database.DB, c *change, flags *input.Filter) error {
-	missing, err := missingJobs(ctx, d, flags.Filter(time.Time{}).IDs.Slice())
+	missing, err := missingJobs(ctx, d, flags.IDs())
 	if err != nil {
 		return err
 	}

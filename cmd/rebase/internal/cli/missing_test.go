@@ -29,3 +29,11 @@ func TestARedriveOfAnOldListTakesTheJobsThatStillExist(t *testing.T) {
 	require.Equal(t, result{code: 3, out: "redriven 1 of 1 dead letter\n", err: "rebase: redrive: there is no job 4711\n"}, r)
 	require.Equal(t, "redriven 0 of 0 dead letters\n", d.ok("redrive", "--id", "1", "--yes"), "a job that exists is not missing")
 }
+
+func TestTheSearchForMissingIDsLeavesARelativeTimeAsItIs(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.end(d.enqueue("t", nil), rebase.StatusFailed, 3*time.Hour, "boom")
+	d.end(d.enqueue("t", nil), rebase.StatusFailed, time.Hour, "boom")
+	require.Equal(t, "redriven 1 of 1 dead letter\n", d.ok("redrive", "--id", "1,2", "--finished-after", "2h", "--yes"))
+}

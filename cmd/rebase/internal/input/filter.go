@@ -166,6 +166,9 @@ func (f *Filter) Filter(now time.Time) rebase.Filter {
 	return f.values
 }
 
+// IDs returns a copy of the values of --id.
+func (f *Filter) IDs() []int64 { return slices.Clone(f.ids) }
+
 // Continue returns the arguments of the command that continues a search with the remaining statuses after a cursor.
 // left is the number of jobs that are missing to --limit. The command line does not contain the address of the
 // database.
