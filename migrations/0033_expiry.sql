@@ -54,6 +54,7 @@ grant select on rebase.expiry_reminders to public;
 
 -- A role with privileges on single columns gets those on the new ones: a producer inserts and returns expires_at, and a
 -- retry clears it. The table gets the owner of rebase.jobs. The owners of the functions that use it may also write it.
+-- The readers of rebase.nudges get grants of their own, because administrators revoke those of public.
 -- +goose StatementBegin
 do $$
 declare
@@ -71,12 +72,18 @@ begin
   loop
     execute format('grant %s (%I) on %s to %s', g.privilege, g.added, g.target, g.role);
   end loop;
+  for g in
+    select distinct a.grantee::regrole as role from pg_class c cross join lateral aclexplode(c.relacl) a
+    where c.oid = 'rebase.nudges'::regclass and a.privilege_type = 'SELECT' and a.grantee <> 0 and a.grantee <> heir
+  loop
+    execute format('grant select on rebase.expiry_reminders to %s', g.role);
+  end loop;
   if has_table_privilege('pg_proc', 'select') then
     for g in
       select distinct p.proowner::regrole as role from pg_proc p
       where p.oid = any('{rebase.pass, rebase.apply_keys, rebase.enqueue_many}'::regproc[]) and p.proowner <> heir
     loop
-      execute format('grant insert, update, delete on rebase.expiry_reminders to %s', g.role);
+      execute format('grant select, insert, update, delete on rebase.expiry_reminders to %s', g.role);
     end loop;
   end if;
   if pg_get_userbyid(heir) <> current_user then

@@ -14,7 +14,7 @@ import (
 // workerGrants returns the tables of a worker, and the privileges that it needs on each.
 func workerGrants() (tables, privileges []string) {
 	for _, g := range []struct{ privileges, tables string }{
-		{"select", "migrations paused nudges dependencies"},
+		{"select", "migrations paused nudges dependencies expiry_reminders"},
 		{"select insert update delete", "jobs claims workers counters schedules schedule_slots subscriptions replacements keys " +
 			"limits buckets lane_buckets details conditions steps activity retention_policy"},
 	} {
