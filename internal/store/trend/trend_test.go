@@ -112,6 +112,7 @@ func TestATimeCoversAllReadyJobsAndNeedsLanesThatShareTheirSpeed(t *testing.T) {
 	others := func(r rig) { r.flood(1000, `'l' || i % 9`, "40 min") }
 	limit := func(r rig) {
 		require.NoError(r.T, r.Q.SetLimits(r.T.Context(), rebase.Limits{Task: task, Lane: "big", Slots: 1}))
+		r.settle()
 	}
 	exec := func(sql string) func(rig) { return func(r rig) { r.Exec(sql) } }
 	const deadWorker = `insert into rebase.workers (id, host, tasks, concurrency, lease, seen_at, limits)

@@ -30,6 +30,7 @@ func (r *Rig) Later(interval string) {
 		r.Exec(`update rebase.details set stopped_at = stopped_at - $1::interval where stopped_at is not null`, interval)
 	}
 	r.Exec(`update rebase.steps set deadline = deadline - $1::interval`, interval)
+	r.Exec(`update rebase.limits set updated_at = updated_at - $1::interval`, interval)
 	r.Exec(`update rebase.schedules set last_slot = last_slot - $1::interval`, interval)
 	r.Exec(`update rebase.activity set start = start - $1::interval, slot = nextval('rebase.jobs_id_seq') + 100 where span > 0`, interval)
 }
