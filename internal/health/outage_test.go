@@ -319,3 +319,19 @@ func TestRetriesThatAreDueGetNoAdviceToRunThem(t *testing.T) {
 		require.Equal(t, action, s.findingOf(stats, health.KindRetries).Action)
 	}
 }
+
+func TestAnOutageThatLastsHeadsTheVerdictBeforeTheDeadLettersOfOneThatHasEnded(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.loses("mail", "", harness.ErrBoom)
+	s.EnqueueMany("invoice", 12, &rebase.EnqueueOptions{MaxAttempts: 25})
+	s.once("invoice", returns(harness.ErrBoom), nil)
+	s.Later("6 min")
+	s.EnqueueMany("mail", 20, nil)
+	s.once("mail", harness.Succeed, nil)
+	s.IdleWorker("mail", "invoice")
+	report := s.verdict()
+	require.Regexp(t, `^Act now: jobs of invoice have been failing for \d min, and 1 more problem$`, report.Heading)
+	require.Equal(t, health.Act, report.Level)
+	require.Equal(t, []health.Kind{health.KindRetries, health.KindDeadLetters}, kinds(report))
+}
