@@ -17,7 +17,7 @@ func (v *view) sourceList() (screen string, filter url.Values, ok bool) {
 	filter, _ = url.ParseQuery(text) // a broken part only widens the list
 	filter = selection.Of(filter)
 	switch {
-	case v.Screen == "webhooks":
+	case v.Section() == "webhooks":
 		return "webhooks", url.Values{}, true
 	case v.Screen == "task":
 		return "task", url.Values{"task": {v.Query.Get("task")}}, true

@@ -162,7 +162,7 @@ func formCases() map[string]formCase {
 		"repair from a blocked job": {page: "job?id=2", button: "Run job 1 again", prepare: blocked, restore: fails, ofJob: true},
 		"repair from the task":      {page: "task?task=a", button: "Run again", prepare: blocked, restore: fails, ofJob: true},
 		"repair from the overview":  {page: "", button: "Run it again", prepare: blocked, restore: fails, ofJob: true},
-		"deliver again":             {page: "webhooks", button: "Deliver again", prepare: delivered, restore: delivered, ofJob: true},
+		"deliver again":             {page: "confirm?do=retry&from=webhooks&id=1", button: "Run again", prepare: delivered, restore: delivered, ofJob: true},
 		"run now":                   {page: "job?id=1", button: "Run now", prepare: all(one, postponed), restore: postponed, ofJob: true},
 		"restart":                   {page: "confirm?do=restart&id=1", button: "Restart", prepare: all(one, claimed), restore: claimed, ofJob: true},
 		"mark":                      {page: "confirm?do=mark&id=1", button: "Mark as succeeded", prepare: dead, restore: all(retried, fails), ofJob: true},

@@ -51,7 +51,8 @@ type endpoint struct {
 // A delivery is the job of a delivery.
 type delivery struct {
 	*rebase.Job
-	Event string // "" if this user may not see the payload
+	Event    string // "" if this user may not see the payload
+	Disabled bool   // its endpoint is disabled, so another delivery would be cancelled
 }
 
 // shownEndpoints is the maximum number of endpoints in the table.
@@ -165,7 +166,8 @@ func (v *view) deliveries(ctx context.Context, p *webhooksPage) error {
 	for _, j := range s.Jobs {
 		var payload struct{ Event string }
 		_ = json.Unmarshal(j.Payload, &payload) // an unknown event is not shown
-		p.Last = append(p.Last, delivery{j, payload.Event})
+		disabled := slices.ContainsFunc(p.Failing, func(e endpoint) bool { return e.lane == j.Lane && e.Disabled != "" })
+		p.Last = append(p.Last, delivery{j, payload.Event, disabled})
 	}
 	p.Back = s.Back
 	return err

@@ -68,3 +68,21 @@ func delayFirstAnswer(board http.Handler, acted chan<- struct{}) http.Handler {
 		<-r.Context().Done()
 	})
 }
+
+func TestTheMessageOfAnActionIsInViewAndMovesNoButton(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, 1280, 700, 1)
+	u.Exec(shopSQL + troubleSQL + activitySQL)
+	const places = `[...document.querySelectorAll("button, .button")].map(b => b.getBoundingClientRect()).map(r => [r.x, r.y]).join(" ")`
+	for _, width := range []int64{1280, 390} {
+		u.run(chromedp.EmulateViewport(width, 700))
+		for _, page := range []string{"webhooks?", "schedules?", "jobs?status=failed&", "task?task=sync-crm&"} {
+			u.open(page)
+			before := eval[string](u, places)
+			u.open(page + "did=retry&n=1")
+			u.sees("1 job was made pending again.")
+			u.inView(`//*[@class="did"]`)
+			require.Equal(t, before, eval[string](u, places), "%s at %d", page, width)
+		}
+	}
+}
