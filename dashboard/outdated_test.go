@@ -100,6 +100,7 @@ func TestOnlyTheEndOfItsOwnWaitOutdatesTheFormOfASignal(t *testing.T) {
 		"the second wait has also ended":          {steps{received, received}, true},
 		"the wait for another signal has ended":   {steps{step(rebase.KindAwait, "stop", rebase.StepReceived, before)}, false},
 		"a Select with the signal has ended":      {steps{step(rebase.KindSelect, "race", rebase.StepReceived, before, "stop", "go")}, true},
+		"the wait has timed out":                  {steps{step(rebase.KindAwait, "go", rebase.StepTimedOut, before), work(after)}, true},
 		"the Sleep has ended":                     {steps{step(rebase.KindSleep, "go", rebase.StepDone, before)}, true},
 		"the Sleep continues":                     {steps{step(rebase.KindSleep, "go", rebase.StepOpen, before)}, false},
 		"a step with the signal's name has ended": {steps{step(rebase.KindStep, "go", rebase.StepDone, before)}, false},
