@@ -186,7 +186,7 @@ func TestAScheduleShowsItsIntervalAndItsLastRuns(t *testing.T) {
 	require.Contains(t, a.text(), "Its job was deleted.")
 
 	a = s.post("schedules?do=fire&schedule=s", nil)
-	require.Contains(t, a.text(), "The schedule has fired.")
+	require.Contains(t, a.text(), "Schedule “s” has fired.")
 	require.Equal(t, []string{jobPath(harness.Ask[int64](s.Rig, `select id from rebase.jobs where idempotency_key is null`))}, a.links("job?"))
 }
 

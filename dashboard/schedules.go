@@ -123,12 +123,12 @@ func (v *view) fire(ctx context.Context, e effect, schedule string) (effect, err
 	// only the link would be missing
 	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{schedule, v.Now}, Rows: pg.Scan(&job)})
 	e.jobs = 1
-	e.page = redirect("schedules", url.Values{"did": {"fire"}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
+	e.page = redirect("schedules", url.Values{"did": {"fire"}, "schedule": {schedule}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
 	return e, nil
 }
 
 func (v *view) fired() *did {
-	d := &did{Mark: "succeeded", Text: "The schedule has fired."}
+	d := &did{Mark: "succeeded", Text: "Schedule “" + format.Short(60, v.Query.Get("schedule")) + "” has fired."}
 	if id := v.jobID(); id > 0 {
 		d.Link = &Link{fmt.Sprint("See job ", id), fmt.Sprint("job?id=", id)}
 	}

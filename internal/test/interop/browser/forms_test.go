@@ -74,3 +74,20 @@ func TestAUserCorrectsARefusedFormAtItsField(t *testing.T) {
 		})
 	}
 }
+
+func TestOnAPhoneTheButtonsFollowTheFieldsAndHaveTheirTextInTheMiddle(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, 390, 700, 1)
+	u.Exec(shopSQL + troubleSQL + activitySQL)
+	u.run(chromedp.EmulateViewport(390, 700, chromedp.EmulateMobile, chromedp.EmulateTouch))
+	u.open("task?task=sync-crm&lane=customer-7")
+	require.True(t, eval[bool](u, `matchMedia("(pointer: coarse)").matches`))
+	require.Positive(t, eval[float64](u, `%s.getBoundingClientRect().top - %s.getBoundingClientRect().bottom`, at(`//button[.="Set"]`), at(`//input[@name="reason"]`)))
+	const offCentre = `(link => {
+		const range = document.createRange()
+		range.selectNodeContents(link)
+		const text = range.getBoundingClientRect(), box = link.getBoundingClientRect()
+		return text.top - box.top - (box.bottom - text.bottom)
+	})(%s)`
+	require.InDelta(t, 0, eval[float64](u, offCentre, at(`//a[.="See its jobs"]`)), 3)
+}
