@@ -62,7 +62,8 @@ func TestTheLogNamesTheTaskAndTheLaneOfAnAction(t *testing.T) {
 // storedLimits describes each row of the limits.
 func (s *site) storedLimits() []string {
 	return harness.List[string](s.Rig, `
-		select concat_ws(', ', quote_literal(lane), slots, case when paused then 'paused' end, reason) from rebase.limits order by lane`)
+		select concat_ws(', ', quote_literal(lane), slots, case when paused then 'paused' end, reason) from rebase.limits
+		where lane <> '' order by lane`)
 }
 
 func TestAFormThatWasOpenedBeforeAPauseKeepsThePauseAndTheReason(t *testing.T) {

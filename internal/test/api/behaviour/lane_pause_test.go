@@ -51,7 +51,7 @@ func TestSettingAndRemovingLimitsEndsNoPause(t *testing.T) {
 	stored := func() []string {
 		return harness.List[string](r, `
 			select concat_ws(', ', slots, case when paused then 'paused' end, case when held_until > now() then 'held' end, reason)
-			from rebase.limits`)
+			from rebase.limits where lane = 'acme'`)
 	}
 	set := func(slots int, reason string) {
 		require.NoError(t, r.Q.SetLimits(ctx, rebase.Limits{Task: "mail", Lane: "acme", Slots: slots, Reason: reason}))

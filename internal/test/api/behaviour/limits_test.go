@@ -129,7 +129,8 @@ func TestSlotsSetAtRunTimeHoldOverAllWorkers(t *testing.T) {
 	require.NoError(t, r.Q.ResumeLane(t.Context(), "t", "stopped"))
 	r.Until(func() bool { return running("a") == 1 && r.Count(`status = 'running'`) == 10 }, "all slots are taken, and the lane keeps its limit")
 	require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Lane: "a"}))
-	require.Zero(t, harness.Ask[int](r, `select count(*) from rebase.limits`))
+	require.Empty(t, r.Stats().Tasks[0].Limits)
+	require.Zero(t, harness.Ask[int](r, `select count(*) from rebase.limits where lane <> ''`))
 }
 
 func TestLimitsThatCannotWorkAreRefused(t *testing.T) {
