@@ -335,3 +335,29 @@ func TestAnOutageThatLastsHeadsTheVerdictBeforeTheDeadLettersOfOneThatHasEnded(t
 	require.Equal(t, health.Act, report.Level)
 	require.Equal(t, []health.Kind{health.KindRetries, health.KindDeadLetters}, kinds(report))
 }
+
+func TestASecondOutageHasItsOwnErrorAndStart(t *testing.T) {
+	t.Parallel()
+	for attempts, kind := range map[int]health.Kind{1: health.KindDeadLetters, 25: health.KindRetries} {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t)
+			run := func(n int, err error, later string) {
+				s.EnqueueMany("mail", n, &rebase.EnqueueOptions{MaxAttempts: attempts})
+				s.once("mail", returns(err), nil)
+				s.Later(later)
+			}
+			run(30, errors.New("connection refused"), "5 min")
+			run(20, nil, "4 min")
+			run(12, errors.New("535 authentication failed"), "90 s")
+			s.IdleWorker("mail")
+			f := s.verdict().Findings[0]
+			require.Equal(t, kind, f.Kind)
+			require.Contains(t, f.Sentence, " with “535 authentication failed”")
+			require.NotRegexp(t, `refused|1\d min`, f.Sentence)
+
+			s.Exec(`delete from rebase.activity`)
+			require.Contains(t, s.verdict().Findings[0].Sentence, ", lately with “535 authentication failed”", "the figures lag")
+		})
+	}
+}

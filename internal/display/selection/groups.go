@@ -142,6 +142,12 @@ func (r *Reader) groups(ctx context.Context, st pg.Statement) (list []*Group, er
 		return nil, err
 	}
 	list = merged(list)
+	r.count(list)
+	return list, nil
+}
+
+// count completes the groups, and puts the largest one of each task first.
+func (r *Reader) count(list []*Group) {
 	for _, g := range list {
 		g.count()
 		if _, whole := r.VisibleLane(g.Task, g.Lane); !whole {
@@ -149,7 +155,18 @@ func (r *Reader) groups(ctx context.Context, st pg.Statement) (list []*Group, er
 		}
 	}
 	slices.SortStableFunc(list, func(x, y *Group) int { return cmp.Or(cmp.Compare(x.Task, y.Task), cmp.Compare(y.Count, x.Count)) })
-	return list, nil
+}
+
+// FailedSince returns groups that have only the jobs whose last failure was at or after a time.
+func (r *Reader) FailedSince(groups []*Group, since time.Time) (list []*Group) {
+	for _, g := range groups {
+		jobs := slices.DeleteFunc(slices.Clone(g.jobs), func(f *failure) bool { return f.at.Before(since) })
+		if len(jobs) > 0 {
+			list = append(list, &Group{Task: g.Task, Text: g.Text, jobs: jobs})
+		}
+	}
+	r.count(list)
+	return list
 }
 
 // count sets the fields that describe the jobs.
