@@ -58,3 +58,22 @@ func TestTheVerdictTakesNoNewerJobForTheWorkOfADeadLetterWithSignalsToItsKey(t *
 	s.Ended(newer, rebase.StatusSucceeded)
 	require.Equal(t, health.RetryJob, finding().Action)
 }
+
+func TestTheFindingOfAFailingJobNamesTheSequenceThatWaitsBehindIt(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	ids := s.EnqueueMany("post", 4, &rebase.EnqueueOptions{Sequence: "account-7", MaxAttempts: 25})
+	for range 3 {
+		s.once("post", returns(harness.ErrBoom), nil)
+		s.Later("61 min")
+	}
+	s.once("post", returns(harness.ErrBoom), nil)
+	s.EnqueueMany("post", 3, &rebase.EnqueueOptions{Sequence: "account-8"})
+	s.once("post", harness.Succeed, nil)
+	s.IdleWorker("post")
+	report := s.verdict()
+	require.Equal(t, "Act now: sequence account-7 waits behind a failing job", report.Heading)
+	f := report.Findings[0]
+	require.Equal(t, []any{"account-7", ids[0]}, []any{f.Sequence, f.Job})
+	require.Contains(t, f.Sentence, "Sequence “account-7” waits behind job 1.")
+}
