@@ -36,6 +36,20 @@ func TestThePageOfAJobWithASignalOfTheWrongTypeNamesItsOwnRepair(t *testing.T) {
 
 	s.send(s.form(s.get("edit?id=1"), "Save", url.Values{"forget": {"paid"}}))
 	require.NoError(t, rebase.Signal[int]("paid").Send(t.Context(), s.Q, id, 1))
+	s.Exec(`update rebase.jobs set run_at = now()`) // a stopped job has a delay
 	s.Once("a", nil, awaits)
 	require.Equal(t, rebase.StatusSucceeded, s.status(id))
+}
+
+func TestThePageOfAScheduleHasItsNextRunAndItsButtons(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Task: "a", Cron: "0 3 1 1 *"}))
+	page := s.get("schedule?schedule=s")
+	require.Contains(t, page.text(), "Next run: ")
+	for _, c := range [][2]string{{"Fire now", "Schedule “s” has fired."}, {"Pause", "It is paused."}, {"Resume", "Next run: "}} {
+		page = s.send(s.form(page, c[0], nil))
+		require.Contains(t, page.text(), c[1])
+		require.Contains(t, s.last, prefix+"schedule?")
+	}
 }

@@ -192,10 +192,12 @@ func formCases() map[string]formCase {
 		"unsubscribe":             {page: "confirm?do=unsubscribe&task=a&topic=t", button: "Unsubscribe", prepare: subscribed, restore: subscribed},
 		"reclaim":                 {page: "confirm?do=reclaim&worker=w", button: "Reclaim the jobs", prepare: all(served, one, claimed, silent)},
 
-		"fire a schedule":   {page: "schedules", button: "Fire now", prepare: scheduled, restore: succeeds},
-		"pause a schedule":  {page: "schedules", button: "Pause", prepare: scheduled, restore: scheduleRuns},
-		"resume a schedule": {page: "schedules", button: "Resume", prepare: all(scheduled, scheduleStops), restore: scheduleStops},
-		"delete a schedule": {page: "schedules?delete=s", button: "Delete", prepare: scheduled, restore: scheduled},
+		"fire a schedule":      {page: "schedules", button: "Fire now", prepare: scheduled, restore: succeeds},
+		"fire it on its page":  {page: "schedule?schedule=s", button: "Fire now", prepare: scheduled, restore: succeeds},
+		"pause it on its page": {page: "schedule?schedule=s", button: "Pause", prepare: scheduled, restore: scheduleRuns},
+		"pause a schedule":     {page: "schedules", button: "Pause", prepare: scheduled, restore: scheduleRuns},
+		"resume a schedule":    {page: "schedules", button: "Resume", prepare: all(scheduled, scheduleStops), restore: scheduleStops},
+		"delete a schedule":    {page: "schedules?delete=s", button: "Delete", prepare: scheduled, restore: scheduled},
 
 		"ping":                {page: "webhooks", button: "Ping", prepare: all(), restore: all()},
 		"disable":             {page: "confirm?do=disable&endpoint=bad", button: "Disable", prepare: all(), restore: enabled},

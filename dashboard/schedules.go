@@ -89,14 +89,19 @@ func (p *schedulesPage) heading(now, next time.Time) string {
 // changeSchedule runs an action on a schedule.
 func (v *view) changeSchedule(ctx context.Context) (effect, error) {
 	id := v.Query.Get("schedule")
-	back := url.Values{}
-	if first := v.Query.Get("first"); first != "" {
-		back.Set("first", first)
+	screen, back := "schedules", url.Values{"first": v.Query["first"]}
+	if v.Screen == "schedule" {
+		screen, back = v.Screen, url.Values{"schedule": {id}}
 	}
-	e := effect{page: redirect("schedules", back), about: []any{"schedule", id}}
+	e := effect{page: redirect(screen, back), about: []any{"schedule", id}}
 	switch v.Query.Get("do") {
 	case "fire":
-		return v.fire(ctx, e, id)
+		job, err := v.fire(ctx, id)
+		if err == nil {
+			e.jobs = 1
+			e.page = redirect(screen, url.Values{"did": {"fire"}, "schedule": {id}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
+		}
+		return e, err
 	case "pause-schedule":
 		return e, v.Queue.PauseSchedule(ctx, id)
 	case "resume-schedule":
@@ -115,16 +120,13 @@ where j.created_at >= $2 and j.key_hash is null
 order by j.id desc
 limit 1`
 
-func (v *view) fire(ctx context.Context, e effect, schedule string) (effect, error) {
+func (v *view) fire(ctx context.Context, schedule string) (job int64, err error) {
 	if err := v.Queue.FireSchedule(ctx, schedule); err != nil {
-		return e, err
+		return 0, err
 	}
-	var job int64
 	// only the link would be missing
 	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{schedule, v.Now}, Rows: pg.Scan(&job)})
-	e.jobs = 1
-	e.page = redirect("schedules", url.Values{"did": {"fire"}, "schedule": {schedule}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
-	return e, nil
+	return job, nil
 }
 
 func (v *view) fired() *did {
