@@ -114,14 +114,14 @@ func TestALaneWithBlanksAroundItIsRefusedUnlessItExists(t *testing.T) {
 	require.Equal(t, []string{"'padded ', 1, set by ann"}, s.storedLimits())
 }
 
-func TestAChangeOfLimitsIsConfirmedInTheirSection(t *testing.T) {
+func TestAChangeOfLimitsIsConfirmedAndLeadsToTheirSection(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("a", nil)
 	page := s.get("task?task=a")
 	for _, c := range [][2]string{{"Set", "The limits were saved."}, {"Remove", "The limit was removed."}} {
 		page = s.send(s.form(page, c[0], url.Values{"slots": {"2"}}))
-		require.Contains(t, page.text(), "Limits across all workers "+c[1])
+		require.Contains(t, page.text(), c[1])
 		require.True(t, strings.HasSuffix(s.last, "#limits"), s.last)
 	}
 }
@@ -152,4 +152,49 @@ func TestATaskWithoutAnyTraceHasNoPage(t *testing.T) {
 	for _, task := range []string{"limited", "mistyped", ""} {
 		require.Equal(t, http.StatusNotFound, s.get("task?task="+task).code, task)
 	}
+}
+
+func TestTheFormRemovesOnlyALimitThatItHasShown(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Rate: rebase.Rate{Jobs: 99}}))
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Lane: "acme", Rate: rebase.Rate{Jobs: 5, Burst: 3}}))
+	stored := func() string {
+		return harness.Ask[string](s.Rig, `select coalesce((select concat_ws(' ', slots, jobs, burst) from rebase.limits where lane = 'acme'), '')`)
+	}
+	refused := s.send(s.form(s.get("task?task=a"), "Set", url.Values{"lane": {"acme"}, "slots": {""}, "jobs": {""}}))
+	require.Contains(t, refused.fault(), "enter a number of slots, or a rate")
+	require.Equal(t, "5 3", stored())
+
+	s.send(s.form(refused, "Set", url.Values{"lane": {"acme"}, "slots": {"2"}}))
+	require.Equal(t, "2 5 3", stored(), "neither form has shown the lane's rate")
+
+	s.send(s.form(s.get("task?task=a&lane=acme"), "Set", url.Values{"lane": {"acme"}, "slots": {"2"}}))
+	require.Equal(t, "2", stored(), "the operator has emptied the rate")
+
+	page := s.send(s.form(s.get("task?task=a&lane=acme"), "Set", url.Values{"lane": {"acme"}}))
+	require.Empty(t, stored())
+	require.Contains(t, page.text(), "The limit was removed.")
+}
+
+func TestRemovingALimitKeepsAHold(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Exec(`insert into rebase.limits (task, lane, slots, held_until) values ('a', 'acme', 1, now() + interval '1 hour')`)
+	page := s.send(s.form(s.get("task?task=a"), "Remove", nil))
+	require.True(t, harness.Ask[bool](s.Rig, `select slots is null and held_until > now() from rebase.limits`))
+	require.Empty(t, page.links("remove=1"))
+	page = s.send(s.form(page, "Remove the hold", nil))
+	require.Contains(t, page.text(), "The hold was removed.")
+	require.Empty(t, s.storedLimits())
+}
+
+func TestThePauseOfALaneKeepsItsTypedReasonAndNeedsALane(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", nil)
+	refused := s.send(s.form(s.get("task?task=a"), "Only pause the lane", url.Values{"reason": {"unpaid"}}))
+	require.Contains(t, refused.fault(), "enter a lane")
+	s.send(s.form(refused, "Only pause the lane", url.Values{"lane": {"acme"}, "reason": {"unpaid"}}))
+	require.Equal(t, []string{"'acme', paused, paused by ann: unpaid"}, s.storedLimits())
 }

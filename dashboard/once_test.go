@@ -47,7 +47,7 @@ func (s *site) form(page answer, text string, typed url.Values) form {
 			}
 			f := form{markup: markup, address: html.UnescapeString(formAction.FindStringSubmatch(button[1] + markup)[1]), values: url.Values{}}
 			for _, field := range hiddenFields.FindAllStringSubmatch(markup, -1) {
-				f.values.Set(field[1], html.UnescapeString(field[2]))
+				f.values.Add(field[1], html.UnescapeString(field[2]))
 			}
 			maps.Copy(f.values, typed)
 			return f
@@ -189,6 +189,7 @@ func formCases() map[string]formCase {
 		"pause a lane":            {page: "", button: "Pause the lane", prepare: all(enqueued(5, &rebase.EnqueueOptions{Lane: "l", MaxAttempts: 1}), laneFails, enqueued(1, &rebase.EnqueueOptions{Lane: "l"}), served), restore: laneRuns},
 		"set limits":              {page: "task?task=a", button: "Set", typed: url.Values{"slots": {"2"}}, prepare: one, restore: limited},
 		"remove limits":           {page: "task?task=a", button: "Remove", prepare: all(one, limited), restore: limited},
+		"remove a task's hold":    {page: "task?task=" + webhook.Task, button: "Remove the hold", prepare: all(undelivered, held), restore: held},
 		"unsubscribe":             {page: "confirm?do=unsubscribe&task=a&topic=t", button: "Unsubscribe", prepare: subscribed, restore: subscribed},
 		"reclaim":                 {page: "confirm?do=reclaim&worker=w", button: "Reclaim the jobs", prepare: all(served, one, claimed, silent)},
 

@@ -48,7 +48,7 @@ func TestTheVerdictIsAvailableAsJSON(t *testing.T) {
 func TestRemovingAHoldAlsoStartsTheRefusedJob(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	for page, action := range map[string]string{"": "do=end-hold", "task?task=a": "remove=1"} {
+	for page, action := range map[string]string{"": "do=end-hold", "task?task=a": "do=end-hold"} {
 		s := newSite(t, ann())
 		require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Lane: "acme", Slots: 2}))
 		later := s.Enqueue("a", &rebase.EnqueueOptions{Lane: "acme", Delay: 30 * time.Minute})
@@ -63,7 +63,7 @@ func TestRemovingAHoldAlsoStartsTheRefusedJob(t *testing.T) {
 		s.post(s.get(page).links(action)[0], nil)
 		s.Ends(id, rebase.StatusSucceeded)
 		require.Zero(t, s.Job(later).Runs)
-		require.Equal(t, page == "", harness.Ask[bool](s.Rig, `select exists (select from rebase.limits where slots = 2)`), "only Remove removes the limits")
+		require.True(t, harness.Ask[bool](s.Rig, `select exists (select from rebase.limits where slots = 2)`), "the limits stay")
 	}
 }
 

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -11,21 +10,22 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/spf13/cobra"
 )
 
-// The command limit shows and changes the limits of a task or of one of its lanes. Like Queue.SetLimits, it replaces
-// all limits of that task or lane, so its output contains the limits before and after the change.
+// The command limit shows and changes the limits of a task or of one of its lanes. Unlike Queue.SetLimits, it changes
+// only the limits that its flags name.
 
 const limitLong = `Limits how many jobs of a task run at the same time or start in a period, over all workers. The limits
 override those that the code declares, and apply to all jobs that start from now on. With --lane, they
 apply to one lane, such as a customer. Without flags, the command shows the limits of the task.
 
-The command replaces all limits of the task or of the lane: a limit without a flag ends. --remove returns
-to the limits that the code declares, and also ends the wait after a service has refused calls. To end
-only that wait, use resume with --end-hold. Only the commands pause and resume change a pause.`
+A limit without a flag stays. --remove returns to the limits that the code declares; together with
+--slots or --rate, it removes only the other limit. Only the commands pause and resume change a pause,
+or the hold after a service has refused calls.`
 
 type limitFlags struct {
 	cmd          *cobra.Command
@@ -71,8 +71,6 @@ func (f *limitFlags) check(task string, s pg.Schema) error {
 		return input.Invalid("--burst", fmt.Sprint(f.burst), "must be at least 1")
 	case given("burst") && !given("rate"):
 		return input.Invalid("--burst", fmt.Sprint(f.burst), "needs --rate")
-	case f.remove && f.sets(), f.remove && given("reason"):
-		return errors.New("--remove can't be used with a limit or a reason")
 	case given("reason") && !f.sets():
 		return input.Invalid("--reason", f.reason, "needs a limit, such as --slots or --rate")
 	}
@@ -117,23 +115,29 @@ func (a *app) limit(ctx context.Context, d *database.DB, f *limitFlags, task str
 	if err := a.PrintLimitChange(l, before, after, a.dryRun); err != nil {
 		return err
 	}
+	if !f.sets() {
+		a.noteStops(ctx, d, task, l.Lane)
+	}
 	return a.noteUnknown(ctx, d, task)
 }
 
-// limits returns the limits that the flags contain.
+// limits returns the stored limits with the changes of the flags.
 func (f *limitFlags) limits(ctx context.Context, d *database.DB, task string) (rebase.Limits, error) {
-	l := rebase.Limits{Task: task, Lane: f.lane}
 	ctx, cancel := d.Limit(ctx)
 	defer cancel()
-	if err := action.CheckTypedLane(ctx, d.Pool, task, f.lane); err != nil || !f.sets() {
-		return l, err
+	l, err := action.StoredLimits(ctx, d.Pool, task, f.lane)
+	if err != nil || !f.sets() {
+		return rebase.Limits{Task: task, Lane: f.lane}, err
 	}
-	stored, err := action.LimitsReason(ctx, d.Pool, task, f.lane)
-	l.Slots = f.slots
-	l.Rate = rebase.Rate(f.rate)
-	l.Rate.Burst = f.burst
-	l.Reason = cmp.Or(f.reason, stored, "set by "+localUser())
-	return l, err
+	if f.remove || f.slots > 0 {
+		l.Slots = f.slots
+	}
+	if f.remove || f.rate.Jobs > 0 {
+		l.Rate = rebase.Rate(f.rate)
+		l.Rate.Burst = f.burst
+	}
+	l.Reason = cmp.Or(f.reason, l.Reason, "set by "+localUser())
+	return l, nil
 }
 
 // taskState returns the state of a task. A task that Stats does not contain has no limits.
@@ -154,7 +158,7 @@ func taskState(ctx context.Context, d *database.DB, task string) (*rebase.TaskSt
 func setLimits(ctx context.Context, d *database.DB, l rebase.Limits) (*rebase.TaskStats, error) {
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
-	if err := d.Queue.SetLimits(limited, l); err != nil {
+	if err := bridge.SetLimits(limited, d.Queue, l); err != nil {
 		return nil, err
 	}
 	return taskState(ctx, d, l.Task)

@@ -38,8 +38,12 @@ func TestLimitShowsTheLimitsBeforeAndAfterAChange(t *testing.T) {
 		d.run("limit", "call", "--rate", "10/min", "--burst", "3", "--reason", "the partner is slow", "--yes"))
 	require.Equal(t, []rebase.Limits{{Task: "call", Rate: rebase.Rate{Jobs: 10, Per: time.Minute, Burst: 3}, Reason: "the partner is slow"}}, d.limits("call"))
 
-	require.Equal(t, "changed the limits of task call\nbefore  10/min, burst 3 (the partner is slow)\nafter   2 slots (the partner is slow)\n",
-		d.ok("limit", "call", "--slots", "2", "--yes"), "the command replaces all limits")
+	rate := rebase.Rate{Jobs: 10, Per: time.Minute, Burst: 3}
+	d.ok("limit", "call", "--slots", "5", "--yes")
+	require.Equal(t, []rebase.Limits{{Task: "call", Slots: 5, Rate: rate, Reason: "the partner is slow"}}, d.limits("call"), "the rate stays")
+	d.ok("limit", "call", "--rate", "7/h", "--yes")
+	require.Equal(t, 5, d.limits("call")[0].Slots, "the slots stay")
+	require.Contains(t, d.ok("limit", "call", "--remove", "--slots", "2", "--yes"), "\nafter   2 slots (the partner is slow)\n")
 	u, err := user.Current()
 	require.NoError(t, err)
 	require.Contains(t, d.ok("limit", "call", "--lane", "acme", "--slots", "9", "--yes"), "changed the limits of lane acme of task call\nbefore  none\nafter   9 slots (set by "+u.Username+")\n")
@@ -76,8 +80,8 @@ func TestLimitAsksBeforeItChanges(t *testing.T) {
 	require.Len(t, d.limits("call"), 1)
 }
 
-// After a handler has returned RateLimited, the command shows how long jobs wait, and --remove ends the wait.
-func TestLimitShowsAndEndsTheWaitAfterARefusedCall(t *testing.T) {
+// After a handler has returned RateLimited, the command shows how long jobs wait, and --remove keeps the wait.
+func TestLimitShowsAndKeepsTheWaitAfterARefusedCall(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	d.enqueue("call", nil)
@@ -86,7 +90,11 @@ func TestLimitShowsAndEndsTheWaitAfterARefusedCall(t *testing.T) {
 	_, err := w.RunOnce(t.Context())
 	require.NoError(t, err)
 	require.Regexp(t, `(?m)^call +on hold  a service refuses calls until 20\S+ \S+Z$`, d.ok("limit", "call"))
-	require.Regexp(t, `(?m)^before  on hold \(a service refuses .*\)\nafter   none$`, d.ok("limit", "call", "--remove", "--yes"))
+	d.ok("limit", "call", "--slots", "1", "--yes")
+	r := d.run("limit", "call", "--remove", "--yes")
+	require.Regexp(t, `(?m)^after   on hold \(a service refuses .*\)$`, r.out)
+	require.Contains(t, r.err, "task call is still on hold")
+	require.Contains(t, r.err, "--end-hold")
 }
 
 // Each form of a rate is also the form in which the commands print it.
