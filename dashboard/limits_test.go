@@ -198,3 +198,26 @@ func TestThePauseOfALaneKeepsItsTypedReasonAndNeedsALane(t *testing.T) {
 	s.send(s.form(refused, "Only pause the lane", url.Values{"lane": {"acme"}, "reason": {"unpaid"}}))
 	require.Equal(t, []string{"'acme', paused, paused by ann: unpaid"}, s.storedLimits())
 }
+
+func TestTheHeadingOfATaskNamesWhatStopsItsWaitingJobs(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.serve("a")
+	s.Enqueue("a", &rebase.EnqueueOptions{Lane: "acme"})
+	const later = `now() + interval '20 min 50 s'`
+	for row, want := range map[string]string{
+		`'', null, false, ` + later:     "; it is on hold for another 20 min",
+		`'acme', null, false, ` + later: "; lane acme is on hold for another 20 min",
+		`'acme', 1, true, null`:         "; lane acme is paused",
+		`'acme', 1, false, null`:        "; the limit of lane acme is 1 slot",
+		`'idle', null, true, null`:      "",
+	} {
+		s.Exec(`delete from rebase.limits; insert into rebase.limits (task, lane, slots, paused, held_until) values ('a', ` + row + `)`)
+		require.Equal(t, "0 of 5 slots for a are busy, and 1 job waits"+want, s.get("task?task=a").heading())
+	}
+	s.Exec(`update rebase.limits set lane = 'acme'`)
+	s.Exec(`update rebase.limits set paused = true`)
+	opts := ann()
+	opts.Redact = func(j *rebase.Job) { j.Lane = "" }
+	require.Contains(t, siteOn(t, s.Rig, opts).get("task?task=a").heading(), "; lane (hidden) is paused")
+}
