@@ -242,6 +242,7 @@ func (v *view) Self(changes ...string) string {
 }
 
 var templates = template.Must(template.New("").Funcs(format.Funcs).Funcs(template.FuncMap{
+	"table":       func(id, class, caption string) any { return struct{ ID, Class, Caption string }{id, class, caption} },
 	"rate":        rate,
 	"timing":      timing,
 	"link":        func(screen, query string) string { return screen + "?" + query },
@@ -258,6 +259,9 @@ func (v *view) Reloads() bool {
 	return wanted && v.status == 0 && forms[v.Screen] == nil
 }
 
+// OfNodes reports whether the page lists the nodes of a cluster, and so belongs to no queue.
+func (v *view) OfNodes() bool { return v.file == "nodes.html" }
+
 // Still returns the address of the page without these reloads.
 func (v *view) Still() string { return v.Self("every", "0") }
 
@@ -271,7 +275,11 @@ func (v *view) write(w http.ResponseWriter) {
 		_ = templates.ExecuteTemplate(io.Discard, v.file, v) // the next call reports an error
 	}
 	var b bytes.Buffer
-	if err := templates.ExecuteTemplate(&b, v.file, v); err != nil {
+	var err error
+	for _, name := range []string{"head", v.file, "foot"} {
+		err = cmp.Or(err, templates.ExecuteTemplate(&b, name, v))
+	}
+	if err != nil {
 		v.log.Error("rebase: dashboard: writing a page failed", "page", v.file, "error", err)
 		http.Error(w, "This page cannot be shown. The log of the service contains the reason.", http.StatusInternalServerError)
 		return
