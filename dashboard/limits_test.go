@@ -183,7 +183,7 @@ func TestRemovingALimitKeepsAHold(t *testing.T) {
 	s.Exec(`insert into rebase.limits (task, lane, slots, held_until) values ('a', 'acme', 1, now() + interval '1 hour')`)
 	page := s.send(s.form(s.get("task?task=a"), "Remove", nil))
 	require.True(t, harness.Ask[bool](s.Rig, `select slots is null and held_until > now() from rebase.limits`))
-	require.Empty(t, page.links("remove=1"))
+	require.NotContains(t, page.body, "Remove the limit")
 	page = s.send(s.form(page, "Remove the hold", nil))
 	require.Contains(t, page.text(), "The hold was removed.")
 	require.Empty(t, s.storedLimits())
