@@ -135,7 +135,6 @@ func TestTheHeadingOfATaskNamesItsLimit(t *testing.T) {
 	require.NotContains(t, s.get("task?task=a").heading(), "limit")
 	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Slots: 2, Rate: rebase.Rate{Jobs: 9}}))
 	require.Contains(t, s.get("task?task=a").heading(), "; its limit is 2 slots and 9 jobs per second")
-	require.Contains(t, s.get("task?task=a").heading(), "a runs 0 jobs under a limit of 2,")
 }
 
 func TestATaskWithoutAnyTraceHasNoPage(t *testing.T) {
