@@ -79,6 +79,7 @@ func TestAnActionAndItsSecondClickLeadToTheScreenOfTheButton(t *testing.T) {
 		{"?do=pause&task=a", "", ""},
 	} {
 		values := shownAt(s.now())
+		values.Set("counted", "6")
 		a := s.post(c.action, values)
 		require.Equal(t, prefix+c.first, s.last)
 		require.Equal(t, c.first != "", strings.Contains(a.body, `class="did"`), c.action)

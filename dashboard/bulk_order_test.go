@@ -9,7 +9,7 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
-// The database cannot apply a state, so the dashboard passes ids. With only the first 1,000, the action would start the next job.
+// With only the first page of the search, the action would start the next job.
 func TestAnActionOnAStateTakesAllJobsOfASequence(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())

@@ -76,6 +76,7 @@ type board struct {
 	last atomic.Pointer[rebase.Stats]
 
 	patience, glance time.Duration // the constants, except in tests
+	maxCounted       int           // the constant, except in tests
 }
 
 // New returns the dashboard of a queue. All links are relative, so it works under any path that ends with a slash, if
@@ -94,7 +95,7 @@ func newBoard(queue *rebase.Queue, opts *Options) *board {
 
 // boardWith returns a board that has no queue yet.
 func boardWith(opts *Options) *board {
-	b := &board{patience: bridge.Slack * patience, glance: bridge.Slack * glance}
+	b := &board{patience: bridge.Slack * patience, glance: bridge.Slack * glance, maxCounted: maxCounted}
 	if opts != nil {
 		b.Options = *opts
 	}

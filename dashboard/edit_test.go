@@ -175,10 +175,11 @@ func TestThePageAfterARedriveNamesTheJobsThatStayed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Ended(s.Enqueue("a", harness.Keyed("k")), rebase.StatusFailed)
-	s.Enqueue("a", harness.Keyed("k"))
 	s.dead("a", "boom", 1)
-	a := s.confirm("confirm?do=redrive&from=dead&id=1+3")
-	require.Contains(t, a.text(), "1 job was redriven. skipped Job 1: job 2 has its idempotency key. See job 2")
+	f := s.form(s.get("confirm?do=redrive&from=dead&id=1+2"), "Redrive 2 jobs", nil)
+	s.Enqueue("a", harness.Keyed("k"))
+	a := s.send(f)
+	require.Contains(t, a.text(), "1 job was redriven. The action had to skip 1 job. skipped Job 1: job 3 has its idempotency key. See job 3")
 	require.NotContains(t, a.text(), "failed again")
 }
 

@@ -66,8 +66,7 @@ func TestADeletionNamesAndLeavesAChildThatItsParentNeeds(t *testing.T) {
 	s := siteOn(t, harness.NewRigOn(t, harness.PoolAs(t, r.Pool, "operator")), ann())
 	for _, page := range []string{"confirm?do=delete&id=2", "confirm?do=delete&of=task%3Dpart"} {
 		require.Contains(t, s.get(page).text(), "This leaves 1 job whose success a parent still needs: 2.")
-		require.NotContains(t, s.confirm(page).text(), "since the preview")
-		require.Equal(t, 2, r.Jobs())
+		require.NotContains(t, s.get(page).body, `method="post"`)
 	}
 	require.Equal(t, "Nothing was changed: job 1 still needs this child", s.post("job?do=delete&id=2", nil).heading())
 }

@@ -26,6 +26,13 @@ func NewAdjustable(queue *rebase.Queue, opts *Options) (h http.Handler, setLimit
 	return guarded(b), func(patience, glance time.Duration) { b.patience, b.glance = patience, glance }
 }
 
+// NewCounting returns a dashboard whose previews count at most n jobs.
+func NewCounting(queue *rebase.Queue, opts *Options, n int) http.Handler {
+	b := newBoard(queue, opts)
+	b.maxCounted = n
+	return guarded(b)
+}
+
 // The decisions about the form of an older page.
 var (
 	ChangedNothing = changedNothing

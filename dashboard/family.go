@@ -11,21 +11,6 @@ import (
 // Retries and redrives of parents and children. A preview shows what the action means for the relatives, and has the
 // buttons that repair the families.
 
-// foreseeFamilies adds the notes for the jobs to a preview.
-func (v *view) foreseeFamilies(p *confirmPage, ids []int64) {
-	ctx := v.r.Context() // FamiliesOf has its own time limit
-	f := v.familiesOf(ctx, ids)
-	if p.Least && f.Related {
-		f.Partial = true
-	}
-	p.Notes = f.Notes()
-	p.Effects = append(p.Effects, f.Warnings()...)
-	if f.Related && p.hasMore() {
-		first := v.familiesOf(ctx, p.ids())
-		p.splitsFamily = len(first.Children) > 0 || first.Err != nil
-	}
-}
-
 // familiesOf returns the preview for a retry of the jobs. If the time is over, the page names it as unknown.
 func (v *view) familiesOf(ctx context.Context, ids []int64) action.Families {
 	f := action.FamiliesOf(ctx, v.Pool, ids)

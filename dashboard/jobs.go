@@ -154,18 +154,17 @@ func (v *view) list(ctx context.Context, s *selection.Found, f selection.Selecti
 	return err
 }
 
-// describe names the jobs that a query selects.
-func describe(q url.Values) string {
+// describeConditions returns the words for a query that follow the word "jobs". They leave out the status and the state.
+func describeConditions(q url.Values) string {
 	var text strings.Builder
-	text.WriteString(strings.TrimSpace(cmp.Or(q.Get("state"), q.Get("status")) + " jobs"))
 	rest := selection.Of(q)
 	rest.Del("status")
 	rest.Del("state")
 	for _, c := range [][2]string{
 		{"task", " of %s"}, {"lane", " in lane %s"}, {"sequence", " in sequence %s"}, {"key", " with the key %s"}, {"event", " of events with the key %s"},
 		{"signal", " awaiting the signal %s"}, {"unreceived", " with the unreceived signal %s"},
-		{"fields", " whose payload has %s"}, {"payload", " whose payload contains %s"},
-		{"parent", " for which job %s waits"}, {"family", " in the family of job %s"},
+		{"fields", " whose payload has %s"}, {"payload", " whose payload contains %s"}, {"error", " whose error contains %s"},
+		{"parent", " for which job %s waits"}, {"family", " in the family of job %s"}, {"id", " among the ids %s"},
 	} {
 		if rest.Has(c[0]) {
 			fmt.Fprintf(&text, c[1], format.Short(60, rest.Get(c[0])))
@@ -184,7 +183,7 @@ func describe(q url.Values) string {
 
 // heading describes the list as a sentence would.
 func (p *jobsPage) heading(f *selection.Selection, q url.Values) string {
-	text := describe(q)
+	text := strings.TrimSpace(cmp.Or(q.Get("state"), q.Get("status"))+" jobs") + describeConditions(q)
 	order := ", newest first"
 	if p.ByTask {
 		order = ", by task, lane and due time"
@@ -205,9 +204,11 @@ func (p *jobsPage) heading(f *selection.Selection, q url.Values) string {
 }
 
 // HiddenConditions returns the conditions of the address for which the page has no field so far. The filter's form must
-// send them again, or the list would grow when the operator adds a condition.
+// send them again, or the list would grow when the operator adds a condition. Ids are the result of an earlier step, so
+// a new search does not keep them.
 func (v *view) HiddenConditions() url.Values {
 	hidden := selection.Of(v.Query)
+	hidden.Del("id")
 	for _, name := range v.placed {
 		hidden.Del(name)
 	}

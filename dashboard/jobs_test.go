@@ -92,6 +92,7 @@ func TestTheFilterFormKeepsEachConditionOfTheAddress(t *testing.T) {
 			}
 			page := s.get("jobs?" + q.Encode())
 			require.Equal(t, http.StatusOK, page.code, page.text())
+			q.Del("id") // a new search drops them
 			require.Equal(t, q, submitted(page))
 		}
 	}

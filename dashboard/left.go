@@ -3,7 +3,6 @@ package dashboard
 import (
 	"fmt"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -17,23 +16,26 @@ import (
 // shownLeft is the maximum number of such jobs in an address.
 const shownLeft = 20
 
-// addLeft adds the report to the address of the next page.
-func addLeft(address url.Values, r listing.Report) {
+// account returns the parameters of the page that follows an action. Each of the jobs that the action got is in one of
+// their numbers.
+func account(do string, got, changed int, r listing.Report) url.Values {
+	address := url.Values{"did": {do}, "n": {fmt.Sprint(changed)}}
+	locked := r.Count(listing.IsLocked)
+	addNumber(address, "locked", locked)
+	addNumber(address, "skipped", len(r)-locked)
+	addNumber(address, "missed", got-changed-len(r))
+	addNumber(address, "unlisted", len(r)-shownLeft)
 	for _, l := range r[:min(len(r), shownLeft)] {
 		address.Add("left", fmt.Sprintf("%d.%s.%d.%t", l.ID, l.Cause, l.Other, l.InSequence))
 	}
-	if len(r) > shownLeft {
-		address.Set("unlisted", fmt.Sprint(len(r)-shownLeft))
-	}
+	return address
 }
 
-// without removes the jobs of the report from a list of ids.
-func without(ids string, r listing.Report) string {
-	left := map[string]bool{}
-	for _, l := range r {
-		left[fmt.Sprint(l.ID)] = true
+// addNumber adds a number to an address if it is positive.
+func addNumber(address url.Values, param string, n int) {
+	if n > 0 {
+		address.Set(param, fmt.Sprint(n))
 	}
-	return strings.Join(slices.DeleteFunc(strings.Fields(ids), func(id string) bool { return left[id] }), " ")
 }
 
 // leftJobs are the jobs that the last action has left.
@@ -43,7 +45,7 @@ type leftJobs struct {
 	Advice   []string
 }
 
-// Left returns the jobs in the address. It ignores values that addLeft has not written.
+// Left returns the jobs in the address. It ignores values that account has not written.
 func (v *view) Left() (p leftJobs) {
 	for _, text := range v.Query["left"] {
 		var l listing.Left

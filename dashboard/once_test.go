@@ -334,6 +334,7 @@ func TestAPressDoesNotOutdateTheButtonOfAnotherSubject(t *testing.T) {
 				values, err := url.ParseQuery(button)
 				require.NoError(t, err)
 				values.Set("shown", shown)
+				values.Set("counted", "1 2")
 				a := s.post("confirm?"+button, values)
 				require.Len(t, s.Log.Matching("an operator acted"), i+1, a.text())
 			}

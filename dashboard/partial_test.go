@@ -8,7 +8,7 @@ import (
 	"github.com/rebasejobs/rebase"
 )
 
-// Actions that change only a part of their jobs.
+// Actions that may change only a part of their jobs.
 
 func TestAnActionReportsJobsThatStayLocked(t *testing.T) {
 	t.Parallel()
@@ -19,11 +19,11 @@ func TestAnActionReportsJobsThatStayLocked(t *testing.T) {
 	require.Len(t, s.Log.Matching("an operator acted", "locked=1"), 1)
 }
 
-func TestAnActionReportsThatRedactHasLimitedIt(t *testing.T) {
+func TestAnActionWithRedactTakesAllJobsOfItsPreview(t *testing.T) {
 	t.Parallel()
 	opts := ann()
 	opts.Redact = func(*rebase.Job) {}
 	s := newSite(t, opts)
 	s.EnqueueMany("a", 1001, &rebase.EnqueueOptions{Lane: "x"})
-	require.Contains(t, s.post("confirm?do=delete&of=lane%3Dx", nil).text(), "1000 jobs were deleted. More jobs may match")
+	require.Contains(t, s.post("confirm?do=delete&of=lane%3Dx", nil).text(), "1,001 jobs were deleted.")
 }

@@ -6,7 +6,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
@@ -14,100 +13,77 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// An action changes no job that has entered its filter since the preview. If the preview has counted all jobs, its form
-// has their ids in the field "counted". Otherwise the action compares the stored times of each job with the time of the
-// page; see listing.Preview.
+// The form of a preview has the ids of the jobs that it has counted, in the field "counted". The action changes only
+// those of them that still match the filter, and its result accounts for the others.
 
-// changedBy returns the first jobs of the filter that the action changes, at most rebase.StatsCap of them. statuses is
-// the result of Selected, and named means that the operator has selected the jobs by their ids. With an error, it returns
-// the jobs so far.
-func (v *view) changedBy(ctx context.Context, a *action.Action, f rebase.Filter, statuses []string, named bool) (ids []int64, err error) {
+// maxCounted is the maximum number of ids in a form. Proxies often limit a form to 1 MB.
+const maxCounted = 50_000
+
+// A count contains the first jobs of a selection that an action changes.
+type count struct {
+	counted []int64
+	Partial bool // more jobs may match
+	ordered bool // the action must get all jobs of the selection, because it chooses their order
+}
+
+// count searches for at most maxCounted jobs. named means that the operator has selected the jobs by their ids. With an
+// error, it returns the jobs so far.
+func (v *view) count(ctx context.Context, a *action.Action, s selection.Selection, statuses []string, named bool) (c count, err error) {
 	switch len(statuses) {
 	case 0:
-		return nil, nil
+		return c, nil
 	case 1:
-		f.Status = rebase.Status(statuses[0])
+		s.Status = rebase.Status(statuses[0])
 	default:
-		f.Unfinished = a == action.Cancel // two searches would miss jobs that change between them
+		s.Unfinished = a == action.Cancel // two searches would miss jobs that change between them
 	}
-	var view listing.View
-	if a == action.RunNow {
-		view.State = listing.Scheduled
+	if a == action.RunNow && s.State == "" {
+		s.State = listing.Scheduled
 	}
 	seen := listing.IDSet{} // a job that is postponed during the search appears again
-	for j, err := range selection.Jobs(ctx, v.Queue, f, view) {
-		if err != nil {
-			return ids, err
+	for j, err := range v.Candidates(ctx, s) {
+		if err == nil && (seen.Has(j.ID) || !a.Takes(j, v.Now, named)) {
+			continue
 		}
-		if a.Takes(j, v.Now, named) && !seen.Has(j.ID) {
-			seen.Add(j.ID)
-			ids = append(ids, j.ID)
+		if err != nil || len(c.counted) == v.maxCounted {
+			c.Partial = true
+			return c, err
 		}
-		if len(ids) == rebase.StatsCap {
-			break
-		}
+		seen.Add(j.ID)
+		c.counted = append(c.counted, j.ID)
+		c.ordered = c.ordered || s.Family != 0 || a.Orders(j)
 	}
-	return ids, nil
+	return c, nil
 }
 
-// Counted returns the value of the field "counted", or "" if the preview has not counted all jobs.
-func (p *confirmPage) Counted() string {
-	if p.Least {
-		return ""
-	}
-	return strings.Trim(fmt.Sprint(p.counted), "[]")
-}
+// Counted returns the value of the field "counted".
+func (c *count) Counted() string { return spaced(c.counted) }
 
-// asPreviewed limits a selection to the jobs of its preview. The action must use the returned context.
-func (v *view) asPreviewed(ctx context.Context, a *action.Action, s selection.Selection, counted []int64) (context.Context, selection.Selection) {
+// spaced formats ids for an address or a form.
+func spaced(ids []int64) string { return strings.Trim(fmt.Sprint(ids), "[]") }
+
+// previewed returns the jobs of the selection that its preview has counted. Only a selection by ids needs no preview.
+func (v *view) previewed(s selection.Selection) ([]int64, error) {
+	form, err := v.Filter(url.Values{"id": strings.Fields(v.r.PostFormValue("counted"))})
 	switch {
-	case counted == nil && s.IDs == nil:
-		ended := !s.FinishedAfter.IsZero() || !s.FinishedBefore.IsZero()
-		byStatus := s.Status != "" || s.ErrorContains != "" || ended || a == action.RunNow
-		ctx = listing.WithPreview(ctx, listing.Preview{At: v.shown, ByStatus: byStatus, Due: s.State == listing.Ready})
-	case counted == nil: // view.unchanged has checked each job
+	case err != nil:
+		return nil, err
+	case s.IDs == nil && form.IDs == nil:
+		return nil, &rebase.PayloadError{Field: "counted", Reason: "the form names no jobs. Open the preview again"}
 	case s.IDs == nil:
-		s.IDs = rebase.IDs(counted...)
-	default:
-		shown := setOf(counted)
-		s.IDs = rebase.IDs(slices.DeleteFunc(s.IDs.Slice(), func(id int64) bool { return !shown.Has(id) })...)
+		return form.IDs.Slice(), nil
+	case form.IDs == nil:
+		return s.IDs.Slice(), nil
 	}
-	return ctx, s
+	named := listing.SetOf(s.IDs.Slice())
+	return slices.DeleteFunc(form.IDs.Slice(), func(id int64) bool { return !named.Has(id) }), nil
 }
 
-// entered counts the jobs that an action has left because they were not in its preview. It ignores errors, because the
-// action has succeeded.
-func (v *view) entered(a *action.Action, s selection.Selection, counted []int64, left listing.Report, into url.Values) {
+// entered returns the number of jobs that match a selection, and that its preview has not counted. It is a minimum
+// after an error, because the action has succeeded.
+func (v *view) entered(a *action.Action, s selection.Selection, counted []int64) (n int, least bool) {
 	ctx, cancel := context.WithTimeout(v.r.Context(), v.patience)
 	defer cancel()
-	if s.CreatedBefore.Equal(v.shown) { // FreezeTimes has added these limits
-		s.CreatedBefore = time.Time{}
-	}
-	if s.FinishedBefore.Equal(v.shown) {
-		s.FinishedBefore = time.Time{}
-	}
-	f, more, err := v.ToIDs(ctx, s)
-	if err != nil {
-		return
-	}
-	ids, err := v.changedBy(ctx, a, f, a.Selected(s.Filter), s.IDs != nil)
-	least := more || err != nil || len(ids) == rebase.StatsCap
-	known := setOf(counted)
-	for _, l := range left {
-		known.Add(l.ID)
-	}
-	if n := len(slices.DeleteFunc(ids, known.Has)); n > 0 {
-		into.Set("entered", fmt.Sprint(n))
-		if least {
-			into.Set("least", "1")
-		}
-	}
-}
-
-func setOf(ids []int64) listing.IDSet {
-	set := listing.IDSet{}
-	for _, id := range ids {
-		set.Add(id)
-	}
-	return set
+	now, _ := v.count(ctx, a, s, a.Selected(s.Filter), s.IDs != nil)
+	return len(slices.DeleteFunc(now.counted, listing.SetOf(counted).Has)), now.Partial
 }

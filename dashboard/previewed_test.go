@@ -6,17 +6,20 @@ import (
 	"fmt"
 	"html"
 	"net/url"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // Each case has a task of its own, with two jobs that are older than the preview. One enters the filter before the
-// preview, and the other one after it. A preview of very many jobs has no field "counted".
+// preview, and the other one after it.
 func TestAnActionLeavesAJobThatHasEnteredItsFilterSinceThePreview(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
@@ -47,46 +50,114 @@ func TestAnActionLeavesAJobThatHasEnteredItsFilterSinceThePreview(t *testing.T) 
 		{"cancel", "Cancel", "lane=slow", "now()", edit(rebase.Edit{Lane: new("slow")})},
 		{"delete", "Delete", "payload=4711", "now()", edit(rebase.Edit{Payload: json.RawMessage(`4711`)})},
 	} {
-		for _, withIDs := range []bool{true, false} {
-			task := fmt.Sprint("t", i, withIDs)
-			early, late := s.Enqueue(task, nil), s.Enqueue(task, nil)
-			s.Exec(`update rebase.jobs set run_at = `+c.start+` where task = $1`, task)
-			c.enter(early)
-			f := s.form(s.get("confirm?do="+c.do+"&of="+url.QueryEscape("task="+task+"&"+c.of)), c.button, nil)
-			if !withIDs {
-				f.values.Del("counted")
-			}
-			c.enter(late)
-			row := func() []string {
-				return harness.List[string](s.Rig, `select j::text from rebase.jobs j where id = $1`, late)
-			}
-			before := row()
-			text := s.send(f).text()
-			require.Equal(t, before, row(), "%s %s, with ids: %t", c.do, c.of, withIDs)
-			require.Contains(t, text, "1 job was ", c.of)
-			require.Contains(t, text, "The action left 1 job that had changed or arrived since the preview.", c.of)
+		task := fmt.Sprint("t", i)
+		early, late := s.Enqueue(task, nil), s.Enqueue(task, nil)
+		s.Exec(`update rebase.jobs set run_at = `+c.start+` where task = $1`, task)
+		c.enter(early)
+		f := s.form(s.get("confirm?do="+c.do+"&of="+url.QueryEscape("task="+task+"&"+c.of)), c.button, nil)
+		c.enter(late)
+		row := func() []string {
+			return harness.List[string](s.Rig, `select j::text from rebase.jobs j where id = $1`, late)
 		}
+		before := row()
+		text := s.send(f).text()
+		require.Equal(t, before, row(), "%s %s", c.do, c.of)
+		require.Contains(t, text, "1 job was ", c.of)
+		require.Contains(t, text, "The filter also selects 1 job that the preview had not counted.", c.of)
 	}
 }
 
-func TestJobsThatRetryAfterThePreviewCanStillBeCancelled(t *testing.T) {
+func TestJobsThatStartOrFailAfterThePreviewAreStillCancelled(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
-	for task, c := range map[string]struct {
-		of      string
-		withIDs bool
-	}{"a": {"", true}, "b": {"", false}, "c": {"&error=boom", true}, "d": {"&lane=x", false}} {
-		s.EnqueueMany(task, 2, &rebase.EnqueueOptions{Lane: "x"})
-		fail := func() {
-			s.Exec(`update rebase.jobs set attempts = attempts + 1, runs = runs + 1, last_error = 'boom', updated_at = now() where task = $1`, task)
-		}
-		fail()
-		f := s.form(s.get("confirm?do=cancel&of="+url.QueryEscape("task="+task+c.of)), "Cancel 2 jobs", nil)
-		if !c.withIDs {
-			f.values.Del("counted")
-		}
-		fail()
-		require.Contains(t, s.send(f).body, `"is succeeded">2 jobs were cancelled.`, task)
+	for i, of := range []string{"", "error=boom", "status=pending", "status=pending&state=retrying", "status=pending&state=scheduled", "waits=retry"} {
+		task := fmt.Sprint("t", i)
+		ids := s.EnqueueMany(task, 2, nil)
+		s.Once(task, &rebase.WorkerOptions{Backoff: harness.At(time.Hour)}, func(context.Context, *rebase.Job) error { return harness.ErrBoom })
+		preview := s.get("confirm?do=cancel&of=" + url.QueryEscape("task="+task+"&"+of))
+		require.Contains(t, preview.text(), "also cancels those of the jobs that start or fail before you confirm")
+		s.Claimed(ids[0])
+		s.Exec(`update rebase.jobs set attempts = 2, runs = 2, run_at = now(), updated_at = now() where id = $1`, ids[1])
+		require.Contains(t, s.send(s.form(preview, "Cancel 2 jobs", nil)).body, `"is succeeded">2 jobs were cancelled.`, of)
+	}
+}
+
+func TestTheResultAccountsForEachCountedJob(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	ids := s.EnqueueMany("a", 6, &rebase.EnqueueOptions{Lane: "x"})
+	f := s.form(s.get("confirm?do=cancel&of=lane%3Dx"), "Cancel 6 jobs", nil)
+	s.Ended(ids[0], rebase.StatusSucceeded)
+	require.NoError(t, s.Q.Edit(t.Context(), ids[1], rebase.Edit{Lane: new("y")}))
+	s.Hold(ids[2])
+	page := s.send(f)
+	require.Contains(t, page.body, `"is watch">3 jobs were cancelled.`)
+	require.Contains(t, page.text(), "The action left 2 jobs that had ended, or no longer matched the filter. Another session has locked 1 job")
+}
+
+func TestAnActionOnAFilterNeedsTheIDsOfItsPreview(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := s.Enqueue("a", nil)
+	require.Contains(t, s.post("confirm?do=cancel&of=task%3Da", url.Values{}).text(), "Open the preview again")
+	require.Equal(t, rebase.StatusPending, s.Status(id))
+}
+
+func TestThePreviewOfDeleteDoesNotCountChildrenThatTheirParentNeeds(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	parent := s.Enqueue("report", harness.Above(slices.Repeat([]rebase.Item{{Task: "part"}}, 6)...))
+	s.EnqueueMany("part", 2, nil)
+	s.Once("part", nil, harness.Succeed)
+	preview := s.get("confirm?do=delete&of=" + url.QueryEscape("task=part&status=succeeded"))
+	require.Equal(t, "Delete 2 succeeded jobs of part?", preview.heading())
+	require.Contains(t, preview.text(), "leaves 6 jobs whose success a parent still needs")
+	s.Ended(parent, rebase.StatusSucceeded)
+	require.Contains(t, s.send(s.form(preview, "Delete 2 jobs", nil)).text(), "2 jobs were deleted.")
+}
+
+func TestARedriveLeavesAJobWhoseKeyBecomesFreeAfterThePreview(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	ids := s.dead("a", "x", 3)
+	holder := s.Enqueue("a", harness.Keyed("a-1-0"))
+	f := s.form(s.get("confirm?do=redrive&of=task%3Da"), "Redrive 2 jobs", nil)
+	s.Ended(holder, rebase.StatusSucceeded)
+	require.Contains(t, s.send(f).text(), "2 jobs were redriven.")
+	require.Equal(t, rebase.StatusFailed, s.Status(ids[0]))
+}
+
+func TestTheOthersAreNotTheTriedJobsThatHaveFailedAgain(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	ids := strings.Trim(fmt.Sprint(s.dead("a", "timeout", 14)), "[]")
+	s.send(s.form(s.get("confirm?do=redrive&from=dead&of="+url.QueryEscape("id="+ids)), "Only the first 10", nil))
+	s.Once("a", nil, func(context.Context, *rebase.Job) error { return rebase.Permanent(harness.ErrBoom) })
+	others := s.get(s.get(strings.TrimPrefix(s.last, prefix)).links("confirm?")[0])
+	page := s.send(s.form(others, "Redrive 4 jobs", nil))
+	require.Contains(t, page.text(), "4 jobs were redriven.")
+	require.NotContains(t, page.text(), "Redrive the others")
+}
+
+func TestAListNamesItsIDsAndANewSearchDropsThem(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.dead("a", "boom", 2)
+	list := s.send(s.form(s.get("confirm?do=redrive&of=id%3D1+2"), "Redrive 2 jobs", nil))
+	require.Equal(t, "2 jobs among the ids 1 2, newest first", list.heading())
+	require.NotContains(t, list.body, `type="hidden" name="id"`)
+}
+
+func TestTheHeadingOfAPreviewNamesItsFilter(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.EnqueueMany("a", 2, &rebase.EnqueueOptions{Lane: "x"})
+	s.Exec(`update rebase.jobs set attempts = 1, last_error = 'boom'`)
+	for of, want := range map[string]string{
+		"task=a&lane=x&error=boom&status=pending": "Cancel 2 pending jobs of a in lane x whose error contains boom?",
+		"status=pending&state=retrying":           "Cancel 2 retrying jobs?",
+	} {
+		require.Equal(t, want, s.get("confirm?do=cancel&of="+url.QueryEscape(of)).heading())
 	}
 }
 
@@ -133,17 +204,29 @@ func TestAnActionReportsAJobThatWasEnqueuedAfterThePreview(t *testing.T) {
 	s.EnqueueMany("a", 2, nil)
 	f := s.form(s.get("confirm?do=cancel&of=task%3Da"), "Cancel 2 jobs", nil)
 	s.Enqueue("a", nil)
-	require.Contains(t, s.send(f).text(), "2 jobs were cancelled. The action left 1 job that had changed or arrived")
+	require.Contains(t, s.send(f).text(), "2 jobs were cancelled. The filter also selects 1 job")
 }
 
-// With the ids of its first jobs, the action would leave all others.
-func TestAPreviewThatHasNotCountedAllJobsDoesNotLimitItsActionToThem(t *testing.T) {
+func TestThePreviewOfALongerListOffersItsFirstJobsUnlessTheyKeepAnOrder(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, ann())
-	s.Exec(`insert into rebase.jobs (task, run_at) select 'a', now() + interval '1 h' from generate_series(0, $1)`, rebase.StatsCap)
-	page := s.get("confirm?do=run&of=task%3Da")
-	require.Contains(t, page.heading(), "5,000+")
-	require.NotRegexp(t, `name="counted" value="\d`, page.body)
+	opts := ann()
+	s := newSite(t, opts)
+	s.Handler = mounted(dashboard.NewCounting(s.Q, opts, 3))
+	s.EnqueueMany("plain", 5, nil)
+	s.EnqueueMany("exact", 3, &rebase.EnqueueOptions{Sequence: "e"})
+	s.EnqueueMany("linked", 4, &rebase.EnqueueOptions{Sequence: "s"})
+	s.dead("keyed", "boom", 4)
+
+	preview := s.get("confirm?do=cancel&of=task%3Dplain")
+	require.Equal(t, "Cancel the first 3 unfinished jobs of plain?", preview.heading())
+	require.Contains(t, s.send(s.form(preview, "Cancel 3 jobs", nil)).text(), "3 jobs were cancelled. The filter also selects 2 jobs")
+	require.Equal(t, "Cancel 3 unfinished jobs of exact?", s.get("confirm?do=cancel&of=task%3Dexact").heading())
+	for do, task := range map[string]string{"cancel": "linked", "delete": "linked", "redrive": "keyed"} {
+		preview := s.get("confirm?do=" + do + "&of=task%3D" + task)
+		require.Contains(t, preview.heading(), "There are too many", do)
+		require.Contains(t, preview.text(), "rebase "+do+` \ --task `+task)
+		require.NotContains(t, preview.body, `method="post"`, do)
+	}
 }
 
 func TestTheButtonsOfAFindingSelectOnlyTheRetriesOfItsLane(t *testing.T) {

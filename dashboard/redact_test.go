@@ -39,11 +39,12 @@ func (s *site) requireRows(headings ...string) {
 func TestActionsOnAnErrorConcernOnlyTheJobsOfItsRow(t *testing.T) {
 	t.Parallel()
 	s := redacting(t, func(j *rebase.Job) { j.LastError = strings.ReplaceAll(j.LastError, "bob@example.org", "…") })
+	const refused = "Delete 40 dead letters of mail whose error contains connection refused?"
 	s.dead("mail", "no mailbox bob@example.org", 2)
 	s.dead("mail", "connection refused", 40)
-	s.requireRows("Delete 2 jobs?", "Delete 40 jobs of mail?")
+	s.requireRows("Delete 2 jobs?", refused)
 	s.dead("mail", "quota of bob@example.org", 51) // more than the address of a page can select by their ids
-	s.requireRows("Delete 2 jobs?", "Delete 40 jobs of mail?")
+	s.requireRows("Delete 2 jobs?", refused)
 	require.Len(t, s.get("dead").links("jobs?status=failed&task=mail"), 1, "the jobs of this row can be selected one by one")
 
 	s = newSite(t, ann())
@@ -51,7 +52,7 @@ func TestActionsOnAnErrorConcernOnlyTheJobsOfItsRow(t *testing.T) {
 	s.dead("mail", "refused", 3)
 	s.dead("mail", "connection refused", 40)
 	require.Contains(t, s.get("dead").text(), "The error has no text.")
-	s.requireRows("Delete job 1 of mail?", "Delete 3 jobs?", "Delete 40 jobs of mail?")
+	s.requireRows("Delete job 1 of mail?", "Delete 3 jobs?", refused)
 }
 
 func TestRedriveOfAnErrorWorksWithRedact(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
-	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -18,28 +17,19 @@ import (
 // payloads. A button without a preview leads to one if its job may be outdated, concerns its family, or has
 // failed after a timeout.
 
-// forecast adds the jobs that will stay, and the warnings, to a preview.
-func (v *view) forecast(p *confirmPage) {
-	if !p.does.Reopens() || p.N == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(v.r.Context(), v.patience) // counting may have used the time of the page
-	defer cancel()
-	ids := p.counted
-	keys := new(listing.Keys)
-	f := p.does.Forecast(ctx, v.Pool, keys, ids)
-	p.Effects = f.Warnings()
-	if p.Least && slices.ContainsFunc(ids, keys.Chosen) {
-		p.Effects = append(p.Effects, "also runs jobs whose keys were not checked, because the preview has read only the first "+format.Plural(len(ids), "job"))
-	}
+// forecast removes the jobs that will stay from a preview, and adds the warnings.
+func (v *view) forecast(ctx context.Context, p *confirmPage) {
+	f := p.does.Forecast(ctx, v.Pool, new(listing.Keys), p.counted)
+	families := v.familiesOf(v.r.Context(), p.counted) // it has its own time limit
+	p.Effects = append(f.Warnings(), families.Warnings()...)
+	p.Notes = append(families.Notes(), action.TimeoutNotes(v.r.Context(), v.Pool, p.counted)...)
 	p.Advice = action.KeyAdvice(f.Left)
 	p.Staying = len(f.Left)
-	p.N = max(p.N-p.Staying, 0)
-	p.Jobs = slices.DeleteFunc(p.Jobs, func(j *rebase.Job) bool {
-		return slices.ContainsFunc(f.Left, func(l listing.Left) bool { return l.ID == j.ID })
-	})
-	v.foreseeFamilies(p, ids)
-	p.Notes = append(p.Notes, action.TimeoutNotes(v.r.Context(), v.Pool, ids)...)
+	p.counted = slices.DeleteFunc(p.counted, f.Left.IDs().Has)
+	if families.Related && p.hasMore() {
+		first := v.familiesOf(v.r.Context(), p.first())
+		p.splitsFamily = len(first.Children) > 0 || first.Err != nil
+	}
 }
 
 // retryJob makes one finished job pending.
@@ -65,15 +55,6 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 // hasNotes reports whether the preview of the job's retry concerns its family or a timeout.
 func (v *view) hasNotes(ctx context.Context, id int64) bool {
 	return v.concernsFamily(ctx, id) || action.TimeoutNotes(ctx, v.Pool, []int64{id}) != nil
-}
-
-// shareKeys assigns the keys of the context, so that the redrives of several statuses take one job of each key.
-func (v *view) shareKeys(ctx context.Context, f rebase.Filter) error {
-	ids, err := v.changedBy(ctx, action.Redrive, f, action.Redrive.Selected(f), f.IDs != nil)
-	if err != nil {
-		return err
-	}
-	return listing.KeysOf(ctx).Share(ctx, v.Pool, ids)
 }
 
 // unordered is the warning after a redrive that had no time to choose the oldest job of each key.

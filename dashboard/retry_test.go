@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -28,7 +29,8 @@ func TestARedriveCountsAndRunsOnlyTheOldestJobOfAKey(t *testing.T) {
 	s.versions(rebase.StatusCancelled, rebase.StatusFailed, rebase.StatusFailed)
 	const preview = "confirm?do=redrive&id=1+2+3"
 	require.Equal(t, "Redrive job 1 of a?", s.get(preview).heading())
-	require.Contains(t, s.confirm(preview).text(), "For jobs 2, 3: an older job with the same key runs first")
+	require.Contains(t, s.get(preview).text(), "For jobs 2, 3: an older job with the same key runs first")
+	require.Contains(t, s.confirm(preview).text(), "1 job was redriven.")
 	require.Equal(t, rebase.StatusPending, s.Status(1))
 	require.Contains(t, s.post("job?do=retry&id=2", nil).text(), "For job 2: an older job")
 	require.NotContains(t, s.get(preview).body, `method="post"`)
@@ -66,7 +68,7 @@ func TestOnlyASequenceGetsTheAdviceToDeleteTheNewerJob(t *testing.T) {
 		s.Ended(s.Enqueue("a", options), rebase.StatusFailed)
 		s.Enqueue("a", options)
 		require.Contains(t, s.post("job?do=retry&id=1", nil).text(), advice)
-		require.Contains(t, s.post("confirm?do=redrive&of=status%3Dfailed", nil).text(), advice)
+		require.Contains(t, s.get("confirm?do=redrive&of=status%3Dfailed").text(), advice)
 	}
 }
 
@@ -85,7 +87,7 @@ func TestThePageAfterARedriveWarnsIfThereWasNoTimeToCompareTheKeys(t *testing.T)
 		}
 		return pool.Read(t.Context(), statements...)
 	})
-	next := s.do(harness.Press(ctx, prefix+redrive, nil)).location
+	next := s.do(harness.Press(ctx, prefix+redrive, url.Values{"counted": {"1 2"}})).location
 	page := s.do(httptest.NewRequest(http.MethodGet, next, nil)).text()
 	require.Contains(t, page, "1 job was redriven")
 	require.Contains(t, page, warning)

@@ -288,10 +288,10 @@ func TestRedactHidesTextFromOperatorsToo(t *testing.T) {
 	for _, search := range []string{"error%3Dhush", "meta%3Dm%253Dhush"} {
 		a := s.get("confirm?do=cancel&of=" + search)
 		require.Contains(t, a.heading(), "No unfinished job", search)
-		s.post("confirm?do=cancel&of="+search, nil)
+		s.post("confirm?do=cancel&of="+search, url.Values{"counted": {"1 2 3 4 5 6 7 8 9"}})
 	}
 	require.Zero(t, harness.Ask[int](s.Rig, `select count(*)::int from rebase.jobs where status = 'cancelled'`))
-	require.Contains(t, s.get("confirm?do=redrive&of=task%3Da%26error%3D550").heading(), "Redrive 2 dead letters of a?")
+	require.Contains(t, s.get("confirm?do=redrive&of=task%3Da%26error%3D550").heading(), "Redrive 2 dead letters of a whose error contains 550?")
 }
 
 func TestAnEmptySelectionIsRejected(t *testing.T) {

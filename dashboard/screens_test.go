@@ -239,7 +239,7 @@ func TestTenDeadLettersAreRedrivenFirstAndThenTheRest(t *testing.T) {
 	ids := s.dead("a", "refused", 25)
 	s.dead("a", "another error", 1)
 	confirm := s.get("confirm?do=redrive&from=dead&of=" + url.QueryEscape("status=failed&task=a&error=refused"))
-	require.Equal(t, "Redrive 25 dead letters of a?", confirm.heading())
+	require.Equal(t, "Redrive 25 dead letters of a whose error contains refused?", confirm.heading())
 	require.Contains(t, confirm.text(), "rebase redrive \\ --task a \\ --error refused")
 	ten := regexp.MustCompile(`formaction="([^"]*)"`).FindStringSubmatch(confirm.body)[1]
 	a := s.post(strings.ReplaceAll(ten, "&amp;", "&"), nil)
@@ -250,7 +250,7 @@ func TestTenDeadLettersAreRedrivenFirstAndThenTheRest(t *testing.T) {
 	require.Contains(t, a.text(), "Of the 10 jobs that were redriven, 10 have succeeded.")
 	others := regexp.MustCompile(`href="(confirm[^"]*)">Redrive the others`).FindStringSubmatch(a.body)[1]
 	confirm = s.get(strings.ReplaceAll(others, "&amp;", "&"))
-	require.Equal(t, "Redrive 15 dead letters of a?", confirm.heading())
+	require.Equal(t, "Redrive 15 dead letters of a whose error contains refused for this filter?", confirm.heading())
 	all := regexp.MustCompile(`method="post" action="([^"]*)"`).FindStringSubmatch(confirm.body)[1]
 	a = s.post(strings.ReplaceAll(all, "&amp;", "&"), nil)
 	require.Contains(t, a.text(), "15 jobs were redriven.")

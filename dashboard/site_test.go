@@ -128,9 +128,17 @@ func (s *site) get(path string) answer {
 	return s.do(httptest.NewRequest(http.MethodGet, prefix+path, nil))
 }
 
-// post sends a form and, after a success, returns the page to which it leads.
+var countedField = regexp.MustCompile(`name="counted" value="([^"]*)"`)
+
+// post sends a form and, after a success, returns the page to which it leads. If an action on a filter gets no values,
+// post takes the ids from its preview.
 func (s *site) post(path string, values url.Values) answer {
 	s.t.Helper()
+	if values == nil && strings.HasPrefix(path, "confirm?") && strings.Contains(path, "of=") {
+		if field := countedField.FindStringSubmatch(s.get(path).body); field != nil {
+			values = url.Values{"counted": {field[1]}}
+		}
+	}
 	a := s.do(harness.Press(s.t.Context(), prefix+strings.TrimPrefix(path, "./"), values))
 	if a.location != "" {
 		require.Equal(s.t, http.StatusSeeOther, a.code)

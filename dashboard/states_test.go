@@ -80,7 +80,7 @@ func TestSearchingAndCopyingRevealNothingThatRedactHides(t *testing.T) {
 	}
 	require.Equal(t, "No jobs whose payload contains 4242", s.get("jobs?payload=4242").heading())
 	require.Contains(t, s.get("confirm?do=cancel&of=payload%3D4242").heading(), "No unfinished job")
-	require.Contains(t, s.post("confirm?do=cancel&of=payload%3D4242", nil).text(), "No job was cancelled")
+	require.Contains(t, s.post("confirm?do=cancel&of=payload%3D4242", url.Values{"counted": {harness.Itoa(id)}}).text(), "No job was cancelled")
 
 	form := s.get("copy?id=" + harness.Itoa(id))
 	require.NotContains(t, form.body, "4242")

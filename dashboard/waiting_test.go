@@ -77,7 +77,7 @@ func TestWaitingJobsRevealNothingThatIsHidden(t *testing.T) {
 		require.NotContains(t, siteOn(t, s.Rig, nil).get(path).body, "ledger", path)
 	}
 	require.Contains(t, s.get("jobs?waits=turn").text(), "in its turn")
-	require.Contains(t, s.post("confirm?do=delete&of="+url.QueryEscape("waits=turn&sequence=account-7"), nil).text(), "No job was deleted")
+	require.Contains(t, s.post("confirm?do=delete&of="+url.QueryEscape("waits=turn&sequence=account-7"), url.Values{"counted": {"1 2 3 4 5"}}).text(), "No job was deleted")
 }
 
 // fired adds a schedule that has fired once, and returns its job.

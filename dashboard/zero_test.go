@@ -16,7 +16,7 @@ func TestAZeroIDOrUpperBoundSelectsNoJob(t *testing.T) {
 	for _, of := range []string{"family=0", "parent=0", "before=0001-01-01", "ended-before=0001-01-01"} {
 		require.Equal(t, http.StatusOK, s.get("jobs?"+of).code, of)
 		require.Contains(t, s.get("confirm?do=delete&of="+url.QueryEscape(of)).heading(), "No job", of)
-		require.Contains(t, s.post("confirm?do=delete&of="+url.QueryEscape(of), nil).text(), "No job was deleted", of)
+		require.Contains(t, s.post("confirm?do=delete&of="+url.QueryEscape(of), url.Values{"counted": {"1"}}).text(), "No job was deleted", of)
 	}
 	require.Equal(t, 1, s.Count("true"))
 }

@@ -15,8 +15,8 @@ import (
 
 // The library restarts one job at a time, so the restart of a selection is a loop.
 
-// restartAll restarts the selected jobs that are still running, and returns their number. It adds locked jobs to the
-// report of ctx.
+// restartAll restarts the selected jobs that are still running, and returns their number. It adds locked and rejected
+// jobs to the report of ctx.
 func restartAll(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options) (n int, rejection error) {
 	ids, err := restartOrder(ctx, q, f)
 	if err != nil {
@@ -33,6 +33,7 @@ func restartAll(ctx context.Context, q *rebase.Queue, f rebase.Filter, o Options
 		case pg.IsLockTimeout(err):
 			*left = append(*left, listing.Left{ID: id, Cause: listing.IsLocked})
 		case IsOfJob(err):
+			*left = append(*left, listing.Left{ID: id, Cause: listing.Rejected})
 			rejection = cmp.Or(rejection, err)
 		default:
 			return n, err

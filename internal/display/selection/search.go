@@ -19,6 +19,9 @@ type Found struct {
 	Last int64     // the id of that job
 }
 
+// longPage is the number of jobs in a statement of a search without a limit.
+const longPage = 1000
+
 // matches lists the jobs of a selection as this user may see them. The caller needs at most limit jobs, or all if limit
 // is zero. As in Queue.Jobs, an error can come with the last job that was examined. That job is not redacted.
 //
@@ -30,6 +33,7 @@ func (r *Reader) matches(ctx context.Context, f Selection, limit int) iter.Seq2[
 	view.State = f.State
 	if r.Redact == nil {
 		sent.Limit = limit
+		view.Page = cmp.Or(limit, longPage)
 	} else { // jobs may be left out, so more than limit may be needed
 		sent.PayloadContains = ""
 		view.Page = min(view.Page, cmp.Or(limit, view.Page))
@@ -90,36 +94,14 @@ func Linked(j *rebase.Job) bool {
 	return related && j.Status != rebase.StatusSucceeded
 }
 
-// narrowed is the maximum number of jobs that an action changes if the database cannot apply the selection alone. It
-// does not apply to linked jobs.
-const narrowed = 1000
-
-// ToIDs returns the filter for an action. It replaces a selection by the ids of its jobs if it has a State, or if
-// Redact may hide the text that it searches. If more is true, the ids may not be all.
-func (r *Reader) ToIDs(ctx context.Context, f Selection) (_ rebase.Filter, more bool, err error) {
-	mayBeHidden := r.Redact != nil && conditionsOf(&f.Filter).mayBeHidden()
-	if f.State == "" && !mayBeHidden {
-		return f.Filter, false, nil
-	}
-	byID := rebase.Filter{IDs: rebase.IDs(), Status: f.Status, Family: f.Family, Sequence: f.Sequence, WaitsFor: f.WaitsFor, Signal: f.Signal, Unreceived: f.Unreceived}
+// Candidates lists the jobs that an action on a selection may change. They are redacted only if Redact may hide the text
+// that the selection searches.
+func (r *Reader) Candidates(ctx context.Context, f Selection) iter.Seq2[*rebase.Job, error] {
 	reader := *r
-	if !mayBeHidden {
+	if !conditionsOf(&f.Filter).mayBeHidden() {
 		reader.Redact = nil // it would need the payloads
 	}
-	linked := false
-	for j, err := range reader.matches(ctx, f, 0) {
-		switch {
-		case err != nil && j != nil && TimedOut(ctx, err):
-			return byID, true, nil
-		case err != nil:
-			return f.Filter, false, err
-		case len(*byID.IDs) == narrowed && !linked:
-			return byID, true, nil
-		}
-		*byID.IDs = append(*byID.IDs, j.ID)
-		linked = linked || Linked(j)
-	}
-	return byID, false, nil
+	return reader.matches(ctx, f, 0)
 }
 
 // MissesBodies reports whether a filter searches payloads, and includes the task that delivers webhooks. The caller

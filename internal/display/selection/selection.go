@@ -56,7 +56,7 @@ func Trim(q url.Values) {
 	}
 }
 
-// A Selection is a filter with options that only Search and ToIDs apply.
+// A Selection is a filter with options that only Search and Candidates apply.
 type Selection struct {
 	rebase.Filter
 	State    string // divides pending jobs: one of States, or "" for all
@@ -158,26 +158,13 @@ func Bound(at time.Time) time.Time {
 	return at
 }
 
-// FreezeTimes makes the times of a selection absolute, and ends it at the time of the preview. The action then changes
-// no jobs that were made or have failed after the preview. dead means that the action changes only dead letters.
-func (r *Reader) FreezeTimes(q url.Values, dead bool) {
-	limit := "before"
-	if dead || q.Get("status") == string(rebase.StatusFailed) {
-		limit = "ended-before"
-	}
-	if len(q["id"]) == 0 && q.Get(limit) == "" {
-		q.Set(limit, "0s")
-	}
+// FreezeTimes makes the times of a selection absolute, so that its action and its command mean the same as its preview.
+func (r *Reader) FreezeTimes(q url.Values) {
 	for _, c := range Fields {
 		_, isTime := c.In(new(rebase.Filter)).(*time.Time)
-		at, set := notation.ParsePast(r.Now, notation.InUTC(q.Get(c.Param)))
-		if !isTime || !set {
-			continue
+		if at, set := notation.ParsePast(r.Now, notation.InUTC(q.Get(c.Param))); isTime && set {
+			q.Set(c.Param, at.UTC().Format(time.RFC3339Nano))
 		}
-		if c.Param == limit && at.After(r.Now) {
-			at = r.Now
-		}
-		q.Set(c.Param, at.UTC().Format(time.RFC3339Nano))
 	}
 }
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/rebasejobs/rebase"
@@ -81,10 +82,8 @@ func (a *app) noteFound(ctx context.Context, d *database.DB, c *change, f *found
 		return a.forecast(ctx, d, c, f.ids)
 	}
 	a.noteEffects(ctx, d, c, f.ids)
-	if a.dryRun { // a question must count these jobs, because a parent can succeed before the answer
-		for id := range c.needed {
-			staying = append(staying, listing.Left{ID: id, Cause: listing.Needed})
-		}
+	for _, id := range slices.Sorted(maps.Keys(c.needed)) {
+		staying = append(staying, listing.Left{ID: id, Cause: listing.Needed, Other: c.needed[id]})
 	}
 	return staying
 }

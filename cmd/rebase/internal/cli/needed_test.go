@@ -34,7 +34,7 @@ func TestDeleteAndItsPreviewsLeaveAChildThatItsParentNeeds(t *testing.T) {
 	require.Contains(t, r.err, "note: this leaves 2 jobs")
 	require.Contains(t, r.out, "would delete 0 jobs")
 	require.NotContains(t, r.err, "key")
-	require.Contains(t, d.fails(5, "delete", "--task", "part"), "This will delete 2 jobs", "the parent can succeed before the answer")
+	require.Contains(t, d.ok("delete", "--task", "part"), "deleted 0 of 2 jobs", "there is nothing to confirm")
 	require.NotContains(t, d.confirmAfter(func() {}, "delete", "--task", "part").err, "since the question")
 	require.Contains(t, d.run("delete", "--task", "part", "--yes").out, "deleted 0 of 2 jobs")
 	require.Equal(t, 3, d.count("true"))
