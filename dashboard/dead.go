@@ -66,8 +66,8 @@ func (v *view) countDead(ctx context.Context, task string, grouped int) string {
 		n, limit = v.Dead, rebase.StatsCap
 	}
 	if n >= limit {
-		if s, err := v.Queue.Stats(ctx); err == nil && deadLetters(s, task).N >= n {
-			return deadLetters(s, task).String()
+		if s, err := v.Queue.Stats(ctx); err == nil && total(s, task).dead.N >= n {
+			return total(s, task).dead.String()
 		}
 	}
 	return format.Capped(n, limit)

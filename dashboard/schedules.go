@@ -86,30 +86,6 @@ func (p *schedulesPage) heading(now, next time.Time) string {
 	return "A schedule is due to fire now"
 }
 
-// changeSchedule runs an action on a schedule.
-func (v *view) changeSchedule(ctx context.Context) (effect, error) {
-	id := v.Query.Get("schedule")
-	screen, back := "schedules", url.Values{"first": v.Query["first"]}
-	if v.Screen == "schedule" {
-		screen, back = v.Screen, url.Values{"schedule": {id}}
-	}
-	e := effect{page: redirect(screen, back), about: []any{"schedule", id}}
-	switch v.Query.Get("do") {
-	case "fire":
-		job, err := v.fire(ctx, id)
-		if err == nil {
-			e.jobs = 1
-			e.page = redirect(screen, url.Values{"did": {"fire"}, "schedule": {id}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
-		}
-		return e, err
-	case "pause-schedule":
-		return e, v.Queue.PauseSchedule(ctx, id)
-	case "resume-schedule":
-		return e, v.Queue.ResumeSchedule(ctx, id)
-	}
-	return e, v.Queue.DeleteSchedule(ctx, id)
-}
-
 // firedSQL finds the job that FireSchedule has made, which returns no id. It relies on the primary key, and reads the
 // latest jobs.
 const firedSQL = `
@@ -120,13 +96,31 @@ where j.created_at >= $2 and j.key_hash is null
 order by j.id desc
 limit 1`
 
-func (v *view) fire(ctx context.Context, schedule string) (job int64, err error) {
-	if err := v.Queue.FireSchedule(ctx, schedule); err != nil {
-		return 0, err
+// changeSchedule runs an action on a schedule.
+func (v *view) changeSchedule(ctx context.Context) (effect, error) {
+	id := v.Query.Get("schedule")
+	screen, back := "schedules", url.Values{"first": v.Query["first"]}
+	if v.Screen == "schedule" {
+		screen, back = v.Screen, url.Values{"schedule": {id}}
 	}
-	// only the link would be missing
-	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{schedule, v.Now}, Rows: pg.Scan(&job)})
-	return job, nil
+	e := effect{page: redirect(screen, back), about: []any{"schedule", id}}
+	switch v.Query.Get("do") {
+	case "fire":
+		if err := v.Queue.FireSchedule(ctx, id); err != nil {
+			return e, err
+		}
+		var job int64
+		// only the link would be missing
+		_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{id, v.Now}, Rows: pg.Scan(&job)})
+		e.jobs = 1
+		e.page = redirect(screen, url.Values{"did": {"fire"}, "schedule": {id}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
+		return e, nil
+	case "pause-schedule":
+		return e, v.Queue.PauseSchedule(ctx, id)
+	case "resume-schedule":
+		return e, v.Queue.ResumeSchedule(ctx, id)
+	}
+	return e, v.Queue.DeleteSchedule(ctx, id)
 }
 
 func (v *view) fired() *did {
