@@ -18,12 +18,14 @@ import (
 
 // complete writes the effect of each job without an Err, and ends these jobs in the same transaction.
 func (f *fixture) complete(ctx context.Context, b batch) error {
-	return pgx.BeginFunc(ctx, f.Pool, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, `insert into effects select unnest($1::int[])`, b.Payloads()); err != nil {
-			return err
-		}
-		return b.CompleteTx(ctx, tx)
-	})
+	return pgx.BeginFunc(ctx, f.Pool, func(tx pgx.Tx) error { return completeIn(ctx, tx, b) })
+}
+
+func completeIn(ctx context.Context, tx pgx.Tx, b batch) error {
+	if _, err := tx.Exec(ctx, `insert into effects select unnest($1::int[])`, b.Payloads()); err != nil {
+		return err
+	}
+	return b.CompleteTx(ctx, tx)
 }
 
 const effectsOfJob = `(select count(*) from effects e where e.job = payload::int)`
@@ -79,9 +81,9 @@ func TestAMistakeWithCompleteTxUsesAnAttempt(t *testing.T) {
 		"another database": func(ctx context.Context, _ *fixture, b batch) error {
 			return pgx.BeginFunc(ctx, other.Pool, func(tx pgx.Tx) error { return b.CompleteTx(ctx, tx) })
 		},
-		"a job is completed twice": func(ctx context.Context, f *fixture, b batch) error {
+		"the jobs are completed twice": func(ctx context.Context, f *fixture, b batch) error {
 			return pgx.BeginFunc(ctx, f.Pool, func(tx pgx.Tx) error {
-				if err := b[0].Job.CompleteTx(ctx, tx); err != nil {
+				if err := b.CompleteTx(ctx, tx); err != nil {
 					return err
 				}
 				return b.CompleteTx(ctx, tx)
