@@ -117,6 +117,13 @@ func TestEachCallWithATransactionSendsTheAnchorInIt(t *testing.T) {
 		}
 		return err
 	}), "TryTx")
+	r.Enqueue("batch", nil)
+	w := r.Worker(nil)
+	rebase.Task[any]("batch").HandleBatch(w, func(ctx context.Context, b rebase.Batch[any]) error {
+		return pgx.BeginFunc(ctx, r.Pool, func(tx pgx.Tx) error { return errors.Join(b.CompleteTx(ctx, tx), second(anchored(ctx, tx))) })
+	}, nil)
+	require.NoError(t, second(w.RunOnce(t.Context())))
+	require.Equal(t, 1, r.Count(`task = 'batch' and status = 'succeeded'`), "Batch.CompleteTx")
 	require.NoError(t, inArchive(r, r.Q, func(ctx context.Context, tx pgx.Tx) error { return second(anchored(ctx, tx)) }), "Archive")
 }
 

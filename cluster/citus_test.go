@@ -37,6 +37,7 @@ func TestCitus(t *testing.T) {
 		"keys find their nodes while the coordinator hangs":                testCoordinatorHangs,
 		"a node without shards works while another node is down":           testBorrowedAnchor,
 		"the features work with rows on both nodes":                        testFeatures,
+		"a batch ends atomically with rows on another node":                testBatch,
 		"the documented grants are enough":                                 testGrants,
 		"the anchors belong to the owner of the queue":                     testOwner,
 		"nodes migrate after an older binary has migrated the coordinator": testLeftovers,
