@@ -35,7 +35,7 @@ var short = plan{Duration: 18 * time.Second, Workers: 3, Concurrency: 6, Visibil
 func TestTortureBreaksNoPromise(t *testing.T) {
 	t.Parallel()
 	p := short
-	p.Needs = []string{"Sequence", "Step and StepTx", "Select"} // the rarer features would need a long run
+	p.Needs = []string{"Sequence", "Step and StepTx", "Select", "HandleBatch"} // the rarer features would need a long run
 	report := tortured(t, p, 1)
 	require.Zero(t, len(report.Broken), report.String())
 	for _, rule := range []string{"committed", "rows", "results", "attempts", "leases", "effects", "keys", "lanes", "wakes", "drains", "processes"} {

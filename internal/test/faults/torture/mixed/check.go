@@ -37,7 +37,7 @@ var Rules = []string{
 	"families", "latest", "replaced", "exclusive", "unique", "topics", "turn", "order", "after", "cascades", "rates", "lane_rates", "slot_limits",
 	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "sagas", "cleanups", "key_signals",
 	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "spared", "real_failure", "paths", "versions", "expiry",
-	"roles", "leftovers",
+	"batch_kept", "batch_whole", "batch_once", "roles", "leftovers",
 }
 
 //go:embed *.sql
@@ -101,7 +101,7 @@ func (l *Load) prepare(ctx context.Context, plant string) error {
 	}
 	for _, name := range []string{
 		"evidence.sql", "order.sql", "limits.sql", "steps.sql", "ends.sql", "children.sql", "retention.sql", "paths.sql", "versions.sql",
-		"expiry.sql", "repair.sql", "summary.sql",
+		"expiry.sql", "batches.sql", "repair.sql", "summary.sql",
 	} {
 		sql, err := scripts.ReadFile(name)
 		if err != nil {

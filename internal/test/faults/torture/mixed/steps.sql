@@ -15,7 +15,7 @@ create view mixed.torn as
 select distinct id
 from (
   select id, what, port <> lead(port) over (partition by id order by seq) as moved
-  from mixed.audit where task in ('flow', 'transfer', 'inbox', 'tender', 'bid', 'project', 'patrol', 'errand', 'upgrade') and what <> 'released'
+  from mixed.audit where task in ('flow', 'transfer', 'inbox', 'tender', 'bid', 'project', 'patrol', 'errand', 'upgrade', 'copy') and what <> 'released'
 ) a
 where what = 'running' and moved;
 

@@ -2,7 +2,7 @@ create view mixed.checked as
 table mixed.checked_keys union all table mixed.checked_order union all table mixed.checked_limits union all table mixed.checked_steps
 union all table mixed.checked_repairs union all table mixed.checked_ends union all table mixed.checked_children
 union all table mixed.checked_retention union all table mixed.checked_paths union all table mixed.checked_versions
-union all table mixed.checked_expiry;
+union all table mixed.checked_expiry union all table mixed.checked_batches;
 
 create view mixed.leftovers (rule, job, wrong, text) as
 select 'leftovers', id, finished_at is null, format('%s is %s, due at %s, with key %L: %s; dead letters: %s', task, status, run_at, idempotency_key, payload,
@@ -59,6 +59,8 @@ union all
 select 'Edit.Lane', count(*) from mixed.repairs where text like '%lane%'
 union all
 select 'ExpiresIn', count(*) from mixed.expired
+union all
+select 'HandleBatch', count(distinct n) from mixed.batch_parts where batch_size > 1
 union all
 select 'Restart', count(*) from mixed.restarts
 union all
