@@ -11,6 +11,7 @@
 // process.
 import { createInterface } from "node:readline";
 import { randomBytes, randomInt } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 
 const [, , name, url] = process.argv;
 const task = "bench";
@@ -103,7 +104,16 @@ async function pgboss() {
         other ? unserved : task,
         repeat(n, () => ({ data: payload(bytes), ...(keys ? { singletonKey: nextKey() } : {}) })),
       ),
-    work: async ({ slots, workers, idle }) => {
+    work: async ({ slots, workers, idle, size, millis }) => {
+      if (size) {
+        await start();
+        const options = { batchSize: size, localConcurrency: slots, pollingIntervalSeconds: 0.5, burstWhenBatchFull: true };
+        await boss.work(task, options, async (jobs) => {
+          await sleep(millis);
+          count(jobs.length);
+        });
+        return;
+      }
       if (!idle) {
         await start();
         const options = { batchSize: slots, pollingIntervalSeconds: 0.5, burstWhenBatchFull: slots > 1 };

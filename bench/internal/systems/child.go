@@ -156,7 +156,10 @@ func (c *Child) do(ctx context.Context, command map[string]any) (childLine, erro
 // Work starts w.Workers workers, or one if it is zero. The handlers run in the child. Work calls h with 0 for each of them.
 func (c *Child) Work(ctx context.Context, w Worker, h Handler) error {
 	c.setHandler(h)
-	_, err := c.do(ctx, map[string]any{"cmd": "work", "slots": w.Slots, "workers": max(w.Workers, 1), "idle": w.Idle, "hang_after": w.HangAfter})
+	_, err := c.do(ctx, map[string]any{
+		"cmd": "work", "slots": w.Slots, "workers": max(w.Workers, 1), "idle": w.Idle, "hang_after": w.HangAfter,
+		"size": w.calls.Size, "millis": w.calls.Take.Milliseconds(),
+	})
 	return err
 }
 

@@ -7,6 +7,9 @@ package systems
 
 import (
 	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/worker/claimer"
@@ -25,6 +28,21 @@ func handleWorkflowChild(w *rebase.Worker) (childCall, error) {
 	return func(ctx context.Context, parent *rebase.Job, n int) (int, error) {
 		return double.Call(ctx, parent, "double", n, nil)
 	}, nil
+}
+
+// handleBatches registers a function that gets many jobs in each call.
+func (c batchClient) handleBatches(w *rebase.Worker, h Handler) error {
+	rebase.Task[args](task).HandleBatch(w, func(ctx context.Context, b rebase.Batch[args]) error {
+		time.Sleep(c.calls.Take)
+		for _, j := range b {
+			h(j.Payload.Sent)
+		}
+		if !c.calls.CompleteTx {
+			return nil
+		}
+		return pgx.BeginFunc(ctx, c.pool, func(tx pgx.Tx) error { return b.CompleteTx(ctx, tx) })
+	}, &rebase.BatchOptions{Size: c.calls.Size})
+	return nil
 }
 
 var claimSQL, succeedSQL, overSQL = claimer.Statements["claimSQL"], recorder.Statements["succeedRangeSQL"], recorder.Statements["overSQL"]

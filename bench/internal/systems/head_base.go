@@ -16,6 +16,8 @@ func urgentTask() (*rebase.TaskOptions, error) { return nil, ErrUnsupported }
 
 func handleWorkflowChild(*rebase.Worker) (childCall, error) { return nil, ErrUnsupported }
 
+func (batchClient) handleBatches(*rebase.Worker, Handler) error { return ErrUnsupported }
+
 func (Service) fillOld(context.Context, Client) error { return ErrUnsupported }
 
 // The ceiling never runs with another commit, whose internal packages can have other paths.

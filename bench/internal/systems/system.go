@@ -82,6 +82,8 @@ type Worker struct {
 	Idle    bool // there are no jobs: use few connections and the system's default poll intervals
 
 	HangAfter int // in a child in Go, the handlers after this number never return; 0 if all return
+
+	calls Calls // of pg-boss; if zero, it has one call at a time, with as many jobs as it has slots
 }
 
 // idleConns is the size of an idle worker's pool.
