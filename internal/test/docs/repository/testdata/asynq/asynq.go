@@ -12,6 +12,7 @@ type TaskInfo struct {
 	Headers           map[string]string
 	MaxRetry, Retried int
 	NextProcessAt     time.Time
+	Deadline          time.Time
 }
 
 type Inspector struct {
