@@ -18,6 +18,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // blocked starts a worker whose calls last until the end of the test. It also serves the task "other".
@@ -94,12 +95,18 @@ func TestTheSlotsOfRetriesAndOfLargeJobsAreCounted(t *testing.T) {
 		"large jobs":           {jobs: 24, slots: 3, change: `meta = jsonb_build_object('pad', repeat('x', 500000))`},
 	} {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "all kinds of attempt")
 			t.Parallel()
 			f := setUp(t, c.jobs)
 			f.Exec(`update rebase.jobs set ` + c.change)
 			w := f.blocked(nil)
-			f.Until(func() bool { return len(f.sizes()) == c.slots }, "all calls have begun")
-			f.RenewUntil(w, func() bool { return f.stats().BusySlots() == c.slots }, "Stats counts the calls")
+			d := bridge.CurrentRun(w).Dispatcher
+			f.RenewUntil(w, func() bool {
+				shown := f.stats().BusySlots()
+				d.Lock()
+				defer d.Unlock()
+				return shown >= c.slots && shown == d.RunningLocked() // a slow claim is split, and needs more
+			}, "Stats counts the slots that are taken")
 		})
 	}
 }
