@@ -222,7 +222,7 @@ func TestStatsShowsTasksWorkersAndWhatIsWrong(t *testing.T) {
 	require.Regexp(t, `(?m)^dead letters +3$`, out)
 	require.NotContains(t, out, "totals")
 	d.exec(`insert into rebase.counters (hour, name, value) values (now(), 'claims', 3)`)
-	require.Regexp(t, `(?m)^totals +claims 3; up to 30 s old$`, d.ok("stats"))
+	require.Regexp(t, `(?m)^totals of runs +claims 3; up to 30 s old$`, d.ok("stats"))
 	var got struct {
 		Tasks []struct {
 			Task  string `json:"task"`

@@ -58,7 +58,7 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 		commands = append(commands, list)
 	case f.Schedule != "":
 		commands = append(commands, "schedules")
-	case f.Kind == health.KindWorkersDied:
+	case f.Kind == health.KindWorkersDied && f.Level == health.Act: // one death leaves no job with this error
 		commands = append(commands, "list"+option("error", "times in a row"))
 	}
 	if f.Kind == health.KindScheduleFailed {

@@ -20,3 +20,15 @@ func TestTheCommandsOfAFindingSelectOnlyTheRetriesOfItsLane(t *testing.T) {
 	const retries = " --task a --lane acme --waits-for retry"
 	require.Contains(t, text, "rebase list --status pending"+retries+" rebase run-now"+retries)
 }
+
+// Only a job that has lost several workers has that error, so the list would be empty after a single kill.
+func TestOnlyACrashLoopHasTheCommandThatListsPoisonJobs(t *testing.T) {
+	t.Parallel()
+	textOf := func(level health.Level) string {
+		return printed(t, nil, false, false, func(_ *rebase.Stats, p *terminal.Printer) error {
+			return p.PrintVerdict(&health.Report{Findings: []health.Finding{{Kind: health.KindWorkersDied, Level: level}}})
+		})
+	}
+	require.Contains(t, textOf(health.Act), "rebase list --error 'times in a row'")
+	require.NotContains(t, textOf(health.Watch), "rebase list")
+}
