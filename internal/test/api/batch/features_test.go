@@ -244,13 +244,15 @@ func TestNoCallGetsAnExpiredJob(t *testing.T) {
 	f := setUp(t, 0)
 	f.enqueue(300, func(int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{ExpiresIn: time.Hour} })
 	f.Exec(`update rebase.jobs set expires_at = now() where payload::int % 2 = 0`)
-	f.Start(f.worker(nil, &rebase.BatchOptions{Concurrency: 1}, succeed))
+	f.Start(f.worker(nil, &rebase.BatchOptions{Concurrency: 1}, func(_ context.Context, b batch) error {
+		if slices.ContainsFunc(b.Payloads(), func(n int) bool { return n%2 == 0 }) {
+			return harness.ErrBoom
+		}
+		return nil
+	}))
 	f.await(unfinished, 0)
-	require.Equal(t, 150, f.Count(`status = 'succeeded' and payload::int % 2 = 1`))
+	require.Equal(t, 150, f.Count(`status = 'succeeded' and attempts = 1 and payload::int % 2 = 1`))
 	require.Equal(t, 150, f.Count(`status = 'cancelled' and last_error = 'expired' and attempts = 0`))
-	for _, b := range f.calls {
-		require.False(t, slices.ContainsFunc(b.Payloads(), func(n int) bool { return n%2 == 0 }))
-	}
 }
 
 func TestAJobThatExpiresDuringItsCallCanSucceedButGetsNoRetry(t *testing.T) {

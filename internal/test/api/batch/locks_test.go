@@ -29,8 +29,8 @@ func (f *fixture) pauseFirstCall(call func(context.Context, batch) error) (first
 	return harness.Await(f.T, began), func() { close(resumed) }
 }
 
-// If CompleteTx waited for the last job while it holds the first, the second cancellation would be a deadlock.
-func TestTheApplicationCanCancelTwoJobsOfABatchInAnyOrder(t *testing.T) {
+// If CompleteTx waited for the last job while it holds the first, a cancellation of the first would be a deadlock.
+func TestCompleteTxDoesNotWaitForAJobThatTheApplicationHasLocked(t *testing.T) {
 	t.Parallel()
 	f := setUp(t, 100)
 	f.Effects()
