@@ -9,7 +9,7 @@ import (
 
 // After an action, the operator returns to the list that they came from. The parameter "list" carries the filter of
 // that list through the page of a job and through a preview. The selection of the action cannot replace it, because
-// that has only the chosen rows, or ends at the time of the preview.
+// that may have only the chosen rows, or absolute times.
 
 // sourceList returns the screen and the filter of the list that has led to the action. ok is false if no list has.
 func (v *view) sourceList() (screen string, filter url.Values, ok bool) {
