@@ -53,12 +53,12 @@ create table rebase.expiry_reminders (
 grant select on rebase.expiry_reminders to public;
 
 -- A role with privileges on single columns gets those on the new ones: a producer inserts and returns expires_at, and a
--- retry clears it. The table gets the owner of rebase.jobs. The owners of the functions that use it may also write it.
+-- retry clears it. The table gets the owner of rebase.claims. The owners of the functions that use it may also write it.
 -- The readers of rebase.nudges get grants of their own, because administrators revoke those of public.
 -- +goose StatementBegin
 do $$
 declare
-  heir regrole := (select c.relowner from pg_class c where c.oid = 'rebase.jobs'::regclass);
+  heir regrole := (select c.relowner from pg_class c where c.oid = 'rebase.claims'::regclass);
   g    record;
 begin
   for g in
