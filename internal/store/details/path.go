@@ -58,6 +58,7 @@ type Path struct {
 type Failure struct {
 	Causes   []string `json:"causes"`   // of the failed calls, in their order; the last one applies to all further calls
 	Followed bool     `json:"followed"` // another step was stored after the failure
+	At       int64    `json:"-"`        // when a run last went on from the failure to a barrier, as Origin.At
 }
 
 // NewPath returns the path of a job that has stored nothing.
@@ -77,7 +78,7 @@ func (p *Path) add(k Key, e Entry) {
 	case k.Name != "": // only rebase.job_version reads the row of a reset
 		p.Tolerated[k.Name] = true
 		if e.Kept {
-			var f Failure
+			f := Failure{At: e.At}
 			_ = json.Unmarshal([]byte(e.Error), &f) // an empty text leaves it zero
 			p.Kept[k.Name] = f
 		}
@@ -134,7 +135,7 @@ select rebase.tolerate($1::pg_catalog.int8, $2::pg_catalog.int8, $3::pg_catalog.
 // failuresSQL stores the texts $3 in the rows of the failed steps $2 of the job $1. It relies on steps_pkey.
 const failuresSQL = `
 update rebase.steps
-set error = ($3::pg_catalog.text[])[pg_catalog.array_position($2::pg_catalog.text[], name)]
+set error = ($3::pg_catalog.text[])[pg_catalog.array_position($2::pg_catalog.text[], name)], at = pg_catalog.statement_timestamp()
 where job operator(pg_catalog.=) $1::pg_catalog.int8 and kind operator(pg_catalog.=) 'failed'
 and name operator(pg_catalog.=) any($2::pg_catalog.text[]) and ` + pg.Replan
 

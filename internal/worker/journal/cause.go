@@ -14,26 +14,33 @@ import (
 // error in a tree, separated by blanks. A target matches if its digest is listed.
 //
 // A cause is open if the absence of a digest proves nothing, for example because an error has its own method Is. The
-// empty cause of a row that an older worker has stored is also open.
+// empty cause of a row that an older worker has stored is also open. So is that of a call whose context was cancelled:
+// the handler has acted on the error of the sibling that has cancelled it.
 
 const (
-	openCause  = "?"
-	maxDigests = 32 // of one cause
+	openCause      = "?"
+	cancelledCause = "!"
+	maxDigests     = 32 // of one cause
 )
 
-// causeOf returns the cause of an error. If open is true, that cause is open.
-func causeOf(err error, open bool) string {
+// causeOf returns the cause of an error. cancelled reports that the context of the call was cancelled.
+func causeOf(err error, cancelled bool) string {
 	if replayed, ok := err.(*replayedError); ok {
 		return replayed.cause
 	}
 	var words []string
 	closed := false
 	loop.Examine(func() { words, closed = digestsOf(err) })
-	if open || !closed {
+	if cancelled || !closed {
 		words = append(words, openCause)
+	}
+	if cancelled {
+		words = append(words, cancelledCause)
 	}
 	return strings.Join(words, " ")
 }
+
+func wasCancelled(cause string) bool { return strings.HasSuffix(cause, cancelledCause) }
 
 // digestsOf returns the digests of the errors in a tree. closed reports that errors.Is matches no other error.
 func digestsOf(root error) (digests []string, closed bool) {

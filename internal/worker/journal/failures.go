@@ -3,6 +3,7 @@ package journal
 import (
 	"context"
 	"slices"
+	"sync"
 
 	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/store/details"
@@ -14,9 +15,11 @@ import (
 
 // A failure is what the handler has got from the calls of one step in this run. Journal.mu guards it.
 type failure struct {
-	causes []string // of each call; see cause.go
-	called bool     // one of these errors was not replayed
-	after  int      // the value of path.outcomes at the first such error
+	// causes returns the cause of each call; see cause.go. Only a barrier needs them, and the texts can be large.
+	causes []func() string
+	called bool // one of these errors was not replayed
+	after  int  // the value of path.outcomes at the first such error
+	fresh  bool // no barrier has followed the latest such error
 
 	kept    bool            // the job keeps the failure, because of this run or an earlier one
 	written details.Failure // the content of its row
@@ -33,9 +36,8 @@ func (p *path) failureOf(step string) *failure {
 
 // noteFailure records an error that the handler gets from a step.
 func (s *Journal) noteFailure(ctx context.Context, step string, err error) {
-	// After a cancellation, a handler acts on the error of the sibling that has caused it. In a later run, this one can
-	// come first.
-	cause := causeOf(err, ctx.Err() == context.Canceled)
+	cancelled := ctx.Err() == context.Canceled
+	cause := sync.OnceValue(func() string { return causeOf(err, cancelled) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.entries == nil { // the path could not be read
@@ -43,26 +45,40 @@ func (s *Journal) noteFailure(ctx context.Context, step string, err error) {
 	}
 	f := s.path.failureOf(step)
 	f.causes = append(f.causes[:min(len(f.causes), MaxSteps)], cause)
-	if _, replayed := err.(*replayedError); !replayed && !f.called {
+	if _, replayed := err.(*replayedError); replayed || s.path.replays(step) { // a cancelled context precedes the replay
+		return
+	}
+	f.fresh = true
+	if !f.called {
 		f.called = true
 		f.after = s.path.outcomes
 	}
 }
 
+// causesOf returns the causes of a step's errors in this run. It calls the errors' methods, so it must run without the lock.
+func (s *Journal) causesOf(step string) (causes []string) {
+	s.mu.Lock()
+	all := slices.Clone(s.path.failureOf(step).causes)
+	s.mu.Unlock()
+	for _, cause := range all {
+		causes = append(causes, cause())
+	}
+	for n := len(causes); n > 1 && causes[n-1] == causes[n-2]; n-- { // the last cause applies to all further calls
+		causes = causes[:n-1]
+	}
+	return causes
+}
+
 // unwritten returns the row for the failure of a step, unless the job has that row or needs none. A failure is kept only
 // once, but a loop can add calls to it.
-func (p *path) unwritten(step string) (row details.Failure, ok bool) {
+func (p *path) unwritten(step string, causes []string) (row details.Failure, ok bool) {
 	f := p.failureOf(step)
 	if !f.called || p.tolerated[step] && !f.kept {
 		return row, false
 	}
-	n := len(f.causes)
-	for n > 1 && f.causes[n-1] == f.causes[n-2] { // the last cause applies to all further calls
-		n--
-	}
-	row.Causes = slices.Clone(f.causes[:n])
+	row.Causes = causes
 	row.Followed = f.written.Followed || p.outcomes > f.after
-	return row, row.Followed != f.written.Followed || !slices.Equal(row.Causes, f.written.Causes)
+	return row, f.fresh || row.Followed != f.written.Followed
 }
 
 // failedSteps returns the steps whose errors the handler has got, unless the worker has caused these errors.
@@ -84,13 +100,16 @@ func (s *Journal) tolerate(ctx context.Context, key details.Key, call details.Ca
 		return nil
 	}
 	names := s.faults.names(func(fault) bool { return true })
-	failed := s.failedSteps()
+	failed := map[string][]string{}
+	for _, step := range s.failedSteps() {
+		failed[step] = s.causesOf(step)
+	}
 	rows := map[string]details.Failure{}
 	s.mu.Lock()
 	p := &s.path
 	names = slices.DeleteFunc(names, func(name string) bool { return p.tolerated[name] || payload.CheckTask(name) != "" })
-	for _, step := range failed {
-		if row, ok := p.unwritten(step); ok && payload.CheckTask(step) == "" {
+	for step, causes := range failed {
+		if row, ok := p.unwritten(step, causes); ok && payload.CheckTask(step) == "" {
 			rows[step] = row
 		}
 	}
@@ -109,6 +128,7 @@ func (s *Journal) tolerate(ctx context.Context, key details.Key, call details.Ca
 	for step, row := range rows {
 		p.failures[step].kept = true
 		p.failures[step].written = row
+		p.failures[step].fresh = false
 	}
 	return nil
 }

@@ -3,12 +3,16 @@ package journal_test
 // Guarantee 22: a later run takes the branch that the first one took after a step's error, or does not continue.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -67,7 +71,7 @@ func (r *rig) stopsMisled(h rebase.Handler) {
 	r.expire()
 	job := r.stops(h, `step "card" has failed in an earlier run, and the handler has not recognised the replayed error`)
 	require.Contains(r.T, job.LastError, "return it as the step's value")
-	require.Regexp(r.T, fmt.Sprintf(`run: rebase.* edit %d --forget-step 'card'$`, r.id), job.LastError)
+	require.Regexp(r.T, fmt.Sprintf(`with: rebase.* edit %d --forget-step 'card'$`, r.id), job.LastError)
 	require.NotContains(r.T, job.LastError, "--new-path")
 	require.Zero(r.T, job.Attempts)
 }
@@ -280,15 +284,15 @@ func TestALoopWithAStepBeforeItsSleepStopsAfterErrorsAs(t *testing.T) {
 	r.stopsMisled(h)
 }
 
-func TestALoopWhoseStepFailsInTheSameWayWritesItsFailureOnce(t *testing.T) {
+func TestARunThatOnlyReplaysAFailureDoesNotWriteIt(t *testing.T) {
 	r := newRig(t)
-	h := r.dunning(isPending, r.card(errPending, errPending))
+	h := inOrder(r.fallingBackIf(isPending, "the error", r.card(errPending)), sleeping("delivered"))
 	version := func() string {
 		return harness.Ask[string](r.Rig, `select xmin::text from rebase.steps where kind = 'failed'`)
 	}
-	r.continues(h, "refused", "mail 0")
+	r.continues(h, "refused", "invoice")
 	first := version()
-	r.wakes(h, "refused", "mail 1")
+	r.wakes(h, "ship")
 	require.Equal(t, first, version())
 }
 
@@ -397,4 +401,104 @@ func TestMiddlewareLearnsThatTheNilOfAMisledRunIsNoSuccess(t *testing.T) {
 	}}}, h)
 	require.ErrorContains(t, errs[0], `step "card" has failed in an earlier run`)
 	require.Equal(t, "snoozed card", history(r.Job(r.id))[0])
+}
+
+// An operator forgets the wait after a late approval. The invoice has been paid, so the card must not be charged.
+func TestAFailureOutlastsTheWaitThatAnEditForgets(t *testing.T) {
+	t.Parallel()
+	for name, rounds := range map[string]int{"at the first call": 0, "after another round": 1} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			card := r.card(slices.Repeat([]error{errAccepted}, rounds+1)...)
+			h := r.fallingBackIf(isPending, "the error", func(ctx context.Context, job *rebase.Job) error {
+				for range rounds {
+					_ = card(ctx, job)
+					if err := job.Sleep(ctx, "bank", time.Hour); err != nil {
+						return err
+					}
+				}
+				return card(ctx, job)
+			})
+			for range rounds {
+				r.continues(h, "refused")
+				r.expire()
+			}
+			r.continues(h, "refused", "invoice")
+			require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{ForgetSteps: []string{"paid"}}))
+			require.Equal(t, pending, r.continues(h).Status)
+			require.Equal(t, succeeded, r.wakes(h, "ship").Status)
+		})
+	}
+}
+
+func TestALoopCallsItsStepAgainAfterTheWaitThatReplacesAForgottenOne(t *testing.T) {
+	r := newRig(t)
+	card := r.card(errAccepted)
+	h := func(ctx context.Context, job *rebase.Job) error {
+		for card(ctx, job) != nil {
+			if err := r.await(ctx, job); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	r.continues(h, "refused")
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{ForgetSteps: []string{string(approved)}}))
+	r.send(1)
+	require.Equal(t, succeeded, r.continues(h, 1, "charged").Status)
+}
+
+func TestTheStopAfterAComparisonOfTextsWarnsOfTheNewPath(t *testing.T) {
+	r := newRig(t)
+	hasText := func(err error) bool { return strings.Contains(err.Error(), "pending") }
+	h := r.fallingBackIf(hasText, "a step", r.card(errAccepted))
+	r.continues(h, "refused", "invoice")
+	r.expire()
+	job := r.stops(h, `step "mark as failed" is new, but the run has not reached the stored wait "paid"`)
+	require.Contains(t, job.LastError, "a new path would continue without that step's work")
+}
+
+func TestAnEditThatForgetsAStepLetsAStoppedJobContinueImmediately(t *testing.T) {
+	r := newRig(t)
+	h := r.fallingBackIf(hasStatus, "nil", r.card(errAccepted))
+	r.continues(h, "refused", "invoice")
+	r.stopsMisled(h)
+	r.Exec(`update rebase.jobs set run_at = now() + interval '1 hour'`)
+	require.NoError(t, r.Q.Edit(t.Context(), r.id, rebase.Edit{ForgetSteps: []string{"card"}}))
+	require.Equal(t, 1, r.Count(`run_at <= now()`))
+}
+
+// The handler returns the group's error after a wait. A replayed cancellation would cancel the card's next call.
+func TestAJobGivesUpTheCancellationsThatAFailureHasCaused(t *testing.T) {
+	r := newRig(t)
+	card := r.card(errPending)
+	calls := 0
+	h := func(ctx context.Context, job *rebase.Job) error {
+		reserving := make(chan struct{})
+		begun := sync.OnceFunc(func() { close(reserving) })
+		err := together(func(ctx context.Context, job *rebase.Job) error {
+			defer begun()
+			return second(rebase.Step(ctx, job, "reserve", func(ctx context.Context) (int, error) {
+				begun()
+				calls++
+				if calls == 1 {
+					<-ctx.Done()
+				}
+				return 1, ctx.Err()
+			}))
+		}, func(ctx context.Context, job *rebase.Job) error {
+			if job.Runs != 2 { // in that run, both errors are replayed
+				<-reserving
+			}
+			return card(ctx, job)
+		})(ctx, job)
+		if err == nil {
+			return nil
+		}
+		return cmp.Or(job.Sleep(ctx, "cool down", time.Hour), err)
+	}
+	r.continues(h, "refused")
+	job := r.wakes(h, "charged")
+	require.Equal(t, succeeded, job.Status)
+	require.Equal(t, 3, job.Runs, "one run gives up both failures")
 }

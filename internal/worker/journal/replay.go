@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/payload"
@@ -69,18 +70,28 @@ func (s *Journal) Replay(ctx context.Context, key details.Key) error {
 	s.mu.Lock()
 	p := &s.path
 	// An edit, a checkpoint or a new value lets the job leave its path, but does not undo its fallback.
-	if _, kept := p.kept[key.Name]; !kept || p.reachedLatestBarrier() || s.isNested(ctx) {
+	if !p.replays(key.Name) || s.isNested(ctx) {
 		s.mu.Unlock()
 		return nil
 	}
 	err := p.replay(key)
 	s.mu.Unlock()
+	if wasCancelled(err.cause) {
+		select {
+		case <-ctx.Done():
+		case <-time.After(siblingTime):
+		}
+	}
 	s.forget(key, true)
 	return err
 }
 
+// siblingTime is how long the error of a cancelled call waits for its cancellation. The sibling's error then comes first,
+// as in the run that has stored both.
+const siblingTime = time.Second
+
 // replay returns the error for the next call of a step whose failure is kept.
-func (p *path) replay(key details.Key) error {
+func (p *path) replay(key details.Key) *replayedError {
 	step := key.Name
 	if p.replayed[step] == nil {
 		p.replayed[step] = &replay{text: fmt.Sprintf("rebase: %s has failed in an earlier run", CallOf(key))}
@@ -115,7 +126,7 @@ func (p *path) misleading(returned []string) (steps []string) {
 		// causes answers no question, so not even the usual one for context.Canceled.
 		askedForKind := asked && len(p.kept[step].Causes) > 0
 		leaves := (asked || unrecognised) && p.ahead() != nil
-		if leaves || askedForKind && !p.reachedLatestBarrier() {
+		if leaves || askedForKind && p.replays(step) {
 			steps = append(steps, step)
 		}
 	}
@@ -123,8 +134,34 @@ func (p *path) misleading(returned []string) (steps []string) {
 	return steps
 }
 
-const misledAdvice = "to branch on a kind of failure, return it as the step's value; " +
-	"to call the step again, although the job may have reacted to its failure, run: "
+// doubtfulReplay returns a warning for the error of a run that has left its path directly after a replayed error, or "".
+// A handler that compares texts asks no question, so its run is not known to be misled.
+func (p *path) doubtfulReplay() string {
+	for _, step := range slices.Sorted(maps.Keys(p.replayed)) {
+		if !p.replayed[step].passed {
+			return fmt.Sprintf("; step %q has failed in an earlier run, so unless the code has changed, the handler has not recognised "+
+				"its replayed error, and a new path would continue without that step's work", step)
+		}
+	}
+	return ""
+}
+
+// withCancelled adds to the steps those whose calls were only cancelled, unless a step has followed them. Their replayed
+// errors would otherwise cancel the new calls of their siblings.
+func (p *path) withCancelled(steps []string) []string {
+	if len(steps) == 0 {
+		return nil
+	}
+	for step, f := range p.kept {
+		if !f.Followed && slices.ContainsFunc(f.Causes, wasCancelled) {
+			steps = append(steps, step)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(steps)))
+}
+
+const misledAdvice = "test that error with errors.Is, or return it as the step's value; a later step has followed the failure, " +
+	"and may have replaced its work, so undo that step's effect before you call the failed step again with: "
 
 // endIfMisledLocked is called before the run leaves its path. If the run is misled, it ends the run and returns the
 // error for the handler. returned is as in misleading.
@@ -179,7 +216,7 @@ func (s *Journal) Answered(err error) (givenUp []string, _ error) {
 			err = misled
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(returned, s.path.givenUp)))), err
+	return s.path.withCancelled(slices.Concat(returned, s.path.givenUp)), err
 }
 
 // returnedAmong returns the steps whose replayed errors are in err. As in Blame, it also compares the texts.
