@@ -137,7 +137,7 @@ func (s *scene) store(l *life) {
 			r["finished_at"] = at(j.last().ended)
 		case "running":
 			r["fence"], r["locked_by"] = j.id, "w"
-			add("claims", row{"token": j.id, "ids": []int64{j.id}, "worker": "w", "lease": "5 min", "locked_until": now.Add(5 * time.Minute), "made": "1"})
+			add("claims", row{"token": j.id, "ids": []int64{j.id}, "worker": "w", "lease": "5 min", "locked_until": now.Add(5 * time.Minute), "made": "1", "ending": false})
 		}
 		add("jobs", r)
 		if j.awaits != "" {

@@ -139,11 +139,16 @@ func TestACallThatHasNotReadAVersionDoesNotEndTheRefusals(t *testing.T) {
 	requireMigrationAdvice(r, r.Q.SetLimits(t.Context(), limits), "on an older schema")
 }
 
-func TestALateMigrationStopsNoCallOfTheApplication(t *testing.T) {
+func TestALateMigrationStopsNoEnqueueAndNoSignal(t *testing.T) {
 	t.Parallel()
 	r := atVersion(t, schema.NewestVersion()-1)
+	needNewColumns := map[string]bool{"Job": true, "Jobs": true, "SetScheduleTx": true}
 	for call, err := range applicationCalls(r, r.Enqueue("t", nil)) {
-		require.NoError(t, err, call)
+		if needNewColumns[call] {
+			requireMigrationAdvice(r, err, call)
+		} else {
+			require.NoError(t, err, call)
+		}
 	}
 }
 
