@@ -10,6 +10,14 @@ import (
 
 // The transaction that records an attempt also stores what its handler has set last.
 
+// markHeld marks the jobs in "held" as detailed, so that their details are deleted with them. It waits for no lock: the
+// transaction has already locked these rows, and a result that is sent a second time finds them marked.
+const markHeld = `marked as (
+  update rebase.jobs j
+  set detailed = true
+  where j.ctid = any(array(select held.ctid from held where held.detailed is null))
+)`
+
 // resultsSQL stores the results $3 and the last progress $4 of the jobs $1 whose attempts are recorded. Their fences
 // are minus the tokens $2. A job that will run again gets no result.
 const resultsSQL = `
@@ -22,11 +30,7 @@ with held as materialized (
     where x.id = u.id and x.fence = -u.fence and (x.status <> 'pending' or u.progress is not null)
     limit 1
   ) p
-), marked as (
-  update rebase.jobs j
-  set detailed = true
-  where j.ctid = any(array(select held.ctid from held where held.detailed is null))
-)
+), ` + markHeld + `
 insert into rebase.details as d (id, result, progress)
 select held.id, held.result::jsonb, held.progress::jsonb from held
 on conflict (id) do update
@@ -49,13 +53,22 @@ cross join lateral (
 on conflict (id) do update
 set awaits = excluded.awaits, due = excluded.due`
 
-// stopsSQL stores the time at which a run has stopped the jobs $1, whose fences are minus the tokens $2. These jobs have
-// steps, so they are marked as detailed. The stop of an unchecked job must not begin its check; see rebase.is_checked.
+// stopsSQL stores the time at which a run has stopped the jobs $1, whose fences are minus the tokens $2. A job that lacks
+// a key may have had no details, so it is marked here. The stop of an unchecked job must not begin its check; see
+// rebase.is_checked.
 const stopsSQL = `
+with held as materialized (
+  select p.ctid, u.id, p.detailed
+  from rows from (unnest($1::bigint[]), unnest($2::bigint[])) as u (id, fence)
+  cross join lateral (
+    select x.ctid, x.detailed
+    from rebase.jobs x
+    where x.id = u.id and x.fence = -u.fence and x.status = 'pending'
+    limit 1
+  ) p
+), ` + markHeld + `
 insert into rebase.details (id, stopped_at, stopped_unchecked)
-select u.id, statement_timestamp(), not rebase.is_checked(u.id)
-from rows from (unnest($1::bigint[]), unnest($2::bigint[])) as u (id, fence)
-cross join lateral (select from rebase.jobs x where x.id = u.id and x.fence = -u.fence and x.status = 'pending' limit 1) j
+select held.id, statement_timestamp(), not rebase.is_checked(held.id) from held
 on conflict (id) do update
 set stopped_at = excluded.stopped_at, stopped_unchecked = excluded.stopped_unchecked`
 
