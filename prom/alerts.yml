@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ with $labels.queue }}Queue {{ . }}: {{ end }}{{ with $labels.node }}Node {{ . }}: {{ end }}Jobs of task {{ $labels.task }} have stopped.'
-          description: 'The code does not fit their stored steps, or its Version is too low. Deploy code that fits them.'
+          description: 'The code does not fit their stored steps, its Version is too low, or it lacks a key. Their errors name the repair.'
 
       - alert: RebaseScheduleFailed
         expr: max by (job, queue, node, task) (last_over_time(rebase_findings{kind=~"schedule-failed"}[3m]))

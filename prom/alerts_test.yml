@@ -750,7 +750,7 @@ tests:
           - exp_labels: {severity: warning, job: shop, task: mail}
             exp_annotations:
               summary: 'Jobs of task mail have stopped.'
-              description: 'The code does not fit their stored steps, or its Version is too low. Deploy code that fits them.'
+              description: 'The code does not fit their stored steps, its Version is too low, or it lacks a key. Their errors name the repair.'
 
   - name: schedule-failed for long, and for a moment
     interval: 1m

@@ -79,15 +79,16 @@ func (s *shop) finishChild() {
 	require.NoError(s.T, err)
 }
 
-// requireStop runs the job, and returns its error.
-func (s *shop) requireStop(reason string) string {
+// requireStop runs the job, whose error must advise a deploy and no edit.
+func (s *shop) requireStop(reason string) {
 	job := s.work()
 	require.Equal(s.T, rebase.StatusPending, job.Status, job.LastError)
 	require.Zero(s.T, job.Attempts)
-	require.Contains(s.T, job.LastError, rebase.ErrMismatch.Error())
 	require.Contains(s.T, job.LastError, reason)
+	require.NotRegexp(s.T, "--drop-signal|--forget-step|--new-path|stored steps", job.LastError)
+	require.Contains(s.T, job.LastError, "deploy the key")
+	require.Contains(s.T, job.LastError, "does not fit", "the runbook selects all stopped jobs by these words")
 	require.Empty(s.T, s.printed)
-	return job.LastError
 }
 
 // requireHealing deploys the key, with which the job must print its letter.
@@ -246,7 +247,7 @@ func TestAJobWhoseKeyIsMissingStopsUntilADeployBringsIt(t *testing.T) {
 			deploy(t)
 			s.requireStop(`the key "2026" is missing; pass it to sealed.SetKeys`)
 			deploy(t, "eu:2027")
-			require.NotContains(t, s.requireStop(`the key "2026" is missing`), "--forget-step")
+			s.requireStop(`the key "2026" is missing`)
 			require.NoError(t, sealed.SetKeys(sealed.Keys{Current: "2026", ByName: map[string][]byte{"2026": secrets["eu:2027"]}}))
 			s.requireStop(`the key "2026" does not open the value`)
 			s.requireSecrecy()
