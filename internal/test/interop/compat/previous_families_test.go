@@ -19,7 +19,8 @@ func mixedFleet(t *testing.T) (*site, *rebase.Worker) {
 	s := siteOf(t, previous)
 	s.serve(t, previous, "children")
 	stop := s.serve(t, previous, "parents")
-	s.requireResult(s.enqueueEach("sale", "succeeded")["succeeded"], "/succeeded arrived") // its sessions have planned a pass
+	s.enqueueEach("sale", "succeeded")
+	s.untilAll(`status = 'succeeded'`, "sale") // its sessions have planned a pass
 	stop()
 	s.Exec(`delete from rebase.jobs`)
 	s.migrate()
