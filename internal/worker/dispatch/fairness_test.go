@@ -63,7 +63,9 @@ func TestLongJobsOfTwoTasksDoNotKeepAThirdOut(t *testing.T) {
 	d := bridge.CurrentRun(w).Dispatcher
 	d.Lock()
 	d.Task("a").Mean = time.Hour
+	d.Task("a").Samples = 1000
 	d.Task("b").Mean = time.Hour
+	d.Task("b").Samples = 1000
 	d.Unlock()
 	ids := r.EnqueueMany("c", 2, nil)
 	// One slot at a time. Without turns, the third task would wait for a hundred jobs.
