@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 // The order in which tasks and lanes are served. A job that cannot be claimed
@@ -62,10 +63,8 @@ func TestLongJobsOfTwoTasksDoNotKeepAThirdOut(t *testing.T) {
 	// The test ends the jobs quickly. If the worker learned that, it would claim dozens of them ahead.
 	d := bridge.CurrentRun(w).Dispatcher
 	d.Lock()
-	d.Task("a").Mean = time.Hour
-	d.Task("a").Samples = 1000
-	d.Task("b").Mean = time.Hour
-	d.Task("b").Samples = 1000
+	dispatch.SetMean(d.Task("a"), time.Hour)
+	dispatch.SetMean(d.Task("b"), time.Hour)
 	d.Unlock()
 	ids := r.EnqueueMany("c", 2, nil)
 	// One slot at a time. Without turns, the third task would wait for a hundred jobs.
