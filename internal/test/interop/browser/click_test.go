@@ -77,12 +77,11 @@ func TestTheMessageOfAnActionIsInViewAndMovesNoButton(t *testing.T) {
 	for _, width := range []int64{1280, 390} {
 		u.run(chromedp.EmulateViewport(width, 700))
 		for _, page := range []string{"webhooks?", "schedules?", "jobs?status=failed&", "task?task=sync-crm&"} {
-			u.open(page)
-			before := eval[string](u, places)
 			u.open(page + "did=retry&n=1")
 			u.sees("1 job was made pending again.")
 			u.inView(`//*[@class="did"]`)
-			require.Equal(t, before, eval[string](u, places), "%s at %d", page, width)
+			withMessage := eval[string](u, places) // a second request could show other times, which have other widths
+			require.Equal(t, withMessage, eval[string](u, `document.querySelector(".did").remove(), `+places), "%s at %d", page, width)
 		}
 	}
 }

@@ -105,7 +105,7 @@ func TestAUserCancelsTheJobsThatAFilterSelects(t *testing.T) {
 		u.sees("12 jobs in lane customer-7")
 		u.chooses(`//input[@value="picked"]`, `//input[@value="all"]`)
 		u.activate(`//button[.="Cancel…"]`)
-		u.sees("Cancel 12 unfinished jobs?")
+		u.sees("Cancel 12 unfinished jobs in lane customer-7?")
 		u.sees("The first 10 of the 12")
 		u.types(`//input[@name="reason"]`, "sent twice")
 		u.activate(`//button[.="Cancel 12 jobs"]`)
