@@ -32,6 +32,7 @@ func TestThePageOfAJobWithASignalOfTheWrongTypeNamesItsOwnRepair(t *testing.T) {
 	s.Once("a", nil, awaits)
 	require.NoError(t, rebase.Signal[string]("paid").Send(t.Context(), s.Q, id, "yes"))
 	s.Once("a", nil, awaits)
+	s.Exec(`update rebase.jobs set run_at = now() + interval '1 hour'`) // otherwise it is due again in 2 s
 	require.Contains(t, s.get(jobPath(id)).why(), "choose “Edit…”, and forget its wait")
 
 	s.send(s.form(s.get("edit?id=1"), "Save", url.Values{"forget": {"paid"}}))
