@@ -319,10 +319,11 @@ func TestTheBuildOfTheDocumentedIndexBlocksNeitherEnqueuesNorWorkers(t *testing.
 	require.NoError(t, r.Q.Check(t.Context()))
 }
 
-// An update that is not HOT adds an entry to each index.
+// An update that is not HOT adds an entry to each index. All versions of these few jobs fit into one page, so no claim
+// depends on the pruning of old versions, which any open transaction of the server can delay.
 func TestClaimsStayHOTWithTheDocumentedIndex(t *testing.T) {
 	t.Parallel()
-	const jobs = 200
+	const jobs = 3
 	r := harness.NewRig(t)
 	r.Exec(documentedIndex(t))
 	r.Exec(`insert into rebase.jobs (task, payload) select $1, jsonb_build_object('customer', i) from generate_series(1, $2::int) i`, invoices, jobs)
