@@ -23,7 +23,7 @@ var River = &System{
 	Name:       "river",
 	Slots:      500,
 	Candidates: []int{500, 2000}, // River's own benchmark uses 2,000
-	About:      "v0.52.0; FetchCooldown 1 ms, FetchPollInterval 20 ms, JobTimeout -1, pool of 20 for its worker; InsertManyFast, with keys InsertMany; in a service only FetchCooldown is set",
+	About:      "v0.53.0; FetchCooldown 1 ms, FetchPollInterval 20 ms, JobTimeout -1, pool of 20 for its worker; InsertManyFast, with keys InsertMany; in a service only FetchCooldown is set",
 	Open: func(ctx context.Context, url string, conns int) (Client, error) {
 		return openRiver(ctx, url, conns, river.FetchCooldownMin)
 	},
@@ -32,7 +32,7 @@ var River = &System{
 // RiverDefaults is River with its default timings. It takes part only in the scenarios service and commits.
 var RiverDefaults = &System{
 	Name:  "riverdefaults",
-	About: "v0.52.0; defaults: FetchCooldown 100 ms, FetchPollInterval 1 s",
+	About: "v0.53.0; defaults: FetchCooldown 100 ms, FetchPollInterval 1 s",
 	Open: func(ctx context.Context, url string, conns int) (Client, error) {
 		return openRiver(ctx, url, conns, river.FetchCooldownDefault)
 	},
