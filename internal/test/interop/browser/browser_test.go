@@ -193,7 +193,14 @@ func (u *user) press(path string) {
 		u.run(chromedp.KeyEvent(kb.Enter))
 		return
 	}
+	u.settle()
 	u.run(chromedp.Click(path, chromedp.NodeVisible))
+}
+
+// settle ends the moment in which the buttons of a new page ignore clicks.
+func (u *user) settle() {
+	u.t.Helper()
+	u.run(chromedp.Evaluate[chromedp.Void](`document.getAnimations().forEach(a => a.finish())`))
 }
 
 // types writes into a field.

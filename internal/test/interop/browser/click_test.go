@@ -2,6 +2,7 @@ package browser_test
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -37,7 +38,8 @@ func TestADoubleClickSendsOneMail(t *testing.T) {
 			t.Cleanup(server.Close)
 			u := (&user{Rig: rig, t: t, base: server.URL + "/"}).browse(1280, 900, 1)
 			u.open(c.page)
-			middle := eval[[2]float64](u, `(r => [r.x + r.width / 2, r.y + r.height / 2])(%s.getBoundingClientRect())`, at(c.button))
+			u.settle()
+			middle := u.middle(c.button)
 
 			mails := 0
 			u.leads(func() {
@@ -53,6 +55,44 @@ func TestADoubleClickSendsOneMail(t *testing.T) {
 			u.sees("succeeded")
 		})
 	}
+}
+
+// middle returns the place of an element in the window.
+func (u *user) middle(path string) [2]float64 {
+	u.t.Helper()
+	return eval[[2]float64](u, `(r => [r.x + r.width / 2, r.y + r.height / 2])(%s.getBoundingClientRect())`, at(path))
+}
+
+// The network is so fast that the second click lands on the next page, on the button that would undo the first.
+func TestTheSecondClickOfADoubleClickPressesNoButtonOfTheNextPage(t *testing.T) {
+	t.Parallel()
+	chromium(t)
+	rig := harness.NewRig(t)
+	rig.Enqueue("mail", nil)
+	board := dashboard.New(rig.Q, &dashboard.Options{Operator: func(*http.Request) string { return "ann" }})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/style.css" {
+			board.ServeHTTP(w, r)
+			return
+		}
+		sheet := httptest.NewRecorder()
+		board.ServeHTTP(sheet, httptest.NewRequest(http.MethodGet, r.URL.Path, nil))
+		w.Header().Set("Content-Type", "text/css")
+		fmt.Fprint(w, sheet.Body, `* { animation-play-state: paused !important }`) // no time passes between the clicks
+	}))
+	t.Cleanup(server.Close)
+	u := (&user{Rig: rig, t: t, base: server.URL + "/"}).browse(1280, 900, 1)
+	u.open("task?task=mail")
+	u.activate(`//button[.="Pause"]`)
+
+	const resume = `//button[.="Resume"]`
+	takesClicks := func() bool {
+		middle := u.middle(resume)
+		return eval[bool](u, `document.elementFromPoint(%v, %v) === %s`, middle[0], middle[1], at(resume))
+	}
+	require.False(t, takesClicks())
+	u.settle()
+	require.True(t, takesClicks())
 }
 
 // delayFirstAnswer runs the first action, closes acted, and does not answer before the browser has given up the request.
