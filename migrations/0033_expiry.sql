@@ -2,6 +2,7 @@
 -- Jobs can expire. The new columns are empty, so no table is read or rewritten.
 -- A claim shows that its worker is shutting down.
 -- The autoscaler's function counts batches.
+-- Two functions that only workers before schema version 32 have used are dropped, so these workers refuse to start.
 -- The files in schema/ explain these definitions.
 
 -- The server's own errors do not name the role that can apply this migration.
@@ -93,6 +94,21 @@ begin
       execute format('grant all on rebase.expiry_reminders to %s', heir);
     end;
   end if;
+end $$;
+-- +goose StatementEnd
+
+-- +goose StatementBegin
+do $$
+declare
+  unused text;
+begin
+  foreach unused in array array['rebase.journal', 'rebase.reopen_wait'] loop
+    begin
+      execute format('drop function if exists %s', unused);
+    exception when insufficient_privilege or dependent_objects_still_exist then -- another role owns or uses it, and it does no harm
+      null;
+    end;
+  end loop;
 end $$;
 -- +goose StatementEnd
 
@@ -769,4 +785,4 @@ begin
 end $$;
 -- +goose StatementEnd
 
-insert into rebase.migrations (version, min_reader) values (33, 31);
+insert into rebase.migrations (version, min_reader) values (33, 32);

@@ -29,8 +29,8 @@
 -- A retried dead letter is parked again, keeps its place, and is released by the next pass. A retried job that had left
 -- its sequence gets its id as its place, and waits for the job that has the turn.
 
--- One row for each job that has a sequence or dependencies, or has waited for a signal. Older releases do not know this
--- table, so deleting a job leaves its row to the next pass. A pass therefore still finds the sequence of a deleted job.
+-- One row for each job that has a sequence or dependencies, or has waited for a signal. Deleting a job leaves its row
+-- to the next pass, which therefore still finds the sequence of that job.
 create table rebase.conditions (
   id       bigint primary key, -- of the job, which is marked as detailed
   -- place: in the sequence: the job's id, negative while it has the turn, and null when it has left

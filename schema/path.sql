@@ -6,7 +6,7 @@
 --              row of the kind failed records the step's name. The other functions ignore that kind. While the row is
 --              kept, later runs get an error there without a call. Its column error has a Failure of package details.
 --   skippable  After an edit or a retry, the job can take another branch, and need not reach the rows of the old one.
---   marked     A worker of schema version 31 records failed steps only for some tasks, and its other jobs need not have
+--   marked     The rows of schema version 31 record failed steps only for some tasks, and the other jobs need not have
 --              one path. So a run that checks the path marks its waits; see rebase.is_checked. The outcome of a child
 --              and a patch count as waits.
 --
@@ -17,11 +17,12 @@
 -- A stopped job stays pending, and tries again every few minutes. Each stop sets details.stopped_at, so the verdict finds
 -- the job by details_stopped. Nothing clears the column: the job's history shows whether it is still stopped.
 
--- Returns the columns of rebase.journal, the time of each row, and the call that has stored it. The call of a child's open
--- wait is Child. The step of a Start from a worker of version 29 looks like any other step.
+-- Returns all rows of a job but its signals. A value of more than "largest" bytes is null. size is null if there is no
+-- value, and "remaining" is the number of microseconds until the next try.
 --
--- The kinds code and reset also get the call "tolerated", from which workers of version 30 make no entry. Only they have
--- a value or an empty name.
+-- "call" is the call that has stored the row. That of a child's open wait is Child. In rows of schema version 29, the
+-- step of a Start looks like any other step. The kinds failed, code and reset get the call "tolerated". Of these, only
+-- code and reset have a value or an empty name.
 create or replace function rebase.read_path(of_job bigint, largest integer)
   returns table (waits boolean, name text, n bigint, value text, size integer, tries integer, error text, kept boolean, remaining bigint,
     at timestamptz, call text, skippable boolean)
@@ -99,7 +100,7 @@ grant execute on function rebase.has_version to public;
 --   * Those up to a success or a reset, after which the job starts from the beginning.
 --   * Those up to an entry with the member "unbegun". The recorder and the reaper add it to a run of code with a Version
 --     if this function still returns null. So the latest such entry replaces all earlier ones, which may be dropped.
---   * Those of a worker whose row reports a Version. This covers the entries of operators, and of workers of schema
+--   * Those of a worker whose row reports a Version. This covers the entries of operators, and those of schema
 --     version 31, for as long as that row exists.
 --
 -- Users can change the history, so only numbers are cast.
@@ -161,8 +162,8 @@ end
 $$;
 grant execute on function rebase.keep_errors to public;
 
--- Marks the wait that the calling statement has just inserted. The functions that insert it cannot, because workers of
--- schema version 31 also call them.
+-- Marks the wait that the calling statement has just inserted. The functions that insert it cannot, because runs of
+-- unchecked jobs also call them.
 create or replace function rebase.mark_wait(job bigint, name text, nth bigint) returns void
   language plpgsql
   set search_path = pg_catalog, pg_temp
@@ -178,7 +179,7 @@ grant execute on function rebase.mark_wait to public;
 -- Reports whether a run compares its calls with the job's path. That is so in three cases:
 --   All waits of the job are marked.
 --   The job has a Version, and its unmarked waits precede migration 32.
---   The job has stopped, except while it was unchecked. So a job that a worker of version 31 has stopped stays stopped.
+--   The job has stopped, except while it was unchecked. So a stop of schema version 31 stays in force.
 -- The last two are derived here, so the migration reads no row.
 create or replace function rebase.is_checked(of_job bigint) returns boolean
   language plpgsql stable

@@ -38,7 +38,7 @@ create table rebase.steps (
   error    text,                           -- of the latest try
   kept     boolean,                        -- true if a retry of the job must not delete the failure; also see path.sql
   signals  text[] collate "C",             -- null except in the waits of children.sql
-  children bigint[],                       -- the same; the step of a Start also lists its child, unless a worker of version 29 has stored it
+  children bigint[],                       -- the same; the step of a Start also lists its child, except in rows of schema version 29
   skippable boolean,                       -- true if a run need not reach the row; see path.sql
   marked   boolean,                        -- true if a checked run has stored the wait; false if the row precedes migration 32
   received timestamptz,                    -- when a signal ended the wait; null if that was before version 32; see edit.sql
@@ -113,28 +113,7 @@ end
 $$;
 grant execute on function rebase.renew_attempts to public;
 
--- Returns the steps, tries and waits of a job. A value of more than "largest" bytes is null. size is null if there is
--- no value, and "remaining" is the number of microseconds until the next try.
--- No worker calls this function, but those of schema version 31 refuse a Try unless it exists. The migration that raises
--- min_reader above 31 can drop it.
-create or replace function rebase.journal(of_job bigint, largest integer)
-  returns table (waits boolean, name text, n bigint, value text, size integer, tries integer, error text, kept boolean, remaining bigint)
-  language plpgsql stable
-  set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
-as $$
-begin
-  return query
-  select e.kind = 'wait', e.name collate "default", e.n, case when s.bytes <= largest then e.value::text end, s.bytes, e.tries, e.error, e.kept,
-    (case when e.kind = 'try' then extract(epoch from e.deadline - statement_timestamp()) * 1000000 end)::bigint
-  from rebase.steps e
-  cross join lateral (select coalesce(e.size, octet_length(e.value::text)) offset 0) s (bytes)
-  where e.job = of_job and e.kind in ('step', 'try', 'wait');
-end
-$$;
-grant execute on function rebase.journal to public;
-
--- Returns a value that rebase.journal has left out, or null if it no longer exists.
+-- Returns a value that rebase.read_path has left out, or null if it no longer exists.
 create or replace function rebase.stored_value(of_job bigint, waits boolean, of_name text, nth bigint) returns text
   language plpgsql stable
   set search_path = pg_catalog, pg_temp
@@ -191,20 +170,6 @@ begin
 end
 $$;
 grant execute on function rebase.await to public;
-
--- Drops the signal that a wait has just received. Only workers of schema version 31 call this function. The migration
--- that raises min_reader above 31 can drop it.
-create or replace function rebase.reopen_wait(job bigint, token bigint, name text, nth bigint) returns void
-  language plpgsql
-  set search_path = pg_catalog, pg_temp
-  set enable_seqscan = off set jit = off
-as $$
-begin
-  perform rebase.hold_job(job, token, false);
-  update rebase.steps e set value = null where e.job = reopen_wait.job and e.kind = 'wait' and e.name = reopen_wait.name and e.n = nth;
-end
-$$;
-grant execute on function rebase.reopen_wait to public;
 
 -- Sends a signal, and returns the job's status. The signal is stored if that is pending, running or failed. The result
 -- is null if the job does not exist, and 'full' if 1,000 signals are waiting, which is as many as a job can receive.

@@ -71,7 +71,7 @@ $$;
 grant execute on function rebase.acts to public;
 
 -- Gives new tries to the steps of a job that is retried; see rebase.reopen. A failure stays if it is kept, or if an act
--- is newer: released workers mark no failure. A step that has succeeded keeps the record of its tries.
+-- is newer, because older rows can lack that mark. A step that has succeeded keeps the record of its tries.
 --
 -- The job can take another branch after such a step, so the newer rows become skippable.
 create or replace function rebase.reset_tries(of_job bigint) returns void

@@ -9,7 +9,7 @@ create table rebase.claims (
   worker       text not null,
   ids          bigint[] not null,
   made         xid8 not null default pg_current_xact_id(), -- see floors.sql
-  tasks        text[] collate "C", -- of the jobs; null if unknown, as in the rows of older workers
+  tasks        text[] collate "C", -- of the jobs; null if unknown, as in the rows of old schema versions
   lanes        text[] collate "C", -- of the jobs; null if unknown. Only counted claims store them.
   versioned    text[] collate "C", -- the tasks for which the worker has a Version; null if there is none. See path.sql.
   ending       boolean not null default false -- the worker is shutting down, so its death is no crash
@@ -56,7 +56,7 @@ create table rebase.workers (
   limits      jsonb not null default '{}',
   -- The counts of its work since its start, and its present state.
   counters    jsonb not null default '{}',
-  -- A worker of schema version 31 leaves the following columns null.
+  -- The following columns are null in rows of schema version 31.
   timeout     interval,           -- of the tasks that limits does not list; 0 if there is none
   uptime      interval,           -- for which its renewals have succeeded; null unless a reaper needs it
   slowed_by   text collate "C",   -- the task whose output delays its jobs

@@ -85,5 +85,5 @@ func laterMigration(t *testing.T) string {
 	source := strings.Replace(readSourceFile(t, "jobs.sql"), "when mode = 2 then null", "when mode >= 2 then null", 1)
 	wake := source[strings.Index(source, "create or replace function rebase.wake"):]
 	return wake + fmt.Sprintf(`alter table rebase.jobs add column later integer;
-		insert into rebase.migrations (version, min_reader) values (%d, 31);`, schema.NewestVersion()+1)
+		insert into rebase.migrations (version, min_reader) values (%d, 32);`, schema.NewestVersion()+1)
 }

@@ -306,5 +306,5 @@ func nextMigration(source string, different []string, existing map[string]string
 			fmt.Fprintf(&head, "-- Write by hand: %s\n", name)
 		}
 	}
-	return fmt.Sprintf("%s%s\ninsert into rebase.migrations (version, min_reader) values (%d, 31);\n", &head, &body, version)
+	return fmt.Sprintf("%s%s\ninsert into rebase.migrations (version, min_reader) values (%d, 32);\n", &head, &body, version)
 }

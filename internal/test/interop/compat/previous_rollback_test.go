@@ -54,7 +54,7 @@ func TestAWorkerOfAnOlderReleaseRefusesTheSchema(t *testing.T) {
 	t.Parallel()
 	release := releases[0]
 	if harness.Long() {
-		release = schema30 // the newest one that the column min_reader excludes
+		release = schema31 // the newest one that the column min_reader excludes
 	}
 	program := build(t, release, "worker")
 	r := harness.NewRig(t)
