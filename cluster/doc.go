@@ -16,4 +16,7 @@
 // A job stays on the node on which it was enqueued. Keys, sequences, families, rates, limits and pauses apply to one
 // node. The package moves no data. To add and remove nodes, see
 // https://github.com/rebasejobs/rebase/blob/main/docs/scaling.md.
+//
+// The package is experimental. Its throughput has never been measured with nodes on separate machines. Managed Citus
+// and a failover of the coordinator are untested.
 package cluster

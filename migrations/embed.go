@@ -1,7 +1,6 @@
-// Package migrations holds the schema of rebase as numbered SQL files. They can
-// be applied by rebase's own Queue.Migrate or by goose; each file records itself
-// in rebase.migrations, so Migrate goes on where goose has stopped. Not the other
-// way round: goose keeps a record of its own.
+// Package migrations holds the schema of rebase as numbered SQL files, which Queue.Migrate or goose can apply. Each
+// file records itself in rebase.migrations, so Migrate continues where goose has stopped. The reverse does not work,
+// because goose keeps a record of its own.
 //
 // If the queue uses the schema rebase, goose can read the files from this package:
 //

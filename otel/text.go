@@ -60,8 +60,9 @@ func panicText(v any) (text string) {
 	return fmt.Sprint(v)
 }
 
-// exportable returns s with ␀ instead of each NUL and U+FFFD instead of each byte that is not UTF-8, cut to limit
-// bytes. A text that was cut ends with a mark, each of whose characters counts as one byte.
+// exportable makes s safe for an exporter. It replaces each NUL with ␀, and each invalid byte with U+FFFD. If s is
+// longer than limit bytes, it is cut, and ends with a mark that has its full length. Each character of that mark counts
+// as one byte of the limit.
 func exportable(s string, limit int) string {
 	var mark string
 	if len(prefix(s, limit)) < len(s) {

@@ -245,7 +245,8 @@ func shapeOf(t reflect.Type) *shape {
 	return s
 }
 
-// certainFields leaves out all fields that share a name, so it does not depend on the rules that choose among them.
+// certainFields returns the fields whose encoding is known. If several fields have one name, encoding/json chooses
+// among them by complex rules, so certainFields returns none of them.
 func certainFields(t reflect.Type) []field {
 	fields, _ := flatten(t, nil, map[reflect.Type]bool{})
 	names := map[string]int{}

@@ -41,7 +41,8 @@ func (e *examination) setLanes(t *Task) {
 			t.WorkingLanes++
 		}
 	}
-	// The sample has hardly any job of a rare task. Its lanes are then assumed to be equally busy.
+	// If a task has few jobs, the sample misses most of its working lanes. Their number is then estimated from the
+	// task's successes, on the assumption that all lanes are equally busy.
 	if sampled <= t.WorkingLanes && sampled <= 4*len(troubled) {
 		e.estimateWorking(t, began)
 	}
