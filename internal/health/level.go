@@ -12,8 +12,8 @@ import (
 
 // The level of each symptom of a task. These functions see no cause, so an unknown cause cannot hide a symptom. Watch
 // means that some jobs suffer. Act means that they will continue to suffer unless an operator acts. Act follows from a
-// fixed number or from a limit that the user has declared, and never from a trend. docs/reference/health.md lists
-// the main thresholds.
+// fixed number or from a limit that the user has declared, and never from a trend. docs/operations/monitoring.md
+// lists the main thresholds.
 
 const (
 	// behind is the time after which waiting jobs are late. A deploy may leave a task without workers for this long.

@@ -177,8 +177,7 @@ func Link(screen string, query url.Values) string {
 	return next
 }
 
-// SlotKey returns the idempotency key of the job of a schedule's slot: ID@SLOT, which docs/reference/schedule-rules.md
-// promises.
+// SlotKey returns the idempotency key of the job of a schedule's slot: ID@SLOT, which rebase.Schedule promises.
 func SlotKey(schedule string, slot time.Time) string {
 	return schedule + "@" + slot.UTC().Format(time.RFC3339)
 }
