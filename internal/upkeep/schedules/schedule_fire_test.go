@@ -221,7 +221,7 @@ func TestRunsOverlapUnlessToldOtherwise(t *testing.T) {
 // The session's time zone has no effect, nor has the host's clock, a day off either way.
 //
 // A rare limit of guarantee 8: if the server's clock is set back, leases last longer. Workers shorten those that would
-// end later than two visibility timeouts from now.
+// end later than two visibility timeouts from now. If the clock is set forward by more than a lease, jobs can run twice.
 func TestOnlyTheDatabasesClockDecides(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["timezone"] = "Asia/Shanghai" })
