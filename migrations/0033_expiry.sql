@@ -3,6 +3,7 @@
 -- A claim shows that its worker is shutting down.
 -- The autoscaler's function counts batches.
 -- Two functions that only workers before schema version 32 have used are dropped, so these workers refuse to start.
+-- Large values are compressed with lz4 if the server has it. Stored values stay as they are.
 -- The files in schema/ explain these definitions.
 
 -- The server's own errors do not name the role that can apply this migration.
@@ -17,7 +18,8 @@ begin
     return;
   end if;
   holders := array(
-    select c.relowner from pg_class c where c.oid = any('{rebase.jobs, rebase.replacements, rebase.schedules, rebase.claims}'::regclass[])
+    select c.relowner from pg_class c where c.oid = any('{rebase.jobs, rebase.replacements, rebase.schedules, rebase.claims,
+      rebase.details, rebase.steps}'::regclass[])
     union
     select p.proowner from pg_proc p
     where p.oid = any('{rebase.enqueue_many, rebase.apply_keys, rebase.await, rebase.signal_key, rebase.forward_key,
@@ -45,6 +47,19 @@ alter table rebase.jobs add column expires_at timestamptz;
 alter table rebase.replacements add column expires_at timestamptz;
 alter table rebase.schedules add column expires_in interval;
 alter table rebase.claims add column ending boolean not null default false;
+
+-- +goose StatementBegin
+do $$
+begin
+  alter table rebase.schedules alter payload set compression lz4;
+  alter table rebase.jobs alter payload set compression lz4;
+  alter table rebase.replacements alter payload set compression lz4;
+  alter table rebase.details alter result set compression lz4, alter saved set compression lz4;
+  alter table rebase.steps alter value set compression lz4, alter item set compression lz4;
+exception when feature_not_supported then
+  null; -- the server was built without lz4, and keeps its default
+end $$;
+-- +goose StatementEnd
 
 create table rebase.expiry_reminders (
   at  timestamptz,

@@ -15,7 +15,7 @@ var files embed.FS
 var order = []string{
 	"base", "jobs", "floors", "workers", "limits", "schedules", "enqueue", "topics", "keys", "replacements",
 	"cancel", "passes", "details", "order", "steps", "signals", "tries", "children", "path", "reconcile", "edit",
-	"moves", "expiry", "output", "demand", "retention", "presses", "node",
+	"moves", "expiry", "output", "demand", "retention", "presses", "node", "compression",
 }
 
 // SQL returns the statements of all files. Each file begins with a comment that contains its name.

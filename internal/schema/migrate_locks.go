@@ -63,6 +63,7 @@ var migrationLocks = map[int][]Lock{
 	33: {
 		{Table: "schedules", Mode: StopsReaders}, {Table: "jobs", Mode: StopsReaders},
 		{Table: "replacements", Mode: StopsReaders}, {Table: "claims", Mode: StopsReaders},
+		{Table: "details", Mode: StopsReaders}, {Table: "steps", Mode: StopsReaders},
 	},
 }
 
