@@ -7,6 +7,10 @@
 // go.work hides these requirements in the repository, but users get exactly the required version, or a newer one. The
 // program reads the root module from git and never from the network. It pushes nothing.
 //
+// If a module needs a newer root module, merge that change into main first. Then run the command require, and commit.
+// Until the first tag, also do this after each migration, and after each fix that the command line needs. prom and otel
+// must compile with each later version, so they use only the internal names in api/internal_*.txt.
+//
 // # Tag a release
 //
 //  1. Rename "## [Unreleased]" in CHANGELOG.md to "## [1.2.3]", and commit. For the first tag, also update the first
