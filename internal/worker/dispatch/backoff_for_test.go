@@ -78,6 +78,31 @@ func TestBackoffForGetsTheJobAndTheErrorOfEachFailedAttemptOnce(t *testing.T) {
 	}
 }
 
+// The attempt times out while BackoffFor has its error, so two calls run at the same time.
+func TestEachCallOfBackoffForHasItsOwnJob(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Enqueue("x", &rebase.EnqueueOptions{Meta: map[string]string{"site": "a"}})
+	w := delayed(r)
+	seen := make(chan string, 1)
+	timedOut := make(chan struct{})
+	w.Register("x", func(context.Context, *rebase.Job) error { return harness.ErrBoom },
+		&rebase.TaskOptions{BackoffFor: func(job *rebase.Job, err error) time.Duration {
+			if errors.Is(err, rebase.ErrTimeout) {
+				seen <- fmt.Sprint(job.Attempts, job.Meta)
+				close(timedOut)
+				return 0
+			}
+			job.Attempts = 7
+			clear(job.Meta)
+			harness.TimeOut(w)
+			<-timedOut
+			return 0
+		}})
+	runOnce(t, w)
+	require.Equal(t, "1 map[site:a]", harness.Await(t, seen))
+}
+
 func TestTheDelayOfBackoffForIsCombinedWithBackoffAndRetryAfter(t *testing.T) {
 	t.Parallel()
 	always := func(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
