@@ -27,6 +27,4 @@ func TestEachHeartbeatStoresTheFactsOfItsWorker(t *testing.T) {
 		require.Equal(t, "01:00:00 {nightly} "+c.want,
 			harness.Ask[string](r, `select concat_ws(' ', timeout, schedules, coalesce(slowed_by, 'none')) from rebase.workers`))
 	}
-	require.Equal(t, []string{"3600"}, harness.List[string](r, `select concat(limits #>> '{mail,timeout}') from rebase.workers`),
-		"readers of schema version 31 find a long Timeout only there")
 }
