@@ -103,12 +103,6 @@ func (a *Alarm) ClaimBegins(now time.Time) {
 	a.low = 0
 }
 
-// CancelClaim drops the claim that is planned.
-func (a *Alarm) CancelClaim() {
-	a.claimAt = loop.Never
-	a.wakeAt = loop.Never
-}
-
 // PollNow makes a poll due.
 func (a *Alarm) PollNow() { a.PollBy(time.Time{}) }
 
@@ -129,9 +123,6 @@ func (a *Alarm) Next() time.Time { return loop.Min(a.claimAt, loop.Min(a.pollAt,
 
 // AwaitRoom makes the dispatcher set the signal when a slot becomes free or a result is recorded.
 func (a *Alarm) AwaitRoom() { a.awaitsRoom = true }
-
-// AwaitsRoom reports whether the claimer is in that wait.
-func (a *Alarm) AwaitsRoom() bool { return a.awaitsRoom }
 
 // AwaitBuffer makes the dispatcher set the signal when at most low jobs are buffered.
 func (a *Alarm) AwaitBuffer(low int) { a.low = low }

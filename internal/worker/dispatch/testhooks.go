@@ -1,6 +1,10 @@
 package dispatch
 
-import "time"
+import (
+	"time"
+
+	"github.com/rebasejobs/rebase/internal/loop"
+)
 
 // The functions of this file are for tests that take each step themselves, instead of waiting for the loops of a
 // worker.
@@ -102,3 +106,12 @@ func HastenTimeouts(d *Dispatcher) {
 	}
 	d.arm(now)
 }
+
+// CancelClaim drops the claim that is planned.
+func (a *Alarm) CancelClaim() {
+	a.claimAt = loop.Never
+	a.wakeAt = loop.Never
+}
+
+// AwaitsRoom reports whether the claimer is in the wait of AwaitRoom.
+func (a *Alarm) AwaitsRoom() bool { return a.awaitsRoom }
