@@ -49,8 +49,8 @@ func checkCitus(ctx context.Context, db pg.Querier, version int) error {
 		`without its job: create the trigger of "One queue on Citus" in docs/scaling.md`)
 }
 
-// leftoversSQL returns the statements that drop the objects that Citus may have copied from migrations 1 to 10.
-// Released binaries ran those on the coordinator with propagation on.
+// leftoversSQL returns the statements that drop the objects that Citus may have copied to a node, if the coordinator has
+// got migrations 1 to 10 with propagation on.
 const leftoversSQL = `
 select coalesce(pg_catalog.string_agg(s.sql, '' order by s.step), '')
 from (

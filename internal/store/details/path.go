@@ -188,7 +188,7 @@ const numberSQL = `case when e.size operator(pg_catalog.<=) 18 and e.value::pg_c
   then e.value::pg_catalog.text::pg_catalog.int8 end`
 
 // ChildSQL is the id of the child that the step e has started, or null. The step has the mark of markStartSQL, or it
-// contains the id of a child of its job: workers of version 29 store no mark. rebase.acts has the same rule. It relies
+// contains the id of a child of its job: rows of schema version 29 have no mark. rebase.acts has the same rule. It relies
 // on details_pkey.
 const ChildSQL = `coalesce(e.children[1], (
   select (case when d.parent operator(pg_catalog.=) e.job then d.id end) from rebase.details d

@@ -75,7 +75,7 @@ func lateJobWaits(r *harness.Rig) bool {
 	return parked(r, late) && !parked(r, first)
 }
 
-// The statement is that of RunNow in older releases.
+// A user's own statement tries to make parked jobs due.
 func hurriedJobWaits(r *harness.Rig) bool {
 	ids := r.EnqueueMany("a", 2, in("s"))
 	dependent := r.Enqueue("a", after(ids[0]))

@@ -14,8 +14,8 @@ import (
 // error in a tree, separated by blanks. A target matches if its digest is listed.
 //
 // A cause is open if the absence of a digest proves nothing, for example because an error has its own method Is. The
-// empty cause of a row that an older worker has stored is also open. So is that of a call whose context was cancelled:
-// the handler has acted on the error of the sibling that has cancelled it.
+// empty cause of a row of schema version 32 is also open. So is that of a call whose context was cancelled: the
+// handler has acted on the error of the sibling that has cancelled it.
 
 const (
 	openCause      = "?"

@@ -360,8 +360,8 @@ func isStopped(job *rebase.Job) bool {
 	return job.Status == pending && len(job.History) > 0 && job.History[len(job.History)-1].Outcome == "stopped"
 }
 
-// Not promised: the path is not checked after a worker of the previous release has stored a wait. The order is also not
-// checked once a run has read a checkpoint, or once a step whose error was ignored has succeeded.
+// Not promised: the path is not checked if the job has a wait of schema version 31. The order is also not checked once a
+// run has read a checkpoint, or once a step whose error was ignored has succeeded.
 func TestEachEditEndsRightlyOrStopsUntilItsRollbackExceptForTheKnownGaps(t *testing.T) {
 	t.Parallel()
 	s := newEditScene(t, edits)

@@ -236,7 +236,7 @@ func TestForgettingTheStepFreesAJobThatToleratesAKindOfFailure(t *testing.T) {
 	}
 }
 
-func TestAFailureOfThePreviousReleaseIsGivenUpInsteadOfStoppingItsJob(t *testing.T) {
+func TestAFailureWithoutACauseIsGivenUpInsteadOfStoppingItsJob(t *testing.T) {
 	t.Parallel()
 	for question, isExpected := range questions {
 		for _, branch := range []string{"the error", "nil"} {

@@ -27,7 +27,7 @@ type sample struct {
 	want string
 	// repaired is the code after the advice of the stop. It is nil if the program must not stop.
 	repaired func(sampleRun) error
-	// unchecked are the effects if the previous release has made the first run. If "", they are want.
+	// unchecked are the effects if the first run has left rows of schema version 31. If "", they are want.
 	unchecked string
 }
 
@@ -400,7 +400,7 @@ func TestEachSampleEndsRightlyOrStopsWithAdviceThatFreesIt(t *testing.T) {
 	}
 }
 
-func TestNoSampleStopsIfThePreviousReleaseHasBegunIt(t *testing.T) {
+func TestNoSampleStopsIfItsWaitsAreUnmarked(t *testing.T) {
 	s := startSamples(t)
 	s.Exec(byOldWorker + `delete from rebase.steps where kind = 'failed'`)
 	s.finish(func(name string, job *rebase.Job) { t.Fatalf("%s: %s", name, job.LastError) })

@@ -1,7 +1,7 @@
 package journal_test
 
-// Guarantee 22: which jobs are checked; see rebase.is_checked. The tests imitate the rows of the previous release, and
-// internal/test/interop/compat runs its workers.
+// Guarantee 22: which jobs are checked; see rebase.is_checked. The tests imitate the rows of schema version 31, and
+// internal/test/interop/compat lets its release write them.
 
 import (
 	"context"

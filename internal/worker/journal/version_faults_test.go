@@ -304,7 +304,7 @@ func TestEntriesThatTheHistoryHasDroppedStillDecideTheVersion(t *testing.T) {
 	}
 }
 
-// Operators, and workers of schema version 31, do not mark their entries.
+// The entries of operators, and those of schema version 31, have no marks.
 func TestTheRowOfItsWorkerDecidesAboutAnEntryWithoutAMark(t *testing.T) {
 	t.Parallel()
 	for limits, want := range map[string]int{`{"order": {"version": 2}}`: 3, `{"order": {"slots": 1}, "mail": {"version": 2}}`: 0} {

@@ -65,7 +65,7 @@ func TestSettingAndRemovingLimitsEndsNoPause(t *testing.T) {
 	require.NoError(t, r.Q.ResumeLane(ctx, "mail", "acme"))
 	require.Empty(t, stored())
 
-	// The previous release stores a pause with any reason.
+	// A paused row of schema version 31 can have any reason.
 	r.Exec(`insert into rebase.limits (task, lane, paused, reason) values ('mail', 'acme', true, 'unpaid; see 7')`)
 	set(3, "slow")
 	require.Equal(t, []string{"3, paused, paused by a limit: unpaid, see 7; slow"}, stored())
