@@ -35,8 +35,14 @@ const nextKey = () => String(++lastKey);
 const repeat = (n, make) => Array.from({ length: n }, make);
 const idleConns = 3;
 
+// The command "use" brings payloads of a realistic shape. All later jobs use them in turn.
+let samples = [];
+let lastSample = 0;
+const use = ({ payloads }) => (samples = payloads);
+
 // payload has ballast like that of the systems in Go: random text of random length.
 function payload(bytes) {
+  if (samples.length > 0) return samples[lastSample++ % samples.length];
   if (!bytes) return { sent: 0 };
   const raw = Math.floor(((bytes >> 1) + randomInt(bytes + 1)) * 3 / 4);
   return { sent: 0, data: randomBytes(raw).toString("base64") };
@@ -137,7 +143,7 @@ async function pgboss() {
   };
 }
 
-const peer = await { graphile, pgboss }[name]();
+const peer = { use, ...(await { graphile, pgboss }[name]()) };
 for await (const line of createInterface({ input: process.stdin })) {
   const { id, cmd, ...rest } = JSON.parse(line);
   try {

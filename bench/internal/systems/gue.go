@@ -103,6 +103,10 @@ func (c *gueClient) Enqueue(ctx context.Context, sent int64) error {
 }
 
 func (c *gueClient) Work(ctx context.Context, w Worker, h Handler) (func() error, error) {
+	return c.start(ctx, w, gueWork(h))
+}
+
+func (c *gueClient) start(ctx context.Context, w Worker, work gue.WorkFunc) (stop func() error, err error) {
 	conns, interval := w.Slots, guePoll
 	if w.Idle {
 		conns, interval = idleConns, 5*time.Second // the default of gue
@@ -116,7 +120,7 @@ func (c *gueClient) Work(ctx context.Context, w Worker, h Handler) (func() error
 		pool.Close()
 		return nil, err
 	}
-	workers, err := gue.NewWorkerPool(queue, gue.WorkMap{task: gueWork(h)}, w.Slots,
+	workers, err := gue.NewWorkerPool(queue, gue.WorkMap{task: work}, w.Slots,
 		gue.WithPoolQueue(gueQueue), gue.WithPoolPollInterval(interval),
 		gue.WithPoolPollStrategy(gue.RunAtPollStrategy),
 		// Otherwise a worker that is stopped would roll back its last job.

@@ -1,0 +1,18 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestEachShapeIsInsertedAndDrained(t *testing.T) {
+	t.Parallel()
+	got, _ := measure(t, "-n", "1", "-scale", "0.005", "-scenarios", "shapes", "-systems", "rebase,river,gue", "-river-slots", "500", "-gue-slots", "4")
+	for _, system := range []string{"rebase", "river", "gue"} {
+		for _, shape := range []string{"order", "mail", "event"} {
+			require.Positive(t, got["shapes."+shape+".insert "+system], "%s, %s", shape, system)
+			require.Positive(t, got["shapes."+shape+".drain "+system], "%s, %s", shape, system)
+		}
+	}
+}
