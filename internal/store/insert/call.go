@@ -48,7 +48,7 @@ func Commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err e
 const begin = `begin isolation level read committed read write`
 
 func commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err error) {
-	if j := jobs[0]; len(jobs) == 1 && j.needsSteps() && !j.parked && !j.Expires() {
+	if j := jobs[0]; len(jobs) == 1 && j.needsSteps() && !j.parked {
 		return commitOne(ctx, pool, j, notify)
 	}
 	if slices.ContainsFunc(jobs, func(j *Job) bool { return j.needsSteps() || j.isLinked() || j.after != nil }) {
@@ -66,8 +66,8 @@ func commit(ctx context.Context, pool pg.Pool, jobs []*Job, notify int32) (err e
 
 // enqueue makes the jobs and finds out which are duplicates. The ids of duplicates are still 0.
 func (s sender) enqueue(ctx context.Context, jobs []*Job) error {
-	if j := jobs[0]; len(jobs) == 1 && j.holdsKey() && !j.parked && !j.Expires() {
-		return pg.Run(ctx, s.db, pg.Statement{SQL: holdOneTxSQL, Args: holdOneColumns.values(j, s.notify), Rows: j.readOne})
+	if j := jobs[0]; len(jobs) == 1 && j.holdsKey() && !j.parked {
+		return pg.Run(ctx, s.db, holdOneTx.one(j, s.notify))
 	}
 	if err := s.checkParents(ctx, jobs); err != nil {
 		return err
