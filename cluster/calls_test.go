@@ -127,6 +127,23 @@ func TestEachCallWithATransactionSendsTheAnchorInIt(t *testing.T) {
 	require.NoError(t, inArchive(r, r.Q, func(ctx context.Context, tx pgx.Tx) error { return second(anchored(ctx, tx)) }), "Archive")
 }
 
+// A batch cannot contain the anchor, which may first have to ask other nodes.
+func TestEnqueueInBatchIsRefusedOnlyOnANodeThatNeedsTheAnchor(t *testing.T) {
+	t.Parallel()
+	plain, citus := rebase.New(nil, nil), rebase.New(nil, nil)
+	bridge.Join(plain, &bridge.Node{Name: "eu"})
+	bridge.Join(citus, &bridge.Node{Anchor: func(context.Context, pgx.Tx) error { return nil }})
+	batch := new(pgx.Batch)
+
+	var refusal *rebase.PayloadError
+	require.ErrorAs(t, second(citus.EnqueueInBatch(t.Context(), batch, rebase.Item{Task: "new"})), &refusal)
+	require.Equal(t, "batch", refusal.Field)
+	require.Zero(t, batch.Len())
+
+	require.NoError(t, second(plain.EnqueueInBatch(t.Context(), batch, rebase.Item{Task: "new"})))
+	require.Equal(t, 1, batch.Len())
+}
+
 // inArchive calls f in Retention.Archive, and returns its error. The queue must have a job that has succeeded.
 func inArchive(r *harness.Rig, q *rebase.Queue, f func(context.Context, pgx.Tx) error) error {
 	r.Exec(`update rebase.jobs set finished_at = finished_at - interval '2 hours' where status = 'succeeded'`)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -293,6 +294,18 @@ func TestAWorkerWithoutKeysStopsBeforeItGetsAValueThatItCannotSeal(t *testing.T)
 			s.requireHealing()
 		})
 	}
+}
+
+func TestAJobInACallersBatchIsSealed(t *testing.T) {
+	r := harness.NewRig(t)
+	deploy(t, "2026")
+	batch := new(pgx.Batch)
+	done, err := r.Q.EnqueueInBatch(t.Context(), batch, PrintLetter.Item(sealed.Of(ada), nil))
+	require.NoError(t, err)
+	require.NoError(t, r.Pool.SendBatch(t.Context(), batch).Close())
+	stored := string(r.Job(done.ID).Payload)
+	require.Contains(t, stored, "sealed:2026:")
+	require.Equal(t, ada, opened[Letter](t, stored))
 }
 
 func TestWithoutKeysAnEnqueueFails(t *testing.T) {
