@@ -45,4 +45,14 @@ func (c batchClient) handleBatches(w *rebase.Worker, h Handler) error {
 	return nil
 }
 
+// WriteInBatch implements BatchWriter. It needs no substitute, because its scenario tests for that interface.
+func (c *rebaseClient) WriteInBatch(ctx context.Context) error {
+	batch := new(pgx.Batch)
+	batch.Queue(orderSQL, customer)
+	if _, err := c.queue.EnqueueInBatch(ctx, batch, rebase.Item{Task: task, Payload: args{}}); err != nil {
+		return err
+	}
+	return c.pool.SendBatch(ctx, batch).Close()
+}
+
 var claimSQL, succeedSQL, overSQL = claimer.Statements["claimSQL"], recorder.Statements["succeedRangeSQL"], recorder.Statements["overSQL"]

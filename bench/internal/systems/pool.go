@@ -24,8 +24,11 @@ func openPool(ctx context.Context, url string, conns int) (*pgxpool.Pool, error)
 		conns = int(cfg.MaxConns)
 	}
 	cfg.MaxConns, cfg.MinConns = int32(conns), int32(conns)
-	if cfg.ConnConfig.RuntimeParams["application_name"] == countedName {
+	switch cfg.ConnConfig.RuntimeParams["application_name"] {
+	case countedName:
 		cfg.ConnConfig.Tracer = &sent
+	case distantName:
+		cfg.ConnConfig.DialFunc = dialDistant(cfg.ConnConfig.DialFunc)
 	}
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 	if err != nil {
@@ -58,13 +61,15 @@ var sent wire.Counter
 func Sent() int64 { return sent.Transactions.Load() }
 
 // Counted returns the address for connections that count their transactions, also in children. See Sent and Child.Sent.
-func Counted(address string) (string, error) {
+func Counted(address string) (string, error) { return withApplicationName(address, countedName) }
+
+func withApplicationName(address, name string) (string, error) {
 	u, err := url.Parse(address)
 	if err != nil {
 		return "", err
 	}
 	q := u.Query()
-	q.Set("application_name", countedName)
+	q.Set("application_name", name)
 	u.RawQuery = q.Encode()
 	return u.String(), nil
 }

@@ -29,7 +29,7 @@ var River = &System{
 	},
 }
 
-// RiverDefaults is River with its default timings. It takes part only in the scenarios service and commits.
+// RiverDefaults is River with its default timings. It takes part only in the scenarios service, commits and write.
 var RiverDefaults = &System{
 	Name:  "riverdefaults",
 	About: "v0.53.0; defaults: FetchCooldown 100 ms, FetchPollInterval 1 s",
