@@ -16,6 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -151,6 +152,7 @@ func TestOneRedriveRepairsTheDocumentedParentOfParallelChildren(t *testing.T) {
 }
 
 func TestTheDocumentedDeliveryEndsWithItsShipmentAWithdrawalOrItsTimeout(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	c := newCarrier(t)
 	start := func(parcel string) int64 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func oldBranchQuery(t *testing.T) string {
@@ -59,6 +60,7 @@ func (o branchOrder) retry() {
 }
 
 func TestTheQueryCountsTheJobsThatNeedTheOldBranch(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	sleeps := func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "rest", time.Hour) }
 	fails := func(context.Context, *rebase.Job) error { return harness.ErrBoom }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 var (
@@ -157,6 +158,7 @@ func (r *rollout) subscriptions() []string {
 }
 
 func TestTheDocumentedRenameAndItsRollbackRunEachEventOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	r := newRollout(t, "Rename a subscriber", subscribing("OrderPaid", "Invoice"))
@@ -177,6 +179,7 @@ func TestTheDocumentedRenameAndItsRollbackRunEachEventOnce(t *testing.T) {
 
 // The first event awaits a signal until after the switch. All other events, and a job with After, wait for it.
 func TestTheDocumentedRenameKeepsTheOrderOfASequence(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	r := newRollout(t, "Rename a subscriber", subscribing("OrderPaid", "Invoice"))
@@ -202,6 +205,7 @@ func TestTheDocumentedRenameKeepsTheOrderOfASequence(t *testing.T) {
 }
 
 func TestTheDocumentedMoveAndItsRollbackDeliverOneTopicAtATime(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	r := newRollout(t, "Move a subscriber to another topic", subscribing("OrderCreated", "Ship"))
@@ -230,6 +234,7 @@ func TestTheDocumentedMoveAndItsRollbackDeliverOneTopicAtATime(t *testing.T) {
 }
 
 func TestTheDocumentedRemovalLeavesNoJobAndItsRollbackSubscribesAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	original := subscribing("OrderPaid", "SendInvoice")
@@ -249,6 +254,7 @@ func TestTheDocumentedRemovalLeavesNoJobAndItsRollbackSubscribesAgain(t *testing
 }
 
 func TestTheDocumentedChangeOfAPayloadRunsEachEventOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	old, changed := subscribing("OrderPaid", "Invoice"), subscribing("OrderPaid2", "SendInvoice")

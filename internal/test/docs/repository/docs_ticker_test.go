@@ -20,6 +20,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 const (
@@ -169,6 +170,7 @@ func (r *feedReader) run() {
 }
 
 func TestInTheDocumentedFeedReaderAHostThatAnswers429StarvesNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	r := newFeedReader(t)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -128,6 +129,7 @@ func (r *releases) approve(ids ...int64) {
 }
 
 func TestTheDocumentedBranchKeepsEachOrderAtItsBankThroughARollback(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newReleases(t)
 	old, recent := r.begin(1), r.begin(2)
@@ -144,6 +146,7 @@ func TestTheDocumentedBranchKeepsEachOrderAtItsBankThroughARollback(t *testing.T
 }
 
 func TestTheDocumentedPatchChecksEachOrderThatHasNotPaid(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newReleases(t)
 	paid, waiting := r.begin(2), r.begin(2)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -159,6 +160,7 @@ func (h *hosting) after(d time.Duration) []string {
 }
 
 func TestTheDocumentedSequenceRunsOneWorkflowOfASiteAtATime(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	h := newHosting(t)
 	h.commit(startDeploy, Site{Name: "a", Version: 1})
@@ -176,6 +178,7 @@ func TestTheDocumentedSequenceRunsOneWorkflowOfASiteAtATime(t *testing.T) {
 }
 
 func TestTheDocumentedDebounceLetsABegunWorkflowFinish(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	h := newHosting(t)
 	stepsWith := func(edit siteEnqueue) (steps []string) {
