@@ -20,6 +20,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -216,6 +217,9 @@ func TestNoFormHasItsEffectTwice(t *testing.T) {
 	t.Run("form", func(t *testing.T) {
 		for name, c := range formCases() {
 			t.Run(name, func(t *testing.T) {
+				pgtest.InCheckExcept(t, "cancel", "cancel all", "copy", "delete all", "deliver again", "fire a schedule",
+					"forget a step", "pause a lane", "redrive chosen rows", "repair from the overview", "run all now",
+					"send an awaited signal", "set limits")
 				t.Parallel()
 				f := c.requireOneEffect(t)
 				mu.Lock()
@@ -446,6 +450,7 @@ func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T
 	} {
 		for _, wasDead := range []bool{false, true} {
 			t.Run(name+map[bool]string{true: " of a dead letter that a colleague has retried"}[wasDead], func(t *testing.T) {
+				pgtest.InCheckExcept(t, "copy", "edit", "mark of a dead letter that a colleague has retried", "signal")
 				t.Parallel()
 				s := newSite(t, ann())
 				s.Enqueue("a", nil)

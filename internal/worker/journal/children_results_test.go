@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // refundsFailure is a parent that takes its child's result for an R.
@@ -140,6 +141,7 @@ func TestARedriveKeepsAFailureAfterAnyOtherStepOrWait(t *testing.T) {
 	} {
 		for _, marks := range []bool{true, false} {
 			t.Run(fmt.Sprint(name, ", kept: ", marks), func(t *testing.T) {
+				pgtest.InCheckExcept(t, "a refund, kept: true", "a sleep, kept: false")
 				f := newFamily(t, collectsFailures(react))
 				f.failFirstChild()
 				require.Equal(t, 1, harness.Ask[int](f.Rig, `select count(*) from rebase.steps where kept`))

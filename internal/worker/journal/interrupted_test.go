@@ -13,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -104,6 +105,8 @@ func TestNilAfterAnInterruptionIsNoSuccess(t *testing.T) {
 	for name, h := range importers {
 		for event, cause := range map[string]error{"shutdown": rebase.ErrShutdown, "lost lease": rebase.ErrLeaseLost} {
 			t.Run(name+" "+event, func(t *testing.T) {
+				pgtest.InCheckExcept(t, "handler shutdown", "handler lost lease", "Step shutdown", "StepTx lost lease",
+					"Try lost lease", "TryTx shutdown")
 				r := newRig(t)
 				job, seen := r.interrupt(cause, h)
 				require.Equal(t, pending, job.Status)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 var errPending = errors.New("pending")
@@ -113,6 +114,8 @@ func TestALoopCallsItsStepAgainWhateverItWouldDoAfterAnotherKindOfFailure(t *tes
 	for question, isExpected := range questions {
 		for branch, otherwise := range otherBranches {
 			t.Run(question+" "+branch, func(t *testing.T) {
+				pgtest.InCheckExcept(t, "As CompleteTx", "As Snooze", "As a patch", "As a wait", "As own error",
+					"Is Permanent", "Is a checkpoint", "Is a step", "Is nil", "Is the error")
 				r := newRig(t)
 				card := r.card(errAccepted)
 				h := func(ctx context.Context, job *rebase.Job) error {

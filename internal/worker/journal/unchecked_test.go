@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 const (
@@ -41,6 +42,7 @@ func TestAJobIsCheckedIfItsWaitsAreMarkedOrItHasStoppedOrHadAVersion(t *testing.
 		"stopped during the deploy":    {byOldWorker + hasStopped, true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "a new job", "an older job", "an older job with a Version")
 			r := newRig(t)
 			r.continues(inOrder(func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "pause", 0) }, r.flow), "ask")
 			r.Exec(c.rows)

@@ -19,6 +19,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 	"github.com/rebasejobs/rebase/internal/test/wire"
 )
@@ -279,6 +280,8 @@ func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *tes
 	for name, fault := range faults {
 		for past, c := range pasts {
 			t.Run(name+", "+past, func(t *testing.T) {
+				pgtest.InCheckExcept(t, "a crash, crashed without a Version", "a crash with a prefetched job, new",
+					"a shutdown in a full pool, failed without a Version", "a timeout in a full pool, new")
 				v := newVersioned(t)
 				c.make(v)
 				fault(v)
@@ -292,6 +295,7 @@ func TestEntriesThatTheHistoryHasDroppedStillDecideTheVersion(t *testing.T) {
 	t.Parallel()
 	for first, want := range map[int]int{0: 0, 2: 3} {
 		t.Run(fmt.Sprint("the first worker has Version ", first), func(t *testing.T) {
+			pgtest.InCheckExcept(t, "the first worker has Version 2")
 			v := newVersioned(t)
 			v.crash(first, true)
 			for range 20 {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -36,6 +37,7 @@ func TestAVersionCostsOneWriteAndNoVersionCostsAPlainJobNothing(t *testing.T) {
 		"a patch of the job's Version": {1, following("?p"), []string{write, step}, []string{read}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "plain", "steps, with a Version")
 			v := newVersioned(t)
 			var mu sync.Mutex
 			var sent []string
