@@ -192,7 +192,12 @@ func TestTheJobOfADeadWorkerDoesNotRunAgainAfterItsExpiry(t *testing.T) {
 	id := r.Enqueue("t", inAnHour())
 	r.Crash("t", nil, harness.Always)
 	pass(r, id)
+	// RunOnce would wait for the worker of an expired lease, and then take the job back itself.
+	r.Exec(`update rebase.jobs set locked_until = now() + interval '1 hour'`)
+	r.Exec(`update rebase.claims set locked_until = now() + interval '1 hour'`)
 	sweep(r)
+	require.Equal(t, rebase.StatusRunning, r.Status(id))
+	r.Expire()
 	r.Reap()
 	r.Handle("t", nil, harness.Succeed)
 	requireExpired(r, id, 0)
