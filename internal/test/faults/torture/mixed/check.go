@@ -90,7 +90,7 @@ func (l *Load) prepare(ctx context.Context, plant string) error {
 	if err = q.Migrate(ctx); err != nil {
 		return err
 	}
-	for _, limits := range meteredLimits {
+	for _, limits := range append([]rebase.Limits{pacedLimits}, meteredLimits...) {
 		if err = q.SetLimits(ctx, limits); err != nil {
 			return err
 		}

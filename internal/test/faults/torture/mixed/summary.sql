@@ -66,5 +66,7 @@ select 'Restart', count(*) from mixed.restarts
 union all
 select 'Limits.Rate of a lane', count(distinct id) from mixed.claims where lane = 'c'
 union all
+select task || case when counted then ', by a counted claim' else ', by a skim' end, count(*) from mixed.claims where task like 'paced%' group by 1
+union all
 select f.feature, (select count(distinct job) from mixed.effects where name = f.proof)
 from (values ('Step and StepTx', 'first'), ('Sleep', 'fan out'), ('AwaitChildren', 'joined'), ('signals', 'signal 1')) f (feature, proof);
