@@ -2,9 +2,11 @@ package claimsql
 
 // A claim takes an expired job like any other; expired.go in package claimer has the reason.
 
-// living counts those of the claimed jobs c that have not expired. Only they take tokens. The worker judges by the same
+// living counts those of the jobs that have not expired. Only they take tokens. The worker judges by the same
 // time, which is the updated_at of the row.
-const living = `count(*) filter (where (c.expires_at <= now()) is not true)`
+func living(jobs string) string {
+	return `count(*) filter (where (` + jobs + `.expires_at <= now()) is not true)`
+}
 
 // ExpireHeads cancels the expired jobs among the first due jobs of the @lanes, and returns their number. @tasks has the
 // task of each lane. It reads about 500 jobs, and relies on jobs_unfinished.

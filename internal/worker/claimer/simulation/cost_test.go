@@ -1,6 +1,8 @@
 package simulation_test
 
 import (
+	"cmp"
+	"math"
 	"slices"
 	"strconv"
 	"testing"
@@ -16,7 +18,9 @@ import (
 type service struct {
 	tasks, workers int
 	perSecond      float64
-	laneSlots      int // if not 0, the LaneConcurrency of each task, whose jobs are then in 100 lanes
+	laneSlots      int     // if not 0, the LaneConcurrency of each task, whose jobs are then in 100 lanes
+	headroom       float64 // if not 0, each task has a Rate of that many times its own load
+	burst          int     // of that rate; if 0, the default
 }
 
 // A bill is what a service costs for each job.
@@ -25,12 +29,22 @@ type bill struct {
 	start           time.Duration // the median time until a job starts
 }
 
+// loadOf returns the jobs of the ith task in a second. run chooses a task by the product of two random numbers.
+func (s service) loadOf(i int) float64 {
+	shareOfFirst := func(n int) float64 {
+		x := max(float64(n)/float64(s.tasks), math.SmallestNonzeroFloat64)
+		return x - x*math.Log(x)
+	}
+	return s.perSecond * (shareOfFirst(i+1) - shareOfFirst(i))
+}
+
 func (s service) run(t *testing.T) (b bill) {
 	const jobs = 400
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
-		for range s.tasks {
-			w.addTask(dispatch.Task{LaneLimit: s.laneSlots}, 20*ms)
+		for i := range s.tasks {
+			rate := s.headroom * s.loadOf(i)
+			w.addTask(dispatch.Task{LaneLimit: s.laneSlots, Rate: rate, Burst: cmp.Or(s.burst, max(int(rate/10), 1))}, 20*ms)
 		}
 		for range s.workers {
 			w.addWorker(32, ms, w.tasks)
@@ -69,6 +83,10 @@ func TestASingleJobCostsAboutOneRoundTrip(t *testing.T) {
 
 		{tasks: 50, workers: 3, perSecond: 5, laneSlots: 4}:   {rounds: 2.45, lookups: 4, start: 3 * ms},
 		{tasks: 50, workers: 3, perSecond: 100, laneSlots: 4}: {rounds: 1.7, lookups: 0.2, start: 15 * ms}, // each result frees a slot, so it is not delayed
+
+		{tasks: 50, workers: 3, perSecond: 5, headroom: 5, burst: 10}:   {rounds: 2.45, lookups: 4, start: 3 * ms},
+		{tasks: 50, workers: 3, perSecond: 100, headroom: 5, burst: 10}: {rounds: 0.8, lookups: 0.2, start: 15 * ms},
+		{tasks: 50, workers: 3, perSecond: 100, headroom: 5}:            {rounds: 1.1, lookups: 0.4, start: 15 * ms}, // the default burst is often empty
 	} {
 		b := s.run(t)
 		require.LessOrEqual(t, b.rounds, most.rounds, "%+v", s)
