@@ -118,7 +118,7 @@ func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
 		action health.Action
 		text   string
 	}{
-		"jobs wait for a retry":     {quiet: time.Minute, task: task{Symptoms: symptoms{FailingFor: long, Failing: 1}}, action: health.PauseTask, text: "For 20 min, hardly any"},
+		"jobs wait for a retry":     {quiet: time.Minute, task: task{Symptoms: symptoms{FailingFor: long, Failing: 1}}, action: health.PauseTask, text: "In the last 20 min, at least nine"},
 		"a job is ready":            {quiet: 299 * time.Second, task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: 5 * time.Minute}}, action: health.PauseTask},
 		"a job runs":                {task: task{TaskStats: counts{Running: 1}, Symptoms: symptoms{FailingFor: time.Minute}}, action: health.PauseTask},
 		"no job fails any more":     {quiet: 5 * time.Minute, task: task{TaskStats: counts{Ready: 1}, Symptoms: symptoms{FailingFor: long}}, action: health.Redrive},
@@ -162,8 +162,8 @@ func TestRetriesAreAnOutageAfterAMinuteAndHeadTheVerdictWithItsLengthAfterFive(t
 		heading, findings := health.Verdict(served(task{Task: "embed", Failing: 3, FailingFor: d}))
 		return heading + ". " + findings[0]
 	}
-	require.NotContains(t, verdictAfter(59*time.Second), "hardly any")
-	require.Contains(t, verdictAfter(time.Minute), "For 60 s, hardly any run has succeeded.")
+	require.NotContains(t, verdictAfter(59*time.Second), "nine in ten")
+	require.Contains(t, verdictAfter(time.Minute), "In the last 60 s, at least nine in ten runs have failed.")
 	require.Contains(t, verdictAfter(299*time.Second), "jobs of embed fail and run again")
 	require.Contains(t, verdictAfter(5*time.Minute), "jobs of embed have been failing for 5 min")
 }

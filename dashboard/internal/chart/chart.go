@@ -34,13 +34,10 @@ type Bar struct {
 type Set struct {
 	activity.Ring
 	First  time.Time
-	Recent activity.Sum // the sum of the last RecentPeriods
+	Recent Row // the sum of the last four periods, of which the latest has only begun
 	Charts []Chart
 	Rows   []Row // a row for each period with runs, the latest first
 }
-
-// RecentPeriods is the number of periods in Set.Recent.
-const RecentPeriods = 4
 
 // A Row is a period.
 type Row struct {
@@ -62,7 +59,9 @@ type layer struct {
 
 // Of returns the charts for the sums of a ring.
 func Of(ring activity.Ring, now time.Time, sums []activity.Sum) *Set {
-	s := &Set{Ring: ring, First: ring.Start(now), Recent: activity.Total(sums[len(sums)-RecentPeriods:])}
+	s := &Set{Ring: ring, First: ring.Start(now)}
+	older := len(sums) - 4
+	s.Recent = Row{s.First.Add(time.Duration(older) * ring.Span), activity.Total(sums[older:])}
 	total := activity.Total(sums)
 	if total.Runs == 0 {
 		return s

@@ -14,8 +14,8 @@ import (
 
 // Waited completes the sentence "These jobs wait for …", by the kind of the wait.
 var Waited = map[string]string{
-	listing.ForTime: "their time", listing.ForRetry: "a retry", listing.ForTurn: "their turn", listing.ForJobs: "other jobs",
-	listing.ForChildren: "their children", listing.ForSleep: "the end of a sleep", listing.ForSignal: "a signal",
+	listing.ForTime: "their time", listing.ForRetry: "the end of a backoff", listing.ForTurn: "their turn",
+	listing.ForJobs: "other jobs", listing.ForChildren: "their children", listing.ForSleep: "the end of a sleep", listing.ForSignal: "a signal",
 }
 
 // A Style formats the values in a text.
