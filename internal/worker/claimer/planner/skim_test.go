@@ -112,6 +112,51 @@ func TestAWorkerWithoutRoomYieldsAndTheOthersReadUntilItsShiftEnds(t *testing.T)
 	require.Equal(t, 2*planner.Shift-2*planner.Beat, other.waits())
 }
 
+// findsNoRoom lets a wake-up announce more jobs of "b" than the worker has slots.
+func (f *fixture) findsNoRoom() {
+	f.t.Helper()
+	f.Notified("b", f.now)
+	f.skims(append(slices.Repeat([]planner.Seen{taken("b")}, 5), planner.Seen{Task: "b"})...)
+}
+
+// Such a worker reads outside its shift, but the other members do not. The member on shift may have died.
+func TestAWorkerWithoutRoomYieldsAfterItHasJustConnected(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.Listening(true, f.now)
+	f.doze().ranked(1).findsNoRoom()
+	require.Equal(t, []string{"b"}, next[planner.Yield](f).Tasks)
+}
+
+// The other members may have had their last beat, or get the wake-up in the next shift.
+func TestAWorkerWithoutRoomYieldsASharedTaskOnlyIfItsShiftIsAboutToBegin(t *testing.T) {
+	t.Parallel()
+	readLate := func(rank int) *fixture {
+		f := newFixture(t).doze().ranked(rank)
+		f.Yielded("b", f.now)
+		f.skims()
+		f.pass(planner.Shift - ms)
+		f.findsNoRoom()
+		return f
+	}
+	require.Equal(t, []string{"b"}, next[planner.Yield](readLate(1)).Tasks)
+	readLate(2).waits()
+}
+
+// That member may be on shift without beating, and without knowing the job's time.
+func TestABeatingWorkerReadsADelayedJobOutsideItsShiftAfterAMemberHasYielded(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).doze().ranked(2)
+	f.Yielded("b", f.now)
+	s := next[*planner.Skim](f)
+	f.answer(&s.Reads)
+	s.Found.DueIn("b", planner.Shift+planner.Beat)
+	f.Skimmed(s, f.now)
+	f.beat().skims()
+	f.pass(planner.Shift + planner.Beat + ms)
+	require.Contains(t, f.skims().Tasks, "b")
+}
+
 // Transactions that notify commit one after the other, so a slow disk limits their rate.
 func TestFrequentWakeUpsOfAnyTaskMakeAWorkerReleaseItsLocks(t *testing.T) {
 	t.Parallel()

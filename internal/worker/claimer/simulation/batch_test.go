@@ -22,6 +22,9 @@ const maxAttempts = 3
 // In the story of idleTasksSeed, several idle tasks with batches have a higher priority than a due job.
 const idleTasksSeed = 263
 
+// In the stories of restingSeeds, a worker reads a job outside its shift and during its BatchInterval.
+var restingSeeds = []uint64{2084, 3914}
+
 // Guarantee 23.
 func TestBatchesKeepAllLimitsAndNoDueJobWaitsForThem(t *testing.T) {
 	t.Parallel()
@@ -31,7 +34,7 @@ func TestBatchesKeepAllLimitsAndNoDueJobWaitsForThem(t *testing.T) {
 	}
 	var all []uint64
 	if *oneSeed == 0 {
-		all = append(all, idleTasksSeed)
+		all = append([]uint64{idleTasksSeed}, restingSeeds...)
 	}
 	for seed := first; seed <= last; seed++ {
 		all = append(all, seed)

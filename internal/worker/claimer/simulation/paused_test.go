@@ -94,7 +94,7 @@ func TestAJobForThePastStartsWithinTwoSecondsBesideAPausedBacklog(t *testing.T) 
 	}
 }
 
-// In the story of reconnectSeed, jobs wait for the shift of a worker that has just reconnected.
+// In the story of reconnectSeed, a worker that has just reconnected has no room for the jobs that it reads.
 const reconnectSeed = 351
 
 // In the story of lockedSeed, a job arrives in a lane whose only other job is locked.
@@ -114,7 +114,6 @@ func TestNoDueJobWaitsForTheFallbackPollBesideAPausedBacklog(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, seed)
 				w.verbose = seed == *oneSeed && seed != 0
-				w.excusesReconnects = true
 				w.invent()
 				w.pauseBacklog(pick(w, w.tasks...))
 				for at := time.Duration(0); at < 10*time.Second; at += w.about(20 * ms) {

@@ -28,7 +28,7 @@ func shareOfSeeds(n uint64) uint64 { return max(*seeds/n, 1) }
 var rareSeeds = []uint64{1230, 1932, 3863, 3947, 5301, 6143, 8824}
 
 // In the stories of fullSeeds, the worker on shift has no room, and has not read a new job or the time of a retry.
-var fullSeeds = []uint64{1805, 2993, 4228, 6166, 8880, 9272, 15123}
+var fullSeeds = []uint64{1805, 2993, 4051, 4228, 6166, 8880, 9272, 15123}
 
 const ms = time.Millisecond
 
