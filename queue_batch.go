@@ -15,9 +15,9 @@ import (
 // the batch's transaction commits. On a pool, a batch is its own transaction, so your writes and the job need one round
 // trip together.
 //
-// Let the batch's Close read that statement's result. Only if Close returns nil, it fills the Enqueued and reports the
-// event, with Uncommitted set. The ID of a duplicate is 0. A duplicate waits for other transactions as in
-// [Queue.EnqueueTx].
+// If the batch's Close reads that statement's result and returns nil, it fills the Enqueued and reports the event, with
+// Uncommitted set. Otherwise the Enqueued stays zero, even if the job exists. So read your own results with callbacks.
+// The ID of a duplicate is 0. A duplicate waits for other transactions as in [Queue.EnqueueTx].
 //
 // EnqueueInBatch returns a *PayloadError, and leaves the batch unchanged, if the job is not valid or needs several
 // statements: with Children, Parent or After, with both Sequence and UniqueFor, and in a Citus cluster. Use EnqueueTx
