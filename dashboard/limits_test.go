@@ -220,3 +220,19 @@ func TestTheHeadingOfATaskNamesWhatStopsItsWaitingJobs(t *testing.T) {
 	opts.Redact = func(j *rebase.Job) { j.Lane = "" }
 	require.Contains(t, siteOn(t, s.Rig, opts).get("task?task=a").heading(), "; lane (hidden) is paused")
 }
+
+func TestAnotherLimitFromTheSamePageIsAnotherAction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.serve("a")
+	shown := s.now()
+	send := func(path, slots string) answer {
+		values := shownAt(shown)
+		values.Set("slots", slots)
+		return s.post("task?task=a&do=limits&lane=acme"+path, values)
+	}
+	require.Contains(t, send("", "3").text(), "The limits were saved.")
+	require.Contains(t, send("", "3").heading(), "already pressed")
+	require.Contains(t, send("", "4").text(), "The limits were saved.")
+	require.Contains(t, send("&remove=1", "").text(), "The limit was removed.")
+}

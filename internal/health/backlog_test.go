@@ -55,3 +55,15 @@ func TestSuccessesEndTheAdviceToPauseBeforeTheWorkersReportThem(t *testing.T) {
 	s.Exec(succeedSQL, "embed")
 	s.advises(health.Redrive)
 }
+
+func TestAFloodThatFillsTheSlotsNamesItsLane(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.IdleWorker("index")
+	s.Exec(`update rebase.workers set concurrency = 1`)
+	s.Claimed(s.Enqueue("index", nil))
+	s.Exec(`update rebase.jobs set locked_by = (select id from rebase.workers)`)
+	s.Exec(`update rebase.claims set worker = (select id from rebase.workers)`)
+	s.Exec(`insert into rebase.jobs (task, lane) select 'index', 'acme' from generate_series(1, 6000)`)
+	require.Contains(t, s.findingOf(s.Stats(), health.KindBacklog).Sentence, "It is in lane “acme”.")
+}

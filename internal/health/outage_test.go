@@ -202,7 +202,7 @@ func TestJobsWithManyAttemptsLeftNeedNoPauseAndTheirRetriesRunAfterTheOutage(t *
 	require.Equal(t, health.Act, f.Level)
 	require.Empty(t, f.Action)
 	require.NotContains(t, f.Next, "pause")
-	require.Contains(t, f.Sentence, "30 jobs have failed and will run again. The first failure was 12 min ago.")
+	require.Contains(t, f.Sentence, "30 jobs have failed and will run again. The first of these failures was 12 min ago.")
 	require.Equal(t, "retry", f.WaitsFor)
 
 	s.must(s.Q.PauseTask(s.ctx, "sync"))
