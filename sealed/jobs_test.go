@@ -380,3 +380,21 @@ func TestASealedScheduleKeepsItsSlotThroughDeploys(t *testing.T) {
 	}
 	require.Equal(t, next[0], next[1])
 }
+
+func TestAPlainNullIsASignalOnlyForASealedTypeThatCanBeNull(t *testing.T) {
+	s := newShop(t, nil)
+	require.NoError(t, rebase.Signal[any]("corrected").Send(t.Context(), s.Q, s.id, nil))
+	s.Once("print", nil, func(ctx context.Context, job *rebase.Job) error {
+		_, _, err := rebase.Signal[sealed.Value[*Letter]]("corrected").Await(ctx, job, time.Hour)
+		return err
+	})
+	require.Equal(t, rebase.StatusSucceeded, s.Job(s.id).Status)
+
+	id := s.Enqueue("print", nil)
+	require.NoError(t, rebase.Signal[any]("corrected").Send(t.Context(), s.Q, id, nil))
+	s.Once("print", nil, func(ctx context.Context, job *rebase.Job) error {
+		_, _, err := corrected.Await(ctx, job, time.Hour)
+		return err
+	})
+	require.Contains(t, s.Job(id).LastError, "it has no value")
+}

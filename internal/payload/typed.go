@@ -5,6 +5,7 @@ package payload
 // the value shows whether such a field is nil.
 
 import (
+	"encoding/json"
 	"errors"
 	"reflect"
 	"sync"
@@ -20,11 +21,21 @@ func Typed[T any](v T) any {
 	if reason != "" { // the caller's Encode repeats it
 		return v
 	}
-	if err := Decode(raw, new(T)); err != nil {
+	if err := Decode(raw, new(T)); mayConcernInterface(err) {
 		return refused("its own type cannot decode it: " + err.Error() + "; replace the interface with a concrete type, " +
 			"or, for a message of Protocol Buffers, " + protobufAdvice)
 	}
 	return v
+}
+
+// mayConcernInterface reports false for nil, and for the error of a type's own method, which may work only in a worker.
+// The error of a sealed value hides its cause.
+func mayConcernInterface(err error) bool {
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return mismatch.Type != nil && mismatch.Type.Kind() == reflect.Interface
+	}
+	_, hidden := errors.AsType[*SealError](err)
+	return hidden
 }
 
 // A refused value contains the reason why it must not be stored.
@@ -55,7 +66,7 @@ func (s *typeSearch) visit(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if s.wanted(t) {
 		return true
 	}
-	opaque := decodesItself(t) && !isSealed(t)
+	opaque := decodesItself(t) && !IsSealed(t)
 	if seen[t] || opaque {
 		return false
 	}

@@ -169,6 +169,11 @@ func (p *decodingPeriod) UnmarshalJSON(raw []byte) error {
 	return err
 }
 
+// A workersValue can be decoded only in a worker, for example because it needs a registry.
+type workersValue struct{ ID int }
+
+func (*workersValue) UnmarshalJSON([]byte) error { return harness.ErrBoom }
+
 func TestAnInterfaceThatNeedsNoDecodingIsAccepted(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
@@ -177,7 +182,12 @@ func TestAnInterfaceThatNeedsNoDecodingIsAccepted(t *testing.T) {
 		Receipt string
 		Err     error `json:"-"`
 	}
+	type forWorkers struct {
+		Value workersValue
+		Err   error
+	}
 	for name, errs := range map[string]map[string]error{
+		"a decoder for workers":    storeTyped(r, forWorkers{}),
 		"a nil field":              storeTyped(r, paymentOutcome{Receipt: "r-1"}),
 		"an ignored field":         storeTyped(r, ignored(declined)),
 		"a type with a decoder":    storeTyped(r, decodingPeriod{time.Second}),
