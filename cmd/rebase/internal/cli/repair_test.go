@@ -51,7 +51,7 @@ func TestEditChangesOnlyWhatItIsGiven(t *testing.T) {
 	d.enqueue("order", nil)
 	d.drain("order", order(time.Hour))
 	require.Equal(t, "edited job 1\n", d.ok("edit", "1", `{"n": 1}`))
-	require.Contains(t, d.fails(2, "edit", "1"), "pass a payload, or --forget-step")
+	require.Contains(t, d.fails(2, "edit", "1"), "pass a payload, - to read it from standard input, or --forget-step")
 	require.Contains(t, d.fails(2, "edit", "1", `{'n': 2}`), "double quotation marks")
 	require.Contains(t, d.fails(2, "edit", "1", "", "--forget-step", "charge"), "payload")
 	require.Contains(t, d.fails(2, "edit", "1", "2", "--forget-step", "chrage"), `--forget-step: the job has no step "chrage"`)
