@@ -39,9 +39,11 @@ func TestWhatWaitsTooLongInStockIsGivenBack(t *testing.T) {
 		return n
 	}
 	require.Eventually(t, func() bool { return begun.Load() == quick+3 }, 30*time.Second, time.Millisecond)
-	require.Eventually(t, func() bool { return count("status = 'running'") == 3 }, 30*time.Second, 20*time.Millisecond)
-	require.Equal(t, n-quick-3, count("status = 'pending' and attempts = 0"))
-	require.Positive(t, count("status = 'pending' and runs > 0"), "nothing was claimed ahead")
+	// The worker may still record quick jobs, or claim further ones, after the last handler has begun.
+	givenBack := func() bool {
+		return count("status = 'pending' and runs > 0") > 0 && count("status = 'pending' and attempts = 0") == n-quick-3
+	}
+	require.Eventually(t, givenBack, 30*time.Second, 20*time.Millisecond, "nothing was claimed ahead, or it was not given back")
 	require.Zero(t, count("status = 'pending' and history is not null"))
 	close(release)
 	require.Eventually(t, func() bool { return count("status = 'succeeded'") == n }, 30*time.Second, 20*time.Millisecond)
