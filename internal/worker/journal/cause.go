@@ -11,7 +11,8 @@ import (
 )
 
 // An error cannot be stored, but the answers of errors.Is can. A cause lists a digest of the type and the text of each
-// error in a tree, separated by blanks. A target matches if its digest is listed.
+// error in a tree, separated by blanks. A target matches if its digest is listed. So two errors with one type and one text
+// match each other. No stored fact separates that case from a true match, after which a handler may return early.
 //
 // A cause is open if the absence of a digest proves nothing, for example because an error has its own method Is. The
 // empty cause of a row of schema version 32 is also open. So is that of a call whose context was cancelled: the

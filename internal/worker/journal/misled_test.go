@@ -505,29 +505,3 @@ func TestAJobGivesUpTheCancellationsThatAFailureHasCaused(t *testing.T) {
 	require.Equal(t, succeeded, job.Status)
 	require.Equal(t, 3, job.Runs, "one run gives up both failures")
 }
-
-func TestAnErrorWithTheSameTextDoesNotEndAJobWithoutItsWork(t *testing.T) {
-	t.Parallel()
-	twin := errors.New(errPending.Error())
-	handler := func(r *rig, rest ...rebase.Handler) rebase.Handler {
-		card := r.card(errPending)
-		return func(ctx context.Context, job *rebase.Job) error {
-			if errors.Is(card(ctx, job), twin) {
-				return nil
-			}
-			return inOrder(rest...)(ctx, job)
-		}
-	}
-	t.Run("the job calls the step again", func(t *testing.T) {
-		r := newRig(t)
-		h := handler(r, sleeping("bank"), r.stepping("ship"))
-		r.continues(h, "refused")
-		require.Equal(t, succeeded, r.wakes(h, "charged", "ship").Status)
-	})
-	t.Run("the job stops after a fallback", func(t *testing.T) {
-		r := newRig(t)
-		h := handler(r, r.stepping("invoice"), sleeping("bank"), r.stepping("ship"))
-		r.continues(h, "refused", "invoice")
-		r.stopsMisled(h)
-	})
-}

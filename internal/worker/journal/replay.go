@@ -23,8 +23,7 @@ import (
 // The replayed error answers errors.Is, but not errors.As. It notes each question that it cannot answer. The first run
 // went on to something that is stored. So a run is misled if it asks such a question, and then begins something new or
 // gives its own answer before it reaches anything stored. It is also misled if it returns the error at that place, for
-// example after a comparison with ==, or if it succeeds there after a match: two errors can have the same digest.
-// Nothing begins in a misled run, and it ends in one of two ways:
+// example after a comparison with ==. Nothing begins in a misled run, and it ends in one of two ways:
 //
 //   - If a step was stored after the failure, the job stops, because another call could follow its own fallback.
 //   - Otherwise the job gives the failure up, and runs again without using an attempt. So it does if the handler has only
@@ -32,9 +31,8 @@ import (
 
 // A replay is the kept failure of a step, as this run has returned it.
 type replay struct {
-	text    string
-	asked   atomic.Bool // a question is unanswered, and the run has reached nothing stored since
-	matched atomic.Bool // errors.Is has returned true, and the run has reached nothing stored since
+	text  string
+	asked atomic.Bool // a question is unanswered, and the run has reached nothing stored since
 	// passed reports that the run has reached something stored since the latest error. Journal.mu guards it.
 	passed bool
 }
@@ -57,9 +55,6 @@ func (e *replayedError) Is(target error) bool {
 	is, certain := matches(e.cause, target)
 	if !certain {
 		e.asked.Store(true)
-	}
-	if is {
-		e.matched.Store(true)
 	}
 	return is
 }
@@ -117,18 +112,7 @@ func (p *path) replay(key details.Key) *replayedError {
 func (p *path) confirm() {
 	for _, r := range p.replayed {
 		r.asked.Store(false)
-		r.matched.Store(false)
 		r.passed = true
-	}
-}
-
-// doubtMatches is called if the handler has returned nil. If the first run went further, a target may only have had
-// the type and the text of its error, as two errors "not found" do. So each match counts as an unanswered question.
-func (p *path) doubtMatches() {
-	for _, r := range p.replayed {
-		if r.matched.Load() && p.ahead() != nil {
-			r.asked.Store(true)
-		}
 	}
 }
 
@@ -227,9 +211,6 @@ func (s *Journal) Answered(err error) (givenUp []string, _ error) {
 	shows := returned != nil || s.isOwnAnswer(err)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil {
-		s.path.doubtMatches()
-	}
 	if shows || s.path.givenUp != nil {
 		if misled := s.endIfMisledLocked(returned); returned == nil {
 			err = misled
