@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -235,4 +236,12 @@ func TestAnotherLimitFromTheSamePageIsAnotherAction(t *testing.T) {
 	require.Contains(t, send("", "3").heading(), "already pressed")
 	require.Contains(t, send("", "4").text(), "The limits were saved.")
 	require.Contains(t, send("&remove=1", "").text(), "The limit was removed.")
+}
+
+func TestTheFormCanChangeOnlyThePeriodOfARate(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Rate: rebase.Rate{Jobs: 100, Per: time.Minute}}))
+	s.post("task?task=a&do=limits", url.Values{"jobs": {"100"}, "per": {"hour"}})
+	require.Equal(t, time.Hour, harness.Ask[time.Duration](s.Rig, `select per from rebase.limits`))
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/payload"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/sealed"
 )
@@ -120,6 +121,14 @@ func TestAValueThatCannotBeOpenedIsNeverTakenAsPlain(t *testing.T) {
 	} {
 		require.ErrorContains(t, json.Unmarshal([]byte(raw), new(sealed.Value[any])), want, raw)
 	}
+}
+
+func TestAMissingKeyIsAlsoRecognisedInsideAnotherValue(t *testing.T) {
+	deploy(t, "eu:2027")
+	inner := json.RawMessage(seal(t, ada))
+	deploy(t, "2026")
+	err := json.Unmarshal([]byte(seal(t, inner)), new(sealed.Value[sealed.Value[Letter]]))
+	require.True(t, payload.NeedsKey(err), "%v", err)
 }
 
 func TestSetKeysRefusesAWrongKeyAndKeepsTheOldOnes(t *testing.T) {

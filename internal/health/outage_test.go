@@ -336,6 +336,21 @@ func TestAnOutageThatLastsHeadsTheVerdictBeforeTheDeadLettersOfOneThatHasEnded(t
 	require.Equal(t, []health.Kind{health.KindRetries, health.KindDeadLetters}, kinds(report))
 }
 
+func TestAnOutageThatAnOperatorHasPausedDoesNotHeadTheVerdict(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.loses("mail", "", harness.ErrBoom)
+	s.Later("6 min")
+	s.EnqueueMany("mail", 20, nil)
+	s.once("mail", harness.Succeed, nil)
+	s.EnqueueMany("invoice", 4, &rebase.EnqueueOptions{MaxAttempts: 1})
+	s.once("invoice", returns(harness.ErrBoom), nil)
+	s.IdleWorker("mail", "invoice")
+	require.Equal(t, "invoice", s.verdict().Findings[0].Task)
+	s.must(s.Q.PauseTask(s.ctx, "invoice"))
+	require.Equal(t, "mail", s.verdict().Findings[0].Task)
+}
+
 func TestASecondOutageHasItsOwnErrorAndStart(t *testing.T) {
 	t.Parallel()
 	for attempts, kind := range map[int]health.Kind{1: health.KindDeadLetters, 25: health.KindRetries} {

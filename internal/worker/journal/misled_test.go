@@ -505,3 +505,24 @@ func TestAJobGivesUpTheCancellationsThatAFailureHasCaused(t *testing.T) {
 	require.Equal(t, succeeded, job.Status)
 	require.Equal(t, 3, job.Runs, "one run gives up both failures")
 }
+
+func TestAJobKeepsACancellationThatAFallbackHasFollowedWhenItGivesUpAnotherFailure(t *testing.T) {
+	r := newRig(t)
+	card := r.card(errPending)
+	h := func(ctx context.Context, job *rebase.Job) error {
+		group, cancel := context.WithCancel(ctx)
+		defer cancel()
+		_, _ = rebase.Step(group, job, "reserve", func(ctx context.Context) (int, error) {
+			r.note("reserve")
+			cancel()
+			return 0, ctx.Err()
+		})
+		if err := r.step(ctx, job, "backorder"); err != nil {
+			return err
+		}
+		err := card(ctx, job)
+		return cmp.Or(job.Sleep(ctx, "cool down", time.Hour), err)
+	}
+	r.continues(h, "reserve", "backorder", "refused")
+	require.Equal(t, succeeded, r.wakes(h, "charged").Status)
+}

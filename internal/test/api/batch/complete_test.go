@@ -135,7 +135,7 @@ func TestCompleteTxStoresAllResultsWithASecondStatement(t *testing.T) {
 			t.Parallel()
 			f := setUp(t, 50)
 			hostile := f.Hostile(mode, true)
-			statements, stored := 0, 0
+			var statements, stored, checkpoints int
 			f.runOnce(f.worker(nil, nil, func(ctx context.Context, b batch) error {
 				if err := b[0].Job.Save(ctx, "checkpoint"); err != nil {
 					return err
@@ -145,12 +145,13 @@ func TestCompleteTxStoresAllResultsWithASecondStatement(t *testing.T) {
 				}
 				err := pgx.BeginFunc(ctx, hostile, func(tx pgx.Tx) error { return b.CompleteTx(ctx, countingTx{tx, &statements}) })
 				stored = f.Count(`detailed and exists (select from rebase.details d where d.id = jobs.id and d.result = payload)`)
+				checkpoints = harness.Ask[int](f.Rig, `select count(saved)::int from rebase.details`)
 				return err
 			}))
 			require.Equal(t, 50, f.Count(`status = 'succeeded' and attempts = 1`))
 			require.Equal(t, 2, statements)
 			require.Equal(t, 39, stored)
-			require.Zero(t, harness.Ask[int](f.Rig, `select count(saved)::int from rebase.details`))
+			require.Zero(t, checkpoints, "the commit removes them, because the worker may die before it records anything")
 		})
 	}
 }

@@ -140,3 +140,12 @@ func TestTheAutoscalersQueryCountsTheBatchesOfABacklog(t *testing.T) {
 		require.Equal(t, 7, f.demand())
 	}
 }
+
+func TestTheAutoscalersQueryLeavesOutThePausedLanesOfATaskWithBatches(t *testing.T) {
+	t.Parallel()
+	f := setUp(t, 0)
+	require.NoError(t, f.Q.PauseLane(t.Context(), string(Index), "0"))
+	f.enqueue(300, inLanes(1))
+	f.blocked(nil)
+	require.Zero(t, f.demand())
+}
