@@ -24,6 +24,7 @@ type arrangement struct {
 	name, sql string
 	restore   bool // pg_restore --no-owner, as the superuser, precedes the statements
 	onlySuper bool // only a superuser can upgrade the queue
+	ownerTo   int  // if not 0, the owner can upgrade only to this version, because the next one alters another role's table
 	harmed    bool // the migration 26 of the release schema26 breaks the queue
 }
 
@@ -54,7 +55,7 @@ var arrangements = []arrangement{
 	{name: "jobs belongs to a group with USAGE", sql: sharedWithGroup + `grant usage on schema rebase to :other`, harmed: true},
 	{name: "jobs belongs to a group without CREATE", sql: `grant :other to :owner; alter table rebase.jobs owner to :other`, harmed: true},
 	{name: "jobs belongs to a stranger", sql: `alter table rebase.jobs owner to :other;` + grantsToOwner, onlySuper: true},
-	{name: "schedules belongs to a member", sql: `grant :owner to :other; alter table rebase.schedules owner to :other;` + grantsToOwner},
+	{name: "schedules belongs to a member", sql: `grant :owner to :other; alter table rebase.schedules owner to :other;` + grantsToOwner, ownerTo: 32},
 	{name: "schedules belongs to the superuser", sql: `alter table rebase.schedules owner to current_user;` + grantsToOwner, onlySuper: true},
 	{name: "all tables belong to a group", sql: `grant :other to :owner; grant create on schema rebase to :other;` + allTablesTo(":other"), harmed: true},
 	{name: "all tables belong to a stranger", sql: allTablesTo(":other") + grantsToOwner, onlySuper: true},
@@ -106,7 +107,14 @@ func TestAQueueThatWorksKeepsWorkingWhoeverOwnsItsTables(t *testing.T) {
 					rights := harness.List[string](s.Rig, rightsSQL, s.owner)
 
 					s.command = []string{build(t, today, "tour")}
-					upgrades[way](s, s.migrators[kind], versionOf(t, release))
+					role, version := s.migrators[kind], versionOf(t, release)
+					if kind == "owner" && a.ownerTo != 0 {
+						for ; version < a.ownerTo; version++ {
+							singleUpgrades[way](s.As(role), version+1)
+						}
+						role = s.migrators["superuser"]
+					}
+					upgrades[way](s, role, version)
 					s.requireKept(placed, rights)
 					s.requireNoFunctionIsBroken()
 					for _, library := range []string{previous, today} {
