@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -162,4 +163,26 @@ func TestAStepThatRunsWhenItsJobStopsIsNotStored(t *testing.T) {
 		n, _ := importers["Step"](ctx, job, returning(100))
 		return job.SetResult(n)
 	}).Result))
+}
+
+// The handler tolerates errors, so it would also tolerate the refusal of the second call, and succeed without the step.
+func TestAStepTxCanBeCalledAgainAfterItsTransactionWasCancelled(t *testing.T) {
+	r := newRig(t)
+	job := r.continues(func(ctx context.Context, job *rebase.Job) error {
+		group, cancel := context.WithCancel(ctx)
+		defer cancel()
+		job.WrapSteps(func(ctx context.Context, _ string, step func(context.Context) error) {
+			cancel() // before the transaction begins
+			_ = step(ctx)
+		})
+		reserve := func(context.Context, pgx.Tx) (int, error) {
+			r.note("reserve")
+			return 1, nil
+		}
+		_, err := rebase.StepTx(group, job, "reserve", reserve)
+		r.note(errors.Is(err, context.Canceled))
+		_, _ = rebase.StepTx(ctx, job, "reserve", reserve)
+		return nil
+	}, true, "reserve")
+	require.Equal(t, succeeded, job.Status)
 }
