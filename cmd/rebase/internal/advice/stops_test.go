@@ -162,6 +162,7 @@ var approvedTooLate = step{run: func(s *shop) {
 	s.Exec(`update rebase.steps set deadline = now()`)
 	sh("rebase run-now ID\nrebase signal ID 'the $answer' true").run(s)
 	invoiceHas(`status = 'failed'`).run(s)
+	s.failures++
 }}
 
 // waitsAgain takes the step that the preview of the command, or the dashboard's question, names for a timeout.
