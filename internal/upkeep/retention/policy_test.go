@@ -98,7 +98,7 @@ func TestAnOldWorkerStopsItsSweepWhenADeployKeepsJobsLonger(t *testing.T) {
 		r := harness.NewRig(t)
 		aged(r, "1 year")
 		old := purger(r, keeping(day, day), nil)
-		old.PurgeBatch(1)
+		old.PurgePart(1)
 		require.NoError(t, old.PurgeNext())
 		require.Equal(t, 2, finished(r))
 

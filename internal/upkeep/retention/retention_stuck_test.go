@@ -125,7 +125,7 @@ func TestAJobThatIsTooSlowToArchiveIsSteppedOver(t *testing.T) {
 		}
 		return ctx.Err()
 	})
-	s.PurgeBatch(1)
+	s.PurgePart(1)
 	require.Error(t, s.PurgeNext())
 	require.Len(t, r.Log.Matching("ERROR", "deleting an old job failed", fmt.Sprintf("job_id=%d ", id)), 1)
 	r.Until(func() bool { return s.PurgeNext() == nil && r.Count("true") == 1 }, "the dead letter is gone")
@@ -259,7 +259,7 @@ func TestRetentionRestsUntilAnArchiveReturns(t *testing.T) {
 	})
 	free := sync.OnceFunc(func() { close(release) })
 	t.Cleanup(free)
-	s.PurgeBatch(1)
+	s.PurgePart(1)
 	require.ErrorContains(t, s.PurgeNext(), "ignores its context")
 	require.NoError(t, s.Renew(), "over a new connection")
 	require.NoError(t, s.PurgeNext())

@@ -18,28 +18,28 @@ import (
 // clearFor is the time for which that happens.
 const clearFor = time.Second
 
-// noteExpired records the tasks whose expired jobs a committed batch has taken.
-func (k *Claimer) noteExpired(b *batch, now time.Time) {
-	for _, p := range b.Parts {
+// noteExpired records the tasks whose expired jobs a committed fetch has taken.
+func (k *Claimer) noteExpired(f *fetch, now time.Time) {
+	for _, p := range f.Parts {
 		if p.Expired > 0 {
 			k.clearUntil[p.Task.Name] = now.Add(clearFor)
 		}
 	}
 }
 
-// clearHeads returns the statements that must precede the batches. They add the jobs that they cancel to expired.
-func (k *Claimer) clearHeads(v claimsql.Variant, batches []*batch, fromHeads bool, expired *int) (statements []pg.Statement) {
+// clearHeads returns the statements that must precede the fetches. They add the jobs that they cancel to expired.
+func (k *Claimer) clearHeads(v claimsql.Variant, fetches []*fetch, fromHeads bool, expired *int) (statements []pg.Statement) {
 	now := time.Now()
 	needsIt := func(p turns.Part) bool { return now.Before(k.clearUntil[p.Task.Name]) }
-	for _, b := range batches {
-		if b.Isolated || !slices.ContainsFunc(b.Parts, needsIt) {
+	for _, f := range fetches {
+		if f.Isolated || !slices.ContainsFunc(f.Parts, needsIt) {
 			continue
 		}
 		var tasks []string
-		for _, p := range b.Parts {
+		for _, p := range f.Parts {
 			tasks = append(tasks, slices.Repeat([]string{p.Task.Name}, len(p.Lanes))...)
 		}
-		args := k.lanesOf(b, fromHeads)
+		args := k.lanesOf(f, fromHeads)
 		args["tasks"] = tasks
 		args["notify"] = k.Notify
 		st := v.Statement(claimsql.ExpireHeads, args)

@@ -171,15 +171,15 @@ func (s *sifter) sift(task string, room *planner.Room) (found []rejected.Job, er
 func (s *sifter) candidates(room *planner.Room) (parts pg.Parts[rejected.Job], err error) {
 	v := s.k.variant()
 	v.List = true
-	batches, statements := s.k.batchesOf(v, s.claimOf(room))
+	fetches, statements := s.k.fetchesOf(v, s.claimOf(room))
 	if err := s.k.round(statements...); err != nil {
 		return nil, fmt.Errorf("claim: %w", err)
 	}
 	s.k.d.Lock()
 	defer s.k.d.Unlock()
 	var fresh []rejected.Job
-	for _, b := range batches {
-		for _, j := range b.listed {
+	for _, f := range fetches {
+		for _, j := range f.listed {
 			j.Tries = s.k.rejected.Tries(j.ID)
 			if j.Tries > 0 {
 				parts = append(parts, []rejected.Job{j})
@@ -201,7 +201,7 @@ func (s *sifter) claimPart(room *planner.Room, jobs []rejected.Job) error {
 	for i, j := range jobs {
 		v.Only[i] = j.ID
 	}
-	return s.k.commit(s.k.batchesOf(v, s.claimOf(room)))
+	return s.k.commit(s.k.fetchesOf(v, s.claimOf(room)))
 }
 
 // claimOthers claims for all tasks but one. If the database also rejects that claim, these tasks are sifted later.

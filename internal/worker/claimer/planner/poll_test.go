@@ -82,7 +82,7 @@ func TestAPollContinuesAfterTheLastLaneOfEachPage(t *testing.T) {
 	require.Equal(t, []planner.TaskPoll{{Task: "b", After: "m"}}, poll.Polls)
 	poll.Found.Lanes["b"] = []string{"z"}
 	f.Polled(poll, f.now)
-	require.Contains(t, f.claim().Batches[0].Parts[1].Lanes, "z")
+	require.Contains(t, f.claim().Fetches[0].Parts[1].Lanes, "z")
 }
 
 // Only a poll from the heads finds a job in a new lane that was committed late.

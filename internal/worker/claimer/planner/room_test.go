@@ -79,7 +79,7 @@ func TestNothingIsClaimedAheadBesideAnIsolatedJob(t *testing.T) {
 	f.Polled(poll, f.now)
 	claim = f.claim()
 	require.Equal(t, 5, claim.Room())
-	require.True(t, claim.Batches[0].Isolated)
+	require.True(t, claim.Fetches[0].Isolated)
 }
 
 func TestTheEndOfAnIsolatedJobCausesTheClaimOfTheNextOne(t *testing.T) {
@@ -95,7 +95,7 @@ func TestTheEndOfAnIsolatedJobCausesTheClaimOfTheNextOne(t *testing.T) {
 	require.Positive(t, f.waits())
 
 	f.succeeds()
-	require.True(t, f.claim().Batches[0].Isolated)
+	require.True(t, f.claim().Fetches[0].Isolated)
 }
 
 func TestAPolledTaskWithoutRoomHidesNoOther(t *testing.T) {

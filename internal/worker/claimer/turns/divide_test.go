@@ -9,12 +9,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/claimer/turns"
 )
 
-// shares returns the size of each batch of a claim of two tasks. The one with the given index has limits and due jobs.
+// shares returns the size of each fetch of a claim of two tasks. The one with the given index has limits and due jobs.
 func shares(counted, room int, last stop.Reason) (sizes []int) {
 	requests := []turns.Request{{Task: new(turns.NewTask("a", 0, nil)), Want: room, LastStop: last}, {Task: new(turns.NewTask("b", 0, nil)), Want: room, LastStop: last}}
 	requests[counted].Counted = true
 	requests[counted].Task.Lanes.Add("x")
-	for _, b := range new(turns.Order).Divide(requests, turns.Room{Jobs: room, Free: room}).Batches {
+	for _, b := range new(turns.Order).Divide(requests, turns.Room{Jobs: room, Free: room}).Fetches {
 		sizes = append(sizes, b.Wanted)
 	}
 	return sizes

@@ -13,7 +13,7 @@ import (
 // A claim serves the highest priority in which jobs were seen. The lower ones wait for the next claim, which follows
 // immediately. That claim leaves out the higher priorities if they had no more jobs, so a priority that cannot use a
 // slot blocks no other. A statement claims its parts in order, so higher priorities in which no job was seen can go
-// before in the same batch. Measured: this halves the transactions of a backlog below three idle priorities.
+// before in the same fetch. Measured: this halves the transactions of a backlog below three idle priorities.
 
 // maxGuesses is the number of lanes with a higher priority that a part names although no job was seen in them.
 const maxGuesses = 8

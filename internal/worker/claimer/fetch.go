@@ -21,12 +21,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// Each batch of a claim becomes one statement of package claimsql, with a token of its own. This file computes its
+// Each fetch of a claim becomes one statement of package claimsql, with a token of its own. This file computes its
 // parameters and reads its rows.
 
-// A batch is a batch of the planner with the rows that its statement has returned.
-type batch struct {
-	*turns.Batch
+// A fetch is a fetch of the planner with the rows that its statement has returned.
+type fetch struct {
+	*turns.Fetch
 	claim *dispatch.Claim
 	onRow func(pgx.Rows) // reads the further columns of a skim; nil in a claim
 
@@ -38,34 +38,34 @@ type batch struct {
 	listed []rejected.Job           // in place of the jobs, if the variant only lists them
 }
 
-func newBatch(b *turns.Batch) *batch {
+func newFetch(f *turns.Fetch) *fetch {
 	token := rand.Int64N(1<<63-1) + 1 // a fence is positive
-	return &batch{Batch: b, claim: &dispatch.Claim{Token: token}}
+	return &fetch{Fetch: f, claim: &dispatch.Claim{Token: token}}
 }
 
-// batchesOf returns the statements of a claim, and the batches that they fill.
-func (k *Claimer) batchesOf(v claimsql.Variant, c *planner.Claim) (batches []*batch, statements []pg.Statement) {
-	for _, planned := range c.Batches {
-		b := newBatch(planned)
-		batches = append(batches, b)
+// fetchesOf returns the statements of a claim, and the fetches that they fill.
+func (k *Claimer) fetchesOf(v claimsql.Variant, c *planner.Claim) (fetches []*fetch, statements []pg.Statement) {
+	for _, planned := range c.Fetches {
+		f := newFetch(planned)
+		fetches = append(fetches, f)
 		switch {
-		case b.Isolated:
-			statements = append(statements, k.countedClaim(v, b, claimsql.ClaimIsolated, nil)...)
-		case b.Counted:
-			statements = append(statements, k.countedClaim(v, b, claimsql.ClaimCounted, k.lanesOf(b, c.FromHeads))...)
+		case f.Isolated:
+			statements = append(statements, k.countedClaim(v, f, claimsql.ClaimIsolated, nil)...)
+		case f.Counted:
+			statements = append(statements, k.countedClaim(v, f, claimsql.ClaimCounted, k.lanesOf(f, c.FromHeads))...)
 		default:
-			statements = append(statements, k.plainClaim(v, b, k.lanesOf(b, c.FromHeads)))
+			statements = append(statements, k.plainClaim(v, f, k.lanesOf(f, c.FromHeads)))
 		}
 	}
-	return batches, statements
+	return fetches, statements
 }
 
-// lanesOf returns the names and the floors of a batch's lanes.
-func (k *Claimer) lanesOf(b *batch, fromHeads bool) pg.Args {
+// lanesOf returns the names and the floors of a fetch's lanes.
+func (k *Claimer) lanesOf(f *fetch, fromHeads bool) pg.Args {
 	var names []string
 	var ats []time.Time
 	var ids []int64
-	for _, p := range b.Parts {
+	for _, p := range f.Parts {
 		for _, name := range p.Lanes {
 			from := floor.Lowest
 			if !fromHeads {
@@ -79,11 +79,11 @@ func (k *Claimer) lanesOf(b *batch, fromHeads bool) pg.Args {
 	return pg.Args{"lanes": names, "floor_ats": ats, "floor_ids": ids}
 }
 
-func (k *Claimer) plainClaim(v claimsql.Variant, b *batch, lanes pg.Args) pg.Statement {
+func (k *Claimer) plainClaim(v claimsql.Variant, f *fetch, lanes pg.Args) pg.Statement {
 	var tasks []string
 	var firsts, lasts, wants, shares []int32
 	var n int32
-	for _, p := range b.Parts {
+	for _, p := range f.Parts {
 		tasks = append(tasks, p.Task.Name)
 		wants = append(wants, int32(p.Want))
 		shares = append(shares, int32(p.Share))
@@ -91,34 +91,34 @@ func (k *Claimer) plainClaim(v claimsql.Variant, b *batch, lanes pg.Args) pg.Sta
 		n += int32(len(p.Lanes))
 		lasts = append(lasts, n)
 	}
-	args := pg.Args{"room": b.Wanted, "tasks": tasks, "firsts": firsts, "lasts": lasts, "wants": wants, "shares": shares}
+	args := pg.Args{"room": f.Wanted, "tasks": tasks, "firsts": firsts, "lasts": lasts, "wants": wants, "shares": shares}
 	maps.Copy(args, lanes)
-	return k.statement(v, b, claimsql.Claim, args)
+	return k.statement(v, f, claimsql.Claim, args)
 }
 
-func (k *Claimer) countedClaim(v claimsql.Variant, b *batch, q *claimsql.Query, lanes pg.Args) []pg.Statement {
-	p := b.Parts[0]
+func (k *Claimer) countedClaim(v claimsql.Variant, f *fetch, q *claimsql.Query, lanes pg.Args) []pg.Statement {
+	p := f.Parts[0]
 	t := k.d.Task(p.Task.Name)
 	args := pg.Args{
-		"task": t.Name, "room": b.Wanted, "sharers": p.Sharers(), "rate": t.Rate, "burst": t.Burst,
+		"task": t.Name, "room": f.Wanted, "sharers": p.Sharers(), "rate": t.Rate, "burst": t.Burst,
 		"lane_slots": t.LaneLimit, "lane_rate": t.LaneRate, "lane_burst": t.LaneBurst,
 	}
 	maps.Copy(args, lanes)
-	return []pg.Statement{{SQL: claimsql.Lock, Args: []any{t.Name}}, k.statement(v, b, q, args)}
+	return []pg.Statement{{SQL: claimsql.Lock, Args: []any{t.Name}}, k.statement(v, f, q, args)}
 }
 
-// statement returns the claim statement for a batch. It adds the arguments that all claims have to args.
-func (k *Claimer) statement(v claimsql.Variant, b *batch, q *claimsql.Query, args pg.Args) pg.Statement {
-	maps.Copy(args, pg.Args{"token": b.claim.Token, "worker": k.Worker, "lease": pg.Interval(time.Duration(k.Lease)), "starts": !b.Ahead})
+// statement returns the claim statement for a fetch. It adds the arguments that all claims have to args.
+func (k *Claimer) statement(v claimsql.Variant, f *fetch, q *claimsql.Query, args pg.Args) pg.Statement {
+	maps.Copy(args, pg.Args{"token": f.claim.Token, "worker": k.Worker, "lease": pg.Interval(time.Duration(k.Lease)), "starts": !f.Ahead})
 	st := v.Statement(q, args)
-	st.Rows = func(rows pgx.Rows) error { return b.read(rows, k.NewReader()) }
+	st.Rows = func(rows pgx.Rows) error { return f.read(rows, k.NewReader()) }
 	if v.List {
-		st.Rows = b.readListed
+		st.Rows = f.readListed
 	}
 	return st
 }
 
-// growth is the factor by which the room for the jobs of a batch grows. Attempts are large: the small steps of append
+// growth is the factor by which the room for the jobs of a fetch grows. Attempts are large: the small steps of append
 // would allocate each of them three times, and room for all that were wanted would stay in memory with a single job.
 const growth = 50
 
@@ -127,32 +127,32 @@ const jobColumns = schema.ClaimColumnCount + 3
 
 // read reads jobs. A row that cannot be read does not affect the others: its job is given back after the claim is
 // committed.
-func (b *batch) read(rows pgx.Rows, readJob Reader) error {
-	b.claim.Attempts = nil
-	b.runAts = nil
-	b.broken = nil
-	budget := newBudget(b.Batch)
+func (f *fetch) read(rows pgx.Rows, readJob Reader) error {
+	f.claim.Attempts = nil
+	f.runAts = nil
+	f.broken = nil
+	budget := newBudget(f.Fetch)
 	for rows.Next() {
-		if b.onRow != nil {
-			b.onRow(rows)
+		if f.onRow != nil {
+			f.onRow(rows)
 		}
-		if b.Counted && len(b.claim.Attempts) == 0 {
-			if err := b.readStop(rows); err != nil {
+		if f.Counted && len(f.claim.Attempts) == 0 {
+			if err := f.readStop(rows); err != nil {
 				return err
 			}
 		}
 		if rows.RawValues()[0] == nil {
 			continue // the row contains no job
 		}
-		if n := len(b.claim.Attempts); n == cap(b.claim.Attempts) && n < b.Wanted {
-			b.claim.Attempts = append(make([]dispatch.Attempt, 0, min(growth*n+1, b.Wanted)), b.claim.Attempts...)
+		if n := len(f.claim.Attempts); n == cap(f.claim.Attempts) && n < f.Wanted {
+			f.claim.Attempts = append(make([]dispatch.Attempt, 0, min(growth*n+1, f.Wanted)), f.claim.Attempts...)
 		}
-		b.claim.Attempts = append(b.claim.Attempts, dispatch.Attempt{Ahead: b.Ahead, Claim: b.claim})
-		a := &b.claim.Attempts[len(b.claim.Attempts)-1]
+		f.claim.Attempts = append(f.claim.Attempts, dispatch.Attempt{Ahead: f.Ahead, Claim: f.claim})
+		a := &f.claim.Attempts[len(f.claim.Attempts)-1]
 		a.Size = pg.RowBytes(rows)
 		if budget.drops(rows, a) {
-			b.cut = true
-			b.runAts = append(b.runAts, time.Time{})
+			f.cut = true
+			f.runAts = append(f.runAts, time.Time{})
 			continue
 		}
 		if rows.RawValues()[schema.ClaimColumnCount] != nil {
@@ -164,22 +164,22 @@ func (b *batch) read(rows pgx.Rows, readJob Reader) error {
 		}
 		runAt, at, err := readJob(rows, a)
 		if err != nil {
-			b.broken = append(b.broken, err)
+			f.broken = append(f.broken, err)
 			a.Outcome = dispatch.Outcome{Kind: history.Broken, Err: payload.ErrorText(err)}
 		} else {
-			b.at = at
+			f.at = at
 		}
-		b.runAts = append(b.runAts, runAt)
+		f.runAts = append(f.runAts, runAt)
 	}
 	return rows.Err()
 }
 
 // readStop reads the columns of a counted claim that follow those of the job.
-func (b *batch) readStop(rows pgx.Rows) error {
+func (f *fetch) readStop(rows pgx.Rows) error {
 	r := pg.NewRow(rows, jobColumns)
-	b.Parts[0].Share = int(r.Int())
-	b.Reply.Stop = stop.Reason(r.Text(nil))
-	b.Reply.Tokens = pg.Microseconds(new(r.Int()))
+	f.Parts[0].Share = int(r.Int())
+	f.Reply.Stop = stop.Reason(r.Text(nil))
+	f.Reply.Tokens = pg.Microseconds(new(r.Int()))
 	raw := r.JSON()
 	if raw == nil {
 		return nil
@@ -188,34 +188,34 @@ func (b *batch) readStop(rows pgx.Rows) error {
 	if err := json.Unmarshal(raw, &waits); err != nil {
 		return err
 	}
-	b.Reply.Throttled = make(map[string]time.Duration, len(waits))
+	f.Reply.Throttled = make(map[string]time.Duration, len(waits))
 	for lane, us := range waits {
-		b.Reply.Throttled[lane] = pg.Microseconds(&us)
+		f.Reply.Throttled[lane] = pg.Microseconds(&us)
 	}
 	return nil
 }
 
-func (b *batch) readListed(rows pgx.Rows) error {
+func (f *fetch) readListed(rows pgx.Rows) error {
 	for rows.Next() {
 		if r := pg.NewRow(rows, 0); !r.IsNull() {
-			b.listed = append(b.listed, rejected.Job{ID: r.Int(), Task: r.Text(nil)})
+			f.listed = append(f.listed, rejected.Job{ID: r.Int(), Task: r.Text(nil)})
 		}
 	}
 	return rows.Err()
 }
 
-// count sets what the batch has taken from each lane. The jobs of a lane are mostly adjacent, so the maps are used once
+// count sets what the fetch has taken from each lane. The jobs of a lane are mostly adjacent, so the maps are used once
 // for each run.
-func (b *batch) count() {
-	jobs := b.claim.Attempts
-	b.Reply.Jobs = len(jobs)
-	b.tops = map[floor.Lane]floor.Key{}
+func (f *fetch) count() {
+	jobs := f.claim.Attempts
+	f.Reply.Jobs = len(jobs)
+	f.tops = map[floor.Lane]floor.Key{}
 	for i := 0; i < len(jobs); {
 		first, expired := i, 0
 		lane := floor.Lane{Task: jobs[i].Task, Name: jobs[i].Lane}
-		top := b.tops[lane]
+		top := f.tops[lane]
 		for ; i < len(jobs) && jobs[i].Task == lane.Task && jobs[i].Lane == lane.Name; i++ {
-			key := floor.Key{At: b.runAts[i], ID: jobs[i].ID}
+			key := floor.Key{At: f.runAts[i], ID: jobs[i].ID}
 			if jobs[i].Expires && jobs[i].Lifetime <= 0 {
 				expired++
 			}
@@ -223,24 +223,24 @@ func (b *batch) count() {
 				top = key
 			}
 		}
-		b.tops[lane] = top
-		b.Took(lane.Task, lane.Name, i-first)
-		b.TookExpired(lane.Task, expired)
+		f.tops[lane] = top
+		f.Took(lane.Task, lane.Name, i-first)
+		f.TookExpired(lane.Task, expired)
 	}
 }
 
 // advance moves the floors of the lanes that have delivered jobs. Isolated jobs are in an index of their own, which has
 // no floors. Surplus jobs return to their places, so the floors must not pass them.
-func (b *batch) advance(floors *floor.Lanes) {
-	if b.Isolated || b.cut {
+func (f *fetch) advance(floors *floor.Lanes) {
+	if f.Isolated || f.cut {
 		return
 	}
-	for i := range b.Parts {
-		p := &b.Parts[i]
+	for i := range f.Parts {
+		p := &f.Parts[i]
 		for name, n := range p.Taken {
 			lane := floor.Lane{Task: p.Task.Name, Name: name}
-			if top := b.tops[lane]; top != (floor.Key{}) {
-				floors.Advance(lane, top, n, p.HasMore(name), b.at)
+			if top := f.tops[lane]; top != (floor.Key{}) {
+				floors.Advance(lane, top, n, p.HasMore(name), f.at)
 			}
 		}
 	}
