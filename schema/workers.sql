@@ -145,7 +145,7 @@ create or replace trigger fold after insert on rebase.counters
 -- The work on each task, for charts. The rows of a task are two rings, of 60 minutes and of 48 half hours: a new period
 -- replaces the old one in its slot. No index contains a column that changes, so updates stay within their pages.
 create table rebase.activity (
-  span         integer,     -- the length of the period, in seconds
+  span         integer,     -- the length of the period, in seconds; 0 is for StartWithin, and -1 for rebase.note_lapses
   task         text collate "C",
   slot         integer,
   start        timestamptz not null,

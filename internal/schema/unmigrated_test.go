@@ -142,13 +142,8 @@ func TestACallThatHasNotReadAVersionDoesNotEndTheRefusals(t *testing.T) {
 func TestALateMigrationStopsNoEnqueueAndNoSignal(t *testing.T) {
 	t.Parallel()
 	r := atVersion(t, schema.NewestVersion()-1)
-	needNewColumns := map[string]bool{"Job": true, "Jobs": true, "SetScheduleTx": true}
 	for call, err := range applicationCalls(r, r.Enqueue("t", nil)) {
-		if needNewColumns[call] {
-			requireMigrationAdvice(r, err, call)
-		} else {
-			require.NoError(t, err, call)
-		}
+		require.NoError(t, err, call)
 	}
 }
 
