@@ -91,10 +91,10 @@ func TestTheDeadLettersOfATaskAreAMinimumOnlyIfStatsFails(t *testing.T) {
 	require.Contains(t, s.get("dead").heading(), "2,000 jobs")
 }
 
-func TestThePageOfATaskHasTheTrendOfItsBacklog(t *testing.T) {
+func TestThePageOfATaskHasTheFactsOfItsBacklog(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	s.serve("import")
 	s.Flood("import", 600, 20)
-	require.Contains(t, s.get("task?task=import").text(), "The backlog shrinks")
+	require.Contains(t, s.get("task?task=import").text(), "Ready jobs: 600. The oldest has waited for 40 min. 20 jobs ended in the last minute.")
 }

@@ -1,7 +1,6 @@
 package prom_test
 
 import (
-	"math"
 	"testing"
 	"time"
 
@@ -33,7 +32,6 @@ func TestABlockedSequenceAHoldAndRatesAreInAScrape(t *testing.T) {
 	}
 	require.Zero(t, r.value("rebase_jobs_oldest_ready_age_seconds", "post"), "parked jobs are no backlog")
 	require.Positive(t, r.value("rebase_task_late_seconds", "post"))
-	require.True(t, math.IsInf(r.value("rebase_task_drain_seconds", "post"), 1))
 	require.EqualValues(t, 1, r.value("rebase_task_failure_ratio", "post"))
 	require.EqualValues(t, 3, r.value("rebase_verdict", ""))
 	r.compare(`

@@ -61,9 +61,9 @@ func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T)
 	require.Empty(t, s.verdictOn(served(task{Task: "index", Ready: 4999})).Findings)
 	require.Equal(t, []health.Kind{health.KindRetries}, kinds(s.verdictOn(served(task{Task: "index", Ready: 5000, Failing: 3}))))
 
-	stats := served(task{Task: "embed", Failing: 3}, task{Task: "index", Ready: 5000, Growing: true})
+	stats := served(task{Task: "embed", Failing: 3}, task{Task: "index", Ready: 5000, OldestReady: time.Minute, Ended: 120})
 	f := s.findingOf(stats, health.KindBacklog)
-	require.Equal(t, "index has a backlog: 5,000 jobs wait. The backlog does not shrink.", f.Sentence)
+	require.Equal(t, "index has a backlog: 5,000 jobs wait, the oldest for 60 s. 120 jobs ended in the last minute.", f.Sentence)
 	require.Equal(t, "index", f.Task)
 	require.Equal(t, rebase.StatusPending, f.Status)
 
@@ -91,14 +91,13 @@ func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *
 
 func TestTheRowOfATaskShowsEstimatesAsSuch(t *testing.T) {
 	t.Parallel()
-	stats := served(task{Task: "post", Capped: true, Estimated: true, Scheduled: 41_234, Parked: 30_123, DeadLetters: 20_123, Growing: true})
+	stats := served(task{Task: "post", Capped: true, Estimated: true, Scheduled: 41_234, Parked: 30_123, DeadLetters: 20_123})
 	stats.DeadLetters = 90_000
 	stats.DeadLettersEstimated = true
 	row := newScene(t).verdictOn(stats).Tasks[0]
 	require.Equal(t, "about 11,000", row.Later().String())
 	require.Equal(t, "20,123+", row.Dead())
 	require.Equal(t, "In post, about 30,000 jobs wait for other jobs", row.Summary())
-	require.Equal(t, "The backlog does not shrink.", row.Trend())
 }
 
 func TestFindingsShowEstimatesAsSuch(t *testing.T) {
@@ -126,7 +125,6 @@ func TestFindingsShowEstimatesAsSuch(t *testing.T) {
 		require.Contains(t, s.findingOf(flood(c.change), c.kind).Sentence, c.want)
 	}
 
-	unserved := flood(func(t *task) { t.Workers, t.Late, t.Behind, t.Drain = 0, late, late, time.Hour })
-	require.Equal(t, "No live worker serves task “post”: about 30,000 jobs wait, the oldest for 10 min.", s.findingOf(unserved, health.KindUnserved).Sentence,
-		"without a worker, the backlog does not shrink")
+	unserved := flood(func(t *task) { t.Workers, t.Late, t.Behind = 0, late, late })
+	require.Equal(t, "No live worker serves task “post”: about 30,000 jobs wait, the oldest for 10 min.", s.findingOf(unserved, health.KindUnserved).Sentence)
 }

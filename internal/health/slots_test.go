@@ -32,33 +32,6 @@ func TestSlowJobsThatFillAllSlotsLeadToTheirRunTimeBeforeMoreWorkers(t *testing.
 	require.Contains(t, runbookOf(t, f), "#the-pool-is-stuck")
 }
 
-// The same 21 jobs have been waiting for seven minutes. Each case has other runs in the figures.
-func TestABacklogThatStandsStillDoesNotShrink(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		opts    *rebase.EnqueueOptions
-		figures string
-	}{
-		"all runs were before the standstill": {nil, `delete from rebase.activity where start > now() - interval '7 min'`},
-		"only new jobs run":                   {nil, `update rebase.activity set waited = 1, longest_wait = 0.05`},
-		"each job returns for a retry":        {nil, `update rebase.activity set succeeded = 0, retried = runs`},
-		"only other sequences run":            {ledger(), `update rebase.activity set waited = 1, longest_wait = 0.05`},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := newScene(t)
-			s.EnqueueMany("post", 21, c.opts)
-			s.MoveSequences()
-			s.Later("7 min")
-			s.Ran("post", 20, 5*time.Minute)
-			s.Exec(c.figures)
-			s.IdleWorker("post")
-			require.Zero(t, s.Stats().Tasks[0].Drain)
-			require.NotContains(t, s.verdict().Findings[0].Sentence, "shrinks")
-		})
-	}
-}
-
 // addWorker adds a live worker with five slots and the limits.
 func (s *scene) addWorker(id, task, limits string) {
 	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease, limits) values ($1, 'h', array[$2], 5, '5 min', $3::text::jsonb)`,

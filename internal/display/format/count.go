@@ -2,12 +2,11 @@ package format
 
 import (
 	"strconv"
-	"time"
 
 	"github.com/rebasejobs/rebase"
 )
 
-// The numbers of Stats, and the trend of a backlog. Stats reports which numbers are estimates or minimums.
+// The numbers of Stats. Stats reports which numbers are estimates or minimums.
 
 // A Count is a number of jobs with its precision. The zero value is exactly 0.
 type Count struct {
@@ -78,27 +77,4 @@ func (c Count) String() string {
 // Word formats a count as one word, with its mark after the digits: "1250", "1250+", or "1250~" for an estimate.
 func (c Count) Word() string {
 	return strconv.Itoa(c.N) + [...]string{estimated: "~", minimum: "+"}[c.precision]
-}
-
-// Trend returns a sentence that says whether the backlog of a task shrinks, or "" if that is unknown.
-func Trend(t *rebase.TaskStats) string {
-	switch {
-	case t.Growing:
-		return "The backlog does not shrink."
-	case t.Drain == 0:
-		return ""
-	}
-	return "The backlog shrinks, and needs about " + roughly(t.Drain) + " at the rate of the last minutes."
-}
-
-// roughly is Age, but rounds to the nearest hour or day. Age would turn 2 h 59 min into 2 h.
-func roughly(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d >= 2*day:
-		d = d.Round(day)
-	case d >= 2*time.Hour:
-		d = d.Round(time.Hour)
-	}
-	return Age(d)
 }

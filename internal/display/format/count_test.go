@@ -2,7 +2,6 @@ package format_test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -41,24 +40,5 @@ func TestACountShowsItsPrecision(t *testing.T) {
 	} {
 		require.Equal(t, c.text, c.count.String())
 		require.Equal(t, c.word, c.count.Word())
-	}
-}
-
-func TestATrendIsASentence(t *testing.T) {
-	t.Parallel()
-	for want, task := range map[string]rebase.TaskStats{
-		"":                             {Ready: 10},
-		"The backlog does not shrink.": {Growing: true},
-		"The backlog shrinks, and needs about 29 min at the rate of the last minutes.": {Ready: 170_000, Estimated: true, Drain: 29 * time.Minute},
-		"The backlog shrinks, and needs about 3 h at the rate of the last minutes.":    {Drain: 179 * time.Minute},
-	} {
-		require.Equal(t, want, format.Trend(&task))
-	}
-}
-
-func TestTheTimeOfATrendIsRoundedInItsOwnUnit(t *testing.T) {
-	t.Parallel()
-	for minutes, want := range map[time.Duration]string{119: "119 min", 149: "2 h", 150: "3 h", 47 * 60: "47 h", 59 * 60: "2 days", 60 * 60: "3 days"} {
-		require.Contains(t, format.Trend(&rebase.TaskStats{Drain: minutes * time.Minute}), "about "+want+" at")
 	}
 }

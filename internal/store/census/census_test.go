@@ -166,7 +166,7 @@ func TestTheDeadLettersOfEachTaskAreCountedAfterALargeOutage(t *testing.T) {
 	}
 }
 
-func TestStatsReportsMinimumsAndNoTimeIfTheCensusFailsOrIsSlow(t *testing.T) {
+func TestStatsReportsMinimumsIfTheCensusFailsOrIsSlow(t *testing.T) {
 	for name, c := range map[string]struct{ sql, dead string }{"fails": {`select 1 / 0`, "6,000"}, "is slow": {`select pg_sleep(3600)`, "5,000+"}} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
@@ -174,8 +174,6 @@ func TestStatsReportsMinimumsAndNoTimeIfTheCensusFailsOrIsSlow(t *testing.T) {
 			r.add("flood", 6000, `now() - interval '40 min'`)
 			r.add("flood", 3, later)
 			r.addDead("flood", 6000)
-			r.Ran("flood", 100, 39*time.Minute)
-			require.Positive(t, r.task(r.Stats(), "flood").Drain)
 
 			s := r.statsWith(func(sample *pg.Statement) { *sample = pg.Statement{SQL: c.sql} })
 			flood := r.task(s, "flood")
@@ -183,7 +181,6 @@ func TestStatsReportsMinimumsAndNoTimeIfTheCensusFailsOrIsSlow(t *testing.T) {
 			require.Equal(t, "5,001+", format.Ready(flood).String())
 			require.Equal(t, "3", format.Scheduled(flood).String())
 			require.Equal(t, c.dead, format.Dead(s, s.DeadLetters).String())
-			require.Zero(t, flood.Drain)
 		})
 	}
 }

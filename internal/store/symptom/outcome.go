@@ -169,8 +169,10 @@ func (e *examination) keepsFailing(t *Task) bool {
 func (e *examination) dies(t *Task) bool {
 	latest := e.past[t.Task].Since(e.At.Add(-quietFor)).Total()
 	dead := min(latest.Dead, t.Failed) // the figures still contain redriven jobs
-	tenth := dead >= 10 && 9*dead >= latest.Succeeded
-	return tenth || manyErrors(float64(t.Failed), float64(t.Succeeded))
+	// Failed comes from the table, so the successes must include those that the figures still lack.
+	lastMinute := e.of(t.Task).minute.succeeded
+	tenth := dead >= 10 && 9*dead >= max(latest.Succeeded, lastMinute)
+	return tenth || manyErrors(float64(t.Failed), float64(max(t.Succeeded, lastMinute)))
 }
 
 // setOutcome sets the shortfall. It needs the results of setFailing and setStuck.

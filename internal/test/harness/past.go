@@ -66,4 +66,11 @@ func (r *Rig) Flood(task string, n, perMinute int) {
 	r.Exec(`insert into rebase.jobs (task, created_at, run_at)
 		select $1, now() - interval '40 min', now() - interval '40 min' from generate_series(1, $2::int)`, task, n)
 	r.Ran(task, perMinute, 39*time.Minute)
+	r.JustSucceeded(task, perMinute)
+}
+
+// JustSucceeded adds n jobs that the figures lack. They end in an hour, so they stay in the last minute during a slow test.
+func (r *Rig) JustSucceeded(task string, n int) {
+	r.Exec(`insert into rebase.jobs (task, status, finished_at)
+		select $1, 'succeeded', now() + interval '1 hour' from generate_series(1, $2::int)`, task, n)
 }

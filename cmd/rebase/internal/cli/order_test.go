@@ -109,7 +109,7 @@ func TestStatsShowsABlockedSequenceAndPurgeKeepsItsDeadLetter(t *testing.T) {
 	d := ordered(t)
 	d.drain("t", die)
 	require.Regexp(t, `(?m)^account-7 +t +1  \S+ ago +rebase redrive --id 1$`, d.ok("stats"))
-	require.Regexp(t, `"parked":3,"blocked_sequences":1,"symptoms":{.*"trend":"stalled".*"blocked":\[{"sequence":"account-7","id":1,"task":"t","since":"20.*","waiting":1}`, d.ok("stats", "--json"))
+	require.Regexp(t, `"parked":3,"blocked_sequences":1,"symptoms":{.*"stalled":true.*"blocked":\[{"sequence":"account-7","id":1,"task":"t","since":"20.*","waiting":1}`, d.ok("stats", "--json"))
 	require.Contains(t, d.ok("watch", "--count", "1"), " parked=3 blocked_sequences=1")
 	require.Equal(t, "deleted 0 jobs\n", d.ok("purge", "--status", "failed", "--older-than", "1us", "--yes"))
 	d.ok("retry", "1")

@@ -3,7 +3,6 @@ package terminal_test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -17,7 +16,7 @@ func flooded() *rebase.Stats {
 	return &rebase.Stats{DeadLetters: 80_123, DeadLettersEstimated: true, Tasks: []rebase.TaskStats{
 		{Task: "few", Ready: 1, Scheduled: 2, Retrying: 1},
 		{Task: "many", Ready: 56_123, Scheduled: 34_123, Parked: 12_123, Running: 3, ClaimedAhead: 4, Retrying: 5, DeadLetters: 70_123,
-			Estimated: true, Capped: true, Drain: 20 * time.Minute},
+			Estimated: true, Capped: true},
 	}}
 }
 
@@ -43,7 +42,7 @@ func TestStatsMarksEstimatesAndMinimums(t *testing.T) {
 	text := printed(t, flooded(), false, false, stats)
 	require.Contains(t, text, "few 1 2 0 0 1 unknown ")
 	require.Contains(t, text, "many about 56,000 about 34,000 about 12,000 3 4 5+ 70,123+ ")
-	require.Contains(t, text, "many: The backlog shrinks, and needs about 20 min")
+	require.Contains(t, text, "many: No job ended in the last minute.")
 	require.NotContains(t, text, "few:")
 	require.Contains(t, text, "dead letters 80,123+")
 	requireMarksInJSON(t, stats)

@@ -32,7 +32,6 @@ var layers = []string{
 
 // upward are the imports that may break the order.
 var upward = []string{
-	"store/trend upkeep/activity", // reads the figures that this duty writes
 	"health webhook",
 }
 
