@@ -12,7 +12,7 @@ import (
 // the arrays for many jobs are sent as text, so they need the server's default array_nulls = on.
 //
 // Never extend jobColumns: rebase.replacements and the producers' grants on single columns depend on it. A new option
-// gets a list of its own, like linkColumns, and Job.isPlain must exclude it.
+// gets a list of its own, like linkColumns, and Job.statement must choose a statement that stores it.
 
 // A column is a value that each job sends.
 type column struct {
@@ -72,8 +72,10 @@ const keyHash = `pg_catalog.decode(u.hash, 'hex')`
 // startOf returns the time at which a job is due. It is never in the past, because readers count a job's wait from it.
 // The delay is not negative, and it is zero if the job has a RunAt.
 func startOf(runAt string) string {
-	return `greatest(` + runAt + `, pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval))`
+	return `greatest(` + runAt + `, ` + afterDelay + `)`
 }
+
+const afterDelay = `pg_catalog.timestamptz_pl_interval(pg_catalog.statement_timestamp(), u.delay::pg_catalog.interval)`
 
 func (c columns) inserted() (targets, values string) {
 	stored := slices.DeleteFunc(slices.Clone(c), func(col column) bool { return col.stored == "" })
@@ -106,10 +108,11 @@ func (c columns) list(format string) string {
 	return strings.Join(parts, ", ")
 }
 
-// wake returns the call that notifies the workers of a task. The NotifyMode is the argument after the columns.
-func (c columns) wake(task string) string {
-	return fmt.Sprintf("rebase.wake(%s, $%d::pg_catalog.int4)", task, len(c)+1)
-}
+// notify returns the NotifyMode, which is the argument after the columns.
+func (c columns) notify() string { return fmt.Sprintf("$%d::pg_catalog.int4", len(c)+1) }
+
+// wake returns the call that notifies the workers of a task.
+func (c columns) wake(task string) string { return "rebase.wake(" + task + ", " + c.notify() + ")" }
 
 // wakeEach returns a subquery that notifies once for each task of a relation.
 func (c columns) wakeEach(relation string) string {
