@@ -72,6 +72,9 @@ and ` + mineSQL + `
 order by s.next_run_at
 limit 1`
 
+// canRun excludes an expired job j that only waits for its cancellation. It must not prevent a new job.
+const canRun = `(j.status = 'pending' and j.expires_at <= now()) is not true`
+
 // fireSQL moves the schedules $1 on, by compare and set, and makes the jobs of their slots ($7, $8). A slot that has
 // fired before makes no job. With NoOverlap, a slot also makes no job while the last job has not ended, and counts as
 // missed. The statement skips locked schedules, so that they delay no others. With NoOverlap, the job gets its id here,
@@ -88,10 +91,10 @@ with u as (
 ), free as materialized (
   select s.id, u.next_slot, u.missed, u.last_slot,
     case when s.no_overlap then coalesce(
-      (select j.id from rebase.jobs j where j.id = s.last_job and j.finished_at is null offset 0),
+      (select j.id from rebase.jobs j where j.id = s.last_job and j.finished_at is null and ` + canRun + ` offset 0),
       (select j.id from rebase.jobs j
       where j.task = s.task and j.key_hash = ` + keyHashSQL(slotKeySQL("s.id", "s.last_slot")) + `
-      and j.finished_at is null and j.key_hash is not null offset 0)
+      and j.finished_at is null and j.key_hash is not null and ` + canRun + ` offset 0)
     ) end as unfinished
   from u
   join rebase.schedules s on s.id = u.id and s.version = u.version and s.next_run_at = u.seen

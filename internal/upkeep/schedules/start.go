@@ -18,7 +18,7 @@ with free as materialized (
   select s.last_job
   from rebase.schedules s
   where s.id = $1
-  and (select j.finished_at is null and (s.no_overlap or j.status = 'pending') from rebase.jobs j where j.id = s.last_job) is not true
+  and (select j.finished_at is null and ` + canRun + ` and (s.no_overlap or j.status = 'pending') from rebase.jobs j where j.id = s.last_job) is not true
 ), started as (
   update rebase.schedules s
   set last_job = nextval('rebase.jobs_id_seq'::regclass), version = s.version + 1
