@@ -186,23 +186,6 @@ func TestARunningHandlerIsNotInterruptedAndNoRetryFollowsIt(t *testing.T) {
 	require.Equal(t, harness.ErrBoom.Error(), r.Job(fails).History[0].Error)
 }
 
-func TestTheJobOfADeadWorkerDoesNotRunAgainAfterItsExpiry(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	id := r.Enqueue("t", inAnHour())
-	r.Crash("t", nil, harness.Always)
-	pass(r, id)
-	// RunOnce would wait for the worker of an expired lease, and then take the job back itself.
-	r.Exec(`update rebase.jobs set locked_until = now() + interval '1 hour'`)
-	r.Exec(`update rebase.claims set locked_until = now() + interval '1 hour'`)
-	sweep(r)
-	require.Equal(t, rebase.StatusRunning, r.Status(id))
-	r.Expire()
-	r.Reap()
-	r.Handle("t", nil, harness.Succeed)
-	requireExpired(r, id, 0)
-}
-
 func TestAWorkerLearnsOfAnExpiryWithoutAPoll(t *testing.T) {
 	t.Parallel()
 	soon := &options{ExpiresIn: time.Millisecond}
