@@ -113,6 +113,9 @@ func matching[T any](t TB, all []*rebase.Job, match []func(T) bool) (found []*re
 // decode decodes the payload as the task's handler would.
 func decode[T any](t TB, job *rebase.Job) (v T) {
 	t.Helper()
+	if err := payload.RefuseNull[T](job.Payload); err != nil && job.Slot.IsZero() {
+		t.Fatalf("rebasetest: the payload of job %d of task %q: %v", job.ID, job.Task, err)
+	}
 	if err := payload.Decode(job.Payload, &v); err != nil {
 		t.Fatalf("rebasetest: the payload of job %d of task %q is not a %T: %v: %s", job.ID, job.Task, v, errors.Unwrap(err), short(job.Payload))
 	}

@@ -37,7 +37,13 @@ import (
 
 // A Value is a T whose JSON is encrypted. Packages fmt and log/slog print it as ***, unless it is in an unexported field
 // of a struct.
-type Value[T any] struct{ Value T }
+//
+// To give it a shorter name, declare an alias: type Secret = sealed.Value[Letter]. Without the =, the new type cannot
+// encrypt, and the queue refuses its values. The queue also refuses a struct that embeds a Value beside other fields,
+// because JSON would drop them.
+type Value[T any] struct {
+	Value T `rebase:"sealed"` // a type that is defined from Value keeps the tag, but not the methods
+}
 
 // Of returns v as a [Value].
 func Of[T any](v T) Value[T] { return Value[T]{v} }

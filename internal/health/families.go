@@ -14,12 +14,18 @@ import (
 // examinedJobs is the number of a finding's jobs whose relatives are read. The preview of the redrive examines more.
 const examinedJobs = 300
 
-// amongRelatives returns the finding with the advice that fits the families of its jobs.
-func (st *state) amongRelatives(f Finding) Finding {
-	ids := f.redriven
+// retried returns the dead letters that the finding's advice runs again.
+func (f Finding) retried() []int64 {
 	if f.Action == RetryJob {
-		ids = []int64{f.Job}
+		return []int64{f.Job}
 	}
+	return f.redriven
+}
+
+// amongRelatives returns the finding with the advice that fits the expiry and the families of its jobs.
+func (st *state) amongRelatives(f Finding) Finding {
+	f = st.withoutExpired(f)
+	ids := f.retried()
 	if len(ids) == 0 || st.err != nil {
 		return f
 	}

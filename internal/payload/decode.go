@@ -24,6 +24,23 @@ func Decode(raw []byte, v any) error {
 	return nil
 }
 
+// RefuseNull returns an error if raw is null, and Decode would take it for the zero of a number, a string or a bool. A
+// pointer, a struct and a type with its own decoder can give null a meaning.
+func RefuseNull[T any](raw []byte) error {
+	if string(raw) != "null" {
+		return nil
+	}
+	t := reflect.TypeFor[T]()
+	for t.Kind() == reflect.Struct && IsSealed(t) {
+		t = t.Field(0).Type
+	}
+	plain := t.Kind() <= reflect.Float64 || t.Kind() == reflect.String
+	if !plain || decodesItself(t) {
+		return nil
+	}
+	return fmt.Errorf("it is null, but the handler needs a %s; enqueue a value, or declare the payload as a pointer", t)
+}
+
 type decodeError struct {
 	text string
 	err  error

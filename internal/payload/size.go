@@ -60,7 +60,7 @@ type measure struct {
 	tooDeep       bool
 
 	// The reasons to refuse a value with such a part, or "".
-	user    string // the user of a URL
+	lost    string // the user of a URL, or a broken seal
 	message string // a message of Protocol Buffers that hides its data
 }
 
@@ -120,6 +120,9 @@ func (m *measure) value(v reflect.Value, s *shape, depth int) {
 		v = v.Elem()
 		s = shapeOf(v.Type())
 	}
+	if s.brokenSeal != "" {
+		m.lost = s.brokenSeal
+	}
 	switch s.kind {
 	case reflect.String:
 		m.size += v.Len()
@@ -135,7 +138,7 @@ func (m *measure) value(v reflect.Value, s *shape, depth int) {
 func (m *measure) fields(v reflect.Value, s *shape, depth int) {
 	switch {
 	case v.Type() == userinfoType:
-		m.user = "a url.URL has a user, which JSON would drop; store the URL as a string"
+		m.lost = "a url.URL has a user, which JSON would drop; store the URL as a string"
 	case s.hidesData:
 		m.message = fmt.Sprintf("the fields of a %.100s are unexported, so JSON would drop them; %s", v.Type(), protobufAdvice)
 	}
@@ -185,7 +188,7 @@ func (m *measure) elements(v reflect.Value, depth int) {
 		m.size += leastCompacted(v.Bytes())
 	case v.Kind() == reflect.Slice && s.kind == reflect.Uint8:
 		m.size += base64.StdEncoding.EncodedLen(v.Len())
-	case s.kind < reflect.Array: // booleans, numbers, and values that encode themselves
+	case s.kind < reflect.Array && s.brokenSeal == "": // booleans, numbers, and values that encode themselves
 		m.size += len("0,") * v.Len()
 	case m.enter(len(",")*v.Len(), depth):
 		for i := 0; i < v.Len() && !m.exceeded(); i++ {
@@ -211,7 +214,8 @@ type shape struct {
 	kind   reflect.Kind // Invalid if the type encodes itself
 	fields []field      // of a struct: those that are certain to be encoded, unless they are empty
 
-	hidesData bool // it is a message of Protocol Buffers with the opaque API
+	brokenSeal string // see the function
+	hidesData  bool   // it is a message of Protocol Buffers with the opaque API
 }
 
 type field struct {
@@ -232,7 +236,7 @@ func shapeOf(t reflect.Type) *shape {
 	if s, ok := shapes.Load(t); ok {
 		return s.(*shape)
 	}
-	s := &shape{kind: t.Kind()}
+	s := &shape{kind: t.Kind(), brokenSeal: brokenSeal(t)}
 	switch {
 	case t == rawType || t.Kind() == reflect.Pointer: // the methods of a pointer are found at its target
 	case encodesItself(t):

@@ -8,13 +8,12 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 )
 
-// A rival of a job is an older selected job with the same key. The search for rivals is linear, so the server does it,
+// A rival of a job is another selected job with the same key. The search for rivals is linear, so the server does it,
 // and returns only the ids that it finds. A listing would need four times as long, because it sorts and numbers the
 // rows that it examines.
 
 // candidates describes the jobs whose rivals are sought.
 type candidates struct {
-	lastID  int64    // their largest id
 	hashes  [][]byte // of their keys
 	tooMany bool     // there are more keys than each statement should send, and hashes is incomplete
 }
@@ -23,7 +22,6 @@ func (c *candidates) add(j keyedJob) {
 	if j.holder != 0 { // no rival could get the key
 		return
 	}
-	c.lastID = max(c.lastID, j.id)
 	c.tooMany = len(c.hashes) == stretch
 	if !c.tooMany {
 		c.hashes = append(c.hashes, j.hash)
@@ -38,7 +36,7 @@ const rivalStretch = 50_000
 func (w *walk) rivalsSQL() string {
 	return `
 select
-  array_agg(j.id) filter (where j.id <= @last_id::bigint and j.key_hash = any(@hashes::bytea[]) and j.status = @status::text),
+  array_agg(j.id) filter (where j.key_hash = any(@hashes::bytea[]) and j.status = @status::text),
   case when count(*) >= @stretch::bigint then max(j.finished_at) end
 from (
   select j.id, j.key_hash, j.status, j.finished_at
@@ -61,7 +59,6 @@ func (c *candidates) eachRival(ctx context.Context, pool pg.Pool, whole Part, vi
 	}
 	args := whole.Filter.args(nil, from, 0)
 	args["stretch"] = rivalStretch
-	args["last_id"] = c.lastID
 	args["hashes"] = c.hashes
 	for after := new(schema.FirstTime); after != nil; {
 		args["after"] = *after

@@ -5,9 +5,9 @@ package retention
 //   - a later success with its key, without which Redrive would run an old payload;
 //   - the ancestors of a child of Workflow.Start, whose steps show whether they have replaced its work.
 //
-// No index has the keys of finished jobs. So a sweep postpones the successes that have keys, and then reads the dead
-// letters once for all of them. The newest success of a key supersedes the same dead letters as the older ones, so only
-// that one stays. Concurrent sweeps agree, because each deletes a needed success only if it has read a newer one.
+// A sweep postpones the successes that have keys, and then reads the dead letters once for all of them; see package
+// evidence. Of the successes with one key, only the newest stays.
+// Concurrent sweeps agree, because each deletes a needed success only if it has read a newer one.
 
 import (
 	"maps"
@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/evidence"
 )
 
 // ancestorSQL returns the query for a dead letter that the job j has started, directly or through jobs that have ended
@@ -36,24 +37,13 @@ func ancestorSQL(deadKeep string) string {
   select a.id from descendants a where a.judged limit 1)`
 }
 
-const (
-	// digestSQL is a digest of the task and the key of the job j, or 0 if it has none. Redrive does not search for the
-	// key of a slot. Two keys of a search have the same digest with a probability of 3 in 10,000,000,000.
-	digestSQL = `coalesce(case when j.slot is null then hashtextextended(encode(j.key_hash, 'hex') || j.task, 0) end, 0)`
-
-	// successDigestSQL is digestSQL if the job j has succeeded, and otherwise 0.
-	successDigestSQL = `case when j.status = 'succeeded' then ` + digestSQL + ` else 0 end`
-
-	// maxPostponed is the number of postponed successes at which a search begins. They need about 3 MB.
-	maxPostponed = 100_000
-	// searchRows is the number of dead letters that one statement reads.
-	searchRows = 10_000
-)
+// maxPostponed is the number of postponed successes at which a search begins. They need about 3 MB.
+const maxPostponed = 100_000
 
 // An oldJob is a job of a page.
 type oldJob struct {
 	id     int64
-	digest int64 // see successDigestSQL
+	digest int64 // see evidence.SuccessDigestSQL
 }
 
 // A keySearch finds the successes that dead letters need. The zero value has none.
@@ -91,32 +81,19 @@ func (k *keySearch) due(flush bool) bool {
 	return underWay || len(k.postponed) >= maxPostponed || flush && !k.empty()
 }
 
-// deadKeysSQL relies on jobs_dead.
-const deadKeysSQL = `
-select j.finished_at, j.id, ` + digestSQL + `
-from rebase.jobs j
-where j.dead and j.finished_at > $1::timestamptz
-order by j.finished_at
-fetch first ($2::bigint) rows with ties`
-
 // advance reads the next dead letters, and forgets the successes that they need. After the last dead letter, it returns
 // the other successes.
 func (k *keySearch) advance(read func(pg.Statement) error) (free []int64, err error) {
-	var at time.Time
-	var id, digest int64
-	n := 0
-	each := pg.Each(func() {
-		n++
+	next, err := evidence.ReadDead(read, k.after, func(id, digest int64) {
 		if k.postponed[digest] > id {
 			delete(k.postponed, digest)
 		}
-	}, &at, &id, &digest)
-	err = read(pg.Statement{SQL: deadKeysSQL, Args: []any{k.after, searchRows}, Rows: each})
+	})
 	if err != nil {
 		return nil, err
 	}
-	if n >= searchRows && !k.empty() {
-		k.after = at
+	if !next.IsZero() && !k.empty() {
+		k.after = next
 		return nil, nil
 	}
 	free = slices.Sorted(maps.Values(k.postponed))

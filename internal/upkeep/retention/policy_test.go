@@ -142,16 +142,17 @@ func TestAZeroTimeNeverShortensWhatAnotherServiceKeeps(t *testing.T) {
 	}
 }
 
-func TestOnlyAWorkerThatSetsBothTimesRemovesAnArchive(t *testing.T) {
+func TestNoServiceRemovesTheArchiveOfAnotherOne(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	require.NoError(t, purger(r, nil, discard).Purge())
 	aged(r, "1 year")
-	require.NoError(t, purger(r, keeping(time.Hour, 0), nil).Purge())
-	require.NoError(t, purger(r, keeping(0, time.Hour), nil).Purge())
+	for _, times := range []*rebase.WorkerOptions{keeping(time.Hour, 0), keeping(0, time.Hour), keeping(time.Hour, time.Hour)} {
+		require.NoError(t, purger(r, times, nil).Purge())
+	}
 	require.Equal(t, 3, finished(r))
-	require.Len(t, r.Log.Matching("WARN", "deletes no old jobs", "both times"), 2)
-	require.NoError(t, purger(r, keeping(time.Hour, time.Hour), nil).Purge())
+	require.Len(t, r.Log.Matching("WARN", "deletes no old jobs", "pass an Archive that returns nil"), 3)
+	require.NoError(t, purger(r, nil, discard).Purge())
 	require.Zero(t, finished(r))
 }
 
@@ -166,10 +167,10 @@ func TestAServiceThatRemovesAShortTimeGetsTheDefault(t *testing.T) {
 	require.Equal(t, 1, r.Count("dead"))
 }
 
-func TestTwoExplicitTimesReplaceTheWholeStoredRetention(t *testing.T) {
+func TestTwoExplicitTimesReplaceTheStoredOnes(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	require.NoError(t, purger(r, keeping(-1, -1), discard).Purge())
+	require.NoError(t, purger(r, keeping(-1, -1), nil).Purge())
 	r.Once("other", keeping(3*day, 30*day), harness.Succeed)
 	aged(r, "29 days")
 	aged(r, "31 days")

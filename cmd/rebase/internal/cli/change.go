@@ -31,6 +31,8 @@ type change struct {
 	keys       listing.Keys    // of retry and redrive
 	families   action.Families // their latest preview
 	needed     map[int64]int64 // of delete; see listing.Effects
+
+	removesExpiry bool // of a job that the arguments name
 }
 
 // allowed reports whether the library allows the change for a job with this status.
@@ -53,9 +55,9 @@ func (a *app) retryCommand() *cobra.Command {
 		Use: "retry ID...", Short: "Make finished jobs pending again",
 		Long: `Makes finished jobs pending again, so that they run immediately. Use it for dead letters after you
 have fixed their cause. The jobs keep their ids and histories, and get all their attempts back.
-A dead letter keeps a later time that edit has given it.
-On a terminal, retry asks before it runs a job again that has succeeded, a parent without its
-failed children, or a child whose failure its parent has already received and handled.
+A dead letter keeps a later time that edit has given it. The jobs no longer expire.
+On a terminal, retry asks before it removes an expiry, and before it runs a job that has succeeded,
+a parent without its failed children, or a child whose failure its parent has already handled.
 It takes the jobs in the given order, so name the oldest job of an idempotency key first.
 
 If there is more than one job, the command asks for confirmation. For many jobs, use redrive.`,
@@ -86,7 +88,8 @@ func (a *app) cancelCommand() *cobra.Command {
 
 const deleteLong = `Deletes jobs that are not running, with their histories. For the old jobs of all tasks, use purge.
 If a job has not succeeded, the jobs that wait for it with After are cancelled.
-A child that has succeeded stays while its parent needs it, unless you also delete that parent.` + effectsLong
+A child that has succeeded stays while its parent needs it, unless you also delete that parent.
+If flags select the jobs, one success also stays for an older dead letter with the same key.` + effectsLong
 
 func (a *app) deleteCommand() *cobra.Command {
 	c := &change{Action: action.Delete, verb: "delete", done: "deleted"}
@@ -124,11 +127,12 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 	ids := a.ids
 	a.preview(ctx, d, c, ids)
 	if c.Reopens() {
-		c.keys.Order = ids
+		c.keys.Retried = ids
 		a.noteReversed(a.forecast(ctx, d, c, ids), ids)
 		a.noteFamilies(ctx, d, c, ids)
 		a.noteRepeatedSteps(ctx, d, c, ids)
 	}
+	c.removesExpiry = a.noteExpiry(ctx, d, c, ids)
 	if question := a.question(ctx, d, c, ids); question != "" {
 		if err := a.confirm(ctx, question); err != nil {
 			return err
@@ -156,14 +160,16 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 }
 
 // question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job
-// that has succeeded must be confirmed, because the id may be mistyped. So must a retry that can harm a family. No other
-// change of one job has a question: a script that a shell has started also has a terminal.
+// that has succeeded must be confirmed, because the id may be mistyped. So must a retry that can harm a family, and
+// the removal of an expiry. No other change of one job has a question: a script that a shell has started also has a terminal.
 func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int64) string {
 	switch {
 	case a.dryRun, a.yes:
 		return ""
 	case len(ids) > 1:
 		return fmt.Sprintf("This will %s %s%s.", c.verb, format.Plural(len(ids), "job"), c.complement())
+	case c.removesExpiry && a.InTTY:
+		return fmt.Sprintf("This will %s job %d, and remove its expiry.", c.verb, ids[0])
 	case c.Action != action.Retry || !a.InTTY:
 		return ""
 	case c.families.Harms():
@@ -259,6 +265,7 @@ func noJob(err error, command string, id int64) error {
 
 const restartLong = `Ends the attempts of running jobs, and makes the jobs pending again. Use it if handlers hang. A job
 loses no attempt, and keeps its key, its steps, its turn in a sequence and the jobs that wait for it.
+It no longer expires.
 
 The next run starts a second after the old handler's context has ended, or when its lease has expired.
 Pass --delay if the old handler needs longer to return. If the jobs would hang again, pause their

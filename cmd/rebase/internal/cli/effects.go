@@ -67,9 +67,21 @@ func (a *app) noteEffects(ctx context.Context, d *database.DB, c *change, ids []
 	if err != nil && ctx.Err() == nil {
 		clauses = append(clauses, format.UnknownEffects)
 	}
+	a.noteClauses(clauses)
+}
+
+// noteClauses prints clauses that complete the sentence "This …".
+func (a *app) noteClauses(clauses []string) {
 	for _, clause := range clauses {
 		fmt.Fprintln(a.Err, "note: this "+terminal.Clean(clause))
 	}
+}
+
+// noteExpiry prints that the change removes the expiry of jobs, and reports whether it does.
+func (a *app) noteExpiry(ctx context.Context, d *database.DB, c *change, ids []int64) bool {
+	warnings := c.ExpiryWarnings(d.LimitEach(ctx), d.Pool, ids)
+	a.noteClauses(warnings)
+	return warnings != nil
 }
 
 // noteFound prints the notes for the jobs of a search, and returns the jobs that will stay.
@@ -79,9 +91,16 @@ func (a *app) noteFound(ctx context.Context, d *database.DB, c *change, f *found
 		f.groups = c.families.InRounds(f.groups)
 	}
 	if c.Reopens() && len(f.keyed) > 0 {
-		return a.forecast(ctx, d, c, f.ids)
+		staying = a.forecast(ctx, d, c, f.ids)
+	}
+	if len(f.keyed) > 0 {
+		a.noteExpiry(ctx, d, c, slices.DeleteFunc(slices.Clone(f.ids), staying.IDs().Has))
 	}
 	a.noteEffects(ctx, d, c, f.ids)
+	if c.Action == action.Delete && len(f.keyed) > 0 {
+		staying, _ = c.keys.Superseding(d.LimitEach(ctx), d.Pool, f.ids) // the deletion checks again
+		staying = slices.DeleteFunc(staying, func(l listing.Left) bool { return c.needed[l.ID] != 0 })
+	}
 	for _, id := range slices.Sorted(maps.Keys(c.needed)) {
 		staying = append(staying, listing.Left{ID: id, Cause: listing.Needed, Other: c.needed[id]})
 	}
@@ -166,7 +185,5 @@ func (a *app) noteFamilies(ctx context.Context, d *database.DB, c *change, ids [
 			fmt.Fprintln(a.Err, "note: see "+note.Runbook)
 		}
 	}
-	for _, clause := range c.families.Warnings() {
-		fmt.Fprintln(a.Err, "note: this "+clause)
-	}
+	a.noteClauses(c.families.Warnings())
 }

@@ -1,0 +1,38 @@
+package health
+
+import (
+	"slices"
+
+	"github.com/rebasejobs/rebase/internal/display/action"
+	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/store/listing"
+)
+
+// A redrive leaves the dead letters that have expired, so the advice counts them apart. The level does not change.
+
+// withoutExpired returns the finding with the advice that fits the expiry of its dead letters.
+func (st *state) withoutExpired(f Finding) Finding {
+	ids := f.retried()
+	if len(ids) == 0 || st.err != nil {
+		return f
+	}
+	var e action.Expiry
+	if e, st.err = action.ExpiryOf(st.ctx, st.reader.Pool, ids, "failed"); st.err != nil {
+		return f.withoutAdvice()
+	}
+	const remedy = " A retry removes the expiry, so use it only for work that is still wanted."
+	switch n := len(e.Expired); {
+	case n == 0:
+		return f
+	case f.Action == RetryJob:
+		f.Next = "That job has expired. To continue without its work, mark it as succeeded." + remedy
+		f.Action = MarkSucceeded
+	case n < len(ids) || f.sampled:
+		f.Next += " A redrive leaves out " + format.Plural(format.AtLeast(n, f.sampled), "job") + " whose expiry has passed."
+	default:
+		f.Next = "Fix the cause. All these jobs have expired, so a redrive leaves them." + remedy
+		f.Action = ""
+	}
+	f.redriven = slices.DeleteFunc(f.redriven, listing.SetOf(e.Expired).Has)
+	return f
+}
