@@ -417,12 +417,15 @@ func ExampleTask_HandleBatch() {
 
 	worker := rebase.NewWorker(queue, nil)
 	Index.HandleBatch(worker, func(_ context.Context, batch rebase.Batch[string]) error {
+		var request []string
 		for _, j := range batch {
 			if j.Payload == "" {
 				j.Err = rebase.Permanent(errors.New("the document is empty"))
+				continue
 			}
+			request = append(request, j.Payload)
 		}
-		fmt.Println("one request with", len(batch.Payloads()), "of", len(batch), "documents")
+		fmt.Println("one request with", len(request), "of", len(batch), "documents")
 		return nil
 	}, &rebase.BatchOptions{Size: 500})
 	if _, err := worker.RunOnce(ctx); err != nil { // a service calls Run instead

@@ -32,7 +32,7 @@ func testBatch(t *testing.T, url string) {
 			}
 			return pgx.BeginFunc(ctx, node.Pool, func(tx pgx.Tx) error {
 				const insert = `insert into orders select $1, unnest($2::text[])`
-				return errors.Join(second(tx.Exec(ctx, insert, there, b.Payloads())), b.CompleteTx(ctx, tx))
+				return errors.Join(second(tx.Exec(ctx, insert, there, harness.Payloads(b))), b.CompleteTx(ctx, tx))
 			})
 		}, &rebase.BatchOptions{Backoff: harness.At(time.Millisecond)})
 	})

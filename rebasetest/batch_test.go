@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -58,7 +59,7 @@ func TestWorkBatchRunsTheDueJobsInOneCall(t *testing.T) {
 		w := rebase.NewWorker(b.queue, &rebase.WorkerOptions{Middleware: []rebase.Middleware{usesDB}})
 		var calls [][]int
 		resize.HandleBatch(w, func(ctx context.Context, batch rebase.Batch[int]) error {
-			calls = append(calls, batch.Payloads())
+			calls = append(calls, harness.Payloads(batch))
 			if len(batch) > 1 {
 				batch[1].Err = rebase.Permanent(errBadImage)
 				batch[2].Err = rebase.Snooze(time.Hour)
@@ -84,7 +85,7 @@ func TestWorkBatchShrinksTheCallsOfRetriesAsAWorkerDoes(t *testing.T) {
 		var sizes []int
 		resize.HandleBatch(w, func(_ context.Context, batch rebase.Batch[int]) error {
 			sizes = append(sizes, len(batch))
-			if slices.Contains(batch.Payloads(), 4) {
+			if slices.Contains(harness.Payloads(batch), 4) {
 				return rebase.Permanent(errBadImage)
 			}
 			return nil

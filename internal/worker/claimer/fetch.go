@@ -48,6 +48,8 @@ func (k *Claimer) fetchesOf(v claimsql.Variant, c *planner.Claim) (fetches []*fe
 	for _, planned := range c.Fetches {
 		f := newFetch(planned)
 		fetches = append(fetches, f)
+		v.Batches = f.SharesSlots()
+		v.ByLane = f.Parts[0].ByLane
 		switch {
 		case f.Isolated:
 			statements = append(statements, k.countedClaim(v, f, claimsql.ClaimIsolated, nil)...)
@@ -102,6 +104,7 @@ func (k *Claimer) countedClaim(v claimsql.Variant, f *fetch, q *claimsql.Query, 
 	args := pg.Args{
 		"task": t.Name, "room": f.Wanted, "sharers": p.Sharers(), "rate": t.Rate, "burst": t.Burst,
 		"lane_slots": t.LaneLimit, "lane_rate": t.LaneRate, "lane_burst": t.LaneBurst,
+		"per_slot": p.PerSlot, "reserve": t.Reserve, "lane_reserve": t.LaneReserve,
 	}
 	maps.Copy(args, lanes)
 	return []pg.Statement{{SQL: claimsql.Lock, Args: []any{t.Name}}, k.statement(v, f, q, args)}
@@ -180,6 +183,9 @@ func (f *fetch) readStop(rows pgx.Rows) error {
 	f.Parts[0].Share = int(r.Int())
 	f.Reply.Stop = stop.Reason(r.Text(nil))
 	f.Reply.Tokens = pg.Microseconds(new(r.Int()))
+	if f.SharesSlots() {
+		f.Reply.LaneWaits = r.Bool()
+	}
 	raw := r.JSON()
 	if raw == nil {
 		return nil

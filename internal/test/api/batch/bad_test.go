@@ -49,7 +49,7 @@ func TestOnlyTheBadJobsBecomeDeadLetters(t *testing.T) {
 			pgtest.InCheck(t)
 			f := setUp(t, 2000)
 			f.Start(f.worker(&rebase.WorkerOptions{Middleware: c.middleware}, &rebase.BatchOptions{Size: 500}, func(_ context.Context, b batch) error {
-				if slices.ContainsFunc(b.Payloads(), isBad) {
+				if slices.ContainsFunc(harness.Payloads(b), isBad) {
 					return c.fail()
 				}
 				return nil
@@ -97,7 +97,7 @@ func TestARetryGoesBeforeTheFirstAttemptsOfItsClaim(t *testing.T) {
 	f := setUp(t, 100)
 	f.Exec(`update rebase.jobs set attempts = 1 where payload = '50'`)
 	f.runOnce(f.worker(nil, &rebase.BatchOptions{Concurrency: 1}, succeed))
-	require.Equal(t, []int{50}, f.calls[0].Payloads())
+	require.Equal(t, []int{50}, harness.Payloads(f.calls[0]))
 }
 
 func TestAFailedCallLogsOneLine(t *testing.T) {
@@ -166,7 +166,7 @@ func runChild(url string) {
 	}
 	w := rebase.NewWorker(rebase.New(pool, &rebase.Options{Logger: harness.Quiet()}), &rebase.WorkerOptions{NoLockFile: true})
 	Index.HandleBatch(w, func(_ context.Context, b batch) error {
-		if slices.Contains(b.Payloads(), killer) {
+		if slices.Contains(harness.Payloads(b), killer) {
 			os.Exit(3)
 		}
 		return nil

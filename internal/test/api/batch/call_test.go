@@ -165,7 +165,6 @@ func TestMiddlewareMayUseStepsAndCallTheHandlerAgain(t *testing.T) {
 func TestAUnitTestBuildsABatchWithoutADatabase(t *testing.T) {
 	t.Parallel()
 	b := batch{{Payload: 1}, {Payload: 2, Err: harness.ErrBoom}, {Payload: 3, Job: &rebase.Job{ID: 7}}}
-	require.Equal(t, []int{1, 3}, b.Payloads())
 	require.NoError(t, b[0].Context().Err())
 	require.ErrorContains(t, b.CompleteTx(t.Context(), nil), "not given to a handler by a worker")
 }
@@ -180,6 +179,7 @@ func TestHandleBatchRefusesInvalidOptions(t *testing.T) {
 		"Interval 1h0m0s":       {Interval: time.Hour},
 		"option Interval":       {Interval: 5},
 		"StartWithin 1s":        {Interval: time.Second, StartWithin: time.Second},
+		"LaneConcurrency 99 is below Size 100": {ByLane: true, LaneConcurrency: 99},
 		"PerStep":               {PerStep: true},
 		"Version":               {Version: 1},
 		"option MaxAttempts -1": {MaxAttempts: -1},

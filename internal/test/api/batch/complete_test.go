@@ -22,7 +22,7 @@ func (f *fixture) complete(ctx context.Context, b batch) error {
 }
 
 func completeIn(ctx context.Context, tx pgx.Tx, b batch) error {
-	if _, err := tx.Exec(ctx, `insert into effects select unnest($1::int[])`, b.Payloads()); err != nil {
+	if _, err := tx.Exec(ctx, `insert into effects select unnest($1::int[])`, harness.Payloads(b)); err != nil {
 		return err
 	}
 	return b.CompleteTx(ctx, tx)

@@ -245,7 +245,7 @@ func TestNoCallGetsAnExpiredJob(t *testing.T) {
 	f.enqueue(300, func(int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{ExpiresIn: time.Hour} })
 	f.Exec(`update rebase.jobs set expires_at = now() where payload::int % 2 = 0`)
 	f.Start(f.worker(nil, &rebase.BatchOptions{Concurrency: 1}, func(_ context.Context, b batch) error {
-		if slices.ContainsFunc(b.Payloads(), func(n int) bool { return n%2 == 0 }) {
+		if slices.ContainsFunc(harness.Payloads(b), func(n int) bool { return n%2 == 0 }) {
 			return harness.ErrBoom
 		}
 		return nil

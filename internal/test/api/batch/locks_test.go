@@ -83,7 +83,7 @@ func TestAJobThatTheTransactionItselfHasCancelledUsesAnAttempt(t *testing.T) {
 	f := setUp(t, 10)
 	f.Start(f.worker(nil, &rebase.BatchOptions{Backoff: harness.At(time.Hour)}, func(ctx context.Context, b batch) error {
 		return pgx.BeginFunc(ctx, f.Pool, func(tx pgx.Tx) error {
-			if i := slices.Index(b.Payloads(), 7); i >= 0 {
+			if i := slices.Index(harness.Payloads(b), 7); i >= 0 {
 				if err := f.Q.CancelTx(ctx, tx, b[i].Job.ID, "a duplicate"); err != nil {
 					return err
 				}

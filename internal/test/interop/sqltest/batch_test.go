@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // Guarantee 7. A job is cancelled during the first call, which must therefore commit nothing.
@@ -29,7 +30,7 @@ func TestCompleteTxOfABatchWithSQLIsOneCommitWithTheEffects(t *testing.T) {
 				j.Err = j.Job.SetResult(j.Payload)
 			}
 			tx, commit, rollback := begin()
-			_, err := rebase.SQL(tx).Exec(ctx, `insert into effect select unnest($1::int[])`, b.Payloads())
+			_, err := rebase.SQL(tx).Exec(ctx, `insert into effect select unnest($1::int[])`, harness.Payloads(b))
 			if err = errors.Join(err, b.CompleteTx(ctx, rebase.SQL(wrapped{tx}))); err != nil {
 				return errors.Join(err, rollback())
 			}

@@ -77,11 +77,11 @@ const partsOfBatchSQL = `insert into mixed.batch_parts select n, $2::text, cardi
 // writeParts records a part of the work of each job, unless one of them is bad.
 func writeParts(ctx context.Context, exec func(context.Context, string, ...any) (pgconn.CommandTag, error), b rebase.Batch[entry], part string) error {
 	var numbers []int64
-	for _, e := range b.Payloads() {
-		if e.Bad {
+	for _, j := range b {
+		if j.Payload.Bad {
 			return rebase.Permanent(errPlanned)
 		}
-		numbers = append(numbers, e.N)
+		numbers = append(numbers, j.Payload.N)
 	}
 	_, err := exec(ctx, partsOfBatchSQL, numbers, part)
 	return err
