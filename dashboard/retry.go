@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
@@ -14,18 +13,23 @@ import (
 )
 
 // Retries and redrives of jobs with idempotency keys. A preview counts only the jobs that will run, and warns of old
-// payloads. A button without a preview leads to one if its job may be outdated, concerns its family, or has
-// failed after a timeout.
+// payloads. A button without a preview leads to one if its job may be outdated, concerns its family, has an
+// expiry, or has failed after a timeout.
 
 // forecast removes the jobs that will stay from a preview, and adds the warnings.
 func (v *view) forecast(ctx context.Context, p *confirmPage) {
-	f := p.does.Forecast(ctx, v.Pool, new(listing.Keys), p.counted)
+	var keys listing.Keys
+	if p.does == action.Retry {
+		keys.Retried = p.counted
+	}
+	f := action.ForecastOf(ctx, v.Pool, &keys, p.counted)
 	families := v.familiesOf(v.r.Context(), p.counted) // it has its own time limit
 	p.Effects = append(f.Warnings(), families.Warnings()...)
 	p.Notes = append(families.Notes(), action.TimeoutNotes(v.r.Context(), v.Pool, p.counted)...)
 	p.Advice = action.KeyAdvice(f.Left)
-	p.Staying = len(f.Left)
-	p.counted = slices.DeleteFunc(p.counted, f.Left.IDs().Has)
+	p.leaveOut(f.Left)
+	p.outdated = len(f.Outdated) > 0
+	p.Effects = append(p.Effects, p.does.ExpiryWarnings(v.r.Context(), v.Pool, p.counted)...)
 	if families.Related && p.hasMore() {
 		first := v.familiesOf(v.r.Context(), p.first())
 		p.splitsFamily = len(first.Children) > 0 || first.Err != nil
@@ -34,10 +38,10 @@ func (v *view) forecast(ctx context.Context, p *confirmPage) {
 
 // retryJob makes one finished job pending.
 func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error) {
-	keys := new(listing.Keys)
+	keys := &listing.Keys{Retried: []int64{id}}
 	limited, cancel := context.WithTimeout(ctx, v.patience)
 	defer cancel()
-	f := action.Retry.Forecast(limited, v.Pool, keys, []int64{id})
+	f := action.ForecastOf(limited, v.Pool, keys, []int64{id})
 	if v.Screen != "confirm" && (len(f.Warnings()) > 0 || v.hasNotes(ctx, id)) {
 		return effect{page: redirect("confirm", v.carryList(url.Values{"do": {do}, "id": {fmt.Sprint(id)}})), about: []any{"job_id", id}, asks: true}, nil
 	}
@@ -52,11 +56,12 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 	return e, err
 }
 
-// hasNotes reports whether the preview of the job's retry concerns its family or a timeout.
+// hasNotes reports whether the preview of the job's retry concerns its family, a timeout or its expiry.
 func (v *view) hasNotes(ctx context.Context, id int64) bool {
-	return v.concernsFamily(ctx, id) || action.TimeoutNotes(ctx, v.Pool, []int64{id}) != nil
+	ids := []int64{id}
+	return v.concernsFamily(ctx, id) || action.TimeoutNotes(ctx, v.Pool, ids) != nil || action.Retry.ExpiryWarnings(ctx, v.Pool, ids) != nil
 }
 
-// unordered is the warning after a redrive that had no time to choose the oldest job of each key.
+// unordered is the warning after a redrive that had no time to choose the job of each key.
 const unordered = "There was no time to compare the keys of all selected jobs, so jobs with one key may run out of order. " +
 	"To keep their order, select fewer jobs, or redrive them from the command line."

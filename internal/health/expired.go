@@ -12,7 +12,11 @@ import (
 
 // withoutExpired returns the finding with the advice that fits the expiry of its dead letters.
 func (st *state) withoutExpired(f Finding) Finding {
-	ids := f.retried()
+	ids := f.redriven
+	single := f.Action == RetryJob || f.Action == RetryInstead
+	if single {
+		ids = []int64{f.Job}
+	}
 	if len(ids) == 0 || st.err != nil {
 		return f
 	}
@@ -24,9 +28,10 @@ func (st *state) withoutExpired(f Finding) Finding {
 	switch n := len(e.Expired); {
 	case n == 0:
 		return f
-	case f.Action == RetryJob:
+	case single:
 		f.Next = "That job has expired. To continue without its work, mark it as succeeded." + remedy
 		f.Action = MarkSucceeded
+		f.Twin = 0
 	case n < len(ids) || f.sampled:
 		f.Next += " A redrive leaves out " + format.Plural(format.AtLeast(n, f.sampled), "job") + " whose expiry has passed."
 	default:

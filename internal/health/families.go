@@ -14,18 +14,13 @@ import (
 // examinedJobs is the number of a finding's jobs whose relatives are read. The preview of the redrive examines more.
 const examinedJobs = 300
 
-// retried returns the dead letters that the finding's advice runs again.
-func (f Finding) retried() []int64 {
-	if f.Action == RetryJob {
-		return []int64{f.Job}
-	}
-	return f.redriven
-}
-
 // amongRelatives returns the finding with the advice that fits the expiry and the families of its jobs.
 func (st *state) amongRelatives(f Finding) Finding {
 	f = st.withoutExpired(f)
-	ids := f.retried()
+	ids := f.redriven
+	if f.Action == RetryJob {
+		ids = []int64{f.Job}
+	}
 	if len(ids) == 0 || st.err != nil {
 		return f
 	}
