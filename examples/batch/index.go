@@ -8,42 +8,60 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
+	"strconv"
+	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
 )
 
-// A Doc is a document of the search index.
-type Doc struct{ Text string }
+// A Change writes or deletes a document of the search index.
+type Change struct {
+	ID, Text string
+	Deleted  bool
+}
 
-// Index adds a document to the search index.
-const Index rebase.Task[Doc] = "batch-index"
+// Index applies a change. Writes and deletions share the task, because the jobs of two tasks overtake each other.
+const Index rebase.Task[Change] = "batch-index"
 
-const schema = `
-create schema if not exists rebase_batch;
-drop table if exists rebase_batch.search;
-create table rebase_batch.search (text text not null check (length(text) <= 1000))`
+// item returns the job of a change. The newest change of a document runs last, and older ones may be skipped.
+func item(c Change) rebase.Item {
+	return Index.Item(c, &rebase.EnqueueOptions{IdempotencyKey: c.ID, Replace: true})
+}
 
-// IndexDocs returns the function of the batches. One commit writes the documents and ends their jobs, so no document is
-// written twice.
-func IndexDocs(pool *pgxpool.Pool) func(context.Context, rebase.Batch[Doc]) error {
-	return func(ctx context.Context, batch rebase.Batch[Doc]) error {
-		var texts []string
-		for _, j := range batch {
-			if j.Payload.Text == "" {
-				j.Err = rebase.Permanent(errors.New("the document is empty")) // only this job fails
-				continue
-			}
-			texts = append(texts, j.Payload.Text)
+// A Bulk sends one request to the search service, and returns an HTTP status for each change.
+type Bulk func(context.Context, []Change) (statuses []int, err error)
+
+// ErrUnavailable is the error of a Bulk while the whole service is down.
+var ErrUnavailable = errors.New("the search service is unavailable")
+
+// Indexer returns the function of the batches.
+func Indexer(bulk Bulk) func(context.Context, rebase.Batch[Change]) error {
+	return func(ctx context.Context, batch rebase.Batch[Change]) error {
+		changes := make([]Change, len(batch))
+		for i, j := range batch {
+			changes[i] = j.Payload
 		}
-		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-			if _, err := tx.Exec(ctx, `insert into rebase_batch.search select unnest($1::text[])`, texts); err != nil {
-				return err
+		statuses, err := bulk(ctx, changes)
+		switch {
+		case errors.Is(err, ErrUnavailable): // no connection, or status 429 or 503
+			return rebase.RateLimited(30*time.Second, err)
+		case err != nil:
+			return err
+		case len(statuses) != len(batch):
+			return fmt.Errorf("%d answers for %d changes", len(statuses), len(batch))
+		}
+		for i, status := range statuses {
+			switch err := fmt.Errorf("status %d", status); {
+			case status == http.StatusBadRequest:
+				batch[i].Err = rebase.Permanent(err) // only this job becomes a dead letter
+			case status >= 300:
+				batch[i].Err = err // only this job is retried
 			}
-			return batch.CompleteTx(ctx, tx)
-		})
+		}
+		return nil
 	}
 }
 
@@ -57,30 +75,27 @@ func run(ctx context.Context, url string, out io.Writer, logger *slog.Logger) er
 	if err := queue.Migrate(ctx); err != nil {
 		return err
 	}
-	if _, err := pool.Exec(ctx, schema); err != nil {
-		return err
-	}
-	items := []rebase.Item{Index.Item(Doc{}, nil)}
+	items := []rebase.Item{item(Change{ID: "0"})} // the service refuses an empty document
 	for n := 1; n < 250; n++ {
-		items = append(items, Index.Item(Doc{fmt.Sprint("document ", n)}, nil))
+		items = append(items, item(Change{ID: strconv.Itoa(n), Text: fmt.Sprint("document ", n)}))
 	}
 	if _, err := queue.EnqueueMany(ctx, items); err != nil {
 		return err
 	}
+	if _, err := queue.EnqueueMany(ctx, []rebase.Item{item(Change{ID: "7", Deleted: true})}); err != nil {
+		return err
+	}
 
-	index := IndexDocs(pool)
+	search := newSearch()
+	index := Indexer(search.Bulk)
 	worker := rebase.NewWorker(queue, nil)
-	Index.HandleBatch(worker, func(ctx context.Context, batch rebase.Batch[Doc]) error {
+	Index.HandleBatch(worker, func(ctx context.Context, batch rebase.Batch[Change]) error {
 		fmt.Fprintln(out, "a batch of", len(batch))
 		return index(ctx, batch)
 	}, &rebase.BatchOptions{Size: 100, Concurrency: 1})
 	if _, err := worker.RunOnce(ctx); err != nil { // a service calls Run instead
 		return err
 	}
-	var indexed int
-	if err := pool.QueryRow(ctx, `select count(*) from rebase_batch.search`).Scan(&indexed); err != nil {
-		return err
-	}
-	fmt.Fprintln(out, indexed, "of", len(items), "documents are indexed")
+	fmt.Fprintln(out, "the index has", search.Len(), "documents")
 	return nil
 }

@@ -1,6 +1,7 @@
-// Batch passes many jobs to one function, which writes them with one statement. index.go has that function.
+// Batch passes many jobs to one function, which sends them in one request. index.go has that function.
 //
-// The program indexes 250 documents in batches of 100. One document is empty, and only its job fails.
+// The program indexes 250 documents in batches of 100. One document is empty, and only its job fails. Another is
+// deleted while its job waits.
 //
 //	go run ./examples/batch
 package main
