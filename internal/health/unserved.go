@@ -36,7 +36,7 @@ func (st *state) unserved() (list []Finding) {
 	for _, t := range tasks {
 		f := Finding{
 			Kind: KindUnserved, Short: "no worker serves " + t.Task, Task: t.Task, Status: rebase.StatusPending, cause: st.unservedCause(t.Task),
-			Text: fmt.Sprintf("No live worker serves task “%s”: ", t.Task), Strong: allWaiting(t), Rest: fmt.Sprintf(", the oldest for %s.", format.Age(t.Late)),
+			Text: fmt.Sprintf("No live worker serves task “%s”: ", t.Task), Strong: allWaiting(t), Rest: waited(t, t.Late) + ".",
 			Next: "Start a worker that has a handler for it. If the name is mistyped, register the handler under both names.",
 		}
 		if len(t.Topics) > 0 {
@@ -73,10 +73,10 @@ func (st *state) deserted(due []TaskStats) []Finding {
 	case len(due) == 1:
 		f.Task = due[0].Task
 		f.Status = rebase.StatusPending
-		f.Strong = allWaiting(due[0]) + ", the oldest for " + format.Age(due[0].Late)
+		f.Strong = allWaiting(due[0]) + waited(due[0], due[0].Late)
 	case len(due) > 1:
 		f.Status = rebase.StatusPending
-		f.Strong = fmt.Sprintf("jobs of %d tasks wait, the oldest for %s", len(due), format.Age(due[0].Late))
+		f.Strong = fmt.Sprintf("jobs of %d tasks wait", len(due)) + waited(due[0], due[0].Late)
 	case held > 0:
 		f.Strong = isAre(held, "job") + " held by workers that have gone silent"
 	case schedules > 0:

@@ -162,6 +162,9 @@ func (e *examination) keepsFailing(t *Task) bool {
 			list = append(list, harm{j.id, j.lane, since, j.jobs})
 		}
 	}
+	if l := e.failedLapse(t); l.jobs > 0 && e.ago(l.since) >= quietFor {
+		list = append(list, harm{since: l.since, jobs: float64(l.jobs)})
+	}
 	return e.excess(t, list, manyErrors) != nil
 }
 

@@ -32,7 +32,13 @@ func (r *Rig) Later(interval string) {
 	r.Exec(`update rebase.steps set deadline = deadline - $1::interval`, interval)
 	r.Exec(`update rebase.limits set updated_at = updated_at - $1::interval`, interval)
 	r.Exec(`update rebase.schedules set last_slot = last_slot - $1::interval`, interval)
-	r.Exec(`update rebase.activity set start = start - $1::interval, slot = nextval('rebase.jobs_id_seq') + 100 where span > 0`, interval)
+	r.Exec(`update rebase.activity set start = start - $1::interval,
+		slot = case when span > 0 then nextval('rebase.jobs_id_seq') + 100 else slot end where span <> 0`, interval)
+	if Ask[bool](r, `select to_regclass('rebase.expiry_reminders') is not null`) {
+		r.Exec(`update rebase.jobs set expires_at = expires_at - $1::interval where expires_at is not null`, interval)
+		r.Exec(`with old as (delete from rebase.expiry_reminders returning at, job)
+			insert into rebase.expiry_reminders select at - $1::interval, job from old`, interval)
+	}
 }
 
 // IdleWorker adds a live worker that claims nothing, so that the state stays as it is.
