@@ -16,7 +16,7 @@ func TestThePagesShowAnExpiryAndACopyGetsOneOfItsOwn(t *testing.T) {
 	s := redacting(t, func(*rebase.Job) {})
 	id := s.Enqueue("mail", &rebase.EnqueueOptions{Delay: time.Hour, ExpiresIn: 10 * time.Minute})
 	number := harness.Itoa(id)
-	require.Contains(t, s.get("job?id="+number).text(), "It expires in 1h")
+	require.Contains(t, s.get("job?id="+number).text(), " and expires in 1h")
 	require.Contains(t, s.get("copy?id="+number).body, `name="expires_in" value="10m0s"`)
 
 	copyWith := func(expiry string) string {

@@ -155,6 +155,17 @@ func Endless(now time.Time, j *rebase.Job) bool {
 	return j.Status == rebase.StatusPending && j.RunAt.After(now.AddDate(5, 0, 0)) && j.Runs > 0
 }
 
+// ExpiresFirst reports whether a pending job expires before its RunAt. It runs only if a signal, a child or an operator
+// ends its wait in time.
+func ExpiresFirst(j *rebase.Job) bool {
+	return j.Status == rebase.StatusPending && j.ExpiresAt != nil && !j.Parked() && !j.RunAt.Before(*j.ExpiresAt)
+}
+
+// HasExpired reports whether a pending job only waits for its cancellation.
+func HasExpired(now time.Time, j *rebase.Job) bool {
+	return j.Status == rebase.StatusPending && j.ExpiresAt != nil && !j.ExpiresAt.After(now)
+}
+
 // Mark returns the class of a job's status in the stylesheet.
 func Mark(now time.Time, j *rebase.Job) string {
 	if j.Status == rebase.StatusPending && j.RunAt.After(now) {

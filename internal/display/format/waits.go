@@ -37,6 +37,10 @@ func (s Style) When(now time.Time, j *rebase.Job, w listing.Wait) string {
 		return "claimed ahead"
 	case j.Status == rebase.StatusRunning:
 		return "for " + s.Age(max(now.Sub(*j.StartedAt), 0))
+	case HasExpired(now, j):
+		return "expired " + s.Age(now.Sub(*j.ExpiresAt)) + " ago"
+	case ExpiresFirst(j):
+		return s.expiring(now, j, w)
 	case !j.RunAt.After(now):
 		return "due for " + s.Age(now.Sub(j.RunAt))
 	}
@@ -72,6 +76,20 @@ func (s Style) When(now time.Time, j *rebase.Job, w listing.Wait) string {
 		return "when its wait ends"
 	}
 	return "due " + in
+}
+
+// expiring is When for a job that expires before its RunAt.
+func (s Style) expiring(now time.Time, j *rebase.Job, w listing.Wait) string {
+	expires := "expires in " + s.Age(j.ExpiresAt.Sub(now))
+	switch {
+	case w.Children != nil:
+		return "after " + s.Events(w.Signals, w.Children) + ", or " + expires
+	case w.Kind == listing.ForSignal:
+		return "after signal " + s.Name(*w.Name) + ", or " + expires
+	case w.Kind == listing.ForChildren:
+		return "after its children, or " + expires
+	}
+	return expires
 }
 
 // namedEvents is the number of events that Events names.
@@ -158,6 +176,8 @@ func When(now time.Time, j *rebase.Job, w listing.Wait) Moment {
 		return ago(now, *j.FinishedAt)
 	case j.Status == rebase.StatusRunning && j.StartedAt != nil:
 		return momentOf(*j.StartedAt, text)
+	case HasExpired(now, j), ExpiresFirst(j):
+		return momentOf(*j.ExpiresAt, text)
 	case j.Status == rebase.StatusRunning, j.Parked(), Endless(now, j):
 		return Moment{Text: text}
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/history"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -39,7 +40,7 @@ var Fields = []Field{
 	{Name: "IdempotencyKey", Param: "key", Flag: "key", Help: "jobs with this idempotency key",
 		fits: func(j *rebase.Job, f *rebase.Filter) bool { return j.IdempotencyKey == f.IdempotencyKey }},
 	{Name: "ErrorContains", Param: "error", Flag: "error", Help: "jobs whose last error contains this text",
-		fits: func(j *rebase.Job, f *rebase.Filter) bool { return strings.Contains(j.LastError, f.ErrorContains) }},
+		fits: hasError},
 	{Name: "Meta", Param: "meta", Flag: "meta", Help: "jobs with this metadata, `NAME=VALUE`; may be repeated", fits: hasMeta},
 	{Name: "Parent", Param: "parent", Flag: "parent", Help: "children of the job with this `id`", public: true},
 	{Name: "Family", Param: "family", Flag: "family", Help: "the job with this `id` and all its descendants", public: true},
@@ -102,4 +103,17 @@ func (list conditions) match(j *rebase.Job, f *rebase.Filter) bool {
 		}
 	}
 	return true
+}
+
+// hasError also searches the error of an expired job's last run, as the listing does.
+func hasError(j *rebase.Job, f *rebase.Filter) bool {
+	if strings.Contains(j.LastError, f.ErrorContains) {
+		return true
+	}
+	for _, a := range slices.Backward(j.History) {
+		if history.Outcome(a.Outcome) != history.Edited {
+			return j.LastError == history.Expired && strings.Contains(a.Error, f.ErrorContains)
+		}
+	}
+	return false
 }

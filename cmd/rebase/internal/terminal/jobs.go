@@ -197,6 +197,8 @@ func (p *Printer) PrintExplanation(x *rebase.Explanation, children listing.Child
 		runAt = waitOf(x).when(j, x.At)
 	} else if j.FinishedAt != nil && j.RunAt.Equal(schema.LastTime) {
 		runAt = "" // it was cancelled while it waited
+	} else if format.ExpiresFirst(j) {
+		runAt += ", which is after its expiry"
 	}
 	p.fields(
 		"id", fmt.Sprint(j.ID),
