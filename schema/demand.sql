@@ -17,6 +17,18 @@ as $$
 $$;
 grant execute on function rebase.batch_sizes to public;
 
+-- Returns the tasks that a live worker runs with ByLane. It has the privileges of its owner, like rebase.batch_sizes.
+create or replace function rebase.batches_by_lane() returns setof text
+  language sql stable security definer
+  set search_path = pg_catalog, pg_temp
+  set jit = off
+as $$
+  select distinct n.task
+  from rebase.workers w, unnest(w.tasks) n (task)
+  where w.seen_at > now() - least(w.lease, interval '90 seconds') and w.limits -> n.task ? 'by_lane';
+$$;
+grant execute on function rebase.batches_by_lane to public;
+
 -- Returns the number of slots that the due and running jobs need, up to 1,000, and at least 1 if any other work needs a
 -- worker. It relies on jobs_unfinished and jobs_due. It has the privileges of its caller, and reads no payload.
 create or replace function rebase.demand() returns integer
@@ -52,8 +64,8 @@ as $$
     select task, unnest(lanes || ''::text) from open
     union
     select task, lane from searched
-  ), batched (task, size) as materialized (
-    select task collate "C", size from rebase.batch_sizes() where (task, '') not in (table closed)
+  ), batched (task, size, by_lane) as materialized (
+    select task collate "C", size, task in (select rebase.batches_by_lane()) from rebase.batch_sizes() where (task, '') not in (table closed)
   ), in_lanes (task) as not materialized (
     select l.task from lanes l, lateral (
       select from rebase.jobs
@@ -79,7 +91,7 @@ as $$
       order by run_at limit 50000)
       limit least(1000 * b.size, 50000)) j
     where (b.task, j.lane) not in (table closed)
-    group by b.task, b.size
+    group by b.task, b.size, case when b.by_lane then j.lane end
   )
   select greatest(least((select count(*) from due) + (select coalesce(sum(slots), 0) from batches), 1000), (
     exists (select from in_lanes where task in (select task from batched)) -- the backlog of a closed lane can hide them
