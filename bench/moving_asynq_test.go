@@ -43,7 +43,7 @@ func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, poo
 			for _, t := range tasks {
 				var expiresIn time.Duration
 				if !t.Deadline.IsZero() {
-					expiresIn = max(min(time.Until(t.Deadline), t.Deadline.Sub(t.NextProcessAt)), time.Millisecond)
+					expiresIn = max(t.Deadline.Sub(t.NextProcessAt), time.Millisecond)
 				}
 				job, err := queue.Enqueue(ctx, t.Type, json.RawMessage(t.Payload), &rebase.EnqueueOptions{
 					IdempotencyKey: t.ID, RunAt: t.NextProcessAt, Meta: t.Headers,
