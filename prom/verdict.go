@@ -17,7 +17,7 @@ import (
 
 var (
 	verdictDesc  = prometheus.NewDesc("rebase_verdict", "0 if all is well, 1 if there is something to watch, 2 if not everything could be checked, and 3 if an operator has to act now.", nil, nil)
-	findingsDesc = prometheus.NewDesc("rebase_findings", "Findings of the verdict, at most 5 of a kind. The task is empty if the finding is not about one.", []string{"kind", "level", "task"}, nil)
+	findingsDesc = prometheus.NewDesc("rebase_findings", "Findings of the verdict, at most 5 of a kind, and one that stands for the others. The task is empty if the finding is not about one.", []string{"kind", "level", "task"}, nil)
 )
 
 // levels are in the order of their values in rebase_verdict.

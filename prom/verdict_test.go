@@ -35,7 +35,7 @@ func TestABlockedSequenceAHoldAndRatesAreInAScrape(t *testing.T) {
 	require.EqualValues(t, 1, r.value("rebase_task_failure_ratio", "post"))
 	require.EqualValues(t, 3, r.value("rebase_verdict", ""))
 	r.compare(`
-# HELP rebase_findings Findings of the verdict, at most 5 of a kind. The task is empty if the finding is not about one.
+# HELP rebase_findings Findings of the verdict, at most 5 of a kind, and one that stands for the others. The task is empty if the finding is not about one.
 # TYPE rebase_findings gauge
 rebase_findings{kind="hold",level="watch",task="sync"} 1
 rebase_findings{kind="sequence-blocked",level="act",task="post"} 1

@@ -24,7 +24,7 @@ func expected(t TaskStats) bool { return t.Paused || max(t.Late, t.Missed) < t.S
 
 func allWaiting(t TaskStats) string { return pendingWait(t.ReadyJobs().Plus(t.ParkedJobs())) }
 
-// unserved returns the tasks whose waiting jobs no worker runs, the latest first.
+// unserved returns the tasks whose waiting jobs no worker runs, the one with the most jobs first.
 func (st *state) unserved() (list []Finding) {
 	tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t TaskStats) bool {
 		return t.Workers > 0 || t.Behind == 0 || t.Ready+t.Parked == 0 || expected(t)
@@ -33,6 +33,7 @@ func (st *state) unserved() (list []Finding) {
 	if len(st.Workers) == 0 {
 		return st.deserted(tasks)
 	}
+	slices.SortStableFunc(tasks, func(x, y TaskStats) int { return cmp.Compare(y.Ready+y.Parked, x.Ready+x.Parked) })
 	for _, t := range tasks {
 		f := Finding{
 			Kind: KindUnserved, Short: "no worker serves " + t.Task, Task: t.Task, Status: rebase.StatusPending, cause: st.unservedCause(t.Task),

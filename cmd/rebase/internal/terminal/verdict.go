@@ -61,7 +61,7 @@ func (p *Printer) commandsOf(f *health.Finding) []string {
 	case f.Kind == health.KindWorkersDied && f.Level == health.Act: // one death leaves no job with this error
 		commands = append(commands, "list"+option("error", "times in a row"))
 	}
-	if f.Kind == health.KindScheduleFailed {
+	if f.Kind == health.KindScheduleFailed && f.Omitted == 0 {
 		commands = append(commands, Line("schedules runs", f.Schedule))
 	}
 	if action := actionOf(f); action != "" {
