@@ -1,10 +1,11 @@
--- What the check of the path, TaskOptions.Version and Job.Patched need from the database. path.go, replay.go and
+-- What the check of the path, TaskOptions.Version and Job.Patched need from the database. path.go, kept.go and
 -- version.go in internal/worker/journal have their rules, and steps.sql the table.
 --
 -- A run must reach the job's latest wait before it begins anything new. Three facts prevent a false stop:
---   failed     A step that fails stores no value, so it would look new in each run. If the handler continues to a wait, a
---              row of the kind failed records the step's name. The other functions ignore that kind. While the row is
---              kept, later runs get an error there without a call. Its column error has a Failure of package details.
+--   failed     A step that is running or has snoozed has no value, so it would look new in each run. If the handler begins a
+--              wait, a row of the kind failed records the step's name. The other functions ignore that kind. Workers of
+--              schema versions 32 and 33 also record failed steps, and set kept. The column error then has a Failure of
+--              package details, and later runs get that failure without a call.
 --   skippable  After an edit or a retry, the job can take another branch, and need not reach the rows of the old one.
 --   marked     The rows of schema version 31 record failed steps only for some tasks, and the other jobs need not have
 --              one path. So a run that checks the path marks its waits; see rebase.is_checked. The outcome of a child
@@ -150,7 +151,7 @@ end
 $$;
 grant execute on function rebase.job_version to public;
 
--- Makes later runs replay the errors of these tolerated steps, or call them again. The caller holds the job's row.
+-- Sets or clears kept for these tolerated steps. Only workers of schema versions 32 and 33 call it.
 create or replace function rebase.keep_errors(job bigint, names text[], keeps boolean) returns void
   language plpgsql
   set search_path = pg_catalog, pg_temp

@@ -10,7 +10,7 @@
 
 -- The kinds of rows are:
 --   code    value is the TaskOptions.Version that began the job, or that has stored the patch with the name; see path.sql
---   failed  a step whose error a run has tolerated; see path.sql
+--   failed  a step without whose value a run has begun a wait; see path.sql
 --   reset   n is the number of runs after which Replace has deleted the job's version; see path.sql
 --   step    the value of a step
 --   signal  a signal that the job has not received yet; n orders the signals, so senders never conflict

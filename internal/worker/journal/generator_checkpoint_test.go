@@ -20,6 +20,16 @@ func (g *generator) checkpointed() *call {
 			loop.inside = append(loop.inside, g.named(&call{kind: pick(g, bareEffect, savesTx), reaction: returned}))
 		}
 	}
+	// After an ignored failure, the next step is refused, and the next attempt continues at the checkpoint.
+	search(loop.inside, func(c *call) bool {
+		if c.function == declines {
+			c.function = fails
+		}
+		if c.reaction == logged && c.mayFail() {
+			g.planned++
+		}
+		return false
+	})
 	if at.depth == 0 {
 		return loop
 	}

@@ -8,14 +8,17 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
-// This file generates and runs a loop that polls in a step, ignores a failed poll, and sleeps. A later run repeats the
-// failed poll, and may then leave the loop earlier. The polls have no effect, because a fault can change their number.
+// This file generates and runs a loop that polls in a step, ignores a failed poll, and sleeps. That Sleep is refused,
+// and the next attempt repeats the poll. The polls have no effect, because a fault can change their number.
 
 // polling returns such a loop, a wait after it, and a call after that wait.
 func (g *generator) polling() []*call {
 	loop := g.named(&call{kind: pollingLoop, reaction: pick(g, returned, wrapped)})
 	for range 1 + g.IntN(3) {
-		loop.failures = append(loop.failures, pick(g, 0, 1, 1, 2))
+		failures := pick(g, 0, 1, 1, 2)
+		loop.failures = append(loop.failures, failures)
+		g.planned += failures
+		g.continues = g.continues || failures > 0
 	}
 	loop.inside = []*call{g.named(&call{kind: sleep, reaction: returned})}
 	if g.chance(20) {

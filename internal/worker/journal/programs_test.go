@@ -27,8 +27,6 @@ type sample struct {
 	want string
 	// repaired is the code after the advice of the stop. It is nil if the program must not stop.
 	repaired func(sampleRun) error
-	// unchecked are the effects if the first run has left rows of schema version 31. If "", they are want.
-	unchecked string
 }
 
 // A sampleJob is the world of one job.
@@ -134,16 +132,6 @@ func pollsInSteps(x sampleRun) error {
 	}
 }
 
-func branchesOnTheError(failures int) func(sampleRun) error {
-	return func(x sampleRun) error {
-		err := x.failing("card", failures)
-		if errors.Is(err, errDeclined) {
-			err = x.seq("invoice", "~paid")
-		}
-		return x.then(err, "ship")
-	}
-}
-
 var samples = map[string]sample{
 	"steps and a wait":     {want: "a b", run: func(x sampleRun) error { return x.seq("a", "~w", "b") }},
 	"a wait in each round": {want: "a b c d", run: func(x sampleRun) error { return x.each(fourKeys, "* ~w") }},
@@ -176,14 +164,6 @@ var samples = map[string]sample{
 		return x.then(errors.Join(errs...), "~w", "z")
 	}},
 	"a poll in steps": {want: "z", run: pollsInSteps},
-	"a retry after a Sleep": {want: "a z", run: func(x sampleRun) error {
-		for x.failing("a", 2) != nil {
-			if err := x.seq("~again"); err != nil {
-				return err
-			}
-		}
-		return x.seq("~w", "z")
-	}},
 	"checkpoints and waits": {want: "a b c d", run: func(x sampleRun) error {
 		var i int
 		err := x.job.Saved(&i)
@@ -208,34 +188,12 @@ var samples = map[string]sample{
 			return nil, errors.Join(sampleRun{x.sampleJob, ctx, x.job}.seq("check"), x.effect("z", 0))
 		}))
 	}},
-	"an ignored error": {want: "z", run: func(x sampleRun) error {
-		_ = x.failing("mail", 1000)
-		return x.seq("~w", "~next", "z")
-	}},
-	"a fallback for a card that recovers": {want: "invoice z", unchecked: "card invoice z", run: func(x sampleRun) error {
-		if x.failing("card", 1) != nil {
-			return x.seq("invoice", "~paid", "z")
-		}
-		return x.seq("z")
-	}},
-	"a branch on the error of a card that stays declined": {want: "invoice ship", run: branchesOnTheError(1000)},
-	"a branch on the error of a card that recovers":       {want: "invoice ship", unchecked: "card invoice ship", run: branchesOnTheError(1)},
 	"a branch on the value of a card that recovers": {want: "invoice ship", run: func(x sampleRun) error {
 		declined, err := rebase.Step(x.ctx, x.job, "card", func(context.Context) (bool, error) { return x.effect("card", 1) != nil, nil })
 		if declined {
 			err = x.seq("invoice", "~paid")
 		}
 		return x.then(err, "ship")
-	}},
-	"errors that are returned after the waits": {want: "a b c", run: func(x sampleRun) error {
-		var errs []error
-		for i, mail := range []string{"a", "b", "c"} {
-			errs = append(errs, x.failing(mail, 1-i))
-			if err := x.seq("~pace"); err != nil {
-				return err
-			}
-		}
-		return errors.Join(errs...)
 	}},
 
 	"a map with a wait in each round": {
@@ -402,9 +360,9 @@ func TestEachSampleEndsRightlyOrStopsWithAdviceThatFreesIt(t *testing.T) {
 
 func TestNoSampleStopsIfItsWaitsAreUnmarked(t *testing.T) {
 	s := startSamples(t)
-	s.Exec(byOldWorker + `delete from rebase.steps where kind = 'failed'`)
+	s.Exec(byOldWorker)
 	s.finish(func(name string, job *rebase.Job) { t.Fatalf("%s: %s", name, job.LastError) })
 	for name, sample := range samples {
-		s.assertEffects(name, cmp.Or(sample.unchecked, sample.want))
+		s.assertEffects(name, sample.want)
 	}
 }

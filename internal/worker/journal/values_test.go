@@ -28,12 +28,11 @@ func TestAStepWhoseTypeJSONEmptiesIsRefusedBeforeItsFunctionRuns(t *testing.T) {
 	}
 	job := r.run(func(ctx context.Context, job *rebase.Job) error {
 		for _, job := range []*rebase.Job{job, nil} {
-			_, _, err := rebase.Try(ctx, job, "try", charge, nil)
-			r.note(field(err), field(second(rebase.Step(ctx, job, "step", charge))))
+			r.note(field(apart(func() error { _, _, err := rebase.Try(ctx, job, "try", charge, nil); return err })))
+			r.note(field(apart(func() error { return second(rebase.Step(ctx, job, "step", charge)) })))
 		}
-		_, _, err := rebase.TryTx(ctx, job, "try in tx", exec, nil)
-		r.note(field(err))
-		return second(rebase.StepTx(ctx, job, "step in tx", exec))
+		r.note(field(apart(func() error { _, _, err := rebase.TryTx(ctx, job, "try in tx", exec, nil); return err })))
+		return apart(func() error { return second(rebase.StepTx(ctx, job, "step in tx", exec)) })
 	}, failed, "value", "value", "value", "value", "value")
 	require.Contains(t, job.LastError, "pgconn.CommandTag")
 	require.Zero(t, r.rows("rebase.steps"))
