@@ -19,9 +19,14 @@ import (
 // takeTurn ends each wait, lets each stopped order try again, and runs the orders.
 func (s *shop) takeTurn(library string, version int) {
 	s.t.Helper()
+	s.takeTurnWith(library, original, version)
+}
+
+func (s *shop) takeTurnWith(library, edition string, version int) {
+	s.t.Helper()
 	s.Exec(`select rebase.signal(j.id, c.awaits) from rebase.jobs j join rebase.conditions c on c.id = j.id and c.due = j.run_at and c.awaits is not null`)
 	s.Exec(`update rebase.jobs j set run_at = now() where ` + isStopped)
-	run(s.t, build(s.t, library, "orders"), s.Pool, s.user, original, fmt.Sprintf(`{"Version": %d}`, version))
+	run(s.t, build(s.t, library, "orders"), s.Pool, s.user, edition, fmt.Sprintf(`{"Version": %d}`, version))
 }
 
 // deploy begins orders with the previous release, and lets the libraries take the turns. It migrates before these turns
@@ -36,9 +41,9 @@ func (s *shop) deploy(version int, turns []string) (want map[string]string) {
 	}
 	for _, had := range []int{2, 1, 0} {
 		place("plain", had, sent)
-		place("ignored", had, sent)
 		place("paced", had, "stopped: a") // its second turn takes another path
 		if had > 0 {
+			place("ignored", had, sent) // today's worker continues only after a failure that is already stored
 			s.takeTurn(previous, version)
 		}
 	}

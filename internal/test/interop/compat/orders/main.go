@@ -56,6 +56,7 @@ type edition string
 const (
 	patched edition = "patched" // checks the order before the charge
 	renamed edition = "renamed" // has another name for the first step
+	trying  edition = "trying"  // calls Try for the card
 )
 
 func (e edition) handle(ctx context.Context, job *rebase.Job, payload string) error {
@@ -68,7 +69,7 @@ func (e edition) handle(ctx context.Context, job *rebase.Job, payload string) er
 	if strings.HasPrefix(payload, "ignored") {
 		_, _ = rebase.Step(ctx, job, "mail", func(context.Context) (any, error) { return nil, errors.New("no address") })
 	}
-	if err := prepare(ctx, job, payload); err != nil {
+	if paid, err := e.prepare(ctx, job, payload); err != nil || paid {
 		return err
 	}
 	first := "reserve"
@@ -94,34 +95,42 @@ type declinedError struct{}
 
 func (declinedError) Error() string { return "declined" }
 
-// prepare makes the calls with which some kinds of orders begin. The kind is the first word of the payload.
-func prepare(ctx context.Context, job *rebase.Job, payload string) error {
-	charge := func(recovered bool) error {
-		_, err := rebase.StepTx(ctx, job, "card", func(ctx context.Context, tx pgx.Tx) (any, error) {
-			if !recovered {
-				return nil, declinedError{}
-			}
-			_, err := tx.Exec(ctx, `insert into public.effects (job, step) values ($1, 'card')`, job.ID)
-			return nil, err
-		})
-		return err
-	}
+// prepare makes the calls with which some kinds of orders begin. The kind is the first word of the payload. If paid is
+// set, the handler returns early.
+func (e edition) prepare(ctx context.Context, job *rebase.Job, payload string) (paid bool, err error) {
 	switch kind, _, _ := strings.Cut(payload, " "); kind {
 	case "fallback":
-		_ = charge(job.Runs > 1)
+		err = e.charge(ctx, job, func(error) bool { return true })
+	case "paid":
+		return job.Runs > 2, e.charge(ctx, job, func(error) bool { return true })
 	case "errors.Is":
-		if err := charge(false); !errors.Is(err, declinedError{}) {
-			return err
-		}
+		err = e.charge(ctx, job, func(err error) bool { return errors.Is(err, declinedError{}) })
 	case "errors.As":
-		if err := charge(false); !errors.As(err, new(declinedError)) {
-			return err
-		}
+		err = e.charge(ctx, job, func(err error) bool { return errors.As(err, new(declinedError)) })
 	case "question":
-		yes, _, err := rebase.Signal[bool]("answer").Await(ctx, job, 0)
-		if err == nil && yes {
-			return rebase.Permanent(errors.New("no test sends this answer"))
+		var yes bool
+		if yes, _, err = rebase.Signal[bool]("answer").Await(ctx, job, 0); err == nil && yes {
+			err = rebase.Permanent(errors.New("no test sends this answer"))
 		}
+	}
+	return false, err
+}
+
+// charge calls a card that is declined in the job's first run, and ignores an expected error. The order then continues
+// without the card, so the effect "card" is wrong unless it is the first one.
+func (e edition) charge(ctx context.Context, job *rebase.Job, isExpected func(error) bool) error {
+	card := func(ctx context.Context, tx pgx.Tx) (any, error) {
+		if job.Runs == 1 {
+			return nil, declinedError{}
+		}
+		_, err := tx.Exec(ctx, `insert into public.effects (job, step) values ($1, 'card')`, job.ID)
+		return nil, err
+	}
+	if e == trying {
+		_, _, err := rebase.TryTx(ctx, job, "card", card, &rebase.TryOptions{MaxAttempts: 1})
+		return err
+	}
+	if _, err := rebase.StepTx(ctx, job, "card", card); err != nil && !isExpected(err) {
 		return err
 	}
 	return nil
