@@ -169,7 +169,7 @@ func TestJobsThatAReleaseHasPatchedOrStoppedEndAsTheyWouldHaveThere(t *testing.T
 	})
 }
 
-// leaveVersions lets the library store each kind of row that a Version leaves, and the ignored failure of a step.
+// leaveVersions lets the library store each kind of row that a Version leaves, and the ignored snooze of a step.
 func (s *shop) leaveVersions(library string) {
 	t := s.t
 	for _, name := range []string{"snoozed", "early", "raised", "stopped", "replaced", "ignored"} {

@@ -41,9 +41,9 @@ func (s *shop) deploy(version int, turns []string) (want map[string]string) {
 	}
 	for _, had := range []int{2, 1, 0} {
 		place("plain", had, sent)
+		place("ignored", had, sent)
 		place("paced", had, "stopped: a") // its second turn takes another path
 		if had > 0 {
-			place("ignored", had, sent) // today's worker continues only after a failure that is already stored
 			s.takeTurn(previous, version)
 		}
 	}

@@ -67,7 +67,7 @@ func (e edition) handle(ctx context.Context, job *rebase.Job, payload string) er
 		return sendUnsent(ctx, job)
 	}
 	if strings.HasPrefix(payload, "ignored") {
-		_, _ = rebase.Step(ctx, job, "mail", func(context.Context) (any, error) { return nil, errors.New("no address") })
+		_, _ = rebase.Step(ctx, job, "mail", func(context.Context) (any, error) { return nil, rebase.Snooze(time.Hour) })
 	}
 	if paid, err := e.prepare(ctx, job, payload); err != nil || paid {
 		return err
