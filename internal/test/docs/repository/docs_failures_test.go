@@ -33,7 +33,7 @@ func collect(ctx context.Context, job *rebase.Job, card, invoice call) error {
 	return err
 }
 
-func shipOrder(ctx context.Context, job *rebase.Job, ship, markFailed call) error {
+func shipOrMark(ctx context.Context, job *rebase.Job, ship, markFailed call) error {
 	_, failed, err := rebase.Try(ctx, job, "ship", ship, nil)
 	if failed == nil {
 		return err
@@ -118,7 +118,7 @@ func TestTheDocumentedWaysToContinueAreNotRefused(t *testing.T) {
 			return collect(ctx, job, bad, service("invoice"))
 		}, "bad bad bad invoice next: succeeded"},
 		"mark": {func(ctx context.Context, job *rebase.Job) error {
-			return shipOrder(ctx, job, bad, service("mark"))
+			return shipOrMark(ctx, job, bad, service("mark"))
 		}, `bad bad bad mark: step "ship" failed in try 3: declined`},
 		"clean-up": {func(ctx context.Context, job *rebase.Job) error {
 			return convert(ctx, job, service("encode"), service("delete"))
