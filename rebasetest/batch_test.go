@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
@@ -134,4 +135,96 @@ func TestWorkBatchFailsTheTestIfItCannotRunABatch(t *testing.T) {
 	_, err := b.queue.EnqueueManyTx(t.Context(), b.tx, []rebase.Item{resize.Item(1, nil), resize.Item(2, nil)})
 	require.NoError(t, err)
 	require.Equal(t, "the function has ended the test", b.failure(workBatch))
+}
+
+func TestWorkBatchSortsEachCallAndKeepsLanesApartWithByLane(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	for n, lane := range []string{"a", "b", "a", "b"} {
+		_, err := resize.EnqueueTx(t.Context(), b.queue, b.tx, n, &rebase.EnqueueOptions{Lane: lane, RunAt: time.Now().Add(-time.Duration(n+1) * time.Hour)})
+		require.NoError(t, err)
+	}
+	w := rebase.NewWorker(b.queue, nil)
+	var calls [][]int
+	resize.HandleBatch(w, func(_ context.Context, batch rebase.Batch[int]) error {
+		calls = append(calls, harness.Payloads(batch))
+		return nil
+	}, &rebase.BatchOptions{ByLane: true})
+	var payloads []string
+	for _, r := range rebasetest.WorkBatch(t, b.tx, w, resize) {
+		payloads = append(payloads, string(r.Job.Payload))
+	}
+	require.Equal(t, [][]int{{1, 3}, {0, 2}}, calls)
+	require.Equal(t, []string{"3", "2", "1", "0"}, payloads, "the results are in the order in which the jobs became due")
+}
+
+func TestWorkBatchRunsAJobWhoseMiddlewareWaitsForAnotherJob(t *testing.T) {
+	inBoth(t, 20, func(b *bench, db rebasetest.DB) {
+		slots := make(chan struct{}, 3)
+		limit := func(next rebase.Handler) rebase.Handler {
+			return func(ctx context.Context, job *rebase.Job) error {
+				slots <- struct{}{}
+				defer func() { <-slots }()
+				return next(ctx, job)
+			}
+		}
+		w := rebase.NewWorker(b.queue, &rebase.WorkerOptions{Middleware: []rebase.Middleware{limit}})
+		var sizes []int
+		resize.HandleBatch(w, func(_ context.Context, batch rebase.Batch[int]) error {
+			sizes = append(sizes, len(batch))
+			return nil
+		}, nil)
+		require.Equal(b, slices.Repeat([]rebase.EventKind{rebase.EventSucceeded}, 20), outcomes(rebasetest.WorkBatch(b, db, w, resize)))
+		require.Equal(b, 3, sizes[0])
+	})
+}
+
+func TestAMiddlewareCanEndTheTestInWorkBatch(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	var test rebasetest.TB
+	endsTest := func(next rebase.Handler) rebase.Handler {
+		return func(ctx context.Context, job *rebase.Job) error {
+			if string(job.Payload) == "2" {
+				test.Fatalf("the middleware has ended the test")
+			}
+			return next(ctx, job)
+		}
+	}
+	w := rebase.NewWorker(b.queue, &rebase.WorkerOptions{Middleware: []rebase.Middleware{endsTest}})
+	resize.HandleBatch(w, func(context.Context, rebase.Batch[int]) error { return nil }, nil)
+	_, err := b.queue.EnqueueManyTx(t.Context(), b.tx, []rebase.Item{resize.Item(1, nil), resize.Item(2, nil)})
+	require.NoError(t, err)
+	require.Equal(t, "the middleware has ended the test", b.failure(func(t rebasetest.TB) {
+		test = t
+		rebasetest.WorkBatch(t, b.tx, w, resize)
+	}))
+}
+
+// A statementCounter counts the statements of a pool.
+type statementCounter struct {
+	harness.RoundTracer
+	statements *int
+}
+
+func (c statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	*c.statements++
+	return ctx
+}
+
+func TestTheStatementsOfWorkBatchDoNotGrowWithItsJobs(t *testing.T) {
+	t.Parallel()
+	statementsFor := func(jobs int) (n int) {
+		r := harness.NewRig(t)
+		r.EnqueueMany(string(resize), jobs, nil)
+		counted := r.Another(func(c *pgxpool.Config) {
+			c.ConnConfig.Tracer = statementCounter{func(_ *pgx.Conn, round []*pgx.QueuedQuery) { n += len(round) }, &n}
+		})
+		w := rebase.NewWorker(counted.Q, nil)
+		rebase.Task[any](resize).HandleBatch(w, func(context.Context, rebase.Batch[any]) error { return nil }, nil)
+		require.Len(t, rebasetest.WorkBatch(t, counted.Pool, w, resize), jobs)
+		t.Log(n, "statements for", jobs, "jobs")
+		return n
+	}
+	require.Equal(t, statementsFor(2), statementsFor(100))
 }

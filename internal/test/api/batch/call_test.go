@@ -173,16 +173,16 @@ func TestHandleBatchRefusesInvalidOptions(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	for text, opts := range map[string]rebase.BatchOptions{
-		"Size -1":               {Size: -1},
-		"Size 10001":            {Size: 10_001},
-		"Interval -1s":          {Interval: -time.Second},
-		"Interval 1h0m0s":       {Interval: time.Hour},
-		"option Interval":       {Interval: 5},
-		"StartWithin 1s":        {Interval: time.Second, StartWithin: time.Second},
+		"Size -1":                              {Size: -1},
+		"Size 10001":                           {Size: 10_001},
+		"Interval -1s":                         {Interval: -time.Second},
+		"Interval 1h0m0s":                      {Interval: time.Hour},
+		"option Interval":                      {Interval: 5},
+		"StartWithin 1s":                       {Interval: time.Second, StartWithin: time.Second},
 		"LaneConcurrency 99 is below Size 100": {ByLane: true, LaneConcurrency: 99},
-		"PerStep":               {PerStep: true},
-		"Version":               {Version: 1},
-		"option MaxAttempts -1": {MaxAttempts: -1},
+		"PerStep":                              {PerStep: true},
+		"Version":                              {Version: 1},
+		"option MaxAttempts -1":                {MaxAttempts: -1},
 	} {
 		func() {
 			defer func() { require.Contains(t, recover(), text) }()
@@ -190,4 +190,18 @@ func TestHandleBatchRefusesInvalidOptions(t *testing.T) {
 		}()
 	}
 	require.PanicsWithValue(t, `rebase: HandleBatch: nil function for task "index"`, func() { Index.HandleBatch(r.Worker(nil), nil, nil) })
+}
+
+func TestABatchIsSortedByIDEvenIfMiddlewareReplacesItsJobs(t *testing.T) {
+	t.Parallel()
+	f := setUp(t, 300)
+	f.Exec(`update rebase.jobs set run_at = now() - id * interval '1 ms'`)
+	replaces := func(next rebase.Handler) rebase.Handler {
+		return func(ctx context.Context, job *rebase.Job) error { return next(ctx, &rebase.Job{Payload: job.Payload}) }
+	}
+	f.runOnce(f.worker(&rebase.WorkerOptions{Middleware: []rebase.Middleware{replaces}}, nil, succeed))
+	require.Equal(t, 300, f.Count(`status = 'succeeded'`))
+	for _, b := range f.calls {
+		require.IsIncreasing(t, harness.Payloads(b))
+	}
 }

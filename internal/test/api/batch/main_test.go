@@ -2,6 +2,7 @@
 package batch_test
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"slices"
@@ -31,8 +32,9 @@ type batch = rebase.Batch[int]
 type fixture struct {
 	*harness.Rig
 
-	mu    sync.Mutex
-	calls []batch
+	mu     sync.Mutex
+	calls  []batch
+	passes int // the calls of nextPass
 }
 
 // setUp enqueues jobs without options.
@@ -79,6 +81,41 @@ func (f *fixture) sizes() (sizes []int) {
 		sizes = append(sizes, len(b))
 	}
 	return sizes
+}
+
+// nextPass makes all waiting jobs due.
+func (f *fixture) nextPass() {
+	f.mu.Lock()
+	f.passes++
+	f.mu.Unlock()
+	f.Exec(`update rebase.jobs set run_at = now() where status = 'pending'`)
+	f.Q.Wake()
+}
+
+func (f *fixture) inFirstPass() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.passes == 0
+}
+
+func (f *fixture) requireSorted() {
+	f.T.Helper()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, b := range f.calls {
+		require.True(f.T, slices.IsSortedFunc(b, func(x, y *rebase.BatchJob[int]) int { return cmp.Compare(x.Job.ID, y.Job.ID) }), "%v", harness.Payloads(b))
+	}
+}
+
+func (f *fixture) requireOneLaneInEachCall() {
+	f.T.Helper()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, b := range f.calls {
+		for _, j := range b {
+			require.Equal(f.T, b[0].Job.Lane, j.Job.Lane)
+		}
+	}
 }
 
 // await waits until n jobs satisfy the condition.

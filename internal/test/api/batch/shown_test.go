@@ -149,3 +149,15 @@ func TestTheAutoscalersQueryLeavesOutThePausedLanesOfATaskWithBatches(t *testing
 	f.blocked(nil)
 	require.Zero(t, f.demand())
 }
+
+func TestEachLaneOfATaskWithByLaneCountsAsASlot(t *testing.T) {
+	t.Parallel()
+	f := setUp(t, 0)
+	f.enqueue(12, inLanes(4))
+	f.blocked(&rebase.BatchOptions{ByLane: true, Concurrency: 4})
+	f.await(`status = 'running'`, 12)
+	require.Equal(t, 4, f.stats().BusySlots())
+	f.enqueue(150, inLanes(1))
+	f.enqueue(7, inLanes(7))
+	require.Equal(t, 2+6, f.demand())
+}
