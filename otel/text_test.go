@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 	"unicode/utf8"
@@ -102,7 +103,11 @@ func TestTheSpansOfStepsPanicsAndRejectedJobsCanBeExported(t *testing.T) {
 	r.enqueue(rebase.Item{Task: "order", Options: &rebase.EnqueueOptions{MaxAttempts: 1}})
 	r.once("order", rebase.WorkerOptions{}, func(ctx context.Context, job *rebase.Job) error {
 		for i, err := range []error{errors.New(huge), (*oddError)(nil)} {
-			_, _ = rebase.Step(ctx, job, fmt.Sprint(i), func(context.Context) (int, error) { return 0, err })
+			var step sync.WaitGroup // the handler's goroutine can begin no step after an error
+			step.Go(func() {
+				_, _ = rebase.Step(ctx, job, fmt.Sprint(i), func(context.Context) (int, error) { return 0, err })
+			})
+			step.Wait()
 		}
 		panic(huge)
 	})

@@ -254,6 +254,26 @@ func TestAHandlerThatFollowsTheGuideIsNotRefused(t *testing.T) {
 		"a step ignores its last inner step": {want: "succeeded: ship", run: func(x storyRun) error {
 			return x.then(x.do("pack", func(x storyRun) error { _ = x.failing("label", always); return nil }), "~w", "ship")
 		}},
+		"a step fails inside a Try, while another Try waits": {want: "succeeded: mail", attempts: 1, run: func(x storyRun) error {
+			pay := func(ctx context.Context) (any, error) { return nil, x.in(ctx).failing("card", always) }
+			if x.job.Runs == 1 { // both have begun, so the wait of one does not hold back the other
+				var paying sync.WaitGroup
+				defer paying.Wait()
+				begun := make(chan struct{})
+				paying.Go(func() {
+					<-begun
+					_, _, _ = rebase.Try(x.ctx, x.job, "pay", pay, &rebase.TryOptions{MaxAttempts: 3})
+				})
+				_, _, err := rebase.Try(x.ctx, x.job, "mail", func(context.Context) (any, error) {
+					close(begun)
+					paying.Wait()
+					return nil, x.effect("mail", 1)
+				}, &rebase.TryOptions{MaxAttempts: 3})
+				return err
+			}
+			_, _, err := rebase.Try(x.ctx, x.job, "pay", pay, &rebase.TryOptions{MaxAttempts: 3})
+			return errors.Join(err, x.try("mail", 1, nil))
+		}},
 		"a poll before the steps that it awaits": {want: "succeeded: upload start ready", run: func(x storyRun) error {
 			return x.group(false, func(x storyRun) error {
 				return x.do("ready", func(storyRun) error {
@@ -544,6 +564,10 @@ func TestAHandlerThatIgnoresEachErrorNeitherSucceedsWithoutARefusedCallNorLoops(
 		}),
 		"a step that stays rate-limited": dead(useTry, func(x storyRun) error {
 			_ = errors.Join(x.returns("push", always, rebase.RateLimited(time.Minute, nil)), x.seq("ship"))
+			return nil
+		}),
+		"the err of a Try": dead("always return err", func(x storyRun) error {
+			_ = errors.Join(x.try("push", 0, &rebase.TryOptions{MaxAttempts: -1}), x.seq("ship"))
 			return nil
 		}),
 		"a retry inside a step until the context ends": dead(callDirect, func(x storyRun) error {

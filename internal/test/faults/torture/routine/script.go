@@ -23,7 +23,7 @@ const (
 	parallelLoop shape = "parallel loop"
 	parallel     shape = "parallel"
 	saga         shape = "saga"
-	mailing      shape = "mailing" // a loop that only logs the errors of its steps
+	mailing      shape = "mailing" // a loop that only logs the errors of its steps, each of which has a goroutine
 	fanOut       shape = "fan-out" // a parallel loop that only logs them
 	importer     shape = "import"  // has no step, works until the round ends, and returns nil if its context ends first
 )
