@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -23,16 +24,16 @@ func (s *site) versions(statuses ...rebase.Status) {
 	}
 }
 
-func TestARedriveCountsAndRunsOnlyTheOldestJobOfAKey(t *testing.T) {
+func TestARedriveCountsAndRunsOnlyTheNewestJobOfAKey(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
-	s.versions(rebase.StatusCancelled, rebase.StatusFailed, rebase.StatusFailed)
+	s.versions(rebase.StatusFailed, rebase.StatusFailed, rebase.StatusCancelled)
 	const preview = "confirm?do=redrive&id=1+2+3"
-	require.Equal(t, "Redrive job 1 of a?", s.get(preview).heading())
-	require.Contains(t, s.get(preview).text(), "For jobs 2, 3: an older job with the same key runs first")
+	require.Equal(t, "Redrive job 3 of a?", s.get(preview).heading())
+	require.Contains(t, s.get(preview).text(), "For jobs 1, 2: a newer job has the key")
 	require.Contains(t, s.confirm(preview).text(), "1 job was redriven.")
-	require.Equal(t, rebase.StatusPending, s.Status(1))
-	require.Contains(t, s.post("job?do=retry&id=2", nil).text(), "For job 2: an older job")
+	require.Equal(t, rebase.StatusPending, s.Status(3))
+	require.Contains(t, s.post("job?do=retry&id=2", nil).text(), "For job 2: a newer job")
 	require.NotContains(t, s.get(preview).body, `method="post"`)
 
 	s.dead("b", "boom", 12)
@@ -50,14 +51,48 @@ func TestAButtonAsksBeforeItRunsAnOldPayloadAfterANewerOne(t *testing.T) {
 	require.Equal(t, rebase.StatusPending, s.Status(1))
 }
 
-func TestAConfirmedRedriveRunsTheOldPayloadThatItsPreviewHasNamed(t *testing.T) {
+func TestARedriveLeavesAnOldPayloadEvenIfTheNewerOneSucceedsAfterThePreview(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
-	s.versions(rebase.StatusFailed, rebase.StatusSucceeded)
-	question := s.get("confirm?do=redrive&of=task%3Da")
-	require.Contains(t, question.text(), "can overwrite newer data: job 1")
+	s.versions(rebase.StatusFailed)
+	const preview = "confirm?do=redrive&of=task%3Da"
+	question := s.get(preview)
+	s.versions(rebase.StatusSucceeded)
 	s.send(s.form(question, "Redrive", nil))
-	require.Equal(t, rebase.StatusPending, s.Status(1))
+	require.Equal(t, rebase.StatusFailed, s.Status(1))
+	require.Contains(t, s.get(preview).text(), "leaves out 1 job, because a newer job with the same key has succeeded")
+}
+
+func TestADeletionAndItsPreviewLeaveTheSuccessThatSupersedesADeadLetter(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.versions(rebase.StatusFailed, rebase.StatusSucceeded, rebase.StatusSucceeded)
+	const preview = "confirm?do=delete&of=status%3Dsucceeded"
+	require.Contains(t, s.get(preview).text(), "leaves out 1 job whose success keeps a redrive")
+	require.Contains(t, s.confirm(preview).text(), "1 job was deleted")
+	require.Equal(t, 2, s.Count(`id in (1, 3)`))
+}
+
+func TestARedriveCountsExpiredDeadLettersApartAndARetryAsksBeforeItRemovesTheExpiry(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	for range 3 {
+		s.Ended(s.Enqueue("a", &rebase.EnqueueOptions{ExpiresIn: time.Hour}), rebase.StatusFailed)
+	}
+	s.Exec(`update rebase.jobs set expires_at = now() where id = 1`)
+	require.Contains(t, s.get("").text(), "A redrive leaves out 1 job whose expiry has passed")
+	const preview = "confirm?do=redrive&of=status%3Dfailed"
+	require.Equal(t, "Redrive 2 dead letters?", s.get(preview).heading())
+	require.Contains(t, s.get(preview).text(), "leaves out 1 job whose expiry has passed")
+	s.confirm(preview)
+	require.Equal(t, 2, s.Count(`status = 'pending' and expires_at > now()`))
+	require.Contains(t, s.get("").text(), "All these jobs have expired, so a redrive leaves them")
+
+	question := s.post("job?do=retry&id=1", nil)
+	require.Contains(t, question.text(), "removes the expiry of job 1")
+	require.Equal(t, rebase.StatusFailed, s.Status(1))
+	s.send(s.form(question, "Run", nil))
+	require.Nil(t, s.Job(1).ExpiresAt)
 }
 
 func TestOnlyASequenceGetsTheAdviceToDeleteTheNewerJob(t *testing.T) {

@@ -25,8 +25,7 @@ func deleteOldPings(ctx context.Context, queue *rebase.Queue) error {
 // To keep the jobs of one task for a shorter time than WorkerOptions.Retention, let the job of an hourly schedule delete
 // them. Also delete the cancelled jobs, or the health check reports that most jobs were cancelled.
 //
-// DeleteAll does not call Retention.Archive. A job with After cannot read the result of a deleted job, and Redrive does
-// not skip the older dead letters with its key.
+// DeleteAll does not call Retention.Archive. A job with After cannot read the result of a deleted job.
 func Example_shorterRetentionForOneTask() {
 	var queue *rebase.Queue // from rebase.New
 	worker := rebase.NewWorker(queue, nil)

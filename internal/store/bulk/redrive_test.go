@@ -184,7 +184,7 @@ func TestRedriveTakesJobsWithKeysInBatches(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 1001, n, "one for each free key")
 	require.LessOrEqual(t, harness.Ask[int](d, `select count(distinct xmin::text) from rebase.jobs where runs > 0 and not dead`), 10, "transactions")
-	require.Equal(t, 0, harness.Ask[int](d, `select count(*) from rebase.jobs where dead and id % 2 = 0 and id < 2000`), "the older one of each key")
+	require.Equal(t, 0, harness.Ask[int](d, `select count(*) from rebase.jobs where dead and id % 2 = 1 and id < 2000`), "the newer one of each key")
 }
 
 // A job that the database refuses to change does not stop the others, and the error names it.

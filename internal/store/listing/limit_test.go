@@ -42,11 +42,11 @@ func pending(r *harness.Rig) []int64 {
 	return harness.List[int64](r, `select id from rebase.jobs where status = 'pending' order by id`)
 }
 
-// The dead letters failed in the reverse order of their ids, so any of them could be older than the first ones.
+// The first dead letter has a newer version, which is the last one.
 func TestARedriveWithALimitReceivesOnlyTheJobsThatCompeteForItsKeys(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	deadLetters(r, 12_000, `case i when 12000 then 1 else i end`, `-i`)
+	deadLetters(r, 12_000, `case i when 12000 then 1 else i end`, `i`)
 	var received int64
 	ctx := watching(r, func(st *pg.Statement) {
 		read := st.Rows
@@ -59,18 +59,18 @@ func TestARedriveWithALimitReceivesOnlyTheJobsThatCompeteForItsKeys(t *testing.T
 	n, err := r.Q.Redrive(ctx, rebase.Filter{}, 2)
 	require.NoError(t, err)
 	require.Equal(t, 2, n)
-	require.Equal(t, []int64{11_998, 11_999}, pending(r))
+	require.Equal(t, []int64{2, 3}, pending(r))
 	require.Greater(t, received, int64(2))
 	require.Less(t, received, int64(2500))
 }
 
-// Each key has two versions, and all newer versions precede the older ones in the listing.
-func TestARedriveWithALimitFindsTheOldestJobsBeyondItsFirstChoice(t *testing.T) {
+// Each key has two versions, and all older versions precede the newer ones in the listing.
+func TestARedriveWithALimitFindsTheNewestJobsBeyondItsFirstChoice(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	for _, limit := range []int{1, 5500} { // the second has too many keys for the arguments of a statement
 		r := harness.NewRigWith(t, pgtest.New(t), &rebase.Options{Logger: harness.Quiet()})
-		deadLetters(r, 14_000, `i % 7000`, `(i + 6999) % 14000`)
+		deadLetters(r, 14_000, `i % 7000`, `i`)
 		statements := 0
 		ctx := watching(r, func(st *pg.Statement) {
 			if strings.Contains(st.SQL, "as holder") {
@@ -81,21 +81,21 @@ func TestARedriveWithALimitFindsTheOldestJobsBeyondItsFirstChoice(t *testing.T) 
 		n, err := r.Q.Redrive(listing.WithReport(ctx, &left), rebase.Filter{}, limit)
 		require.NoError(t, err)
 		require.Equal(t, limit, n)
-		require.Equal(t, limit, r.Count(`status = 'pending' and id <= $1`, limit))
+		require.Equal(t, limit, r.Count(`status = 'pending' and id between 7001 and 7000 + $1`, limit))
 		require.Len(t, left, 7000)
 		require.Less(t, statements, 20)
 	}
 }
 
 // A statement of the search examines 50,000 jobs, and all that ended at the same time as its last one.
-func TestARedriveWithALimitFindsTheOldestJobOfAKeyInAnyStatementOfItsSearch(t *testing.T) {
+func TestARedriveWithALimitFindsTheNewestJobOfAKeyInAnyStatementOfItsSearch(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
-	// The jobs 3 and 4 failed first. Job 1 failed with the 50,000th job, and job 2 after all others.
-	deadLetters(r, 50_100, `case when i <= 4 then i % 2 else i end`, `case i when 1 then 50000 when 2 then 60000 else i - i % 10 end`)
-	r.Exec(`update rebase.jobs set finished_at = finished_at - interval '1 ms' where id = 1`)
-	r.Exec(`update rebase.jobs set finished_at = finished_at + interval '1 ms' where id = 1`) // now the last index entry of its time
+	// The jobs 1 and 2 failed first. Job 3 failed with the 50,000th job, and job 4 after all others.
+	deadLetters(r, 50_100, `case when i <= 4 then i % 2 else i end`, `case i when 3 then 50000 when 4 then 60000 else i - i % 10 end`)
+	r.Exec(`update rebase.jobs set finished_at = finished_at - interval '1 ms' where id = 3`)
+	r.Exec(`update rebase.jobs set finished_at = finished_at + interval '1 ms' where id = 3`) // now the last index entry of its time
 	n, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 2)
 	require.NoError(t, err)
 	require.Equal(t, 2, n)
@@ -160,21 +160,21 @@ func TestAnOperationWithALimitReachesTheLinkedJobsThatItHadDropped(t *testing.T)
 	require.ElementsMatch(t, other[3:], r.Listed(rebase.Filter{Status: rebase.StatusCancelled}))
 }
 
-func TestARedriveWithALimitFindsTheOldestJobWithoutPreparedStatements(t *testing.T) {
+func TestARedriveWithALimitFindsTheNewestJobWithoutPreparedStatements(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		r := harness.NewRig(t).Another(func(c *pgxpool.Config) {
 			c.ConnConfig.DefaultQueryExecMode = mode
 			c.ConnConfig.RuntimeParams["bytea_output"] = "escape"
 		})
-		deadLetters(r, 1000, `case i when 1000 then 1 else i end`, `-i`)
+		deadLetters(r, 1000, `case i when 1000 then 1 else i end`, `i`)
 		_, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 1)
 		require.NoError(t, err)
-		require.Equal(t, []int64{999}, pending(r), mode)
+		require.Equal(t, []int64{2}, pending(r), mode)
 	}
 }
 
-// An unfinished job keeps its key, whichever dead letter is the oldest.
+// An unfinished job keeps its key, whichever dead letter is the newest.
 func TestARedriveWithALimitSeeksNoRivalsForKeysThatAreTaken(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRigWith(t, pgtest.New(t), &rebase.Options{Logger: harness.Quiet()})

@@ -45,11 +45,11 @@ func TestChildrenAreCountedByStatus(t *testing.T) {
 func TestAForecastNamesTheJobsThatARedriveLeaves(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
-	oldest := cancelled(r, harness.Keyed("twice"))
+	oldest := cancelled(r, &rebase.EnqueueOptions{IdempotencyKey: "twice", Sequence: "first"})
 	rival := cancelled(r, &rebase.EnqueueOptions{IdempotencyKey: "twice", Sequence: "s"})
 	follower := cancelled(r, &rebase.EnqueueOptions{Sequence: "s"})
 	outdated := cancelled(r, harness.Keyed("done"))
-	r.Enqueue("t", harness.Keyed("done"))
+	newer := r.Enqueue("t", harness.Keyed("done"))
 	r.Once("t", nil, harness.Succeed)
 	keyless := cancelled(r, harness.Keyed("taken"))
 	holder := r.Enqueue("t", harness.Keyed("taken"))
@@ -58,14 +58,15 @@ func TestAForecastNamesTheJobsThatARedriveLeaves(t *testing.T) {
 	var keys listing.Keys
 	forecast, err := keys.Forecast(t.Context(), poolOf(r), ids)
 	require.NoError(t, err)
-	require.Equal(t, listing.Forecast{Outdated: []int64{outdated}, Left: listing.Report{
+	require.Equal(t, listing.Forecast{Left: listing.Report{
 		{ID: rival, Cause: listing.KeyTaken, Other: oldest, InSequence: true},
+		{ID: outdated, Cause: listing.Superseded, Other: newer},
 		{ID: keyless, Cause: listing.KeyTaken, Other: holder},
 		{ID: follower, Cause: listing.HeldBack, Other: rival},
 	}}, forecast)
 	require.Equal(t, 2, forecast.Left.Count(listing.KeyTaken))
-	require.Contains(t, forecast.Left[1].Why(), "job "+harness.Itoa(holder))
-	require.Contains(t, forecast.Left[2].Why(), "job "+harness.Itoa(rival))
+	require.Contains(t, forecast.Left[2].Why(), "job "+harness.Itoa(holder))
+	require.Contains(t, forecast.Left[3].Why(), "job "+harness.Itoa(rival))
 	_, held := keys.Holds(follower)
 	require.True(t, held)
 
@@ -73,21 +74,21 @@ func TestAForecastNamesTheJobsThatARedriveLeaves(t *testing.T) {
 	_, err = r.Q.Redrive(listing.Confirmed(listing.WithReport(t.Context(), &left)), rebase.Filter{IDs: rebase.IDs(ids...), Status: rebase.StatusCancelled}, 0)
 	require.NoError(t, err)
 	require.ElementsMatch(t, forecast.Left, left)
-	require.Equal(t, []int64{oldest, outdated, holder}, pending(r))
+	require.Equal(t, []int64{oldest, holder}, pending(r))
 }
 
-func TestRedrivesThatShareAChoiceGiveAKeyToItsOldestJob(t *testing.T) {
+func TestRedrivesThatShareAChoiceGiveAKeyToItsNewestJob(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	older := cancelled(r, harness.Keyed("k"))
 	newer := cancelled(r, harness.Keyed("k"))
 	var keys listing.Keys
 	require.NoError(t, keys.Choose(t.Context(), poolOf(r), listing.PartsOf([]int64{older, newer})...))
-	for _, id := range []int64{newer, older} {
+	for _, id := range []int64{older, newer} {
 		_, err := r.Q.Redrive(listing.WithKeys(t.Context(), &keys), rebase.Filter{IDs: rebase.IDs(id), Status: rebase.StatusCancelled}, 0)
 		require.NoError(t, err)
 	}
-	require.Equal(t, []int64{older}, pending(r))
+	require.Equal(t, []int64{newer}, pending(r))
 }
 
 // Otherwise the end of one job would let the next one start.

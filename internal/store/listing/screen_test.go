@@ -32,8 +32,8 @@ func TestRedriveLeavesAJobOnlyIfANewerOneWithItsKeyHasSucceeded(t *testing.T) {
 			r := harness.NewRig(t)
 			old := endedWithKey(r, "price", "a", rebase.StatusFailed)
 			endedWithKey(r, "price", "a", rebase.StatusSucceeded)
+			endedWithKey(r, "price", "a", rebase.StatusFailed) // it leaves the key to the next one
 			newest := endedWithKey(r, "price", "a", rebase.StatusFailed)
-			endedWithKey(r, "price", "a", rebase.StatusFailed) // it awaits its turn
 			lone := endedWithKey(r, "price", "b", rebase.StatusFailed)
 			endedWithKey(r, "other task", "b", rebase.StatusSucceeded)
 			beforeCancelled := endedWithKey(r, "price", "c", rebase.StatusFailed)
@@ -232,7 +232,7 @@ func TestNoNewerJobSupersedesOneWithASignalToItsKey(t *testing.T) {
 			require.Equal(t, c.redriven == 1, action.RepairOf(forecast.Left[0]) == action.KeepBoth, "no advice to delete signals")
 
 			r.Ended(newer, rebase.StatusSucceeded)
-			forecast, err = new(listing.Keys).Forecast(t.Context(), poolOf(r), dead)
+			forecast, err = (&listing.Keys{Retried: dead}).Forecast(t.Context(), poolOf(r), dead)
 			require.NoError(t, err)
 			require.Len(t, forecast.Outdated, 1-c.redriven)
 			n, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)

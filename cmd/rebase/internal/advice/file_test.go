@@ -14,15 +14,16 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// importFile runs the recipe of the reference for the file with the name, and returns its output.
-func importFile(t *testing.T, r *harness.Rig, name, text string) (string, error) {
+// importFile runs the recipe of the reference for the file with the name, and returns its output. oldAndNew are the
+// changes that a reader makes to it.
+func importFile(t *testing.T, r *harness.Rig, name, text string, oldAndNew ...string) (string, error) {
 	if _, err := exec.LookPath("psql"); err != nil && os.Getenv("REBASE_TEST_REQUIRE_ALL") == "" {
 		t.Skip("psql is not installed")
 	}
 	var script string
 	for _, m := range codeInDocument.FindAllStringSubmatch(files(t, pages)["sql.md"], -1) {
 		if strings.Contains(m[2], name) {
-			script = otherschema.Schema.SQL(m[2])
+			script = strings.NewReplacer(oldAndNew...).Replace(otherschema.Schema.SQL(m[2]))
 		}
 	}
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", script)
@@ -58,6 +59,8 @@ func TestTheRecipeForCSVTakesEachColumnByItsName(t *testing.T) {
 		"name,email\nAda,a@example.org\nAda,b@example.org\n",
 		"Email, NAME\na@example.org, Ada\n b@example.org, Ada",
 		"\ufeff\"Name\",\"Email\"\r\nAda,a@example.org\r\nAda,b@example.org\r\n",
+		"name,email\nAda,a@example.org\nAda,b@example.org\n\n",
+		"name,email\r\nAda,a@example.org\r\nAda,b@example.org\r\n\r\n\r\n",
 		"id,email,user's town,name\n1,a@example.org,London,Ada\n2,b@example.org,,Ada\n",
 	} {
 		r := harness.NewRig(t)
@@ -66,6 +69,17 @@ func TestTheRecipeForCSVTakesEachColumnByItsName(t *testing.T) {
 		require.Equal(t, []string{`{"name": "Ada", "email": "a@example.org"}`, `{"name": "Ada", "email": "b@example.org"}`},
 			harness.List[string](r, `select payload::text from rebase.jobs order by id`), text)
 	}
+}
+
+func TestTheRecipeForCSVTakesAnotherSeparatorAndKeepsEmptyLinesInAValue(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	const text = "name;email\n\"Ada;\n\nL., B.\";a@example.org\n\n"
+	out, err := importFile(t, r, "subscribers.csv", text)
+	require.Error(t, err, out)
+	out, err = importFile(t, r, "subscribers.csv", text, `','`, `';'`)
+	require.NoError(t, err, out)
+	require.Equal(t, []string{"Ada;\n\nL., B."}, harness.List[string](r, `select payload ->> 'name' from rebase.jobs`))
 }
 
 func TestTheRecipeForCSVRefusesAFileWithoutItsHeader(t *testing.T) {

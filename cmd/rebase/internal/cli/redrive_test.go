@@ -26,15 +26,20 @@ func (d *desk) version(status rebase.Status, ago time.Duration) {
 	d.end(d.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: "doc"}), status, ago, "")
 }
 
-func TestARedriveOfTwoStatusesTakesTheOldestOfAKey(t *testing.T) {
+// orderedVersion adds such a job to a sequence, so that it does not leave its key to a newer one.
+func (d *desk) orderedVersion(status rebase.Status) {
+	d.end(d.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: "doc", Sequence: "doc"}), status, time.Minute, "")
+}
+
+func TestARedriveOfTwoStatusesTakesTheNewestOfAKey(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	d.version(rebase.StatusCancelled, time.Minute)
 	d.version(rebase.StatusFailed, 2*time.Minute)
 	d.version(rebase.StatusFailed, 3*time.Minute)
+	d.version(rebase.StatusCancelled, time.Minute)
 	require.Regexp(t, `This will \w+ 1 job\b`, d.fails(5, "redrive", "--status", "failed,cancelled"))
-	require.Contains(t, d.run("redrive", "--status", "failed,cancelled", "--yes").err, "Redrive again when it has ended")
-	require.Equal(t, rebase.StatusPending, d.job(1).Status)
+	require.Contains(t, d.run("redrive", "--status", "failed,cancelled", "--yes").err, "a newer job has the key")
+	require.Equal(t, rebase.StatusPending, d.job(3).Status)
 }
 
 func TestRetryTakesTheJobsOfAKeyInTheGivenOrder(t *testing.T) {
@@ -51,40 +56,40 @@ func TestRetryTakesTheJobsOfAKeyInTheGivenOrder(t *testing.T) {
 	require.Equal(t, rebase.StatusPending, d.job(2).Status)
 }
 
-// The oldest version has failed again, so it is the last in the order of the listing.
-func TestARedriveWithALimitTakesTheOldestOfAKeyAndAnnouncesItsNumber(t *testing.T) {
+// The newest version has failed last, so it is the last in the order of the listing.
+func TestARedriveWithALimitTakesTheNewestOfAKeyAndAnnouncesItsNumber(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	d.version(rebase.StatusFailed, 2*time.Minute)
 	d.version(rebase.StatusFailed, 4*time.Minute)
 	d.version(rebase.StatusFailed, 3*time.Minute)
+	d.version(rebase.StatusFailed, 2*time.Minute)
 	d.end(d.enqueue("index", nil), rebase.StatusFailed, time.Minute, "")
 	d.end(d.enqueue("index", nil), rebase.StatusFailed, time.Second, "")
 	require.Equal(t, "would redrive 2 dead letters (index 2)\n", d.ok("redrive", "--limit", "2", "--dry-run"))
 	require.Contains(t, d.ok("redrive", "--limit", "2", "--dry-run", "--json"), `"matched":2,`)
 	require.Equal(t, "redriven 2 of 2 dead letters\n", d.ok("redrive", "--limit", "2", "--yes"))
-	require.Equal(t, rebase.StatusPending, d.job(1).Status)
+	require.Equal(t, rebase.StatusPending, d.job(3).Status)
 	require.Equal(t, rebase.StatusPending, d.job(4).Status)
 }
 
-// Each key has a dead letter and an older cancelled job, which the search reaches after all dead letters.
-func TestARedriveWithALimitFindsTheOldestOfAKeyFarBeyondItsFirstJobs(t *testing.T) {
+// Each key has a dead letter and a newer cancelled job, which the search reaches after all dead letters.
+func TestARedriveWithALimitFindsTheNewestOfAKeyFarBeyondItsFirstJobs(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
 	d.exec(`insert into rebase.jobs (task, status, dead, finished_at, idempotency_key, key_hash)
-		select 'index', case when i > 700 then 'failed' else 'cancelled' end, i > 700, now() - interval '1 hour' + i * interval '1 ms',
+		select 'index', case when i <= 700 then 'failed' else 'cancelled' end, i <= 700, now() - interval '1 hour' + i * interval '1 ms',
 			(i % 700)::text, substr(sha256((i % 700)::text::bytea), 1, 16)
 		from generate_series(1, 1400) i order by i`)
 	require.Equal(t, "would redrive 2 jobs (index 2)\n", d.ok("redrive", "--status", "failed,cancelled", "--limit", "2", "--dry-run"))
 	d.ok("redrive", "--status", "failed,cancelled", "--limit", "2", "--yes")
 	require.Equal(t, 2, d.count(`status = 'pending'`))
-	require.Equal(t, 2, d.count(`status = 'pending' and id <= 2`))
+	require.Equal(t, 2, d.count(`status = 'pending' and id in (701, 702)`))
 }
 
 func TestThePreviewOfARedriveLeavesOutAParentWhoseChildAwaitsItsTurn(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	d.version(rebase.StatusFailed, time.Minute)
+	d.orderedVersion(rebase.StatusFailed)
 	parent := d.enqueue("report", nil)
 	d.end(d.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: "doc", Parent: parent}), rebase.StatusFailed, time.Minute, "")
 	d.end(parent, rebase.StatusFailed, time.Minute, "")
@@ -98,7 +103,7 @@ func TestThePreviewOfARedriveLeavesOutAParentWhoseChildAwaitsItsTurn(t *testing.
 func TestARedriveOfTwoStatusesLeavesTheJobsThatItsPreviewLeavesOut(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	d.version(rebase.StatusFailed, time.Minute)
+	d.orderedVersion(rebase.StatusFailed)
 	parent := d.enqueue("report", nil)
 	d.end(d.enqueue("index", &rebase.EnqueueOptions{IdempotencyKey: "doc", Parent: parent}), rebase.StatusFailed, time.Minute, "")
 	d.end(parent, rebase.StatusCancelled, time.Minute, "")
@@ -121,7 +126,7 @@ func TestMarkingADeadLetterWarnsOnlyIfAnOlderPayloadWouldRemain(t *testing.T) {
 	require.Empty(t, notes())
 }
 
-func TestOnlyANewerSuccessCausesAWarningAndAConfirmedRedriveStillRunsTheJob(t *testing.T) {
+func TestOnlyANewerSuccessCausesAWarningAndAConfirmedRedriveLeavesTheJob(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	d := newDesk(t)
@@ -132,7 +137,55 @@ func TestOnlyANewerSuccessCausesAWarningAndAConfirmedRedriveStillRunsTheJob(t *t
 	d.version(rebase.StatusSucceeded, 0)
 	d.ended(5001, "other", rebase.StatusSucceeded, 0)
 	require.Contains(t, d.run("retry", "1", "--dry-run").err, "can overwrite newer data: job 1")
-	require.Contains(t, d.ok("redrive", "--id", "1", "--yes"), "redriven 1 of 1")
+	require.Contains(t, d.ok("redrive", "--id", "1", "--yes"), "redriven 0 of 1")
+}
+
+func TestARedriveLeavesAJobWhoseKeySucceedsDuringItsQuestion(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.version(rebase.StatusFailed, time.Minute)
+	r := d.confirmAfter(func() { d.version(rebase.StatusSucceeded, 0) }, "redrive")
+	require.Contains(t, r.err, "the newer job 2")
+	require.Equal(t, rebase.StatusFailed, d.job(1).Status)
+}
+
+func TestDeleteAndItsPreviewLeaveTheSuccessThatSupersedesADeadLetter(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.version(rebase.StatusFailed, time.Minute)
+	d.version(rebase.StatusSucceeded, time.Minute)
+	d.version(rebase.StatusSucceeded, time.Minute)
+	preview := d.run("delete", "--status", "succeeded", "--dry-run")
+	require.Contains(t, preview.err, "leaves out 1 job whose success keeps a redrive")
+	require.Contains(t, preview.out, "would delete 1 job")
+	require.Contains(t, d.confirmAfter(func() {}, "delete", "--status", "succeeded").out, "deleted 1 of 2")
+	require.Equal(t, 2, d.count("id in (1, 3)"))
+	require.Contains(t, d.ok("delete", "--task", "index", "--status", "all", "--yes"), "deleted 2 of 2")
+}
+
+func TestARedriveCountsExpiredDeadLettersApartAndEachRemovalOfAnExpiryIsAnnounced(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	for _, status := range []rebase.Status{rebase.StatusFailed, rebase.StatusFailed, rebase.StatusCancelled} {
+		d.end(d.enqueue("code", &rebase.EnqueueOptions{ExpiresIn: time.Hour}), status, time.Minute, "")
+	}
+	d.exec(`update rebase.jobs set expires_at = now() where id <> 2`)
+	for _, args := range [][]string{{"redrive", "--dry-run"}, {"redrive", "--limit", "1", "--dry-run"}} {
+		preview := d.run(args...)
+		require.Equal(t, "would redrive 1 dead letter (code 1)\n", preview.out)
+		require.Contains(t, preview.err, "leaves out 1 job whose expiry has passed")
+		require.NotContains(t, preview.err, "removes the expiry of")
+	}
+	require.Contains(t, d.run("redrive", "--status", "cancelled", "--dry-run").err, "removes the expiry of job 3")
+	require.Contains(t, d.run("retry", "1", "--dry-run").err, "removes the expiry of job 1")
+	require.Contains(t, d.run("redrive", "--id", "1,2", "--yes").out, "redriven 1 of 2")
+	require.Equal(t, rebase.StatusFailed, d.job(1).Status)
+
+	d.exec(`update rebase.jobs set status = 'running', fence = 1, attempts = 1, runs = 1, locked_until = now() + '1 hour' where id = 2`)
+	require.Contains(t, d.run("restart", "--task", "code", "--dry-run").err, "removes the expiry of job 2")
+	restart := d.confirmAfter(func() { require.NotNil(t, d.job(2).ExpiresAt) }, "restart", "2")
+	require.Contains(t, restart.err, "This will restart job 2, and remove its expiry.")
+	require.Nil(t, d.job(2).ExpiresAt)
 }
 
 // A searchIndex records the versions of its documents.
@@ -141,7 +194,6 @@ type searchIndex struct {
 	random *rand.Rand
 	keys   map[int64]string
 	newest map[string]int64
-	warned map[string]bool
 
 	mu  sync.Mutex
 	ran map[string][]int64 // guarded by mu
@@ -199,19 +251,13 @@ func numbers(text, pattern string) (list []int64) {
 // redrive confirms a redrive and follows its advice. It reports whether the advice needs another one.
 func (x *searchIndex) redrive() (again bool) {
 	preview := x.run("redrive", "--dry-run")
-	for _, id := range numbers(preview.err, `can overwrite newer data: jobs? ([\d, ]+)`) {
-		x.mu.Lock()
-		last := slices.Max(append([]int64{0}, x.ran[x.keys[id]]...))
-		x.mu.Unlock()
-		require.Greater(x.t, last, id, "the warning is false")
-		x.warned[x.keys[id]] = true
-	}
 	r := x.run("redrive", "--yes")
 	require.Zero(x.t, r.code, r.err)
 	require.Equal(x.t, numbers(preview.out, `would redrive ([\d,]+)`), numbers(r.out, `redriven ([\d,]+)`))
 
 	const jobs = `note: for jobs? ([\d, ]+).*`
-	for _, id := range numbers(r.err, jobs+`delete the older job`) {
+	superseded := numbers(r.err, `left job (\d+): the newer job`)
+	for _, id := range append(superseded, numbers(r.err, jobs+`delete the older job`)...) {
 		x.ok("delete", fmt.Sprint(id))
 	}
 	for _, id := range numbers(r.err, jobs+`delete the job that has the key.*Its payload is lost`) {
@@ -219,14 +265,14 @@ func (x *searchIndex) redrive() (again bool) {
 		x.ok("delete", "--task", "index", "--key", x.keys[id], "--status", "pending", "--yes")
 		x.newest[x.keys[id]] = id
 	}
-	return regexp.MustCompile(`(?i)redrive again|\d more:`).MatchString(r.err)
+	return regexp.MustCompile(`(?i)redrive again|\d more`).MatchString(r.err)
 }
 
 func (x *searchIndex) settle() {
 	x.until("the due jobs end", func() bool { return x.count(`task = 'index' and finished_at is null and run_at <= now()`) == 0 })
 }
 
-func TestAnOperatorWhoFollowsTheAdviceOfRedriveEndsWithTheNewestVersionOrWasWarned(t *testing.T) {
+func TestAnOperatorWhoFollowsTheAdviceOfRedriveEndsWithTheNewestVersion(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	seeds := uint64(3)
@@ -237,7 +283,7 @@ func TestAnOperatorWhoFollowsTheAdviceOfRedriveEndsWithTheNewestVersionOrWasWarn
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			x := &searchIndex{desk: newDesk(t), random: rand.New(rand.NewPCG(seed, 0)),
-				keys: map[int64]string{}, newest: map[string]int64{}, warned: map[string]bool{}, ran: map[string][]int64{}}
+				keys: map[int64]string{}, newest: map[string]int64{}, ran: map[string][]int64{}}
 			x.outage()
 			w := rebase.NewWorker(x.q, nil)
 			w.Register("index", func(_ context.Context, job *rebase.Job) error {
@@ -258,7 +304,7 @@ func TestAnOperatorWhoFollowsTheAdviceOfRedriveEndsWithTheNewestVersionOrWasWarn
 			stop()
 			for key, newest := range x.newest {
 				require.Contains(t, x.ran[key], newest, key)
-				require.True(t, x.warned[key] || slices.IsSorted(x.ran[key]), "%s ran in the order %v", key, x.ran[key])
+				require.True(t, slices.IsSorted(x.ran[key]), "%s ran in the order %v", key, x.ran[key])
 			}
 		})
 	}

@@ -1,9 +1,11 @@
 package repository_test
 
-// This test runs the recipe of docs/guides/topics.md that publishes an event only once.
+// These tests run the recipes of docs/guides/topics.md.
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -54,17 +56,21 @@ end $$;
 create trigger fail_first after update on rebase.jobs for each row
 when (new.task = 'publish-order-paid' and new.status = 'succeeded') execute function public.fail_first()`
 
-func TestTheDocumentedPublisherGivesEachSubscriberARepeatedEventOnce(t *testing.T) {
-	inRoot(t)
-	t.Parallel()
+// requireRecipe requires that this file contains the guide's block with the function.
+func requireRecipe(t *testing.T, function string) {
 	const guide = "docs/guides/topics.md"
 	blocks, _ := split(guide, documents(t)[guide])
-	i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.text, "func publishOnce") })
+	i := slices.IndexFunc(blocks, func(b block) bool { return strings.Contains(b.text, "func "+function) })
 	require.NotEqual(t, -1, i)
 	source, err := os.ReadFile("internal/test/docs/repository/docs_topics_test.go")
 	require.NoError(t, err)
 	require.Contains(t, string(source), blocks[i].text)
+}
 
+func TestTheDocumentedPublisherGivesEachSubscriberARepeatedEventOnce(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	requireRecipe(t, "publishOnce")
 	r := harness.NewRig(t)
 	r.Exec(failFirstEnd)
 	worker := r.Worker(&rebase.WorkerOptions{Concurrency: 1}) // the subscribers share a map
@@ -99,4 +105,75 @@ func TestTheDocumentedPublisherGivesEachSubscriberARepeatedEventOnce(t *testing.
 	requireReceived(7)
 	report("second", 8)
 	requireReceived(7, 8)
+}
+
+const (
+	Checkout rebase.Task[Order] = "checkout"
+	Release  rebase.Task[Order] = "release"
+)
+
+func registerCheckout(pool *pgxpool.Pool, worker *rebase.Worker, charge func(context.Context) (string, error)) {
+	Checkout.Handle(worker, func(ctx context.Context, job *rebase.Job, order Order) error {
+		// This is not a step, so a job that runs again after the release reserves again.
+		if _, err := pool.Exec(ctx, `insert into reservations values ($1) on conflict do nothing`, order.Number); err != nil {
+			return err
+		}
+		if _, err := rebase.Step(ctx, job, "charge", charge); err != nil {
+			return err
+		}
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			const ship = `with r as (delete from reservations where number = $1 returning number) insert into shipments select * from r`
+			if tag, err := tx.Exec(ctx, ship, order.Number); err != nil || tag.RowsAffected() == 0 {
+				return cmp.Or(err, errors.New("the reservation was just released"))
+			}
+			return job.CompleteTx(ctx, tx)
+		})
+	}, nil)
+
+	Checkout.Failed().Subscribe(worker, Release)
+	Release.Handle(worker, func(ctx context.Context, job *rebase.Job, order Order) error {
+		_, err := pool.Exec(ctx, `delete from reservations where number = $1`, order.Number)
+		return err
+	}, nil)
+}
+
+func TestARedriveOfTheDocumentedCheckoutShipsOnlyReservedStock(t *testing.T) {
+	inRoot(t)
+	t.Parallel()
+	requireRecipe(t, "registerCheckout")
+	for name, lateRelease := range map[string]bool{"after the release": false, "during the release": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			r.Exec(`create table reservations (number int primary key); create table shipments (number int primary key)`)
+			reserved := func() int { return harness.Ask[int](r, `select count(*)::int from reservations`) }
+			worker := r.Worker(&rebase.WorkerOptions{Concurrency: 1, Backoff: harness.At(0)})
+			calls := 0
+			registerCheckout(r.Pool, worker, func(ctx context.Context) (string, error) {
+				calls++
+				if calls == 1 {
+					return "", rebase.Permanent(errors.New("the provider is down"))
+				}
+				if reserved() == 0 {
+					return "", rebase.Permanent(errors.New("the order has no stock"))
+				}
+				if lateRelease {
+					r.Exec(`delete from reservations`)
+				}
+				return "receipt", nil
+			})
+			id := harness.One(t)(Checkout.Enqueue(t.Context(), r.Q, Order{7}, nil))
+			r.Start(worker)
+			r.Until(func() bool { return r.Count(`task = 'release' and status = 'succeeded'`) == 1 }, "the stock is released")
+			require.Zero(t, reserved())
+
+			_, err := r.Q.Redrive(t.Context(), rebase.Filter{}, 0)
+			require.NoError(t, err)
+			job := r.Ends(id, rebase.StatusSucceeded)
+			require.Equal(t, lateRelease, job.Attempts == 2)
+			require.Equal(t, 2, calls)
+			require.Equal(t, []int{7}, harness.List[int](r, `select number from shipments`))
+			require.Zero(t, reserved())
+		})
+	}
 }
