@@ -3,6 +3,7 @@ package listing
 import (
 	"context"
 	"math"
+	"slices"
 
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
@@ -30,6 +31,9 @@ func (c *candidates) add(j keyedJob) {
 
 // rivalStretch replaces stretch in rivalsSQL and successesSQL, which read no value that can be large.
 const rivalStretch = 50_000
+
+// rivalPage is the number of rivals that one statement reads. One key can have very many.
+const rivalPage = 1000
 
 // rivalsSQL examines the jobs of a walk that ended next after @after. It returns the possible rivals among them, and
 // the last of their times, or null if it has reached the end. It relies on jobs_dead or on jobs_finished_at.
@@ -62,14 +66,19 @@ func (c *candidates) eachRival(ctx context.Context, pool pg.Pool, whole Part, vi
 	args["hashes"] = c.hashes
 	for after := new(schema.FirstTime); after != nil; {
 		args["after"] = *after
-		found := *whole.Filter
+		var ids []int64
 		st := pg.Number(w.rivalsSQL()).With(args)
-		st.Rows = pg.Scan(&found.IDs, &after)
-		err := pool.Read(ctx, st)
-		if err == nil && len(found.IDs) > 0 {
-			err = eachKeyed(ctx, pool, []Part{{&found, whole.From}}, math.MaxInt, visit)
+		st.Rows = pg.Scan(&ids, &after)
+		if err := pool.Read(ctx, st); err != nil {
+			return err
 		}
-		if err != nil {
+		var parts []Part
+		for some := range slices.Chunk(ids, rivalPage) {
+			found := *whole.Filter
+			found.IDs = some
+			parts = append(parts, Part{&found, whole.From})
+		}
+		if err := eachKeyed(ctx, pool, parts, math.MaxInt, visit); err != nil {
 			return err
 		}
 	}
