@@ -4,6 +4,7 @@ package rebasetest_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -51,4 +52,40 @@ func TestNoHelperRunsAnExpiredJob(t *testing.T) {
 	query[int64](b, b.tx, `update rebase.jobs set expires_at = now() returning id`)
 	rebasetest.WorkAll(t, b.tx, b.worker(fine, nil))
 	require.Equal(t, "cancelled: expired", query[string](b, b.tx, `select status || ': ' || last_error from rebase.jobs`))
+}
+
+// Two skips of six minutes exceed an expiry of ten.
+func TestNoHelperSkipsPastAnExpiry(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		handler func(context.Context, *rebase.Job, mail) error
+		skip    func(rebasetest.TB, *bench, *rebase.Worker, *rebase.Job)
+	}{
+		"WorkJob": {
+			func(context.Context, *rebase.Job, mail) error { return rebase.Snooze(6 * time.Minute) },
+			func(t rebasetest.TB, b *bench, w *rebase.Worker, job *rebase.Job) {
+				rebasetest.WorkJob(t, b.tx, w, job)
+			},
+		},
+		"SkipWait": {
+			func(ctx context.Context, job *rebase.Job, _ mail) error {
+				return errors.Join(job.Sleep(ctx, "first", 6*time.Minute), job.Sleep(ctx, "second", 6*time.Minute))
+			},
+			func(t rebasetest.TB, b *bench, w *rebase.Worker, job *rebase.Job) {
+				rebasetest.SkipWait(t, b.tx, job)
+				rebasetest.WorkOne(t, b.tx, w, sendMail)
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t)
+			b.mail("ada", &rebase.EnqueueOptions{ExpiresIn: 10 * time.Minute})
+			w := b.worker(c.handler, nil)
+			job := rebasetest.WorkOne(t, b.tx, w, sendMail).Job
+			c.skip(t, b, w, job)
+			require.Contains(t, b.failure(func(t rebasetest.TB) { c.skip(t, b, w, job) }), "expires before it is due")
+			require.Equal(t, "expired", rebasetest.Finish(t, b.tx, w, sendMail, job.ID).LastError)
+		})
+	}
 }

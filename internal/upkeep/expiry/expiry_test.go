@@ -23,6 +23,8 @@ const signal rebase.Signal[int] = "go"
 
 func inAnHour() *options { return &options{ExpiresIn: time.Hour} }
 
+func keyedForAnHour(key string) *options { return &options{IdempotencyKey: key, ExpiresIn: time.Hour} }
+
 // pass lets the expiries of the jobs pass, and makes their reminders due. It adds no reminder.
 func pass(r *harness.Rig, ids ...int64) {
 	r.Exec(`with moved as (update rebase.jobs set expires_at = now() where id = any($1) and expires_at is not null)
@@ -373,14 +375,15 @@ func TestTheDocumentedRolesCanUseExpiryAndAReaderCannot(t *testing.T) {
 	r := harness.NewRig(t)
 	as := func(role string) *harness.Rig { return r.As(harness.Role(t, r.Pool, role)) }
 	ids := []int64{
-		as("producer").Enqueue("t", inAnHour()),
+		as("producer").Enqueue("t", keyedForAnHour("k")),
 		harness.Ask[int64](as("enqueuer"), `select id from rebase.enqueue_many('[{"task": "t", "expires_in": "1 h", "sequence": "s"}]')`),
 	}
 	pass(r, ids...)
 	reader := as("reader")
 	for _, call := range []string{
 		`expire('{1}', 0)`, `check_expiry(array(select at from rebase.expiry_reminders), '{1,2}', 0)`, `watch_expiry(1, now())`,
-		`remind(1, now())`, `add_expiry(1, now(), 't', null)`,
+		`remind(1, now())`, `add_expiry(1, now(), 't', null)`, `watch_new_jobs('{1}', array[now()])`,
+		`end_expired('t', sha256('k'), 0)`, `vacate_key('t', substring(sha256('k') for 16), 0)`,
 	} {
 		_, err := reader.Pool.Exec(t.Context(), `select rebase.`+call)
 		harness.RequireState(t, err, "42501")
@@ -394,8 +397,8 @@ func TestEnqueuesWithAnExpiryDoNotAbortEachOtherInSerializableTransactions(t *te
 	r := harness.NewRig(t)
 	serializable := pgx.TxOptions{IsoLevel: pgx.Serializable}
 	txs := []pgx.Tx{r.Begin(serializable), r.Begin(serializable)}
-	for i := range 4 {
-		_, err := r.Q.EnqueueTx(t.Context(), txs[i%2], "t", nil, inAnHour())
+	for i := range 6 {
+		_, err := r.Q.EnqueueTx(t.Context(), txs[i%2], "t", nil, keyedForAnHour([]string{"", "", "a", "b", "c", "d"}[i]))
 		require.NoError(t, err)
 	}
 	for _, tx := range txs {
@@ -407,7 +410,7 @@ func TestOnlyAnEnqueueWithAnExpiryNeedsItsMigration(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
-	r.MigrateTo(32)
+	r.MigrateTo(33)
 	for _, o := range []*options{nil, harness.Keyed("k"), harness.Replaced("k"), {Sequence: "s"}, harness.Above(rebase.Item{Task: "c"})} {
 		r.Offer("t", o)
 		_, err := r.Q.EnqueueMany(t.Context(), []rebase.Item{{Task: "t", Options: o}, {Task: "u"}})
@@ -420,7 +423,7 @@ func TestOnlyAnEnqueueWithAnExpiryNeedsItsMigration(t *testing.T) {
 		_, err := signal.SendOrStartTx(t.Context(), r.Q, tx, rebase.Item{Task: "t", Options: harness.Keyed("k")}, 1)
 		return err
 	}))
-	_, err := r.Q.Enqueue(t.Context(), "t", nil, inAnHour())
+	_, err := r.Q.Enqueue(t.Context(), "t", nil, keyedForAnHour("k"))
 	require.Contains(t, strings.ToLower(err.Error()), "migrat")
 }
 

@@ -99,7 +99,7 @@ func (l *Lost) giveBack(ctx context.Context) error {
 		ids = slices.DeleteFunc(ids, func(id int64) bool { return l.Dispatcher.Runs(token, id) })
 		n += len(ids)
 		// without a server, so the claim's row stays while a job needs it
-		l.recover(&dispatch.Claim{Token: token}, time.Now(), ids)
+		l.recover(&dispatch.Claim{Token: token}, time.Now(), ids, true)
 	}
 	if n > 0 {
 		l.Log.Warn("rebase: a change of the server has lost results; their jobs run again", "count", n, "worker", l.Worker)
@@ -107,10 +107,11 @@ func (l *Lost) giveBack(ctx context.Context) error {
 	return nil
 }
 
-func (l *Lost) recover(c *dispatch.Claim, sent time.Time, ids []int64) {
+// recover gives back jobs of a claim. ran reports that their runs have ended, and the results are lost.
+func (l *Lost) recover(c *dispatch.Claim, sent time.Time, ids []int64, ran bool) {
 	c.Attempts = make([]dispatch.Attempt, len(ids))
 	for i, id := range ids {
-		c.Attempts[i] = dispatch.Attempt{ID: id, Outcome: dispatch.Outcome{Kind: history.Released}}
+		c.Attempts[i] = dispatch.Attempt{ID: id, Outcome: dispatch.Outcome{Kind: history.Released, Advanced: ran}}
 	}
 	l.Dispatcher.Recover(sent, c)
 }
@@ -160,6 +161,6 @@ func (l *Lost) find(ctx context.Context, c *lostClaim) (found bool, err error) {
 		return false, err
 	}
 	c.Server = l.Session.Server()
-	l.recover(c.Claim, c.sent, ids)
+	l.recover(c.Claim, c.sent, ids, false)
 	return true, nil
 }

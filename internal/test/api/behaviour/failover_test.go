@@ -108,11 +108,13 @@ func TestAWorkerThatMeetsAnotherServerResetsThePoolAndGivesBackJobsWithLostResul
 	require.NoError(t, service.Pool.Ping(t.Context()))
 
 	r.Exec(`update rebase.jobs set status = 'running', fence = -fence, finished_at = null, locked_until = now() + interval '1 hour' where id = $1`, holds[0].ID)
+	r.Exec(`update rebase.jobs set expires_at = now() where id = $1`, holds[0].ID)
 	start = "to_timestamp(1)"
 	require.NoError(t, s.Renew())
 	require.Zero(t, service.Pool.Stat().IdleConns())
 	require.NoError(t, s.FindLost())
 	require.Equal(t, rebase.StatusPending, r.Status(holds[0].ID))
+	require.Equal(t, 1, r.Count(`expires_at = updated_at + '5 min'`), "the job had begun before its expiry")
 	require.Equal(t, rebase.StatusRunning, r.Status(holds[1].ID))
 }
 

@@ -1,7 +1,7 @@
 //go:build unix
 
 // The jobs of the task "offer" expire within seconds. They have a rate, wait, fail, and stand in sequences, so they expire
-// at the head of a lane and outside it. expiry.sql has the rule.
+// at the head of a lane and outside it. Some run beyond their expiry, where faults interrupt them. expiry.sql has the rules.
 
 package mixed
 
@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/child"
 )
 
 const offer rebase.Task[payload] = "offer"
@@ -27,11 +28,16 @@ func handleOffers(w *rebase.Worker, pool *pgxpool.Pool) {
 		if _, err := pool.Exec(ctx, offerRunSQL, j.ID, p.N, j.UpdatedAt); err != nil {
 			return err
 		}
+		if j.ExpiresAt.Sub(j.UpdatedAt) > time.Minute { // after an interruption; the run must not wait for that expiry
+			return nil
+		}
 		switch p.N % 4 {
 		case 0:
 			return errPlanned
 		case 1:
 			return j.Sleep(ctx, "decision", 2*time.Second)
+		case 2:
+			return child.Pause(ctx, 2*time.Second)
 		}
 		return nil
 	}, &rebase.TaskOptions{MaxAttempts: 1000, Rate: rebase.Rate{Jobs: 4, Burst: 2}})
@@ -43,11 +49,13 @@ const offerSQL = `insert into mixed.offers values ($1::bigint, now() + $2::inter
 func (l *Load) produceOffers(ctx context.Context, r *rand.Rand) (string, error) {
 	p := payload{N: l.n.Add(1)}
 	o := &rebase.EnqueueOptions{ExpiresIn: time.Duration(200+r.IntN(3000)) * time.Millisecond, Lane: pick(r, "", "a")}
-	switch r.IntN(4) {
+	switch r.IntN(5) {
 	case 0:
 		o.Sequence = "offers"
 	case 1:
 		o.IdempotencyKey, o.Replace = fmt.Sprint(p.N/100), true
+	case 2:
+		o.IdempotencyKey = "again"
 	}
 	return "ExpiresIn", l.transact(ctx, r, func(tx pgx.Tx) error {
 		if _, err := offer.EnqueueTx(ctx, rebase.New(l.producer, nil), tx, p, o); err != nil {

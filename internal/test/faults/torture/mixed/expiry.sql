@@ -18,10 +18,32 @@ end $$;
 create trigger mixed_expiry after update of status on rebase.jobs
   for each row when (new.task = 'offer' and new.status = 'cancelled' and old.status <> 'cancelled') execute function mixed.note_expiry();
 
+-- A job has lost its claim without a result. It may have begun if its worker has died, which the history then records.
+create table mixed.interrupted (job bigint, n bigint, claimed timestamptz, at timestamptz, recorded boolean);
+
+create function mixed.note_interruption() returns trigger
+  language plpgsql security definer
+as $$
+begin
+  insert into mixed.interrupted values (new.id, (new.payload->>'N')::bigint, old.updated_at, now(), new.history is distinct from old.history);
+  return null;
+end $$;
+create trigger mixed_interruption after update of status on rebase.jobs
+  for each row when (new.task = 'offer' and old.status = 'running' and new.status = 'pending' and new.fence = 0)
+  execute function mixed.note_interruption();
+
+create view mixed.reprieves as
+select i.*, exists (select from mixed.offer_runs r where r.job = i.job and r.claimed = i.claimed) as began from mixed.interrupted i;
+
 create view mixed.checked_expiry (rule, job, wrong, text) as
-select 'expiry', r.job, r.claimed >= o.latest, format('a handler began with a claim at %s, and the job had expired by %s', r.claimed, o.latest)
+select 'expiry', r.job, r.claimed >= o.latest and not exists (
+    select from mixed.reprieves i where i.job = r.job and i.claimed < o.latest and i.claimed < r.claimed and (i.began or i.recorded)),
+  format('a handler began with a claim at %s, and the job had expired by %s', r.claimed, o.latest)
 from mixed.offer_runs r join mixed.offers o using (n)
 union all
 select 'expiry', e.job, e.at < o.earliest or e.reason is distinct from 'expired' or e.attempts_used <> 0,
   format('it was cancelled at %s as %L, which used %s attempts; it could expire from %s on', e.at, e.reason, e.attempts_used, o.earliest)
-from mixed.expired e join mixed.offers o using (n);
+from mixed.expired e join mixed.offers o using (n)
+union all
+select 'reprieve', e.job, i.at is not null and e.at < i.at + '5 min', format('its run was interrupted at %s, and it expired at %s', i.at, e.at)
+from mixed.expired e left join mixed.reprieves i on i.job = e.job and i.n = e.n and i.began;
