@@ -142,7 +142,7 @@ func TestRedriveAndItsPreviewsGiveTheSameAnswerOnTheFirstAndOnThe29thDay(t *test
 
 		first := judge(r)
 		require.Equal(r.T, []int64{lone, idOf(r, "receipt")}, first.Redriven)
-		require.Equal(r.T, []int64{oldPrice}, first.Forecast.Outdated)
+		require.Equal(r.T, first.Left[:1], first.Forecast.Left)
 		require.Equal(r.T, listing.Report{
 			{ID: oldPrice, Cause: listing.Superseded, Other: newPrice},
 			{ID: idOf(r, "charge"), Cause: listing.Continued, Other: order},

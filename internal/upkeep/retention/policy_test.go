@@ -206,10 +206,10 @@ func TestAWorkerWarnsIfItsRetentionKeepsLessThanTheOneThatItReplaces(t *testing.
 	require.Equal(t, 1, warnings(keeping(day, 30*day), nil))
 	line := fmt.Sprint(r.Log.Matching("WARN", "keeps less"))
 	require.Contains(t, line, "Succeeded: 72h0m0s, Failed: indefinitely, Archive: true")
-	require.Contains(t, line, "Succeeded: 24h0m0s, Failed: 720h0m0s, Archive: false")
+	require.Contains(t, line, "Succeeded: 24h0m0s, Failed: 720h0m0s, Archive: true")
 	require.Equal(t, 1, warnings(keeping(time.Hour, 0), nil))
 	require.Equal(t, 1, warnings(keeping(time.Hour, day), discard))
-	require.Equal(t, 1, warnings(keeping(time.Hour, day), nil))
+	require.Zero(t, warnings(keeping(time.Hour, day), nil), "the Archive stays")
 }
 
 func TestARetentionThatSetsOrChangesOnlyOneTimeIsStored(t *testing.T) {

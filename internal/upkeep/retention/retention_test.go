@@ -115,7 +115,7 @@ func TestArchiveAndTriggersRunUnderTheSettingsOfTheApplication(t *testing.T) {
 			current_setting('timezone'), current_setting('enable_seqscan'), current_setting('plan_cache_mode'))`, jobs[0].ID)
 		return err
 	}
-	for _, archive := range []func(context.Context, pgx.Tx, []*rebase.Job) error{archive, nil} {
+	for _, archive := range []func(context.Context, pgx.Tx, []*rebase.Job) error{nil, archive} {
 		r.Exec("truncate app.audit")
 		aged(r, "1 year")
 		w := rebase.NewWorker(rebase.New(pool, nil), &rebase.WorkerOptions{Retention: rebase.Retention{Succeeded: day, Failed: day, Archive: archive}})
