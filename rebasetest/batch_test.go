@@ -141,9 +141,11 @@ func TestWorkBatchSortsEachCallAndKeepsLanesApartWithByLane(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	for n, lane := range []string{"a", "b", "a", "b"} {
-		_, err := resize.EnqueueTx(t.Context(), b.queue, b.tx, n, &rebase.EnqueueOptions{Lane: lane, RunAt: time.Now().Add(-time.Duration(n+1) * time.Hour)})
+		_, err := resize.EnqueueTx(t.Context(), b.queue, b.tx, n, &rebase.EnqueueOptions{Lane: lane})
 		require.NoError(t, err)
 	}
+	_, err := b.tx.Exec(t.Context(), `update rebase.jobs set run_at = now() - id * interval '1 hour'`)
+	require.NoError(t, err)
 	w := rebase.NewWorker(b.queue, nil)
 	var calls [][]int
 	resize.HandleBatch(w, func(_ context.Context, batch rebase.Batch[int]) error {

@@ -38,7 +38,7 @@ func TestByLaneNeedsOneCallForEachSmallLane(t *testing.T) {
 	}
 }
 
-// stepped starts a worker with one slot. Each call sends its lane, and then waits until the test receives again.
+// stepped starts a worker with one slot. Each call ends when the test has received its lane.
 func (f *fixture) stepped(opts *rebase.BatchOptions) <-chan string {
 	lanes := make(chan string)
 	f.Start(f.worker(&rebase.WorkerOptions{Concurrency: 1}, opts, func(_ context.Context, b batch) error {
@@ -59,7 +59,7 @@ func TestLanesTakeTurnsByCallsAndANewOneDoesNotWaitBehindAFlood(t *testing.T) {
 	for _, lane := range []string{"0", "1", "0", "1"} {
 		require.Equal(t, lane, harness.Await(t, calls))
 	}
-	id := f.Enqueue(string(Index), &rebase.EnqueueOptions{Lane: "new"})
+	id := f.EnqueueIndex(0, &rebase.EnqueueOptions{Lane: "new"}).ID
 	f.Until(func() bool { return f.Count(`id = $1 and created_at < now() - interval '100 ms'`, id) == 1 }, "the worker's lanes are old")
 	var next []string
 	for range 4 { // the call that runs, one of each old lane, and that of the new lane
@@ -122,7 +122,8 @@ func TestALaneAtItsLimitBeginsNoInterval(t *testing.T) {
 			f := setUp(t, 0)
 			f.enqueue(100, inLanes(1))
 			f.Start(f.worker(nil, &rebase.BatchOptions{Interval: time.Minute, TaskOptions: options}, func(ctx context.Context, b batch) error {
-				if b[0].Job.Lane == "" || b[0].Payload > 30 {
+				blocksLane := len(b) == options.LaneConcurrency && b[0].Payload < 50
+				if !blocksLane {
 					return nil
 				}
 				other, err := Index.Enqueue(ctx, f.Q, 0, nil) // a claim takes the last job of another lane in the meantime

@@ -110,6 +110,6 @@ func TestExplainNamesTheRateWhileTokensCollectForABatch(t *testing.T) {
 	w := f.blocked(&rebase.BatchOptions{Rate: slowRate})
 	f.RenewUntil(w, func() bool { return f.stats().Workers == 1 }, "the worker is alive")
 	f.Exec(`insert into rebase.buckets values ('index', now())`) // one token of ten
-	x := f.Explain(f.Enqueue(string(Index), nil))
+	x := f.Explain(f.EnqueueIndex(0, nil).ID)
 	require.Equal(t, rebase.ReasonRateLimited, x.Reason, x.String())
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
-// The jobs of a call end together, and all fail if one of them does. Each job has three attempts, and the last one must
-// be alone. The other rules are those of all stories, with a call in place of a handler.
+// The jobs of a call end together, and all fail if one of them does. Each job has three attempts, and may fail its
+// last one only alone. The other rules are those of all stories, with a call in place of a handler.
 
 const maxAttempts = 3
 
@@ -80,12 +80,49 @@ func TestBatchesAreFullInABacklogBesideLongJobs(t *testing.T) {
 	}
 }
 
-// inventBatches lets most tasks of a story run in batches.
+func TestABacklogWithLimitsRunsInFullBatchesAndDoesNotWaitForTheInterval(t *testing.T) {
+	t.Parallel()
+	const size, calls = 20, 60
+	for seed := range shareOfSeeds(10) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, seed)
+			declared := pick(w,
+				dispatch.Task{Rate: 50, Burst: 5, Reserve: size},
+				dispatch.Task{Rate: 50, Burst: size},
+				dispatch.Task{LaneRate: 50, LaneBurst: 5, LaneReserve: size},
+				dispatch.Task{LaneLimit: size})
+			declared.BatchSize = size
+			declared.BatchInterval = time.Minute
+			declared.ByLane = w.oneIn(2)
+			task := w.addTask(declared, 50*ms)
+			lanes := pick(w, 1, 3)
+			for i := range size * calls {
+				task.insert(&job{id: int64(-i), task: task, lane: fmt.Sprint("l", i%lanes), runAt: w.now})
+			}
+			w.plan(size * calls)
+			workers := pick(w, 1, 3)
+			for range workers {
+				w.addWorker(5, w.spread(ms/5, 10*ms), w.tasks)
+			}
+			w.run()
+			require.LessOrEqual(t, len(w.callSizes), calls*10/9, "seed %d: %v", seed, w.callSizes)
+			require.Less(t, w.now.Sub(w.began), time.Minute, "seed %d: the backlog has waited for the interval", seed)
+		})
+	}
+}
+
+// inventBatches lets most tasks of a story run in batches. The seed selects some options, so that the stories with names
+// stay as they are.
 func (w *world) inventBatches() {
 	for _, t := range w.tasks {
 		if !w.oneIn(3) {
 			t.declared.BatchSize = pick(w, 1, 4, 25)
 			t.declared.BatchInterval = pick(w, 0, 0, 30*ms, 2*time.Second)
+			t.declared.ByLane = w.seed%3 == 0
+			if hasReserve := w.seed%6 < 2; hasReserve {
+				t.declared.Reserve = min(t.declared.BatchSize, int(10*t.declared.Rate))
+				t.declared.LaneReserve = min(t.declared.BatchSize, int(10*t.declared.LaneRate))
+			}
 		}
 	}
 }
@@ -98,11 +135,12 @@ func (k *worker) join(batch any, a *dispatch.Attempt) {
 	}
 	j := a.Job.(*job)
 	k.checkHandlers(k.d.Task(a.Task), 1)
+	recovered := k.recovered[a.Task]
 	k.after(k.w.about(cmp.Or(j.lasts, j.task.handler)), func() {
 		members := k.calls[batch]
 		delete(k.calls, batch)
 		k.checkHandlers(k.d.Task(a.Task), -1)
-		k.w.checkCall(members)
+		k.w.checkCall(members, recovered)
 		k.endCall(members)
 	})
 }
@@ -116,27 +154,39 @@ func (k *worker) endCall(members []*dispatch.Attempt) {
 		}
 	}
 	for _, a := range members {
-		if next, _ := k.d.Finish(a, outcome, k.w.now); next != nil {
+		if outcome.Kind == history.Failed {
+			k.recovered[a.Task] = 0
+		} else if a.Number > 1 {
+			k.recovered[a.Task]++
+		}
+		next, _ := k.d.Finish(a, outcome, k.w.now)
+		if dead := a.Outcome.Kind == history.Failed && a.Number >= maxAttempts; dead && len(members) > 1 {
+			k.w.fail("job %d has failed its last attempt in a call of %d jobs", a.ID, len(members))
+		}
+		if next != nil {
 			k.start(next)
 		}
 	}
 }
 
-// checkCall checks which jobs have shared a call.
-func (w *world) checkCall(members []*dispatch.Attempt) {
+// checkCall checks which jobs have shared a call. recovered is the worker's count at the start of the call.
+func (w *world) checkCall(members []*dispatch.Attempt, recovered int) {
 	w.callSizes = append(w.callSizes, len(members))
 	first := members[0]
 	size := w.byName[first.Task].declared.BatchSize
 	for _, a := range members {
 		most := size
 		switch {
-		case a.Number >= maxAttempts || a.Crashes != 0:
+		case a.Crashes != 0 || a.Setbacks > 0:
 			most = 1
+		case a.Number >= maxAttempts:
+			most = min(max(recovered, 1), size)
 		case a.Number == 2:
-			most = map[int]int{1: 1, 4: 2, 25: 5}[size]
+			most = min(max(recovered, map[int]int{1: 1, 4: 2, 25: 5}[size]), size)
 		}
 		mixed := a.Task != first.Task || (a.Number == 1) != (first.Number == 1)
-		if mixed || len(members) > most {
+		mixesLanes := w.byName[a.Task].declared.ByLane && a.Lane != first.Lane
+		if mixed || mixesLanes || len(members) > most {
 			w.fail("job %d has had attempt %d in a call of %d jobs, with attempt %d of job %d", a.ID, a.Number, len(members), first.Number, first.ID)
 			return
 		}

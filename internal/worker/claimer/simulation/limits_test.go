@@ -39,12 +39,12 @@ func (w *world) checkClaimed(j *job) {
 		exceeded = "a pause"
 	case t.slots > 0 && running > t.slots:
 		exceeded = "the slots of its task"
-	case !t.meter.allows(limits.Rate, limits.Burst, w.now):
+	case !t.meter.allows(limits.Rate, limits.Burst+limits.Reserve, w.now):
 		exceeded = "the rate of its task"
 	case j.lane == "": // it has no limits of its own
 	case limits.LaneLimit > 0 && t.running[j.lane] > limits.LaneLimit:
 		exceeded = "the slots of its lane"
-	case !t.laneMeters[j.lane].allows(limits.LaneRate, limits.LaneBurst, w.now):
+	case !t.laneMeters[j.lane].allows(limits.LaneRate, limits.LaneBurst+limits.LaneReserve, w.now):
 		exceeded = "the rate of its lane"
 	}
 	if exceeded != "" {
