@@ -14,15 +14,6 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// requireRate checks the claims of all jobs: no period has more of them than its tokens and the burst.
-func (f *fixture) requireRate(perSecond, burst int) {
-	f.T.Helper()
-	surplus := harness.Ask[float64](f.Rig, `
-		with claims as (select row_number() over (order by started_at) as n, extract(epoch from started_at)::float8 as at from rebase.jobs)
-		select max(x.surplus) from (select n + 1 - $1::int * at - min(n - $1::int * at) over (order by n) as surplus from claims) x`, perSecond)
-	require.LessOrEqual(f.T, surplus, float64(burst)+0.1)
-}
-
 func TestABacklogWithARateRunsInFullBatchesOverThreeWorkers(t *testing.T) {
 	t.Parallel()
 	const jobs, size, perSecond = 3000, 100, 1000
@@ -40,7 +31,7 @@ func TestABacklogWithARateRunsInFullBatchesOverThreeWorkers(t *testing.T) {
 			}
 			f.await(unfinished, 0)
 			require.GreaterOrEqual(t, jobs/len(f.sizes()), size*9/10, "%v", f.sizes())
-			f.requireRate(perSecond, perSecond/10+size)
+			require.LessOrEqual(t, f.Surplus(perSecond), perSecond/10+size+0.1)
 			t.Log(f.sizes())
 		})
 	}
@@ -57,7 +48,7 @@ func TestARateHoldsWhileADeployChangesATaskToBatches(t *testing.T) {
 	f.Start(f.worker(nil, &rebase.BatchOptions{Size: 50, TaskOptions: options}, succeed))
 	f.Start(plain)
 	f.await(unfinished, 0)
-	f.requireRate(perSecond, perSecond/10+50)
+	require.LessOrEqual(t, f.Surplus(perSecond), perSecond/10+50.1)
 }
 
 // slowRate has a burst of 1, and a reserve of 10. Its tokens arrive after a second each.

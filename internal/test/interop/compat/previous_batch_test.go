@@ -2,8 +2,10 @@ package compat
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
@@ -52,4 +54,48 @@ func TestAReleasedWorkerSharesATaskWithAWorkerThatRunsItInBatches(t *testing.T) 
 	until(t, r.Pool, "count(*) filter (where status = 'succeeded') = 405")
 	require.NoError(t, r.StopNow(w, running))
 	until(t, r.Pool, "bool_and(status = 'succeeded' and attempts = 1)")
+}
+
+// Guarantee 14 during a deploy. Only today's worker saves tokens for a full batch, and the other must not refill its bucket.
+func TestBothReleasesKeepTheRateOfATaskWithBatchesTogether(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	start(t, build(t, previous, "batches"), r.Pool, "a")
+	w := r.Worker(nil)
+	rebase.Task[int]("a").HandleBatch(w, func(context.Context, rebase.Batch[int]) error { return nil },
+		&rebase.BatchOptions{Size: 50, ByLane: true, Rate: rebase.Rate{Jobs: 200}})
+	r.Start(w)
+	r.Until(func() bool { return len(r.Stats().Workers) == 2 }, "both workers run")
+	enqueue(t, r.Q, "a", 800, 0)
+	until(t, r.Pool, "bool_and(status = 'succeeded')")
+	require.LessOrEqual(t, r.Surplus(200), 20+50.1)
+}
+
+// Guarantee 23 after a rollback.
+func TestAReleasedWorkerRunsAJobAloneWhoseLastAttemptHasFailedInABatch(t *testing.T) {
+	pgtest.InCheck(t)
+	t.Parallel()
+	r := harness.NewRig(t)
+	w := r.Worker(&rebase.WorkerOptions{Backoff: harness.At(time.Hour)})
+	rebase.Task[int]("a").HandleBatch(w, func(_ context.Context, b rebase.Batch[int]) error {
+		if slices.Contains(harness.Payloads(b), -1) {
+			return harness.ErrBoom
+		}
+		return nil
+	}, nil)
+	running := r.Start(w)
+	for _, payloads := range [][]string{{"0", "0", "0"}, {"0", "-1", "0"}} { // the first three let the retries grow
+		r.Exec(`insert into rebase.jobs (task, payload, attempts) select 'a', unnest($1::text[])::jsonb, 2`, payloads)
+		r.Q.Wake()
+		until(t, r.Pool, "bool_and(status = 'succeeded' or setbacks = 1)")
+	}
+	require.NoError(t, running.Stop())
+	require.Equal(t, 3, r.Count(`setbacks = 1`))
+
+	r.Exec(`update rebase.jobs set run_at = now() where status = 'pending'`)
+	start(t, build(t, previous, "batches"), r.Pool, "a")
+	until(t, r.Pool, "bool_and(finished_at is not null)")
+	require.Equal(t, 5, r.Count(`status = 'succeeded'`))
+	require.Equal(t, 1, r.Count(`dead and payload = '-1' and runs = 2`))
 }

@@ -42,6 +42,7 @@ var oldestOf = map[string]string{
 	"tries":    schema23,
 	"families": schema29,
 	"orders":   schema30,
+	"batches":  schema33,
 	"produce":  previous,
 	"operate":  previous,
 	"cancel":   previous,

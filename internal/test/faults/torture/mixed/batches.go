@@ -1,14 +1,17 @@
 //go:build unix
 
-// Two tasks have batches. "post" commits its effects with CompleteTx, while operators cancel and restart its running jobs.
+// Three tasks have batches. "post" commits its effects with CompleteTx, while operators cancel and restart its running jobs.
 // "copy" does its work in two commits, and returns nil if its context ends between them. A bad job of either task makes
-// the whole call return Permanent. batches.sql has the rules.
+// the whole call return Permanent. "paced in batches" has ByLane, a LaneRate and two attempts. All its first attempts fail,
+// so the last ones grow again. batches.sql has the rules.
 
 package mixed
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -24,6 +27,7 @@ import (
 const (
 	postTask rebase.Task[entry] = "post"
 	copyTask rebase.Task[entry] = "copy"
+	laneTask rebase.Task[entry] = "paced in batches"
 )
 
 // An entry is the payload of these tasks.
@@ -70,6 +74,38 @@ func handleBatches(w *rebase.Worker, pool *pgxpool.Pool) {
 		}
 		return writeParts(ctx, pool.Exec, b, "second half")
 	}, &rebase.BatchOptions{Size: 8, Concurrency: 1, Interval: 300 * time.Millisecond})
+
+	laneTask.HandleBatch(w, func(ctx context.Context, b rebase.Batch[entry]) error {
+		if err := noteCall(ctx, pool, b); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(b, func(j *rebase.BatchJob[entry]) bool { return j.Payload.Bad || j.Job.Attempts == 1 }) {
+			return fmt.Errorf("a call of %d has failed", len(b))
+		}
+		return nil
+	}, &rebase.BatchOptions{Size: 4, ByLane: true, LaneRate: rebase.Rate{Jobs: 5}, MaxAttempts: 2})
+}
+
+// noteCall records the lanes and the order of a batch.
+func noteCall(ctx context.Context, pool *pgxpool.Pool, b rebase.Batch[entry]) error {
+	var lanes []string
+	for _, j := range b {
+		lanes = append(lanes, j.Job.Lane)
+	}
+	sorted := slices.IsSortedFunc(b, func(x, y *rebase.BatchJob[entry]) int { return cmp.Compare(x.Job.ID, y.Job.ID) })
+	_, err := pool.Exec(ctx, `insert into mixed.batch_calls values ($1::bigint, $2::text[], $3::boolean)`, b[0].Job.ID, lanes, sorted)
+	return err
+}
+
+func (l *Load) produceInLanes(ctx context.Context, r *rand.Rand) (string, error) {
+	items := make([]rebase.Item, 8)
+	for i := range items {
+		items[i] = laneTask.Item(entry{N: l.n.Add(1), Bad: r.IntN(8) == 0}, &rebase.EnqueueOptions{Lane: pick(r, "a", "b")})
+	}
+	return "batch by lane", l.transact(ctx, r, func(tx pgx.Tx) error {
+		_, err := rebase.New(l.producer, nil).EnqueueManyTx(ctx, tx, items)
+		return err
+	})
 }
 
 const partsOfBatchSQL = `insert into mixed.batch_parts select n, $2::text, cardinality($1::bigint[]) from unnest($1::bigint[]) n`
@@ -88,6 +124,9 @@ func writeParts(ctx context.Context, exec func(context.Context, string, ...any) 
 }
 
 func (l *Load) driveBatches(ctx context.Context, r *rand.Rand) (string, error) {
+	if r.IntN(20) == 0 {
+		return l.produceInLanes(ctx, r)
+	}
 	if r.IntN(4) > 0 {
 		return l.disturbPost(ctx, r)
 	}

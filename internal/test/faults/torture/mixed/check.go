@@ -37,7 +37,7 @@ var Rules = []string{
 	"families", "latest", "replaced", "exclusive", "unique", "topics", "turn", "order", "after", "cascades", "rates", "lane_rates", "slot_limits",
 	"step_once", "step_kept", "step_value", "joins", "signals", "repairs", "sagas", "cleanups", "key_signals",
 	"child_once", "same_events", "all_events", "outcomes", "orphans", "parents", "spared", "real_failure", "paths", "versions", "expiry",
-	"reprieve", "batch_kept", "batch_whole", "batch_once", "roles", "leftovers",
+	"reprieve", "batch_kept", "batch_whole", "batch_once", "batch_lane", "batch_order", "batch_alone", "roles", "leftovers",
 }
 
 //go:embed *.sql

@@ -30,6 +30,7 @@ from (
       ('metered', 'lane_rates', 'lane ' || c.lane, case c.lane when 'c' then 3 else 5 end, case c.lane when 'c' then 1 else 2 end),
       ('paced', 'rates', c.task, 5, 2),
       ('paced by an operator', 'rates', c.task, 5, 2),
+      ('paced in batches', 'lane_rates', 'batch lane ' || c.lane, 5, 5),
       ('paced in lanes', 'lane_rates', 'paced lane ' || c.lane, 5, 2)) b (of_task, rule, bucket, rate, burst) on b.of_task = c.task
   ) numbered
 ) x

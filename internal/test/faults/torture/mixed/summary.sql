@@ -62,11 +62,13 @@ select 'ExpiresIn', count(*) from mixed.expired
 union all
 select 'HandleBatch', count(distinct n) from mixed.batch_parts where batch_size > 1
 union all
+select 'ByLane', count(*) from mixed.batch_calls where cardinality(lanes) > 1
+union all
 select 'Restart', count(*) from mixed.restarts
 union all
 select 'Limits.Rate of a lane', count(distinct id) from mixed.claims where lane = 'c'
 union all
-select task || case when counted then ', by a counted claim' else ', by a skim' end, count(*) from mixed.claims where task like 'paced%' group by 1
+select task || case when counted then ', by a counted claim' else ', by a skim' end, count(*) from mixed.claims where task like 'paced%' and task <> 'paced in batches' group by 1
 union all
 select f.feature, (select count(distinct job) from mixed.effects where name = f.proof)
 from (values ('Step and StepTx', 'first'), ('Sleep', 'fan out'), ('AwaitChildren', 'joined'), ('signals', 'signal 1')) f (feature, proof);
