@@ -2,7 +2,6 @@ package dashboard_test
 
 import (
 	"net/url"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -14,13 +13,13 @@ import (
 
 func TestAnActionReturnsToTheListThatTheOperatorCameFrom(t *testing.T) {
 	t.Parallel()
-	of := "&of=" + url.QueryEscape("status=failed&task=a")
+	of := "&of=" + url.QueryEscape("status=failed&task=a") + "&list=" + url.QueryEscape("status=failed&task=a")
 	for _, c := range []struct{ list, preview, button string }{
 		{"jobs?status=failed&task=a", "confirm?do=redrive&which=all" + of, "Redrive 3 jobs"},
 		{"jobs?status=failed&task=a", "confirm?do=redrive&which=picked&id=1" + of, "Redrive"},
 		{"jobs?status=failed&task=a", "confirm?do=delete&which=picked&id=1&id=2" + of, "Delete 2 jobs"},
 		{"jobs?status=failed&task=a", "confirm?do=delete&which=picked&id=1" + of, "Delete"},
-		{"jobs", "confirm?do=redrive&which=picked&id=1&id=2&of=", "Redrive 2 jobs"},
+		{"jobs", "confirm?do=redrive&which=picked&id=1&id=2&of=&list=", "Redrive 2 jobs"},
 		{"dead?task=a", "", "Redrive 3 jobs"},
 	} {
 		s := newSite(t, ann())
@@ -35,12 +34,13 @@ func TestAnActionReturnsToTheListThatTheOperatorCameFrom(t *testing.T) {
 		arrived, err := url.Parse(s.last)
 		require.NoError(t, err)
 		filter := arrived.Query()
-		for _, report := range []string{"did", "n", "tried", "of"} {
+		for _, report := range []string{"did", "n", "job", "tried", "of"} {
 			filter.Del(report)
 		}
 		arrived.RawQuery = filter.Encode()
 		require.Equal(t, prefix+c.list, arrived.String(), c.preview)
-		require.Contains(t, s.send(f).links(""), c.list, "after a double click")
+		s.send(f)
+		require.True(t, strings.HasPrefix(s.last, arrived.Path+"?again=1&did="), "after a double click: %s", s.last)
 	}
 }
 
@@ -63,29 +63,57 @@ func TestThePageAfterRunNowExplainsWaitsOnlyInAListWithChangedJobs(t *testing.T)
 	}
 }
 
-var presentState = regexp.MustCompile(`<a [^>]*>See the present state</a>`)
-
 func TestAnActionAndItsSecondClickLeadToTheScreenOfTheButton(t *testing.T) {
 	t.Parallel()
 	s, _ := hookSite(t)
 	s.dead("a", "boom", 6)
-	for _, c := range []struct{ action, first, second string }{
-		{"job?do=redrive&id=1", "job?did=redrive&id=1&n=1", "job?id=1"},
-		{"task?do=redrive&id=2&task=a", "task?did=redrive&n=1&task=a", "task?task=a"},
-		{"webhooks?do=retry&id=3", "webhooks?did=retry&n=1", "webhooks"},
-		{"confirm?do=redrive&id=4", "job?did=redrive&id=4&n=1", "jobs?id=4"},
-		{"confirm?do=delete&id=5&list=task%3Da%26cursor%3D9", "jobs?did=delete&n=1&task=a", "jobs?task=a"},
-		{"confirm?do=delete&of=status%3Dfailed", "jobs?did=delete&n=1&status=failed", "jobs?status=failed"},
-		{"?do=pause&task=a", "", ""},
+	for _, c := range [][2]string{
+		{"job?do=redrive&id=1", "job?did=redrive&id=1&n=1"},
+		{"task?do=redrive&id=2&task=a", "task?did=redrive&job=2&n=1&task=a"},
+		{"webhooks?do=retry&id=3", "webhooks?did=retry&job=3&n=1"},
+		{"confirm?do=redrive&id=4&every=5", "job?did=redrive&every=5&id=4&n=1"},
+		{"confirm?do=delete&id=5&list=task%3Da%26every%3D5", "jobs?did=delete&every=5&n=1&task=a"},
+		{"confirm?do=delete&of=status%3Dfailed", "jobs?did=delete&n=1&status=failed"},
+		{"?do=pause&task=a", "?did=pause&name=a"},
 	} {
 		values := shownAt(s.now())
 		values.Set("counted", "6")
-		a := s.post(c.action, values)
-		require.Equal(t, prefix+c.first, s.last)
-		require.Equal(t, c.first != "", strings.Contains(a.body, `class="did"`), c.action)
-		link := answer{body: presentState.FindString(s.post(c.action, values).body)}
-		require.Equal(t, c.second, strings.Join(link.links(""), " "), c.action)
+		message := s.post(c[0], values).message()
+		require.Equal(t, prefix+c[1], s.last)
+		require.Equal(t, "This button was already pressed, so nothing more was changed. The first press reported: "+message, s.post(c[0], values).message())
+		require.Equal(t, prefix+c[1], strings.Replace(s.last, "again=1&", "", 1))
 	}
+}
+
+func TestAnActionKeepsThePageAndTheRefreshOfItsList(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.dead("a", "boom", 52)
+	second := s.get(s.get("jobs?status=failed&every=5").links("cursor=")[0])
+	page := s.send(s.form(s.get(second.links(jobPath(1))[0]), "Run again", nil))
+	require.Equal(t, []string{jobPath(1), jobPath(2)}, []string{strings.Split(page.jobs()[0], "&")[0], strings.Split(page.jobs()[1], "&")[0]}, "the link of the message, and the rest of the page")
+	require.Regexp(t, `^5; url=jobs\?cursor=.*did=redrive&every=5`, page.refresh)
+
+	page = s.send(s.form(s.get("?every=5"), "Pause", nil))
+	require.Equal(t, "Task “a” was paused.", page.message())
+	require.NotEmpty(t, page.refresh)
+	require.Empty(t, page.links("did="), "no link keeps the message")
+}
+
+func TestTheSecondClickOfAnEnqueueLeadsToItsJob(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.serve("a")
+	page := s.get(s.get("task?task=a").links("enqueue?")[0])
+	require.Regexp(t, "^expires_in: ", s.send(s.form(page, "Enqueue", url.Values{"payload": {"7"}, "expires_in": {"soon"}})).fault())
+	f := s.form(page, "Enqueue", url.Values{"payload": {"7"}, "lane": {"acme"}, "expires_in": {"1h"}})
+	for range 2 {
+		page = s.send(f)
+		require.Contains(t, page.message(), "The job was enqueued. This is its page.")
+		require.Contains(t, page.heading(), "Job 1 ")
+		require.Contains(t, page.links(""), "task?task=a")
+	}
+	require.Equal(t, []int{1, 1}, []int{s.Count("true"), s.Count(`task = 'a' and payload = '7' and lane = 'acme' and expires_at is not null`)})
 }
 
 func TestAPreviewKeepsTheListThatItHasGot(t *testing.T) {
@@ -124,7 +152,7 @@ func TestARestartReturnsToTheListOfRunningJobs(t *testing.T) {
 	question := s.get(s.get(list).links("do=restart")[0])
 	require.Contains(t, question.body, `<a href="jobs?status=running&amp;task=a">Go back`)
 	require.Contains(t, s.send(s.form(question, "Restart", nil)).text(), "The job was restarted.")
-	require.Equal(t, prefix+"jobs?did=restart&status=running&task=a", s.last)
+	require.Equal(t, prefix+"jobs?did=restart&job=1&status=running&task=a", s.last)
 }
 
 func TestEachActionOnAJobKeepsTheListFromWhichTheOperatorCame(t *testing.T) {

@@ -97,10 +97,10 @@ func TestSchedulesHavePagesAndActionsReturnToThem(t *testing.T) {
 	}
 	require.Len(t, a.links("schedule?"), 3)
 	require.NotContains(t, a.text(), "Next page")
-	for _, do := range []string{"do=fire", "do=pause-schedule"} {
-		require.Len(t, s.post(a.links(do)[0], nil).links("schedule?"), 3, do)
+	for _, do := range []string{"Fire now", "Pause"} {
+		require.Len(t, s.send(s.form(s.get("schedules?first=s%261401"), do, nil)).links("schedule?"), 3, do)
 	}
-	require.Len(t, s.post(s.get(a.links("delete=")[0]).links("do=delete-schedule")[0], nil).links("schedule?"), 2)
+	require.Len(t, s.send(s.form(s.get(a.links("delete=")[0]), "Delete", nil)).links("schedule?"), 2)
 	require.Equal(t, "There are no more schedules", s.get("schedules?first=t").heading())
 	require.Equal(t, http.StatusNotFound, s.get("schedule?schedule=s").code)
 

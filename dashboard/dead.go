@@ -21,7 +21,6 @@ type deadPage struct {
 	Counted bool                 // there are more dead letters than the groups contain
 	Risky   bool                 // a redrive may harm the parents or children of the jobs
 	Tried   *tried
-	List    string // the filter of the page, to which its actions return
 }
 
 // All returns the query that selects all dead letters of a task.
@@ -35,7 +34,7 @@ func (v *view) dead(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	p := &deadPage{List: selection.Of(url.Values{"task": {task}}).Encode()}
+	p := new(deadPage)
 	total, largest := 0, 0
 	byError := map[string]int{} // several tasks can have the same error
 	for _, g := range list {

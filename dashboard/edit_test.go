@@ -70,7 +70,7 @@ func TestAnOldFormDoesNotOverwriteANewerPayload(t *testing.T) {
 	action := s.editAction()
 	require.NoError(t, s.Q.Edit(t.Context(), 1, rebase.Edit{Payload: 7}))
 	a := s.post(action, url.Values{"payload": {"8"}})
-	require.Contains(t, a.text(), "it has changed since you opened the form")
+	require.Contains(t, a.text(), "the job has changed since you opened the page")
 	untouched := "{\r\n  \"to\": \"hush\",\r\n  \"kind\": \"card\"\r\n}"
 	require.Equal(t, http.StatusOK, s.post(action, url.Values{"payload": {untouched}, "forget": {url.QueryEscape("quote & \u202e")}}).code)
 	require.JSONEq(t, "7", string(s.Job(1).Payload))
@@ -179,7 +179,7 @@ func TestThePageAfterARedriveNamesTheJobsThatStayed(t *testing.T) {
 	f := s.form(s.get("confirm?do=redrive&from=dead&id=1+2"), "Redrive 2 jobs", nil)
 	s.Enqueue("a", harness.Keyed("k"))
 	a := s.send(f)
-	require.Contains(t, a.text(), "1 job was redriven. The action had to skip 1 job. skipped Job 1: job 3 has its idempotency key. See job 3")
+	require.Contains(t, a.text(), "1 job was redriven. The action had to skip 1 job. Close skipped Job 1: job 3 has its idempotency key. See job 3")
 	require.NotContains(t, a.text(), "failed again")
 }
 

@@ -36,5 +36,4 @@ func NewCounting(queue *rebase.Queue, opts *Options, n int) http.Handler {
 // The decisions about the form of an older page.
 var (
 	ChangedNothing = changedNothing
-	WaitEndedSince = waitEndedSince
 )

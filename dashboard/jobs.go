@@ -32,7 +32,6 @@ type jobsPage struct {
 	Tasks   []string // the names that the field for the task suggests
 	More    bool     // the filter has more than a status and a task
 	Of      string   // the query that selects these jobs
-	List    string   // the filter, to which the actions on a job return
 	Newest  string   // the address of the first page; "" on the first page
 	Older   string   // the address of the next page; "" on the last page
 	Ended   string   // the address of the ended jobs with the same key, if there are unfinished ones
@@ -55,7 +54,7 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	if err != nil {
 		return v.again(ctx, v.onlyFilter, err), nil
 	}
-	p := &jobsPage{ByTask: f.Status == rebase.StatusPending, MissesBodies: selection.MissesBodies(f.Filter, webhook.Task)}
+	p := &jobsPage{ByTask: f.Status == rebase.StatusPending, MissesBodies: selection.MissesBodies(f.Filter, webhook.Task, v.HasWebhooks())}
 	if err := v.list(ctx, &p.Found, f); err != nil {
 		return page{}, err
 	}
@@ -65,8 +64,7 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 		return page{}, err
 	}
 	p.OtherID, _ = strconv.ParseInt(v.Query.Get("or-job"), 10, 64) // most addresses have none
-	p.List = q.Encode()
-	p.Of = p.List
+	p.Of = q.Encode()
 	heading := p.heading(&f, q)
 	if f.Cursor != "" {
 		p.Newest = selection.Link("jobs", q)
@@ -213,6 +211,14 @@ func (v *view) HiddenConditions() url.Values {
 		hidden.Del(name)
 	}
 	return hidden
+}
+
+// SearchHint returns the likely reason for which a search for a text in payloads or a key has found nothing, or "".
+func (v *view) SearchHint() string {
+	if !v.Texts() {
+		return ""
+	}
+	return selection.Hint(cmp.Or(v.Query.Get("payload"), v.Query.Get("key")), v.Query.Has("payload"))
 }
 
 // Condition returns a field of the filter.

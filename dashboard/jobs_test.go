@@ -46,6 +46,8 @@ func TestASearchInPayloadsStatesThatItMissesTheBodiesOfWebhooks(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("mail", nil)
+	require.NotContains(t, s.get("jobs?payload=A-4711").text(), "bodies of webhooks", "no worker sends any")
+	s.serve("webhook-delivery")
 	for query, want := range map[string]bool{"payload=A-4711": true, "payload=x&task=webhook-delivery": true, "payload=x&task=mail": false, "error=x": false} {
 		require.Equal(t, want, strings.Contains(s.get("jobs?"+query).text(), "does not see the bodies of webhooks"), query)
 	}
@@ -124,4 +126,13 @@ func TestOnlyAListWithErrorsShortensItsKeys(t *testing.T) {
 	require.NoError(t, s.Q.Retry(t.Context(), id))
 	s.Claimed(id)
 	require.Contains(t, s.get("jobs?status=running").body, `<table class="flows">`)
+}
+
+func TestASearchWithoutAResultNamesItsLikelyMistake(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	require.Contains(t, s.get("jobs?payload="+url.QueryEscape(`{id: 7}`)).text(), "The text is not a JSON object, so it cannot select jobs by their fields: line 1, column 2")
+	require.Contains(t, s.get("jobs?key="+url.QueryEscape(`{"id": 7`)).text(), "The text is not a JSON object")
+	require.Contains(t, s.get("jobs?payload="+url.QueryEscape(`say "hi"`)).text(), `after a backslash: say \"hi\"`)
+	require.Contains(t, s.get("jobs?key=refused").links("error="), "jobs?error=refused")
 }

@@ -3,6 +3,7 @@ package dashboard_test
 // The buttons for one lane change only its pause or its hold.
 
 import (
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -56,7 +57,6 @@ func TestTheLogNamesTheTaskAndTheLaneOfAnAction(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	s.post("task?do=pause-lane&task=a&lane=acme", nil)
-	require.Equal(t, prefix+"task?did=pause-lane&task=a#limits", s.last)
 	require.Len(t, s.Log.Matching("an operator acted", "task=a", "lane=acme"), 1)
 }
 
@@ -71,10 +71,9 @@ func TestAFormThatWasOpenedBeforeAPauseKeepsThePauseAndTheReason(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Exec(`insert into rebase.limits (task, lane, slots, reason) values ('a', 'acme', 1, 'their plan')`)
-	form := s.get("task?task=a&lane=acme").form(`do=limits"`)
+	form := s.get("task?task=a&lane=acme")
 	s.post("task?do=pause-lane&task=a", url.Values{"lane": {"acme"}})
-	form.Set("slots", "2")
-	page := s.post("task?task=a&do=limits", form)
+	page := s.setLimits(form, url.Values{"slots": {"2"}})
 	require.Equal(t, []string{"'acme', 2, paused, paused by ann; their plan"}, s.storedLimits())
 	require.Contains(t, page.body, "do=resume-lane&amp;lane=acme")
 	s.post("task?task=a&do=limits&remove=1&lane=acme", nil)
@@ -121,9 +120,10 @@ func TestAChangeOfLimitsIsConfirmedAndLeadsToTheirSection(t *testing.T) {
 	s.Enqueue("a", nil)
 	page := s.get("task?task=a")
 	for _, c := range [][2]string{{"Set", "The limits were saved."}, {"Remove", "The limit was removed."}} {
-		page = s.send(s.form(page, c[0], url.Values{"slots": {"2"}}))
+		f := s.form(page, c[0], url.Values{"slots": {"2"}})
+		require.Contains(t, f.markup, `#limits"`)
+		page = s.send(f)
 		require.Contains(t, page.text(), c[1])
-		require.True(t, strings.HasSuffix(s.last, "#limits"), s.last)
 	}
 }
 
@@ -169,10 +169,10 @@ func TestTheFormRemovesOnlyALimitThatItHasShown(t *testing.T) {
 	s.send(s.form(refused, "Set", url.Values{"lane": {"acme"}, "slots": {"2"}}))
 	require.Equal(t, "2 5 3", stored(), "neither form has shown the lane's rate")
 
-	s.send(s.form(s.get("task?task=a&lane=acme"), "Set", url.Values{"lane": {"acme"}, "slots": {"2"}}))
+	s.setLimits(s.get("task?task=a&lane=acme"), url.Values{"jobs": {""}})
 	require.Equal(t, "2", stored(), "the operator has emptied the rate")
 
-	page := s.send(s.form(s.get("task?task=a&lane=acme"), "Set", url.Values{"lane": {"acme"}}))
+	page := s.setLimits(s.get("task?task=a&lane=acme"), url.Values{"slots": {""}})
 	require.Empty(t, stored())
 	require.Contains(t, page.text(), "The limit was removed.")
 }
@@ -233,9 +233,52 @@ func TestAnotherLimitFromTheSamePageIsAnotherAction(t *testing.T) {
 		return s.post("task?task=a&do=limits&lane=acme"+path, values)
 	}
 	require.Contains(t, send("", "3").text(), "The limits were saved.")
-	require.Contains(t, send("", "3").heading(), "already pressed")
-	require.Contains(t, send("", "4").text(), "The limits were saved.")
-	require.Contains(t, send("&remove=1", "").text(), "The limit was removed.")
+	require.Contains(t, send("", "3").text(), "already pressed")
+	require.Contains(t, send("", "4").text(), "the limits or the pause have changed since you opened the page")
+}
+
+// setLimits sends all fields of a page's form, as a browser does.
+func (s *site) setLimits(page answer, changes url.Values) answer {
+	s.t.Helper()
+	fields := page.form("do=limits&lane-version")
+	maps.Copy(fields, changes)
+	return s.send(s.form(page, "Set", fields))
+}
+
+func TestTheFormOfLimitsChangesOnlyTheFieldsThatTheOperatorHasChanged(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	set := func(slots, jobs int, per time.Duration) {
+		require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Slots: slots, Rate: rebase.Rate{Jobs: jobs, Per: per}}))
+	}
+	for _, c := range []struct {
+		colleague func()
+		typed     url.Values
+		want      string
+		code      int
+	}{
+		{func() { set(2, 5, time.Minute) }, url.Values{"slots": {"3"}}, "3 5 00:01:00", http.StatusOK},
+		{func() { set(9, 30, time.Minute) }, url.Values{"jobs": {"40"}}, "9 40 00:01:00", http.StatusOK},
+		{func() { set(0, 0, 0) }, url.Values{"reason": {"slow"}}, "", http.StatusBadRequest},
+		{func() { set(9, 30, time.Minute) }, url.Values{"slots": {"3"}}, "9 30 00:01:00", http.StatusConflict},
+		{func() { set(2, 30, time.Second) }, url.Values{"jobs": {"40"}}, "2 30 00:00:01", http.StatusConflict},
+		{func() { set(2, 5, time.Minute) }, url.Values{"jobs": {""}}, "2 5 00:01:00", http.StatusConflict},
+	} {
+		s.Enqueue("a", nil)
+		set(2, 30, time.Minute)
+		page := s.get("task?task=a")
+		c.colleague()
+		require.Equal(t, c.code, s.setLimits(page, c.typed).code, c.typed)
+		require.Equal(t, c.want, harness.Ask[string](s.Rig, `select coalesce((select concat_ws(' ', slots, jobs, per) from rebase.limits), '')`), c.typed)
+	}
+}
+
+func TestThePauseOfALaneWithoutJobsWarnsOfItsName(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", &rebase.EnqueueOptions{Lane: "acme"})
+	require.Equal(t, "The lane was paused.", s.post("task?do=pause-lane&task=a&lane=acme", nil).message())
+	require.Equal(t, "The lane was paused, but it has no unfinished jobs, so check its name.", s.post("task?do=pause-lane&task=a&lane=acne", nil).message())
 }
 
 func TestTheFormCanChangeOnlyThePeriodOfARate(t *testing.T) {

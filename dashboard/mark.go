@@ -49,7 +49,7 @@ func (v *view) mark(ctx context.Context) (effect, error) {
 	} else {
 		err = v.Queue.MarkSucceeded(ctx, id, v.reason("marked"))
 	}
-	e, err := v.onJob(id, "mark", err)
+	e, err := onJob(id, "mark", err)
 	if err != nil && restarted {
 		e.page = message(http.StatusConflict, fmt.Sprintf("Job %d %s", id, action.RestartedOnly), "Go back and mark it again. The cause: "+v.Rejection(reasonOf(err)))
 	}
@@ -57,7 +57,7 @@ func (v *view) mark(ctx context.Context) (effect, error) {
 		return e, err
 	}
 	if j, err := v.Queue.Job(ctx, id); err == nil && format.SucceededByRunning(j) {
-		e, _ = v.onJob(id, "mark-late", nil)
+		e, _ = onJob(id, "mark-late", nil)
 		e.jobs = 0
 	}
 	return e, nil

@@ -47,6 +47,7 @@ func (s *site) form(page answer, text string, typed url.Values) form {
 				continue
 			}
 			f := form{markup: markup, address: html.UnescapeString(formAction.FindStringSubmatch(button[1] + markup)[1]), values: url.Values{}}
+			f.address, _, _ = strings.Cut(f.address, "#")
 			for _, field := range hiddenFields.FindAllStringSubmatch(markup, -1) {
 				f.values.Add(field[1], html.UnescapeString(field[2]))
 			}
@@ -75,7 +76,6 @@ type formCase struct {
 	prepare      func(*site)
 	// restore leads to the state of the page again. If nil, the action leaves the button in place, or has deleted its subject.
 	restore func(*site)
-	ofJob   bool // restore changes the job, which refuses the form even if its button was never pressed
 }
 
 func all(steps ...func(*site)) func(*site) {
@@ -125,6 +125,10 @@ func formCases() map[string]formCase {
 		blocked   = all(enqueued(2, &rebase.EnqueueOptions{Sequence: "s"}), func(s *site) {
 			s.Until(func() bool { fails(s); return s.status(1) == rebase.StatusFailed }, "the first job fails")
 		}, served)
+		awaitsAnHour = waiting(func(ctx context.Context, job *rebase.Job) error {
+			_, _, err := rebase.Signal[any]("go").Await(ctx, job, time.Hour)
+			return err
+		})
 		sleeps = waiting(func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "rest", time.Hour) })
 		awaits = waiting(func(ctx context.Context, job *rebase.Job) error {
 			_, _, err := rebase.Signal[any]("go").Await(ctx, job, 0)
@@ -153,32 +157,34 @@ func formCases() map[string]formCase {
 		held = executing(`insert into rebase.limits (task, lane, held_until) values ('` + webhook.Task + `', 'bad', now() + interval '1 hour')
 			on conflict (task, lane) do update set held_until = excluded.held_until`)
 		undelivered = executing(`insert into rebase.jobs (task, lane, attempts, runs, last_error, run_at) values ('` + webhook.Task + `', 'bad', 1, 1, 'refused', now() + interval '1 hour')`)
-		disabled    = func(s *site) { s.post("webhooks?do=disable&endpoint=bad", nil) }
+		disabled    = func(s *site) { s.post("webhooks?do=disable&endpoint=bad", url.Values{"reason": {s.now().String()}}) }
 		enabled     = func(s *site) { s.post("webhooks?do=enable&endpoint=bad", nil) }
 		silent      = executing(`update rebase.workers set seen_at = '2020-01-01 12:00Z'`)
 	)
 	return map[string]formCase{
-		"run a dead letter again":   {page: "job?id=1", button: "Run again", prepare: dead, restore: fails, ofJob: true},
-		"run a success again":       {page: "confirm?do=retry&id=1", button: "Run again", prepare: all(one, succeeds), restore: succeeds, ofJob: true},
-		"repair from a blocked job": {page: "job?id=2", button: "Run job 1 again", prepare: blocked, restore: fails, ofJob: true},
-		"repair from the task":      {page: "task?task=a", button: "Run again", prepare: blocked, restore: fails, ofJob: true},
-		"repair from the overview":  {page: "", button: "Run it again", prepare: blocked, restore: fails, ofJob: true},
-		"deliver again":             {page: "confirm?do=retry&from=webhooks&id=1", button: "Run again", prepare: delivered, restore: delivered, ofJob: true},
-		"run now":                   {page: "job?id=1", button: "Run now", prepare: all(one, postponed), restore: postponed, ofJob: true},
-		"restart":                   {page: "confirm?do=restart&id=1", button: "Restart", prepare: all(one, claimed), restore: claimed, ofJob: true},
-		"mark":                      {page: "confirm?do=mark&id=1", button: "Mark as succeeded", prepare: dead, restore: all(retried, fails), ofJob: true},
-		"cancel":                    {page: "confirm?do=cancel&id=1", button: "Cancel", prepare: one, restore: retried, ofJob: true},
+		"run a dead letter again":   {page: "job?id=1", button: "Run again", prepare: dead, restore: fails},
+		"run a success again":       {page: "confirm?do=retry&id=1", button: "Run again", prepare: all(one, succeeds), restore: succeeds},
+		"repair from a blocked job": {page: "job?id=2", button: "Run job 1 again", prepare: blocked, restore: fails},
+		"repair from the task":      {page: "task?task=a", button: "Run again", prepare: blocked, restore: fails},
+		"repair from the overview":  {page: "", button: "Run it again", prepare: blocked, restore: fails},
+		"deliver again":             {page: "confirm?do=retry&from=webhooks&id=1", button: "Run again", prepare: delivered, restore: delivered},
+		"run now":                   {page: "job?id=1", button: "Run now", prepare: all(one, postponed), restore: postponed},
+		"restart":                   {page: "confirm?do=restart&id=1", button: "Restart", prepare: all(one, claimed), restore: claimed},
+		"mark":                      {page: "confirm?do=mark&id=1", button: "Mark as succeeded", prepare: dead, restore: all(retried, fails)},
+		"cancel":                    {page: "confirm?do=cancel&id=1", button: "Cancel", prepare: one, restore: retried},
 		"delete":                    {page: "confirm?do=delete&id=1", button: "Delete", prepare: dead},
-		"end a sleep":               {page: "job?id=1", button: "End the sleep now", prepare: all(one, sleeps), restore: sleeps, ofJob: true},
-		"send an awaited signal":    {page: "job?id=1", button: "Send the signal", typed: url.Values{"value": {"1"}}, prepare: all(one, awaits), restore: awaits, ofJob: true},
+		"end a sleep":               {page: "job?id=1", button: "End the sleep now", prepare: all(one, sleeps), restore: sleeps},
+		"send an awaited signal":    {page: "job?id=1", button: "Send the signal", typed: url.Values{"value": {"1"}}, prepare: all(one, awaits), restore: awaits},
+		"approve in time":           {page: "job?id=1", button: "Send the signal", typed: url.Values{"value": {"1"}}, prepare: all(one, awaitsAnHour), restore: awaitsAnHour},
 		"send another signal": {page: "job?id=1", button: "Send the signal", typed: url.Values{"signal": {"go"}, "value": {"1"}},
-			prepare: all(one, stepped), restore: all(), ofJob: true},
+			prepare: all(one, stepped), restore: all()},
 		"forget a step": {page: "edit?id=1", button: "Save", typed: url.Values{"forget": {"charge"}},
-			prepare: all(one, stepped), restore: all(retried, stepped), ofJob: true},
-		"copy": {page: "copy?id=1", button: "Enqueue", typed: url.Values{"payload": {"1"}}, prepare: dead, restore: all(retried, fails), ofJob: true},
+			prepare: all(one, stepped), restore: all(retried, stepped)},
+		"copy":    {page: "copy?id=1", button: "Enqueue", typed: url.Values{"payload": {"1"}}, prepare: dead, restore: all(retried, fails)},
+		"enqueue": {page: "enqueue?task=a", button: "Enqueue", typed: url.Values{"payload": {"1"}}, prepare: all(), restore: all()},
 
-		"redrive chosen rows": {page: "confirm?do=redrive&id=1&id=2", button: "Redrive 2 jobs", prepare: twelve, restore: fails, ofJob: true},
-		"redrive ten":         {page: "confirm?do=redrive&of=task%3Da", button: "Only the first 10", prepare: twelve, restore: fails, ofJob: true},
+		"redrive chosen rows": {page: "confirm?do=redrive&id=1&id=2", button: "Redrive 2 jobs", prepare: twelve, restore: fails},
+		"redrive ten":         {page: "confirm?do=redrive&of=task%3Da", button: "Only the first 10", prepare: twelve, restore: fails},
 		"redrive all":         {page: "confirm?do=redrive&of=task%3Da", button: "Redrive 12 jobs", prepare: twelve, restore: fails},
 		"run all now":         {page: "confirm?do=run&of=task%3Da", button: "Run now 2 jobs", prepare: all(one, one, postponed), restore: postponed},
 		"cancel all":          {page: "confirm?do=cancel&of=task%3Da", button: "Cancel 2 jobs", prepare: all(one, one), restore: all(retried, one)},
@@ -194,14 +200,15 @@ func formCases() map[string]formCase {
 		"unsubscribe":             {page: "confirm?do=unsubscribe&task=a&topic=t", button: "Unsubscribe", prepare: subscribed, restore: subscribed},
 		"reclaim":                 {page: "confirm?do=reclaim&worker=w", button: "Reclaim the jobs", prepare: all(served, one, claimed, silent)},
 
-		"fire a schedule":      {page: "schedules", button: "Fire now", prepare: scheduled, restore: succeeds},
-		"fire it on its page":  {page: "schedule?schedule=s", button: "Fire now", prepare: scheduled, restore: succeeds},
-		"pause it on its page": {page: "schedule?schedule=s", button: "Pause", prepare: scheduled, restore: scheduleRuns},
-		"pause a schedule":     {page: "schedules", button: "Pause", prepare: scheduled, restore: scheduleRuns},
-		"resume a schedule":    {page: "schedules", button: "Resume", prepare: all(scheduled, scheduleStops), restore: scheduleStops},
-		"delete a schedule":    {page: "schedules?delete=s", button: "Delete", prepare: scheduled, restore: scheduled},
+		"fire a schedule":        {page: "schedules", button: "Fire now", prepare: scheduled, restore: succeeds},
+		"fire it beside its job": {page: "confirm?do=fire&schedule=s", button: "Fire now", prepare: scheduled, restore: succeeds},
+		"fire it on its page":    {page: "schedule?schedule=s", button: "Fire now", prepare: scheduled, restore: succeeds},
+		"pause it on its page":   {page: "schedule?schedule=s", button: "Pause", prepare: scheduled, restore: scheduleRuns},
+		"pause a schedule":       {page: "schedules", button: "Pause", prepare: scheduled, restore: scheduleRuns},
+		"resume a schedule":      {page: "schedules", button: "Resume", prepare: all(scheduled, scheduleStops), restore: scheduleStops},
+		"delete a schedule":      {page: "schedules?delete=s", button: "Delete", prepare: scheduled, restore: scheduled},
 
-		"ping":                {page: "webhooks", button: "Ping", prepare: all(), restore: all()},
+		"ping":                {page: "webhooks", button: "Ping good", prepare: all(), restore: all()},
 		"disable":             {page: "confirm?do=disable&endpoint=bad", button: "Disable", prepare: all(), restore: enabled},
 		"enable":              {page: "webhooks", button: "Enable", prepare: disabled, restore: disabled},
 		"enable in the table": {page: "webhooks", button: "Enable bad", prepare: disabled, restore: disabled},
@@ -237,45 +244,36 @@ func TestNoFormHasItsEffectTwice(t *testing.T) {
 func (c formCase) requireOneEffect(t *testing.T) form {
 	s, _ := hookSite(t)
 	acted := func() int { return len(s.Log.Matching("an operator acted")) }
+	message := ""
 	acts := func(f form) {
 		t.Helper()
 		before, times := s.everything(), acted()
 		a := s.send(f)
 		require.Equal(t, times+1, acted(), a.text())
-		if c.button != "Ping" { // it changes no row
+		message = a.message()
+		require.NotEmpty(t, message, a.text())
+		if c.button != "Ping good" { // it changes no row
 			require.NotEqual(t, before, s.everything(), a.text())
 		}
 	}
-	refuses := func(f form, reason string) {
+	refuses := func(f form) {
 		t.Helper()
 		before, times := s.everything(), acted()
 		a := s.send(f)
 		require.Equal(t, before, s.everything())
 		require.Equal(t, times, acted())
-		if c.button == "Save" && strings.Contains(reason, "pressed") {
-			require.Contains(t, a.text(), "The job was edited.")
-			return
-		}
-		require.Equal(t, http.StatusConflict, a.code)
-		require.Contains(t, a.text(), reason)
-		if strings.Contains(reason, "pressed") {
-			require.NotContains(t, a.body, `method="post"`, "a new form would invite a second effect")
-		}
+		require.Contains(t, a.text(), "This button was already pressed, so nothing more was changed. The first press reported: "+message)
 	}
 	c.prepare(s)
 	f := s.form(s.get(c.page), c.button, c.typed)
 
 	acts(f)
-	refuses(f, "button was already pressed")
+	refuses(f)
 	if c.restore == nil {
 		return f
 	}
 	c.restore(s)
-	refuses(f, "button was already pressed")
-	if c.ofJob {
-		s.Exec(`delete from rebase.button_presses`) // as if a colleague had used the command line
-		refuses(f, "the job has changed since you opened the page")
-	}
+	refuses(f)
 	acts(s.form(s.get(c.page), c.button, c.typed))
 	return f
 }
@@ -312,7 +310,7 @@ func requireACaseForEachForm(t *testing.T, sent []form) {
 func TestAPressDoesNotOutdateTheButtonOfAnotherSubject(t *testing.T) {
 	t.Parallel()
 	for difference, buttons := range map[string][2]string{
-		"do":       {"do=pause&task=a", "do=resume&task=a"},
+		"do":       {"do=resume&task=a", "do=pause&task=a"},
 		"id":       {"do=cancel&id=1", "do=cancel&id=2"},
 		"of":       {"do=cancel&of=task%3Da", "do=cancel&of=task%3Db"},
 		"task":     {"do=pause&task=a", "do=pause&task=b"},
@@ -321,7 +319,7 @@ func TestAPressDoesNotOutdateTheButtonOfAnotherSubject(t *testing.T) {
 		"schedule": {"do=fire&schedule=a", "do=fire&schedule=b"},
 		"endpoint": {"do=disable&endpoint=good", "do=disable&endpoint=bad"},
 		"signal":   {"do=signal&id=1&signal=go&value=1", "do=signal&id=1&signal=stop&value=1"},
-		"worker":   {"do=reclaim&worker=v&seen=2020-01-01T12:00:00Z", "do=reclaim&worker=w&seen=2020-01-01T12:00:00Z"},
+		"worker":   {"do=reclaim&worker=v", "do=reclaim&worker=w"},
 	} {
 		t.Run(difference, func(t *testing.T) {
 			t.Parallel()
@@ -376,7 +374,7 @@ func TestAFormThatWasRejectedCanBeSentAgain(t *testing.T) {
 	require.Contains(t, copyOf(first, "1").text(), "The copy was enqueued.")
 	second := s.get("copy?id=1")
 	require.Equal(t, http.StatusBadRequest, copyOf(second, "{").code)
-	require.Equal(t, http.StatusConflict, copyOf(first, "1").code, "the rejection has kept the earlier press")
+	require.Contains(t, copyOf(first, "1").text(), "already pressed", "the rejection has kept the earlier press")
 	require.Contains(t, copyOf(second, "2").text(), "The copy was enqueued.")
 	require.Equal(t, 3, s.Count("true"))
 }
@@ -508,6 +506,4 @@ func TestOnlyTheSameEditIsReportedAsSaved(t *testing.T) {
 		typed.Set("payload", "1")
 		require.Contains(t, s.send(s.form(page, "Save", typed)).text(), "the job has changed", typed)
 	}
-	s.Later("1 h") // as if the edit were an earlier one, and the first request had not ended yet
-	require.Contains(t, save("1").heading(), "already pressed")
 }

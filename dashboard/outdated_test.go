@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -92,21 +93,22 @@ func TestOnlyTheEndOfItsOwnWaitOutdatesTheFormOfASignal(t *testing.T) {
 		steps steps
 		ended bool
 	}{
-		"the wait is the last step":               {steps{received}, true},
-		"the job has continued after the page":    {steps{received, work(after)}, true},
-		"the job had continued before the page":   {steps{received, work(before), work(after)}, false},
-		"the job continued at the page's time":    {steps{received, work(shown)}, false},
-		"the page showed the second wait":         {steps{received, step(rebase.KindAwait, "go", rebase.StepOpen, before)}, false},
-		"the second wait has also ended":          {steps{received, received}, true},
-		"the wait for another signal has ended":   {steps{step(rebase.KindAwait, "stop", rebase.StepReceived, before)}, false},
-		"a Select with the signal has ended":      {steps{step(rebase.KindSelect, "race", rebase.StepReceived, before, "stop", "go")}, true},
-		"the wait has timed out":                  {steps{step(rebase.KindAwait, "go", rebase.StepTimedOut, before), work(after)}, true},
-		"the Sleep has ended":                     {steps{step(rebase.KindSleep, "go", rebase.StepDone, before)}, true},
-		"the Sleep continues":                     {steps{step(rebase.KindSleep, "go", rebase.StepOpen, before)}, false},
-		"a step with the signal's name has ended": {steps{step(rebase.KindStep, "go", rebase.StepDone, before)}, false},
+		"the wait is the last step":                  {steps{received}, true},
+		"the job has continued after the page":       {steps{received, work(after)}, true},
+		"the job had continued before the page":      {steps{received, work(before), work(after)}, false},
+		"the job continued at the page's time":       {steps{received, work(shown)}, false},
+		"the page showed the second wait":            {steps{received, step(rebase.KindAwait, "go", rebase.StepOpen, before)}, false},
+		"the second wait has also ended":             {steps{received, received}, true},
+		"the wait for another signal has ended":      {steps{step(rebase.KindAwait, "stop", rebase.StepReceived, before)}, false},
+		"a Select with the signal has ended":         {steps{step(rebase.KindSelect, "race", rebase.StepReceived, before, "stop", "go")}, true},
+		"the wait has timed out":                     {steps{step(rebase.KindAwait, "go", rebase.StepTimedOut, before), work(after)}, true},
+		"a child has ended a Select with the signal": {steps{step(rebase.KindSelect, "race", rebase.StepDone, before, "go")}, true},
+		"the Sleep has ended":                        {steps{step(rebase.KindSleep, "go", rebase.StepDone, before)}, true},
+		"the Sleep continues":                        {steps{step(rebase.KindSleep, "go", rebase.StepOpen, before)}, false},
+		"a step with the signal's name has ended":    {steps{step(rebase.KindStep, "go", rebase.StepDone, before)}, false},
 	} {
 		x := &rebase.Explanation{Job: &rebase.Job{UpdatedAt: after}, Steps: c.steps}
-		require.Equal(t, c.ended, dashboard.WaitEndedSince(x, "go", shown), name)
+		require.Equal(t, c.ended, action.AnsweredSince(x, "go", shown), name)
 	}
 }
 
@@ -183,7 +185,7 @@ func TestARepeatedRefusalKeepsItsReason(t *testing.T) {
 	for range 2 {
 		a := s.send(changed)
 		require.Equal(t, "Nothing was changed: the job has changed since you opened the page", a.heading())
-		require.Contains(t, a.text(), "Check its present state before you repeat the action.")
+		require.Contains(t, a.text(), "Check the present state before you repeat the action.")
 		require.Equal(t, "It does not exist", s.send(deleted).heading())
 	}
 	require.Len(t, s.Log.Matching("an action failed", "job_id=2"), 2)
@@ -201,7 +203,7 @@ func TestAFailedActionDoesNotUndoTheLaterPressOfAColleague(t *testing.T) {
 		require.Equal(t, http.StatusOK, s.post(fire, colleague).code)
 	}))
 	require.Equal(t, http.StatusNotFound, s.post(fire, shownAt(s.now())).code)
-	require.Contains(t, s.post(fire, colleague).heading(), "already pressed")
+	require.Contains(t, s.post(fire, colleague).text(), "already pressed")
 }
 
 func TestAButtonActsOnceAfterTheClockWasSetBack(t *testing.T) {
@@ -210,7 +212,7 @@ func TestAButtonActsOnceAfterTheClockWasSetBack(t *testing.T) {
 	const pause = "?do=pause&task=a"
 	shown := s.now().Add(time.Hour)
 	require.Equal(t, http.StatusOK, s.post(pause, shownAt(shown)).code)
-	require.Equal(t, "This button was already pressed, so nothing more was changed", s.post(pause, shownAt(shown)).heading())
+	require.Contains(t, s.post(pause, shownAt(shown)).text(), "This button was already pressed, so nothing more was changed")
 	require.Equal(t, http.StatusOK, s.post(pause, shownAt(shown.Add(time.Microsecond))).code, "the next page")
 }
 
@@ -248,7 +250,7 @@ func TestAnOutdatedEditKeepsEachField(t *testing.T) {
 	f := s.form(s.get("edit?id=1"), "Save", url.Values{"forget": {"charge"}, "start": {"in 7d"}, "lane": {"slow"}})
 	require.NoError(t, s.Q.Retry(t.Context(), 1))
 	again := s.send(f)
-	require.Contains(t, again.text(), "the job has changed since you opened the page. It has run")
+	require.Contains(t, again.text(), "the job has changed since you opened the page. Check")
 	for _, field := range []string{`value="charge" checked`, `name="start" value="in 7d"`, `name="lane" value="slow"`} {
 		require.Contains(t, again.body, field)
 	}

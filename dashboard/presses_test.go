@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"strings"
 	"sync"
 	"testing"
 
@@ -46,7 +47,7 @@ func TestAnOperatorWithTheGrantsOfThePreviousReleaseCanPressAfterTheMigration(t 
 	s := siteOn(t, owner.As(role), ann())
 	shown := shownAt(s.now())
 	require.Equal(t, http.StatusOK, s.post("?do=pause&task=a", shown).code)
-	require.Contains(t, s.post("?do=pause&task=a", shown).heading(), "already pressed")
+	require.Contains(t, s.post("?do=pause&task=a", shown).text(), "already pressed")
 }
 
 func TestTheMigrationLetsOnlyRolesThatMayChangeJobsRecordPresses(t *testing.T) {
@@ -72,7 +73,7 @@ func TestAPressDeletesThePressesThatAreMoreThanAWeekOld(t *testing.T) {
 	owner.Exec(`insert into rebase.button_presses values ('old', now() - interval '169 h'), ('young', now() - interval '167 h')`)
 	s := siteOn(t, owner.As(harness.Role(t, owner.Pool, "operator")), ann())
 	require.Equal(t, http.StatusOK, s.post("?do=pause&task=a", nil).code)
-	require.Equal(t, []bool{true, false}, harness.List[bool](owner.Rig, `select button = 'young' from rebase.button_presses order by pressed_at`))
+	require.Equal(t, []bool{true, false, false}, harness.List[bool](owner.Rig, `select button = 'young' from rebase.button_presses order by pressed_at`))
 }
 
 // Both clicks wait for a connection, and then proceed at the same time.
@@ -113,7 +114,7 @@ func TestDoubleClicksOfAnOperatorOnABusyPoolActOnceEach(t *testing.T) {
 			<-waiting
 		}
 		for _, w := range answers {
-			if w.Code == http.StatusSeeOther {
+			if w.Code == http.StatusSeeOther && !strings.Contains(w.Header().Get("Location"), "again=") {
 				acted++
 			}
 		}

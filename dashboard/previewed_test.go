@@ -92,7 +92,7 @@ func TestTheResultAccountsForEachCountedJob(t *testing.T) {
 	s.Hold(ids[2])
 	page := s.send(f)
 	require.Contains(t, page.body, `"is watch">3 jobs were cancelled.`)
-	require.Contains(t, page.text(), "The action left 2 jobs that had ended, or no longer matched the filter. Another session has locked 1 job")
+	require.Contains(t, page.text(), "The action left 1 job that had ended, or no longer matched the filter. The action left out 1 job that had changed since you opened the page. Another session has locked 1 job")
 }
 
 func TestAnActionOnAFilterNeedsTheIDsOfItsPreview(t *testing.T) {
@@ -241,6 +241,6 @@ func TestTheButtonsOfAFindingSelectOnlyTheRetriesOfItsLane(t *testing.T) {
 	s.serve("a")
 	page := s.get("")
 	const retries = "lane=acme&task=a&waits=retry"
-	require.Equal(t, []string{"confirm?do=run&of=" + url.QueryEscape(retries)}, page.links("do=run"), page.text())
+	require.Equal(t, []string{"confirm?do=run&of=" + url.QueryEscape(retries) + "&from=overview&list="}, page.links("do=run"), page.text())
 	require.Contains(t, page.links("jobs?"), "jobs?lane=acme&status=pending&task=a&waits=retry")
 }

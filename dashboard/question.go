@@ -22,12 +22,12 @@ type question struct {
 
 var questions = map[string]func(*view, context.Context) (question, error){
 	"restart": (*view).askRestart, "disable": (*view).askDisable, "unsubscribe": (*view).askUnsubscribe, "mark": (*view).askMark,
-	"reclaim": (*view).askReclaim,
+	"reclaim": (*view).askReclaim, "fire": (*view).askFire,
 }
 
 // aboutJob returns the question for the action of the address. Its heading contains the id and the task of the job.
 func (v *view) aboutJob(j *rebase.Job, heading, button string) question {
-	address := v.carryList(url.Values{"id": {fmt.Sprint(j.ID)}})
+	address := v.jobQuery(j.ID)
 	q := question{Heading: fmt.Sprintf(heading, j.ID, v.redacted(j).Task), Button: button, Back: selection.Link("job", address)}
 	address.Set("do", v.Query.Get("do"))
 	q.Action = selection.Link("job", address)
@@ -42,7 +42,7 @@ func (v *view) askDisable(context.Context) (question, error) {
 			"Its deliveries are cancelled when they are due, and published events create no deliveries to it. After you enable it, you can send the cancelled ones again.",
 			"To keep all deliveries for later, pause the endpoint's lane instead, on the page of the task.",
 		},
-		Action: selection.Link("webhooks", url.Values{"do": {"disable"}, "endpoint": {id}}), Back: "webhooks",
+		Action: selection.Link("webhooks", url.Values{"do": {"disable"}, "endpoint": {id}, "disabled-version": {versionOf("")}}), Back: "webhooks",
 	}, nil
 }
 

@@ -187,7 +187,7 @@ func TestAScheduleShowsItsIntervalAndItsLastRuns(t *testing.T) {
 
 	a = s.post("schedules?do=fire&schedule=s", nil)
 	require.Contains(t, a.text(), "Schedule “s” has fired.")
-	require.Equal(t, []string{jobPath(harness.Ask[int64](s.Rig, `select id from rebase.jobs where idempotency_key is null`))}, a.links("job?"))
+	require.Equal(t, []string{jobPath(harness.Ask[int64](s.Rig, `select id from rebase.jobs where idempotency_key is null`))}, a.jobs())
 }
 
 func TestATaskWithoutDueJobsShowsItsRetries(t *testing.T) {

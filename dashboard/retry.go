@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
@@ -43,7 +42,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 	defer cancel()
 	f := action.ForecastOf(limited, v.Pool, keys, []int64{id})
 	if v.Screen != "confirm" && (len(f.Warnings()) > 0 || v.hasNotes(ctx, id)) {
-		return effect{page: redirect("confirm", v.carryList(url.Values{"do": {do}, "id": {fmt.Sprint(id)}})), about: []any{"job_id", id}, asks: true}, nil
+		return v.ask("id"), nil
 	}
 	e, err := v.changeJob(ctx, do, id)
 	if taken, ok := errors.AsType[*rebase.KeyTakenError](err); ok {
@@ -51,7 +50,8 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 		if advice := action.KeyAdvice(listing.Report{keys.TakenBy(id, taken.ID)}); advice != nil {
 			text = fmt.Sprintf("It is job %d. For %s.", taken.ID, advice[0])
 		}
-		e.page = message(http.StatusConflict, "Nothing was changed: another job has the same key", text)
+		e.page = message(http.StatusConflict, "Nothing was changed: another job has the same key", text,
+			Link{fmt.Sprint("See job ", taken.ID), v.Via(fmt.Sprint("job?id=", taken.ID))}, Link{fmt.Sprint("Back to job ", id), v.Via(fmt.Sprint("job?id=", id))})
 	}
 	return e, err
 }

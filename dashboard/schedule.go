@@ -89,9 +89,15 @@ func (p *schedulePage) heading() string {
 	if unknown > 0 {
 		rest = fmt.Sprintf(", and the outcome of %d is unknown", unknown)
 	}
+	open := count[rebase.StatusPending] + count[rebase.StatusRunning]
+	if open > 0 {
+		rest += fmt.Sprintf(", with %d not ended yet", open)
+	}
 	switch {
 	case len(p.Runs) == 0:
 		return p.ID + " has had no slot recently"
+	case open == len(p.Runs):
+		return p.ID + ": no run has ended yet"
 	case count[rebase.StatusFailed] > 0:
 		return fmt.Sprintf("%s: %d of %s failed%s", p.ID, count[rebase.StatusFailed], runs, rest)
 	case unknown > 0 && count[rebase.StatusSucceeded] == 0:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -92,29 +93,32 @@ const firedSQL = `
 select j.id
 from (select * from rebase.jobs p order by p.id desc limit 1000) j
 join rebase.schedules s on s.id = $1 and s.task = j.task and s.lane = j.lane and s.payload = j.payload
-where j.created_at >= $2 and j.key_hash is null
+where j.created_at >= $2 and j.key_hash is null and j.slot is not null
 order by j.id desc
 limit 1`
 
-// changeSchedule runs an action on a schedule.
+// changedSQL returns the time of the latest edit of a schedule. Workers fire it without changing that time.
+const changedSQL = `select s.updated_at from rebase.schedules s where s.id = $1`
+
+// lastFiringSQL also counts a firing after the time $2, by a worker or an operator. It relies on the primary keys.
+const lastFiringSQL = `
+select coalesce(greatest((` + changedSQL + `),
+  (select k.fired_at from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 1),
+  (select p.created_at from rebase.jobs p where p.id = (` + firedSQL + `))), 'epoch')`
+
+func (v *view) scheduleState(ctx context.Context) (state, error) {
+	return v.stateSince(ctx, "the schedule has changed", changedSQL, v.Query.Get("schedule"))
+}
+
+func (v *view) firingState(ctx context.Context) (state, error) {
+	return v.stateSince(ctx, "the schedule has fired or changed", lastFiringSQL, v.Query.Get("schedule"), v.shown)
+}
+
+// changeSchedule pauses, resumes or deletes a schedule.
 func (v *view) changeSchedule(ctx context.Context) (effect, error) {
-	id := v.Query.Get("schedule")
-	screen, back := "schedules", url.Values{"first": v.Query["first"]}
-	if v.Screen == "schedule" {
-		screen, back = v.Screen, url.Values{"schedule": {id}}
-	}
-	e := effect{page: redirect(screen, back), about: []any{"schedule", id}}
-	switch v.Query.Get("do") {
-	case "fire":
-		if err := v.Queue.FireSchedule(ctx, id); err != nil {
-			return e, err
-		}
-		var job int64
-		// only the link would be missing
-		_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{id, v.Now}, Rows: pg.Scan(&job)})
-		e.jobs = 1
-		e.page = redirect(screen, url.Values{"did": {"fire"}, "schedule": {id}, "id": {fmt.Sprint(job)}, "first": v.Query["first"]})
-		return e, nil
+	do, id := v.Query.Get("do"), v.Query.Get("schedule")
+	e := effect{report: reportOn(do, id), about: []any{"schedule", id}}
+	switch do {
 	case "pause-schedule":
 		return e, v.Queue.PauseSchedule(ctx, id)
 	case "resume-schedule":
@@ -123,12 +127,32 @@ func (v *view) changeSchedule(ctx context.Context) (effect, error) {
 	return e, v.Queue.DeleteSchedule(ctx, id)
 }
 
-func (v *view) fired() *did {
-	d := &did{Mark: "succeeded", Text: "Schedule “" + format.Short(60, v.Query.Get("schedule")) + "” has fired."}
-	if id := v.jobID(); id > 0 {
-		d.Link = &Link{fmt.Sprint("See job ", id), fmt.Sprint("job?id=", id)}
+func (v *view) askFire(ctx context.Context) (question, error) {
+	id := v.Query.Get("schedule")
+	warning, err := action.Overlap(ctx, v.Pool, id)
+	q := question{Heading: "Fire schedule " + id + " now?", Effects: []string{cmp.Or(warning, "This enqueues a job of the schedule.")}, Button: "Fire now", Back: "schedules"}
+	q.Action = selection.Link("schedules", url.Values{"do": {"fire"}, "schedule": {id}, "asked": {"1"}})
+	return q, err
+}
+
+func (v *view) fire(ctx context.Context) (effect, error) {
+	id := v.Query.Get("schedule")
+	e := effect{report: reportOn("fire", id), about: []any{"schedule", id}}
+	warning, err := action.Overlap(ctx, v.Pool, id)
+	if warning != "" && !v.Query.Has("asked") {
+		return v.ask("schedule"), nil
 	}
-	return d
+	if err == nil {
+		err = v.Queue.FireSchedule(ctx, id)
+	}
+	if err != nil {
+		return e, err
+	}
+	var job int64
+	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{id, v.Now}, Rows: pg.Scan(&job)}) // only the link would be missing
+	e.jobs = 1
+	e.report.Set("job", fmt.Sprint(job))
+	return e, nil
 }
 
 // timing describes the slots of a schedule with an interval.

@@ -109,7 +109,7 @@ var troubles = []struct {
 	{"a paused lane", "Watch: lane acme is paused", "Lane “acme” of report is paused: paused by ann", func(s *site) {
 		s.post("task?do=pause-lane&task=report", url.Values{"lane": {"acme"}})
 	}},
-	{"a backlog", "Watch: report is behind", "1 job waits, the oldest for 9 min. Job 1 of report has been due for 9 min; 0 of 5 slots", func(s *site) {
+	{"a backlog", "Watch: report is behind", "1 job waits, the oldest for 9 min. No job ended in the last minute. Job 1 of report has been due for 9 min; 0 of 5 slots", func(s *site) {
 		s.Enqueue("report", nil)
 		s.Exec(`update rebase.jobs set run_at = now() - interval '9 min'`)
 	}},
@@ -134,7 +134,7 @@ var troubles = []struct {
 		s.EnqueueMany("report", 2, &rebase.EnqueueOptions{Delay: time.Hour})
 		s.Exec(`delete from rebase.workers`)
 	}},
-	{"many unserved tasks", "Act now: no worker serves zzz-billing, and 4 more things", "the oldest for 3 h", func(s *site) {
+	{"many unserved tasks", "Act now: no worker serves zzz-billing, and 5 more things", "the oldest for 3 h", func(s *site) {
 		for i := range 5 {
 			s.Enqueue(fmt.Sprintf("a%d", i), nil)
 		}
@@ -153,7 +153,7 @@ var troubles = []struct {
 		s.Exec(`update rebase.jobs set run_at = now() - interval '3 hours'`)
 		require.NoError(s.t, s.Q.PauseLane(s.t.Context(), "report", "acme"))
 	}},
-	{"many paused lanes and tasks", "Watch: lane 1 is paused, and 9 more things", "Lane “5” of lanes is paused: paused by the application", func(s *site) {
+	{"many paused lanes and tasks", "Watch: lane 1 is paused, and 12 more things", "Lane “5” of lanes is paused: paused by the application", func(s *site) {
 		for i := range 6 {
 			require.NoError(s.t, s.Q.PauseTask(s.t.Context(), fmt.Sprint("a", i)))
 			require.NoError(s.t, s.Q.PauseLane(s.t.Context(), "lanes", fmt.Sprint(i+1)))
@@ -371,7 +371,7 @@ func TestAnOperatorReclaimsTheJobsOfAWorkerThatStaysSilent(t *testing.T) {
 	operator := siteOn(t, harness.NewRigOn(t, harness.PoolAs(t, s.Pool, "operator")), ann())
 	const ended = `select locked_until <= now() from rebase.claims`
 	const silence = `update rebase.workers set seen_at = '2020-01-01 12:00Z'`
-	const action = "workers?do=reclaim&worker=w&seen=2020-01-01T12:00:00Z"
+	const action = "workers?do=reclaim&worker=w"
 	s.Exec(silence)
 	require.Contains(t, operator.get("workers").text(), "Reclaim the jobs…")
 	require.NotContains(t, siteOn(t, s.Rig, nil).get("workers").text(), "Reclaim the jobs…")
@@ -379,8 +379,9 @@ func TestAnOperatorReclaimsTheJobsOfAWorkerThatStaysSilent(t *testing.T) {
 	require.Contains(t, operator.get("confirm?do=reclaim&worker=w").body, `aria-current="page">Workers`)
 	require.Equal(t, http.StatusBadRequest, operator.get("confirm?do=reclaim&worker=x").code)
 
+	shown := shownAt(s.now())
 	s.Exec(`update rebase.workers set seen_at = now()`)
-	require.Equal(t, "The worker is alive", operator.post(action, nil).heading())
+	require.Equal(t, "Nothing was changed: the worker has sent a heartbeat since you opened the page", operator.post(action, shown).heading())
 	require.False(t, harness.Ask[bool](s.Rig, ended))
 	s.Exec(silence)
 	after := operator.post(action, nil).text()

@@ -85,6 +85,13 @@ func (a answer) heading() string {
 	return answer{body: head}.text()
 }
 
+// message returns the sentences about the action that has led to the page.
+func (a answer) message() string {
+	_, rest, _ := strings.Cut(a.body, `<div class="did">`)
+	text, _, _ := strings.Cut(rest, "</span>")
+	return answer{body: text}.text()
+}
+
 // why returns the text below the heading of a job.
 func (a answer) why() string {
 	_, rest, _ := strings.Cut(a.body, `<p class="why">`)
@@ -139,7 +146,7 @@ func (s *site) post(path string, values url.Values) answer {
 			values = url.Values{"counted": {field[1]}}
 		}
 	}
-	a := s.do(harness.Press(s.t.Context(), prefix+strings.TrimPrefix(path, "./"), values))
+	a := s.do(harness.Press(s.t.Context(), prefix+strings.TrimPrefix(strings.Split(path, "#")[0], "./"), values))
 	if a.location != "" {
 		require.Equal(s.t, http.StatusSeeOther, a.code)
 		s.last = a.location
@@ -186,7 +193,7 @@ func requirePlain(t *testing.T, page string) {
 var addresses = regexp.MustCompile(`(href|action|formaction)="([^"]*)"`)
 
 // carriedList matches the filter that the link to a job has for the way back.
-var carriedList = regexp.MustCompile(`&list=[^&]*`)
+var carriedList = regexp.MustCompile(`&(list|from)=[^&]*`)
 
 // jobs returns the links to jobs, without that filter.
 func (a answer) jobs() (list []string) {

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -194,7 +195,7 @@ var screens = map[string]func(*view, context.Context) (page, error){
 }
 
 // forms are the screens of actions. Only an operator may see them.
-var forms = map[string]func(*view, context.Context) (page, error){"copy": (*view).copy, "edit": (*view).edit, "confirm": (*view).confirm}
+var forms = map[string]func(*view, context.Context) (page, error){"copy": (*view).copy, "enqueue": (*view).copy, "edit": (*view).edit, "confirm": (*view).confirm}
 
 func (v *view) show(ctx context.Context) (page, error) {
 	switch screen, form := screens[v.Screen], forms[v.Screen]; {
@@ -212,7 +213,7 @@ func (v *view) show(ctx context.Context) (page, error) {
 // Section returns the entry of the navigation to which the screen belongs.
 func (v *view) Section() string {
 	switch v.Screen {
-	case "task":
+	case "task", "enqueue":
 		return ""
 	case "job", "copy", "edit", "value":
 		return "jobs"
@@ -222,16 +223,17 @@ func (v *view) Section() string {
 		if v.Query.Get("do") == "reclaim" {
 			return "workers"
 		}
-		return cmp.Or(v.Query.Get("from"), "jobs")
+		return (&view{Screen: lists[cmp.Or(v.Query.Get("from"), "jobs")]}).Section()
 	}
 	return v.Screen
 }
 
 // Self returns the relative address of the page, with the given values instead of its own. An empty value removes a
-// parameter.
+// parameter. The address lacks the message of an action.
 func (v *view) Self(changes ...string) string {
 	q := url.Values{}
 	maps.Copy(q, v.Query)
+	maps.DeleteFunc(q, func(name string, _ []string) bool { return slices.Contains(reportParams, name) })
 	for i := 0; i+1 < len(changes); i += 2 {
 		q.Set(changes[i], changes[i+1])
 		if changes[i+1] == "" {
@@ -244,6 +246,7 @@ func (v *view) Self(changes ...string) string {
 var templates = template.Must(template.New("").Funcs(format.Funcs).Funcs(template.FuncMap{
 	"table":       func(id, class, caption string) any { return struct{ ID, Class, Caption string }{id, class, caption} },
 	"rate":        rate,
+	"version":     versionOf,
 	"timing":      timing,
 	"link":        func(screen, query string) string { return screen + "?" + query },
 	"deadLetters": func(n int) string { return format.Capped(n, rebase.StatsCap) },
@@ -284,7 +287,10 @@ func (v *view) write(w http.ResponseWriter) {
 		http.Error(w, "This page cannot be shown. The log of the service contains the reason.", http.StatusInternalServerError)
 		return
 	}
-	if v.Reloads() {
+	switch {
+	case v.Reloads() && v.Query.Has("did"): // with the fragment of the action's row, a browser would only scroll
+		w.Header().Set("Refresh", "5; url="+selection.Link(v.Screen, v.Query))
+	case v.Reloads():
 		w.Header().Set("Refresh", "5")
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
@@ -296,7 +302,7 @@ func (v *view) write(w http.ResponseWriter) {
 type notice struct {
 	Text, More string
 	Next       string // what to do after an error of the database
-	Link       *Link  // nil if the page leads only to the overview
+	Links      []Link // in addition to that to the overview
 
 	field, reason string // of invalid input
 }
@@ -305,8 +311,8 @@ func (n notice) page(status int) page {
 	return page{file: "message.html", Title: n.Text, Data: n, status: status}
 }
 
-func message(status int, text, more string) page {
-	return notice{Text: text, More: more}.page(status)
+func message(status int, text, more string, links ...Link) page {
+	return notice{Text: text, More: more, Links: links}.page(status)
 }
 
 // failure returns the page for an error: of the user, of a job, or of the database.
@@ -315,13 +321,14 @@ func (v *view) failure(err error) page {
 		field := cmp.Or(fieldOf[v.Query.Get("do")+" "+e.Field], e.Field)
 		return notice{Text: "This input cannot be used", More: field + ": " + e.Reason, field: field, reason: e.Reason}.page(http.StatusBadRequest)
 	}
+	present := Link{"See the present state", selection.Link(v.home())}
 	if e, ok := errors.AsType[*outdatedError](err); ok {
-		return notice{Text: e.Text, More: e.Advice, Link: v.presentState()}.page(http.StatusConflict)
+		return message(http.StatusConflict, e.Text, e.Advice, present)
 	}
 	if e, ok := errors.AsType[*rebase.StateError](err); ok && e.Parent != 0 {
-		return message(http.StatusConflict, fmt.Sprintf("Nothing was changed: job %d still needs this child", e.Parent), "Delete that parent first, or wait until it has succeeded.")
+		return message(http.StatusConflict, fmt.Sprintf("Nothing was changed: job %d still needs this child", e.Parent), "Delete that parent first, or wait until it has succeeded.", present)
 	} else if ok {
-		return message(http.StatusConflict, "Nothing was changed: the job is "+string(e.Status), "Its state has changed since you opened the page. The page of the job has the actions that are possible now.")
+		return message(http.StatusConflict, "Nothing was changed: the job is "+string(e.Status), "Its state has changed since you opened the page. The page of the job has the actions that are possible now.", present)
 	}
 	if errors.Is(err, rebase.ErrNotFound) || errors.Is(err, webhook.ErrNotFound) {
 		return message(http.StatusNotFound, "It does not exist", "It was deleted, or the address is mistyped. Workers delete old jobs that have ended.")

@@ -224,22 +224,21 @@ func (v *view) endpointErrors(ctx context.Context, list []endpoint) error {
 // changeEndpoint runs an action on an endpoint or on a delivery.
 func (v *view) changeEndpoint(ctx context.Context) (effect, error) {
 	do, id := v.Query.Get("do"), v.Query.Get("endpoint")
-	e := effect{page: redirect("webhooks", nil), about: []any{"endpoint", id}}
+	e := effect{report: reportOn(do, id), about: []any{"endpoint", id}}
 	if v.Webhooks == nil {
 		return e, rebase.ErrNotFound
 	}
 	store := bridge.Store(v.Webhooks)
 	switch do {
 	case "ping":
-		text := "The endpoint " + id + " has answered the ping"
 		if err := v.Webhooks.Ping(ctx, id); err != nil {
-			text = "The endpoint " + id + " has not accepted the ping: " + err.Error()
+			e.report = nil
+			e.asks = true // a second click gets its own answer
+			e.page = message(http.StatusOK, "The endpoint "+id+" has not accepted the ping: "+err.Error(), "", Link{"Back", selection.Link(v.home())})
 		}
-		e.page = message(http.StatusOK, text, "")
 		return e, nil
 	case "enable":
 		if s, ok := store.(webhook.Enabler); ok {
-			e.page = redirect("webhooks", url.Values{"did": {do}, "endpoint": {id}})
 			return e, s.Enable(ctx, id)
 		}
 	case "disable":
@@ -250,12 +249,28 @@ func (v *view) changeEndpoint(ctx context.Context) (effect, error) {
 	return e, rebase.ErrNotFound
 }
 
-// enabled offers to send the deliveries again that were cancelled while an endpoint was disabled.
-func (v *view) enabled() *did {
-	d := &did{Mark: "succeeded", Text: "The endpoint is enabled. Deliveries that were cancelled while it was disabled stay cancelled."}
-	if id := v.Query.Get("endpoint"); v.Operator != "" && id != "" {
-		of := url.Values{"status": {string(rebase.StatusCancelled)}, "task": {webhook.Task}, "lane": {id}, "error": {webhook.ErrDisabled.Error()}}
-		d.Link = &Link{"Send them again…", selection.Link("confirm", url.Values{"do": {"redrive"}, "of": {of.Encode()}})}
+// endpointState has the reason for which the endpoint is disabled, if its store lists it.
+func (v *view) endpointState(ctx context.Context) (state, error) {
+	s := state{change: "the endpoint has changed"}
+	if v.Webhooks == nil {
+		return s, nil
 	}
-	return d
+	if lister, ok := bridge.Store(v.Webhooks).(webhook.Lister); ok {
+		for e, err := range lister.Endpoints(ctx, nil, "") {
+			if err != nil || e.ID == v.Query.Get("endpoint") {
+				s.values = map[string]any{"disabled": e.Disabled}
+				return s, err
+			}
+		}
+	}
+	return s, nil
+}
+
+// resend offers to send the deliveries again that were cancelled while an endpoint was disabled. It can return nil.
+func (v *view) resend(endpoint string) *Link {
+	if v.Operator == "" || endpoint == "" {
+		return nil
+	}
+	of := url.Values{"status": {string(rebase.StatusCancelled)}, "task": {webhook.Task}, "lane": {endpoint}, "error": {webhook.ErrDisabled.Error()}}
+	return &Link{"Send them again…", v.Via(selection.Link("confirm", url.Values{"do": {"redrive"}, "of": {of.Encode()}}))}
 }

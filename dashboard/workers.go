@@ -2,12 +2,9 @@ package dashboard
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
-	"time"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
@@ -78,21 +75,20 @@ func (v *view) askReclaim(ctx context.Context) (question, error) {
 	return question{
 		Heading: "Reclaim the jobs of " + id + "?", Button: "Reclaim the jobs", Back: "workers",
 		Effects: []string{w.LastSign(v.Now), health.ReclaimCondition, health.ReclaimEffect},
-		Action:  selection.Link("workers", url.Values{"do": {"reclaim"}, "worker": {id}, "seen": {w.Seen.UTC().Format(time.RFC3339Nano)}}),
+		Action:  selection.Link("workers", url.Values{"do": {"reclaim"}, "worker": {id}}),
 	}, nil
 }
 
-func (v *view) reclaim(ctx context.Context) (effect, error) {
+func (v *view) workerState(ctx context.Context) (state, error) {
+	list, err := health.FindWorkers(ctx, v.Pool, []string{v.Query.Get("worker")}, nil)
+	heard := len(list) > 0 && list[0].Alive && list[0].Seen.After(v.shown)
+	return state{change: "the worker has sent a heartbeat", changed: heard}, err
+}
+
+func (v *view) reclaim(ctx context.Context) (e effect, err error) {
 	id := v.Query.Get("worker")
-	e := effect{about: []any{"worker", id}}
-	seen, err := time.Parse(time.RFC3339, v.Query.Get("seen"))
-	if err != nil {
-		return e, &rebase.PayloadError{Field: "seen", Reason: fmt.Sprintf("%.40q is not a time", v.Query.Get("seen"))}
-	}
-	e.jobs, err = health.ReclaimUnheard(ctx, v.Queue, id, seen)
-	e.page = redirect("workers", url.Values{"did": {"reclaim"}, "worker": {id}, "n": {fmt.Sprint(e.jobs)}})
-	if errors.Is(err, health.ErrHeard) {
-		e.page = message(http.StatusConflict, "The worker is alive", "Nothing was changed: "+err.Error()+".")
-	}
+	e = effect{report: reportOn("reclaim", id), about: []any{"worker", id}}
+	e.jobs, err = v.Queue.Reclaim(ctx, id)
+	e.report.Set("n", fmt.Sprint(e.jobs))
 	return e, err
 }

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -105,11 +107,22 @@ func (r *Reader) Candidates(ctx context.Context, f Selection) iter.Seq2[*rebase.
 }
 
 // MissesBodies reports whether a filter searches payloads, and includes the task that delivers webhooks. The caller
-// passes its name, because this package cannot import package webhook. A search does not decode the bodies of webhooks,
-// because the same filters select jobs for deletion.
-func MissesBodies(f rebase.Filter, webhookTask string) bool {
-	includesWebhooks := f.Task == "" || f.Task == webhookTask
+// passes its name, because this package cannot import package webhook, and whether the queue has webhooks. A search does
+// not decode their bodies, because the same filters select jobs for deletion.
+func MissesBodies(f rebase.Filter, webhookTask string, hasWebhooks bool) bool {
+	includesWebhooks := f.Task == "" && hasWebhooks || f.Task == webhookTask
 	return SearchesPayloads(f) && includesWebhooks
+}
+
+// Hint returns the likely reason for which the search for a text has found no job, or "".
+func Hint(text string, inPayloads bool) string {
+	switch fault := format.JSONFault(text); {
+	case fault != "" && strings.HasPrefix(strings.TrimSpace(text), "{"):
+		return "The text is not a JSON object, so it cannot select jobs by their fields: " + fault + "."
+	case inPayloads && strings.Contains(text, `"`) && !strings.Contains(text, `":`) && !strings.Contains(text, `\"`):
+		return "Within a string, a payload stores each quotation mark after a backslash: " + strings.ReplaceAll(format.Short(200, text), `"`, `\"`)
+	}
+	return ""
 }
 
 // SearchesPayloads reports whether a filter has a condition on payloads.

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -20,6 +21,8 @@ func TestASearchInPayloadsStatesHowToFindAWebhook(t *testing.T) {
 	}))
 
 	const note = "does not see the bodies of webhooks"
+	require.NotContains(t, d.run("list", "--payload", "A-4711").err, note, "no worker sends webhooks")
+	harness.NewRigOn(t, d.pool).IdleWorker(webhook.Task)
 	r := d.run("list", "--status", "all", "--payload", "A-4711")
 	require.Empty(t, r.out)
 	require.Contains(t, r.err, note)

@@ -31,6 +31,7 @@ type change struct {
 	keys       listing.Keys    // of retry and redrive
 	families   action.Families // their latest preview
 	needed     map[int64]int64 // of delete; see listing.Effects
+	outdated   listing.IDSet   // the jobs that have changed during the question
 
 	removesExpiry bool // of a job that the arguments name
 }
@@ -134,7 +135,7 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 	}
 	c.removesExpiry = a.noteExpiry(ctx, d, c, ids)
 	if question := a.question(ctx, d, c, ids); question != "" {
-		if err := a.confirm(ctx, question); err != nil {
+		if c.outdated, err = a.confirmFor(ctx, d, c, ids, question); err != nil {
 			return err
 		}
 	}
@@ -157,6 +158,18 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 		}
 	}
 	return reported(code)
+}
+
+// confirmFor asks a question about jobs, and returns those that have changed before the answer.
+func (a *app) confirmFor(ctx context.Context, d *database.DB, c *change, ids []int64, question string) (listing.IDSet, error) {
+	asked, err := d.Now(ctx)
+	if err == nil {
+		err = a.confirm(ctx, question)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c.ChangedSince(d.LimitEach(ctx), d.Queue, ids, asked)
 }
 
 // question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job
@@ -186,6 +199,8 @@ func (a *app) changeOne(ctx context.Context, d *database.DB, c *change, id int64
 	defer cancel()
 	var err error
 	switch left, keyless := c.keys.Leaves(id); {
+	case c.outdated.Has(id):
+		err = input.Outdated(fmt.Sprintf("job %d has changed", id))
 	case keyless && a.dryRun:
 		err = &rebase.KeyTakenError{ID: left.Other}
 	case c.needed[id] != 0 && a.dryRun:

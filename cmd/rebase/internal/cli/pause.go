@@ -93,7 +93,8 @@ func (f *pauseFlags) pause(a *app, ctx context.Context, d *database.DB, args []s
 	task := args[0]
 	limited, cancel := d.Limit(ctx)
 	defer cancel()
-	if err := action.CheckTypedLane(limited, d.Pool, task, f.lane); err != nil {
+	unused, err := action.CheckTypedLane(limited, d.Pool, task, f.lane)
+	if err != nil {
 		return err
 	}
 	if f.lane == "" {
@@ -103,6 +104,9 @@ func (f *pauseFlags) pause(a *app, ctx context.Context, d *database.DB, args []s
 	}
 	if err != nil {
 		return err
+	}
+	if unused {
+		fmt.Fprintln(a.Err, "note: the lane is paused, but "+action.UnusedLane)
 	}
 	if err := a.noteUnknown(ctx, d, task); err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/exit"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/notation"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
@@ -43,14 +44,18 @@ func (a *app) scheduleCommand(verb, done, short, long string, do func(*rebase.Qu
 		Use: verb + " ID", Short: short, Long: long,
 		Args: input.Takes(1, 1), ValidArgsFunction: a.scheduleIDs,
 		RunE: a.with(func(ctx context.Context, d *database.DB, args []string) error {
-			ctx, cancel := d.Limit(ctx)
-			defer cancel()
-			if err := do(d.Queue, ctx, args[0]); err != nil {
-				return noSchedule(err, verb, args[0])
-			}
-			return a.PrintResult(scheduleResult{args[0], true}, done+" schedule "+terminal.Label(args[0]))
+			return a.changeSchedule(ctx, d, verb, done, args[0], do)
 		}),
 	}
+}
+
+func (a *app) changeSchedule(ctx context.Context, d *database.DB, verb, done, id string, do func(*rebase.Queue, context.Context, string) error) error {
+	ctx, cancel := d.Limit(ctx)
+	defer cancel()
+	if err := do(d.Queue, ctx, id); err != nil {
+		return noSchedule(err, verb, id)
+	}
+	return a.PrintResult(scheduleResult{id, true}, done+" schedule "+terminal.Label(id))
 }
 
 // A scheduleResult is the JSON of a command that changes a schedule.
@@ -63,30 +68,51 @@ const fireLong = `Enqueues a job of a schedule immediately. Its slot is the pres
 do not change.
 
 With --slot, it enqueues the job of a missed slot instead. The time must be a past slot of the schedule.
-The command enqueues nothing if that slot is the last one that fired, or has fired within seven days.`
+The command enqueues nothing if that slot is the last one that fired, or has fired within seven days.
+
+If the schedule has NoOverlap and an unfinished job, the command asks first on a terminal.`
 
 func (a *app) fireCommand() *cobra.Command {
-	cmd := a.scheduleCommand("fire", "fired", "Enqueue a job of a schedule now, or that of a missed slot", fireLong, (*rebase.Queue).FireSchedule)
-	cmd.Example = "  rebase schedules fire morning-report --slot '2026-03-02 06:00+01'"
-	text := cmd.Flags().String("slot", "", "the `time` of a missed slot")
-	fireNow := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !cmd.Flags().Changed("slot") {
-			return fireNow(cmd, args)
-		}
-		slot, ok := notation.ParseTime(*text)
-		if !ok {
-			return input.Invalid("--slot", *text, input.WantTime)
-		}
-		return a.with(func(ctx context.Context, d *database.DB, args []string) error {
-			err := a.fireSlot(ctx, d, args[0], slot)
-			if e, ok := errors.AsType[*rebase.ScheduleError](err); ok && e.Field == "slot" {
-				return input.Invalid("--slot", *text, e.Reason)
-			}
-			return err
-		})(cmd, args)
+	var text string
+	var slot time.Time
+	cmd := &cobra.Command{
+		Use: "fire ID", Short: "Enqueue a job of a schedule now, or that of a missed slot", Long: fireLong,
+		Example: "  rebase schedules fire morning-report --slot '2026-03-02 06:00+01'",
+		Args:    input.Takes(1, 1), ValidArgsFunction: a.scheduleIDs,
 	}
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		var ok bool
+		if slot, ok = notation.ParseTime(text); !ok && cmd.Flags().Changed("slot") {
+			return input.Invalid("--slot", text, input.WantTime)
+		}
+		return nil
+	}
+	cmd.RunE = a.with(func(ctx context.Context, d *database.DB, args []string) error {
+		if err := a.warnOfOverlap(ctx, d, args[0]); err != nil {
+			return err
+		}
+		if !cmd.Flags().Changed("slot") {
+			return a.changeSchedule(ctx, d, "fire", "fired", args[0], (*rebase.Queue).FireSchedule)
+		}
+		err := a.fireSlot(ctx, d, args[0], slot)
+		if e, ok := errors.AsType[*rebase.ScheduleError](err); ok && e.Field == "slot" {
+			return input.Invalid("--slot", text, e.Reason)
+		}
+		return err
+	})
+	cmd.Flags().StringVar(&text, "slot", "", "the `time` of a missed slot")
+	cmd.Flags().BoolVar(&a.yes, "yes", false, "do not ask for confirmation")
 	return cmd
+}
+
+func (a *app) warnOfOverlap(ctx context.Context, d *database.DB, id string) error {
+	limited, cancel := d.Limit(ctx)
+	defer cancel()
+	warning, _ := action.Overlap(limited, d.Pool, id) // a scheduler's role may not read jobs, and the firing reports other errors
+	if warning == "" {
+		return nil
+	}
+	return a.warn(ctx, warning)
 }
 
 func (a *app) fireSlot(ctx context.Context, d *database.DB, id string, slot time.Time) error {

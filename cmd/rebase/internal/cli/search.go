@@ -66,8 +66,8 @@ func (s *search) listing(payloads bool) terminal.Listing {
 }
 
 // noteBodies prints a note if a search cannot see the bodies of webhooks.
-func (a *app) noteBodies(s *search) {
-	if !a.JSON && selection.MissesBodies(s.Filter, webhook.Task) {
+func (a *app) noteBodies(ctx context.Context, s *search) {
+	if !a.JSON && selection.SearchesPayloads(s.Filter) && selection.MissesBodies(s.Filter, webhook.Task, s.DB.SendsWebhooks(ctx)) {
 		fmt.Fprintln(a.Err, "note: a search in payloads does not see the bodies of webhooks. To find a delivery, use --meta, or --lane with its endpoint")
 	}
 }

@@ -16,6 +16,11 @@ type NotConfirmedError struct{ reason string }
 
 func (e *NotConfirmedError) Error() string { return "not confirmed: " + e.reason }
 
+// Outdated returns the error for an answer that has come after a change, such as "the job has changed".
+func Outdated(change string) error {
+	return &NotConfirmedError{change + " since the question, so nothing was changed"}
+}
+
 // Confirm asks the question. Only the whole word "yes" confirms. After any other answer, the error is a
 // *NotConfirmedError.
 func Confirm(ctx context.Context, p *terminal.Printer, question string) error {
