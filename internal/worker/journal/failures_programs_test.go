@@ -570,6 +570,10 @@ func TestAHandlerThatIgnoresEachErrorNeitherSucceedsWithoutARefusedCallNorLoops(
 			_ = errors.Join(x.try("push", 0, &rebase.TryOptions{MaxAttempts: -1}), x.seq("ship"))
 			return nil
 		}),
+		"an invalid Start": dead("return the error of Start", func(x storyRun) error {
+			_ = errors.Join(second(declinedChild.Start(x.ctx, x.job, strings.Repeat("x", 250), 0, nil)), x.seq("ship"))
+			return nil
+		}),
 		"a retry inside a step until the context ends": dead(callDirect, func(x storyRun) error {
 			return x.do("outer", func(x storyRun) error {
 				_ = x.failing("push", always)
