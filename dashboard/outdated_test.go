@@ -171,7 +171,7 @@ func TestAButtonThatHasOnlyAskedAsksAgain(t *testing.T) {
 	s.versions(rebase.StatusFailed, rebase.StatusSucceeded)
 	f := s.form(s.get("job?id=1"), "Run again", nil)
 	for range 2 {
-		require.Equal(t, "Redrive job 1 of a?", s.send(f).heading())
+		require.Equal(t, "Run again job 1 of a?", s.send(f).heading())
 	}
 }
 

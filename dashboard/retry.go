@@ -42,6 +42,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 	defer cancel()
 	f := action.ForecastOf(limited, v.Pool, keys, []int64{id})
 	if v.Screen != "confirm" && (len(f.Warnings()) > 0 || v.hasNotes(ctx, id)) {
+		v.Query.Set("do", "retry") // a redrive would leave a job that has expired, or that a newer one has superseded
 		return v.ask("id"), nil
 	}
 	e, err := v.changeJob(ctx, do, id)

@@ -30,13 +30,18 @@ func (h hesitation) Read(p []byte) (int, error) {
 }
 
 func (d *desk) confirmAfter(meanwhile func(), args ...string) result {
+	r := d.answerAfter(meanwhile, args...)
+	require.Zero(d.t, r.code, r.err)
+	return r
+}
+
+func (d *desk) answerAfter(meanwhile func(), args ...string) result {
 	var out, errs bytes.Buffer
 	streams := d.streams(&out, &errs)
 	streams.InTTY = true
 	streams.ErrTTY = true
 	streams.In = hesitation{sync.OnceFunc(meanwhile), strings.NewReader("yes\n")}
 	code := cli.Run(d.t.Context(), args, streams)
-	require.Zero(d.t, code, errs.String())
 	return result{code, out.String(), errs.String()}
 }
 
