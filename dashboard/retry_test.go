@@ -91,7 +91,7 @@ func TestARedriveCountsExpiredDeadLettersApartAndARetryAsksBeforeItRemovesTheExp
 	question := s.post("job?do=retry&id=1", nil)
 	require.Contains(t, question.text(), "removes the expiry of job 1")
 	require.Equal(t, rebase.StatusFailed, s.Status(1))
-	s.send(s.form(question, "Run", nil))
+	s.post(question.links("do=")[0], nil)
 	require.Nil(t, s.Job(1).ExpiresAt)
 }
 
@@ -114,7 +114,7 @@ func TestThePageAfterARedriveWarnsIfThereWasNoTimeToCompareTheKeys(t *testing.T)
 	const redrive, warning = "confirm?do=redrive&of=status%3Dfailed", "jobs with one key may run out of order"
 	require.NotContains(t, s.post(redrive, nil).text(), warning)
 
-	s.Ended(1, rebase.StatusFailed)
+	s.Ended(2, rebase.StatusFailed)
 	pool, _ := bridge.Queue(s.Q)
 	ctx := pool.ReadWith(t.Context(), func(_ context.Context, statements ...pg.Statement) error {
 		if strings.Contains(statements[len(statements)-1].SQL, "as holder") {

@@ -35,7 +35,7 @@ func (st *state) withoutExpired(f Finding) Finding {
 	case n < len(ids) || f.sampled:
 		f.Next += " A redrive leaves out " + format.Plural(format.AtLeast(n, f.sampled), "job") + " whose expiry has passed."
 	default:
-		f.Next = "Fix the cause. All these jobs have expired, so a redrive leaves them." + remedy
+		f.Next = "Fix the cause. All these jobs have expired, so a redrive leaves them. Delete them if their work is obsolete." + remedy
 		f.Action = ""
 	}
 	f.redriven = slices.DeleteFunc(f.redriven, listing.SetOf(e.Expired).Has)

@@ -38,7 +38,7 @@ func RefuseNull[T any](raw []byte) error {
 	if !plain || decodesItself(t) {
 		return nil
 	}
-	return fmt.Errorf("it is null, but the handler needs a %s; enqueue a value, or declare the payload as a pointer", t)
+	return fmt.Errorf("it is null, but the handler needs a value of type %s; enqueue a value, or declare the payload as a pointer", t)
 }
 
 type decodeError struct {

@@ -62,3 +62,13 @@ func TestTheLastErrorOfAnExpiredJobCanBeFound(t *testing.T) {
 	require.Equal(t, []int64{failed}, r.Listed(rebase.Filter{ErrorContains: "boom"}))
 	require.Equal(t, []int64{failed, waited}, r.Listed(rebase.Filter{ErrorContains: "expired"}))
 }
+
+func TestExplainSaysThatOnlyARetryRunsAnExpiredDeadLetter(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Enqueue("t", inAnHour())
+	r.Ended(id, rebase.StatusFailed)
+	require.NotContains(t, r.Explain(id).String(), "expired")
+	pass(r, id)
+	require.Contains(t, r.Explain(id).String(), "has expired, so only a retry runs it")
+}
