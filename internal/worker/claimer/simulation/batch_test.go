@@ -157,7 +157,7 @@ func (k *worker) endCall(members []*dispatch.Attempt) {
 		if outcome.Kind == history.Failed {
 			k.recovered[a.Task] = 0
 		} else if a.Number > 1 {
-			k.recovered[a.Task]++
+			k.recovered[a.Task] += 2
 		}
 		next, _ := k.d.Finish(a, outcome, k.w.now)
 		if dead := a.Outcome.Kind == history.Failed && a.Number >= maxAttempts; dead && len(members) > 1 {
