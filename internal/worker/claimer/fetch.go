@@ -183,10 +183,14 @@ func (f *fetch) readStop(rows pgx.Rows) error {
 	f.Parts[0].Share = int(r.Int())
 	f.Reply.Stop = stop.Reason(r.Text(nil))
 	f.Reply.Tokens = pg.Microseconds(new(r.Int()))
-	if f.SharesSlots() {
-		f.Reply.LaneWaits = r.Bool()
-	}
 	raw := r.JSON()
+	if f.SharesSlots() {
+		if limited := r.JSON(); limited != nil {
+			if err := json.Unmarshal(limited, &f.Reply.Limited); err != nil {
+				return err
+			}
+		}
+	}
 	if raw == nil {
 		return nil
 	}

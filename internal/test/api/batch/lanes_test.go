@@ -126,7 +126,8 @@ func TestALaneAtItsLimitBeginsNoInterval(t *testing.T) {
 				if !blocksLane {
 					return nil
 				}
-				other, err := Index.Enqueue(ctx, f.Q, 0, nil) // a claim takes the last job of another lane in the meantime
+				// A claim takes the last job of another lane in the meantime.
+				other, err := Index.Enqueue(ctx, f.Q, 0, &rebase.EnqueueOptions{Lane: fmt.Sprint("after ", b[0].Payload)})
 				if err == nil {
 					_, err = f.Q.Wait(ctx, other.ID)
 				}
@@ -134,6 +135,34 @@ func TestALaneAtItsLimitBeginsNoInterval(t *testing.T) {
 			}))
 			f.await(unfinished+` and lane = '0'`, 0)
 			require.Zero(t, f.Count(`finished_at > created_at + '50 s'`))
+		})
+	}
+}
+
+func TestTheBacklogOfOneLaneDoesNotEndTheIntervalOfTheOthers(t *testing.T) {
+	t.Parallel()
+	for name, options := range map[string]rebase.BatchOptions{
+		"LaneRate":        {LaneRate: rebase.Rate{Jobs: 10, Per: time.Hour, Burst: 10}},
+		"LaneConcurrency": {LaneConcurrency: 10},
+		"ByLane":          {ByLane: true, LaneRate: rebase.Rate{Jobs: 10, Per: time.Hour, Burst: 10}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := setUp(t, 0)
+			f.enqueue(100, inLanes(1))
+			options.Interval = time.Minute
+			f.Start(f.worker(nil, &options, func(_ context.Context, b batch) error {
+				if b[0].Job.Lane == "0" {
+					<-t.Context().Done()
+				}
+				return nil
+			}))
+			f.await(`status = 'running'`, 10)
+			in := func(lane string) int64 { return f.EnqueueIndex(0, &rebase.EnqueueOptions{Lane: lane}).ID }
+			f.Ends(in("trickle"), rebase.StatusSucceeded)
+			second := in("trickle")
+			f.Ends(in("new"), rebase.StatusSucceeded) // the worker has had its chance
+			require.Zero(t, f.Job(second).Runs)
 		})
 	}
 }

@@ -19,7 +19,7 @@ import (
 // tokens at the same time, so thousands of lanes form a few groups.
 const resumeGap = 5 * time.Millisecond
 
-// Lanes are the lanes of a task that wait for tokens.
+// Lanes are the lanes of a task that wait for tokens, or that rest.
 type Lanes struct {
 	waits    []laneWait // the earliest first
 	names    map[string]bool
@@ -31,6 +31,7 @@ type Lanes struct {
 type laneWait struct {
 	lane  string
 	until time.Time
+	rests bool // see Rest
 }
 
 // Has reports whether the lane is throttled.
@@ -45,22 +46,37 @@ func (l *Lanes) AllowsIsolated(lane string) bool { return !l.isolated[lane] }
 // Add throttles lanes, each for the time until its next token, but at most for longest. A lane that is already
 // throttled keeps its time. isolated reports that the waiting jobs are isolated ones.
 func (l *Lanes) Add(waits map[string]time.Duration, isolated bool, longest time.Duration, now time.Time) {
-	if l.names == nil {
-		l.names = map[string]bool{}
+	if l.isolated == nil {
 		l.isolated = map[string]bool{}
 	}
 	for _, lane := range slices.Sorted(maps.Keys(waits)) {
 		if isolated {
 			l.isolated[lane] = true
 		}
-		if l.names[lane] {
-			continue
-		}
-		l.names[lane] = true
-		until := now.Add(min(waits[lane], longest))
-		i, _ := slices.BinarySearchFunc(l.waits, until, func(w laneWait, t time.Time) int { return w.until.Compare(t) })
-		l.waits = slices.Insert(l.waits, i, laneWait{lane, until})
+		l.add(laneWait{lane: lane, until: now.Add(min(waits[lane], longest))})
 	}
+}
+
+// Rest throttles a lane in which jobs collect for a batch.
+func (l *Lanes) Rest(lane string, until time.Time) {
+	l.add(laneWait{lane: lane, until: until, rests: true})
+}
+
+// AwaitTokens reports whether a lane is throttled for another reason than Rest.
+func (l *Lanes) AwaitTokens() bool {
+	return slices.ContainsFunc(l.waits, func(w laneWait) bool { return !w.rests })
+}
+
+func (l *Lanes) add(wait laneWait) {
+	if l.names[wait.lane] {
+		return
+	}
+	if l.names == nil {
+		l.names = map[string]bool{}
+	}
+	l.names[wait.lane] = true
+	i, _ := slices.BinarySearchFunc(l.waits, wait.until, func(w laneWait, t time.Time) int { return w.until.Compare(t) })
+	l.waits = slices.Insert(l.waits, i, wait)
 }
 
 // Next returns the time at which the next lanes resume, or loop.Never.
