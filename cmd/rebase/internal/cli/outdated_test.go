@@ -65,8 +65,8 @@ func TestALateSignalAndAnOverlappingFiringAskOnATerminalAndWarnAScript(t *testin
 		return harness.Ask[int](r, `select (select count(*) from rebase.jobs) + (select count(*) from rebase.steps)`)
 	}
 	for warning, args := range map[string][]string{
-		"The wait has reached its deadline": {"signal", "1", "approved", "true"},
-		"its job 2 has not ended":           {"schedules", "fire", "s"},
+		"The wait has reached its deadline":       {"signal", "1", "approved", "true"},
+		"The schedule has NoOverlap, and its job": {"schedules", "fire", "s"},
 	} {
 		before := rows()
 		d.terminal, d.stdin = true, "no\n"

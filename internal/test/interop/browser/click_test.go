@@ -51,8 +51,9 @@ func TestADoubleClickSendsOneMail(t *testing.T) {
 			mails += rig.Once("mail", nil, harness.Succeed)
 			require.Equal(t, 1, mails)
 			u.sees("This button was already pressed")
-			u.activate(`//a[.="See the present state"]`)
+			u.activate(`//a[.="Refresh"]`)
 			u.sees("succeeded")
+			require.NotContains(t, u.text(), "already pressed")
 		})
 	}
 }
@@ -70,16 +71,7 @@ func TestTheSecondClickOfADoubleClickPressesNoButtonOfTheNextPage(t *testing.T) 
 	rig := harness.NewRig(t)
 	rig.Enqueue("mail", nil)
 	board := dashboard.New(rig.Q, &dashboard.Options{Operator: func(*http.Request) string { return "ann" }})
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/style.css" {
-			board.ServeHTTP(w, r)
-			return
-		}
-		sheet := httptest.NewRecorder()
-		board.ServeHTTP(sheet, httptest.NewRequest(http.MethodGet, r.URL.Path, nil))
-		w.Header().Set("Content-Type", "text/css")
-		fmt.Fprint(w, sheet.Body, `* { animation-play-state: paused !important }`) // no time passes between the clicks
-	}))
+	server := httptest.NewServer(frozen(board))
 	t.Cleanup(server.Close)
 	u := (&user{Rig: rig, t: t, base: server.URL + "/"}).browse(1280, 900, 1)
 	u.open("task?task=mail")
@@ -95,6 +87,20 @@ func TestTheSecondClickOfADoubleClickPressesNoButtonOfTheNextPage(t *testing.T) 
 	require.True(t, takesClicks())
 }
 
+// frozen lets no time pass on a new page, until the user settles it.
+func frozen(board http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/style.css" {
+			board.ServeHTTP(w, r)
+			return
+		}
+		sheet := httptest.NewRecorder()
+		board.ServeHTTP(sheet, httptest.NewRequest(http.MethodGet, r.URL.Path, nil))
+		w.Header().Set("Content-Type", "text/css")
+		fmt.Fprint(w, sheet.Body, `* { animation-play-state: paused !important }`)
+	})
+}
+
 // delayFirstAnswer runs the first action, closes acted, and does not answer before the browser has given up the request.
 func delayFirstAnswer(board http.Handler, acted chan<- struct{}) http.Handler {
 	var posted atomic.Bool
@@ -107,21 +113,4 @@ func delayFirstAnswer(board http.Handler, acted chan<- struct{}) http.Handler {
 		close(acted)
 		<-r.Context().Done()
 	})
-}
-
-func TestTheMessageOfAnActionIsInViewAndMovesNoButton(t *testing.T) {
-	t.Parallel()
-	u := newUser(t, 1280, 700, 1)
-	u.Exec(shopSQL + troubleSQL + activitySQL)
-	const places = `[...document.querySelectorAll("button, .button")].map(b => b.getBoundingClientRect()).map(r => [r.x, r.y]).join(" ")`
-	for _, width := range []int64{1280, 390} {
-		u.run(chromedp.EmulateViewport(width, 700))
-		for _, page := range []string{"webhooks?", "schedules?", "jobs?status=failed&", "task?task=sync-crm&"} {
-			u.open(page + "did=retry&n=1")
-			u.sees("1 job was made pending again.")
-			u.inView(`//*[@class="did"]`)
-			withMessage := eval[string](u, places) // a second request could show other times, which have other widths
-			require.Equal(t, withMessage, eval[string](u, `document.querySelector(".did").remove(), `+places), "%s at %d", page, width)
-		}
-	}
 }

@@ -2,8 +2,6 @@ package browser_test
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -27,11 +25,7 @@ func TestAUserCorrectsARefusedFormAtItsField(t *testing.T) {
 			u.Exec(shopSQL + troubleSQL + activitySQL)
 			inspect := func(name string) {
 				require.Empty(t, u.faults(source), name)
-				if *pictures != "" {
-					png, err := chromedp.Run(u.ctx, chromedp.CaptureScreenshot())
-					require.NoError(t, err)
-					require.NoError(t, os.WriteFile(filepath.Join(*pictures, fmt.Sprintf("form-%s-%d.png", name, width)), png, 0o644))
-				}
+				u.photograph(fmt.Sprintf("form-%s-%d.png", name, width))
 			}
 			refused := func(field, text string) {
 				u.sees(text)

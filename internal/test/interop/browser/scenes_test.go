@@ -142,6 +142,7 @@ func (u *user) screens() map[string]string {
 	list["confirm"] = "confirm?do=redrive&from=dead&of=task%3Dsync-crm%26error%3Dconnect"
 	list["cancel"] = "confirm?do=cancel&of=task%3Dremind-cart"
 	list["copy"] = fmt.Sprintf("copy?id=%d", job)
+	list["enqueue"] = "enqueue?task=send-welcome"
 	list["edit"] = fmt.Sprintf("edit?id=%d", job)
 	if id := harness.Ask[int64](u.Rig, `select coalesce(min(id), 0) from rebase.jobs where status = 'running'`); id != 0 {
 		list["restart"] = fmt.Sprintf("confirm?do=restart&id=%d", id)
