@@ -144,7 +144,9 @@ func (c cell) run(t *testing.T) {
 		}
 		f.nextPass()
 		for _, w := range workers {
-			dispatch.HastenRests(bridge.CurrentRun(w).Dispatcher)
+			run := bridge.CurrentRun(w)
+			run.Claimer.LimitsChanged(string(Index)) // it ends the rests of single lanes
+			dispatch.HastenRests(run.Dispatcher)
 		}
 	}
 	f.await(`status = 'succeeded'`, jobs)

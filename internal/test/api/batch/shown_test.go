@@ -72,7 +72,7 @@ func TestSmallBatchesAreShownAsBusySlots(t *testing.T) {
 	f := setUp(t, 0)
 	f.blocked(&rebase.BatchOptions{Size: 500})
 	for n := 1; n <= 5; n++ {
-		f.EnqueueMany(string(Index), 2, nil)
+		f.enqueue(2, inLanes(0))
 		f.await(`status = 'running'`, 2*n)
 		require.Equal(t, n, f.stats().BusySlots())
 	}
