@@ -33,10 +33,11 @@ type story struct {
 
 // The advice of refusals.
 const (
-	useTry      = "(to continue after a failure, use Try)"
-	callDirect  = "inside a step, call its function directly"
-	afterCancel = "use Try with TryOptions.Timeout; put a race into one step"
-	useStepTx   = "enqueue it in a StepTx"
+	useTry     = "(to continue after a failure, use Try)"
+	callDirect = "inside a step, call its function directly"
+	inOneStep  = "run the whole race in one step"
+	useTimeout = "use Try with TryOptions.Timeout"
+	useStepTx  = "enqueue it in a StepTx"
 )
 
 // always is a number of failures that no job outlasts.
@@ -182,6 +183,7 @@ func play(t *testing.T, stories map[string]story) {
 				require.NotContains(t, fmt.Sprint(job.History), "has not begun")
 				return
 			}
+			require.NotEmpty(t, job.History)
 			require.Contains(t, job.History[0].Error, s.advice)
 			require.NotEmpty(t, r.Log.Matching(fmt.Sprintf("job_id=%d ", job.ID), "has not begun, because", s.advice))
 		})
@@ -425,16 +427,16 @@ func TestAFailedStepNeverSucceedsAfterTheReactionToItsFailure(t *testing.T) {
 			}
 			return x.seq("~packed", fmt.Sprint("fee", rounds))
 		}},
-		"a race of steps": {want: "failed: fast", advice: afterCancel, run: func(x storyRun) error {
+		"a race of steps": {want: "failed: fast", advice: inOneStep, run: func(x storyRun) error {
 			return x.then(x.race(storyRun.do), "ship")
 		}},
-		"a race of tries": {want: "failed: fast", advice: afterCancel, run: func(x storyRun) error {
+		"a race of tries": {want: "failed: fast", advice: inOneStep, run: func(x storyRun) error {
 			return x.then(x.race(func(x storyRun, name string, f func(storyRun) error) error {
 				_, _, err := rebase.Try(x.ctx, x.job, name, func(ctx context.Context) (any, error) { return nil, f(x.in(ctx)) }, nil)
 				return err
 			}), "ship")
 		}},
-		"a fallback after a deadline": {want: "failed:", advice: afterCancel, run: func(x storyRun) error {
+		"a fallback after a deadline": {want: "failed:", advice: useTimeout, run: func(x storyRun) error {
 			ctx, cancel := context.WithTimeout(x.ctx, time.Millisecond)
 			defer cancel()
 			if x.in(ctx).do("live", func(x storyRun) error { <-x.ctx.Done(); return x.ctx.Err() }) != nil {

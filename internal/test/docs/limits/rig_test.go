@@ -112,8 +112,11 @@ func (r *rig) steps(n, stored int, value string) error {
 	require.NoError(r.t, err)
 	return r.work(id, func(ctx context.Context, job *rebase.Job) error {
 		for i := range n - stored {
-			if step(strconv.Itoa(i), value)(ctx, job) != nil {
-				return r.measure(func() error { return step("next", value)(ctx, job) })
+			failed := make(chan error) // the handler's own goroutine can begin no step after an error
+			go func() { failed <- step(strconv.Itoa(i), value)(ctx, job) }()
+			if <-failed != nil {
+				go func() { failed <- r.measure(func() error { return step("next", value)(ctx, job) }) }()
+				return <-failed
 			}
 		}
 		return nil
