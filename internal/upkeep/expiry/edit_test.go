@@ -28,3 +28,15 @@ func TestAnEditPostponesTheExpiryByAsMuchAsTheJob(t *testing.T) {
 		require.WithinDuration(t, last, move(last.Add(-48*time.Hour)), 0)
 	}
 }
+
+// The row lacks the old RunAt, so the job's ExpiresIn is unknown.
+func TestAnEditThatCannotSaveAnExpiredJobIsRefused(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	id := r.Offer("t", &options{RunAt: time.Now().Add(-time.Hour), ExpiresIn: 10 * time.Minute}).ID
+	before := r.Job(id)
+	var refusal *rebase.PayloadError
+	require.ErrorAs(t, r.Q.Edit(t.Context(), id, rebase.Edit{Payload: 1, RunAt: time.Now().Add(20 * time.Minute)}), &refusal)
+	require.Equal(t, "run_at", refusal.Field)
+	require.Equal(t, before, r.Job(id))
+}

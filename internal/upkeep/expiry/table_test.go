@@ -51,7 +51,7 @@ RunNow             x    x        x      x      x       x     x       r        d 
 Send               x    x        x      x      x       x     x       r        d     c          s
 Edit:payload       x    x        x      x      x       x     x       r        d     c          s
 Edit:now           x    x        x      x      x       x     x       r        d     c          s
-Edit:later         p+   p+       p+     x      x       p+    p+      r        d+    c          s
+Edit:later         p+   x        x      x      x       p+    p+      r        d+    c          s
 Cancel             c    c        c      c      c       c     c       c        d     c          s
 Delete             -    -        -      -      -       -     -       r        -     -          -
 MarkSucceeded      s    s        s      s      s       s     s       r        s     c          s
@@ -149,7 +149,8 @@ func operate(r *harness.Rig, name string, id int64) (err error) {
 	default:
 		r.T.Fatalf("unknown operation %q", name)
 	}
-	if _, refused := errors.AsType[*rebase.StateError](err); refused {
+	_, wrongState := errors.AsType[*rebase.StateError](err)
+	if wrongState || err != nil && strings.Contains(err.Error(), "the job has expired") {
 		return nil
 	}
 	return err
