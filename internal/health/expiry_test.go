@@ -80,6 +80,25 @@ func TestJobsThatExpirePageAsSoonAsOthers(t *testing.T) {
 	}
 }
 
+func TestATaskWithoutAWorkerPagesBetweenItsJobsUntilTheyStopExpiring(t *testing.T) {
+	t.Parallel()
+	s := newScene(t)
+	s.IdleWorker("other")
+	s.Enqueue("code", &rebase.EnqueueOptions{ExpiresIn: 10 * time.Second})
+	s.Later("6 min")
+	s.sweep()
+	report := s.verdict()
+	require.Equal(t, health.Act, report.Level)
+	require.Len(t, report.Findings, 1)
+	require.Contains(t, report.Findings[0].Sentence, "no job waits now, and at least 1 job expired while waiting in the last 6 min")
+
+	s.Exec(`update rebase.workers set tasks = '{code}'`)
+	require.Empty(t, s.verdict().Findings)
+	s.Exec(`update rebase.workers set tasks = '{other}'`)
+	s.Later("10 min")
+	require.Empty(t, s.verdict().Findings)
+}
+
 func TestExpiriesWithoutAnOutageDoNotPage(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()

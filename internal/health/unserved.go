@@ -22,12 +22,17 @@ func (st *state) unservedCause(task string) string {
 // expected reports whether the absence of workers is deliberate.
 func expected(t TaskStats) bool { return t.Paused || max(t.Late, t.Missed) < t.StartWithin }
 
-func allWaiting(t TaskStats) string { return pendingWait(t.ReadyJobs().Plus(t.ParkedJobs())) }
+func allWaiting(t TaskStats) string {
+	if t.Ready+t.Parked == 0 && t.Expired > 0 {
+		return "no job waits now"
+	}
+	return pendingWait(t.ReadyJobs().Plus(t.ParkedJobs()))
+}
 
 // unserved returns the tasks whose waiting jobs no worker runs, the one with the most jobs first.
 func (st *state) unserved() (list []Finding) {
 	tasks := slices.DeleteFunc(slices.Clone(st.Tasks), func(t TaskStats) bool {
-		return t.Workers > 0 || t.Behind == 0 || t.Ready+t.Parked == 0 || expected(t)
+		return t.Workers > 0 || t.Behind == 0 || t.Ready+t.Parked+t.Expired == 0 || expected(t)
 	})
 	slices.SortStableFunc(tasks, func(x, y TaskStats) int { return cmp.Compare(y.Late, x.Late) })
 	if len(st.Workers) == 0 {

@@ -2,16 +2,19 @@ package symptom
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"time"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/upkeep/activity"
 )
 
 // Expiry must hide no outage. It removes the late and the failing jobs by which the other symptoms are measured, so the
 // sweep records them as lapses; see rebase.note_lapses. A job that waits or fails now continues the latest series of such
-// jobs. Without a present job, a lapse is no symptom, so last night's expiries do not page.
+// jobs. Without such a job, a lapse is a symptom only while it is recent and the task has no worker. So last night's
+// expiries do not page.
 
 const (
 	// lapseGap is the time without an expiry that ends a series, as in rebase.note_lapses.
@@ -28,14 +31,14 @@ type lapse struct {
 	last   time.Time // the latest expiry
 }
 
-// lapsesSQL returns the lapses of the tasks $1, by the primary key.
+// lapsesSQL returns the lapses of the tasks $1, and all recent ones. It relies on the primary key.
 //
 // If no worker is alive ($2), no sweep records the jobs that enqueues have ended for their keys. Their reminders are then
 // still the oldest ones.
 const lapsesSQL = `
 select a.task, a.slot = 1, a.runs, a.start - a.longest_wait * interval '1 s', a.start
 from rebase.activity a
-where a.span = -1 and a.task = any($1::text[])
+where a.span = -1 and (a.task = any($1::text[]) or a.start > now() - $3::interval)
 union all
 select j.task, false, count(*), min(j.run_at), now()
 from (select e.job from rebase.expiry_reminders e where $2::boolean and e.at <= now() order by e.at limit 100) e
@@ -44,13 +47,28 @@ where j.status = 'cancelled' and j.run_at < j.expires_at and j.expires_at <= j.f
 group by j.task`
 
 func (e *examination) readLapses() []pg.Statement {
-	tasks := e.tasksWith(func(t *Task) bool { return t.OldestReady >= shortWait || t.Retrying > 0 })
-	if tasks == nil {
-		return nil
-	}
+	tasks := e.tasksWith(func(t *Task) bool { return t.Ready+t.Retrying > 0 })
 	return collect(e, func(s *signs) *[]lapse { return &s.lapses }, func(l *lapse) []any {
 		return []any{&l.failed, &l.jobs, &l.since, &l.last}
-	}, lapsesSQL, tasks, len(e.Workers) == 0)
+	}, lapsesSQL, tasks, len(e.Workers) == 0, pg.Interval(lapseGap))
+}
+
+// addUnserved adds the tasks without a worker whose jobs have recently expired. Those without jobs need their figures.
+func (e *examination) addUnserved(ctx context.Context, pool pg.Pool) error {
+	var jobless []string
+	for task := range e.signs {
+		serves := func(w rebase.WorkerStats) bool { return slices.Contains(w.Tasks, task) }
+		if e.continued(task, false, 0).jobs == 0 || slices.ContainsFunc(e.Workers, serves) {
+			continue
+		}
+		if !e.task(task).hasJobs() {
+			jobless = append(jobless, task)
+		}
+	}
+	if jobless == nil {
+		return nil
+	}
+	return pool.Read(ctx, activity.ReadPast(jobless, e.past))
 }
 
 // continued returns the longest lapse of a kind that a job continues, if that job has waited or failed for the time. It
@@ -78,7 +96,8 @@ func (e *examination) failedLapse(t *Task) lapse {
 func (e *examination) setExpired(t *Task) {
 	t.ExpiredFailing = e.failedLapse(t).jobs
 	l := e.continued(t.Task, false, t.Late)
-	if l.jobs == 0 || t.Paused || t.Ready == 0 || t.Late < shortWait {
+	stillWaits := t.Workers == 0 || t.Ready > 0 && t.Late >= shortWait
+	if l.jobs == 0 || t.Paused || !stillWaits {
 		return
 	}
 	s, past := e.of(t.Task), e.past[t.Task]
