@@ -80,8 +80,7 @@ func (v *view) askReclaim(ctx context.Context) (question, error) {
 }
 
 func (v *view) workerState(ctx context.Context) (state, error) {
-	list, err := health.FindWorkers(ctx, v.Pool, []string{v.Query.Get("worker")}, nil)
-	heard := len(list) > 0 && list[0].Alive && list[0].Seen.After(v.shown)
+	heard, err := health.HeardSince(ctx, v.Pool, v.Query.Get("worker"), v.shown)
 	return state{change: "the worker has sent a heartbeat", changed: heard}, err
 }
 

@@ -2,14 +2,11 @@ package health
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"strings"
 	"time"
 
-	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -127,18 +124,8 @@ func (w Worker) LastSign(now time.Time) string {
 	return text
 }
 
-// ErrHeard is the error of ReclaimUnheard for a worker that is alive.
-var ErrHeard = errors.New("the worker has sent another heartbeat, so it keeps its jobs")
-
-// ReclaimUnheard calls Queue.Reclaim, unless the worker has sent a heartbeat after the time seen.
-func ReclaimUnheard(ctx context.Context, q *rebase.Queue, worker string, seen time.Time) (int, error) {
-	pool, _ := bridge.Queue(q)
+// HeardSince reports whether the worker is alive, and has sent a heartbeat after a time.
+func HeardSince(ctx context.Context, pool pg.Pool, worker string, t time.Time) (bool, error) {
 	list, err := FindWorkers(ctx, pool, []string{worker}, nil)
-	if err != nil {
-		return 0, err
-	}
-	if len(list) > 0 && list[0].Alive && list[0].Seen.After(seen) {
-		return 0, ErrHeard
-	}
-	return q.Reclaim(ctx, worker)
+	return len(list) > 0 && list[0].Alive && list[0].Seen.After(t), err
 }

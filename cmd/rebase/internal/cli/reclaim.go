@@ -151,7 +151,7 @@ func (r *reclaim) apply(a *app, ctx context.Context, d *database.DB, _ []string)
 	code := exit.OK
 	for _, w := range r.shown[a.Node] {
 		err := a.reclaimWorker(ctx, d, w)
-		if errors.Is(err, health.ErrHeard) {
+		if errors.Is(err, errHeard) {
 			fmt.Fprintf(a.Err, "rebase: reclaim %s: %v\n", terminal.Label(w.ID), err)
 			code = exit.Conflict
 		} else if err != nil {
@@ -166,7 +166,7 @@ func (a *app) reclaimWorker(ctx context.Context, d *database.DB, w health.Worker
 	if !a.dryRun {
 		ctx, cancel := d.LimitMany(ctx, 2)
 		defer cancel()
-		if jobs, err = health.ReclaimUnheard(ctx, d.Queue, w.ID, w.Seen); err != nil {
+		if jobs, err = reclaimUnheard(ctx, d, w); err != nil {
 			return err
 		}
 		done = "reclaimed"
@@ -177,4 +177,18 @@ func (a *app) reclaimWorker(ctx context.Context, d *database.DB, w health.Worker
 		Jobs   int       `json:"jobs"`
 		DryRun bool      `json:"dry_run"`
 	}{w.ID, w.Seen.UTC(), jobs, a.dryRun}, fmt.Sprintf("%s %s of worker %s", done, format.Plural(jobs, "job"), terminal.Label(w.ID)))
+}
+
+var errHeard = errors.New("the worker has sent another heartbeat, so it keeps its jobs")
+
+// reclaimUnheard calls Queue.Reclaim, unless the worker has sent a heartbeat since it was shown.
+func reclaimUnheard(ctx context.Context, d *database.DB, shown health.Worker) (int, error) {
+	heard, err := health.HeardSince(ctx, d.Pool, shown.ID, shown.Seen)
+	switch {
+	case err != nil:
+		return 0, err
+	case heard:
+		return 0, errHeard
+	}
+	return d.Queue.Reclaim(ctx, shown.ID)
 }
