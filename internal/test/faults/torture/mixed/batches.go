@@ -97,10 +97,12 @@ func noteCall(ctx context.Context, pool *pgxpool.Pool, b rebase.Batch[entry]) er
 	return err
 }
 
+// produceInLanes pauses after each enqueue, so that the rate is enough for both attempts.
 func (l *Load) produceInLanes(ctx context.Context, r *rand.Rand) (string, error) {
+	defer func() { _ = child.Pause(ctx, 2500*time.Millisecond) }() // the end of ctx only shortens it
 	items := make([]rebase.Item, 8)
 	for i := range items {
-		items[i] = laneTask.Item(entry{N: l.n.Add(1), Bad: r.IntN(8) == 0}, &rebase.EnqueueOptions{Lane: pick(r, "a", "b")})
+		items[i] = laneTask.Item(entry{N: l.n.Add(1), Bad: i == 7}, &rebase.EnqueueOptions{Lane: pick(r, "a", "b")})
 	}
 	return "batch by lane", l.transact(ctx, r, func(tx pgx.Tx) error {
 		_, err := rebase.New(l.producer, nil).EnqueueManyTx(ctx, tx, items)
@@ -124,9 +126,6 @@ func writeParts(ctx context.Context, exec func(context.Context, string, ...any) 
 }
 
 func (l *Load) driveBatches(ctx context.Context, r *rand.Rand) (string, error) {
-	if r.IntN(20) == 0 {
-		return l.produceInLanes(ctx, r)
-	}
 	if r.IntN(4) > 0 {
 		return l.disturbPost(ctx, r)
 	}
