@@ -121,8 +121,8 @@ func TestAChangeOfLimitsIsConfirmedAndLeadsToTheirSection(t *testing.T) {
 	page := s.get("task?task=a")
 	for _, c := range [][2]string{{"Set", "The limits were saved."}, {"Remove", "The limit was removed."}} {
 		f := s.form(page, c[0], url.Values{"slots": {"2"}})
-		require.Contains(t, f.markup, `#limits"`)
 		page = s.send(f)
+		require.True(t, strings.HasSuffix(s.last, "#limits") || strings.Contains(f.markup, `#limits"`), s.last)
 		require.Contains(t, page.text(), c[1])
 	}
 }

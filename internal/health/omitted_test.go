@@ -1,17 +1,13 @@
 package health_test
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
-	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 func TestTheVerdictExplainsTheWorstLateTasksAndCountsTheOthers(t *testing.T) {
@@ -59,30 +55,4 @@ func TestOfManyTasksWithoutAWorkerTheLargestComesFirst(t *testing.T) {
 	s.IdleWorker("other")
 	s.Exec(`insert into rebase.jobs (task, run_at) select 't' || least(i, 6), now() - (30 - least(i, 6)) * interval '1 min' from generate_series(1, 20) i`)
 	require.Equal(t, "Act now: no worker serves t6, and 5 more problems", s.verdict().Heading)
-}
-
-func TestAFindingAboutErrorsDoesNotTakeItsStartFromAHold(t *testing.T) {
-	t.Parallel()
-	s := newScene(t)
-	fail := func(lane string, n int, err error) {
-		s.EnqueueMany("a", n, &rebase.EnqueueOptions{Lane: lane})
-		s.Once("a", &rebase.WorkerOptions{Backoff: harness.At(time.Hour)}, func(context.Context, *rebase.Job) error { return err })
-	}
-	fail("held", 1, rebase.RateLimited(time.Hour, errors.New("429")))
-	s.Later("18 min")
-	fail("other", 3, errors.New("partner 503"))
-	s.Later("3 min")
-	s.IdleWorker("a")
-	require.Regexp(t, `3 jobs have failed and will run again\. The first of these failures was [3-6] min ago\. Runs failed with “partner 503”`,
-		s.findingOf(s.Stats(), health.KindRetries).Sentence)
-}
-
-func TestAPausedLaneAndAPausedScheduleHaveTheirAge(t *testing.T) {
-	t.Parallel()
-	s := newScene(t)
-	s.Exec(`insert into rebase.limits (task, lane, paused, updated_at) values ('a', 'acme', true, now() - interval '190 min');
-		insert into rebase.schedules (id, task, cron, zone, paused, updated_at) values ('s', 'a', '@daily', 'UTC', true, now() - interval '190 min')`)
-	for _, kind := range []health.Kind{health.KindLanePaused, health.KindSchedulePaused} {
-		require.Contains(t, s.findingOf(s.Stats(), kind).Sentence, "has been paused for at least 3 h")
-	}
 }

@@ -176,3 +176,22 @@ func TestAPageKeepsItsRefreshItsMessageAndItsPlaceAfterAnAction(t *testing.T) {
 	u.activate(control("Back to the list"))
 	u.sees("every 5 s, stop")
 }
+
+func TestTheRefusalOfAnOutdatedFormIsInView(t *testing.T) {
+	t.Parallel()
+	u := longPages(t, 390)
+	for _, c := range []struct {
+		page, field, button string
+		colleague           func() error
+	}{
+		{"job?id=63", "value", "Send the signal", func() error { return rebase.Signal[int]("approved").Send(t.Context(), u.Q, 63, 0) }},
+		{"task?task=mail&lane=l20", "slots", "Set", func() error { return u.Q.SetLimits(t.Context(), rebase.Limits{Task: "mail", Lane: "l20", Slots: 5}) }},
+	} {
+		u.open(c.page)
+		u.types(fmt.Sprintf(`//*[@name=%q]`, c.field), "6")
+		require.NoError(t, c.colleague())
+		u.activate(control(c.button))
+		u.sees("Nothing was changed")
+		u.inView(`//*[@role="alert"]`)
+	}
+}
