@@ -51,7 +51,12 @@ func (e *examination) setEnded() {
 	}
 	for _, name := range e.tasksWith((*Task).HasBacklog) {
 		t := e.task(name)
-		t.Ended = e.of(name).minute.ended
-		t.MoreEnded = all >= countedEnds
+		counted := e.of(name).minute.ended
+		reported := 0 // in the present minute; a short retention can have deleted these jobs
+		if past := e.past[name]; len(past) > 0 && e.ago(past[0].Start) < time.Minute {
+			reported = past[0].Succeeded + past[0].Dead
+		}
+		t.Ended = max(counted, reported)
+		t.MoreEnded = all >= countedEnds || reported > counted
 	}
 }

@@ -46,4 +46,7 @@ func TestABacklogHasTheNumberOfJobsThatEndedInTheLastMinute(t *testing.T) {
 
 	r.JustSucceeded("other", 20_000)
 	require.Equal(t, " 1+ jobs ended in the last minute.", r.symptoms().LastMinute(), "newer jobs of another task fill the count")
+
+	r.Exec(`delete from rebase.jobs where finished_at is not null; insert into rebase.activity values (60, 't', 0, now(), 9, 9, 0, 0, 0, 0, 0, 0)`)
+	require.Equal(t, " 9+ jobs ended in the last minute.", r.symptoms().LastMinute(), "retention has deleted them")
 }

@@ -72,10 +72,11 @@ func outage(t *testing.T) *user {
 	u := newUser(t, 1280, 900, 1)
 	u.Exec(shopSQL + troubleSQL + activitySQL + `
 delete from rebase.jobs where task = 'newsletter' or status = 'pending' and task = 'webhook-delivery';
-update rebase.jobs set run_at = now() where status = 'pending' and task = 'sync-crm';
+update rebase.jobs set run_at = now() - interval '10 s' where status = 'pending' and task = 'sync-crm';
 delete from rebase.paused;
 delete from rebase.schedules where error is not null or paused;
 update rebase.workers set seen_at = now()`)
+	u.JustSucceeded("sync-crm", 16)
 	return u
 }
 
