@@ -30,7 +30,7 @@ create index limits_counted on rebase.limits (task) where slots is not null or j
 create index limits_held on rebase.limits (task, held_until) where held_until is not null;
 
 -- How much of their rates the tasks have used. Only claims write this table. A bucket is the time at which it is full
--- again. A bucket without a row is full.
+-- again. A bucket without a row is full. A task with batches can save further tokens after that time.
 create table rebase.buckets (
   task    text collate "C" primary key,
   full_at timestamptz not null

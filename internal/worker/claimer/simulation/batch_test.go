@@ -25,6 +25,9 @@ const idleTasksSeed = 263
 // In the stories of restingSeeds, a worker reads a job outside its shift and during its BatchInterval.
 var restingSeeds = []uint64{2084, 3914}
 
+// In the story of mixedLimitsSeed, a call ends with a job that counts against no limit, after one that does.
+const mixedLimitsSeed = 1252
+
 // Guarantee 23.
 func TestBatchesKeepAllLimitsAndNoDueJobWaitsForThem(t *testing.T) {
 	t.Parallel()
@@ -34,7 +37,7 @@ func TestBatchesKeepAllLimitsAndNoDueJobWaitsForThem(t *testing.T) {
 	}
 	var all []uint64
 	if *oneSeed == 0 {
-		all = append([]uint64{idleTasksSeed}, restingSeeds...)
+		all = append([]uint64{idleTasksSeed, mixedLimitsSeed}, restingSeeds...)
 	}
 	for seed := first; seed <= last; seed++ {
 		all = append(all, seed)
