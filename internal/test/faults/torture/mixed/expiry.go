@@ -28,7 +28,8 @@ func handleOffers(w *rebase.Worker, pool *pgxpool.Pool) {
 		if _, err := pool.Exec(ctx, offerRunSQL, j.ID, p.N, j.UpdatedAt); err != nil {
 			return err
 		}
-		if j.ExpiresAt.Sub(j.UpdatedAt) > time.Minute { // after an interruption; the run must not wait for that expiry
+		// Restart removes the expiry, and an interruption postpones it. Such a job must still end before the check.
+		if j.ExpiresAt == nil || j.ExpiresAt.Sub(j.UpdatedAt) > time.Minute {
 			return nil
 		}
 		switch p.N % 4 {
