@@ -19,13 +19,15 @@ create trigger mixed_expiry after update of status on rebase.jobs
   for each row when (new.task = 'offer' and new.status = 'cancelled' and old.status <> 'cancelled') execute function mixed.note_expiry();
 
 -- A job has lost its claim without a result. It may have begun if its worker has died, which the history then records.
-create table mixed.interrupted (job bigint, n bigint, claimed timestamptz, at timestamptz, recorded boolean);
+-- Restart removes the expiry, even that of a job which was claimed too late.
+create table mixed.interrupted (job bigint, n bigint, claimed timestamptz, at timestamptz, recorded boolean, restarted boolean);
 
 create function mixed.note_interruption() returns trigger
   language plpgsql security definer
 as $$
 begin
-  insert into mixed.interrupted values (new.id, (new.payload->>'N')::bigint, old.updated_at, now(), new.history is distinct from old.history);
+  insert into mixed.interrupted values (new.id, (new.payload->>'N')::bigint, old.updated_at, now(), new.history is distinct from old.history,
+    new.history is distinct from old.history and new.history -> -1 ->> 'outcome' = 'restarted');
   return null;
 end $$;
 create trigger mixed_interruption after update of status on rebase.jobs
@@ -37,7 +39,8 @@ select i.*, exists (select from mixed.offer_runs r where r.job = i.job and r.cla
 
 create view mixed.checked_expiry (rule, job, wrong, text) as
 select 'expiry', r.job, r.claimed >= o.latest and not exists (
-    select from mixed.reprieves i where i.job = r.job and i.claimed < o.latest and i.claimed < r.claimed and (i.began or i.recorded)),
+    select from mixed.reprieves i where i.job = r.job and i.claimed < r.claimed
+    and (i.restarted and i.n = r.n or i.claimed < o.latest and (i.began or i.recorded))),
   format('a handler began with a claim at %s, and the job had expired by %s', r.claimed, o.latest)
 from mixed.offer_runs r join mixed.offers o using (n)
 union all
