@@ -59,6 +59,7 @@ func (g *generator) continuing() []*call {
 	case 2:
 		outer := g.needed()
 		outer.inside = g.reacting(lasting, false)
+		outer.inside[0].asks = "" // inside a step, the error of an outage arrives before the context ends
 		outer.reaction = pick(g, returned, logged, retried)
 		return []*call{outer, g.needed()}
 	case 3:
