@@ -172,6 +172,6 @@ func TestEachActionOnAJobKeepsTheListFromWhichTheOperatorCame(t *testing.T) {
 		}
 		page = s.send(s.form(page, c.button, c.typed))
 		require.Contains(t, page.body, `class="did"`, name)
-		require.Regexp(t, `/jobs\?did=.*&task=a$|/job\?did=.*&list=task%3Da$`, s.last, name)
+		require.Regexp(t, `/jobs\?did=.*&task=a$|/job\?did=.*&list=task%3Da(#journal)?$`, s.last, name)
 	}
 }

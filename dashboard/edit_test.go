@@ -71,6 +71,7 @@ func TestAnOldFormDoesNotOverwriteANewerPayload(t *testing.T) {
 	require.NoError(t, s.Q.Edit(t.Context(), 1, rebase.Edit{Payload: 7}))
 	a := s.post(action, url.Values{"payload": {"8"}})
 	require.Contains(t, a.text(), "the job has changed since you opened the page")
+	require.Contains(t, a.text(), "The job as it is now 7 ")
 	untouched := "{\r\n  \"to\": \"hush\",\r\n  \"kind\": \"card\"\r\n}"
 	require.Equal(t, http.StatusOK, s.post(action, url.Values{"payload": {untouched}, "forget": {url.QueryEscape("quote & \u202e")}}).code)
 	require.JSONEq(t, "7", string(s.Job(1).Payload))

@@ -273,6 +273,15 @@ func TestTheFormOfLimitsChangesOnlyTheFieldsThatTheOperatorHasChanged(t *testing
 	}
 }
 
+func TestATypedLaneDoesNotGetTheUntouchedLimitsOfItsTask(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Slots: 4, Rate: rebase.Rate{Jobs: 100}}))
+	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Lane: "acme", Slots: 6, Rate: rebase.Rate{Jobs: 50, Burst: 7}}))
+	s.setLimits(s.get("task?task=a"), url.Values{"lane": {"acme"}, "slots": {"5"}})
+	require.Equal(t, "5 50 7", harness.Ask[string](s.Rig, `select concat_ws(' ', slots, jobs, burst) from rebase.limits where lane = 'acme'`))
+}
+
 func TestThePauseOfALaneWithoutJobsWarnsOfItsName(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())

@@ -133,6 +133,7 @@ func TestFireNowAsksBeforeItOverlaps(t *testing.T) {
 	s.Enqueue("a", nil)
 	fire := func(page answer) answer { return s.send(s.form(page, "Fire now", nil)) }
 	require.Equal(t, "Schedule “s” has fired.", fire(s.get("schedules")).message(), "job 1 is not one of the schedule")
+	require.Contains(t, s.get("schedule?schedule=s").text(), "It has NoOverlap, so it misses")
 	question := fire(s.get("schedule?schedule=s"))
 	require.Contains(t, question.text(), "its job 2 has not ended")
 	require.Equal(t, 2, s.Count("true"))

@@ -18,7 +18,7 @@ func TestAFloodIsAFactBeforeItsJobsAreLate(t *testing.T) {
 	report := s.verdict()
 	require.Equal(t, health.OK, report.Level)
 	require.Equal(t, []health.Kind{health.KindBacklog}, kinds(report))
-	require.Regexp(t, `^index has a backlog: 6,000 jobs wait\. Job \d+ of index has been due`, report.Findings[0].Sentence)
+	require.Regexp(t, `^index has a backlog: 6,000 jobs wait, the oldest for [^.]*\. No job ended in the last minute\. Job \d+ of index has been due`, report.Findings[0].Sentence)
 	s.Exec(`update rebase.jobs set created_at = now() - interval '20 min', run_at = now() - interval '20 min'`)
 	require.NotContains(t, kinds(s.verdict()), health.KindBacklog)
 }

@@ -107,6 +107,7 @@ func TestFindingsShowEstimatesAsSuch(t *testing.T) {
 	ids := s.EnqueueMany("post", 2, ledger())
 	s.MoveSequences()
 	s.Exec(`update rebase.jobs set runs = 9, run_at = now() + interval '1 hour' where id = $1`, ids[0])
+	due := s.Enqueue("post", nil)
 	flood := func(change func(*task)) *health.Stats {
 		stats := served(task{Task: "post", Capped: true, Estimated: true, Ready: 10_123, Scheduled: 40_123, Parked: 20_123})
 		change(&stats.Tasks[0])
@@ -119,7 +120,7 @@ func TestFindingsShowEstimatesAsSuch(t *testing.T) {
 		want   string
 	}{
 		{health.KindBacklog, func(*task) {}, "about 10,000 jobs wait"},
-		{health.KindBehind, func(t *task) { t.Behind, t.LateJob = late, ids[0] }, "about 10,000 jobs wait"},
+		{health.KindBehind, func(t *task) { t.Behind, t.LateJob = late, due }, "about 10,000 jobs wait"},
 		{health.KindBehind, func(t *task) { t.Behind, t.LateJob = late, ids[1] }, "about 20,000 jobs wait"},
 	} {
 		require.Contains(t, s.findingOf(flood(c.change), c.kind).Sentence, c.want)

@@ -5,6 +5,8 @@ package browser_test
 import (
 	"fmt"
 	"net/url"
+	"regexp"
+	"strconv"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,7 +45,13 @@ func TestAnActionChangesOnlyTheJobsOfItsPreviewAndAccountsForEach(t *testing.T) 
 				crowd.Meanwhile()
 				u.activate(fmt.Sprintf(`//button[.="%s %s jobs"]`, c.button, format.Number(counted)))
 				u.sees(format.Number(counted-c.missed) + " jobs were " + c.done + ".")
-				u.sees(fmt.Sprintf("The action left %d jobs that had", c.missed))
+				left := 0 // because they have changed, or no longer match
+				for _, m := range regexp.MustCompile(`The action left (?:out )?(\d+) jobs? that had`).FindAllStringSubmatch(u.text(), -1) {
+					n, err := strconv.Atoi(m[1])
+					require.NoError(t, err)
+					left += n
+				}
+				require.Equal(t, c.missed, left)
 				u.sees("The filter also selects " + format.AtLeast(min(size-counted+harness.Latecomers, formIDs), size > counted) + " jobs")
 				crowd.RequireChanged(counted-c.missed, counted)
 			})
