@@ -79,7 +79,7 @@ func TestASequenceWithItsOwnLanePassesTheBacklog(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	ctx, queue := t.Context(), r.Q
-	r.EnqueueMany(string(Fulfil), 400, nil)
+	r.Exec(`select rebase.enqueue($1, '0') from generate_series(1, 400)`, string(Fulfil))
 	for range 6 {
 		_, err := Fulfil.Enqueue(ctx, queue, 7, &rebase.EnqueueOptions{Sequence: "account-42", Lane: "account-42"})
 		require.NoError(t, err)
