@@ -36,7 +36,11 @@ func main() {
 	}
 	laneSlots, _ := strconv.Atoi(os.Getenv("LANE_SLOTS")) // 0 if it is not set
 	worker := rebase.NewWorker(rebase.New(pool, nil), options)
-	rebase.Handle(worker, os.Getenv("TASK"), func(ctx context.Context, job *rebase.Job, ms int) error {
+	rebase.Handle(worker, os.Getenv("TASK"), func(ctx context.Context, job *rebase.Job, payload *int) error {
+		ms := 0
+		if payload != nil {
+			ms = *payload
+		}
 		if job.Task != "index" {
 			return handle(ctx, job, ms)
 		}
