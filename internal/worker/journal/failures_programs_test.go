@@ -29,6 +29,7 @@ type story struct {
 	want     string // the job's status, and its effects in their order
 	advice   string // in the error of its first run; "" if no run may be refused
 	attempts int    // the job's MaxAttempts
+	parallel int    // the number of its first effects that can have any order; want has them sorted
 }
 
 // The advice of refusals.
@@ -178,7 +179,9 @@ func play(t *testing.T, stories map[string]story) {
 	for name, s := range stories {
 		t.Run(name, func(t *testing.T) {
 			job := r.Job(ids[name])
-			require.Equal(t, s.want, strings.Join(append([]string{string(job.Status) + ":"}, worlds[name].effects...), " "), job.LastError)
+			effects := worlds[name].effects
+			slices.Sort(effects[:min(s.parallel, len(effects))])
+			require.Equal(t, s.want, strings.Join(append([]string{string(job.Status) + ":"}, effects...), " "), job.LastError)
 			if s.advice == "" {
 				require.NotContains(t, fmt.Sprint(job.History), "has not begun")
 				return
@@ -202,7 +205,7 @@ func TestAHandlerThatFollowsTheGuideIsNotRefused(t *testing.T) {
 		"the only attempt calls no step twice": {attempts: 1, want: "failed: reserve", run: func(x storyRun) error {
 			return x.then(cmp.Or(x.seq("reserve"), x.checks(false, 1, errUnavailable)), "ship")
 		}},
-		"Try in goroutines": {want: "succeeded: part0 part1 part2 publish", run: func(x storyRun) error {
+		"Try in goroutines": {want: "succeeded: part0 part1 part2 publish", parallel: 3, run: func(x storyRun) error {
 			return x.then(limited(x.ctx, false, 3, 4, func(ctx context.Context, i int) error {
 				return x.in(ctx).try(fmt.Sprint("part", i), i, nil)
 			}), "publish")
