@@ -8,10 +8,12 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The reaper computes the default backoff in SQL, without jitter. It applies from the second death on.
 func TestGoAndSQLHaveTheSameDefaultBackoff(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for attempt, seconds := range map[int]time.Duration{1: 1, 2: 5, 3: 25, 6: 3125, 7: 3600, 100_000: 3600} {

@@ -68,6 +68,7 @@ func TestJobsThatAreCommittedAreNotReportedAsAnError(t *testing.T) {
 // Batches from Go and from SQL insert their keys in the same order, so that they can't deadlock,
 // even under a collation that compares digits as numbers.
 func TestBatchesFromGoAndSQLGoInInTheSameOrder(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRigOn(t, pgtest.Empty(t))
 	name := harness.Ask[string](d, `select current_database() || '_kn'`)

@@ -9,10 +9,12 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
 func TestAdvanceLetsTimePassOnOneNode(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	rigs := []*harness.Rig{harness.NewRig(t), harness.NewRig(t)}
 	c := plain("", rigs...)

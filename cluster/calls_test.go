@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -80,6 +81,7 @@ func inHandler(t *testing.T, q *rebase.Queue, f func(ctx context.Context, job *r
 // A new function with a transaction fails this test until it has a case. This test shows that the queue calls its hook. The
 // tests for Citus show the effect.
 func TestEachCallWithATransactionSendsTheAnchorInIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	api, err := os.ReadFile("../api/rebase.txt")
 	require.NoError(t, err)

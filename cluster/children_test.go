@@ -9,9 +9,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAChildRunsOnTheNodeOfItsParent(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const parent, child rebase.Workflow[any, string] = "parent", "child"
 	rigs := []*harness.Rig{harness.NewRig(t), harness.NewRig(t)}

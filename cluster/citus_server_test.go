@@ -43,6 +43,7 @@ func TestAPoolOfANodeUsesTLSAlthoughTheCoordinatorIsOnASocket(t *testing.T) {
 }
 
 func TestAPoolOfANodePresentsTheCoordinatorsCertificate(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	certificate := pgtest.NewCertificate(t)
 	server := pgtest.ServerWithCertificate(t, certificate)

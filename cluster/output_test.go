@@ -11,9 +11,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestOutputIsStoredOnTheNodeOfItsJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	rigs := []*harness.Rig{harness.NewRig(t), harness.NewRig(t)}
 	start(t, plain("", rigs...), func(_ *cluster.Node, w *rebase.Worker) {

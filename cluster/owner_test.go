@@ -11,6 +11,7 @@ import (
 )
 
 func TestTheOwnerOfAQueueCanUseTheClusterThatAnotherRoleHasMadeOfIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, kind := range []string{"member", "superuser"} {
 		t.Run(kind, func(t *testing.T) {
@@ -28,6 +29,7 @@ func TestTheOwnerOfAQueueCanUseTheClusterThatAnotherRoleHasMadeOfIt(t *testing.T
 }
 
 func TestAGroupThatOwnsOnlyTheTableOfJobsGetsNoObjectOfAClusterOrOfWebhooks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	admin := harness.NewRigOn(t, pgtest.Empty(t))
 	owner, group := admin.Migrators()["owner"], admin.NewRole("group")

@@ -43,6 +43,7 @@ func untilHealth(r *harness.Rig, c *cluster.Cluster, parts ...string) {
 }
 
 func TestEachJobRunsOnTheNodeOfItsKey(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	rigs := map[string]*harness.Rig{"a": harness.NewRig(t), "b": harness.NewRig(t)}
 	c := plain("", rigs["a"], rigs["b"])
@@ -66,6 +67,7 @@ func TestEachJobRunsOnTheNodeOfItsKey(t *testing.T) {
 }
 
 func TestAServerThatIsDownStopsNoOtherAndIsNamed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a := harness.NewRig(t)
 	b, server := harness.Private(t)
@@ -107,6 +109,7 @@ func TestAClusterWithoutAReadyWorkerIsAliveAndNotReady(t *testing.T) {
 }
 
 func TestOneWorkerWhoseLoopStandsStillMakesLiveFail(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a := harness.NewRig(t)
 	c := plain("", a, harness.NewRig(t))
@@ -122,6 +125,7 @@ func TestOneWorkerWhoseLoopStandsStillMakesLiveFail(t *testing.T) {
 }
 
 func TestARunningClusterRefusesChangesAndNamesTheNodeThatHasLeftJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a := harness.NewRig(t)
 	id := a.Enqueue("deaf", nil)
@@ -170,6 +174,7 @@ func TestAHomeNodeThatHangsStopsNoOther(t *testing.T) {
 }
 
 func TestANodeWithoutASchemaStopsNoOtherAndWorksAfterItsMigration(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRigOn(t, pgtest.Empty(t))
 	c := plain("", a, b)
@@ -181,6 +186,7 @@ func TestANodeWithoutASchemaStopsNoOtherAndWorksAfterItsMigration(t *testing.T) 
 }
 
 func TestAnAddedNodeLosesNoEventBeforeItsFirstWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRigOn(t, pgtest.Empty(t))
 	a.Exec(`insert into rebase.subscriptions (topic, task) values ('paid', 'mail'), ('paid', 'bill')`)
@@ -204,6 +210,7 @@ func TestAnAddedNodeLosesNoEventBeforeItsFirstWorker(t *testing.T) {
 }
 
 func TestAScheduleOfTheClusterFiresOnOneNodeAndThatOfAWorkerOnEach(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRig(t)
 	for range 2 { // processes
@@ -223,6 +230,7 @@ func TestAScheduleOfTheClusterFiresOnOneNodeAndThatOfAWorkerOnEach(t *testing.T)
 }
 
 func TestANodeThatRefusesAScheduleLogsWhyAndStartsLater(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a := harness.NewRig(t)
 	rival := a.Worker(nil)
@@ -240,6 +248,7 @@ func TestANodeThatRefusesAScheduleLogsWhyAndStartsLater(t *testing.T) {
 }
 
 func TestRunOnStartFiresWhereItsScheduleDoesAndAGroupHasItsSlotsOnEachNode(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRig(t)
 	release := make(chan struct{})
@@ -261,6 +270,7 @@ func TestRunOnStartFiresWhereItsScheduleDoesAndAGroupHasItsSlotsOnEachNode(t *te
 }
 
 func TestTheJobsOfADrainedNodeAreReportedAlsoAfterItsRemoval(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRig(t)
 	c := plain("b", a, b)
@@ -287,6 +297,7 @@ func TestTheJobsOfADrainedNodeAreReportedAlsoAfterItsRemoval(t *testing.T) {
 }
 
 func TestARemovedNodeIsReportedUnlessItWasSeenEmpty(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRig(t)
 	require.NoError(t, plain("", a, b).Migrate(t.Context()))
@@ -312,6 +323,7 @@ func TestANodeThatReturnsUnderAnotherNameIsNotReported(t *testing.T) {
 
 // With the variable, the worker of b would listen in the database of a.
 func TestWorkersOfAClusterListenOnTheirOwnNode(t *testing.T) {
+	pgtest.InCheck(t)
 	a, b := harness.NewRig(t), harness.NewRig(t)
 	t.Setenv("DATABASE_DIRECT_URL", pgtest.URL(t, a.Pool))
 	start(t, plain("", a, b), nil)
@@ -361,6 +373,7 @@ func TestAProcessWithTheOldListDoesNotReportANodeThatIsBeingAdded(t *testing.T) 
 }
 
 func TestAFailedConnectToAnotherNodeUsesNoAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a := harness.NewRig(t)
 	member, proxy := harness.NewRig(t).Behind()

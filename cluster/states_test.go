@@ -116,6 +116,7 @@ var quickStates = []string{
 }
 
 func TestEachCallTreatsANodeAccordingToItsState(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for kind, states := range map[string][]nodeState{"plain": plainStates, "citus": citusStates} {
 		for _, want := range slices.Concat(commonStates, states) {
@@ -138,6 +139,7 @@ func TestEachCallTreatsANodeAccordingToItsState(t *testing.T) {
 
 // In these states, the cluster has no node with a queue.
 func TestEachCallReportsACoordinatorThatIsUnmigratedOrWasNeverReached(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	noRoster := onHome(`drop table rebase_cluster.nodes`)
 	for name, want := range map[string]struct {

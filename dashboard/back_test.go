@@ -9,9 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAnActionReturnsToTheListThatTheOperatorCameFrom(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	of := "&of=" + url.QueryEscape("status=failed&task=a") + "&list=" + url.QueryEscape("status=failed&task=a")
 	for _, c := range []struct{ list, preview, button string }{
@@ -45,6 +47,7 @@ func TestAnActionReturnsToTheListThatTheOperatorCameFrom(t *testing.T) {
 }
 
 func TestRunNowStatesThatASleepingJobSleepsAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	formCases()["end a sleep"].prepare(s)
@@ -64,6 +67,7 @@ func TestThePageAfterRunNowExplainsWaitsOnlyInAListWithChangedJobs(t *testing.T)
 }
 
 func TestAnActionAndItsSecondClickLeadToTheScreenOfTheButton(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, _ := hookSite(t)
 	s.dead("a", "boom", 6)
@@ -156,6 +160,7 @@ func TestARestartReturnsToTheListOfRunningJobs(t *testing.T) {
 }
 
 func TestEachActionOnAJobKeepsTheListFromWhichTheOperatorCame(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const list = "jobs?task=a"
 	for _, name := range []string{

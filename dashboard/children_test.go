@@ -13,9 +13,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestThePagesNameTheAwaitedChildOrEvents(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	p := s.Parents()
@@ -37,6 +39,7 @@ func TestThePagesNameTheAwaitedChildOrEvents(t *testing.T) {
 }
 
 func TestThePreviewOfACancellationNamesTheChildrenThatEnd(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	p := s.Parents()
@@ -46,6 +49,7 @@ func TestThePreviewOfACancellationNamesTheChildrenThatEnd(t *testing.T) {
 }
 
 func TestThePageOfAParentNamesTheGrandchildThatFails(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	const failure = `the payment service has refused the request: card <declined>`
@@ -66,6 +70,7 @@ func TestThePageOfAParentNamesTheGrandchildThatFails(t *testing.T) {
 }
 
 func TestTheBoxOfAChildThatHasDiedOfItsOwnChildNamesTheCause(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	purchase, fulfil, _ := s.Nested(func(context.Context, *rebase.Job) error { return rebase.Permanent(errors.New("card declined")) })

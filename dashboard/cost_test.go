@@ -30,6 +30,7 @@ func (s *site) allocated(path string) uint64 {
 
 // The test is not parallel, because it counts the memory of the whole process.
 func TestPagesDoNotLoadThePayloadsOfABacklog(t *testing.T) {
+	pgtest.InCheck(t)
 	pgtest.Alone(t)
 	s := newSite(t, ann())
 	s.Exec(`insert into rebase.jobs (task, payload) values ('video', to_jsonb(repeat('frame ', 17000) || 'end'))`)
@@ -84,6 +85,7 @@ func TestAnExcerptShowsTheTextAmongCharactersOfSeveralBytes(t *testing.T) {
 }
 
 func TestSchedulesHavePagesAndActionsReturnToThem(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Exec(`insert into rebase.schedules (id, task, cron, zone, next_slot, next_run_at)

@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // fillStates gives the tasks a and b each 4 ready, 3 scheduled and 2 running jobs, of which one has not started. One
@@ -65,6 +66,7 @@ func TestTheRowOfANodeCountsEachState(t *testing.T) {
 }
 
 func TestTheRetriesOfALargeBacklogAreAMinimum(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.serve("a", "b")

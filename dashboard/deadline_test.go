@@ -9,9 +9,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestARunningJobShowsWhenItTimesOut(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	w := s.Worker(&rebase.WorkerOptions{Timeout: 330 * time.Minute})

@@ -37,6 +37,7 @@ func (s *site) declined() {
 func (s *site) editAction() string { return s.get("edit?id=1").links("do=edit")[0] }
 
 func TestAnOperatorEditsADeadLetterAndMarksIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.declined()
@@ -64,6 +65,7 @@ func TestAnOperatorEditsADeadLetterAndMarksIt(t *testing.T) {
 }
 
 func TestAnOldFormDoesNotOverwriteANewerPayload(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.declined()
@@ -81,6 +83,7 @@ func TestAnOldFormDoesNotOverwriteANewerPayload(t *testing.T) {
 }
 
 func TestAnEditNeitherRevealsNorOverwritesWhatRedactHides(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := redacting(t, func(j *rebase.Job) {
 		copy(j.Payload, bytes.ReplaceAll(j.Payload, []byte("hush"), []byte("****")))
@@ -114,6 +117,7 @@ func TestAnEditNeitherRevealsNorOverwritesWhatRedactHides(t *testing.T) {
 }
 
 func TestAnOperatorMovesAJobInTimeAndBetweenLanes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("pay", &rebase.EnqueueOptions{Lane: "a"})
@@ -197,6 +201,7 @@ func TestAFormThatIsTooLongIsReadOnlyUpToTheLimitThatItsErrorNames(t *testing.T)
 
 // Most of the large payload is one string. With the race detector, half a million numbers can use up the time of an action.
 func TestAPayloadOfTheMaximumSizeCanBeCopied(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, limit := range []int{1000, 1 << 20} {
 		s := siteOn(t, harness.NewRigWith(t, pgtest.New(t), &rebase.Options{MaxPayload: limit}), ann())

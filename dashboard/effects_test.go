@@ -8,6 +8,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // entangled returns a site with the operator's role, and the owner's rig. Job 1 is running, and jobs 2 to 12 follow in its sequence.
@@ -23,6 +24,7 @@ func entangled(t *testing.T) (*site, *harness.Rig) {
 }
 
 func TestARestartAffectsNoOtherJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, r := entangled(t)
 	require.Regexp(t, `attempt \d was restarted`, s.confirm("confirm?do=restart&id=1").text())
@@ -33,6 +35,7 @@ func TestARestartAffectsNoOtherJob(t *testing.T) {
 }
 
 func TestQuestionsNameTheJobsThatAnActionStartsOrCancels(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, r := entangled(t)
 	require.Regexp(t, `This also cancels 1 job .*: 13\..*comes next: 2\..*enqueues 1 job of task "<undo>"`, s.get("confirm?do=cancel&id=1").text())
@@ -46,6 +49,7 @@ func TestQuestionsNameTheJobsThatAnActionStartsOrCancels(t *testing.T) {
 }
 
 func TestARunningJobIsMarkedOnlyAfterAQuestionThatAnnouncesTheInterruption(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, _ := entangled(t)
 	require.Equal(t, http.StatusConflict, s.post("job?do=mark&id=1", nil).code)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 var markedField = regexp.MustCompile(`<label>([^<]*)<bdi id="fault"[^>]*>([^<]*)</bdi><\w+ name="(\w+)"[^>]* aria-invalid="true" aria-describedby="fault" autofocus>`)
@@ -28,6 +29,7 @@ func (a answer) fault() string {
 }
 
 func TestARefusedFormKeepsItsInputAndMarksItsField(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, c := range []struct {
 		form  string
@@ -64,6 +66,7 @@ func TestARefusedFormKeepsItsInputAndMarksItsField(t *testing.T) {
 }
 
 func TestInputIsShownAlthoughItsFormIsGone(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for form, field := range map[string]string{"forget a step": "payload", "send an awaited signal": "value", "mark": "reason"} {
 		for _, end := range []string{`update rebase.jobs set status = 'succeeded', dead = false, finished_at = now(), updated_at = now()`, `delete from rebase.jobs`} {
@@ -107,6 +110,7 @@ func TestARefusedFilterOrSelectionStaysOnItsList(t *testing.T) {
 }
 
 func TestAPageThatReloadsItselfHasNoFieldThatAReloadWouldErase(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	field := regexp.MustCompile(`<textarea|<select|<input (name|type="[^h])`)
 	s := newSite(t, ann())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // lead returns the heading of a job with the lines below it.
@@ -21,6 +22,7 @@ func (a answer) lead() string {
 }
 
 func TestTheHeadingOfAJobHasItsKeyAndItsNoteUnlessTheyAreHidden(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	path := jobPath(s.Enqueue("order", harness.Keyed("<i>order-17</i>")))
@@ -46,6 +48,7 @@ func TestTheHeadingOfAJobHasItsKeyAndItsNoteUnlessTheyAreHidden(t *testing.T) {
 }
 
 func TestTheHeadingOfAWaitingJobNamesTheCallThatCouldNotBegin(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	path := jobPath(s.Enqueue("order", nil))

@@ -17,6 +17,7 @@ import (
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A place is a page with texts that an operator sees. Those that begin with "hush-" are hidden from readers by default.
@@ -85,6 +86,7 @@ func redactTexts(j *rebase.Job) {
 }
 
 func TestEachPlaceShowsItsTextOnlyToUsersWhoMaySeeIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	operator := newSite(t, ann())
 	users := map[string]struct {

@@ -18,9 +18,11 @@ import (
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheListShowsTheDurationOfTheLastRunWithoutLaterWaits(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	ids := s.EnqueueMany("fetch", 4, nil)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheButtonsOfALaneKeepAConcurrentChangeOfItsLimits(t *testing.T) {
@@ -95,6 +96,7 @@ func TestALimitAppliesToTheLaneThatItsFormShows(t *testing.T) {
 }
 
 func TestALaneWithBlanksAroundItIsRefusedUnlessItExists(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("a", &rebase.EnqueueOptions{Lane: "acme"})

@@ -67,6 +67,7 @@ func (s *site) nodesPage(texts ...string) answer {
 }
 
 func TestTheClusterPageHasARowForEachNode(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	n := newNodes(t, "eu", "us", "asia", "old")
 	n[2].Drained = true
@@ -88,6 +89,7 @@ func TestTheClusterPageHasARowForEachNode(t *testing.T) {
 }
 
 func TestEachNodeCountsItsOwnBacklog(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	n := newNodes(t, "eu", "us")
 	for i, jobs := range []int{6001, 7002} {
@@ -107,6 +109,7 @@ func TestTheOtherNodesAreShownWhileTheHomeNodeIsDown(t *testing.T) {
 }
 
 func TestEachNodeHasItsOwnDashboardWithTheSameRules(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	n := newNodes(t, "eu", "us")
 	var id int64

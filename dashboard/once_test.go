@@ -218,6 +218,7 @@ func formCases() map[string]formCase {
 
 // Each form is sent twice, and once more after its subject has returned to the state of the page.
 func TestNoFormHasItsEffectTwice(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	var mu sync.Mutex
 	var sent []form
@@ -308,6 +309,7 @@ func requireACaseForEachForm(t *testing.T, sent []form) {
 
 // An operator can open two pages, and then press a button on each.
 func TestAPressDoesNotOutdateTheButtonOfAnotherSubject(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for difference, buttons := range map[string][2]string{
 		"do":       {"do=resume&task=a", "do=pause&task=a"},
@@ -380,6 +382,7 @@ func TestAFormThatWasRejectedCanBeSentAgain(t *testing.T) {
 }
 
 func TestAnOutdatedFormKeepsTheOperatorsText(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for page, button := range map[string]string{"edit?id=1": "Save", "copy?id=1": "Enqueue"} {
 		s := newSite(t, ann())
@@ -406,6 +409,7 @@ func TestAnActionOnChosenRowsLeavesOutThoseThatHaveChanged(t *testing.T) {
 }
 
 func TestAJobThatKeepsRunningCanBeCancelled(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("a", nil)
@@ -416,6 +420,7 @@ func TestAJobThatKeepsRunningCanBeCancelled(t *testing.T) {
 }
 
 func TestACancellationLeavesAJobThatHasFailedAndWasRepairedSinceItsPage(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for attempts, failure := range map[int]error{1: harness.ErrBoom, 3: rebase.Permanent(harness.ErrBoom)} {
 		s := newSite(t, ann())
@@ -438,6 +443,7 @@ func TestTheTimeOfAPageIsChecked(t *testing.T) {
 }
 
 func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	runs := all(executing(`update rebase.jobs set run_at = now() where id = 1`), returning(rebase.Snooze(time.Hour)))
 	for name, c := range map[string]formCase{

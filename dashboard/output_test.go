@@ -13,9 +13,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestOnlyAnOperatorWithoutRedactSeesTheOutputByRunAndStep(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.WithOutput()
@@ -32,6 +34,7 @@ func TestOnlyAnOperatorWithoutRedactSeesTheOutputByRunAndStep(t *testing.T) {
 }
 
 func TestThePageOfARunningJobShowsItsNewestOutputAndReloadsItself(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("import", nil)

@@ -15,9 +15,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheLogAndThePageShowTheLineOfAPanic(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	_, _, line, _ := runtime.Caller(0)
 	bugs := []func(){
@@ -65,6 +67,7 @@ func TestTheLogAndThePageShowTheLineOfAPanic(t *testing.T) {
 }
 
 func TestThePageMarksACutErrorAndHasTheWholeOneAfterRedact(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := redacting(t, func(j *rebase.Job) {
 		j.LastError = strings.ReplaceAll(j.LastError, "secret", "*")

@@ -33,6 +33,7 @@ func TestARoleThatCannotRecordAPressCannotAct(t *testing.T) {
 }
 
 func TestAnOperatorWithTheGrantsOfThePreviousReleaseCanPressAfterTheMigration(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	owner := harness.NewRigOn(t, pgtest.Empty(t))
 	owner.MigrateTo(31)
@@ -51,6 +52,7 @@ func TestAnOperatorWithTheGrantsOfThePreviousReleaseCanPressAfterTheMigration(t 
 }
 
 func TestTheMigrationLetsOnlyRolesThatMayChangeJobsRecordPresses(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	owner := harness.NewRigOn(t, pgtest.Empty(t))
 	owner.MigrateTo(31)
@@ -78,6 +80,7 @@ func TestAPressDeletesThePressesThatAreMoreThanAWeekOld(t *testing.T) {
 
 // Both clicks wait for a connection, and then proceed at the same time.
 func TestDoubleClicksOfAnOperatorOnABusyPoolActOnceEach(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	owner := newSite(t, nil)
 	role := harness.Role(t, owner.Pool, "operator")

@@ -16,11 +16,13 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Each case has a task of its own, with two jobs that are older than the preview. One enters the filter before the
 // preview, and the other one after it.
 func TestAnActionLeavesAJobThatHasEnteredItsFilterSinceThePreview(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	set := func(assignments string) func(int64) {
@@ -68,6 +70,7 @@ func TestAnActionLeavesAJobThatHasEnteredItsFilterSinceThePreview(t *testing.T) 
 }
 
 func TestJobsThatStartOrFailAfterThePreviewAreStillCancelled(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	for i, of := range []string{"", "error=boom", "status=pending", "status=pending&state=retrying", "status=pending&state=scheduled", "waits=retry"} {
@@ -230,6 +233,7 @@ func TestThePreviewOfALongerListOffersItsFirstJobsUnlessTheyKeepAnOrder(t *testi
 }
 
 func TestTheButtonsOfAFindingSelectOnlyTheRetriesOfItsLane(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	harness.AvoidClockBoundary()

@@ -22,6 +22,7 @@ func (s *site) outranked() string {
 }
 
 func TestThePagesNameTheHigherPriority(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	job := s.get(s.outranked())

@@ -37,6 +37,7 @@ func (s *site) requireRows(headings ...string) {
 }
 
 func TestActionsOnAnErrorConcernOnlyTheJobsOfItsRow(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := redacting(t, func(j *rebase.Job) { j.LastError = strings.ReplaceAll(j.LastError, "bob@example.org", "…") })
 	const refused = "Delete 40 dead letters of mail whose error contains connection refused?"
@@ -119,6 +120,7 @@ func TestTheLinkToTheNextPageContainsNoHiddenLane(t *testing.T) {
 
 // The page of a job contains its error three times: below the heading, in the last error and in the history.
 func TestTheRedactOfTheDocumentHidesTheError(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := redacting(t, func(job *rebase.Job) {
 		job.Payload = nil

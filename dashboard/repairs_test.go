@@ -29,6 +29,7 @@ func (s *site) confirm(path string) answer {
 }
 
 func TestTheVerdictIsAvailableAsJSON(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	s.serve("a")
@@ -92,6 +93,7 @@ func TestARetiredSubscriberIsRemoved(t *testing.T) {
 }
 
 func TestARunningJobShowsItsWorkAndIsRestarted(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("import", nil)
@@ -117,6 +119,7 @@ func TestARunningJobShowsItsWorkAndIsRestarted(t *testing.T) {
 }
 
 func TestCancelledJobsAreRedrivenOnlyIfTheSelectionNamesThem(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	ids := append(s.EnqueueMany("a", 4, nil), s.dead("a", "boom", 3)...)
@@ -159,6 +162,7 @@ func TestACopyIsEditedAndEnqueued(t *testing.T) {
 }
 
 func TestACopyInASequenceKeepsAnyOutcome(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	for _, anyOutcome := range []bool{false, true} {
@@ -171,6 +175,7 @@ func TestACopyInASequenceKeepsAnyOutcome(t *testing.T) {
 }
 
 func TestAScheduleShowsItsIntervalAndItsLastRuns(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Every: time.Second, Task: "a"}))

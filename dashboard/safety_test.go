@@ -63,6 +63,7 @@ func nastySite(t *testing.T, opts *dashboard.Options) *site {
 
 // Each page that can be reached is checked for foreign markup and control characters.
 func TestTextOfUsersStaysTextOnEveryPage(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := nastySite(t, ann())
 	pages := s.crawl()
@@ -90,6 +91,7 @@ func TestTextOfUsersStaysTextOnEveryPage(t *testing.T) {
 
 // A link selects jobs by names with line breaks and other characters that browsers change in forms.
 func TestLinksSelectJobsWhateverTheirNamesAre(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := nastySite(t, ann())
 	for _, m := range addresses.FindAllStringSubmatch(s.get("dead").body, -1) {
@@ -140,6 +142,7 @@ func actionSite(t *testing.T, opts *dashboard.Options) (*site, int64) {
 }
 
 func TestOnlyOperatorsCanAct(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, opts := range map[string]*dashboard.Options{
 		"no options": nil, "no Operator": {}, "a user who may only read": {Operator: func(*http.Request) string { return "" }},
@@ -165,6 +168,7 @@ func TestOnlyOperatorsCanAct(t *testing.T) {
 }
 
 func TestActionsFromOtherSitesAreRejected(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, id := actionSite(t, ann())
 	before := s.fingerprint()
@@ -197,6 +201,7 @@ func TestActionsBehindAPlainProxyNeedATrustedOrigin(t *testing.T) {
 }
 
 func TestAGetChangesNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, id := actionSite(t, ann())
 	before := s.fingerprint()
@@ -208,6 +213,7 @@ func TestAGetChangesNothing(t *testing.T) {
 }
 
 func TestTheOperatorIsInTheLogAndInTheReason(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	one, two, three := s.Enqueue("a", nil), s.Enqueue("b", nil), s.Enqueue("b", nil)
@@ -242,6 +248,7 @@ func secretSite(t *testing.T, opts *dashboard.Options) *site {
 }
 
 func TestReadersSeeNoPayloadsMetaAndErrors(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := secretSite(t, nil)
 	for address, a := range s.crawl() {
@@ -259,6 +266,7 @@ func TestReadersSeeNoPayloadsMetaAndErrors(t *testing.T) {
 
 // Handlers write notes of their progress, which may contain data of customers.
 func TestReadersSeeNoNotesOfProgress(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, opts := range []*dashboard.Options{nil, ann()} {
 		s := newSite(t, opts)
@@ -272,6 +280,7 @@ func TestReadersSeeNoNotesOfProgress(t *testing.T) {
 }
 
 func TestRedactHidesTextFromOperatorsToo(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	opts := ann()
 	opts.Redact = func(j *rebase.Job) {
@@ -295,6 +304,7 @@ func TestRedactHidesTextFromOperatorsToo(t *testing.T) {
 }
 
 func TestAnEmptySelectionIsRejected(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, _ := actionSite(t, ann())
 	before := s.fingerprint()

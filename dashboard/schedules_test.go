@@ -9,9 +9,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheListMarksAScheduleThatNoWorkerDeclares(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	declaring := func(id string) *rebase.Worker {
@@ -32,6 +34,7 @@ func TestTheListMarksAScheduleThatNoWorkerDeclares(t *testing.T) {
 }
 
 func TestTheListShowsTheNewerOfTheLastSlotAndTheRunOnStart(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	start := func() {

@@ -13,6 +13,7 @@ import (
 )
 
 func TestPagesAndTheirCommandsNameAnotherSchema(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	q := rebase.New(pgtest.Empty(t), &rebase.Options{Schema: "billing", Logger: pgtest.Logger(t)})
 	board := dashboard.New(q, ann())

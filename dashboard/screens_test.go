@@ -60,6 +60,7 @@ func TestAnOldSchemaIsReported(t *testing.T) {
 }
 
 func TestALateMigrationIsNamedByThePagesAndByTheVerdict(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.MigrateTo(schema.NewestVersion() - 1)
@@ -217,6 +218,7 @@ func (s *site) follow(path string) answer {
 }
 
 func TestAJobShowsItsChildrenAndItsResult(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	made, err := s.Q.Enqueue(t.Context(), "report", nil, &rebase.EnqueueOptions{Children: []rebase.Item{{Task: "page"}, {Task: "page"}}})
@@ -234,6 +236,7 @@ func TestAJobShowsItsChildrenAndItsResult(t *testing.T) {
 }
 
 func TestTenDeadLettersAreRedrivenFirstAndThenTheRest(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	ids := s.dead("a", "refused", 25)
@@ -259,6 +262,7 @@ func TestTenDeadLettersAreRedrivenFirstAndThenTheRest(t *testing.T) {
 }
 
 func TestSelectedJobsAreChangedAndOthersAreNot(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	ids := s.EnqueueMany("a", 4, &rebase.EnqueueOptions{Delay: time.Hour})
@@ -312,6 +316,7 @@ func TestATaskIsPausedAndResumed(t *testing.T) {
 }
 
 func TestLimitsAreSetAndRemoved(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("a", nil)

@@ -18,6 +18,7 @@ import (
 )
 
 func TestPendingJobsHaveATabForEachState(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.EnqueueMany("a", 60, nil)

@@ -15,9 +15,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheTimelineShowsTriesAndOnlyOperatorsSeeTheirErrors(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for sees, opts := range map[bool]*dashboard.Options{true: ann(), false: {}} {
 		s := newSite(t, opts)
@@ -39,6 +41,7 @@ func TestTheTimelineShowsTriesAndOnlyOperatorsSeeTheirErrors(t *testing.T) {
 }
 
 func TestWithPerStepTheTimeoutBeginsAtTheLatestStep(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("agent", nil)
@@ -59,6 +62,7 @@ func TestWithPerStepTheTimeoutBeginsAtTheLatestStep(t *testing.T) {
 }
 
 func TestThePageOfAJobHasItsVersionEvenIfItsErrorIsHidden(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	id := s.Enqueue("order", nil)
@@ -118,6 +122,7 @@ insert into rebase.steps (job, kind, name, at, deadline, sleeps, value) values
 }
 
 func TestALongWorkflowShowsItsLatestStepsAndLinksToWholeValues(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("agent", nil)

@@ -35,6 +35,7 @@ func (s *site) waits() {
 }
 
 func TestAnOperatorBrowsesWaitingJobsAndCancelsThoseWithTheWrongSignal(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	require.Contains(t, s.get("waiting").heading(), "No job waits")
@@ -65,6 +66,7 @@ func TestAnOperatorBrowsesWaitingJobsAndCancelsThoseWithTheWrongSignal(t *testin
 }
 
 func TestWaitingJobsRevealNothingThatIsHidden(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := redacting(t, func(j *rebase.Job) {
 		j.Sequence = ""
@@ -89,6 +91,7 @@ func (s *site) fired(id string) int64 {
 }
 
 func TestTheListOfSchedulesShowsTheLastOutcomes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.fired("bill")
@@ -110,6 +113,7 @@ func (s *site) deliver(hooks *webhook.Dispatcher) {
 }
 
 func TestAFailingEndpointShowsItsErrorToOperators(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, status := range []int{http.StatusServiceUnavailable, http.StatusMovedPermanently} { // a retry, and a dead letter
 		s, hooks := hookSiteWith(t, status)

@@ -112,6 +112,7 @@ func advanceAndNotify(t *testing.T, r *harness.Rig, d time.Duration, task string
 }
 
 func TestAdvanceEndsEachWaitForASleepingWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range hourLong {
 		t.Run(name, func(t *testing.T) {
@@ -145,6 +146,7 @@ func TestAdvanceEndsEachWaitForASleepingWorker(t *testing.T) {
 }
 
 func TestAdvanceRefillsRates(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	hourly := rebase.Rate{Jobs: 1, Per: time.Hour}
 	for name, opts := range map[string]*rebase.TaskOptions{"task": {Rate: hourly}, "lane": {LaneRate: hourly}} {
@@ -223,6 +225,7 @@ func TestAdvanceReachesTheLongestWaitOfADebouncedJob(t *testing.T) {
 }
 
 func TestAdvanceEndsNoLeaseFiresNoScheduleAndMakesNoJobLate(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	started, finish := make(chan bool, 3), make(chan bool)

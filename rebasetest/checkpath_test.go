@@ -71,6 +71,7 @@ func stores(step, field string) handler {
 }
 
 func TestCheckPathFailsUntilTheVersionOfAChangedHandlerIsRaised(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	const file = "testdata/paths/send-mail+paid.v1.txt"
 	original := b.versioned(1, stores("charge", "id"))
@@ -130,6 +131,7 @@ func TestEachTaskAndNameGetsItsOwnPortableFile(t *testing.T) {
 }
 
 func TestAPathDependsOnNeitherIDsNorTheOrderOfParallelWork(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	type receipt struct{ Parcel string }
 	const (
@@ -232,6 +234,7 @@ func (b *bench) recordedPath(job *rebase.Job, name string) string {
 }
 
 func TestAPathNamesTheFieldsOfAValueAndHidesOnlyIDs(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	for i, c := range []struct{ step, value, want string }{
 		{"nested", `{"a": {"b": [[{"c": 1}]]}}`, `"nested" {a, a.b, a.b[][].c}`},

@@ -11,10 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
 func TestJobFromReturnsTheJobOfEachContextOfAHandler(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, inWorker := range []bool{true, false} {
 		b := newBench(t)

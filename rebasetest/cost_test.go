@@ -67,6 +67,7 @@ func (b *bench) costOfSleeps(sleeps int) cost {
 }
 
 func TestWorkAllReadsAsMuchForEachJobWhateverTheirNumber(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	few, many := newBench(t).costOfJobs(30), newBench(t).costOfJobs(300)
 	t.Log(few, many)
@@ -75,6 +76,7 @@ func TestWorkAllReadsAsMuchForEachJobWhateverTheirNumber(t *testing.T) {
 }
 
 func TestFinishWritesAsMuchForEachSleepWhateverTheirNumber(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	few, many := newBench(t).costOfSleeps(5), newBench(t).costOfSleeps(50)
 	t.Log(few, many)
@@ -83,6 +85,7 @@ func TestFinishWritesAsMuchForEachSleepWhateverTheirNumber(t *testing.T) {
 }
 
 func TestTheJobsThatHadEndedBeforeATestCostItNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const ended = `
 		insert into rebase.jobs (task, status, dead, finished_at, detailed)

@@ -8,10 +8,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
 func TestASubscriberReadsTheStepsOfAJobThatHasEndedInTheTransaction(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const apologise rebase.Task[mail] = "apologise"
 	for way, returns := range map[string]error{"CancelTx": rebase.Snooze(0), "ErrCancelled": rebase.ErrCancelled, "failure": rebase.Permanent(context.Canceled)} {

@@ -71,6 +71,7 @@ func (b *bench) finish(w *rebase.Worker, id int64) string {
 }
 
 func TestFinishRunsAFamilyAndSkipsTimeInItsOrder(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, driver := range []string{"pgx", "database/sql"} {
 		t.Run(driver, func(t *testing.T) {
@@ -168,6 +169,7 @@ func TestFinishRunsAMockedChild(t *testing.T) {
 }
 
 func TestFinishSkipsTimeInTheSchemaOfItsWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newNamedBench(t, pgtest.Empty(t))
 	require.Equal(t, "parcel", b.finish(b.shop(), b.order(time.Hour)))

@@ -82,6 +82,7 @@ func TestFinishLetsALongTryUseUpItsAttempts(t *testing.T) {
 
 // The history still contains the earlier tries. Counting them again in each run would exceed 200 in the 20th run.
 func TestFinishCountsEachFailedTryOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const runs = 25
 	b := newBench(t)

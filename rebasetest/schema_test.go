@@ -37,6 +37,7 @@ func (l *listener) Logf(format string, args ...any) {
 }
 
 func TestAFailureNamesTheSchemaAndTheOtherQueues(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	missing, unused := newNamedBench(t, pgtest.Empty(t)), newNamedBench(t, pgtest.New(t))
 	job := &rebase.Job{ID: 1, Task: string(sendMail)}
@@ -63,6 +64,7 @@ func TestAFailureNamesTheSchemaAndTheOtherQueues(t *testing.T) {
 }
 
 func TestAnUnusedDefaultQueueAlongsideAnotherOneIsReportedWithoutAFailure(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newNamedBench(t, pgtest.New(t))
 	unnamed := rebase.New(b.pool, nil)

@@ -17,6 +17,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/sealed"
 )
 
@@ -242,6 +243,7 @@ func snoozesAfter(t *testing.T, get func(*shop, context.Context, *rebase.Job) (l
 }
 
 func TestAJobWhoseKeyIsMissingStopsUntilADeployBringsIt(t *testing.T) {
+	pgtest.InCheck(t)
 	for name, newReader := range readers {
 		t.Run(name, func(t *testing.T) {
 			s := newReader(t)
@@ -318,6 +320,7 @@ func TestWithoutKeysAnEnqueueFails(t *testing.T) {
 }
 
 func TestOtherFailuresUseAttemptsAndShowNoValue(t *testing.T) {
+	pgtest.InCheck(t)
 	fails := func(h func(letter) error) func(*rebase.Worker) {
 		return func(w *rebase.Worker) {
 			rebase.Handle(w, "print", func(_ context.Context, _ *rebase.Job, l letter) error { return h(l) }, nil)

@@ -15,6 +15,7 @@ import (
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/sealed"
 )
 
@@ -69,6 +70,7 @@ func (b backlog) page(path string) string {
 }
 
 func TestJobsThatWaitForAKeyAreAFindingUntilItIsDeployed(t *testing.T) {
+	pgtest.InCheck(t)
 	for name, register := range plainHandlers {
 		t.Run(name, func(t *testing.T) {
 			b := newBacklog(t, register)

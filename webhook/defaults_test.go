@@ -13,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -56,6 +57,7 @@ func TestADeliveryHasEightAttemptsByDefault(t *testing.T) {
 
 // A worker's row contains the limits with which it claims and runs the jobs of a task.
 func TestAWorkerGetsTheLimitsOfItsDispatcher(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const task = `'` + webhook.Task + `'`
 	limitsSQL := `select format('%s slots, %s for an endpoint, %s s', ` +

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -26,6 +27,7 @@ func verify(t *testing.T, got received, secret webhook.Secret) error {
 // The id and the body are the same in every attempt. Each attempt has its own number and timestamp, and each can be
 // verified by itself.
 func TestEveryAttemptSendsTheSameIDAndBytesAndIsSignedAnew(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, func(n int, w http.ResponseWriter) {
@@ -73,6 +75,7 @@ func TestTimestampIsTheDatabasesClock(t *testing.T) {
 
 // A redelivery is the same delivery, and continues to count its attempts.
 func TestRedeliveryKeepsTheIDAndGoesOnCounting(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, nil)
@@ -110,6 +113,7 @@ func TestRedeliverRefusesWhatIsNoFinishedDelivery(t *testing.T) {
 // If an endpoint is changed while a delivery waits, the attempt uses the new endpoint. The row contains only the endpoint's
 // id.
 func TestAnEditedEndpointIsSentAsItIsNow(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	before, after := receive(t, status(500)), receive(t, nil)
@@ -129,6 +133,7 @@ func TestAnEditedEndpointIsSentAsItIsNow(t *testing.T) {
 // During a rotation, a delivery has both signatures, and later only the new one. This also applies to deliveries that were
 // enqueued before the rotation.
 func TestRotationHoldsForDeliveriesEnqueuedBefore(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, status(500))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 	"github.com/rebasejobs/rebase/webhook"
 )
@@ -23,6 +24,7 @@ func refuse(code int, retryAfter string) func(int, http.ResponseWriter) {
 }
 
 func TestRetryAfterPausesOnlyItsEndpoint(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, code := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
 		r := newRig(t)
@@ -61,6 +63,7 @@ func TestAnEndpointThatAlwaysAsksForAPauseGetsDeadLetters(t *testing.T) {
 }
 
 func TestWaitingDeliveriesContinueAfterThePause(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, attempts := range []int{1, 2} { // the refused delivery is a dead letter, or waits for an hour
 		r := newRig(t)
@@ -85,6 +88,7 @@ func TestWaitingDeliveriesContinueAfterThePause(t *testing.T) {
 }
 
 func TestOtherRefusalsPauseNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		code             int

@@ -262,6 +262,7 @@ func TestPGStoreMigratesFromManyProcessesAtOnce(t *testing.T) {
 
 // The store and the dispatcher together.
 func TestDeliveriesByPGStore(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	s := r.pgStore()

@@ -35,6 +35,7 @@ func (r *rig) lanes() []string {
 
 // Each subscriber gets a delivery of its own, with the same body, if and only if the transaction commits.
 func TestPublishedEventsArriveIfTheTransactionCommits(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	first, second, other := receive(t, nil), receive(t, nil), receive(t, nil)
@@ -323,6 +324,7 @@ func TestPublishReadsOnlyColumnsWithoutSecrets(t *testing.T) {
 
 // The caller's transaction may have a search_path in which PostgreSQL's names mean something else.
 func TestPublishDoesNotDependOnTheSearchPath(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	desk := harness.NewRig(t)
 	s := storeOn(desk.Pool, newSealer(t, 'k'))

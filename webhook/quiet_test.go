@@ -14,12 +14,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
 // Five dead endpoints with a backlog occupy all the slots that they may. Deliveries from another process to a live endpoint
 // need neither a poll nor the end of one of those requests.
 func TestADeliveryIsNotLateForOthersBacklog(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const deads, backlog = deadEndpoints, 20
 	r := newRig(t)

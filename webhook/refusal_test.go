@@ -35,6 +35,7 @@ const notAllowed = ": not in ClientOptions.Allow"
 
 // Addresses that are not public, given as a name or as an address.
 func TestForbiddenDestinationsFailAfterOneAttemptWithTheKindOfAddress(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	client := r.guarded(nil, names(map[string][]string{
@@ -61,6 +62,7 @@ func TestForbiddenDestinationsFailAfterOneAttemptWithTheKindOfAddress(t *testing
 
 // Redirects are never followed, whatever their status and target.
 func TestRedirectsFailAfterOneAttemptAndLeadNowhere(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	trap := newTrap(t)
@@ -80,6 +82,7 @@ func TestRedirectsFailAfterOneAttemptAndLeadNowhere(t *testing.T) {
 // A maintenance page and a wrong result of a name server are temporary. The operator can send the deliveries again that
 // they ended.
 func TestDeliveriesThatARedirectOrAWrongAddressEndedCanBeSelectedAndSentAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	var wrong atomic.Bool
@@ -144,6 +147,7 @@ func withHeader(secrets []webhook.Secret, addr, name, value string) webhook.Endp
 // If a store cannot decode its own endpoint, it returns an error of this package. The delivery ends, because another
 // attempt would have the same result.
 func TestAStoresBadEndpointFailsAfterOneAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	for _, text := range []string{"", "whsec_", "whsec_c2hvcnQ="} {
@@ -158,6 +162,7 @@ func TestAStoresBadEndpointFailsAfterOneAttempt(t *testing.T) {
 // If the endpoint is deleted or disabled while the delivery waits, there is no request, and the delivery is cancelled with
 // the reason.
 func TestGoneAndDisabledEndpointsEndTheDeliveryWithoutARequest(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, status(500))
@@ -177,6 +182,7 @@ func TestGoneAndDisabledEndpointsEndTheDeliveryWithoutARequest(t *testing.T) {
 
 // An error of the store is temporary, and the attempt is retried.
 func TestAFailingStoreIsAnOrdinaryRetry(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, nil)
@@ -197,6 +203,7 @@ func TestAFailingStoreIsAnOrdinaryRetry(t *testing.T) {
 // A 410 is retried like other failures. With DisableGone, it disables the endpoint, which ends this delivery and all
 // waiting ones.
 func TestGoneAnswer(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, status(http.StatusGone))
@@ -235,6 +242,7 @@ func TestNoOtherAnswerDisablesAnEndpoint(t *testing.T) {
 
 // If the store cannot disable endpoints, or fails to, a delivery with a 410 is retried.
 func TestGoneAnswerWithAStoreThatCanNotDisable(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, status(http.StatusGone))
@@ -249,6 +257,7 @@ func TestGoneAnswerWithAStoreThatCanNotDisable(t *testing.T) {
 // If an endpoint moves while its old address handles a request, a 410 of the old address does not disable it. The current
 // endpoint is the one that counts.
 func TestGoneAnswerOfAnAddressThatTheEndpointHasLeft(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	s := r.pgStore()
@@ -289,6 +298,7 @@ func TestGoneAnswerWhileTheStoreFails(t *testing.T) {
 
 // Retry-After is a minimum for the delay, and has a maximum itself.
 func TestRetryAfterIsAFloor(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	for value, want := range map[string]time.Duration{

@@ -165,6 +165,7 @@ func TestTheSecretIsNowhereAfterEveryOutcome(t *testing.T) {
 }
 
 func TestTheSecretIsNowhereAfterEveryOutcomeButATimeout(t *testing.T) {
+	pgtest.InCheck(t)
 	r := capture(t)
 	all := everyOutcome(r, t)
 	delete(all, "silent")

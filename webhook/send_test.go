@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -40,6 +41,7 @@ func TestSendIsPartOfTheCallersTransaction(t *testing.T) {
 
 // A body of any bytes and any content type arrives unchanged.
 func TestBodiesArriveByteForByte(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, nil)
@@ -121,6 +123,7 @@ func TestADeliverysMetaTravelsWithItsJob(t *testing.T) {
 
 // The ids of jobs repeat between queues and after a restore, and a receiver ignores an id that it knows.
 func TestADeliveryWithoutAnIDIsRefused(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, nil)

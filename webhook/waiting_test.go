@@ -18,6 +18,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -125,6 +126,7 @@ func TestTwoSilentEndpointsDelayNoOtherJobOfADefaultWorker(t *testing.T) {
 }
 
 func TestAnExplicitConcurrencyLimitsTheRequestsAndDelaysNoOtherTask(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, slots := range map[string]int{"below the slots": 5, "equal to them": 3, "above them": 2} {
 		t.Run(name, func(t *testing.T) {
@@ -141,6 +143,7 @@ func TestAnExplicitConcurrencyLimitsTheRequestsAndDelaysNoOtherTask(t *testing.T
 }
 
 func TestWaitingRequestsDoNotMakeTheirWorkerFull(t *testing.T) {
+	pgtest.InCheck(t)
 	w := newWaiting(t, 2, webhook.Options{})
 	w.send("a", 4, paid)
 	w.start()
@@ -186,6 +189,7 @@ func TestAWaitingRequestIsRenewedCancelledTimedOutAndGivenBackLikeAnyJob(t *test
 }
 
 func TestRunOnceAndAShutdownWaitForARequestWithoutASlot(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, once := range []bool{true, false} {
 		t.Run(map[bool]string{true: "RunOnce", false: "a shutdown"}[once], func(t *testing.T) {

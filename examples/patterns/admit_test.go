@@ -67,6 +67,7 @@ func begunAndEnqueued(t *testing.T, task rebase.Task[int]) (begun, enqueued int)
 }
 
 func TestATaskThatAdmitsWorkflowsWaitsForThoseThatHaveBegun(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	begun, enqueued := begunAndEnqueued(t, Admit)
 	require.Equal(t, []int{10, 10}, []int{begun, enqueued})

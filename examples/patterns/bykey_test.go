@@ -13,9 +13,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/examples/patterns"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestARedriveMailsTheCommentsOfADigestAlthoughALaterOneHasSucceeded(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct{ comments, failing int }{
 		"a full digest":                     {comments: 50, failing: 50},

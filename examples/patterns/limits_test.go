@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	. "github.com/rebasejobs/rebase/examples/patterns"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // approval begins with a step, and fails for good unless it is approved.
@@ -27,6 +28,7 @@ func (s *scene) approval(ctx context.Context, job *rebase.Job, n int64) error {
 }
 
 func TestAtMostThreeCallsAreInProgressHoweverTheyEnd(t *testing.T) {
+	pgtest.InCheck(t)
 	s := newScene(t)
 	PhoneCall.Handle(s.worker, s.approval, perStep)
 	s.Start(s.worker)

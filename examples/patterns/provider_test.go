@@ -443,6 +443,7 @@ func TestAnOutageDuringACallLosesNoReply(t *testing.T) {
 }
 
 func TestAnOutageDuringAWaitAllowsNoCallAndUsesNoAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	s := newScene(t)
 	s.budget(1) // the first call uses it up for hours
 	statements := new(counter)
@@ -474,6 +475,7 @@ func TestAnOutageDuringAWaitAllowsNoCallAndUsesNoAttempt(t *testing.T) {
 }
 
 func TestAWaitingCallDoesNotHoldUpADeploy(t *testing.T) {
+	pgtest.InCheck(t)
 	s := newScene(t)
 	s.budget(1) // the first call uses it up for hours
 	complete := func(_ context.Context, prompt string) (string, error) {

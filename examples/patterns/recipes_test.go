@@ -10,9 +10,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	. "github.com/rebasejobs/rebase/examples/patterns"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheStateOfABookingNeverGoesBackAndOutlivesItsJob(t *testing.T) {
+	pgtest.InCheck(t)
 	s := newScene(t)
 	s.Exec(BookingsTable)
 	b := Bookings{Pool: s.Pool, Queue: s.Q}

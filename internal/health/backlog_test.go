@@ -8,9 +8,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAFloodIsAFactBeforeItsJobsAreLate(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.IdleWorker("index")
@@ -24,6 +26,7 @@ func TestAFloodIsAFactBeforeItsJobsAreLate(t *testing.T) {
 }
 
 func TestABacklogBehindALimitNamesItAndGetsNoAdviceToAddSlots(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for want, limits := range map[string]rebase.Limits{
 		"a rate applies":                    {Rate: rebase.Rate{Jobs: 5}},
@@ -43,6 +46,7 @@ func TestABacklogBehindALimitNamesItAndGetsNoAdviceToAddSlots(t *testing.T) {
 }
 
 func TestSuccessesEndTheAdviceToPauseBeforeTheWorkersReportThem(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.loses("embed", "", harness.ErrBoom)

@@ -12,10 +12,12 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
 func TestTheLogAndTheFindingOfABlockedDeliveryNameTheOptionThatAllowsIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	receiver := httptest.NewServer(http.NotFoundHandler())
@@ -60,6 +62,7 @@ func TestTheVerdictTakesNoNewerJobForTheWorkOfADeadLetterWithSignalsToItsKey(t *
 }
 
 func TestTheFindingOfAFailingJobNamesTheSequenceThatWaitsBehindIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	ids := s.EnqueueMany("post", 4, &rebase.EnqueueOptions{Sequence: "account-7", MaxAttempts: 25})

@@ -28,12 +28,14 @@ func (s *scene) waitingParents() harness.Parents {
 }
 
 func TestASignalIsNotWrongForAJobThatAwaitsAChildOrSeveralEvents(t *testing.T) {
+	pgtest.InCheck(t)
 	s := newScene(t)
 	s.waitingParents()
 	s.finds()
 }
 
 func TestTheVerdictNamesTheChildThatKeepsItsParentWaiting(t *testing.T) {
+	pgtest.InCheck(t)
 	s := newScene(t)
 	p := s.waitingParents()
 	s.Exec(`update rebase.jobs set runs = 400 where id = $1`, p.Calls)

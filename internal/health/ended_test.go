@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // partnerOutage fails all runs for a time that ends now. The jobs have 12 attempts and the default backoff.
@@ -25,6 +26,7 @@ func partnerOutage(c *script, lasted time.Duration) {
 }
 
 func TestJobsThatOnlyWaitForTheirBackoffAfterAnOutageDoNotPage(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, lasted := range []time.Duration{30 * time.Minute, time.Hour} {
 		t.Run(fmt.Sprint(lasted), func(t *testing.T) {

@@ -11,11 +11,13 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // cmd/rebase/internal/advice runs the repairs of families.
 
 func TestARepairSaysThatItIsPartialIfNewerDeadLettersHideSomeOfItsJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.IdleWorker("order", "charge", "mail")
@@ -38,6 +40,7 @@ func TestARepairSaysThatItIsPartialIfNewerDeadLettersHideSomeOfItsJobs(t *testin
 }
 
 func TestTheVerdictHasTheRepairOfEachFamilyOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.IdleWorker("order", "charge", "trip", "book")

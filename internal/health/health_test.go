@@ -10,6 +10,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // These situations take minutes, or would disturb other tests on the server.
@@ -59,6 +60,7 @@ func TestAWorkerThatStartsOnlyHigherPrioritiesIsNotStalled(t *testing.T) {
 }
 
 func TestARemovedScheduleIsReportedBeforeItsNextSlot(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	declaring := func(id string) *rebase.Worker {

@@ -16,6 +16,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/store/symptom"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -36,6 +37,7 @@ func (s *scene) advises(action health.Action) health.Finding {
 }
 
 func TestAnOutageLeadsToAPauseThenToAResumeAndThenToTheRedrive(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for lane, actions := range map[string][2]health.Action{"": {health.PauseTask, health.ResumeTask}, "acme": {health.PauseLane, health.ResumeLane}} {
 		t.Run(string(actions[0]), func(t *testing.T) {
@@ -67,6 +69,7 @@ func TestAnOutageLeadsToAPauseThenToAResumeAndThenToTheRedrive(t *testing.T) {
 
 // No job of such a task ever waits for a retry.
 func TestJobsWithOneAttemptNeedAPauseOnlyWhileMoreOfThemFail(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.loses("embed", "", harness.ErrBoom)
@@ -79,6 +82,7 @@ func TestJobsWithOneAttemptNeedAPauseOnlyWhileMoreOfThemFail(t *testing.T) {
 }
 
 func TestThePauseOfOneLaneDoesNotHideAnotherTaskWithTheSameError(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	for _, task := range []string{"embed", "translate"} {
@@ -92,6 +96,7 @@ func TestThePauseOfOneLaneDoesNotHideAnotherTaskWithTheSameError(t *testing.T) {
 }
 
 func TestOlderDeadLettersNeitherHideAnOutageNorChooseItsLane(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.loses("embed", "old", harness.ErrBoom)
@@ -169,6 +174,7 @@ func TestRetriesAreAnOutageAfterAMinuteAndHeadTheVerdictWithItsLengthAfterFive(t
 }
 
 func TestAnOutageThatHasEndedDoesNotHideALiveOneWithTheSameError(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	unavailable := errors.New("status 503")
@@ -191,6 +197,7 @@ func TestAnOutageThatHasEndedDoesNotHideALiveOneWithTheSameError(t *testing.T) {
 }
 
 func TestJobsWithManyAttemptsLeftNeedNoPauseAndTheirRetriesRunAfterTheOutage(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.EnqueueMany("sync", 30, &rebase.EnqueueOptions{MaxAttempts: 25})
@@ -220,6 +227,7 @@ func TestJobsWithManyAttemptsLeftNeedNoPauseAndTheirRetriesRunAfterTheOutage(t *
 }
 
 func TestATaskHasRecoveredWhenItsSuccessesAreTooManyForTheEarlierFailures(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		before, after int // the successes around 30 failures
@@ -258,6 +266,7 @@ func TestACrashThatHasHealedDoesNotHeadTheVerdictInAnOutage(t *testing.T) {
 }
 
 func TestANightlyJobWithManyAttemptsPagesAfterAnHourOfFailures(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.must(s.Q.SetSchedule(s.ctx, rebase.Schedule{ID: "billing@eu", Task: "bill", Every: day, MaxAttempts: 20}))

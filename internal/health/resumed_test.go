@@ -15,6 +15,7 @@ import (
 
 // The first job after the resume does not end, so the worker has no figures to write.
 func TestAResumeDoesNotPageUntilStartWithinHasPassedAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	opts := &rebase.TaskOptions{StartWithin: 10 * time.Minute, Timeout: time.Hour}
@@ -38,6 +39,7 @@ func TestAResumeDoesNotPageUntilStartWithinHasPassedAgain(t *testing.T) {
 
 // Under a rate, no job is running most of the time, and the worker writes its first figures only after 15 s.
 func TestAResumeDoesNotPageBetweenTwoShortJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	opts := rebase.TaskOptions{StartWithin: 10 * time.Minute}

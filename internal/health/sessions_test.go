@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // leavesOpen runs a statement in a transaction that stays open, and returns the pid of its session.
@@ -24,6 +25,7 @@ func (s *scene) leavesOpen(statement string) int {
 }
 
 func TestASilentWorkersFindingNamesTheSessionThatHasLockedItsJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		silent, uptime string
@@ -100,6 +102,7 @@ func TestTheSlotOfALiveStandbyMustNotBeDropped(t *testing.T) {
 
 // Each scrape of the metrics runs the check, and pg_locks copies all locks of the server.
 func TestAChangeThatHasJustBeenMadeCausesNoReadOfTheLocks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r, _ := harness.Private(t)
 	r.Enqueue("post", &rebase.EnqueueOptions{Sequence: "account-7"})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // lanesSQL gives $2 lanes whose names begin with $1 a job that is due in $3.
@@ -17,6 +18,7 @@ const lateJobsSQL = `
 insert into rebase.jobs (task, lane, run_at, created_at) select 't', $1, now() - $3::interval, now() - $3::interval from generate_series(1, $2::int)`
 
 func TestTheVerdictSaysWhenABacklogCanHideLateLanes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', '{t}', 5, '5 min')`)
@@ -45,6 +47,7 @@ func TestTheVerdictSaysWhenABacklogCanHideLateLanes(t *testing.T) {
 }
 
 func TestFutureJobsHideNoLateJobWhoseWorkerHasDied(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.Exec(lanesSQL, "a", rebase.StatsCap+100, time.Hour)
@@ -70,6 +73,7 @@ func TestAHeldOrLimitedBacklogHidesNoLateLane(t *testing.T) {
 }
 
 func TestTheVerdictSaysWhenAPausedBacklogOfReapedJobsCanHideLateLanes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.Exec(`insert into rebase.workers (id, host, tasks, concurrency, lease) values ('w', 'h', '{t}', 5, '5 min')`)

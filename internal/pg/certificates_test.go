@@ -15,6 +15,7 @@ import (
 )
 
 func TestEachConnectionOfAWorkerPresentsThePoolsCertificate(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	certificate := pgtest.NewCertificate(t)
 	stranger := pgtest.NewCertificate(t)

@@ -111,6 +111,7 @@ func TestAwayAtTheStartAndLater(t *testing.T) {
 // Connections that broke while they were idle are not an outage: each is replaced when it is
 // needed, and nothing is logged.
 func TestConnectionsThatBrokeWhileIdleAreReplaced(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -171,6 +172,7 @@ func TestAReadOnlyStandbyIsLeft(t *testing.T) {
 // A server that refuses writes with 25006 is no place for a worker: that connection is closed,
 // and new ones are tried until one can write.
 func TestAReadOnlyTransactionEndsTheConnection(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -192,6 +194,7 @@ func TestAReadOnlyTransactionEndsTheConnection(t *testing.T) {
 // A session that locks the table for a moment, or a row at the wrong instant, does no harm: the
 // claim that lock_timeout has ended is sent again, and nothing is logged.
 func TestAClaimThatMeetsALockIsSentAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	s := r.Sleeper(nil, "a")

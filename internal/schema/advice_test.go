@@ -23,6 +23,7 @@ import (
 // The first call on a database without the schema returns an error that explains how to create
 // it, whichever function is called.
 func TestWithoutTheSchemaEachCallNamesMigrate(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRigOn(t, pgtest.Empty(t))
 	ctx := t.Context()
@@ -75,6 +76,7 @@ func enqueueSQL(ctx context.Context, q *rebase.Queue, db *sql.DB) error {
 // If a role may not migrate, the error names the role that may. It names a version only if one
 // was begun.
 func TestMigrateTellsWhoMay(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	ctx := t.Context()
 	empty := harness.NewRigOn(t, pgtest.Empty(t))

@@ -25,6 +25,7 @@ func TestMigrationsTurnOffThePropagationOfCitus(t *testing.T) {
 }
 
 func TestRunAndCheckRefuseCitusWithoutTheTriggerIfATableIsDistributed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const (
 		distributed = `insert into pg_dist_partition values ('h', 's', 1);`
@@ -74,6 +75,7 @@ func TestFunctionsWithoutTablesAreNoSchema(t *testing.T) {
 
 // A node of Citus has the domain and the functions of its coordinator, if a released binary has migrated that.
 func TestMigrateReplacesFunctionsWithoutTables(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.MigrateTo(10)

@@ -87,6 +87,7 @@ func TestLargeValuesAreCompressedWithLZ4(t *testing.T) {
 }
 
 func TestTheChangeToLZ4RewritesNoRow(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := withPGLZ(t)
 	r.MigrateTo(beforeLZ4)

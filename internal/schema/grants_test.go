@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // workerWithout returns a rig with the documented role of a worker, less one privilege.
@@ -61,6 +62,7 @@ select proname::text from pg_proc
 where pronamespace = 'rebase'::regnamespace and proacl is not null and has_function_privilege('public', oid, 'execute')`
 
 func TestAWorkerRefusesToStartWithoutEachOfItsGrants(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	owner := harness.NewRig(t)
 	owner.Enqueue("t", nil)
@@ -99,6 +101,7 @@ func TestAWorkerRefusesToStartWithoutEachOfItsGrants(t *testing.T) {
 }
 
 func TestMigration32CopiesTheGrantsOfEveryRoleAndAddsNoOthers(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := atVersion(t, 31)
 	setter, firer := r.NewRole("setter"), r.NewRole("firer")

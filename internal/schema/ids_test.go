@@ -8,9 +8,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestASequenceOfIDsThatIsBehindTheTableIsAProblem(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	roles := map[string]*harness.Rig{"owner": d, "worker": as(d, "worker"), "reader": as(d, "reader")}

@@ -35,6 +35,7 @@ func eachCheckedMigration(t *testing.T, apply func(version int, sql string)) {
 }
 
 func TestAMigrationThatWaitsForAVacuumStopsNoJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.MigrateTo(lastUnchecked)
@@ -56,6 +57,7 @@ func TestAMigrationThatWaitsForAVacuumStopsNoJobs(t *testing.T) {
 
 // The length of a stop must not depend on the number of jobs, if the indexes were built as documented.
 func TestAMigrationThatStopsJobsReadsNoLargeTable(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.MigrateTo(lastUnchecked)

@@ -14,6 +14,7 @@ import (
 
 // The lock on rebase.steps blocks signals and the enqueues that send one, so it must not last longer in a large queue.
 func TestMigration32ChecksStoppedAndVersionedJobsWithoutReadingAStep(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.MigrateTo(31)

@@ -64,6 +64,7 @@ func TestMigrateAsksForASuperuserIfNoRoleOwnsAllThatAMigrationChanges(t *testing
 var changedObject = regexp.MustCompile(`(?m)^(?:alter|create or replace) ((?:table|function) rebase\.\w+)`)
 
 func TestMigration32AsksForTheOwnerOfEachObjectThatItChanges(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	admin, roles := ownedAt(t, 31)
 	stranger := admin.NewRole("stranger")

@@ -42,6 +42,7 @@ func startMigrate(ctx context.Context, r *harness.Rig) <-chan error {
 }
 
 func TestMigrateNamesTheSessionThatItWaitsForAndBlocksNoJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct{ sql, does string }{
 		"report":    {`select from rebase.jobs`, "uses rebase.jobs"},
@@ -124,6 +125,7 @@ func TestMigrateIgnoresTheLockWaitsOfTheApplication(t *testing.T) {
 }
 
 func TestTheScriptFailsInsteadOfWaitingForAReport(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := atVersion22(t)
 	script := schema.Script(pg.Schema{}, 22)
@@ -148,6 +150,7 @@ group by c.relname
 order by 1`
 
 func TestEachMigrationDeclaresItsLocks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	locksOf := func(sql string) []string {

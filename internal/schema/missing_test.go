@@ -16,6 +16,7 @@ import (
 )
 
 func TestTheRepairsRestoreAllTriggersAndUniqueIndexesOfEachVersion(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const parts = `
 		from (
@@ -48,6 +49,7 @@ func TestTheRepairsRestoreAllTriggersAndUniqueIndexesOfEachVersion(t *testing.T)
 }
 
 func TestAMissingTriggerIsOnlyAWarningThatNamesItsSchema(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigWith(t, pgtest.New(t), &rebase.Options{Schema: "billing"})
 	require.NoError(t, r.Q.Migrate(t.Context()))

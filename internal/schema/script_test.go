@@ -15,6 +15,7 @@ import (
 )
 
 func TestTheScriptRestoresTheLockTimeoutOfTheTransaction(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	before := schema.NewestVersion() - 1

@@ -30,6 +30,7 @@ import (
 var migrationName = flag.String("migration", "", "write the next migration, with this name, from the files in schema/")
 
 func TestTheSourceIsTheMigratedSchema(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	source := present.SQL()
 	want := catalogOf(t, build(t, source))
@@ -73,6 +74,7 @@ func TestTheReadmeOfTheSourceListsEachTableWithItsFile(t *testing.T) {
 }
 
 func TestTheComparisonFindsEachKindOfDifference(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	before := catalogOf(t, pool)
@@ -115,6 +117,7 @@ func TestTheComparisonFindsEachKindOfDifference(t *testing.T) {
 }
 
 func TestAWrittenMigrationContainsTheChangedFunctionsAndTriggers(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	source := present.SQL()
 	for _, edit := range [][2]string{

@@ -21,6 +21,7 @@ func lookalike(name string) string {
 }
 
 func TestEachKindOfUseEndsTheReportOfAnUnusedQueue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, use := range map[string]func(*harness.Rig){
 		"a job": func(r *harness.Rig) {

@@ -31,6 +31,7 @@ func requireMigrationAdvice(r *harness.Rig, err error, call string) {
 }
 
 func TestAWorkerWaitsForALateMigrationAndUsesNoAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := atVersion(t, 30) // which cannot store a Version
 	r.EnqueueMany("t", 20, nil)
@@ -112,6 +113,7 @@ func applicationCalls(r *harness.Rig, id int64) map[string]error {
 }
 
 func TestOperationsRefuseASchemaThatLacksAMigrationUntilItIsApplied(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := atVersion(t, schema.NewestVersion()-1)
 	id := r.Enqueue("t", nil)
@@ -127,6 +129,7 @@ func TestOperationsRefuseASchemaThatLacksAMigrationUntilItIsApplied(t *testing.T
 }
 
 func TestACallThatHasNotReadAVersionDoesNotEndTheRefusals(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	limits := rebase.Limits{Task: "t", Slots: 1}
@@ -148,6 +151,7 @@ func TestALateMigrationStopsNoEnqueueAndNoSignal(t *testing.T) {
 }
 
 func TestACallWhoseStatementNeedsAMigrationNamesTheCommand(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := atVersion(t, 3)
 	errs := applicationCalls(r, r.Enqueue("t", nil))

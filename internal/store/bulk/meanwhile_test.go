@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Guarantee 2. With a limit of 2, the locked job 1 and job 2 are a batch. Its commit retries job 3, which is already listed.
@@ -102,6 +103,7 @@ func TestRunNowLeavesJobsThatWereClaimedOrCancelledSinceTheyWereListed(t *testin
 
 // No worker takes over the enqueues before RunNow.
 func TestRunNowStartsADebouncedJobUnlessALaterEnqueuePostponesIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	quiet := &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour}

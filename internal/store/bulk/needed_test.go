@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // fanOut returns a parent whose children have succeeded. In the order of the tasks, the children come first.
@@ -23,6 +24,7 @@ func fanOut(r *harness.Rig, children int) int64 {
 }
 
 func TestAParentGetsTheResultOfAChildThatAnOperatorTriedToDelete(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const pay rebase.Workflow[int, int] = "pay"
 	const approved rebase.Signal[bool] = "approved"
@@ -62,6 +64,7 @@ func TestAParentGetsTheResultOfAChildThatAnOperatorTriedToDelete(t *testing.T) {
 }
 
 func TestOnlyASuccessStaysAndOnlyForAParentThatCanStillRun(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	statuses := []rebase.Status{rebase.StatusPending, rebase.StatusSucceeded, rebase.StatusFailed, rebase.StatusCancelled}
@@ -84,6 +87,7 @@ func TestOnlyASuccessStaysAndOnlyForAParentThatCanStillRun(t *testing.T) {
 }
 
 func TestDeleteAllDeletesSucceededChildrenWithTheirParent(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for _, children := range []int{1, 600} {

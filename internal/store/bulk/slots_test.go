@@ -10,11 +10,13 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A bulk cancellation frees the slots of its running jobs only when no other selected job is left.
 
 func TestCancellingStartsNoSelectedJobInTheFreedSlots(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, selection := range []string{"family", "task"} {
 		t.Run(selection, func(t *testing.T) {

@@ -13,9 +13,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/store/insert"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestGoAndSQLHashKeysAlike(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.subscriptions values ('topic', 't')`)
@@ -35,6 +37,7 @@ func TestGoAndSQLHashKeysAlike(t *testing.T) {
 }
 
 func TestGoAndSQLCheckOptionsAlike(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	const hour, years20, endless = time.Hour, 20 * 365 * 24 * time.Hour, 1<<63 - 1

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The columns that operators read by name.
@@ -63,6 +64,7 @@ func TestAJobIsInOneOfFiveStates(t *testing.T) {
 
 // The query of SPEC, unchanged.
 func TestTheDeadLetterQueryWorksAsItStands(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	d.Offer("fine", nil)

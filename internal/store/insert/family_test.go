@@ -84,6 +84,7 @@ func TestATakenKeyDropsAFamilyOrRefusesTheCallIfItIsThatOfAChild(t *testing.T) {
 }
 
 func TestAFamilyWithUniqueForRunsOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	family := node("P", node("a"), node("a"))
@@ -97,6 +98,7 @@ func TestAFamilyWithUniqueForRunsOnce(t *testing.T) {
 }
 
 func TestReplaceDoesNotStartAParentBeforeItsChildren(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := enqueue(r, node("P", node("a")))[0].ID

@@ -23,6 +23,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 const (
@@ -173,6 +174,7 @@ func (s *storm) waveWithLock() {
 }
 
 func TestEachCallHasAtMostOneJobAmongCancellationsRejectionsAndCutConnections(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newStorm(t)
 	s.waveWithHang(&s.nextConnect)

@@ -66,6 +66,7 @@ func TestCountAgreesWithTheListingOverSeveralStretches(t *testing.T) {
 }
 
 func TestAProducerCountsTheDepthOfAQueueInOneQuery(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (task, payload, crashes) select 't', '1', i % 100 / 99 from generate_series(1, 6000) i`)

@@ -11,9 +11,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestThePreviewOfACancellationReadsOnlyTheChildrenOfStart(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, prepare := range map[string]string{
 		"with the statistics of empty tables": `select`,

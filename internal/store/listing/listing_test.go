@@ -25,6 +25,7 @@ func hour(n int) time.Time { return time.Date(2026, 1, 1, n, 0, 0, 0, time.UTC) 
 
 // Every field, alone and with others.
 func TestJobsSelectsByEveryFieldOfAFilter(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	d.FillStates()
@@ -176,6 +177,7 @@ func TestNewestListsAllPendingChildrenOfAParent(t *testing.T) {
 // With a pool of one connection the queue can be used inside the loop, and a break leaves
 // nothing open.
 func TestJobsHoldsNoConnectionBetweenPages(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
 	d := harness.NewRigOn(t, pool)

@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/store/listing"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/otherschema"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func poolOf(r *harness.Rig) pg.Pool { return pg.Pool{Pool: r.Pool, Schema: otherschema.Schema} }
@@ -26,6 +27,7 @@ func cancelled(r *harness.Rig, opts *rebase.EnqueueOptions) int64 {
 }
 
 func TestChildrenAreCountedByStatus(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	parent := r.Enqueue("parent", harness.Above(rebase.Item{Task: "a"}, rebase.Item{Task: "b"}, rebase.Item{Task: "b"}))

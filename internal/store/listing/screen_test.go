@@ -144,6 +144,7 @@ func TestTheParentOfASupersededChildIsRedrivenAndOnlyFailsAgain(t *testing.T) {
 }
 
 func TestRedriveTakesAParentThatHasContinuedWithoutItsSupersededChild(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	order := func(ctx context.Context, job *rebase.Job) error {

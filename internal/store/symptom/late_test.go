@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestABacklogFromWhichNoJobStartsIsStalled(t *testing.T) {
@@ -28,6 +29,7 @@ func TestABacklogFromWhichNoJobStartsIsStalled(t *testing.T) {
 }
 
 func TestASequenceIsStalledWhileItsFirstJobKeepsFailing(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(3, &rebase.EnqueueOptions{Sequence: "s"}, fails)
 	r.Later("40 min")
@@ -38,6 +40,7 @@ func TestASequenceIsStalledWhileItsFirstJobKeepsFailing(t *testing.T) {
 }
 
 func TestJobsAfterAJobThatAwaitsASignalAreLateButNotBehind(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	ids := r.run(15, &rebase.EnqueueOptions{Sequence: "s"}, awaits)
 	r.Later("40 min")
@@ -48,6 +51,7 @@ func TestJobsAfterAJobThatAwaitsASignalAreLateButNotBehind(t *testing.T) {
 }
 
 func TestADeadLetterBlocksTheJobsThatWaitForIt(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	first := r.Enqueue(task, nil)
 	next := r.Enqueue(task, &rebase.EnqueueOptions{After: []int64{first}})
@@ -71,6 +75,7 @@ func TestAScheduleThatNoWorkerFiresIsMissed(t *testing.T) {
 }
 
 func TestAFailingJobIsAMissedSlotOnlyIfItFailsRepeatedlyAndNoSlotFollowsSoon(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	require.NoError(t, r.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "bill", Task: task, Every: 24 * time.Hour}))
 	r.Exec(`update rebase.schedules set next_slot = next_slot - interval '24 hours', next_run_at = next_run_at - interval '24 hours'`)

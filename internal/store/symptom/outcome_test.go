@@ -13,9 +13,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/store/symptom"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestDeadLettersAreAShortfallOnlyIfTheyAreManyAmongTheSuccesses(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(20, nil, harness.Succeed)
 	r.run(4, nil, dies)
@@ -29,6 +31,7 @@ func TestDeadLettersAreAShortfallOnlyIfTheyAreManyAmongTheSuccesses(t *testing.T
 }
 
 func TestRepeatedFailuresAreAShortfallUntilJobsSucceedAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(8, &rebase.EnqueueOptions{MaxAttempts: 12}, fails)
 	s := r.symptoms()
@@ -53,6 +56,7 @@ func TestRepeatedFailuresAreAShortfallUntilJobsSucceedAgain(t *testing.T) {
 }
 
 func TestAStoredStepEndsASeriesOfFailures(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.EnqueueMany(task, 8, &rebase.EnqueueOptions{MaxAttempts: 12})
 	for range 3 {
@@ -72,12 +76,14 @@ func TestAStoredStepEndsASeriesOfFailures(t *testing.T) {
 }
 
 func TestASampleRepresentsAllFailingJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(150, nil, fails) // the sample has 100 jobs of a task
 	require.Equal(t, 150, r.symptoms().Failing)
 }
 
 func TestOnlySeveralInterruptionsWithoutProgressCountAsFailures(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	id := r.Enqueue(task, nil)
 	interrupt := func() {
@@ -129,6 +135,7 @@ func TestAJobThatWasSentAnotherSignalThanItAwaitsIsStuck(t *testing.T) {
 }
 
 func TestJobsThatNeedFarLongerThanUsualLingerUnlessTheySleep(t *testing.T) {
+	pgtest.InCheck(t)
 	snoozes := func(context.Context, *rebase.Job) error { return rebase.Snooze(5 * time.Minute) }
 	for name, c := range map[string]struct {
 		handler   rebase.Handler
@@ -155,6 +162,7 @@ func TestJobsThatNeedFarLongerThanUsualLingerUnlessTheySleep(t *testing.T) {
 }
 
 func TestParentsLingerOnlyIfADescendantAwaitsASignal(t *testing.T) {
+	pgtest.InCheck(t)
 	for name, c := range map[string]struct {
 		parent, child, grandchild rebase.Handler
 		lingering                 int
@@ -199,6 +207,7 @@ func TestCancellationsByHandlersAreASymptomAndACleanUpIsNot(t *testing.T) {
 }
 
 func TestLanesAreCountedUnlessJobsWithoutALaneSuffer(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(3, &rebase.EnqueueOptions{Lane: "broken"}, dies)
 	for _, lane := range []string{"a", "b"} {
@@ -227,6 +236,7 @@ func TestAJobWithinTheTimeoutOfItsWorkerDoesNotHang(t *testing.T) {
 
 // The job that has failed last is the first to leave the sample if its retry succeeds.
 func TestATaskThatHasRecoveredDoesNotSeemToFailAgainWhenARetrySucceeds(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	ids := r.run(30, nil, fails)
 	r.run(100, nil, harness.Succeed)
@@ -237,6 +247,7 @@ func TestATaskThatHasRecoveredDoesNotSeemToFailAgainWhenARetrySucceeds(t *testin
 }
 
 func TestAfterTenMinutesOneSuccessShowsARecoveryAndCancellationsDoNot(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(3, &rebase.EnqueueOptions{MaxAttempts: 1}, fails)
 	r.Later("12 min")
@@ -249,6 +260,7 @@ func TestAfterTenMinutesOneSuccessShowsARecoveryAndCancellationsDoNot(t *testing
 }
 
 func TestTheFailingJobIsTheOneThatBeganToFailFirst(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.Enqueue(task, &rebase.EnqueueOptions{Delay: 4 * time.Minute})
 	first := r.run(1, nil, fails)[0]

@@ -255,6 +255,7 @@ func TestAReplacementSurvivesTheExpiryOfTheJobThatHadItsKey(t *testing.T) {
 }
 
 func TestTheJobThatALeftOverSignalStartsHasTheExpiryOfItsItem(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	require.NoError(t, pgx.BeginFunc(t.Context(), r.Pool, func(tx pgx.Tx) error {

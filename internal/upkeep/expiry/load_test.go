@@ -56,6 +56,7 @@ func TestAnOverloadedTaskKeepsItsRateForLivingJobs(t *testing.T) {
 // The flood has the higher priority. In the ordinary size, the order of events shows that the other task does not wait
 // for it. The long form also measures the times.
 func TestManyJobsThatExpireTogetherDelayNeitherOtherTasksNorTheApplication(t *testing.T) {
+	pgtest.InCheck(t)
 	if harness.Long() {
 		pgtest.Alone(t)
 	} else {

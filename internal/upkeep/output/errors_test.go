@@ -12,6 +12,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // beforeEachPiece runs the statements before the insert of each piece. They can use the sequence tries.
@@ -22,6 +23,7 @@ func beforeEachPiece(r *harness.Rig, statements string) {
 }
 
 func TestOutputContinuesAfterARejection(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for code, want := range map[string]struct {
 		text    string

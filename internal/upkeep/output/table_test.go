@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/upkeep/output"
 )
 
@@ -87,6 +88,7 @@ func TestAJobOfAnotherTaskWithTheSameIDGetsNoText(t *testing.T) {
 }
 
 func TestAPieceThatHasWaitedKeepsTheTimeOfItsWrite(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("t", nil)

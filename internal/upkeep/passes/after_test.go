@@ -20,6 +20,7 @@ func after(ids ...int64) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{
 // A rare limit of guarantee 16: a pass records each success for the jobs that wait. If the succeeded job is deleted
 // before that pass, its success does not count.
 func TestAJobRunsAfterAllItsDependenciesHaveSucceeded(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	old := r.Enqueue("a", nil)
@@ -45,6 +46,7 @@ func TestAJobRunsAfterAllItsDependenciesHaveSucceeded(t *testing.T) {
 }
 
 func TestADependentJobFollowsTheEndOfAPlainJobWithoutAPoll(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, end := range endings {
 		if name == "dead" || name == "reaper" {
@@ -72,6 +74,7 @@ func TestADependentJobFollowsTheEndOfAPlainJobWithoutAPoll(t *testing.T) {
 
 // The worker has claimed a plain job, and does not expect its end to need a pass.
 func TestAJobThatGetsADependentWhileItRunsStartsItWithoutAPoll(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, completes := range []bool{false, true} {
 		t.Run(fmt.Sprint("CompleteTx ", completes), func(t *testing.T) {
@@ -98,6 +101,7 @@ func TestAJobThatGetsADependentWhileItRunsStartsItWithoutAPoll(t *testing.T) {
 }
 
 func TestADependentJobWaitsForTheRetryOfADeadLetter(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	first := r.Enqueue("a", nil)
@@ -111,6 +115,7 @@ func TestADependentJobWaitsForTheRetryOfADeadLetter(t *testing.T) {
 }
 
 func TestACancellationRunsDownAChainAndRetriesMustFollowItsOrder(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	chain := []int64{r.Enqueue("a", nil)}
@@ -132,6 +137,7 @@ func TestACancellationRunsDownAChainAndRetriesMustFollowItsOrder(t *testing.T) {
 }
 
 func TestASuccessThatAPassHasSeenIsFinal(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	first, slow := r.Enqueue("a", nil), r.Enqueue("slow", nil)
@@ -143,6 +149,7 @@ func TestASuccessThatAPassHasSeenIsFinal(t *testing.T) {
 }
 
 func TestALockedJobDelaysItsDependentOnlyWhileItIsLocked(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	first := r.Enqueue("unserved", nil)
@@ -156,6 +163,7 @@ func TestALockedJobDelaysItsDependentOnlyWhileItIsLocked(t *testing.T) {
 }
 
 func TestAWideFanOutIsReleasedInBoundedPasses(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	first := r.Enqueue("a", nil)
@@ -178,6 +186,7 @@ func TestAnEnqueueWithReplaceSurvivesTheCancellationOfADependentJob(t *testing.T
 }
 
 func TestDeletedJobsLeaveNoConditions(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, remove := range []string{`delete from rebase.jobs`, `truncate rebase.jobs restart identity`, `truncate rebase.jobs, rebase.conditions`} {
 		r := harness.NewRig(t)

@@ -34,6 +34,7 @@ func TestAParentThatRunsAgainWaitsForItsUnfinishedChildren(t *testing.T) {
 }
 
 func TestAParentWaitsForAChildThatAnOperatorHasRetried(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	parent, children := family(r, "a", "b")

@@ -7,10 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Each deleted child nudges its parent. If that has ended, the pass searches for its children of Start.
 func TestAPassAfterTheDeletionOfChildrenReadsNoOtherSibling(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const children, deleted = 30_000, 20
 	for name, prepare := range map[string]string{

@@ -11,9 +11,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestADeadLetterThatSQLMarksAsDoneFreesTheJobsThatWaitForIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	dead := r.Enqueue("a", in("s"))
@@ -48,6 +50,7 @@ func TestATriggerThatCopiesChangesSeesTheParkedVersionLast(t *testing.T) {
 }
 
 func TestAJobThatACancellationCannotSeeStartsWithoutAPoll(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	first := r.Enqueue("a", &rebase.EnqueueOptions{Sequence: "s", Delay: time.Hour})
@@ -63,6 +66,7 @@ func TestAJobThatACancellationCannotSeeStartsWithoutAPoll(t *testing.T) {
 }
 
 func TestRunOnceDeletesTheDetailsOfDeletedJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for _, remove := range []string{`delete from rebase.jobs`, `truncate rebase.jobs`} {
@@ -76,6 +80,7 @@ func TestRunOnceDeletesTheDetailsOfDeletedJobs(t *testing.T) {
 }
 
 func TestTheMigrationRepairsTheDetailsOfEarlierChanges(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := onSchema(t, 10)
 	ready, _ := family(r, "cancelled", "deleted")

@@ -69,6 +69,7 @@ func handled(h rebase.Handler) func(context.Context, *harness.Rig, int64) error 
 // Not promised: a retried job whose children were all added with Parent may run before they have ended, so its handler
 // must call AwaitChildren.
 func TestAParentStartsWithoutAPollHoweverItsLastChildEnds(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, end := range endings {
 		t.Run(name, func(t *testing.T) {
@@ -85,6 +86,7 @@ func TestAParentStartsWithoutAPollHoweverItsLastChildEnds(t *testing.T) {
 }
 
 func TestAQueueThatNeverNotifiesEndsChildrenWithoutANotification(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, name := range []string{"success", "dead", "CompleteTx", "Cancel", "Delete", "CancelAll", "DeleteAll", "CancelTx", "reaper"} {
 		t.Run(name, func(t *testing.T) {
@@ -119,6 +121,7 @@ func TestAParentStartsAfterATransactionThatWasOpenWhenItsWorkerFellAsleep(t *tes
 
 // No other worker is notified of the child's end, so the shutdown must wait for a pass.
 func TestAWorkerThatStopsReleasesTheParentOfItsLastJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for range 5 { // a shutdown that does not wait may still be slower than the pass
@@ -152,6 +155,7 @@ func (*passCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndD
 func (p *passCounter) trace(c *pgxpool.Config) { c.ConnConfig.Tracer = p }
 
 func TestPlainJobsCauseNoNudgeAndNoPass(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	var p passCounter
 	r := harness.NewRigOn(t, pgtest.NewWith(t, p.trace))

@@ -97,6 +97,7 @@ func TestOrphansAreFoundBehindManyJobs(t *testing.T) {
 
 // The rows of future jobs would displace the application's pages from the cache.
 func TestTheSearchForOrphansReadsNoRowOfAFutureJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	d.Exec(`insert into rebase.jobs (task, lane, run_at) select 't', 'l' || i % 500, now() + interval '1 day' from generate_series(1, 3000) i`)
@@ -108,6 +109,7 @@ func TestTheSearchForOrphansReadsNoRowOfAFutureJob(t *testing.T) {
 
 // A page has 2,000 entries. Its last one is an orphan, and so is the next entry, which belongs to the next page.
 func TestTheSearchForOrphansReadsABacklogCheaplyAndStopsAtTheEndOfThePage(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		lane, runAt string

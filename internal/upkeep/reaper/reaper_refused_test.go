@@ -32,6 +32,7 @@ func deadClaim(r *harness.Rig, task string, n int, where, code string) {
 // A job that can't be taken back keeps none of its claim's others. It is reported once, and
 // comes back when the table accepts it.
 func TestAJobThatCannotBeTakenBackKeepsNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	deadClaim(r, "dead", 300, "id in (7, 8, 200)", "P0001")
@@ -70,6 +71,7 @@ func TestAClaimThatWasTakenBackByPartsIsDeleted(t *testing.T) {
 // If the database refuses all jobs, no reaper tries each job of each claim. It reports the
 // claim instead.
 func TestAClaimOfWhichAllIsRefusedIsLeftForTheNextReap(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	deadClaim(r, "dead", 300, "id > 0", "P0001")

@@ -20,6 +20,7 @@ import (
 
 // The jobs of a dead worker come back with a reason, and run.
 func TestTheJobsOfADeadWorkerComeBack(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
@@ -84,6 +85,7 @@ func TestOnlyTheJobThatKillsItsProcessFails(t *testing.T) {
 
 // A job that was once reaped is never claimed ahead again: alone, into a free slot.
 func TestAReapedJobIsClaimedAlone(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	bad := r.Enqueue("x", nil)
@@ -105,6 +107,7 @@ func TestAReapedJobIsClaimedAlone(t *testing.T) {
 // The reaper stalls between its query and its write; meanwhile the job finishes, is renewed, or
 // is claimed again: the row is untouched.
 func TestAReaperThatStallsTouchesNoLiveLease(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, meanwhile := range map[string]string{
 		"finished": `update rebase.jobs set status = 'succeeded', fence = -fence, finished_at = now(), locked_until = null`,
@@ -145,6 +148,7 @@ func TestAReaperWithoutAnUnbrokenPeriodLeavesClaimsAlone(t *testing.T) {
 
 // A restarted process with the same name is not taken for its predecessor.
 func TestAWorkerOfTheSameNameIsAnotherWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
@@ -169,6 +173,7 @@ func TestAWorkerOfTheSameNameIsAnotherWorker(t *testing.T) {
 
 // The database's clock went an hour back: a dead worker's lease doesn't hold an hour longer.
 func TestALeaseFromBeforeTheClockWentBackEnds(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
@@ -185,6 +190,7 @@ func TestALeaseFromBeforeTheClockWentBackEnds(t *testing.T) {
 
 // A Retry commits while a purge and a reaper come by: the row lives.
 func TestARetryThatIsUnderWayIsNotPurged(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)

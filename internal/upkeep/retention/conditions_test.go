@@ -10,10 +10,12 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/upkeep/retention"
 )
 
 func TestAnOldJobStaysWhileAnotherJobDependsOnIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	blocking := r.Enqueue("fails", &rebase.EnqueueOptions{Sequence: "s"})
@@ -39,6 +41,7 @@ func TestAnOldJobStaysWhileAnotherJobDependsOnIt(t *testing.T) {
 }
 
 func TestOneSweepDeletesAWholeOldChainOfCancelledJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, sweep := range map[string]func(r *harness.Rig){
 		"worker": func(r *harness.Rig) { r.Handle("other", nil, harness.Succeed) },

@@ -199,6 +199,7 @@ func TestTheAncestorsOfADeadChildStayUntilItsTimeIsOver(t *testing.T) {
 }
 
 func TestAParentStaysWhileItsRedrivenChildCanFailAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		r.Enqueue("sale", nil)

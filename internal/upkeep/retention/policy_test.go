@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -29,6 +30,7 @@ func finished(r *harness.Rig) int { return r.Count("finished_at is not null") }
 
 // The service that has set the Retention is down. The script handles the task of the old jobs, or no worker does.
 func TestAWorkerWithoutARetentionKeepsWhatTheQueueKeeps(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, indefinitely := range []time.Duration{-1, math.MinInt64, math.MaxInt64} {
 		r := harness.NewRig(t)
@@ -46,6 +48,7 @@ func TestAWorkerWithoutARetentionKeepsWhatTheQueueKeeps(t *testing.T) {
 }
 
 func TestAWorkerFollowsARetentionThatIsStoredAfterItsStart(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	follower := purger(r, nil, nil)
@@ -93,6 +96,7 @@ func TestADeployThatOnlyAddsAnArchiveStopsTheDeletionsOfOldWorkers(t *testing.T)
 }
 
 func TestAnOldWorkerStopsItsSweepWhenADeployKeepsJobsLonger(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, longer := range []time.Duration{-1, 400 * day} {
 		r := harness.NewRig(t)

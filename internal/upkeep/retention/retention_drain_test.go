@@ -70,6 +70,7 @@ func TestJobsRunWhileAMillionOldRowsAreDeleted(t *testing.T) {
 
 // A busy machine can only lengthen the rests, so the bound holds at any speed.
 func TestASweepRestsNineTimesAsLongAsABatchTook(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'old', 'succeeded', now() - interval '4 days' - i * interval '1 ms' from generate_series(1, 2000) i`)

@@ -35,6 +35,7 @@ func old(r *harness.Rig, n int) (ids []int64) {
 
 // The jobs that a user's table refers to stay, and are logged; all others are deleted.
 func TestJobsThatCannotBeDeletedAreSteppedOver(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	ids := old(r, 50)
@@ -167,6 +168,7 @@ func TestAJobThatIsUnlockedAfterTheReadIsNotDeletedWithoutArchive(t *testing.T) 
 // An archive that ignores its context holds up no result and no end of Run; its jobs stay, and
 // what it does with the transaction afterwards fails.
 func TestAnArchiveThatIgnoresItsContextHoldsUpNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	old(r, 1)

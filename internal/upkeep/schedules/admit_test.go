@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // cleaner returns a worker that declares the schedule "cleanup" for a task, and handles these tasks.
@@ -47,6 +48,7 @@ func refusal(r *harness.Rig, w *rebase.Worker) error {
 }
 
 func TestASecondServiceCannotTakeTheIDOfALiveSchedule(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	require.NoError(t, once(r, cleaner(r, "orders", "orders"))) // the row names this worker, and not the live one
@@ -62,6 +64,7 @@ func TestASecondServiceCannotTakeTheIDOfALiveSchedule(t *testing.T) {
 }
 
 func TestTheTaskOfAScheduleCanBeRenamedAndRolledBack(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	startCleaner(r, "old", "old")
@@ -70,6 +73,7 @@ func TestTheTaskOfAScheduleCanBeRenamedAndRolledBack(t *testing.T) {
 }
 
 func TestADeadWorkerKeepsNoSchedule(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	require.NoError(t, once(r, cleaner(r, "orders")))
@@ -80,6 +84,7 @@ func TestADeadWorkerKeepsNoSchedule(t *testing.T) {
 }
 
 func TestEachDeclarationOfAWorkerIsChecked(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	startCleaner(r, "orders", "orders")
@@ -96,6 +101,7 @@ func TestEachDeclarationOfAWorkerIsChecked(t *testing.T) {
 }
 
 func TestADeadWorkerThatHandledBothTasksAllowsNoRenaming(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	startCleaner(r, "orders", "orders")

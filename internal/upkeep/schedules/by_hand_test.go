@@ -13,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
@@ -83,6 +84,7 @@ func TestAWorkerAndAnOperatorDoNotRepeatEachOthersSlots(t *testing.T) {
 }
 
 func TestAMissedSlotWakesAWorkerElsewhere(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	set(r, rebase.Schedule{ID: "s", Cron: "0 0 29 2 *", Task: "t"})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -49,6 +50,7 @@ func TestTenHoursOfMissedMinutes(t *testing.T) {
 
 // at the database. A minute may pass meanwhile, so what fired and what was missed are added up.
 func TestMissedSlotsAreFiredOrCounted(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	for id, c := range map[string]struct {
@@ -145,6 +147,7 @@ func TestOffsetDelaysTheFiringOfASlot(t *testing.T) {
 // Paused over slots, then resumed: nothing is fired back, nothing counts as missed, and
 // the next slot fires.
 func TestSlotsOfAPauseAreNotMadeUpFor(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	s := minutely("a")
@@ -174,6 +177,7 @@ func TestSlotsOfAPauseAreNotMadeUpFor(t *testing.T) {
 // from there on were missed. If it is moved to an instant that is not a slot, the latest slot
 // fires, if it has not yet.
 func TestNextRunAtMayBeMovedByHand(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	set(r, minutely("back"))

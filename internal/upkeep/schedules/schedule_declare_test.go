@@ -44,6 +44,7 @@ func TestALockedScheduleKeepsNoOtherFromBeingDeclared(t *testing.T) {
 // The same for one that the database refuses, which is logged, and for one that is repaired
 // alongside it.
 func TestARefusedDeclarationKeepsNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	r.Exec(`alter table rebase.schedules add constraint mine check (id <> 's150' or task <> 'report')`)

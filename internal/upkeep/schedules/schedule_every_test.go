@@ -8,10 +8,12 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Each multiple of the interval makes one job, with any number of workers, and its time does not drift.
 func TestAnIntervalFiresOnceAtEachOfItsMultiples(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	for range 3 {

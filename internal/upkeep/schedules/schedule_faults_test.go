@@ -18,6 +18,7 @@ import (
 // A zone that this host doesn't know: that schedule shows its error, fires never, and not
 // in UTC; the rest run. A host that knows it, or a new declaration, brings it back.
 func TestUnknownZoneStopsOneScheduleAlone(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	for _, id := range []string{"good", "mars"} {

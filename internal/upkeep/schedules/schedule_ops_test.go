@@ -53,6 +53,7 @@ func newSleeper(t *testing.T) (r *harness.Rig, sleeps func()) {
 // A worker of the same process is woken by FireSchedule and by its own firing without any
 // NOTIFY.
 func TestFiringWakesTheProcessesOwnWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r, sleeps := newSleeper(t)
 	r.Q = rebase.New(r.Pool, &rebase.Options{Notify: rebase.Never, Logger: harness.Quiet()})
@@ -77,6 +78,7 @@ func TestFiringWakesTheProcessesOwnWorker(t *testing.T) {
 // A worker elsewhere is notified of a change by NOTIFY: it doesn't wait for its next poll,
 // which is minutes away.
 func TestChangeReachesWorkersElsewhere(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	ran := make(chan string, 10)
@@ -154,6 +156,7 @@ func TestOperationsOnNoScheduleSayNotFound(t *testing.T) {
 // RunOnce declares and fires all schedules that are due, even if they are more than one poll
 // takes in, and runs their jobs; a worker without tasks also fires.
 func TestRunOnceFiresAllThatIsDue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	for _, task := range []string{"report", ""} {

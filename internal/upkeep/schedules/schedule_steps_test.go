@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // caughtUp steps the firer until no further step is due immediately, and returns how many jobs of
@@ -92,6 +93,7 @@ func TestACatchUpOfLargePayloadsGoesInSmallSteps(t *testing.T) {
 
 // RunOnce fires all that is due, also where a statement that makes too many jobs is refused.
 func TestRunOnceFiresALargeCatchUpThatIsRefusedAsAWhole(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	s := minutely("s")

@@ -75,6 +75,7 @@ func TestAnInvalidScheduleAndAnUnknownIDLeaveTheTransactionUsable(t *testing.T) 
 
 // Without the notification or the queries of Expect, the worker would find the schedule only with a heartbeat.
 func TestAWorkerFiresAScheduleSoonAfterItsCommit(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		notify          rebase.NotifyMode
@@ -102,6 +103,7 @@ func TestAWorkerFiresAScheduleSoonAfterItsCommit(t *testing.T) {
 }
 
 func TestAnOpenTransactionDelaysNoOtherScheduleAndNoJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	ctx := t.Context()

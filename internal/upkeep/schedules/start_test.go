@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 )
 
@@ -23,6 +24,7 @@ func onStart(id string) rebase.Schedule {
 }
 
 func TestEachStartRunsAJobWithTheTypedPayload(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	got := make(chan int, 1)

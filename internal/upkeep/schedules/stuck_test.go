@@ -44,6 +44,7 @@ func dueTogether(r *harness.Rig, n int) {
 const rejectFirst = `alter table rebase.jobs add constraint poison check (idempotency_key not like 's0001@%')`
 
 func TestSchedulesThatCannotFireDelayNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const schedules = 5000
 	const usualRounds = 2 * schedules / 100 // a query and a firing for each page
@@ -112,6 +113,7 @@ func rejectAPage(r *harness.Rig) {
 }
 
 func TestAFirerPausesAfterAPageWhoseSchedulesAreAllRejected(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	rejectAPage(r)
@@ -124,6 +126,7 @@ func TestAFirerPausesAfterAPageWhoseSchedulesAreAllRejected(t *testing.T) {
 }
 
 func TestRunOnceFiresAllOtherSchedulesBeforeItReturnsARejection(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	rejectAPage(r)

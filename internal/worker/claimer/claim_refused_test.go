@@ -34,6 +34,7 @@ var rejections = map[string]string{
 }
 
 func TestAJobWhoseClaimTheDatabaseRejectsStopsNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, sql := range rejections {
 		for _, lane := range []string{"", "acme"} {
@@ -85,6 +86,7 @@ func TestManyJobsWhoseClaimsTheDatabaseRejectsStopNoOther(t *testing.T) {
 }
 
 func TestTheSearchForARejectedJobEndsAlthoughEachClaimOutlastsItsTurn(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.EnqueueMany("a", 8, nil)
@@ -119,6 +121,7 @@ func TestATaskWhoseClaimsTheDatabaseRejectsStopsNoOther(t *testing.T) {
 
 // Guarantee 10. There are too few jobs to fill the list of those that are set aside.
 func TestFortyRejectionsInARowSuspendTheTask(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.EnqueueMany("x", 40, nil)
@@ -132,6 +135,7 @@ func TestFortyRejectionsInARowSuspendTheTask(t *testing.T) {
 }
 
 func TestNoJobIsSetAsideForAnErrorThatAnyClaimCanMeet(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Enqueue("x", nil)
@@ -206,6 +210,7 @@ func TestARejectedClaimDelaysNoJobThatIsEnqueuedLater(t *testing.T) {
 
 // Each of these options changes the claim statement. The search for the rejected job must work with all of them.
 func TestARejectedClaimStopsNoOtherJobWhateverTheOptionsOfItsTask(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	rate := rebase.Rate{Jobs: 50, Burst: 1}
 	for name, c := range map[string]struct {
@@ -270,6 +275,7 @@ func TestRejectionsWithGoodClaimsInBetweenDoNotStopTheirTask(t *testing.T) { // 
 
 // The search needs a free slot. Another task has enough jobs to take each slot that becomes free.
 func TestARejectedJobIsFoundWhileAnotherTaskHasABacklog(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.EnqueueMany("x", 12, nil)

@@ -74,6 +74,7 @@ func TestClaimsThatTheServerEndsGetSmaller(t *testing.T) {
 
 // The garbage collector is a large part of a drain's cost, and a claim stays in memory until its last job has ended.
 func TestAClaimAllocatesMemoryForTheJobsThatItGets(t *testing.T) {
+	pgtest.InCheck(t)
 	pgtest.Alone(t)
 	const wanted = 2000
 	r := harness.NewRig(t)

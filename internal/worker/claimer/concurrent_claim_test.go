@@ -32,6 +32,7 @@ var hostileSettings = map[string]map[string]string{
 
 // Four workers under hostileSettings settings deliver each job once, and each row records this.
 func TestEachJobIsDeliveredOnceWhateverTheSettingsOfTheRole(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, settings := range hostileSettings {
 		t.Run(name, func(t *testing.T) {
@@ -65,6 +66,7 @@ func TestEachJobIsDeliveredOnceWhateverTheSettingsOfTheRole(t *testing.T) {
 // Claimers that claim at the same moment, over and over, never get more jobs than they
 // requested, and no job twice, whatever plans the role's settings suggest.
 func TestConcurrentClaimsNeverGetMoreThanAskedAndNoJobTwice(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, name := range []string{"nested loops", "hash joins", "repeatable read", "no index scans"} {
 		t.Run(name, func(t *testing.T) {

@@ -95,6 +95,7 @@ func TestAFloorAboveTheClockHidesNothing(t *testing.T) {
 // A floor is set when polling at the head becomes expensive, and removed when the snapshot is
 // gone.
 func TestAFloorEndsWithTheSnapshotThatMadeItNecessary(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	_, err := pool.Exec(t.Context(), "alter table rebase.jobs set (autovacuum_enabled = off)")

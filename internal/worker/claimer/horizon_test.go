@@ -20,6 +20,7 @@ import (
 )
 
 func TestStatsNamesPreparedTransactionsAndReplicationSlots(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	server := pgtest.Server(t, pgserver.Config{Settings: map[string]string{"max_prepared_transactions": "2", "wal_level": "logical", "autovacuum": "off"}})
 	pool, err := pgxpool.New(t.Context(), server.URL("postgres"))

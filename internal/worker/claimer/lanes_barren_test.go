@@ -137,6 +137,7 @@ func TestAReapedJobIsClaimedBesideLanesOfWhichNothingIsDue(t *testing.T) {
 
 // A reaped job doesn't wait for the end of a backlog of which nothing is claimed ahead.
 func TestAReapedJobDoesNotWaitForTheEndOfABacklog(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	ids := r.EnqueueMany("x", 1000, nil)

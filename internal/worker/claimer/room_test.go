@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -36,6 +37,7 @@ func hangs(r *harness.Rig, opts rebase.WorkerOptions) (w *rebase.Worker, began c
 }
 
 func TestHoweverASlotComesFreeTheNextJobBegins(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	hang := &rebase.EnqueueOptions{MaxAttempts: 1, Meta: map[string]string{"hang": "yes"}}
 	for name, free := range map[string]func(r *harness.Rig, w *rebase.Worker, id int64){

@@ -154,6 +154,7 @@ func TestAJobInANewLaneGetsTheNextFreeSlot(t *testing.T) {
 
 // A poll reads a limited number of lanes in one statement.
 func TestAJobIsFoundAfterThousandsOfPausedLanes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	last := barren(r, "t", 4500)

@@ -13,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -74,6 +75,7 @@ func TestAWorkerWithoutAFreeSlotTakesNoToken(t *testing.T) {
 
 // Jobs that are claimed ahead take each slot that becomes free.
 func TestABacklogOfShortJobsLeavesSlotsToATaskWithARate(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	var done atomic.Int64

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func exits(int) time.Duration {
@@ -63,6 +64,7 @@ func TestGoexitInABackoffEndsNoWatch(t *testing.T) {
 // A Goexit in Archive does not end the recorder either: results continue to be recorded, and
 // the jobs stay.
 func TestGoexitInArchiveEndsNoRecorder(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Enqueue("x", nil)

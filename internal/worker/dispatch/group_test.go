@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func media(slots int) *rebase.TaskOptions {
@@ -17,6 +18,7 @@ func media(slots int) *rebase.TaskOptions {
 }
 
 func TestAFullGroupLeavesItsJobsToOtherWorkersAndTheOtherSlotsToOtherTasks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	release := make(chan struct{})

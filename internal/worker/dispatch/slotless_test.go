@@ -12,10 +12,12 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Guarantee 7 of webhooks. The handler imitates a delivery, which would need seconds to decode these payloads.
 func TestLargeJobsKeepTheirSlotsBeyondALimitOfMemory(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const slots, size = 3, 1_000_000
 	const withoutSlot = 32 << 20 / size

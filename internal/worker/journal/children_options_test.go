@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestEachChildGetsTheOptionsAndStartDoesNotChangeThem(t *testing.T) {
@@ -40,6 +41,7 @@ func TestEachChildGetsTheOptionsAndStartDoesNotChangeThem(t *testing.T) {
 }
 
 func TestAChildOfStartCanHaveChildrenAsAnOption(t *testing.T) {
+	pgtest.InCheck(t)
 	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
 		return double.Call(ctx, job, "twice", n, harness.Above(rebase.Item{Task: "part"}))
 	})
@@ -51,6 +53,7 @@ func TestAChildOfStartCanHaveChildrenAsAnOption(t *testing.T) {
 }
 
 func TestTheOutcomeOfAChildWithTheLongestNameCanBeStored(t *testing.T) {
+	pgtest.InCheck(t)
 	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
 		return double.Call(ctx, job, strings.Repeat("x", 245), n, nil)
 	})
@@ -60,6 +63,7 @@ func TestTheOutcomeOfAChildWithTheLongestNameCanBeStored(t *testing.T) {
 }
 
 func TestEachAwaitOfAFailedChildGetsTheFailureInEachRun(t *testing.T) {
+	pgtest.InCheck(t)
 	var messages []string
 	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
 		child, err := double.Start(ctx, job, "twice", n, nil)
@@ -88,6 +92,7 @@ func TestEachAwaitOfAFailedChildGetsTheFailureInEachRun(t *testing.T) {
 }
 
 func TestAChildOfAnEarlierRunIsRefused(t *testing.T) {
+	pgtest.InCheck(t)
 	var kept rebase.Child[int]
 	var errs []error
 	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (_ int, err error) {

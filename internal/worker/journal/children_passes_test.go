@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // smallPasses runs passes that each change at most 11 children.
@@ -21,6 +22,7 @@ func (f *family) smallPasses(n int) {
 
 // No child is locked, because the nudge for a locked child would also continue the cancellation.
 func TestLaterPassesCancelTheRemainingChildrenOfAllParents(t *testing.T) {
+	pgtest.InCheck(t)
 	const children = 15
 	f := newFamily(t, startsAndReturns(children, rebase.Snooze(time.Hour)))
 	other := harness.One(t)(parentFlow.Enqueue(t.Context(), f.Q, 21, nil))

@@ -31,6 +31,7 @@ func refundsFailure[R any](refunds *int) flowHandler {
 }
 
 func TestAChildThatHasSucceededIsNotFailedBecauseOfTheTypeOfItsResult(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	var refunds int
 	for name, c := range map[string]struct {
@@ -55,6 +56,7 @@ func TestAChildThatHasSucceededIsNotFailedBecauseOfTheTypeOfItsResult(t *testing
 }
 
 func TestAParentStoresTheFieldsOfAResultThatItDoesNotKnow(t *testing.T) {
+	pgtest.InCheck(t)
 	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
 		_, err := rebase.Workflow[int, struct{ Old int }](double).Call(ctx, job, "twice", n, nil)
 		return n, err
@@ -113,6 +115,7 @@ func (f *family) redrive() {
 }
 
 func TestARedriveRepairsAParentThatHasOnlyAwaitedItsOtherChildren(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, sql := range map[string]string{
 		"marked starts":            `select`,
@@ -129,6 +132,7 @@ func TestARedriveRepairsAParentThatHasOnlyAwaitedItsOtherChildren(t *testing.T) 
 }
 
 func TestARedriveKeepsAFailureAfterAnyOtherStepOrWait(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, react := range map[string]func(context.Context, *rebase.Job) error{
 		"a refund": func(ctx context.Context, job *rebase.Job) error {
@@ -154,6 +158,7 @@ func TestARedriveKeepsAFailureAfterAnyOtherStepOrWait(t *testing.T) {
 }
 
 func TestAFailureCanBeForgottenWithoutTheOutcomesOfLaterChildren(t *testing.T) {
+	pgtest.InCheck(t)
 	f := newFamily(t, collectsFailures(func(ctx context.Context, job *rebase.Job) error {
 		return second(rebase.Step(ctx, job, "note", returning(1)))
 	}))
@@ -166,6 +171,7 @@ func TestAFailureCanBeForgottenWithoutTheOutcomesOfLaterChildren(t *testing.T) {
 }
 
 func TestTheCauseOfAFailureComesFirstAndWholeThroughThreeLevels(t *testing.T) {
+	pgtest.InCheck(t)
 	cause := "the courier is down\n" + strings.Repeat("x", 1000)
 	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
 		if n == 18 {
@@ -191,6 +197,7 @@ func TestAWorkflowIsEnqueuedInTheCallersTransactionWithItsOptions(t *testing.T) 
 }
 
 func TestANewChildDoesNotGetTheResultOfTheOldOne(t *testing.T) {
+	pgtest.InCheck(t)
 	f := newFamily(t, func(ctx context.Context, job *rebase.Job, n int) (int, error) {
 		first, err := double.Call(ctx, job, "a", n, nil)
 		if err != nil {
@@ -222,6 +229,7 @@ func TestAForgottenStepLeavesAStepThatIsOnlyNamedLikeItsOutcome(t *testing.T) {
 }
 
 func TestAnEditForgetsOnlyTheOutcomesOfTheChildrenThatItNames(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	h := inOrder(r.awaiting(0, 1), sleeping("pause"))
 	r.run(h, pending)

@@ -26,6 +26,7 @@ func (r *rig) fanOut(ctx context.Context, job *rebase.Job, name string) error {
 }
 
 func TestAHandlerFansOutTwiceWithoutAPoll(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.settled(start(r.Rig, func(ctx context.Context, job *rebase.Job) error {
 		if err := errors.Join(r.fanOut(ctx, job, "first"), r.fanOut(ctx, job, "second")); err != nil {
@@ -42,6 +43,7 @@ func TestAHandlerFansOutTwiceWithoutAPoll(t *testing.T) {
 }
 
 func TestCancellingTheLastChildEndsAwaitChildrenWithoutAPoll(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.settled(start(r.Rig, func(ctx context.Context, job *rebase.Job) error { return r.fanOut(ctx, job, "parts") }))
 	require.NoError(t, second(r.Elsewhere(rebase.Gated).CancelAll(t.Context(), rebase.Filter{Task: "child"}, "")))
@@ -49,6 +51,7 @@ func TestCancellingTheLastChildEndsAwaitChildrenWithoutAPoll(t *testing.T) {
 }
 
 func TestRunOnceRunsAJobItsChildrenAndItsRest(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.Drain(map[string]rebase.Handler{
 		task:    func(ctx context.Context, job *rebase.Job) error { return r.fanOut(ctx, job, "parts") },
@@ -58,6 +61,7 @@ func TestRunOnceRunsAJobItsChildrenAndItsRest(t *testing.T) {
 }
 
 func TestAWaitingJobHoldsBackItsSequenceItsParentAndTheJobsAfterIt(t *testing.T) {
+	pgtest.InCheck(t)
 	for _, how := range []string{"Sequence", "Children", "After"} {
 		t.Run(how, func(t *testing.T) {
 			pgtest.InCheckExcept(t, "Sequence")
@@ -89,6 +93,7 @@ func TestAWaitingJobHoldsBackItsSequenceItsParentAndTheJobsAfterIt(t *testing.T)
 }
 
 func TestASignalDoesNotShortenTheBackoffOfAnEarlierWait(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	h := func(ctx context.Context, job *rebase.Job) error {
 		if err := r.await(ctx, job); err != nil {
@@ -105,6 +110,7 @@ func TestASignalDoesNotShortenTheBackoffOfAnEarlierWait(t *testing.T) {
 }
 
 func TestSignalsFromManySendersReachJobsOnTwoWorkersInOrder(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Effects()
@@ -145,6 +151,7 @@ func TestSignalsFromManySendersReachJobsOnTwoWorkersInOrder(t *testing.T) {
 }
 
 func TestExplainListsStepsWaitsAndSignals(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	h := func(ctx context.Context, job *rebase.Job) error {
 		return errors.Join(

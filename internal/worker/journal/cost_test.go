@@ -37,6 +37,7 @@ func (w *handlerWire) TraceBatchStart(ctx context.Context, c *pgx.Conn, d pgx.Tr
 }
 
 func TestAStepIsOneTripAndALaterRunReadsAllValuesInOne(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	w := new(handlerWire)
 	r := rigOn(harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.Tracer = w })))

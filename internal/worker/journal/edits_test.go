@@ -17,6 +17,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // An op is a part of a handler.
@@ -363,6 +364,7 @@ func isStopped(job *rebase.Job) bool {
 // Not promised: the path is not checked if the job has a wait of schema version 31. The order is also not checked once a
 // run has read a checkpoint, or once a step whose error was ignored has succeeded.
 func TestEachEditEndsRightlyOrStopsUntilItsRollbackExceptForTheKnownGaps(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newEditScene(t, edits)
 	for name := range edits {

@@ -126,6 +126,7 @@ func TestNoFallbackFollowsAnInnerStepThatAnOutageHasUndone(t *testing.T) {
 }
 
 func TestAStepThatWasStillRunningAtAWaitIsCalledAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.continues(func(ctx context.Context, job *rebase.Job) error {
 		return second(rebase.Step(ctx, job, "card", func(context.Context) (int, error) {

@@ -16,6 +16,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/schema"
 	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A storedRow is a row of rebase.steps.
@@ -87,6 +88,7 @@ func (r *rig) skippable() []string {
 }
 
 func TestAfterARetryAJobMustStillReachTheWaitBeforeItsFailedTry(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	h := func(ctx context.Context, job *rebase.Job) error {
 		if err := job.Sleep(ctx, "pause", 0); err != nil {
@@ -188,6 +190,7 @@ func TestOnlyTheRunningAttemptStoresAToleratedFailureOrAVersionAndMayRepeatThat(
 
 // A worker can die between the write of a patch's version and that of its step. Newer code then stores the patch.
 func TestTheVersionOfAPatchIsThatOfTheCodeThatStoresItsStep(t *testing.T) {
+	pgtest.InCheck(t)
 	v := newVersioned(t)
 	v.run(1, following("a"))
 	v.run(2, following("a", "?check"))
@@ -210,6 +213,7 @@ func TestAReplacementLeavesOnlyTheSignalsAndTheNumberOfItsJobsRuns(t *testing.T)
 }
 
 func TestAReplacementEndsTheOnlyWaitOfItsJobAndLeavesOtherJobsAlone(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(r.await, pending)
 	id := r.Enqueue(task, harness.Keyed("k"))

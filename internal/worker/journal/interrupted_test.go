@@ -101,6 +101,7 @@ func (r *rig) resume(h importer) string {
 }
 
 func TestNilAfterAnInterruptionIsNoSuccess(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, h := range importers {
 		for event, cause := range map[string]error{"shutdown": rebase.ErrShutdown, "lost lease": rebase.ErrLeaseLost} {
@@ -122,6 +123,7 @@ func TestNilAfterAnInterruptionIsNoSuccess(t *testing.T) {
 }
 
 func TestAStepWithoutCancelIsStoredAfterAnInterruption(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	h := func(ctx context.Context, job *rebase.Job, f work) (int, error) {
 		return rebase.Step(context.WithoutCancel(ctx), job, "import", f)

@@ -238,6 +238,7 @@ func TestAKeptFailureOfAnotherStepsCancellationRefusesNothing(t *testing.T) {
 }
 
 func TestANestedStepRunsWheneverItsOuterStepDoes(t *testing.T) {
+	pgtest.InCheck(t)
 	r := invoiced(t, declined)
 	r.Exec(`insert into rebase.steps (job, kind, name) values ($1, 'failed', 'pay')`, r.id)
 	require.Equal(t, succeeded, r.continues(func(ctx context.Context, job *rebase.Job) error {

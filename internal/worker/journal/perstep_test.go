@@ -37,6 +37,7 @@ func (r *rig) failingAt(n int) rebase.Handler {
 }
 
 func TestWithPerStepOnlyFailuresWithoutProgressAddUp(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	for _, c := range []struct{ step, attempts int }{{0, 1}, {0, 2}, {1, 1}, {2, 1}, {2, 2}} {
 		job := r.perStep(&rebase.TaskOptions{}, r.failingAt(c.step))
@@ -64,6 +65,7 @@ func TestWithoutPerStepProgressRenewsNothing(t *testing.T) {
 }
 
 func TestWithPerStepTheOutcomeOfAWaitIsProgressAndItsBeginningIsNot(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.Exec(`update rebase.jobs set attempts = 2, runs = 2`)
 	h := func(ctx context.Context, job *rebase.Job) error {

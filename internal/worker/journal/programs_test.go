@@ -19,6 +19,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A sample is a program with the sorted effects that it must have.
@@ -341,6 +342,7 @@ func (s *sampleScene) assertEffects(name, want string) {
 // Not promised: a run that only returns or calls CompleteTx after the edited place does not stop. After an edit of the
 // job's steps, the job need not reach its earlier waits.
 func TestEachSampleEndsRightlyOrStopsWithAdviceThatFreesIt(t *testing.T) {
+	pgtest.InCheck(t)
 	s := startSamples(t)
 	stopped := map[string]bool{}
 	s.finish(func(name string, job *rebase.Job) {
@@ -359,6 +361,7 @@ func TestEachSampleEndsRightlyOrStopsWithAdviceThatFreesIt(t *testing.T) {
 }
 
 func TestNoSampleStopsIfItsWaitsAreUnmarked(t *testing.T) {
+	pgtest.InCheck(t)
 	s := startSamples(t)
 	s.Exec(byOldWorker)
 	s.finish(func(name string, job *rebase.Job) { t.Fatalf("%s: %s", name, job.LastError) })

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // selectsOnce returns a handler that returns 1 after an event, and -1 after the timeout.
@@ -32,6 +33,7 @@ func (f *family) runEarly(want rebase.Status) *rebase.Job {
 }
 
 func TestASelectWithoutATimeoutWaits(t *testing.T) {
+	pgtest.InCheck(t)
 	f := newFamily(t, selectsOnce(0, withdrawn))
 	f.runParent(rebase.StatusPending)
 	f.send("withdrawn", "")
@@ -50,6 +52,7 @@ func TestASelectWithANegativeTimeoutTakesOnlyAnEarlierEvent(t *testing.T) {
 }
 
 func TestALaterRunOfAnOpenSelectKeepsItsDeadlineAndChangesItsCases(t *testing.T) {
+	pgtest.InCheck(t)
 	f := newFamily(t, selectsOnce(time.Hour, withdrawn))
 	f.runParent(rebase.StatusPending)
 	f.h = selectsOnce(24*time.Hour, withdrawn, paused)
@@ -68,6 +71,7 @@ func TestEachSelectOfALoopGetsTheNextSignalOfAName(t *testing.T) {
 }
 
 func TestSelectChoosesTheChildThatHasEndedFirst(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	cancel := func(f *family, child int) { require.NoError(f.T, f.Q.Cancel(f.T.Context(), f.children()[child], "")) }
 	for name, c := range map[string]struct {
@@ -112,6 +116,7 @@ func TestIntoChangesOnlyTheChosenVariableAndReplacesItsWholeValue(t *testing.T) 
 }
 
 func TestAStoredEventOfAnotherTypeStopsTheJobAndChangesNoVariable(t *testing.T) {
+	pgtest.InCheck(t)
 	f, seen := newEventLoop(t, 2)
 	fitting := f.h
 	f.send("withdrawn", "text")

@@ -10,10 +10,12 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Guarantee 19. Some streaming clients return half of an answer and no error when their context ends.
 func TestAValueThatReturnsAfterTheTasksTimeoutIsNotStored(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	type stream = func(context.Context) (string, error)
 	for name, call := range map[string]func(context.Context, *rebase.Job, stream) (string, error){

@@ -25,6 +25,7 @@ func hasVersion(v string) string {
 }
 
 func TestAJobIsCheckedIfItsWaitsAreMarkedOrItHasStoppedOrHadAVersion(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		rows    string
@@ -58,6 +59,7 @@ func TestAJobIsCheckedIfItsWaitsAreMarkedOrItHasStoppedOrHadAVersion(t *testing.
 }
 
 func TestEachKindOfWaitIsMarkedUnlessTheJobIsUnchecked(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, rows := range map[string]string{"checked": `select`, "unchecked": byOldWorker} {
 		t.Run(name, func(t *testing.T) {
@@ -112,6 +114,7 @@ func TestAnUnmarkedPatchOrOutcomeOfAChildLeavesItsJobUnchecked(t *testing.T) {
 }
 
 func TestAnUncheckedJobStopsAtAValueThatDoesNotFitAndStaysUnchecked(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, details := range map[string]string{
 		"without details": `delete from rebase.details`,
@@ -135,6 +138,7 @@ func TestAnUncheckedJobStopsAtAValueThatDoesNotFitAndStaysUnchecked(t *testing.T
 }
 
 func TestAnUncheckedJobGetsTheFailureOfATryThatHasBecomeAStep(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.continues(sleeping("pause"))
 	r.Exec(beforeMigration)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func (r *rig) sendJSON(values ...string) {
@@ -79,6 +80,7 @@ func notesSignals[T any](r *rig, receive receiver[T]) rebase.Handler {
 }
 
 func TestNewerCodeReceivesTheSignalAtWhichAJobHasStopped(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, receive := range receivers[int]() {
 		t.Run(name, func(t *testing.T) {
@@ -101,6 +103,7 @@ func TestNewerCodeReceivesTheSignalAtWhichAJobHasStopped(t *testing.T) {
 }
 
 func TestAnOperatorDropsOnlyTheSignalThatTheErrorNames(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, receive := range receivers[int]() {
 		t.Run(name, func(t *testing.T) {
@@ -129,6 +132,7 @@ func TestAnOperatorDropsOnlyTheSignalThatTheErrorNames(t *testing.T) {
 }
 
 func TestAWaitKeepsItsDeadlineWhenItsSignalIsDropped(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(r.flow, pending, "ask")
 	deadline := r.Explain(r.id).Awaits.Deadline
@@ -141,6 +145,7 @@ func TestAWaitKeepsItsDeadlineWhenItsSignalIsDropped(t *testing.T) {
 }
 
 func TestAnOperatorDropsTheSignalOfADeadLetter(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.sendJSON(`"yes"`)
 	drop := r.stopsAtSignal(r.await)
@@ -154,6 +159,7 @@ func TestAnOperatorDropsTheSignalOfADeadLetter(t *testing.T) {
 }
 
 func TestARunningOrCancelledJobKeepsTheSignalThatAnEditTriesToDrop(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.sendJSON(`"yes"`)
 	drop := r.stopsAtSignal(r.await)
@@ -184,6 +190,7 @@ func TestAJobStopsAlthoughItsHandlerIgnoresAnUndecodableSignal(t *testing.T) {
 }
 
 func TestTheErrorOfAnUndecodableSignalDoesNotContainItsValue(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	type secret struct {
 		N  int
@@ -218,6 +225,7 @@ func receiving[T any]() map[string]func(*rig) rebase.Handler {
 }
 
 func TestASignalWithoutAValueStopsAJobThatNeedsOne(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, all := range []map[string]func(*rig) rebase.Handler{receiving[bool](), receiving[string](), receiving[fieldA](), receiving[time.Time]()} {
 		for name, handler := range all {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // An sdkAnswer has the shape of an answer of the AWS SDK.
@@ -39,6 +40,7 @@ func TestAStepWhoseTypeJSONEmptiesIsRefusedBeforeItsFunctionRuns(t *testing.T) {
 }
 
 func TestAStoredStepIsNotRefusedForItsType(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	r.run(func(ctx context.Context, job *rebase.Job) error {
 		for _, name := range []string{"step", "try"} {
@@ -57,6 +59,7 @@ func TestAStoredStepIsNotRefusedForItsType(t *testing.T) {
 
 // A refusal would follow the effect, and each redrive would repeat it.
 func TestAStepThatReturnsAnyIsNotRefusedAndKeepsLargeIntegers(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	h := func(ctx context.Context, job *rebase.Job) error {
 		r.note(second(rebase.Step(ctx, job, "charge", returning[any](sdkAnswer{}))))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // addWorker adds the row of a worker that claims nothing.
@@ -37,6 +38,7 @@ func (v *versioned) stop() float64 {
 }
 
 func TestAStopHasAShortDelayOnlyIfALiveWorkerHasTheVersionOfTheJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		task    string
@@ -65,6 +67,7 @@ func TestAStopHasAShortDelayOnlyIfALiveWorkerHasTheVersionOfTheJob(t *testing.T)
 }
 
 func TestAWorkerThatIsNewerThanTheStoppingOneButTooOldShortensNoDelay(t *testing.T) {
+	pgtest.InCheck(t)
 	v := newVersioned(t)
 	v.run(20, following("a"))
 	v.addWorker(task, 19, "0")
@@ -72,6 +75,7 @@ func TestAWorkerThatIsNewerThanTheStoppingOneButTooOldShortensNoDelay(t *testing
 }
 
 func TestAStopByAChangedPathKeepsItsBackoffBesideAWorkerWithTheVersion(t *testing.T) {
+	pgtest.InCheck(t)
 	v := newVersioned(t)
 	v.run(2, following("a", "zz"))
 	v.addWorker(task, 2, "0")
@@ -81,6 +85,7 @@ func TestAStopByAChangedPathKeepsItsBackoffBesideAWorkerWithTheVersion(t *testin
 }
 
 func TestTheShortTriesShareOneEntryAndSlowDownIfNoWorkerTakesTheJob(t *testing.T) {
+	pgtest.InCheck(t)
 	v := newVersioned(t)
 	v.run(2, following("a"))
 	v.addWorker(task, 2, "0")

@@ -90,6 +90,7 @@ func TestTheWriteOfAVersionOutlastsAnOutage(t *testing.T) {
 }
 
 func TestAVersionWhoseReplyIsLostIsWrittenAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	r := newRig(t)
 	far, proxy := r.BehindWith(harness.ExecMode)
 	var dropped atomic.Bool
@@ -105,6 +106,7 @@ func TestAVersionWhoseReplyIsLostIsWrittenAgain(t *testing.T) {
 }
 
 func TestARejectedWriteOfAVersionFailsTheAttemptBeforeItsHandler(t *testing.T) {
+	pgtest.InCheck(t)
 	v := newVersioned(t)
 	(&rig{Rig: v.Rig}).refuseSteps("P0001")
 	require.Equal(t, notCalled, v.run(2, harness.Succeed))
@@ -114,6 +116,7 @@ func TestARejectedWriteOfAVersionFailsTheAttemptBeforeItsHandler(t *testing.T) {
 }
 
 func TestNoHandlerStartsAfterItsAttemptHasEndedDuringTheWriteOfTheVersion(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for outcome, end := range map[string]func(*harness.Rig, *rebase.Worker){
 		"failed": func(r *harness.Rig, w *rebase.Worker) {
@@ -160,6 +163,7 @@ func TestAWorkerThatHasLostItsJobStoresNoVersion(t *testing.T) {
 }
 
 func TestAnOutageDuringTheReadOfTheVersionIsASetbackBeforeTheHandler(t *testing.T) {
+	pgtest.InCheck(t)
 	v := newVersioned(t)
 	v.run(2, answering(rebase.Snooze(time.Hour)))
 	v.Exec(`update rebase.jobs set run_at = now()`)
@@ -176,6 +180,7 @@ func TestAnOutageDuringTheReadOfTheVersionIsASetbackBeforeTheHandler(t *testing.
 }
 
 func TestAJobThatCodeWithoutAVersionHasClaimedGetsVersion0IfItMayHaveStarted(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		claim func(*versioned)
@@ -262,6 +267,7 @@ func (v *versioned) shutDownInFullPool() {
 }
 
 func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	faults := map[string]func(*versioned){
 		"a crash":                       func(v *versioned) { v.crash(2, false) },
@@ -292,6 +298,7 @@ func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *tes
 }
 
 func TestEntriesThatTheHistoryHasDroppedStillDecideTheVersion(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for first, want := range map[int]int{0: 0, 2: 3} {
 		t.Run(fmt.Sprint("the first worker has Version ", first), func(t *testing.T) {
@@ -310,6 +317,7 @@ func TestEntriesThatTheHistoryHasDroppedStillDecideTheVersion(t *testing.T) {
 
 // The entries of operators, and those of schema version 31, have no marks.
 func TestTheRowOfItsWorkerDecidesAboutAnEntryWithoutAMark(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for limits, want := range map[string]int{`{"order": {"version": 2}}`: 3, `{"order": {"slots": 1}, "mail": {"version": 2}}`: 0} {
 		t.Run(limits, func(t *testing.T) {
@@ -332,6 +340,7 @@ func TestAnEditDoesNotBeginAJobThatAWorkerHasGivenBack(t *testing.T) {
 
 // A run that ends with a wait has no entry in the history.
 func TestAJobKeepsVersion0WhenAnEditForgetsItsOnlyWait(t *testing.T) {
+	pgtest.InCheck(t)
 	v := newVersioned(t)
 	v.run(0, following("zz"))
 	require.NoError(t, v.Q.Edit(t.Context(), v.id, rebase.Edit{ForgetSteps: []string{"zz"}}))

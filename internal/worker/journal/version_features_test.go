@@ -22,6 +22,7 @@ import (
 )
 
 func TestAVersionCostsOneWriteAndNoVersionCostsAPlainJobNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	ofSteps := regexp.MustCompile(`\.(read_path|store_version|store_step|tolerate)\(\$`)
 	const read, write, step = "read_path", "store_version", "store_step"
@@ -61,6 +62,7 @@ func TestAVersionCostsOneWriteAndNoVersionCostsAPlainJobNothing(t *testing.T) {
 }
 
 func TestAStoredVersionRenewsNoAttemptOfPerStep(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue(task, &rebase.EnqueueOptions{MaxAttempts: 2})
@@ -75,6 +77,7 @@ func TestAStoredVersionRenewsNoAttemptOfPerStep(t *testing.T) {
 }
 
 func TestChildrenAndSubscribersGetTheVersionsOfTheirOwnTasks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const (
 		parent     rebase.Task[int]          = "parent"
@@ -107,6 +110,7 @@ func TestChildrenAndSubscribersGetTheVersionsOfTheirOwnTasks(t *testing.T) {
 }
 
 func TestAJobThatASignalStartsGetsTheVersionOfItsWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	v := &versioned{Rig: harness.NewRig(t)}
 	send := func() {
@@ -137,6 +141,7 @@ func TestAJobThatASignalStartsGetsTheVersionOfItsWorker(t *testing.T) {
 }
 
 func TestAJobWithAVersionCanCompleteInASnapshot(t *testing.T) {
+	pgtest.InCheck(t)
 	v := newVersioned(t)
 	completing := func(ctx context.Context, job *rebase.Job) error {
 		return pgx.BeginTxFunc(ctx, v.Pool, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, func(tx pgx.Tx) error { return job.CompleteTx(ctx, tx) })

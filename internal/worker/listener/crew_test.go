@@ -11,6 +11,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // bothServe enqueues jobs until each of the workers has run one. From then on, they take turns.
@@ -35,6 +36,7 @@ func bothServe(r *harness.Rig, q *rebase.Queue, a, b *harness.Sleeper) {
 }
 
 func TestAJobStartsWhileTheWorkerWhoseTurnItIsHangs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -49,6 +51,7 @@ func TestAJobStartsWhileTheWorkerWhoseTurnItIsHangs(t *testing.T) {
 }
 
 func TestAWorkerAtItsLimitLeavesTheJobsToOthers(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	release, entered := make(chan struct{}), make(chan int64, 10)
@@ -99,6 +102,7 @@ func lastCrew(t *testing.T, r *harness.Rig) func(n int) {
 }
 
 func TestACrewLearnsOfWorkersThatJoinStopOrDie(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	becomes := lastCrew(t, r)
@@ -122,6 +126,7 @@ func TestACrewLearnsOfWorkersThatJoinStopOrDie(t *testing.T) {
 
 // Any client of the database can send notifications.
 func TestAWorkerCorrectsAListThatOmitsIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Sleeper(nil, "a")
@@ -133,6 +138,7 @@ func TestAWorkerCorrectsAListThatOmitsIt(t *testing.T) {
 }
 
 func TestLateJobsCauseFewerReadsOfTheCrewIfTheLocksAreExpensiveToRead(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r, _ := harness.Private(t)
 	r.OnLockRead(`perform pg_sleep(0.12)`)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/loop"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/wire"
 )
 
@@ -38,6 +39,7 @@ func (a *afterClaim) TraceBatchEnd(ctx context.Context, _ *pgx.Conn, _ pgx.Trace
 }
 
 func TestACancellationThatOvertakesTheReplyToTheClaimStartsARenewal(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r, hook := harness.NewRig(t), new(afterClaim)
 	s := harness.NewStepper(t, r.Another(func(c *pgxpool.Config) { c.ConnConfig.Tracer = hook }).Pool, nil, "a")

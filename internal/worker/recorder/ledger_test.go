@@ -11,12 +11,14 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 	"github.com/rebasejobs/rebase/internal/worker/recorder"
 )
 
 // A row of the ledger that can't be deleted blames no result, and is left to a reaper.
 func TestALedgerRowThatCannotGoBlocksNoResult(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec("create sequence tries")

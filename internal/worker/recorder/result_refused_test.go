@@ -26,6 +26,7 @@ func refuseAs(r *harness.Rig, code, where string) {
 // The other results are recorded immediately. The refused result is reported, postponed, and
 // recorded when the table accepts it; its job ran once.
 func TestAResultRefusedAsIfInAnOutageBlocksNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, code := range []string{"08001", "53300", "0A000", "25006", "57P01"} {
 		t.Run(code, func(t *testing.T) {
@@ -63,6 +64,7 @@ func TestRunOnceTellsOfAResultRefusedAsIfInAnOutage(t *testing.T) {
 // A server that lets transactions begin and takes no writes refuses every result. They are recorded
 // when it takes them again.
 func TestAReadOnlyServerLosesNoResult(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()

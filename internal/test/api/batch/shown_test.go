@@ -122,6 +122,7 @@ func TestExplainNamesTheInterval(t *testing.T) {
 }
 
 func TestTheAutoscalersQueryCountsTheBatchesOfABacklog(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, lanes := range []int{0, 3000} {
 		f := setUp(t, 0)

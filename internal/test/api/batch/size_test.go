@@ -169,6 +169,7 @@ func TestABacklogDoesNotWaitForTheInterval(t *testing.T) {
 }
 
 func TestRunOnceIgnoresTheInterval(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	f := setUp(t, 1)
 	f.runOnce(f.worker(nil, &rebase.BatchOptions{Interval: time.Minute}, func(ctx context.Context, b batch) error {

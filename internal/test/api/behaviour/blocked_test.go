@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Guarantee 19. The user's logger and Backoff do not run on the loops that renew leases, record results and end attempts.
@@ -37,6 +38,7 @@ func (l *blockedLog) Handle(ctx context.Context, r slog.Record) error {
 }
 
 func TestABlockedLogStopsNoResultRenewalOrTimeout(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	log := newBlockedLog()
@@ -73,6 +75,7 @@ func TestABlockedLogStopsNoResultRenewalOrTimeout(t *testing.T) {
 }
 
 func TestRunReturnsWhileItsLogBlocks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, database := range []string{"there", "away", "never there"} {
 		t.Run(database, func(t *testing.T) {
@@ -98,6 +101,7 @@ func TestRunReturnsWhileItsLogBlocks(t *testing.T) {
 }
 
 func TestALoggerThatKeepsUpHasAllLinesOfABurstWhenRunOnceReturns(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	log := newBlockedLog()
@@ -111,6 +115,7 @@ func TestALoggerThatKeepsUpHasAllLinesOfABurstWhenRunOnceReturns(t *testing.T) {
 }
 
 func TestABackoffThatBlocksDelaysOnlyItsOwnJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	called, release := make(chan struct{}, 10), make(chan struct{})

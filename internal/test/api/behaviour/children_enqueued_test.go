@@ -121,6 +121,7 @@ func TestRunNowStartsANamedParentOnceBeforeItsChildrenHaveEnded(t *testing.T) {
 }
 
 func TestAChildOfAParentThatHasStartedRunsAndStartsNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Enqueue("report", &rebase.EnqueueOptions{Children: parts(1, nil)})
@@ -133,6 +134,7 @@ func TestAChildOfAParentThatHasStartedRunsAndStartsNothing(t *testing.T) {
 }
 
 func TestTheJobThatFollowsAChildWithItsKeyIsNotAChild(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Enqueue("report", &rebase.EnqueueOptions{Children: parts(1, harness.Keyed("k"))})

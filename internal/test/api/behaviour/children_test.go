@@ -36,6 +36,7 @@ func parts(n int, opts *rebase.EnqueueOptions) (items []rebase.Item) {
 
 // A parent runs once, when all children have ended, whatever their outcome, and reads their results.
 func TestAParentRunsWhenAllItsChildrenHaveEnded(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	made, err := report.Enqueue(t.Context(), r.Q, 7, &rebase.EnqueueOptions{Children: parts(20, nil)})
@@ -77,6 +78,7 @@ func TestAParentRunsWhenAllItsChildrenHaveEnded(t *testing.T) {
 
 // Children can have children, and a running child can add siblings.
 func TestChildrenCanHaveChildrenAndSiblings(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	inner := report.Item(2, &rebase.EnqueueOptions{Children: parts(3, nil)})
@@ -108,6 +110,7 @@ func TestChildrenCanHaveChildrenAndSiblings(t *testing.T) {
 }
 
 func TestRunOnceRunsAParentWhoseChildrenWereCancelled(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	made, err := report.Enqueue(t.Context(), r.Q, 1, &rebase.EnqueueOptions{Children: parts(3, nil)})
@@ -143,6 +146,7 @@ func TestOptionsOfAFamilyThatCannotWorkAreRefused(t *testing.T) {
 
 // Guarantee 6: jobs with children in the same batch change nothing for the others.
 func TestABatchWithChildrenReplacesAndKeepsKeys(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	replace := &rebase.EnqueueOptions{IdempotencyKey: "k", Replace: true}
@@ -169,6 +173,7 @@ func TestABatchWithChildrenReplacesAndKeepsKeys(t *testing.T) {
 
 // The next attempt continues from the checkpoint, which was committed with the work before it.
 func TestAnAttemptContinuesFromTheCheckpointOfTheLastOne(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`create table rows (n int)`)
@@ -234,6 +239,7 @@ func TestCompleteTxStoresTheResult(t *testing.T) {
 
 // Progress is stored with the next heartbeat.
 func TestProgressIsStoredWhileAHandlerRuns(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("t", nil)
@@ -252,6 +258,7 @@ func TestProgressIsStoredWhileAHandlerRuns(t *testing.T) {
 
 // Wait returns the ended job, in the same process at once, and refuses to wait for a job of the handler's own task.
 func TestWaitReturnsTheEndedJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	own := make(chan error, 1)

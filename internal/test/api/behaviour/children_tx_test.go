@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/test/stepper"
 )
 
@@ -35,6 +36,7 @@ func TestAChildThatUsesCompleteTxReleasesItsParentWhenItsHandlerReturns(t *testi
 }
 
 func TestASiblingThatIsCommittedAfterTheLastChildHasEndedRunsWithoutItsParent(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Enqueue("report", harness.Above(part.Item(1, nil)))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestExplainDecidesFromAllFacts(t *testing.T) {
@@ -62,6 +63,7 @@ func TestExplainDecidesFromAllFacts(t *testing.T) {
 }
 
 func TestExplainCountsTheChildrenThatAreLeft(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("report", harness.Above(slices.Repeat([]rebase.Item{{Task: "part"}}, 1001)...))

@@ -341,6 +341,7 @@ func compareRecord(t *testing.T, sentences string) {
 
 // A real worker's job, explained from its own handler, and others that wait for it.
 func TestExplainKnowsARealWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	began, release := make(chan int64), make(chan struct{})

@@ -26,6 +26,7 @@ import (
 // worker. The handler of the lost claim is notified, although the new claim is renewed under the job's
 // id.
 func TestAWorkerThatClaimsAgainWhatAFailoverLostEndsItsFirstRun(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	type run struct {
@@ -120,6 +121,7 @@ func TestAWorkerThatMeetsAnotherServerResetsThePoolAndGivesBackJobsWithLostResul
 
 // The jobs of a claim are freed when they have ended, whether the worker continues to claim or is idle.
 func TestAWorkerKeepsNoJobThatHasEnded(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	const n = 200 // claimed many at a time

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A handler receives a Job of its own, and a context that behaves like one of the standard library.
@@ -22,6 +23,7 @@ func spoil(job *rebase.Job) {
 }
 
 func TestAHandlerThatChangesItsJobChangesNothingForTheWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Effects()
@@ -56,6 +58,7 @@ func TestAHandlerThatChangesItsJobChangesNothingForTheWorker(t *testing.T) {
 
 // It fails with -race if the worker reads the Job that the handler changes.
 func TestAHandlerMayChangeItsJobWhileTheWorkerRenewsTheLease(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
@@ -91,6 +94,7 @@ func TestAMiddlewareSliceCanBeReusedAfterNewWorker(t *testing.T) {
 
 // Services distinguish "too slow" from "shutting down" by ctx.Err().
 func TestAfterItsTimeoutAContextHasExceededItsDeadline(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	type key struct{}

@@ -105,6 +105,7 @@ func TestHealthFollowsTheLifeOfRun(t *testing.T) {
 
 // Handlers that hang past their timeouts leave slots free and health red.
 func TestReadyIsRedWhenAsManyHandlersHangAsThereAreSlots(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	p := newPatient(t, harness.NewRig(t))
 	p.EnqueueMany("x", 2, &rebase.EnqueueOptions{MaxAttempts: 1})
@@ -123,6 +124,7 @@ func TestReadyIsRedWhenAsManyHandlersHangAsThereAreSlots(t *testing.T) {
 // A backlog is no reason to take a process out of service, however long its jobs are. Nor are handlers that use all
 // connections of the pool.
 func TestABusyWorkerIsReady(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Worker(&rebase.WorkerOptions{Concurrency: 1, PollInterval: time.Millisecond})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // storeEverywhere stores v as each kind of value, and returns the errors. They must leave the transaction usable.
@@ -58,6 +59,7 @@ func TestAValueThatJSONEmptiesIsRefused(t *testing.T) {
 }
 
 func TestHarmlessValuesAreStoredEverywhere(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	type cursor struct {
 		Page   int

@@ -17,6 +17,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 var finished = []rebase.Status{rebase.StatusSucceeded, rebase.StatusFailed, rebase.StatusCancelled}
@@ -159,6 +160,7 @@ func TestCancelOfARunningJobNotifies(t *testing.T) {
 
 // Retry begins again under the same id; runs and history stay.
 func TestRetryBeginsAnewUnderTheSameID(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	for _, status := range finished {
@@ -227,6 +229,7 @@ func TestARedriveOfTwoWithOneKeyTakesOne(t *testing.T) {
 // The reaper takes back a job with a key, on its last attempt and before; the key
 // follows the job.
 func TestAReapedJobKeepsOrFreesItsKey(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, last := range []bool{false, true} {
 		d := harness.NewRig(t)
@@ -269,6 +272,7 @@ func TestDeleteRemovesWhatIsNotRunning(t *testing.T) {
 // A paused task is claimed nowhere until it is resumed; enqueues continue, and so do other
 // tasks.
 func TestAPausedTaskWaitsUntilItIsResumed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	nothing := func(context.Context, *rebase.Job) error { return nil }
@@ -318,6 +322,7 @@ func TestAnOperationOutlastsAShortLock(t *testing.T) {
 // An operation that has waited for a change of the row works on what the change left. It read
 // the version of its snapshot once, found it gone, and reported an untrue state.
 func TestAnOperationWorksOnTheRowThatItHasWaitedFor(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for operation, do := range map[string]func(*harness.Rig, int64) error{
 		"retry":  func(d *harness.Rig, id int64) error { return d.Q.Retry(d.T.Context(), id) },

@@ -78,6 +78,7 @@ func inLane(lane string) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{
 //
 // A rare limit of guarantee 18: a worker can start lower priorities until it notices that a job has become due.
 func TestHigherPrioritiesStartFirstAcrossTasksAndLanes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		tasks taskOptions
@@ -135,6 +136,7 @@ func TestEqualPrioritiesTakeTurns(t *testing.T) {
 
 // Guarantee 18.
 func TestEachOfSeveralWorkersStartsHigherPrioritiesFirst(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	tasks := taskOptions{"a": {Priority: -1}, "b": {LanePriorities: map[string]int{"urgent": 1}}}
@@ -174,6 +176,7 @@ func TestEachOfSeveralWorkersStartsHigherPrioritiesFirst(t *testing.T) {
 
 // Guarantee 18: only the jobs that the worker has already claimed can start before them.
 func TestNewJobsWithAHigherPriorityOvertakeTheBacklogOfABusyWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, tasks := range map[string]taskOptions{
 		"mail/urgent": {"mail": {LanePriorities: map[string]int{"urgent": 1}}},
@@ -214,6 +217,7 @@ func TestNewJobsWithAHigherPriorityOvertakeTheBacklogOfABusyWorker(t *testing.T)
 
 // Guarantee 18.
 func TestAHighPriorityThatCannotUseASlotLeavesItToLowerOnes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	hourly := rebase.Rate{Jobs: 1, Per: time.Hour}
 	for name, c := range map[string]struct {
@@ -266,6 +270,7 @@ func TestAHighPriorityThatCannotUseASlotLeavesItToLowerOnes(t *testing.T) {
 }
 
 func TestAnUrgentLaneAtItsLimitLeavesSlotsToTheOtherLanesOfItsTask(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.EnqueueMany("mail", 50, inLane("urgent"))
@@ -286,6 +291,7 @@ func TestAnUrgentLaneAtItsLimitLeavesSlotsToTheOtherLanesOfItsTask(t *testing.T)
 
 // The older jobs of the other tasks would start first, or take turns, if the priority were lost.
 func TestAJobHasThePriorityOfItsTaskHoweverItBecameDue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const n = 10
 	for name, enqueue := range map[string]func(*harness.Rig){
@@ -364,6 +370,7 @@ func TestRegisterPanicsIfAPriorityIsInvalid(t *testing.T) {
 }
 
 func TestExplainKnowsThePrioritiesOfARealWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	low := r.Enqueue("backfill", nil)

@@ -170,6 +170,7 @@ const forged = "x\r\ntime=2026-01-01T00:00:00Z level=ERROR msg=\"forged\"\n{\"le
 // The texts of rows, errors and panics stay inside the one line of their record, and never
 // become its message.
 func TestNoTextMakesOneRecordLookLikeTwo(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	var text, lines strings.Builder // each handler locks its own

@@ -130,6 +130,7 @@ func TestWaitReturnsAnErrorThatIsNotAnOutage(t *testing.T) {
 }
 
 func TestAWorkerWarnsWhenAllItsSlotsAreInWait(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	awaited := r.Enqueue("b", nil)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The messages have the fields that protoc-gen-go generates.
@@ -59,6 +60,7 @@ func throughAStep[T any](r *harness.Rig, v T) (got T, ran bool, err error) {
 }
 
 func TestAMessageThatHidesItsFieldsIsRefused(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	order := &opaqueMessage{state: messageState{new(1)}, xxx_hidden_Cents: 4200}
@@ -76,6 +78,7 @@ func TestAMessageThatHidesItsFieldsIsRefused(t *testing.T) {
 }
 
 func TestOpenAndEmptyMessagesAreStored(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	state := messageState{new(1)}
@@ -92,6 +95,7 @@ func TestOpenAndEmptyMessagesAreStored(t *testing.T) {
 }
 
 func TestOnlyAURLWithAUserIsRefused(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	withUser := &url.URL{Scheme: "https", User: url.UserPassword("ann", "hush"), Host: "example.org"}
@@ -175,6 +179,7 @@ type workersValue struct{ ID int }
 func (*workersValue) UnmarshalJSON([]byte) error { return harness.ErrBoom }
 
 func TestAnInterfaceThatNeedsNoDecodingIsAccepted(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	declined := paymentOutcome{"r-1", errors.New("declined")}

@@ -125,6 +125,7 @@ func (s *shop) count(status rebase.Status, task string) int {
 
 // The third queue has the default name, so a statement that is not translated would change it, or wait for its locks.
 func TestTwoQueuesShareAPoolAndATransactionAndLeaveAThirdAlone(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	ctx := t.Context()
 	third := harness.NewRig(t)
@@ -195,6 +196,7 @@ func TestFloorsOfOneSessionBelongToTheirQueue(t *testing.T) {
 }
 
 func TestTheHelpersOfTestsFindTheQueue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := rigIn(t, pgtest.Empty(t), "billing")
 	w := r.Worker(nil)
@@ -223,6 +225,7 @@ func TestTheHelpersOfTestsFindTheQueue(t *testing.T) {
 }
 
 func TestArchiveGetsATransactionThatChangesNoStatement(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := rigIn(t, pgtest.Empty(t), "billing")
 	r.Enqueue("t", nil)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -33,6 +34,7 @@ func waitIn(own *harness.Rig, opts *rebase.WorkerOptions, q *rebase.Queue, id in
 }
 
 func TestAHandlerCanWaitForAJobOfItsTaskInAnotherQueue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	own := harness.NewRig(t)
 	other := rigIn(t, own.Pool, "billing")
@@ -47,6 +49,7 @@ func TestAHandlerCanWaitForAJobOfItsTaskInAnotherQueue(t *testing.T) {
 }
 
 func TestAWaitForAnotherQueueCausesNoWarningAboutTheWorkersSlots(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	own := harness.NewRig(t)
 	other := rigIn(t, own.Pool, "billing")
@@ -57,6 +60,7 @@ func TestAWaitForAnotherQueueCausesNoWarningAboutTheWorkersSlots(t *testing.T) {
 }
 
 func TestAHandlerCannotWaitForItsTaskThroughAnotherValueOfItsQueue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	own := rigIn(t, harness.NewRig(t).Pool, "billing")
 	id := own.Enqueue("mail", &rebase.EnqueueOptions{Delay: time.Hour})
@@ -70,6 +74,7 @@ func TestAHandlerCannotWaitForItsTaskThroughAnotherValueOfItsQueue(t *testing.T)
 }
 
 func TestTheContextOfAStepCarriesNothingIntoAnotherQueue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	own := harness.NewRig(t)
 	other := rigIn(t, own.Pool, "billing")
@@ -111,6 +116,7 @@ func (r receiver) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func TestTheLogsOfDeliveriesDifferBetweenQueues(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	first := harness.NewRig(t)
 	for r, want := range map[*harness.Rig]string{

@@ -43,6 +43,7 @@ func TestANewQueueThatWouldHideATableFromARoleIsRefused(t *testing.T) {
 }
 
 func TestANewQueueIsRefusedOnlyIfTheRoleCanUseTheHiddenTable(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for sql, refused := range map[string]bool{
 		`select`: false,
@@ -88,6 +89,7 @@ func TestAQueueWithTheNameOfARoleThatHidesNothingYetGetsAWarning(t *testing.T) {
 }
 
 func TestTheOwnerOfANamedQueueGetsTheObjectsThatASuperuserAdds(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	admin := harness.NewRigOn(t, pgtest.Empty(t))
 	owner := admin.Migrators()["owner"]

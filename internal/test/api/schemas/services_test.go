@@ -125,6 +125,7 @@ func producer(t *testing.T, owner *harness.Rig, opts rebase.Options, roles ...st
 }
 
 func TestAProducerBehindPgBouncerSetsSchedulesInItsTransaction(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	ctx := t.Context()
 	owner := rigIn(t, pgtest.Empty(t), "billing")
@@ -143,6 +144,7 @@ func TestAProducerBehindPgBouncerSetsSchedulesInItsTransaction(t *testing.T) {
 }
 
 func TestConcurrentEnqueuesOfAProducerShareCommitsBehindPgBouncer(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	owner := rigIn(t, pgtest.Empty(t), "billing")
 	var begun atomic.Int64

@@ -137,6 +137,7 @@ func (c carrier) work(id int64) *rebase.Job {
 }
 
 func TestOneRedriveRepairsTheDocumentedParentOfParallelChildren(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	c := newCarrier(t)
 	id := harness.One(t)(shipOrder.Enqueue(t.Context(), c.Q, []string{"a", "broken", "b"}, nil))
@@ -179,6 +180,7 @@ func TestTheDocumentedDeliveryEndsWithItsShipmentAWithdrawalOrItsTimeout(t *test
 }
 
 func TestTheChildrenOfAMarkedParentContinue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	c := newCarrier(t)
 	id := harness.One(t)(deliverOrder.Enqueue(t.Context(), c.Q, "slow", nil))
@@ -189,6 +191,7 @@ func TestTheChildrenOfAMarkedParentContinue(t *testing.T) {
 }
 
 func TestTheDocumentedStepCancelsOnlyTheLosersOfARace(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	c := newCarrier(t)
 	const race rebase.Workflow[int, int] = "race"

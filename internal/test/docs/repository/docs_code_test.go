@@ -144,6 +144,7 @@ func exports(t *testing.T) importer.Lookup {
 
 // An unused declaration is not an error in a fragment of a program.
 func TestDocumentedGoCompiles(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	fset := token.NewFileSet()
@@ -186,6 +187,7 @@ func TestDocumentedGoCompiles(t *testing.T) {
 
 // The roles that a document grants something to exist while it is tried.
 func TestDocumentedSQLRuns(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	grantee := regexp.MustCompile(`(?i)\b(?:to|alter role) (\w+)\b(?:;| set)`)

@@ -17,9 +17,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAfterAFailureAPlainKeyIsFreeAndAKeyWithUniqueForNeedsARetry(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for status, outcome := range map[rebase.Status]error{
@@ -45,6 +47,7 @@ func TestAfterAFailureAPlainKeyIsFreeAndAKeyWithUniqueForNeedsARetry(t *testing.
 
 // Runs minus Attempts is no such count, because a shutdown or an outage also ends a run without using an attempt.
 func TestACheckpointCountsOnlyTheSnoozes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("poll", nil)
@@ -90,6 +93,7 @@ func TestACheckpointCountsOnlyTheSnoozes(t *testing.T) {
 }
 
 func TestWithoutRunOnStartOnlyAMissedSlotFiresAtAStart(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	cron := harness.DistantCron()
@@ -182,6 +186,7 @@ func TestTheMiddlewareForAsynqKeepsAnInterruptedJobThatReturnsPermanent(t *testi
 }
 
 func TestTheRemediesForGueKeepAJobThatFailsOrIsInterrupted(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	r := harness.NewRig(t)

@@ -115,6 +115,7 @@ func TestTheQueryCountsTheJobsThatNeedTheOldBranch(t *testing.T) {
 }
 
 func TestTheQueryForTheOldBranchReadsNoSucceededJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (task, status, finished_at) select 'order', 'succeeded', now() from generate_series(1, 20000)`)

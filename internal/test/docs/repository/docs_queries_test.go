@@ -112,6 +112,7 @@ func inLane(lane string) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{
 
 // The test measures one worker with a full pool, because all of them would take the connections of other tests.
 func TestTheAutoscalersMaximumLeavesConnectionsForTheApplication(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	page := documents(t)["docs/operations/autoscaling.md"]
@@ -152,6 +153,7 @@ func TestTheAutoscalersMaximumLeavesConnectionsForTheApplication(t *testing.T) {
 
 // Each case checks the states in which jobs only wait, and ends with work for a worker.
 func TestTheAutoscalersQueryIsAboveZeroOnlyWhileAWorkerIsNeeded(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	ctx := t.Context()
@@ -273,6 +275,7 @@ func TestTheAutoscalersQueryIsAboveZeroOnlyWhileAWorkerIsNeeded(t *testing.T) {
 }
 
 func TestTheAutoscalersQueryCountsRunningJobsEvenOfAPausedTaskOrADeadWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	a := newAutoscaler(t)
@@ -357,6 +360,7 @@ func newWaiter(t *testing.T) (owner, waiter *harness.Rig) {
 }
 
 func TestTheDocumentedWaitReportsEachOutcome(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	r, waiter := newWaiter(t)

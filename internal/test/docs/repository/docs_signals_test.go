@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 const (
@@ -32,6 +33,7 @@ func commented(ctx context.Context, queue *rebase.Queue, tx pgx.Tx, eventID, use
 }
 
 func TestTheDocumentedTableOfEventsStartsOneJobForARepeatedEvent(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	blocks, _ := split("examples/patterns/README.md", documents(t)["examples/patterns/README.md"])

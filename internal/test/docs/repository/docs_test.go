@@ -172,6 +172,7 @@ func TestPagesThatReleasesNameAreThere(t *testing.T) {
 
 // Each page and heading that a comment, a message or a template names must exist.
 func TestSourcesNamePagesThatAreThere(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	page := regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([a-z0-9-]+))?`)
@@ -316,6 +317,7 @@ func TestDocumentedAlertsAndLogMessagesExist(t *testing.T) {
 }
 
 func TestDocumentsNameTestsThatExist(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	code := strings.Join(slices.Collect(maps.Values(sources(t))), "\n")

@@ -190,6 +190,7 @@ func TestInTheDocumentedFeedReaderAHostThatAnswers429StarvesNoOther(t *testing.T
 }
 
 func TestInTheDocumentedFeedReaderABrokenOrDeletedFeedMakesNoDeadLetter(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	r := newFeedReader(t)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 type Order struct{ Number int }
@@ -68,6 +69,7 @@ func requireRecipe(t *testing.T, function string) {
 }
 
 func TestTheDocumentedPublisherGivesEachSubscriberARepeatedEventOnce(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	requireRecipe(t, "publishOnce")

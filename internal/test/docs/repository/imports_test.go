@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // layers are the directories of internal/, from the highest to the lowest. A package belongs to the nearest directory that is listed. It
@@ -71,6 +73,7 @@ func ownImports(t *testing.T, pkg string) map[string][]string {
 
 // An engineer who reads a directory needs to know only those below it.
 func TestNoPackageImportsOneThatIsNotBelowIt(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	imports := ownImports(t, "./internal/health")
@@ -112,6 +115,7 @@ func TestOnlyMainOfAnExampleImportsAnInternalPackage(t *testing.T) {
 
 // The files testhooks.go are compiled into users' programs.
 func TestUsersProgramsContainNoPackageForTests(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".", "./cluster", "./dashboard", "./sealed", "./webhook").Output()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 var failures atomic.Int64
@@ -37,6 +38,7 @@ func countFailures(next rebase.Handler) rebase.Handler {
 
 // The cases share the counter, so they run one after the other.
 func TestAMiddlewareCanCountTheAttemptsThatTheWorkerRecordsAsFailed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	var worker *rebase.Worker

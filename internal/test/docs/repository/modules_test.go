@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // requirements returns the versions that a go.mod requires, by module.
@@ -56,6 +58,7 @@ func modulesOf(t *testing.T, args ...string) []string {
 // `go mod tidy` downloads the modules that the tests of an imported package need, and adds them to the application's
 // go.sum. A test that needs a large module belongs in an unpublished module, such as internal/test/interop/promrules.
 func TestTheTestsOfPublishedModulesAddOnlySmallModules(t *testing.T) {
+	pgtest.InCheck(t)
 	inRoot(t)
 	t.Parallel()
 	everywhere := modulesOf(t, "github.com/stretchr/testify/require", "go.uber.org/goleak")

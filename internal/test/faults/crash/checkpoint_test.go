@@ -56,6 +56,7 @@ func serveImports(ctx context.Context, url string) error {
 // The process is killed ten times while it imports 100,000 rows. Each row is written once, and each attempt begins where the last commit of
 // the one before it has ended.
 func TestAnImportWritesEachRowOnceAlthoughItsProcessIsKilled(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

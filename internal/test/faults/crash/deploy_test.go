@@ -11,11 +11,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Ten rolling deploys by SIGTERM during the work: every process ends cleanly, no
 // attempt is used, no job runs twice.
 func TestTenRollingDeploysRunNothingTwice(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 1)
 	procs := b.start(2)
@@ -39,6 +42,7 @@ func TestTenRollingDeploysRunNothingTwice(t *testing.T) {
 //
 // A rare limit of guarantee 10: a task with many rejected jobs does not run at full speed; see Stats.SetAside.
 func TestALockedRowStopsNobodyElse(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 6, 1)
 	holder := b.start(2)[0]

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The results that a frozen process still has for jobs that were taken from it do not count;
@@ -20,6 +22,7 @@ import (
 //   - After a failover that lost commits, a missing commit of CompleteTx can use an attempt.
 //   - With etcd's v3 API, Patroni 3.0.2 and older can let a frozen leader take over again.
 func TestAFrozenProcessCannotRecord(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 3)
 	procs := b.start(2)
@@ -38,6 +41,7 @@ func TestAFrozenProcessCannotRecord(t *testing.T) {
 // All processes frozen at the same time (a suspended machine, a paused container host) and
 // thawed at the same time: the first to wake must not take the others for dead.
 func TestAllFrozenAtOnceNobodyIsReaped(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 1)
 	procs := b.start(4)

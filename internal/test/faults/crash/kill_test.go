@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Kills at random; nothing is lost, nothing failed, and what ran twice had
@@ -22,6 +24,7 @@ import (
 // foreign key or a failing Archive, retention still deletes the others. Restart starts or ends no other job and
 // publishes no event, and its wait holds even after RunNow, Replace or Edit.
 func TestKilledProcessesLoseNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 3)
 	b.start(2)
@@ -40,6 +43,7 @@ func TestKilledProcessesLoseNothing(t *testing.T) {
 // visibility timeout and a reaper's period, without a hand. The guarantee is a time, and it holds between real
 // processes, so the test must compare times.
 func TestJobsOfAKilledProcessComeBackInTime(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 2, 3)
 	victim := b.start(1)[0]
@@ -62,6 +66,7 @@ where h->>'outcome' = 'crashed'`).Scan(&late)
 // Killed during its last attempt, a job is a dead letter with a reason, and its
 // key is free.
 func TestAKillDuringTheLastAttemptMakesADeadLetter(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 1, 1)
 	b.maker.options.IdempotencyKey = "key"
@@ -79,6 +84,7 @@ func TestAKillDuringTheLastAttemptMakesADeadLetter(t *testing.T) {
 // A process that is started again with the name of its predecessor is not taken for it: it
 // doesn't renew its leases, and its jobs come back.
 func TestARestartedProcessIsNotItsPredecessor(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 2, 3)
 	victim := b.start(1)[0]
@@ -97,6 +103,7 @@ func TestARestartedProcessIsNotItsPredecessor(t *testing.T) {
 // The reaper stalls between its query and its write: the ledger shows that a lease has ended,
 // and the row, renewed meanwhile, that it has not. The row decides.
 func TestTheReaperGoesByTheRowsOwnLease(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 1)
 	b.start(2)
@@ -113,6 +120,7 @@ select not exists (select from rebase.jobs where finished_at is null)`)
 // next begins, without waiting for a poll in between. The timer that would start the next job is part of the
 // isolation and cannot be switched off, so the test compares times. A few stalls do not move the median.
 func TestReapedJobsFollowEachOtherAtOnce(t *testing.T) { // not parallel, because the processes of other tests would slow it down
+	pgtest.InCheck(t)
 	b := newBed(t, 5, 3)
 	b.make(200, Payload{For: time.Millisecond})
 	_, err := b.pool.Exec(b.ctx, "update rebase.jobs set crashes = 1")
@@ -130,6 +138,7 @@ from (select started_at - lag(ended_at) over (partition by process order by star
 // A poison job that kills its process is first in line before 1,000 jobs that
 // are claimed ahead in batches; it dies after its attempts, and nothing else does.
 func TestOnlyThePoisonFails(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 3)
 	poison := b.make(1, Payload{Does: doesPoison})

@@ -86,6 +86,7 @@ func (b *bed) behindPooler() (kill func()) {
 }
 
 func TestASuccessorRunsTheJobsOfAKilledProcess(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, name := range []string{"Run", "RunOnce", "PgBouncer", "many workers", "another database"} {
 		t.Run(name, func(t *testing.T) {
@@ -113,6 +114,7 @@ func TestASuccessorRunsTheJobsOfAKilledProcess(t *testing.T) {
 }
 
 func TestALockFileEndsTheWaitOfARestartedJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 0, 3).defaults()
 	require.NoError(t, b.busy(1).Kill())
@@ -124,6 +126,7 @@ func TestALockFileEndsTheWaitOfARestartedJob(t *testing.T) {
 }
 
 func TestAWorkerThatHasLeftHandlersLivesAsLongAsItsProcess(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 0, 3).defaults()
 	b.fleet.config.Linger, b.fleet.config.Shutdown = true, time.Second
@@ -138,6 +141,7 @@ func TestAWorkerThatHasLeftHandlersLivesAsLongAsItsProcess(t *testing.T) {
 
 // A second process reads the victim's file throughout, as the kill at the end proves.
 func TestALiveWorkerWithALockFileKeepsItsJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	length := twoChecks
 	if harness.Long() {
@@ -207,6 +211,7 @@ func TestALiveWorkerWithALockFileKeepsItsJobs(t *testing.T) {
 
 // Without a proof, the jobs stay until Reclaim, and no worker complains.
 func TestOnlyASharedPrivateDirectoryProvesADeath(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const separate = "mount -t tmpfs -o size=4k none /dev/shm"
 	if out, err := exec.CommandContext(t.Context(), "unshare", "-m", "sh", "-c", separate).CombinedOutput(); err != nil {
@@ -281,6 +286,7 @@ func requireReason(t *testing.T, p *Proc, reason string) {
 
 // No process lives for as long as a reaper must have renewed.
 func TestACrashLoopRecovers(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, life := range map[string]time.Duration{"with lock files": 0, "without": 700 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
@@ -305,6 +311,7 @@ func TestACrashLoopRecovers(t *testing.T) {
 }
 
 func TestAPoisonJobKillsNoFasterThanItsBackoff(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 0, 3).defaults()
 	poison := b.make(1, Payload{Does: doesPoison})

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	if child.Is() {
 		os.Exit(child.Main(serve))
 	}
-	pgtest.Proofs(m)
+	pgtest.Main(m)
 }
 
 const lease = 3 * time.Second // the shortest that the library takes

@@ -10,11 +10,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A server that is restarted in the middle of the work, the second time by a crash, costs no
 // job an attempt.
 func TestServerRestartsCostNoAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, mode := range []string{"fast", "immediate"} {
 		t.Run(mode, func(t *testing.T) {
@@ -36,6 +39,7 @@ func TestServerRestartsCostNoAttempt(t *testing.T) {
 
 // All connections of all workers ended again and again.
 func TestTerminatedBackendsCostNoAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 1)
 	b.start(2)
@@ -56,6 +60,7 @@ where datname = current_database() and application_name ~ '^p[0-9]+$'`)
 // four processes; here are ten, because when each comes back is drawn by lot, and the first
 // must not take the last for dead.
 func TestAnOutageLongerThanTheLeaseFailsNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b, server := newServerBed(t, 2, 1)
 	b.start(10)

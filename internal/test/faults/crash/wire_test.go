@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/faultnet"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // proxied puts a proxy between the bed's workers and the server; the bed's own
@@ -32,6 +33,7 @@ func (b *bed) proxied() *faultnet.Proxy {
 // The reply to a claim is lost after the server has committed it, ten times. The
 // rows come back long before their lease ends, with their one attempt.
 func TestLostClaimRepliesCostNoAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 1)
 	proxy := b.proxied()
@@ -56,6 +58,7 @@ func TestLostClaimRepliesCostNoAttempt(t *testing.T) {
 // All connections of a worker turn into black holes: nothing arrives any more, and no error is
 // reported. The worker notices by its own deadlines, connects again, and loses nothing.
 func TestABlackHoleIsNoticed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBed(t, 5, 1)
 	proxy := b.proxied()

@@ -13,10 +13,12 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The queue's own tables follow the same rule. The write of a step is repeated until the attempt times out.
 func TestAStepThatCannotBeStoredUsesAnAttemptUnlessTheDiskIsFull(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	calls := map[string]rebase.Handler{
 		"steps": func(ctx context.Context, job *rebase.Job) error {
@@ -53,6 +55,7 @@ func TestAStepThatCannotBeStoredUsesAnAttemptUnlessTheDiskIsFull(t *testing.T) {
 
 // Without LISTEN, a worker whose slots are busy sends nothing that would show the break.
 func TestABreakOfAllConnectionsUsesNoTry(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -78,6 +81,7 @@ func TestABreakOfAllConnectionsUsesNoTry(t *testing.T) {
 
 // Only a poll notices the break. A deadline does not wait for a heartbeat, and the next regular one can be 30 s away.
 func TestATryThatTimesOutAfterABreakOfAllConnectionsIsNotUsed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -136,6 +140,7 @@ func untilQuiet(r *harness.Rig) {
 }
 
 func TestAJobThatFailedJustBeforeTheDatabaseBecameWritableLosesNoAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Effects()
@@ -163,6 +168,7 @@ func TestAJobThatFailedJustBeforeTheDatabaseBecameWritableLosesNoAttempt(t *test
 }
 
 func TestAnIsInfrastructureOfTheUserReplacesTheRule(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	never := &rebase.WorkerOptions{IsInfrastructure: func(error) bool { return false }}

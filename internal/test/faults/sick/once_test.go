@@ -16,6 +16,7 @@ import (
 )
 
 func TestRunOnceSurvivesABriefLock(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, c := range []struct {
 		lock    string

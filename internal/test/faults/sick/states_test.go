@@ -16,6 +16,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/test/faults/sick"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A cost is what a state of the database does to the attempts of a job.
@@ -245,6 +246,7 @@ var sickStates = []sickState{
 }
 
 func TestAFailureIsFreeOnlyIfTheDatabaseWouldRefuseAnyJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	w := newWard(t)
 	sick.Run(t, w.server, sick.Pgx)

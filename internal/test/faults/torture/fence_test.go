@@ -93,6 +93,7 @@ func job(t *testing.T, pool *pgxpool.Pool, id int64) *rebase.Job {
 // A worker whose claim is lost in a failover records nothing, whatever its handler returns. The job may be pending again. Its id may
 // also belong to a new job, which another worker runs with the same attempt number.
 func TestAClaimThatAFailoverLostRecordsNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, result := range map[string]error{
 		"success": nil, "failure": errors.New("boom"), "permanent": rebase.Permanent(errors.New("boom")),
@@ -126,6 +127,7 @@ func TestAClaimThatAFailoverLostRecordsNothing(t *testing.T) {
 
 // The worker learns of the loss at its next renewal, and its CompleteTx is refused.
 func TestAClaimThatAFailoverLostIsTold(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, sql := range map[string]string{
 		"the job is pending": forgetClaimSQL, "its id is another's": giveAgainSQL, "the job is gone": "delete from rebase.jobs where id = $1",

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/test/faults/torture/routine"
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Deploys, restarts of the server, cut connections, a blocked or a slow log and rewrites of tables are not among the
@@ -26,6 +27,7 @@ import (
 //   - The write of a step has waited 10 s for a lock, a connection or a reply, and then meets one of the user's limits:
 //     the end of the step's context, a timeout of the server or PgBouncer, or their number of connections.
 func TestRoutineEventsRepeatNoFinishedWork(t *testing.T) {
+	pgtest.InCheck(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	report, err := routine.Plan{Rounds: 1}.Run(ctx, 1)

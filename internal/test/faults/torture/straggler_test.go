@@ -16,11 +16,13 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A straggler's job starts about as long after its commit as its transaction took, even when
 // the worker is woken for nothing meanwhile.
 func TestWakesForNothingDoNotDelayAStraggler(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	tx, err := r.Pool.Begin(t.Context())

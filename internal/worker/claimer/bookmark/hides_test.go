@@ -140,6 +140,7 @@ func letGoSlowly(s *scene) {
 
 // Each statement that can make a job due, or move it, needs a row.
 func TestNoJobHidesBehindABookmark(t *testing.T) {
+	pgtest.InCheck(t)
 	pgtest.Alone(t) // an open transaction in any database holds all bookmarks back
 	const late = "a late commit"
 	const topic rebase.Topic[int] = "event"
@@ -278,6 +279,7 @@ func TestNoJobHidesBehindABookmark(t *testing.T) {
 
 // A survey is expensive, so only a job that can be behind a bookmark causes one.
 func TestOnlyTheMoveOfAnOverdueJobIsAnnounced(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	replace := func(opts options) func(*scene) {
 		opts.IdempotencyKey, opts.Replace = "k", true
