@@ -57,6 +57,8 @@ func TestHealthHasAnExitCodeAndStatsKeepsItsOwn(t *testing.T) {
 	for range 3 {
 		d.end(d.enqueue("mail", nil), rebase.StatusFailed, time.Minute, "550 \x1b[2J")
 	}
+	// With one time for all failures, the finding has the same sentences whenever it is printed.
+	d.exec(`update rebase.jobs set finished_at = now() - interval '1 minute' where task = 'mail'`)
 	r := d.run("health")
 	require.Equal(t, 7, r.code)
 	require.Regexp(t, `(?s)^Act now: .*\nact +.*550 \\x1b\[2J.*\n +rebase list --status failed --task mail --finished-after 20\S+Z\n`, r.out)
