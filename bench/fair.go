@@ -39,11 +39,7 @@ var fairPriority = &scenario{
 	asks:    "How soon does an urgent job begin in a busy worker?",
 	systems: []*systems.System{systems.Rebase, systems.River},
 	setup: func(_ context.Context, t *trial) error {
-		c, err := t.db.Client.(systems.Prioritizer).WithPriority()
-		if err != nil {
-			return err
-		}
-		t.db.Client = c
+		t.db.Client = t.db.Client.(systems.Prioritizer).WithPriority()
 		return nil
 	},
 	run: measureFairness,

@@ -43,6 +43,15 @@ type familyClient struct {
 func (c *rebaseClient) WithChild() Client  { return familyClient{c, handleWorkflowChild} }
 func (c *rebaseClient) WithRecipe() Client { return familyClient{c, c.handleRecipeChild} }
 
+// handleWorkflowChild registers the child of a workflow, and returns its Call.
+func handleWorkflowChild(w *rebase.Worker) (childCall, error) {
+	const double rebase.Workflow[int, int] = secondTask
+	double.Handle(w, func(_ context.Context, _ *rebase.Job, n int) (int, error) { return 2 * n, nil }, nil)
+	return func(ctx context.Context, parent *rebase.Job, n int) (int, error) {
+		return double.Call(ctx, parent, "double", n, nil)
+	}, nil
+}
+
 func (c *rebaseClient) Succeeded() string {
 	return "select count(*) from rebase.jobs where status = 'succeeded'"
 }

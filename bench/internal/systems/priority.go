@@ -13,22 +13,16 @@ import (
 
 // A Prioritizer can run the second task before the first.
 type Prioritizer interface {
-	// WithPriority returns a client that is also a Seconder, or ErrUnsupported.
-	WithPriority() (Client, error)
+	// WithPriority returns a client that is also a Seconder.
+	WithPriority() Client
 }
 
-type rebasePriority struct {
-	*rebaseClient
-	urgent *rebase.TaskOptions
-}
+type rebasePriority struct{ *rebaseClient }
 
-func (c *rebaseClient) WithPriority() (Client, error) {
-	urgent, err := urgentTask()
-	return rebasePriority{c, urgent}, err
-}
+func (c *rebaseClient) WithPriority() Client { return rebasePriority{c} }
 
 func (c rebasePriority) Work(ctx context.Context, what Worker, h Handler) (func() error, error) {
-	return c.work(ctx, what, h, c.urgent), nil
+	return c.work(ctx, what, h, &rebase.TaskOptions{Priority: 1}), nil
 }
 
 // In River, a lower number goes first, and the default is the highest priority.
@@ -39,7 +33,7 @@ const (
 
 type riverPriority struct{ *riverClient }
 
-func (c *riverClient) WithPriority() (Client, error) { return riverPriority{c}, nil }
+func (c *riverClient) WithPriority() Client { return riverPriority{c} }
 
 func (c riverPriority) Insert(ctx context.Context, b Batch) error {
 	params := make([]river.InsertManyParams, b.N)

@@ -8,6 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/vgarvardt/gue/v5/adapter/pgxv5"
+
+	"github.com/rebasejobs/rebase"
 )
 
 // CreateOrdersSQL creates the table of a Writer.
@@ -43,6 +45,15 @@ func (c *rebaseClient) WriteInTx(ctx context.Context) error {
 		_, err := c.queue.EnqueueTx(ctx, tx, task, args{}, nil)
 		return err
 	})
+}
+
+func (c *rebaseClient) WriteInBatch(ctx context.Context) error {
+	batch := new(pgx.Batch)
+	batch.Queue(orderSQL, customer)
+	if _, err := c.queue.EnqueueInBatch(ctx, batch, rebase.Item{Task: task, Payload: args{}}); err != nil {
+		return err
+	}
+	return c.pool.SendBatch(ctx, batch).Close()
 }
 
 func (c *riverClient) WriteInTx(ctx context.Context) error {
