@@ -16,6 +16,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -145,7 +146,8 @@ func (c cell) run(t *testing.T) {
 		f.nextPass()
 		for _, w := range workers {
 			run := bridge.CurrentRun(w)
-			run.Claimer.LimitsChanged(string(Index)) // it ends the rests of single lanes
+			// A change of the limits ends the rests of single lanes.
+			run.Claimer.Inform(func(p *planner.Planner, now time.Time) { p.LimitsChanged(string(Index), now) })
 			dispatch.HastenRests(run.Dispatcher)
 		}
 	}
