@@ -150,7 +150,7 @@ func (f *fetch) read(rows pgx.Rows, readJob Reader) error {
 		if n := len(f.claim.Attempts); n == cap(f.claim.Attempts) && n < f.Wanted {
 			f.claim.Attempts = append(make([]dispatch.Attempt, 0, min(growth*n+1, f.Wanted)), f.claim.Attempts...)
 		}
-		f.claim.Attempts = append(f.claim.Attempts, dispatch.Attempt{Ahead: f.Ahead, Claim: f.claim})
+		f.claim.Attempts = append(f.claim.Attempts, dispatch.Attempt{Ahead: f.Ahead, Skimmed: f.onRow != nil, Claim: f.claim})
 		a := &f.claim.Attempts[len(f.claim.Attempts)-1]
 		a.Size = pg.RowBytes(rows)
 		if budget.drops(rows, a) {
