@@ -13,8 +13,8 @@ import (
 // fits, so its name, its operator class and its predicate do not matter.
 //
 // Such an index returns all matches at once, and in no order. If there are many, a walk fills a page sooner. So a scan
-// accepts only as many matches as a stretch and the rows that it has examined so far. It asks again each time that
-// number has doubled, so the questions together read at most twice as many rows as the walk.
+// first accepts only a stretch of them. If it must then walk far, the matches are not near, and it asks once more, for all
+// of them. More questions would not help, because each reads the same first matches again.
 
 const (
 	// bitmapsSQL allows the only kind of scan that a GIN index has.
@@ -27,13 +27,16 @@ where j.payload @> $1::jsonb and ($2::text = '' or j.task = $2::text)
 limit $3`
 )
 
-// mostIndexed is the maximum number of ids that a scan takes from the index.
-const mostIndexed = 32 * stretch
+const (
+	// farWalk is the number of examined rows after which a scan asks the index again.
+	farWalk = stretch
+	// mostIndexed is the maximum number of ids that it then accepts.
+	mostIndexed = 32 * stretch
+)
 
 // A lookup is the state of a scan's questions to the index.
 type lookup struct {
 	examined int  // at most so many rows were examined by the walk
-	refused  int  // there are more matches than this
 	noIndex  bool // the planner has no index for the fields
 }
 
@@ -44,13 +47,18 @@ func (s *scan[T]) narrow(ctx context.Context) error {
 	if s.filter.Fields == nil || s.filter.hasMembers() || len(s.ids) > 0 || l.noIndex {
 		return nil
 	}
-	most := stretch + l.examined
+	first := l.examined == 0
+	again := l.examined == farWalk
 	l.examined += payloadStretch
-	if most < 2*l.refused || most > mostIndexed {
+	if !first && !again {
 		return nil
 	}
+	most := stretch
+	if again {
+		most = mostIndexed
+	}
 	args := []any{s.filter.Fields, s.filter.Task, most + 1}
-	if l.refused == 0 {
+	if first {
 		indexed, err := hasIndex(ctx, s.pool, args)
 		l.noIndex = !indexed
 		if err != nil || !indexed {
@@ -60,7 +68,6 @@ func (s *scan[T]) narrow(ctx context.Context) error {
 	var ids []int64
 	err := s.pool.Read(ctx, pg.Statement{SQL: bitmapsSQL}, pg.Statement{SQL: containingSQL, Args: args, Rows: pg.Column(&ids)})
 	if err != nil || len(ids) > most {
-		l.refused = most
 		return err
 	}
 	narrowed := *s.filter

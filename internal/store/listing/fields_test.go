@@ -265,10 +265,12 @@ func TestTheIndexChangesNeitherTheJobsNorTheirOrder(t *testing.T) {
 	r.Exec(documentedIndex(t))
 	require.Equal(t, want, results())
 
-	_, scans := rowsRead(r)
-	r.Listed(rebase.Filter{Task: invoices, Payload: object{"customer": 1}})
-	_, later := rowsRead(r)
-	require.Equal(t, 2, later-scans, "the second question has got all matches")
+	for _, customer := range []int{1, 3} {
+		_, scans := rowsRead(r)
+		r.Listed(rebase.Filter{Task: invoices, Payload: object{"customer": customer}})
+		_, later := rowsRead(r)
+		require.Equal(t, 2, later-scans, "the second question has got all matches of the customer %d", customer)
+	}
 }
 
 // Without a fitting index, the question would read all payloads in one statement.
