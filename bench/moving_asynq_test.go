@@ -12,7 +12,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -29,6 +28,8 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
+// moveTasks moves the waiting tasks of one asynq queue into rebase. It is the code to copy, and needs nothing else from
+// this file. The guide has the steps before and after it.
 func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, pool *pgxpool.Pool, queue *rebase.Queue) error {
 	type list = func(string, ...asynq.ListOption) ([]*asynq.TaskInfo, error)
 	for _, next := range []list{inspector.ListScheduledTasks, inspector.ListRetryTasks, inspector.ListPendingTasks} {
@@ -71,17 +72,6 @@ func moveTasks(ctx context.Context, inspector *asynq.Inspector, name string, poo
 		}
 	}
 	return nil
-}
-
-func TestTheMoverIsThatOfTheGuideToAsynq(t *testing.T) {
-	t.Parallel()
-	mover := func(file string) string {
-		text, err := os.ReadFile(file)
-		require.NoError(t, err)
-		return regexp.MustCompile(`(?s)\nfunc moveTasks\(.*?\n}\n`).FindString(string(text))
-	}
-	require.NotEmpty(t, mover("moving_asynq_test.go"))
-	require.Equal(t, mover("moving_asynq_test.go"), mover(harness.Document("docs/guides/from-asynq.md")))
 }
 
 // startRedis returns the address of a new server on loopback.

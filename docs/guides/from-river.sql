@@ -11,7 +11,7 @@
 --
 -- For enqueues with UniqueFor, the key of a moved job stays taken until 24 hours after the job is due, even if it
 -- fails. The key of a completed job stays taken until 24 hours after its end ("key copied"). Other enqueues ignore
--- these times.
+-- these times. A duplicate of a copied key has the ID 0; treat it as work that was accepted earlier.
 --
 -- All other jobs stay in River. The result lists their ids, except for completed and cancelled jobs. You can run the
 -- statements again. These are the outcomes:

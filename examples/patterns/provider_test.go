@@ -97,6 +97,48 @@ func TestTheGuideToPaidAPIsShowsTheTestedCode(t *testing.T) {
 	require.Contains(t, apiGuide(t), ProvidersTable)
 }
 
+// The guide names this mistake, and its repair.
+func TestALongReplyIsPaidThreeTimesAsAResultAndOnceAsAStep(t *testing.T) {
+	s := newScene(t)
+	s.Exec(`create table replies (text text)`)
+	const length = 100 << 10
+	var calls int
+	ask := func(context.Context) (string, error) {
+		calls++
+		return strings.Repeat("x", length), nil
+	}
+	Summarise.Handle(s.worker, func(ctx context.Context, job *rebase.Job, _ string) error {
+		reply, _ := ask(ctx)
+		return job.SetResult(reply)
+	}, nil)
+	Refine.Handle(s.worker, func(ctx context.Context, job *rebase.Job, _ string) error {
+		reply, err := rebase.Step(ctx, job, "ask", ask)
+		if err != nil {
+			return err
+		}
+		_, err = rebase.StepTx(ctx, job, "store", func(ctx context.Context, tx pgx.Tx) (any, error) {
+			if job.Attempts == 1 {
+				return nil, errors.New("the first write fails")
+			}
+			_, err := tx.Exec(ctx, `insert into replies values ($1)`, reply)
+			return nil, err
+		})
+		return err
+	}, nil)
+	finish := func(task rebase.Task[string]) rebase.Status {
+		calls = 0
+		job, err := task.Enqueue(t.Context(), s.Q, "a long text", nil)
+		require.NoError(t, err)
+		return rebasetest.Finish(t, s.Pool, s.worker, task, job.ID).Status
+	}
+
+	require.Equal(t, rebase.StatusFailed, finish(Summarise))
+	require.Equal(t, 3, calls)
+	require.Equal(t, rebase.StatusSucceeded, finish(Refine))
+	require.Equal(t, 1, calls)
+	require.Equal(t, length, harness.Ask[int](s.Rig, `select length(text) from replies`))
+}
+
 const (
 	lanes     = 200
 	slots     = 3 * 20

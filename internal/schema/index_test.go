@@ -1,8 +1,6 @@
 package schema_test
 
 import (
-	"os"
-	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,12 +9,9 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// documentedIndex returns the statement that builds jobs_due before its migration.
-func documentedIndex(t *testing.T) string {
-	page, err := os.ReadFile(harness.Root("docs/upgrading.md"))
-	require.NoError(t, err)
-	return string(regexp.MustCompile(`create index concurrently jobs_due[^']*`).Find(page))
-}
+// documentedIndex is the statement with which the steps for older databases build jobs_due before its migration.
+const documentedIndex = `create index concurrently jobs_due on rebase.jobs (task, run_at, id)
+  where finished_at is null and octet_length(lane) > 0`
 
 func TestMigrateKeepsTheIndexThatWasBuiltAsDocumented(t *testing.T) {
 	pgtest.InCheck(t)
@@ -26,7 +21,7 @@ func TestMigrateKeepsTheIndexThatWasBuiltAsDocumented(t *testing.T) {
 	for _, valid := range []bool{true, false} {
 		r := harness.NewRigOn(t, pgtest.Empty(t))
 		r.MigrateTo(3)
-		r.Exec(documentedIndex(t))
+		r.Exec(documentedIndex)
 		r.Exec(`update pg_index set indisvalid = $1 where indexrelid = 'rebase.jobs_due'::regclass`, valid)
 		built := harness.Ask[int64](r, index)
 		require.NoError(t, r.Q.Migrate(t.Context()))

@@ -9,6 +9,10 @@ const remoteRows = `
 | nesting of a payload | 500 levels; also for a result, a checkpoint and a signal | PayloadError: payload |
 | digits before the decimal point | 131,072 in a number of a payload | PayloadError: payload |
 | digits after the decimal point | 16,383 in a number of a payload | PayloadError: payload |
+| all jobs or deliveries of one call | 512 MiB | PayloadError: payload |
+| name of a task | 255 bytes | PayloadError: task |
+| name of a child | 245 bytes | PayloadError: name |
+| name of a patch | 246 bytes | PayloadError: name |
 | name of a topic | 255 bytes | PayloadError: topic |
 | IdempotencyKey | 1 MiB, including the prefix that a topic or a webhook adds | PayloadError: idempotency_key |
 | MaxAttempts | 2,147,483,647 | PayloadError: max_attempts |
@@ -26,6 +30,7 @@ const remoteRows = `
 | id of an endpoint | 255 bytes | EndpointError: ID |
 | URL of an endpoint | 1 MiB in PGStore.Put | EndpointError: URL |
 | headers of an endpoint | 1 MiB of names and values in PGStore.Put | EndpointError: Header |
+| events of an endpoint | 1,000 | EndpointError: Events |
 | secrets of an endpoint | 10 | EndpointError: Secrets |
 | secret | 64 bytes | SecretError |
 | id in webhook.Sign | 255 bytes | SignError: id |

@@ -98,7 +98,6 @@ var imported = []string{
 	"bytes", "crypto/hmac", "crypto/sha256", "encoding/hex", "io", "net/url",
 	"cmp", "context", "database/sql", "encoding/json", "errors", "fmt", "io/fs", "log", "log/slog", "math", "math/rand/v2",
 	"net/http", "net/http/httptest", "net/netip", "os", "os/signal", "runtime", "sync/atomic", "syscall", "testing", "time",
-	"github.com/rebasejobs/rebase/internal/test/docs/repository/testdata/asynq",
 	"github.com/jackc/pgx/v5", "github.com/jackc/pgx/v5/pgxpool", "github.com/jackc/pgx/v5/stdlib", "github.com/stretchr/testify/require",
 	"github.com/rebasejobs/rebase", "github.com/rebasejobs/rebase/cluster", "github.com/rebasejobs/rebase/dashboard", "github.com/rebasejobs/rebase/internal/test/pgtest", "github.com/rebasejobs/rebase/migrations", "github.com/rebasejobs/rebase/rebasetest",
 	"github.com/rebasejobs/rebase/sealed", "github.com/rebasejobs/rebase/webhook",

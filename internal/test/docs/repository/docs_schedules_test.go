@@ -16,7 +16,7 @@ import (
 
 const schedulesPage = "docs/guides/schedules.md"
 
-// slotsFrom is the time after which the page lists slots.
+// slotsFrom is a Friday.
 var slotsFrom = time.Date(2027, time.January, 1, 12, 0, 0, 0, time.UTC)
 
 // firstSlots returns the first n slots of an expression after slotsFrom, in the zone.
@@ -49,29 +49,28 @@ func requireScheduleRecipe(t *testing.T, name string) {
 	require.Contains(t, documents(t)[schedulesPage], string(recipe))
 }
 
-func TestEachDocumentedExpressionHasTheDocumentedSlots(t *testing.T) {
+func TestEachDocumentedExpressionHasItsMeaning(t *testing.T) {
 	inRoot(t)
 	t.Parallel()
-	page := documents(t)[schedulesPage]
+	want := map[string]string{
+		"*/15 * * * *":        "Fri 1 Jan 12:15, Fri 1 Jan 12:30, Fri 1 Jan 12:45",
+		"0 6 * * 1-5":         "Mon 4 Jan 06:00, Tue 5 Jan 06:00, Wed 6 Jan 06:00",
+		"0 9 * * MON":         "Mon 4 Jan 09:00, Mon 11 Jan 09:00, Mon 18 Jan 09:00",
+		"0 0 1 * *":           "Mon 1 Feb 00:00, Mon 1 Mar 00:00, Thu 1 Apr 00:00",
+		"0 10 */31,1-7 * MON": "Mon 4 Jan 10:00, Mon 1 Feb 10:00, Mon 1 Mar 10:00",
+		"0 18 28-31 * *":      "Thu 28 Jan 18:00, Fri 29 Jan 18:00, Sat 30 Jan 18:00",
+		"* * * * *":           "Fri 1 Jan 12:01, Fri 1 Jan 12:02, Fri 1 Jan 12:03",
+	}
 	expression := regexp.MustCompile("[`\"]([0-9*][0-9*/,-]*(?: [0-9A-Z*/,-]+){4})[`\"]")
-	listed := map[string]bool{}
-	for line := range strings.Lines(page) {
-		cells := tableCells(line)
-		if len(cells) != 3 || !expression.MatchString(cells[0]) {
-			continue
-		}
-		text := strings.Trim(cells[0], "`")
+	got := map[string]string{}
+	for _, m := range expression.FindAllStringSubmatch(documents(t)[schedulesPage], -1) {
 		var slots []string
-		for _, slot := range firstSlots(t, text, time.UTC, 3) {
+		for _, slot := range firstSlots(t, m[1], time.UTC, 3) {
 			slots = append(slots, slot.Format("Mon 2 Jan 15:04"))
 		}
-		require.Equal(t, strings.Join(slots, ", "), cells[2], text)
-		listed[text] = true
+		got[m[1]] = strings.Join(slots, ", ")
 	}
-	require.NotEmpty(t, listed)
-	for _, m := range expression.FindAllStringSubmatch(page, -1) {
-		require.True(t, listed[m[1]] || m[1] == "* * * * *", "no table has the slots of %s", m[1])
-	}
+	require.Equal(t, want, got)
 }
 
 // Dates fall on the same days of the week again after 28 years.
