@@ -105,8 +105,7 @@ func (v *view) jobQuery(id any) url.Values {
 	return q
 }
 
-// returnWith leads to the page that shows the message of an action. A browser keeps the fragment of a form's address. A
-// form with fields has its section in "at" instead, because its refusal must open at the error.
+// returnWith leads to the page that shows the message of an action.
 func (v *view) returnWith(report url.Values) page {
 	screen, query := v.home()
 	switch do := v.Query.Get("do"); {
@@ -119,9 +118,5 @@ func (v *view) returnWith(report url.Values) page {
 	if screen == "job" && query.Get("job") == query.Get("id") {
 		query.Del("job")
 	}
-	p := redirect(screen, query)
-	if at := v.Query.Get("at"); at != "" {
-		p.next += "#" + url.PathEscape(at)
-	}
-	return p
+	return redirect(screen, query)
 }

@@ -96,7 +96,7 @@ func TestAnActionKeepsThePageAndTheRefreshOfItsList(t *testing.T) {
 	second := s.get(s.get("jobs?status=failed&every=5").links("cursor=")[0])
 	page := s.send(s.form(s.get(second.links(jobPath(1))[0]), "Run again", nil))
 	require.Equal(t, []string{jobPath(1), jobPath(2)}, []string{strings.Split(page.jobs()[0], "&")[0], strings.Split(page.jobs()[1], "&")[0]}, "the link of the message, and the rest of the page")
-	require.Regexp(t, `^5; url=jobs\?cursor=.*did=redrive&every=5`, page.refresh)
+	require.Equal(t, "5", page.refresh)
 
 	page = s.send(s.form(s.get("?every=5"), "Pause", nil))
 	require.Equal(t, "Task “a” was paused.", page.message())
@@ -177,6 +177,6 @@ func TestEachActionOnAJobKeepsTheListFromWhichTheOperatorCame(t *testing.T) {
 		}
 		page = s.send(s.form(page, c.button, c.typed))
 		require.Contains(t, page.body, `class="did"`, name)
-		require.Regexp(t, `/jobs\?did=.*&task=a$|/job\?did=.*&list=task%3Da(#journal)?$`, s.last, name)
+		require.Regexp(t, `/jobs\?did=.*&task=a$|/job\?did=.*&list=task%3Da$`, s.last, name)
 	}
 }

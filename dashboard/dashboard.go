@@ -2,7 +2,7 @@
 //
 // The first page answers whether you have to act now, and lists the problems, each with the next step. From there,
 // operators can find jobs, run dead letters again, cancel jobs, pause tasks and change limits. The pages are plain HTML
-// and need no JavaScript.
+// and also work without JavaScript.
 //
 // [New] returns an http.Handler. It has no login: put your own authentication in front of it, and set
 // [Options].Operator to allow users to act:
@@ -20,7 +20,9 @@
 package dashboard
 
 import (
+	"crypto/sha256"
 	"embed"
+	"encoding/base64"
 	"log/slog"
 	"net/http"
 	"sync/atomic"
@@ -108,9 +110,16 @@ func boardWith(opts *Options) *board {
 	return b
 }
 
-// policy allows the stylesheet and the site's icon. Without scripts and inline styles, markup that got into a page
-// could do nothing.
-const policy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+//go:embed place.js
+var placeScript string
+
+// policy allows the stylesheet, the site's icon, and placeScript by its hash. Without other scripts and inline styles,
+// markup that got into a page could do nothing.
+var policy = func() string {
+	sum := sha256.Sum256([]byte(placeScript))
+	return "default-src 'none'; script-src 'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) +
+		"'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+}()
 
 // guarded sets the headers of every response.
 func guarded(next http.Handler) http.Handler {

@@ -15,6 +15,9 @@ const (
 	Glance   = glance
 )
 
+// PlaceScript is the only script of the pages.
+var PlaceScript = placeScript
+
 // Actions returns all values of the parameter "do".
 func Actions() []string {
 	return slices.AppendSeq(slices.Collect(maps.Keys(actions)), maps.Keys(verbs))

@@ -116,15 +116,13 @@ func TestALaneWithBlanksAroundItIsRefusedUnlessItExists(t *testing.T) {
 	require.Equal(t, []string{"'padded ', 1, set by ann"}, s.storedLimits())
 }
 
-func TestAChangeOfLimitsIsConfirmedAndLeadsToTheirSection(t *testing.T) {
+func TestAChangeOfLimitsIsConfirmed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("a", nil)
 	page := s.get("task?task=a")
 	for _, c := range [][2]string{{"Set", "The limits were saved."}, {"Remove", "The limit was removed."}} {
-		f := s.form(page, c[0], url.Values{"slots": {"2"}})
-		page = s.send(f)
-		require.True(t, strings.HasSuffix(s.last, "#limits") || strings.Contains(f.markup, `#limits"`), s.last)
+		page = s.send(s.form(page, c[0], url.Values{"slots": {"2"}}))
 		require.Contains(t, page.text(), c[1])
 	}
 }

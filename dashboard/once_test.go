@@ -47,7 +47,6 @@ func (s *site) form(page answer, text string, typed url.Values) form {
 				continue
 			}
 			f := form{markup: markup, address: html.UnescapeString(formAction.FindStringSubmatch(button[1] + markup)[1]), values: url.Values{}}
-			f.address, _, _ = strings.Cut(f.address, "#")
 			for _, field := range hiddenFields.FindAllStringSubmatch(markup, -1) {
 				f.values.Add(field[1], html.UnescapeString(field[2]))
 			}

@@ -1,6 +1,8 @@
 package dashboard_test
 
 import (
+	"crypto/sha256"
+	"encoding/base64"
 	"encoding/xml"
 	"errors"
 	"fmt"
@@ -99,9 +101,11 @@ func (a answer) why() string {
 	return answer{body: why}.text()
 }
 
+var scriptHash = sha256.Sum256([]byte(dashboard.PlaceScript))
+
 // safetyHeaders are on every page.
 var safetyHeaders = map[string]string{
-	"Content-Security-Policy": "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+	"Content-Security-Policy": "default-src 'none'; script-src 'sha256-" + base64.StdEncoding.EncodeToString(scriptHash[:]) + "'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
 	"X-Content-Type-Options":  "nosniff",
 	"Cache-Control":           "no-store",
 	"Referrer-Policy":         "same-origin",
@@ -114,6 +118,7 @@ func (s *site) do(r *http.Request) answer {
 	body, err := io.ReadAll(w.Result().Body)
 	require.NoError(s.t, err)
 	a := answer{code: w.Code, refresh: w.Header().Get("Refresh"), body: otherschema.AsDefault(s.t, string(body))}
+	a.body = strings.Replace(a.body, "</main>\n<script>"+dashboard.PlaceScript+"</script>", "</main>", 1)
 	if to := w.Header().Get("Location"); to != "" {
 		next, err := url.Parse(to)
 		require.NoError(s.t, err)
@@ -146,11 +151,11 @@ func (s *site) post(path string, values url.Values) answer {
 			values = url.Values{"counted": {field[1]}}
 		}
 	}
-	a := s.do(harness.Press(s.t.Context(), prefix+strings.TrimPrefix(strings.Split(path, "#")[0], "./"), values))
+	a := s.do(harness.Press(s.t.Context(), prefix+strings.TrimPrefix(path, "./"), values))
 	if a.location != "" {
 		require.Equal(s.t, http.StatusSeeOther, a.code)
 		s.last = a.location
-		return s.do(httptest.NewRequest(http.MethodGet, strings.Split(a.location, "#")[0], nil))
+		return s.do(httptest.NewRequest(http.MethodGet, a.location, nil))
 	}
 	return a
 }

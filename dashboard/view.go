@@ -245,6 +245,7 @@ func (v *view) Self(changes ...string) string {
 
 var templates = template.Must(template.New("").Funcs(format.Funcs).Funcs(template.FuncMap{
 	"table":       func(id, class, caption string) any { return struct{ ID, Class, Caption string }{id, class, caption} },
+	"placeScript": func() template.JS { return template.JS(placeScript) },
 	"rate":        rate,
 	"version":     versionOf,
 	"timing":      timing,
@@ -254,7 +255,7 @@ var templates = template.Must(template.New("").Funcs(format.Funcs).Funcs(templat
 	"behind":      func(n int) string { return format.Capped(n, listing.MaxBehind) },
 }).ParseFS(files, "*.html"))
 
-// Reloads reports whether the page reloads itself every 5 s. Without a script, typing cannot stop a reload. So such
+// Reloads reports whether the page reloads itself every 5 s. Typing does not stop a reload. So such
 // a page has no fields, but links to Still in their places.
 func (v *view) Reloads() bool {
 	every := v.Query.Get("every")
@@ -287,10 +288,7 @@ func (v *view) write(w http.ResponseWriter) {
 		http.Error(w, "This page cannot be shown. The log of the service contains the reason.", http.StatusInternalServerError)
 		return
 	}
-	switch {
-	case v.Reloads() && v.Query.Has("did"): // with the fragment of the action's row, a browser would only scroll
-		w.Header().Set("Refresh", "5; url="+selection.Link(v.Screen, v.Query))
-	case v.Reloads():
+	if v.Reloads() {
 		w.Header().Set("Refresh", "5")
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")

@@ -62,7 +62,7 @@ insert into rebase.subscriptions (topic, task) values ('news', 'mail')`)
 	}
 	hooks := webhook.New(rig.Q, store, &webhook.Options{Client: receiver.Client()})
 	board := dashboard.New(rig.Q, &dashboard.Options{Operator: func(*http.Request) string { return "ann" }, Webhooks: hooks})
-	server := httptest.NewServer(frozen(board))
+	server := httptest.NewServer(board)
 	t.Cleanup(server.Close)
 	return (&user{Rig: rig, t: t, base: server.URL + "/"}).browse(width, 480, 1)
 }
@@ -84,8 +84,8 @@ const covered = `(did => {
 
 const buttonPlaces = `[...document.querySelectorAll("button, .button")].map(b => b.getBoundingClientRect()).map(r => [r.x + scrollX, r.y + scrollY]).join(" ")`
 
-// pressable reports whether a click at a point would send a form.
-const pressable = `!!document.elementFromPoint(%v, %v)?.closest("[method=post] button")`
+// buttonAt returns the name of the button that a click at a point would hit, or "".
+const buttonAt = `(b => b?.ariaLabel ?? b?.innerText ?? "")(document.elementFromPoint(%v, %v)?.closest("button, .button"))`
 
 func TestEachActionHasAMessageThatNothingCoversAndThatMovesNoButton(t *testing.T) {
 	t.Parallel()
@@ -97,19 +97,19 @@ func TestEachActionHasAMessageThatNothingCoversAndThatMovesNoButton(t *testing.T
 				typed    [2]string // a field and its text
 				controls []string
 				message  string
-				inView   string // a control that the operator still sees
+				stays    string // the pressed button or its opposite, which is still under the pointer
 			}{
-				{page: "", controls: []string{"Pause t30"}, message: "Task “t30” was paused.", inView: "Resume t30"},
-				{page: "", controls: []string{"Resume t30"}, message: "Task “t30” was resumed.", inView: "Pause t30"},
-				{page: "schedules", controls: []string{"Fire now: s25"}, message: "Schedule “s25” has fired. See job", inView: "Pause s25"},
-				{page: "schedules", controls: []string{"Pause s25"}, message: "Schedule “s25” was paused.", inView: "Resume s25"},
-				{page: "schedules", controls: []string{"Resume s25"}, message: "Schedule “s25” was resumed.", inView: "Pause s25"},
+				{page: "", controls: []string{"Pause t30"}, message: "Task “t30” was paused.", stays: "Resume t30"},
+				{page: "", controls: []string{"Resume t30"}, message: "Task “t30” was resumed.", stays: "Pause t30"},
+				{page: "schedules", controls: []string{"Fire now: s25"}, message: "Schedule “s25” has fired. See job", stays: "Fire now: s25"},
+				{page: "schedules", controls: []string{"Pause s25"}, message: "Schedule “s25” was paused.", stays: "Resume s25"},
+				{page: "schedules", controls: []string{"Resume s25"}, message: "Schedule “s25” was resumed.", stays: "Pause s25"},
 				{page: "schedules", controls: []string{"Delete… s25", "Delete"}, message: "Schedule “s25” was deleted."},
-				{page: "webhooks", controls: []string{"Ping e25"}, message: "e25 has answered the ping.", inView: "Ping e25"},
+				{page: "webhooks", controls: []string{"Ping e25"}, message: "e25 has answered the ping.", stays: "Ping e25"},
 				{page: "webhooks", controls: []string{"Disable… e25", "Disable"}, message: "e25 was disabled."},
-				{page: "webhooks", controls: []string{"Enable e25"}, message: "The endpoint is enabled.", inView: "Ping e25"},
+				{page: "webhooks", controls: []string{"Enable e25"}, message: "The endpoint is enabled."},
 				{page: "task?task=mail&lane=new", typed: [2]string{"slots", "2"}, controls: []string{"Set"}, message: "The limits were saved."},
-				{page: "task?task=mail&lane=l10", controls: []string{"Only pause the lane"}, message: "The lane was paused.", inView: "Resume lane l10"},
+				{page: "task?task=mail&lane=l10", controls: []string{"Only pause the lane"}, message: "The lane was paused."},
 				{page: "task?task=mail", controls: []string{"Resume lane l10"}, message: "The lane was resumed."},
 				{page: "task?task=mail", controls: []string{"Remove the limit of lane l20"}, message: "The limit was removed."},
 				{page: "task?task=mail", controls: []string{"Remove the hold"}, message: "The hold was removed."},
@@ -143,12 +143,9 @@ func TestEachActionHasAMessageThatNothingCoversAndThatMovesNoButton(t *testing.T
 				require.Contains(t, eval[string](u, `document.querySelector(".did")?.innerText ?? document.body.innerText`), c.message)
 				require.True(t, eval[bool](u, `document.documentElement.scrollHeight > innerHeight`), "the page is short: %s", c.message)
 				u.inView(`//*[@class="did"]`)
-				if c.inView != "" {
-					u.inView(control(c.inView))
-				}
 				u.photograph(fmt.Sprintf("message-%d-%d.png", i, width))
-				require.False(t, eval[bool](u, pressable, pointer[0], pointer[1]), "a second click would act: %s", c.message)
 				u.settle()
+				require.Equal(t, c.stays, eval[string](u, buttonAt, pointer[0], pointer[1]), "the button under the pointer: %s", c.message)
 				require.Empty(t, eval[[]string](u, covered), c.message)
 				require.Equal(t, eval[string](u, buttonPlaces), eval[string](u, `document.querySelector(".did").remove(), `+buttonPlaces), c.message)
 			}
