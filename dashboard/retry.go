@@ -24,7 +24,7 @@ func (v *view) forecast(ctx context.Context, p *confirmPage) {
 	f := action.ForecastOf(ctx, v.Pool, &keys, p.counted)
 	families := v.familiesOf(v.r.Context(), p.counted) // it has its own time limit
 	p.Effects = append(f.Warnings(), families.Warnings()...)
-	p.Notes = append(families.Notes(), action.TimeoutNotes(v.r.Context(), v.Pool, p.counted)...)
+	p.Notes = append(families.Notes(), action.RepeatNotes(v.r.Context(), v.Pool, p.counted)...)
 	p.Advice = action.KeyAdvice(f.Left)
 	p.leaveOut(f.Left)
 	p.outdated = len(f.Outdated) > 0
@@ -60,7 +60,7 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 // hasNotes reports whether the preview of the job's retry concerns its family, a timeout or its expiry.
 func (v *view) hasNotes(ctx context.Context, id int64) bool {
 	ids := []int64{id}
-	return v.concernsFamily(ctx, id) || action.TimeoutNotes(ctx, v.Pool, ids) != nil || action.Retry.ExpiryWarnings(ctx, v.Pool, ids) != nil
+	return v.concernsFamily(ctx, id) || action.RepeatNotes(ctx, v.Pool, ids) != nil || action.Retry.ExpiryWarnings(ctx, v.Pool, ids) != nil
 }
 
 // unordered is the warning after a redrive that had no time to choose the job of each key.

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/pg"
@@ -27,13 +28,19 @@ type schedulePage struct {
 // A slotRun is a slot that has fired.
 type slotRun struct {
 	Slot, Fired time.Time
+	Extra       int64       // the job of “Fire now” or RunOnStart, which has no key; otherwise 0
 	Key         string      `db:"-"`
 	Job         *rebase.Job `db:"-"` // nil if it was not found
 	Gone        bool        `db:"-"` // the search was complete
 }
 
 // slotsSQL relies on the primary key.
-const slotsSQL = `select k.slot, k.fired_at from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 10`
+const slotsSQL = `
+(select k.slot, k.fired_at, 0::bigint from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 10)
+union all
+select r.slot, r.created_at, r.id from ` + action.RunsSQL + ` r where r.extra and r.slot is not null
+order by 1 desc
+limit 10`
 
 func (v *view) schedule(ctx context.Context) (page, error) {
 	id := v.Query.Get("schedule")
@@ -59,6 +66,9 @@ func (v *view) findRun(ctx context.Context, r *slotRun, left int) error {
 	defer cancel()
 	for _, f := range []rebase.Filter{{Unfinished: true}, {Status: rebase.StatusFailed, FinishedAfter: r.Fired}, {FinishedAfter: r.Fired}} {
 		f.IdempotencyKey = r.Key
+		if r.Extra != 0 {
+			f = rebase.Filter{IDs: rebase.IDs(r.Extra)}
+		}
 		f.Limit = 1
 		for j, err := range selection.Jobs(ctx, v.Queue, f, v.View(listing.NoPayloads)) {
 			if err != nil {

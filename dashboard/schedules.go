@@ -87,15 +87,8 @@ func (p *schedulesPage) heading(now, next time.Time) string {
 	return "A schedule is due to fire now"
 }
 
-// firedSQL finds the job that FireSchedule has made, which returns no id. It relies on the primary key, and reads the
-// latest jobs.
-const firedSQL = `
-select j.id
-from (select * from rebase.jobs p order by p.id desc limit 1000) j
-join rebase.schedules s on s.id = $1 and s.task = j.task and s.lane = j.lane and s.payload = j.payload
-where j.created_at >= $2 and j.key_hash is null and j.slot is not null
-order by j.id desc
-limit 1`
+// firedSQL finds the job that FireSchedule has made after the time $2, because that call returns no id.
+const firedSQL = `select r.id, r.created_at from ` + action.RunsSQL + ` r where r.extra and r.created_at >= $2 order by r.id desc limit 1`
 
 // changedSQL returns the time of the latest edit of a schedule. Workers fire it without changing that time.
 const changedSQL = `select s.updated_at from rebase.schedules s where s.id = $1`
@@ -104,7 +97,7 @@ const changedSQL = `select s.updated_at from rebase.schedules s where s.id = $1`
 const lastFiringSQL = `
 select coalesce(greatest((` + changedSQL + `),
   (select k.fired_at from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 1),
-  (select p.created_at from rebase.jobs p where p.id = (` + firedSQL + `))), 'epoch')`
+  (select f.created_at from (` + firedSQL + `) f)), 'epoch')`
 
 func (v *view) scheduleState(ctx context.Context) (state, error) {
 	return v.stateSince(ctx, "the schedule has changed", changedSQL, v.Query.Get("schedule"))
@@ -149,7 +142,7 @@ func (v *view) fire(ctx context.Context) (effect, error) {
 		return e, err
 	}
 	var job int64
-	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{id, v.Now}, Rows: pg.Scan(&job)}) // only the link would be missing
+	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{id, v.Now}, Rows: pg.Scan(&job, nil)}) // only the link would be missing
 	e.jobs = 1
 	e.report.Set("job", fmt.Sprint(job))
 	return e, nil

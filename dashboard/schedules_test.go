@@ -63,3 +63,16 @@ func TestTheListShowsTheNewerOfTheLastSlotAndTheRunOnStart(t *testing.T) {
 	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "new", Task: "report", Cron: harness.DistantCron()}))
 	require.Contains(t, s.get("schedules").text(), "no slot yet")
 }
+
+func TestThePageOfAScheduleListsTheJobsThatAnOperatorHasFired(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	for _, id := range []string{"mine", "other"} {
+		require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: id, Task: "report", Cron: harness.DistantCron(), Payload: id}))
+		require.NoError(t, s.Q.FireSchedule(t.Context(), id))
+	}
+	s.Ended(1, rebase.StatusFailed)
+	page := s.send(s.form(s.get("schedule?schedule=mine"), "Fire now", nil))
+	require.Equal(t, []string{jobPath(3), jobPath(3), jobPath(1)}, page.jobs(), "the link of the message, and the runs")
+	require.Equal(t, "mine: 1 of its last 2 runs failed, with 1 not ended yet", page.heading())
+}

@@ -137,7 +137,7 @@ func TestFireNowAsksBeforeItOverlaps(t *testing.T) {
 	question := fire(s.get("schedule?schedule=s"))
 	require.Contains(t, question.text(), "its job 2 has not ended")
 	require.Equal(t, 2, s.Count("true"))
-	require.Equal(t, []string{jobPath(3)}, fire(question).jobs())
+	require.Equal(t, []string{jobPath(3), jobPath(3), jobPath(2)}, fire(question).jobs())
 	require.Contains(t, s.last, "/schedule?")
 }
 

@@ -145,3 +145,18 @@ func TestALongWorkflowShowsItsLatestStepsAndLinksToWholeValues(t *testing.T) {
 	s.Exec(`delete from rebase.steps`)
 	require.Equal(t, http.StatusNotFound, s.get(links[0]).code)
 }
+
+func TestAWaitNamesTheEditedStartOfItsJob(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	id := s.Enqueue("order", nil)
+	s.Once("order", nil, func(ctx context.Context, job *rebase.Job) error {
+		_, _, err := rebase.Signal[bool]("approved").Await(ctx, job, time.Hour)
+		return err
+	})
+	require.NoError(t, s.Q.Edit(t.Context(), id, rebase.Edit{RunAt: time.Date(2100, 1, 2, 0, 0, 0, 0, time.UTC)}))
+	text := s.get(jobPath(id)).text()
+	require.NotContains(t, text, "is awaited until")
+	require.Contains(t, text, "but cannot continue the job before its edited start, 2 Jan 2100")
+	require.Contains(t, text, `does not continue earlier if its wait "approved" ends`)
+}

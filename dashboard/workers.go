@@ -52,6 +52,9 @@ func (v *view) workers(ctx context.Context) (page, error) {
 	default:
 		p.Heading = format.Number(alive) + " workers are alive"
 	}
+	if n := len(slices.DeleteFunc(slices.Clone(p.Alive), func(w health.Worker) bool { return !w.Stopping })); n > 0 {
+		p.Heading += " (" + format.Number(n) + " shutting down)"
+	}
 	switch {
 	case silent == 1:
 		p.Heading += ", and 1 has gone silent"

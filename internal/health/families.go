@@ -38,7 +38,7 @@ func (st *state) amongRelatives(f Finding) Finding {
 		texts = append(texts, "Only some of the jobs were checked, so do not redrive the whole task, and check again afterwards.")
 	}
 	if texts == nil {
-		return f
+		return st.withoutRepeats(f, ids)
 	}
 	f.Next = strings.Join(texts, " ")
 	f.runbook = familyRunbook

@@ -1,14 +1,17 @@
 package health
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
+	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// A redrive leaves the dead letters that have expired, so the advice counts them apart. The level does not change.
+// A redrive leaves the dead letters that have expired, and some workflows only fail again. The advice counts both apart.
+// The level does not change.
 
 // withoutExpired returns the finding with the advice that fits the expiry of its dead letters.
 func (st *state) withoutExpired(f Finding) Finding {
@@ -39,5 +42,22 @@ func (st *state) withoutExpired(f Finding) Finding {
 		f.Action = ""
 	}
 	f.redriven = slices.DeleteFunc(f.redriven, listing.SetOf(e.Expired).Has)
+	return f
+}
+
+// withoutRepeats returns the finding with the advice for those of its dead letters whose stored outcome a retry keeps.
+func (st *state) withoutRepeats(f Finding, ids []int64) Finding {
+	var list []details.Repeat
+	if list, st.err = details.Repeats(st.ctx, st.reader.Pool, ids[:min(len(ids), examinedJobs)]); len(list) == 0 {
+		return f
+	}
+	example := st.command(fmt.Sprintf(" “rebase retry %d --dry-run” has the details.", list[0].Job), f.Task, "")
+	if len(list) < len(ids) || f.sampled {
+		f.Next += " At least " + format.Plural(len(list), "job") + " would get the same stored failure or timeout again." + example
+		return f
+	}
+	f.Next = "A redrive does not help, because it keeps the stored failure or timeout that has ended each job." + example
+	f.Action = ""
+	f.caution = ""
 	return f
 }

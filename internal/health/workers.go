@@ -23,6 +23,7 @@ type Worker struct {
 	Started  time.Time
 	Seen     time.Time // the last heartbeat; after a shutdown, the last renewal
 	Alive    bool
+	Stopping bool // it is shutting down, and starts no jobs
 	Held     int
 	Slotless int        // those of the held jobs that have left their slots
 	Batched  int        // those that run in batches
@@ -57,7 +58,7 @@ const knownSQL = `(
 // silent worker also holds the restarted jobs that wait for its leases, because Reclaim also frees them.
 func workersSQL(where string) string {
 	return `
-select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.alive, h.n, h.slotless, b.jobs, b.slots, h.ids, h.since, h.until
+select w.id, w.host, w.tasks, w.concurrency, w.started_at, w.seen_at, w.alive, ` + schema.Stopping + `, h.n, h.slotless, b.jobs, b.slots, h.ids, h.since, h.until
 from ` + knownSQL + ` w
 cross join lateral (
   select count(*)::int as n, (count(*) filter (where ` + schema.Slotless + `))::int as slotless,

@@ -5,26 +5,24 @@ import (
 	"fmt"
 
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
 // NoOverlap applies only to the slots that workers fire. So an operator gets a question before firing such a schedule.
 
-// overlapSQL finds last_job by the primary key, or else a job of the schedule among the first 1,000 of its lane, by
-// jobs_unfinished. A job that an operator has fired has a slot, but no key.
-const overlapSQL = `
-select coalesce(
-  (select j.id from rebase.jobs j where j.id = s.last_job and j.finished_at is null),
-  (select x.id
-  from (
-    select p.id, p.slot, p.idempotency_key, p.payload from rebase.jobs p
-    where p.finished_at is null and p.crashes = 0 and p.task = s.task and p.lane = s.lane
-    order by p.run_at, p.id
-    limit 1000
-  ) x
-  where x.slot is not null and coalesce(starts_with(x.idempotency_key, s.id || '@'), x.payload = s.payload)
-  limit 1), 0)
-from rebase.schedules s
-where s.id = $1 and s.no_overlap`
+// RunsSQL has the jobs of the schedule $1 that can be found without their keys: the first 1,000 of its lane, by
+// jobs_unfinished, and the newest 1,000 and last_job, by the primary key.
+const RunsSQL = `(
+  select distinct j.id, j.slot, j.created_at, j.finished_at, j.idempotency_key is null as extra, s.no_overlap
+  from rebase.schedules s
+  cross join lateral (
+    (select * from rebase.jobs p where p.finished_at is null and p.crashes = 0 and p.task = s.task and p.lane = s.lane order by p.run_at, p.id limit 1000)
+    union all (select * from rebase.jobs p order by p.id desc limit 1000)
+    union all (select * from rebase.jobs p where p.id = s.last_job)
+  ) j
+  where s.id = $1 and (j.id = s.last_job or ` + listing.OfScheduleSQL + `))`
+
+const overlapSQL = `select r.id from ` + RunsSQL + ` r where r.no_overlap and r.finished_at is null order by r.id limit 1`
 
 // Overlap returns a warning if the schedule has NoOverlap and an unfinished job, and otherwise "".
 func Overlap(ctx context.Context, pool pg.Pool, schedule string) (string, error) {

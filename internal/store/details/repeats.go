@@ -7,12 +7,15 @@ import (
 )
 
 // A wait that has timed out stays so in each later run. A retry does not renew it, because an operator may have handled
-// the timeout by hand. So the preview of a retry names the edit that does.
+// the timeout by hand. So the preview of a retry names the edit that does. A retry also keeps some failures; see
+// schema/tries.sql.
 
-// A Timeout is a wait whose timeout was the last thing that a dead letter stored.
-type Timeout struct {
+// A Repeat is a stored outcome that has ended a dead letter, and that a retry keeps: the timeout of its last wait, or the
+// failure of a Try on which it has acted, for example with a refund.
+type Repeat struct {
 	Job       int64
-	Wait      string
+	Name      string // of the wait or the step
+	Timeout   bool
 	Signalled bool // a signal that would end the wait has arrived since
 }
 
@@ -20,7 +23,7 @@ type Timeout struct {
 // a call that did not wait, and the later waits of a name, because an edit would also forget the earlier ones. It relies
 // on the primary keys.
 const timeoutsSQL = `
-select j.id, w.name, exists (
+select j.id, w.name, true, exists (
   select from rebase.steps s
   where s.job = j.id and s.kind = 'signal' and s.name = any(coalesce(w.signals, array[w.name]))) as signalled
 from unnest($1::bigint[]) i (id)
@@ -32,13 +35,29 @@ cross join lateral (
   order by e.at desc
   limit 1) w
 where case when w.kind = 'wait' and not w.sleeps and w.n = 0 and w.deadline > w.at then w.value::text = '[]' end
-and coalesce(jsonb_path_query_array(j.history, '$[*] ? (@.outcome != "edited")') -> -1 ->> 'step', '') = ''
-order by signalled desc, j.id`
+and coalesce(jsonb_path_query_array(j.history, '$[*] ? (@.outcome != "edited")') -> -1 ->> 'step', '') = ''`
 
-// Timeouts returns the timeouts of those of the jobs that are dead letters. The signalled ones come first.
-func Timeouts(ctx context.Context, pool pg.Pool, ids []int64) (list []Timeout, err error) {
-	var t Timeout
-	rows := pg.Each(func() { list = append(list, t) }, &t.Job, &t.Wait, &t.Signalled)
-	err = pool.Read(ctx, pg.Statement{SQL: timeoutsSQL, Args: []any{ids}, Rows: rows})
+// keptSQL takes a failure only if the job has ended with its text, and not in another step. Package family judges the
+// outcomes of children. It relies on the primary keys.
+const keptSQL = `
+select j.id, e.name, false, false
+from unnest($1::bigint[]) i (id)
+cross join lateral (select p.id, p.status, p.detailed, p.history, p.last_error from rebase.jobs p where p.id = i.id limit 1) j
+cross join lateral (
+  select t.name from rebase.steps t
+  where j.status = 'failed' and j.detailed and t.job = j.id and t.kind = 'try' and t.kept and not starts_with(t.name, '` + ResultStep + `')
+  and position(nullif(t.error, '') in j.last_error) > 0
+  and coalesce(jsonb_path_query_array(j.history, '$[*] ? (@.outcome != "edited")') -> -1 ->> 'step', '') in ('', t.name)
+  limit 1) e`
+
+const repeatsSQL = timeoutsSQL + `
+union all` + keptSQL + `
+order by 4 desc, 1`
+
+// Repeats returns those of the jobs that are such dead letters. The signalled ones come first.
+func Repeats(ctx context.Context, pool pg.Pool, ids []int64) (list []Repeat, err error) {
+	var r Repeat
+	rows := pg.Each(func() { list = append(list, r) }, &r.Job, &r.Name, &r.Timeout, &r.Signalled)
+	err = pool.Read(ctx, pg.Statement{SQL: repeatsSQL, Args: []any{ids}, Rows: rows})
 	return list, err
 }

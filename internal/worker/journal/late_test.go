@@ -47,8 +47,8 @@ func TestOnlyATimeoutToWhichAJobHasNotReactedNeedsAnEdit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			pool, _ := bridge.Queue(r.Q)
-			timeouts := func() []details.Timeout {
-				list, err := details.Timeouts(t.Context(), pool, []int64{r.id, 4711})
+			timeouts := func() []details.Repeat {
+				list, err := details.Repeats(t.Context(), pool, []int64{r.id, 4711})
 				require.NoError(t, err)
 				return list
 			}
@@ -64,9 +64,9 @@ func TestOnlyATimeoutToWhichAJobHasNotReactedNeedsAnEdit(t *testing.T) {
 				require.Empty(t, timeouts())
 				return
 			}
-			require.Equal(t, []details.Timeout{{Job: r.id, Wait: c.wait}}, timeouts())
+			require.Equal(t, []details.Repeat{{Job: r.id, Name: c.wait, Timeout: true}}, timeouts())
 			r.send(7)
-			require.Equal(t, []details.Timeout{{Job: r.id, Wait: c.wait, Signalled: true}}, timeouts())
+			require.Equal(t, []details.Repeat{{Job: r.id, Name: c.wait, Timeout: true, Signalled: true}}, timeouts())
 		})
 	}
 }

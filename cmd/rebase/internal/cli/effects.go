@@ -176,7 +176,7 @@ func (a *app) noteFamilies(ctx context.Context, d *database.DB, c *change, ids [
 	if ctx.Err() != nil {
 		return
 	}
-	for _, note := range append(c.families.Notes(), action.TimeoutNotes(limited, d.Pool, ids)...) {
+	for _, note := range append(c.families.Notes(), action.RepeatNotes(limited, d.Pool, ids)...) {
 		fmt.Fprintln(a.Err, "note: "+terminal.Clean(note.Text))
 		for _, step := range note.Steps {
 			fmt.Fprintln(a.Err, "  "+a.Command(step.Args))

@@ -56,6 +56,6 @@ func TestFireRunsAMissedSlotOnce(t *testing.T) {
 	require.Equal(t, 1, d.count("true"))
 
 	d.ok("schedules", "fire", "s")
-	require.Len(t, decode[row](t, d.ok("schedules", "runs", "s", "--json")), 1)
+	require.Len(t, decode[row](t, d.ok("schedules", "runs", "s", "--json")), 2, "the slot, and the extra run")
 	require.JSONEq(t, `{"id": "s", "done": true}`, d.ok("schedules", "fire", "s", "--slot", "2020-03-03T05:00:00Z", "--json"))
 }

@@ -161,7 +161,8 @@ func (a *app) schedules(ctx context.Context, d *database.DB, _ []string) error {
 }
 
 const runsLong = `Lists the latest jobs of a schedule with their outcomes, the newest first. It leaves out jobs that
-retention has deleted, and those of RunOnStart and of 'schedules fire' without --slot.
+retention has deleted. Those of RunOnStart and of 'schedules fire' without --slot have no key, so it
+finds them by the schedule's task, lane and payload.
 
 No index contains these jobs, so the command reads the history until it has found enough of them.`
 
@@ -196,8 +197,10 @@ func (a *app) runs(ctx context.Context, d *database.DB, id string, limit int) er
 		return err
 	}
 	s := &database.Search{DB: d, Filter: rebase.Filter{Task: schedule.Task, Newest: true}, Statuses: []string{""}, Waits: terminal.Waits{},
-		Skip: func(j *rebase.Job) bool { return j.IdempotencyKey != selection.SlotKey(id, j.Slot) }}
-	s.KeyPrefix = id + "@"
+		Skip: func(j *rebase.Job) bool {
+			return j.IdempotencyKey != "" && j.IdempotencyKey != selection.SlotKey(id, j.Slot)
+		}}
+	s.Schedule = id
 	if a.JSON {
 		s.Payloads = listing.WholePayloads
 	}
