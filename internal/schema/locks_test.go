@@ -61,7 +61,7 @@ func TestAMigrationThatStopsJobsReadsNoLargeTable(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.MigrateTo(lastUnchecked)
-	r.Exec(documentedIndex(t))
+	r.Exec(documentedIndex)
 	const scansSQL = `select sum(seq_scan + coalesce(idx_scan, 0))::bigint from pg_stat_xact_user_tables where relname in ('jobs', 'details')`
 	eachCheckedMigration(t, func(version int, sql string) {
 		tx := r.Begin(pgx.TxOptions{})
