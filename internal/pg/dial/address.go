@@ -73,8 +73,9 @@ func isURL(address string) bool {
 	return strings.HasPrefix(address, "postgres://") || strings.HasPrefix(address, "postgresql://")
 }
 
-// splitsPassword reports whether a part of the password would be mistaken for the host. The first @ of a URL ends the
-// password, and a / before it ends the host, so that another @ remains.
+// splitsPassword reports whether a part of the password would be mistaken for the host. That happens if the password
+// contains an unescaped @ or /, because either character ends it too early. The real @ then remains in the host or in
+// the path.
 func splitsPassword(address string) bool {
 	if !isURL(address) {
 		return false

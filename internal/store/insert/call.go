@@ -100,7 +100,8 @@ type ReferenceError struct {
 
 func (e *ReferenceError) Error() string { return e.Field + ": " + e.Reason }
 
-// checkNamed returns a *ReferenceError if the option of a job names an id that the statement does not return.
+// checkNamed checks the ids that an option such as Parent or After names. named returns these ids for one job, and sql
+// returns those of all ids that are valid. For the first invalid id, checkNamed returns a *ReferenceError with the fault.
 func (s sender) checkNamed(ctx context.Context, jobs []*Job, sql, option, fault string, named func(*Job) []int64) error {
 	var all []int64
 	for _, j := range jobs {
