@@ -82,7 +82,7 @@ func TestASingleJobCostsAboutOneRoundTrip(t *testing.T) {
 		{tasks: 50, workers: 3, perSecond: 500}:  {rounds: 0.25, lookups: 0.2, start: 15 * ms},
 
 		{tasks: 50, workers: 3, perSecond: 5, laneSlots: 4}:   {rounds: 2.45, lookups: 4, start: 3 * ms},
-		{tasks: 50, workers: 3, perSecond: 100, laneSlots: 4}: {rounds: 1.7, lookups: 0.2, start: 15 * ms}, // each result frees a slot, so it is not delayed
+		{tasks: 50, workers: 3, perSecond: 100, laneSlots: 4}: {rounds: 1, lookups: 0.2, start: 15 * ms},
 
 		{tasks: 50, workers: 3, perSecond: 5, headroom: 5, burst: 10}:   {rounds: 2.45, lookups: 4, start: 3 * ms},
 		{tasks: 50, workers: 3, perSecond: 100, headroom: 5, burst: 10}: {rounds: 0.8, lookups: 0.2, start: 15 * ms},

@@ -59,6 +59,24 @@ func TestNoDueJobWaitsForTheFallbackPollWhileASlotIsFree(t *testing.T) {
 	t.Logf("%d stories, %d jobs, %.2f round trips for each job", len(all), jobs, float64(rounds)/float64(jobs))
 }
 
+// Most beats of these workers are sparse.
+func TestNoDueJobWaitsForTheFallbackPollAmongHundredsOfTasks(t *testing.T) {
+	t.Parallel()
+	for seed := range shareOfSeeds(20) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, seed)
+				for range 200 {
+					w.addTask(dispatch.Task{}, ms)
+				}
+				w.idle, w.tasks = w.tasks, nil
+				w.invent()
+				w.run()
+			})
+		})
+	}
+}
+
 // Otherwise a seed would not reproduce its fault.
 func TestASeedAlwaysGivesTheSameStory(t *testing.T) {
 	t.Parallel()
