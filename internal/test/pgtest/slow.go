@@ -12,9 +12,16 @@ import (
 // InCheck skips a test that is slow or statistical, unless REBASE_CHECK or REBASE_LONG is set.
 func InCheck(t testing.TB) {
 	t.Helper()
-	if os.Getenv("REBASE_CHECK") == "" && os.Getenv("REBASE_LONG") == "" {
+	check, long := os.Getenv("REBASE_CHECK"), os.Getenv("REBASE_LONG") // the cache must see both
+	if check == "" && long == "" {
 		t.Skip("runs in ./check: set REBASE_CHECK=1")
 	}
+}
+
+// InRaceCheck is InCheck for a test of goroutines that share state. ./check runs it with the race detector: see .ci/raced.
+func InRaceCheck(t testing.TB) {
+	t.Helper()
+	InCheck(t)
 }
 
 // InCheckExcept is InCheck for the cases of a large table. It skips a subtest unless it has one of the names.
