@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // afterTheExpiry is the fate of a job whose expiry passes during its run, by the outcome of that run.
@@ -29,7 +28,6 @@ select case
 from rebase.jobs where id = $1`
 
 func TestExpiryAfterEachEndOfARun(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	rows, all := tableOfEndings(t), maps.Clone(causes)
 	delete(all, "expired") // no handler begins

@@ -9,11 +9,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The number of writes for a job is fixed. A claim is a HOT update. A result moves the row from one index to another, so it
 // adds an entry there and another one to the primary key.
 func TestTheAnatomyOfADrainShowsWhatAJobWrites(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	dir := t.TempDir()
 	cfg, err := parse([]string{"-anatomy", "-systems", "rebase", "-scale", "0.1", "-profile", dir}, t.Output())

@@ -40,6 +40,7 @@ func measure(t *testing.T, flags ...string) (medians map[string]float64, dir str
 }
 
 func TestWorkersInOtherProcessesAreMeasured(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	got, _ := measure(t, "-n", "1", "-scale", "0.002", "-scenarios", "payload,multi,idle,memory", "-systems", "rebase,river")
 	for _, system := range []string{"rebase", "river"} {
@@ -57,6 +58,7 @@ func TestWorkersInOtherProcessesAreMeasured(t *testing.T) {
 
 // The test ends before the default lease, so only the lock file can bring the jobs back.
 func TestTheRecoveryAfterAKillIsMeasured(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	got, _ := measure(t, "-n", "1", "-scale", "0.05", "-scenarios", "recovery")
 	require.Positive(t, got["recovery rebase"])

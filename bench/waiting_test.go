@@ -6,9 +6,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestSequencesAreMeasured(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	got, _ := measure(t, "-n", "1", "-scale", "0.002", "-systems", "rebase,river",
 		"-scenarios", "sequences,sequences.one,sequences.parked,sequences.held,sequences.wake")
@@ -20,6 +23,7 @@ func TestSequencesAreMeasured(t *testing.T) {
 }
 
 func TestStepsAreMeasured(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	got, _ := measure(t, "-n", "1", "-scale", "0.002", "-scenarios", "steps,steps.long,steps.wake",
 		"-rebase-slots", "4", "-dbos-slots", "4", "-dbosdirect-slots", "4")
@@ -33,6 +37,7 @@ func TestStepsAreMeasured(t *testing.T) {
 }
 
 func TestCallsOfChildrenAreMeasured(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	got, _ := measure(t, "-n", "1", "-scale", "0.002", "-scenarios", "steps.child",
 		"-rebase-slots", "4", "-dbos-slots", "4", "-dbosdirect-slots", "4")

@@ -125,7 +125,7 @@ func TestOneWorkerWhoseLoopStandsStillMakesLiveFail(t *testing.T) {
 }
 
 func TestARunningClusterRefusesChangesAndNamesTheNodeThatHasLeftJobs(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	a := harness.NewRig(t)
 	id := a.Enqueue("deaf", nil)
@@ -186,7 +186,7 @@ func TestANodeWithoutASchemaStopsNoOtherAndWorksAfterItsMigration(t *testing.T) 
 }
 
 func TestAnAddedNodeLosesNoEventBeforeItsFirstWorker(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	a, b := harness.NewRig(t), harness.NewRigOn(t, pgtest.Empty(t))
 	a.Exec(`insert into rebase.subscriptions (topic, task) values ('paid', 'mail'), ('paid', 'bill')`)

@@ -65,7 +65,6 @@ func TestAnOperatorEditsADeadLetterAndMarksIt(t *testing.T) {
 }
 
 func TestAnOldFormDoesNotOverwriteANewerPayload(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.declined()

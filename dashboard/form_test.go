@@ -29,7 +29,6 @@ func (a answer) fault() string {
 }
 
 func TestARefusedFormKeepsItsInputAndMarksItsField(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, c := range []struct {
 		form  string

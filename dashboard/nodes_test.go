@@ -67,7 +67,7 @@ func (s *site) nodesPage(texts ...string) answer {
 }
 
 func TestTheClusterPageHasARowForEachNode(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	n := newNodes(t, "eu", "us", "asia", "old")
 	n[2].Drained = true

@@ -217,7 +217,6 @@ func formCases() map[string]formCase {
 
 // Each form is sent twice, and once more after its subject has returned to the state of the page.
 func TestNoFormHasItsEffectTwice(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	var mu sync.Mutex
 	var sent []form
@@ -308,7 +307,6 @@ func requireACaseForEachForm(t *testing.T, sent []form) {
 
 // An operator can open two pages, and then press a button on each.
 func TestAPressDoesNotOutdateTheButtonOfAnotherSubject(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for difference, buttons := range map[string][2]string{
 		"do":       {"do=resume&task=a", "do=pause&task=a"},
@@ -381,7 +379,6 @@ func TestAFormThatWasRejectedCanBeSentAgain(t *testing.T) {
 }
 
 func TestAnOutdatedFormKeepsTheOperatorsText(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for page, button := range map[string]string{"edit?id=1": "Save", "copy?id=1": "Enqueue"} {
 		s := newSite(t, ann())
@@ -408,7 +405,6 @@ func TestAnActionOnChosenRowsLeavesOutThoseThatHaveChanged(t *testing.T) {
 }
 
 func TestAJobThatKeepsRunningCanBeCancelled(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("a", nil)
@@ -419,7 +415,6 @@ func TestAJobThatKeepsRunningCanBeCancelled(t *testing.T) {
 }
 
 func TestACancellationLeavesAJobThatHasFailedAndWasRepairedSinceItsPage(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for attempts, failure := range map[int]error{1: harness.ErrBoom, 3: rebase.Permanent(harness.ErrBoom)} {
 		s := newSite(t, ann())

@@ -17,7 +17,6 @@ import (
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -30,7 +29,6 @@ func shownAt(at time.Time) url.Values {
 }
 
 func TestTheHistoryOfAJobDecidesWhetherItsPageIsOutdated(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	shown := s.now().Add(-time.Hour)
@@ -246,7 +244,6 @@ func TestTheFormOfACopyReturnsAfterAMistakeButNotAfterADoubleClick(t *testing.T)
 }
 
 func TestAnOutdatedEditKeepsEachField(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	formCases()["forget a step"].prepare(s)

@@ -80,7 +80,7 @@ func TestAPressDeletesThePressesThatAreMoreThanAWeekOld(t *testing.T) {
 
 // Both clicks wait for a connection, and then proceed at the same time.
 func TestDoubleClicksOfAnOperatorOnABusyPoolActOnceEach(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	owner := newSite(t, nil)
 	role := harness.Role(t, owner.Pool, "operator")

@@ -22,7 +22,6 @@ import (
 // Each case has a task of its own, with two jobs that are older than the preview. One enters the filter before the
 // preview, and the other one after it.
 func TestAnActionLeavesAJobThatHasEnteredItsFilterSinceThePreview(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	set := func(assignments string) func(int64) {

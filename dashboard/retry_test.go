@@ -15,7 +15,6 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // versions adds finished jobs with one key.
@@ -131,7 +130,6 @@ func TestThePageAfterARedriveWarnsIfThereWasNoTimeToCompareTheKeys(t *testing.T)
 
 // The forms are sent without their time, so only the status of the job can refuse them.
 func TestTheButtonsOfADeadLetterRunNoSuccessAgain(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	formCases()["repair from the task"].prepare(s)

@@ -142,7 +142,6 @@ func actionSite(t *testing.T, opts *dashboard.Options) (*site, int64) {
 }
 
 func TestOnlyOperatorsCanAct(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, opts := range map[string]*dashboard.Options{
 		"no options": nil, "no Operator": {}, "a user who may only read": {Operator: func(*http.Request) string { return "" }},
@@ -168,7 +167,6 @@ func TestOnlyOperatorsCanAct(t *testing.T) {
 }
 
 func TestActionsFromOtherSitesAreRejected(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s, id := actionSite(t, ann())
 	before := s.fingerprint()
@@ -248,7 +246,6 @@ func secretSite(t *testing.T, opts *dashboard.Options) *site {
 }
 
 func TestReadersSeeNoPayloadsMetaAndErrors(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s := secretSite(t, nil)
 	for address, a := range s.crawl() {
@@ -304,7 +301,6 @@ func TestRedactHidesTextFromOperatorsToo(t *testing.T) {
 }
 
 func TestAnEmptySelectionIsRejected(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s, _ := actionSite(t, ann())
 	before := s.fingerprint()

@@ -316,7 +316,6 @@ func TestATaskIsPausedAndResumed(t *testing.T) {
 }
 
 func TestLimitsAreSetAndRemoved(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("a", nil)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/oldqueue"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A hiding describes late jobs in the old queue.
@@ -48,13 +49,12 @@ func hide(seed, size int) hiding {
 
 // The seeds share one queue, so they run one after the other.
 func TestFutureJobsAndABacklogHideNoLateJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const size = 20_000
-	seeds := 6
+	seeds := 30
 	if os.Getenv("REBASE_LONG") != "" {
 		seeds = 200
-	} else if os.Getenv("REBASE_CHECK") != "" {
-		seeds = 30
 	}
 	old := newRig(t)
 	require.NoError(t, oldqueue.Queue{Size: size}.Fill(t.Context(), old.pool))

@@ -131,7 +131,7 @@ func TestEachTaskAndNameGetsItsOwnPortableFile(t *testing.T) {
 }
 
 func TestAPathDependsOnNeitherIDsNorTheOrderOfParallelWork(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	b := newPathBench(t)
 	type receipt struct{ Parcel string }
 	const (

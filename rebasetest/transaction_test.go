@@ -159,7 +159,7 @@ func TestFollowUpOfTheHandlerIsEnqueuedInTheTransaction(t *testing.T) {
 // A worker on the same database never runs the jobs of the test: before the end they are not visible, after a rollback they
 // do not exist, and after a commit they have ended.
 func TestWorkerOnTheSameDatabaseIsNotDisturbed(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	ran := make(chan string, 10)

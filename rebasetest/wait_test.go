@@ -13,14 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
 const approved rebase.Signal[string] = "approved"
 
 func TestAJobRunsFromWaitToWait(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, driver := range []string{"pgx", "database/sql"} {
 		t.Run(driver, func(t *testing.T) {

@@ -60,7 +60,6 @@ func obeys(ctx context.Context, _ *rebase.Job, _ mail) error {
 }
 
 func TestOutcomeIsRecordedAsAWorkerRecordsIt(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, e := range endings {
 		t.Run(e.name, func(t *testing.T) {

@@ -17,7 +17,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/sealed"
 )
 
@@ -243,7 +242,6 @@ func snoozesAfter(t *testing.T, get func(*shop, context.Context, *rebase.Job) (l
 }
 
 func TestAJobWhoseKeyIsMissingStopsUntilADeployBringsIt(t *testing.T) {
-	pgtest.InCheck(t)
 	for name, newReader := range readers {
 		t.Run(name, func(t *testing.T) {
 			s := newReader(t)
@@ -320,7 +318,6 @@ func TestWithoutKeysAnEnqueueFails(t *testing.T) {
 }
 
 func TestOtherFailuresUseAttemptsAndShowNoValue(t *testing.T) {
-	pgtest.InCheck(t)
 	fails := func(h func(letter) error) func(*rebase.Worker) {
 		return func(w *rebase.Worker) {
 			rebase.Handle(w, "print", func(_ context.Context, _ *rebase.Job, l letter) error { return h(l) }, nil)

@@ -27,7 +27,6 @@ func verify(t *testing.T, got received, secret webhook.Secret) error {
 // The id and the body are the same in every attempt. Each attempt has its own number and timestamp, and each can be
 // verified by itself.
 func TestEveryAttemptSendsTheSameIDAndBytesAndIsSignedAnew(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, func(n int, w http.ResponseWriter) {
@@ -75,7 +74,6 @@ func TestTimestampIsTheDatabasesClock(t *testing.T) {
 
 // A redelivery is the same delivery, and continues to count its attempts.
 func TestRedeliveryKeepsTheIDAndGoesOnCounting(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, nil)
@@ -133,7 +131,6 @@ func TestAnEditedEndpointIsSentAsItIsNow(t *testing.T) {
 // During a rotation, a delivery has both signatures, and later only the new one. This also applies to deliveries that were
 // enqueued before the rotation.
 func TestRotationHoldsForDeliveriesEnqueuedBefore(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, status(500))

@@ -24,7 +24,6 @@ func refuse(code int, retryAfter string) func(int, http.ResponseWriter) {
 }
 
 func TestRetryAfterPausesOnlyItsEndpoint(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, code := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
 		r := newRig(t)

@@ -35,7 +35,6 @@ func (r *rig) lanes() []string {
 
 // Each subscriber gets a delivery of its own, with the same body, if and only if the transaction commits.
 func TestPublishedEventsArriveIfTheTransactionCommits(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	first, second, other := receive(t, nil), receive(t, nil), receive(t, nil)

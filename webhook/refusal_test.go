@@ -35,7 +35,6 @@ const notAllowed = ": not in ClientOptions.Allow"
 
 // Addresses that are not public, given as a name or as an address.
 func TestForbiddenDestinationsFailAfterOneAttemptWithTheKindOfAddress(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	client := r.guarded(nil, names(map[string][]string{
@@ -62,7 +61,6 @@ func TestForbiddenDestinationsFailAfterOneAttemptWithTheKindOfAddress(t *testing
 
 // Redirects are never followed, whatever their status and target.
 func TestRedirectsFailAfterOneAttemptAndLeadNowhere(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	trap := newTrap(t)
@@ -162,7 +160,6 @@ func TestAStoresBadEndpointFailsAfterOneAttempt(t *testing.T) {
 // If the endpoint is deleted or disabled while the delivery waits, there is no request, and the delivery is cancelled with
 // the reason.
 func TestGoneAndDisabledEndpointsEndTheDeliveryWithoutARequest(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, status(500))

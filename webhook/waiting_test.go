@@ -189,7 +189,7 @@ func TestAWaitingRequestIsRenewedCancelledTimedOutAndGivenBackLikeAnyJob(t *test
 }
 
 func TestRunOnceAndAShutdownWaitForARequestWithoutASlot(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for _, once := range []bool{true, false} {
 		t.Run(map[bool]string{true: "RunOnce", false: "a shutdown"}[once], func(t *testing.T) {

@@ -36,7 +36,6 @@ var surroundings = []struct{ name, schema, sql string }{
 }
 
 func TestTheOneStepAndTheMigrationsGiveTheSameSchema(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, s := range surroundings {
 		t.Run(s.name, func(t *testing.T) {

@@ -30,7 +30,6 @@ import (
 var migrationName = flag.String("migration", "", "write the next migration, with this name, from the files in schema/")
 
 func TestTheSourceIsTheMigratedSchema(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	source := present.SQL()
 	want := catalogOf(t, build(t, source))

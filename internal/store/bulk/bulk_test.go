@@ -33,7 +33,6 @@ func scheduled(d *harness.Rig, task string, n int) {
 
 // An empty filter would change every job of the queue, usually because a variable was empty.
 func TestAnEmptyFilterChangesNoJob(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	scheduled(d, "t", 3)
@@ -180,7 +179,6 @@ func TestRunNowBringsForwardOnlyJobsThatAreNotDue(t *testing.T) {
 // An operation on a thousand jobs has several commits, stops at its limit, and continues after a job that the database refuses to
 // change and after one that another transaction has locked.
 func TestAnOperationOnManyJobsSkipsLockedAndRefusedOnes(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, name := range []string{"cancel", "delete", "run now"} {
 		t.Run(name, func(t *testing.T) {

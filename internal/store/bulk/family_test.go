@@ -12,7 +12,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // generations makes a family of three levels. In the order of the tasks, children precede their parents.
@@ -36,7 +35,6 @@ func TestFamilySelectsAJobAndItsDescendants(t *testing.T) {
 }
 
 func TestNoCommitEndsAChildBeforeItsParent(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	other, _ := generations(r, 1)

@@ -13,7 +13,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/otherschema"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The lock ends before the second transaction of the operation.
@@ -36,7 +35,6 @@ func TestCancelAllReturnsToAJobThatWasLocked(t *testing.T) {
 
 // The lock ends between the operation's attempt to apply the replacement and one of its transactions.
 func TestCancelAllFollowsTheReplacementOfAJobThatWasLocked(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, lockedBatches := range []int{0, 1} {
 		r := harness.NewRig(t)

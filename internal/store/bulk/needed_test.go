@@ -64,7 +64,6 @@ func TestAParentGetsTheResultOfAChildThatAnOperatorTriedToDelete(t *testing.T) {
 }
 
 func TestOnlyASuccessStaysAndOnlyForAParentThatCanStillRun(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	statuses := []rebase.Status{rebase.StatusPending, rebase.StatusSucceeded, rebase.StatusFailed, rebase.StatusCancelled}

@@ -175,7 +175,6 @@ func TestRedrivenJobsRunAgain(t *testing.T) {
 
 // Jobs with idempotency keys are redriven in batches, even if many keys are taken.
 func TestRedriveTakesJobsWithKeysInBatches(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	dead(d, "t", 3000)
@@ -190,7 +189,6 @@ func TestRedriveTakesJobsWithKeysInBatches(t *testing.T) {
 
 // A job that the database refuses to change does not stop the others, and the error names it.
 func TestRedriveContinuesAfterARefusedJob(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	dead(d, "t", 1200)

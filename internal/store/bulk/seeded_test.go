@@ -3,7 +3,7 @@ package bulk_test
 // Every bulk operation with every filter, while workers run. The seed determines the operation and the first field of the filter, so the
 // seeds 1 to 85 have all combinations. The test decides itself which jobs the filter selects.
 //
-//	REBASE_BULK_SEEDS=1-100 go test ./internal/store/bulk -run BreaksNoOrder
+//	REBASE_CHECK=1 REBASE_BULK_SEEDS=1-100 go test ./internal/store/bulk -run BreaksNoOrder
 
 import (
 	"cmp"

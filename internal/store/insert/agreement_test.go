@@ -17,7 +17,6 @@ import (
 )
 
 func TestGoAndSQLHashKeysAlike(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.subscriptions values ('topic', 't')`)

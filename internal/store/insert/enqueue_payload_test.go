@@ -18,7 +18,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // untouchable is a transaction on which every call panics.
@@ -137,7 +136,6 @@ func TestTheCallersTransactionLivesOnAfterARefusal(t *testing.T) {
 // Every JSON value reaches the handler unchanged, raw and typed, numbers beyond
 // 2^53 and beyond float64 included.
 func TestPayloadsReachTheHandlerUnchanged(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	payloads := []string{`null`, `true`, `""`, `[]`, `{}`, `9007199254740993`, `-9223372036854775809`, `1e400`, `-1.5e-300`, `0.1000`, `1e131071`, `1e-16383`,

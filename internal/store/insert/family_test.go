@@ -84,7 +84,6 @@ func TestATakenKeyDropsAFamilyOrRefusesTheCallIfItIsThatOfAChild(t *testing.T) {
 }
 
 func TestAFamilyWithUniqueForRunsOnce(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	family := node("P", node("a"), node("a"))
@@ -98,7 +97,6 @@ func TestAFamilyWithUniqueForRunsOnce(t *testing.T) {
 }
 
 func TestReplaceDoesNotStartAParentBeforeItsChildren(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := enqueue(r, node("P", node("a")))[0].ID

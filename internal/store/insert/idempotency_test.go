@@ -51,7 +51,6 @@ func TestAKeyIsTakenUntilItsJobHasEnded(t *testing.T) {
 // A double click, a retried request and two instances become one job. Also where the
 // role's transactions are REPEATABLE READ or SERIALIZABLE by default.
 func TestOneOfManyConcurrentEnqueuesMakesTheJob(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, isolation := range []string{"read committed", "repeatable read", "serializable"} {
 		t.Run(isolation, func(t *testing.T) {
@@ -98,7 +97,6 @@ func TestOneOfManyConcurrentEnqueuesMakesTheJob(t *testing.T) {
 // An enqueue that waits for a rival with the same key gets the job when the rival rolls back,
 // and the rival's id when it commits.
 func TestTheWaitingOneGetsTheJobIfTheRivalRollsBack(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, commit := range []bool{false, true} {
 		for n := 1; n <= 2; n++ { // one item, and many
@@ -305,7 +303,6 @@ func TestADuplicateHeldOpenDoesNotBlockTheRunningJob(t *testing.T) {
 // Above READ COMMITTED a duplicate newer than the snapshot is the 40001 that callers retry
 // there; one that is in the snapshot is reported as a duplicate, as usual.
 func TestAboveReadCommittedANewerDuplicateIsASerialisationFailure(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, level := range []pgx.TxIsoLevel{pgx.RepeatableRead, pgx.Serializable} {
 		for n := 1; n <= 2; n++ {

@@ -174,7 +174,7 @@ func (s *storm) waveWithLock() {
 }
 
 func TestEachCallHasAtMostOneJobAmongCancellationsRejectionsAndCutConnections(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	s := newStorm(t)
 	s.waveWithHang(&s.nextConnect)

@@ -216,7 +216,7 @@ func newLockedCrowd(t *testing.T, mode pgx.QueryExecMode) (c *crowd, lock pgx.Tx
 
 // This tests the SQL that the simulated server of share_server_test.go imitates.
 func TestAStatementThatHasWaitedForTheTableInsertsNoJobOfAnEndedCall(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{
 		pgx.QueryExecModeCacheStatement, // waits while it prepares the statement
@@ -312,7 +312,7 @@ func (*shareTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndD
 
 // The schema rebase also exists, and has no trigger.
 func TestAQueueInAnotherSchemaFindsTheTriggerOfItsOwnTable(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	tracer := new(shareTracer)
 	c := newCrowd(harness.NewRig(t), func(c *pgxpool.Config) { c.ConnConfig.Tracer = tracer })
@@ -427,7 +427,7 @@ func TestATriggerThatSkipsARowHarmsNoOtherCall(t *testing.T) {
 
 // The calls that go alone have jobs of another task, so only a shared statement can wake the worker.
 func TestASharedStatementWakesASleepingWorker(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	s := r.Sleeper(nil, "t")

@@ -89,7 +89,6 @@ func TestARedriveWithALimitFindsTheNewestJobsBeyondItsFirstChoice(t *testing.T) 
 
 // A statement of the search examines 50,000 jobs, and all that ended at the same time as its last one.
 func TestARedriveWithALimitFindsTheNewestJobOfAKeyInAnyStatementOfItsSearch(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	// The jobs 1 and 2 failed first. Job 3 failed with the 50,000th job, and job 4 after all others.

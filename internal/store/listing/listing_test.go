@@ -25,7 +25,6 @@ func hour(n int) time.Time { return time.Date(2026, 1, 1, n, 0, 0, 0, time.UTC) 
 
 // Every field, alone and with others.
 func TestJobsSelectsByEveryFieldOfAFilter(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	d.FillStates()

@@ -144,7 +144,6 @@ func TestTheParentOfASupersededChildIsRedrivenAndOnlyFailsAgain(t *testing.T) {
 }
 
 func TestRedriveTakesAParentThatHasContinuedWithoutItsSupersededChild(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	order := func(ctx context.Context, job *rebase.Job) error {

@@ -23,6 +23,7 @@ import (
 )
 
 func TestStallHoldsBytesBothWaysAndLosesNone(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	var toClient atomic.Pointer[net.Conn]
 	received := make(chan string, 8)
@@ -54,6 +55,7 @@ func TestStallHoldsBytesBothWaysAndLosesNone(t *testing.T) {
 }
 
 func TestStallHoldsNewConnectionsToo(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	p, _ := proxied(t)
 	p.Stall(true)
@@ -65,6 +67,7 @@ func TestStallHoldsNewConnectionsToo(t *testing.T) {
 }
 
 func TestStallIsFeltByTheSender(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	p, _ := proxied(t)
 	c := dial(t, p)
@@ -78,6 +81,7 @@ func TestStallIsFeltByTheSender(t *testing.T) {
 }
 
 func TestBlackHoleSwallowsBytesAndClosesWithoutATrace(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	p, s := proxied(t)
 	c, gone := dial(t, p), dial(t, p)
@@ -106,6 +110,7 @@ func TestBlackHoleSwallowsBytesAndClosesWithoutATrace(t *testing.T) {
 }
 
 func TestBlackHoleHidesTheServersDeathFromTheClient(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	p, s := proxied(t)
 	c := dial(t, p)
@@ -144,6 +149,7 @@ func travelTime(t *testing.T, pieces int) (took time.Duration) {
 
 // BenchmarkRoundTrip measures how late the timers of a real machine are.
 func TestDelayIsExactToWithinAMillisecondEachWay(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	require.Equal(t, oneWay-early, travelTime(t, 1))
 	p, _ := proxied(t)
@@ -158,6 +164,7 @@ func TestDelayIsExactToWithinAMillisecondEachWay(t *testing.T) {
 
 // The proxy reads pieces of at most 64 KiB.
 func TestDelayKeepsBandwidthAndOrder(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	p, _ := proxied(t)
 	p.Delay(20 * oneWay)
@@ -184,6 +191,7 @@ func TestDelayKeepsBandwidthAndOrder(t *testing.T) {
 }
 
 func TestWhatAServerSentBeforeItDiedArrivesBeforeTheReset(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	s := serve(t, "tcp", "127.0.0.1:0", func(c net.Conn) {
 		_, _ = io.ReadFull(c, make([]byte, 4))
@@ -202,7 +210,7 @@ func TestWhatAServerSentBeforeItDiedArrivesBeforeTheReset(t *testing.T) {
 
 // All faults at random, by many clients: whatever each gets back is a prefix of what it sent, and nothing is left over.
 func TestUnderAnyMixOfFaultsStreamsArePrefixes(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

@@ -21,6 +21,7 @@ var transient = []string{
 }
 
 func TestTheOldQueueFillsEachTableAndIsAtRest(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	sealer, err := webhook.AESGCM(make([]byte, 32))

@@ -10,9 +10,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAnyWithoutBinariesTakesAContainer(t *testing.T) {
+	pgtest.InLong(t)
 	t.Setenv("REBASE_PG_BIN", "")
 	pgserver.HidePlaces(t)
 	fakes(t, "echo 28.0", devdbThatWorks)
@@ -23,6 +25,7 @@ func TestAnyWithoutBinariesTakesAContainer(t *testing.T) {
 }
 
 func TestAnyDoesNotHideBrokenBinariesBehindAContainer(t *testing.T) {
+	pgtest.InLong(t)
 	dir := fakes(t, "echo 28.0", devdbThatWorks)
 	t.Setenv("REBASE_PG_BIN", binDir(t, dir, "broken")) // scripts that do nothing
 	_, _, err := pgserver.Any(t.Context(), pgserver.Config{})

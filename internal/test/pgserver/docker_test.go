@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // fakes puts scripts named docker and go into PATH. The latter writes into the
@@ -44,6 +45,7 @@ func requireFile(t *testing.T, elem ...string) {
 }
 
 func TestContainerRunsUntilStopped(t *testing.T) {
+	pgtest.InLong(t)
 	dir := fakes(t, "echo 28.0", devdbThatWorks)
 	url, stop, err := pgserver.StartDocker(t.Context(), pgserver.Config{})
 	require.NoError(t, err)
@@ -56,6 +58,7 @@ func TestContainerRunsUntilStopped(t *testing.T) {
 
 // Only a downloaded module has a hash. A build in the repository can have a version, from git.
 func TestOnlyADownloadedProgramDownloadsDevdb(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	const path = "github.com/rebasejobs/rebase/internal/test/devdb"
 	require.Equal(t, path, pgserver.Devdb(nil))
@@ -64,6 +67,7 @@ func TestOnlyADownloadedProgramDownloadsDevdb(t *testing.T) {
 }
 
 func TestContainerEndsWithAnotherOwner(t *testing.T) {
+	pgtest.InLong(t)
 	dir := fakes(t, "echo 28.0", devdbThatWorks)
 	also := t.TempDir()
 	owner := exec.Command("/bin/sleep", "600")
@@ -78,6 +82,7 @@ func TestContainerEndsWithAnotherOwner(t *testing.T) {
 }
 
 func TestNoEngineIsSaidAndNothingBuilt(t *testing.T) {
+	pgtest.InLong(t)
 	for _, code := range []string{"1", "0"} { // the command line 28.0 ends with 0
 		dir := fakes(t, "echo; echo 'Cannot connect to the Docker daemon' >&2; exit "+code, devdbThatWorks)
 		_, _, err := pgserver.StartDocker(t.Context(), pgserver.Config{})
@@ -88,12 +93,14 @@ func TestNoEngineIsSaidAndNothingBuilt(t *testing.T) {
 }
 
 func TestContainerThatFailsSaysWhy(t *testing.T) {
+	pgtest.InLong(t)
 	fakes(t, "echo 28.0", "echo no such image >&2; exit 1")
 	_, _, err := pgserver.StartDocker(t.Context(), pgserver.Config{})
 	require.ErrorContains(t, err, "no such image")
 }
 
 func TestContainerThatHangsEndsWithTheContext(t *testing.T) {
+	pgtest.InLong(t)
 	dir := fakes(t, "echo 28.0", `read -r _; : >ended`)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()

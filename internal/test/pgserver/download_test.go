@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // $7 is the prefix, and $8 the first argument of the step.
@@ -67,6 +68,7 @@ func (m bareMachine) calls() string {
 }
 
 func TestParallelCallersShareOneDownload(t *testing.T) {
+	pgtest.InLong(t)
 	m := newBareMachine(t, "1", fakeMicromamba, "package")
 	dirs, errs := make([]string, 4), make([]error, 4)
 	var all sync.WaitGroup
@@ -82,6 +84,7 @@ func TestParallelCallersShareOneDownload(t *testing.T) {
 }
 
 func TestThePinnedInstallerChoosesThePackagesIfNoneIsPinned(t *testing.T) {
+	pgtest.InLong(t)
 	m := newBareMachine(t, "1", fakeMicromamba, "")
 	bin, err := pgserver.Binaries(t.Context())
 	require.NoError(t, err)
@@ -90,6 +93,7 @@ func TestThePinnedInstallerChoosesThePackagesIfNoneIsPinned(t *testing.T) {
 }
 
 func TestOnlyASystemWithoutGlibcIsRefusedForItsMusl(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	require.True(t, pgserver.HasOnlyMusl(fstest.MapFS{"lib/ld-musl-x86_64.so.1": {}}))
 	require.False(t, pgserver.HasOnlyMusl(fstest.MapFS{"lib/ld-musl-x86_64.so.1": {}, "etc/ld.so.cache": {}}))
@@ -97,6 +101,7 @@ func TestOnlyASystemWithoutGlibcIsRefusedForItsMusl(t *testing.T) {
 }
 
 func TestAnInterruptedDownloadIsRepeated(t *testing.T) {
+	pgtest.InLong(t)
 	m := newBareMachine(t, "1", fakeMicromamba, "package")
 	for range 2 {
 		bin, err := pgserver.Binaries(t.Context())
@@ -107,6 +112,7 @@ func TestAnInterruptedDownloadIsRepeated(t *testing.T) {
 }
 
 func TestAFailedDownloadInstallsNothingAndNamesTheAlternatives(t *testing.T) {
+	pgtest.InLong(t)
 	for _, c := range []struct{ want, version, micromamba, pkg, calls string }{
 		{"404 Not Found", "2", fakeMicromamba, "package", ""},
 		{"micromamba has the SHA-256 hash", "1", "another program", "package", ""},

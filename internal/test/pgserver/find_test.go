@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/pgserver"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // binDir makes a directory that resembles one of PostgreSQL's.
@@ -27,6 +28,7 @@ func binDir(t *testing.T, elem ...string) string {
 }
 
 func TestFindPrefersTheVariable(t *testing.T) {
+	pgtest.InLong(t)
 	tmp := t.TempDir()
 	named := binDir(t, tmp, "named")
 	t.Setenv("PATH", binDir(t, tmp, "path"))
@@ -37,6 +39,7 @@ func TestFindPrefersTheVariable(t *testing.T) {
 }
 
 func TestFindDoesNotPassOverAWrongVariable(t *testing.T) {
+	pgtest.InLong(t)
 	t.Setenv("PATH", binDir(t, t.TempDir(), "path"))
 	t.Setenv("REBASE_PG_BIN", "/nowhere/bin")
 	_, err := pgserver.Find()
@@ -46,6 +49,7 @@ func TestFindDoesNotPassOverAWrongVariable(t *testing.T) {
 }
 
 func TestFindTakesPathBeforeTheUsualPlaces(t *testing.T) {
+	pgtest.InLong(t)
 	tmp := t.TempDir()
 	onPath := binDir(t, tmp, "path")
 	binDir(t, tmp, "places", "18", "bin")
@@ -59,6 +63,7 @@ func TestFindTakesPathBeforeTheUsualPlaces(t *testing.T) {
 }
 
 func TestFindTakesTheNewestVersionOfAPlace(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	tmp := t.TempDir()
 	for _, v := range []string{"9.6", "18", "16", "latest"} {
@@ -72,6 +77,7 @@ func TestFindTakesTheNewestVersionOfAPlace(t *testing.T) {
 }
 
 func TestNothingFoundNamesWhereItLooked(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	_, err := pgserver.FindIn([]string{t.TempDir()}, []string{"/nowhere/*/bin"})
 	var missing *pgserver.NotFoundError
@@ -81,12 +87,14 @@ func TestNothingFoundNamesWhereItLooked(t *testing.T) {
 }
 
 func TestBinDirWithoutServerIsAnError(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	_, err := pgserver.Start(t.Context(), pgserver.Config{BinDir: "/nowhere"})
 	require.ErrorContains(t, err, `BinDir "/nowhere"`)
 }
 
 func TestFindPassesOverAServerThatIsTooOld(t *testing.T) { // not parallel: a fork could keep a new script open for writing
+	pgtest.InLong(t)
 	tmp := t.TempDir()
 	server := func(name, version string) string {
 		dir := binDir(t, tmp, name, "bin")

@@ -97,6 +97,7 @@ func show(t *testing.T, conn *pgx.Conn, setting string) string {
 }
 
 func TestServerStartsWithSettingsForTests(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	conn := connect(t, start(t, pgserver.Config{}))
 	var collation string
@@ -113,7 +114,7 @@ func TestServerStartsWithSettingsForTests(t *testing.T) {
 }
 
 func TestSettingsGivenWinOverTheDefaults(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	conn := connect(t, start(t, pgserver.Config{Durable: true, Settings: map[string]string{
 		"shared_buffers": "16MB", "max_connections": "20", "search_path": `"it''s", public`,
@@ -127,7 +128,7 @@ func TestSettingsGivenWinOverTheDefaults(t *testing.T) {
 }
 
 func TestBadSettingFailsWithTheServersOwnWords(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	start(t, pgserver.Config{}) // skips where there is no server at all
 	_, err := pgserver.Start(t.Context(), pgserver.Config{Settings: map[string]string{"shared_buffers": "lots"}})
@@ -135,7 +136,7 @@ func TestBadSettingFailsWithTheServersOwnWords(t *testing.T) {
 }
 
 func TestRestartKeepsPortAndData(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	s := start(t, pgserver.Config{})
 	url := s.URL("postgres")
@@ -155,7 +156,7 @@ func TestRestartKeepsPortAndData(t *testing.T) {
 }
 
 func TestStoppedServerRefusesConnectionsUntilRestart(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	s := start(t, pgserver.Config{})
 	require.NoError(t, s.Stop("fast"))
@@ -167,7 +168,7 @@ func TestStoppedServerRefusesConnectionsUntilRestart(t *testing.T) {
 }
 
 func TestUnknownStopModeIsNamed(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	s := start(t, pgserver.Config{})
 	require.ErrorContains(t, s.Stop("quick"), `"quick"`)
@@ -176,7 +177,7 @@ func TestUnknownStopModeIsNamed(t *testing.T) {
 }
 
 func TestCloseRemovesEverything(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	also := t.TempDir()
 	s := start(t, pgserver.Config{AlsoRemove: also})
@@ -188,7 +189,7 @@ func TestCloseRemovesEverything(t *testing.T) {
 }
 
 func TestCancelledStartLeavesNothingBehind(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	start(t, pgserver.Config{})
 	dir, err := os.MkdirTemp(pgserver.TempDir(), "rebase-cancelled-")
@@ -205,7 +206,7 @@ func TestCancelledStartLeavesNothingBehind(t *testing.T) {
 }
 
 func TestServerIsGoneAfterItsProcessWasKilled(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	start(t, pgserver.Config{})
 	cmd, port, dir := startHelper(t, "own")
@@ -215,7 +216,7 @@ func TestServerIsGoneAfterItsProcessWasKilled(t *testing.T) {
 }
 
 func TestServerLivesAndEndsWithAnotherOwner(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	start(t, pgserver.Config{})
 	owner := exec.Command("sleep", "600")

@@ -31,6 +31,7 @@ func query[T any](t *testing.T, pool *pgxpool.Pool, sql string, args ...any) T {
 const schemaExists = "select to_regclass('rebase.jobs') is not null"
 
 func TestEveryTestHasADatabaseOfItsOwnWithTheSchema(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	seen := map[string]bool{}
 	for range 3 {
@@ -46,11 +47,13 @@ func TestEveryTestHasADatabaseOfItsOwnWithTheSchema(t *testing.T) {
 }
 
 func TestEmptyDatabaseHasNoSchema(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	require.False(t, query[bool](t, pgtest.Empty(t), schemaExists))
 }
 
 func TestPoolTakesTheTestsConfiguration(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	pool := pgtest.NewWith(t, func(c *pgxpool.Config) {
 		c.MaxConns = 1
@@ -61,6 +64,7 @@ func TestPoolTakesTheTestsConfiguration(t *testing.T) {
 }
 
 func TestURLLeadsToThePoolsDatabase(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	other, err := pgxpool.New(t.Context(), pgtest.URL(t, pool))
@@ -71,6 +75,7 @@ func TestURLLeadsToThePoolsDatabase(t *testing.T) {
 }
 
 func TestDatabaseIsDroppedAfterItsTestWhoeverIsStillConnected(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	observer := pgtest.Empty(t)
 	var name string
@@ -102,7 +107,7 @@ func (r *recorder) Errorf(format string, args ...any) {
 }
 
 func TestConnectionNotGivenBackFailsItsTestButDoesNotHangIt(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	r := &recorder{TB: t}
 	pool := pgtest.New(r)
@@ -117,7 +122,7 @@ func TestConnectionNotGivenBackFailsItsTestButDoesNotHangIt(t *testing.T) {
 }
 
 func TestManyTestsAtOnceEachGetADatabase(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	for i := range 12 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
@@ -128,7 +133,7 @@ func TestManyTestsAtOnceEachGetADatabase(t *testing.T) {
 }
 
 func TestServerOfTheTestsOwnRestartsWithoutDisturbingOthers(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	own := pgtest.Server(t, pgserver.Config{Settings: map[string]string{"shared_buffers": "16MB"}})
@@ -141,6 +146,7 @@ func TestServerOfTheTestsOwnRestartsWithoutDisturbingOthers(t *testing.T) {
 }
 
 func TestLoggerMayBeUsedAfterItsTestHasEnded(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	var logging sync.WaitGroup
 	var log *slog.Logger

@@ -9,10 +9,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // The test starts itself as a suite, which starts it again as a worker.
 func TestARaceInAKilledChildFailsTheTests(t *testing.T) {
+	pgtest.InRaceCheck(t)
 	const variable = "REBASE_TEST_RACE_ROLE"
 	runAs := func(role string) (string, error) {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")

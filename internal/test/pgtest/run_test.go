@@ -133,7 +133,7 @@ func requireGone(t *testing.T, port uint16) {
 }
 
 func TestBinariesThatRunTogetherHaveSeparateServersThatEndWithTheRun(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	needsBinaries(t)
 	// Two at the same time, as go test does with packages. Both wait for the end of the shell's input.
@@ -150,7 +150,7 @@ func TestBinariesThatRunTogetherHaveSeparateServersThatEndWithTheRun(t *testing.
 }
 
 func TestLaterBinaryOfTheRunFindsTheServerOfAnEarlierOne(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	needsBinaries(t)
 	run := startChild(t, []string{childVar + "="}, fakeGo(t), "-c",
@@ -165,7 +165,7 @@ func TestLaterBinaryOfTheRunFindsTheServerOfAnEarlierOne(t *testing.T) {
 }
 
 func TestBinaryStartedByHandHasAServerForItself(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	needsBinaries(t)
 	killed, ended := startChild(t, nil, os.Args[0]), startChild(t, nil, os.Args[0])
@@ -180,7 +180,7 @@ func TestBinaryStartedByHandHasAServerForItself(t *testing.T) {
 }
 
 func TestNamedServerComesFirstAndKeepsNothing(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	named := pgtest.Server(t, pgserver.Config{})
 	pool, err := pgxpool.New(t.Context(), named.URL("postgres"))
@@ -217,6 +217,7 @@ func output(t *testing.T, env ...string) (string, error) {
 }
 
 func TestTheDevelopersEnvironmentDoesNotReachTheTests(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	needsBinaries(t)
 	out, err := output(t, childVar+"=environment", "DATABASE_DIRECT_URL=postgres://127.0.0.1:1/precious", "PGTZ=Asia/Kolkata")
@@ -224,6 +225,7 @@ func TestTheDevelopersEnvironmentDoesNotReachTheTests(t *testing.T) {
 }
 
 func TestWithoutAServerAPackagePrintsOneMessageAndFails(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	out, err := output(t, "REBASE_PG_BIN=/nowhere/bin")
 	require.Error(t, err)
@@ -231,6 +233,7 @@ func TestWithoutAServerAPackagePrintsOneMessageAndFails(t *testing.T) {
 }
 
 func TestUnreachableNamedServerIsAnErrorNotASkip(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	out, err := output(t, "REBASE_TEST_DATABASE_URL=postgres://postgres@127.0.0.1:1/postgres?sslmode=disable")
 	require.Error(t, err)
@@ -238,7 +241,7 @@ func TestUnreachableNamedServerIsAnErrorNotASkip(t *testing.T) {
 }
 
 func TestMainFailsWhenGoroutinesOutliveTheTests(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	needsBinaries(t)
 	out, err := output(t, childVar+"=leak")

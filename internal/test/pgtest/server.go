@@ -45,9 +45,9 @@ var (
 // theServer returns the process's server and finds it first if need be. If there is none, it ends the process, so that
 // a package prints the reason once and not for each test.
 var theServer = sync.OnceValue(func() *server {
-	// The cache of go test notices only the variables that are read while a test runs. These are read earlier, or only by
-	// the package that starts the server.
-	for _, name := range []string{"REBASE_PG_BIN", "REBASE_TEST_SCHEMA"} {
+	// The cache of go test notices only the variables that are read while a test runs. These are read earlier, for example for
+	// the default of a flag, or only by the package that starts the server.
+	for _, name := range []string{"REBASE_LONG", "REBASE_PG_BIN", "REBASE_TEST_SCHEMA"} {
 		_ = os.Getenv(name)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), findTimeout)

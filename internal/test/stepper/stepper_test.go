@@ -15,6 +15,7 @@ func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // Each queue has a job whose lease has ended, and a pending one.
 func TestAStepIsRepeatedAfterALockTimeout(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	claim := func(_ []stepper.Hold, err error) error { return err }
 	for name, c := range map[string]struct {

@@ -14,6 +14,7 @@ import (
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
 func TestACounterCountsTransactionsHoweverTheyAreSent(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	var c wire.Counter
 	pool := pgtest.NewWith(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = &c })

@@ -255,7 +255,6 @@ func TestAReplacementSurvivesTheExpiryOfTheJobThatHadItsKey(t *testing.T) {
 }
 
 func TestTheJobThatALeftOverSignalStartsHasTheExpiryOfItsItem(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	require.NoError(t, pgx.BeginFunc(t.Context(), r.Pool, func(tx pgx.Tx) error {
@@ -408,7 +407,6 @@ func TestEnqueuesWithAnExpiryDoNotAbortEachOtherInSerializableTransactions(t *te
 }
 
 func TestOnlyAnEnqueueWithAnExpiryNeedsItsMigration(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.MigrateTo(33)

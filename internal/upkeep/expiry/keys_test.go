@@ -11,7 +11,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func expiredWithKey(r *harness.Rig) int64 {
@@ -95,7 +94,6 @@ func TestUniqueForKeepsTheKeyOfAnExpiredJob(t *testing.T) {
 }
 
 func TestAnExpiredJobPreventsNoSlotOfAScheduleWithNoOverlap(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	harness.AvoidClockBoundary()
 	r := harness.NewRig(t)

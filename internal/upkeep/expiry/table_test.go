@@ -16,7 +16,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A cell is the job after the operation and a sweep: pending, running, dead, cancelled, succeeded, expired (x) or
@@ -193,7 +192,6 @@ func (s state) reach(r *harness.Rig, operations []string) (ids []int64) {
 }
 
 func TestExpiryInEachStateWithEachOperation(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for when, table := range map[string]string{"before": beforeTheExpiry, "after": afterTheExpiry} {
 		var rows [][]string

@@ -23,7 +23,7 @@ import (
 var largeLog = strings.Repeat("x", 900<<10)
 
 func TestABacklogRunsAtTheRateAtWhichItsTextIsStored(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	const jobs = 10
 	r := harness.NewRig(t)

@@ -23,7 +23,7 @@ func beforeEachPiece(r *harness.Rig, statements string) {
 }
 
 func TestOutputContinuesAfterARejection(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for code, want := range map[string]struct {
 		text    string

@@ -16,7 +16,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 type runOf struct {
@@ -63,7 +62,6 @@ func (a *author) handle(ctx context.Context, job *rebase.Job) error {
 // A rare limit of guarantee 21: if the database rejects output, or a shutdown runs out of time, the worker drops text
 // and warns.
 func TestFollowersGetNoByteTwiceAndMissNoEnd(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Log("seed", seed)

@@ -88,7 +88,7 @@ func TestAJobOfAnotherTaskWithTheSameIDGetsNoText(t *testing.T) {
 }
 
 func TestAPieceThatHasWaitedKeepsTheTimeOfItsWrite(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("t", nil)

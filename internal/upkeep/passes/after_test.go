@@ -20,7 +20,6 @@ func after(ids ...int64) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{
 // A rare limit of guarantee 16: a pass records each success for the jobs that wait. If the succeeded job is deleted
 // before that pass, its success does not count.
 func TestAJobRunsAfterAllItsDependenciesHaveSucceeded(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	old := r.Enqueue("a", nil)
@@ -46,7 +45,6 @@ func TestAJobRunsAfterAllItsDependenciesHaveSucceeded(t *testing.T) {
 }
 
 func TestADependentJobFollowsTheEndOfAPlainJobWithoutAPoll(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, end := range endings {
 		if name == "dead" || name == "reaper" {
@@ -101,7 +99,6 @@ func TestAJobThatGetsADependentWhileItRunsStartsItWithoutAPoll(t *testing.T) {
 }
 
 func TestADependentJobWaitsForTheRetryOfADeadLetter(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	first := r.Enqueue("a", nil)
@@ -115,7 +112,6 @@ func TestADependentJobWaitsForTheRetryOfADeadLetter(t *testing.T) {
 }
 
 func TestACancellationRunsDownAChainAndRetriesMustFollowItsOrder(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	chain := []int64{r.Enqueue("a", nil)}
@@ -137,7 +133,6 @@ func TestACancellationRunsDownAChainAndRetriesMustFollowItsOrder(t *testing.T) {
 }
 
 func TestASuccessThatAPassHasSeenIsFinal(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	first, slow := r.Enqueue("a", nil), r.Enqueue("slow", nil)
@@ -186,7 +181,6 @@ func TestAnEnqueueWithReplaceSurvivesTheCancellationOfADependentJob(t *testing.T
 }
 
 func TestDeletedJobsLeaveNoConditions(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, remove := range []string{`delete from rebase.jobs`, `truncate rebase.jobs restart identity`, `truncate rebase.jobs, rebase.conditions`} {
 		r := harness.NewRig(t)

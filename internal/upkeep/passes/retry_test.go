@@ -9,11 +9,9 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAParentThatRunsAgainWaitsForItsUnfinishedChildren(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	parent, children := family(r, "child")
@@ -34,7 +32,6 @@ func TestAParentThatRunsAgainWaitsForItsUnfinishedChildren(t *testing.T) {
 }
 
 func TestAParentWaitsForAChildThatAnOperatorHasRetried(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	parent, children := family(r, "a", "b")

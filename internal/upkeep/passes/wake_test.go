@@ -69,7 +69,6 @@ func handled(h rebase.Handler) func(context.Context, *harness.Rig, int64) error 
 // Not promised: a retried job whose children were all added with Parent may run before they have ended, so its handler
 // must call AwaitChildren.
 func TestAParentStartsWithoutAPollHoweverItsLastChildEnds(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, end := range endings {
 		t.Run(name, func(t *testing.T) {

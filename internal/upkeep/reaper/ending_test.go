@@ -64,7 +64,6 @@ func (d *deploy) end() {
 }
 
 func TestTenKillsDuringShutdownsLeaveAJobAllItsAttempts(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", &rebase.EnqueueOptions{MaxAttempts: 1})

@@ -20,7 +20,6 @@ import (
 
 // The jobs of a dead worker come back with a reason, and run.
 func TestTheJobsOfADeadWorkerComeBack(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
@@ -59,7 +58,6 @@ func TestACrashOnTheLastAttemptIsADeadLetterWithAReason(t *testing.T) {
 // A rare limit of guarantee 4: a job in its last attempt can become a dead letter without running, if the process dies
 // between the claim and the handler.
 func TestOnlyTheJobThatKillsItsProcessFails(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	ids := r.EnqueueMany("x", 300, nil)
@@ -85,7 +83,6 @@ func TestOnlyTheJobThatKillsItsProcessFails(t *testing.T) {
 
 // A job that was once reaped is never claimed ahead again: alone, into a free slot.
 func TestAReapedJobIsClaimedAlone(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	bad := r.Enqueue("x", nil)
@@ -107,7 +104,6 @@ func TestAReapedJobIsClaimedAlone(t *testing.T) {
 // The reaper stalls between its query and its write; meanwhile the job finishes, is renewed, or
 // is claimed again: the row is untouched.
 func TestAReaperThatStallsTouchesNoLiveLease(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, meanwhile := range map[string]string{
 		"finished": `update rebase.jobs set status = 'succeeded', fence = -fence, finished_at = now(), locked_until = null`,
@@ -148,7 +144,6 @@ func TestAReaperWithoutAnUnbrokenPeriodLeavesClaimsAlone(t *testing.T) {
 
 // A restarted process with the same name is not taken for its predecessor.
 func TestAWorkerOfTheSameNameIsAnotherWorker(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
@@ -190,7 +185,6 @@ func TestALeaseFromBeforeTheClockWentBackEnds(t *testing.T) {
 
 // A Retry commits while a purge and a reaper come by: the row lives.
 func TestARetryThatIsUnderWayIsNotPurged(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // heldBy returns a job that the worker has started, with a lease of an hour.
@@ -23,7 +22,6 @@ func heldBy(r *harness.Rig, worker string) int64 {
 
 // Guarantee 5: Reclaim notifies the workers of other processes, and ends the wait of restarted jobs.
 func TestReclaimFreesTheJobsOfOneWorker(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	running, restarted, delayed, other := heldBy(r, "gone"), heldBy(r, "gone"), heldBy(r, "gone"), heldBy(r, "gone-too")
@@ -122,7 +120,6 @@ func TestJobsThatComeBackKeepTheirPlace(t *testing.T) {
 
 // Guarantee 5: many workers that start together after an outage have witnessed no more than one of them.
 func TestWitnessedTimesCountOnceAndOnlyAfterTheLease(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := heldBy(r, "silent")

@@ -12,7 +12,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 var debounced = &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: 30 * time.Minute, MaxWait: 50 * time.Minute}
@@ -31,7 +30,6 @@ func pass(r *harness.Rig, d time.Duration) {
 
 // The first enqueue comes long after the last run, and causes the early run that the comment of MaxWait describes.
 func TestASteadyStreamStartsAWaitingJobOnceInEachMaxWait(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, handler := range map[string]rebase.Handler{
 		"Sleep": sleep,
@@ -59,7 +57,6 @@ func TestASteadyStreamStartsAWaitingJobOnceInEachMaxWait(t *testing.T) {
 }
 
 func TestAJobIsDueIfMaxWaitHasPassedDuringTheRunBeforeItsWait(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Offer("t", &rebase.EnqueueOptions{IdempotencyKey: "k"}).ID

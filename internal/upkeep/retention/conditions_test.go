@@ -15,7 +15,6 @@ import (
 )
 
 func TestAnOldJobStaysWhileAnotherJobDependsOnIt(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	blocking := r.Enqueue("fails", &rebase.EnqueueOptions{Sequence: "s"})

@@ -122,7 +122,6 @@ func invoices(ctx context.Context, job *rebase.Job) error {
 }
 
 func TestRedriveAndItsPreviewsGiveTheSameAnswerOnTheFirstAndOnThe29thDay(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		oldPrice := endedWithKey(r, "price", "a", rebase.StatusFailed)
@@ -199,7 +198,6 @@ func TestTheAncestorsOfADeadChildStayUntilItsTimeIsOver(t *testing.T) {
 }
 
 func TestAParentStaysWhileItsRedrivenChildCanFailAgain(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		r.Enqueue("sale", nil)

@@ -168,7 +168,7 @@ func TestAJobThatIsUnlockedAfterTheReadIsNotDeletedWithoutArchive(t *testing.T) 
 // An archive that ignores its context holds up no result and no end of Run; its jobs stay, and
 // what it does with the transaction afterwards fails.
 func TestAnArchiveThatIgnoresItsContextHoldsUpNothing(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	old(r, 1)

@@ -44,7 +44,6 @@ func TestRetentionDeletesWhatEndedLongAgoAndNothingElse(t *testing.T) {
 
 // Options, and negative ones that keep jobs indefinitely.
 func TestRetentionCanBeSetAndSwitchedOff(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	aged(r, "2 hours")
@@ -133,7 +132,6 @@ func TestArchiveAndTriggersRunUnderTheSettingsOfTheApplication(t *testing.T) {
 // Its error, its panic or its network trouble keeps the rows, undoes what it wrote,
 // and disturbs nothing else: it is not an outage of the database.
 func TestAnArchiveThatFailsKeepsTheRows(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, fail := range map[string]func() error{
 		"error": func() error { return harness.ErrBoom },

@@ -50,7 +50,6 @@ func TestTenHoursOfMissedMinutes(t *testing.T) {
 
 // at the database. A minute may pass meanwhile, so what fired and what was missed are added up.
 func TestMissedSlotsAreFiredOrCounted(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	for id, c := range map[string]struct {
@@ -147,7 +146,6 @@ func TestOffsetDelaysTheFiringOfASlot(t *testing.T) {
 // Paused over slots, then resumed: nothing is fired back, nothing counts as missed, and
 // the next slot fires.
 func TestSlotsOfAPauseAreNotMadeUpFor(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	s := minutely("a")

@@ -79,7 +79,6 @@ func TestNoJobExistsBeforeItsTime(t *testing.T) {
 
 // 20 instances that all see one slot due make one job, and the losers log nothing.
 func TestOneSlotSeenByTwentyInstancesIsOneJob(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	set(r, minutely("a"))
@@ -108,7 +107,6 @@ func TestOneSlotSeenByTwentyInstancesIsOneJob(t *testing.T) {
 // The job and the advance are one statement: when either fails there is neither, and the
 // slot fires later.
 func TestJobAndAdvanceAreBothOrNeither(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	r.Exec(`create function refuse() returns trigger language plpgsql as $$ begin raise 'no'; end $$`)
@@ -131,7 +129,6 @@ func TestJobAndAdvanceAreBothOrNeither(t *testing.T) {
 // A slot that fired never fires again, even when its job was deleted, its schedule was deleted
 // and set again, or the row was moved back.
 func TestSlotThatFiredNeverFiresAgain(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	set(r, minutely("a"))
@@ -154,7 +151,6 @@ func TestSlotThatFiredNeverFiresAgain(t *testing.T) {
 // An instance fires what its own code declares and what was set at run time. A schedule that
 // only another instance's code declares waits for that instance, however often it restarts.
 func TestInstanceFiresOnlyItsOwnDeclarations(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	require.NoError(t, firer(r, minutely("a"), rebase.Schedule{ID: "hourly", Cron: "@hourly", Task: "report"}).Tend(t.Context()))
@@ -200,7 +196,6 @@ func TestTwoSchedulesAtOneInstantBothFire(t *testing.T) {
 // Runs may overlap by default. With NoOverlap a slot is skipped, and counted as missed,
 // while the job of an earlier one has not ended; the next after its end fires.
 func TestRunsOverlapUnlessToldOtherwise(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	set(r, rebase.Schedule{ID: "yes", Cron: "@daily", Task: "report"})

@@ -10,13 +10,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // MaxAttempts of workers and tasks.
 
 func TestMaxAttemptsComeFromTheEnqueueElseTheTaskElseTheWorker(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Worker(&rebase.WorkerOptions{MaxAttempts: 4})

@@ -66,7 +66,6 @@ func TestEachJobIsDeliveredOnceWhateverTheSettingsOfTheRole(t *testing.T) {
 // Claimers that claim at the same moment, over and over, never get more jobs than they
 // requested, and no job twice, whatever plans the role's settings suggest.
 func TestConcurrentClaimsNeverGetMoreThanAskedAndNoJobTwice(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, name := range []string{"nested loops", "hash joins", "repeatable read", "no index scans"} {
 		t.Run(name, func(t *testing.T) {

@@ -106,7 +106,6 @@ func TestANewLaneIsNotDelayedAfterQuickJobs(t *testing.T) {
 
 // Of ten lanes that all have plenty, none gets more than its share of the claims.
 func TestLanesShareTheSlots(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	for i := range 10 {
@@ -173,7 +172,6 @@ func errorOr(a, b error) error {
 // Two claimers that claim at the same moment, over and over, don't exceed the limit together:
 // only one claimer at a time counts a task's lanes.
 func TestConcurrentClaimersDoNotExceedALaneLimitTogether(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	harness.EnqueueMany(t, pool, "laned", 50, &rebase.EnqueueOptions{Lane: "x"})

@@ -64,7 +64,7 @@ func TestGoexitInABackoffEndsNoWatch(t *testing.T) {
 // A Goexit in Archive does not end the recorder either: results continue to be recorded, and
 // the jobs stay.
 func TestGoexitInArchiveEndsNoRecorder(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Enqueue("x", nil)

@@ -18,7 +18,7 @@ func media(slots int) *rebase.TaskOptions {
 }
 
 func TestAFullGroupLeavesItsJobsToOtherWorkersAndTheOtherSlotsToOtherTasks(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	release := make(chan struct{})

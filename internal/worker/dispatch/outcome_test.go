@@ -150,7 +150,6 @@ func failOneAttempt(t *testing.T, r *harness.Rig, backoff rebase.Backoff) {
 
 // The default backoff is 1 s, 5 s, 25 s … by the database's clock, times [1, 1.2).
 func TestAFailureWaitsByTheBackoff(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", &rebase.EnqueueOptions{MaxAttempts: 9})
@@ -229,7 +228,7 @@ func TestExponentialStaysInRange(t *testing.T) {
 
 // A policy of zero, below zero or beyond all years, and an attempt number of 10,000.
 func TestAPolicyOutOfRangeMakesNoHotLoop(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for _, d := range []time.Duration{0, -time.Hour, 1<<63 - 1} {
@@ -304,7 +303,6 @@ func TestInfrastructureTroubleUsesNoAttempt(t *testing.T) {
 
 // Guarantee 4: a job has 25 setbacks in all. An attempt that counts does not give it new ones.
 func TestSetbacksAreBoundedAndThePolicyCanBeReplaced(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	mine := errors.New("my own trouble")
@@ -321,7 +319,6 @@ func TestSetbacksAreBoundedAndThePolicyCanBeReplaced(t *testing.T) {
 
 // The last 20 attempts, with who, when, how and why; each text cut at 500 characters.
 func TestTheHistoryKeepsTheLastTwentyAttempts(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("long", &rebase.EnqueueOptions{MaxAttempts: 30})

@@ -17,7 +17,7 @@ import (
 
 // Guarantee 7 of webhooks. The handler imitates a delivery, which would need seconds to decode these payloads.
 func TestLargeJobsKeepTheirSlotsBeyondALimitOfMemory(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	const slots, size = 3, 1_000_000
 	const withoutSlot = 32 << 20 / size

@@ -252,7 +252,7 @@ func timeOutWith(r *harness.Rig, late error) string {
 }
 
 func TestATimeoutOmitsAnErrorThatOnlyRepeatsIt(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	for _, late := range []error{rebase.ErrTimeout, context.DeadlineExceeded, context.Canceled} {

@@ -110,7 +110,7 @@ func TestASignalDoesNotShortenTheBackoffOfAnEarlierWait(t *testing.T) {
 }
 
 func TestSignalsFromManySendersReachJobsOnTwoWorkersInOrder(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Effects()

@@ -19,7 +19,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/rebasetest"
 )
 
@@ -525,7 +524,6 @@ func TestAFailedStepNeverSucceedsAfterTheReactionToItsFailure(t *testing.T) {
 
 // The guide warns of this program. Its undo looks like the next item of an errgroup with a limit.
 func TestAnUndoInANewGoroutineIsNotRefused(t *testing.T) {
-	pgtest.InCheck(t)
 	play(t, map[string]story{"undo": {want: "succeeded: unbook flight", run: func(x storyRun) error {
 		err := x.failing("flight", 1)
 		if err != nil {

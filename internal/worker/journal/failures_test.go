@@ -126,7 +126,6 @@ func TestNoFallbackFollowsAnInnerStepThatAnOutageHasUndone(t *testing.T) {
 }
 
 func TestAStepThatWasStillRunningAtAWaitIsCalledAgain(t *testing.T) {
-	pgtest.InCheck(t)
 	r := newRig(t)
 	r.continues(func(ctx context.Context, job *rebase.Job) error {
 		return second(rebase.Step(ctx, job, "card", func(context.Context) (int, error) {
@@ -194,7 +193,6 @@ func (m *mailing) ends(status rebase.Status, runs, sent int) *rebase.Job {
 }
 
 func TestAGroupSendsAllThatCanBeSentAndARetryDoesTheRest(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, limit := range []int{1, 4} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
@@ -208,7 +206,6 @@ func TestAGroupSendsAllThatCanBeSentAndARetryDoesTheRest(t *testing.T) {
 }
 
 func TestPassingFailuresInAGroupCostOneAttempt(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, cause := range []error{errUnavailable, context.DeadlineExceeded} {
 		t.Run(cause.Error(), func(t *testing.T) {
@@ -220,7 +217,6 @@ func TestPassingFailuresInAGroupCostOneAttempt(t *testing.T) {
 }
 
 func TestALoopThatCollectsErrorsUsesAnAttemptForEachFailure(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for failures, sent := range map[int64]int{1: 47, always: 7} {
 		t.Run(fmt.Sprint(failures), func(t *testing.T) {

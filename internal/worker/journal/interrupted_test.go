@@ -101,7 +101,6 @@ func (r *rig) resume(h importer) string {
 }
 
 func TestNilAfterAnInterruptionIsNoSuccess(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, h := range importers {
 		for event, cause := range map[string]error{"shutdown": rebase.ErrShutdown, "lost lease": rebase.ErrLeaseLost} {

@@ -150,7 +150,6 @@ func TestARunStopsIfItBeginsAnotherStepAfterAKeptFailure(t *testing.T) {
 }
 
 func TestAChangeAfterTheFallbackOfAKeptFailureIsAnOrdinaryChange(t *testing.T) {
-	pgtest.InCheck(t)
 	r := invoiced(t, declined)
 	h := inOrder(r.tolerating("card", nil), r.stepping("invoice"), r.stepping("check"))
 	r.stops(h, `step "check" is new, but the run has not reached the stored wait "paid"`)
@@ -181,7 +180,6 @@ func TestATryGetsAKeptFailureAndLeavesItForARollback(t *testing.T) {
 }
 
 func TestAHandlerThatReturnsTheKeptFailureOfATryMakesADeadLetter(t *testing.T) {
-	pgtest.InCheck(t)
 	r := invoiced(t, declined)
 	require.Equal(t, failed, r.continues(func(ctx context.Context, job *rebase.Job) error {
 		_, failed, _ := rebase.Try(ctx, job, "card", returning(1), nil)
@@ -210,7 +208,6 @@ func TestALoopGetsItsKeptFailuresInTheirOrderAndThenCallsItsStep(t *testing.T) {
 
 // An operator forgets the wait after a late approval. The invoice has been paid, so the card must not be charged.
 func TestAKeptFailureOutlastsAnEditOfTheWaitsOrThePath(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, edit := range map[string]rebase.Edit{"a wait": {ForgetSteps: []string{"paid"}}, "the path": {NewPath: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -227,7 +224,6 @@ func TestAKeptFailureOutlastsAnEditOfTheWaitsOrThePath(t *testing.T) {
 }
 
 func TestAKeptFailureOfAnotherStepsCancellationRefusesNothing(t *testing.T) {
-	pgtest.InCheck(t)
 	r := invoiced(t, cancelled)
 	require.Equal(t, succeeded, r.wakes(func(ctx context.Context, job *rebase.Job) error {
 		group, cancel := context.WithCancel(ctx)
@@ -238,7 +234,6 @@ func TestAKeptFailureOfAnotherStepsCancellationRefusesNothing(t *testing.T) {
 }
 
 func TestANestedStepRunsWheneverItsOuterStepDoes(t *testing.T) {
-	pgtest.InCheck(t)
 	r := invoiced(t, declined)
 	r.Exec(`insert into rebase.steps (job, kind, name) values ($1, 'failed', 'pay')`, r.id)
 	require.Equal(t, succeeded, r.continues(func(ctx context.Context, job *rebase.Job) error {

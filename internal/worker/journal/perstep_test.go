@@ -37,7 +37,6 @@ func (r *rig) failingAt(n int) rebase.Handler {
 }
 
 func TestWithPerStepOnlyFailuresWithoutProgressAddUp(t *testing.T) {
-	pgtest.InCheck(t)
 	r := newRig(t)
 	for _, c := range []struct{ step, attempts int }{{0, 1}, {0, 2}, {1, 1}, {2, 1}, {2, 2}} {
 		job := r.perStep(&rebase.TaskOptions{}, r.failingAt(c.step))

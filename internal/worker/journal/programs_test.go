@@ -342,7 +342,6 @@ func (s *sampleScene) assertEffects(name, want string) {
 // Not promised: a run that only returns or calls CompleteTx after the edited place does not stop. After an edit of the
 // job's steps, the job need not reach its earlier waits.
 func TestEachSampleEndsRightlyOrStopsWithAdviceThatFreesIt(t *testing.T) {
-	pgtest.InCheck(t)
 	s := startSamples(t)
 	stopped := map[string]bool{}
 	s.finish(func(name string, job *rebase.Job) {

@@ -36,7 +36,7 @@ func bothServe(r *harness.Rig, q *rebase.Queue, a, b *harness.Sleeper) {
 }
 
 func TestAJobStartsWhileTheWorkerWhoseTurnItIsHangs(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -51,7 +51,7 @@ func TestAJobStartsWhileTheWorkerWhoseTurnItIsHangs(t *testing.T) {
 }
 
 func TestAWorkerAtItsLimitLeavesTheJobsToOthers(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	release, entered := make(chan struct{}), make(chan int64, 10)
@@ -102,7 +102,7 @@ func lastCrew(t *testing.T, r *harness.Rig) func(n int) {
 }
 
 func TestACrewLearnsOfWorkersThatJoinStopOrDie(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	becomes := lastCrew(t, r)
@@ -126,7 +126,7 @@ func TestACrewLearnsOfWorkersThatJoinStopOrDie(t *testing.T) {
 
 // Any client of the database can send notifications.
 func TestAWorkerCorrectsAListThatOmitsIt(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Sleeper(nil, "a")
@@ -138,7 +138,7 @@ func TestAWorkerCorrectsAListThatOmitsIt(t *testing.T) {
 }
 
 func TestLateJobsCauseFewerReadsOfTheCrewIfTheLocksAreExpensiveToRead(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r, _ := harness.Private(t)
 	r.OnLockRead(`perform pg_sleep(0.12)`)

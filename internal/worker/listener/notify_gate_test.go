@@ -140,7 +140,7 @@ func TestAFrozenSleeperLosesItsLocks(t *testing.T) {
 
 // Many workers in one database: each wake-up is one job, and one of them starts it.
 func TestManySleepersShareOneJob(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	began := make(chan int64, 100)

@@ -41,7 +41,7 @@ where a.datname = current_database() and a.pid in (select l.pid from pg_locks l 
 // A Listen func, else a URL, else DATABASE_DIRECT_URL, else the pool's own address. A URL
 // may have a pool's parameters, which aren't the server's.
 func TestWhereToListen(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	r := harness.NewRig(t)
 	dial := func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, named(r, "func")) }
 	t.Setenv("DATABASE_DIRECT_URL", named(r, "environment")+"&pool_min_conns=1")
@@ -113,7 +113,7 @@ func TestASleeperIsInNoTransaction(t *testing.T) {
 // A connection to another database receives no notifications, like one through a transaction
 // pooler. The worker logs this once, and finds the jobs by polling.
 func TestAUselessListenIsNoticedAndSaidOnce(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	other := pgtest.Empty(t)

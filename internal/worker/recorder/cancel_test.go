@@ -39,7 +39,7 @@ func (a *afterClaim) TraceBatchEnd(ctx context.Context, _ *pgx.Conn, _ pgx.Trace
 }
 
 func TestACancellationThatOvertakesTheReplyToTheClaimStartsARenewal(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r, hook := harness.NewRig(t), new(afterClaim)
 	s := harness.NewStepper(t, r.Another(func(c *pgxpool.Config) { c.ConnConfig.Tracer = hook }).Pool, nil, "a")

@@ -20,7 +20,6 @@ import (
 
 // Every combination of commit or rollback with what the handler returns.
 func TestCompleteTxTheCommitDecides(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		commit  bool

@@ -19,7 +19,7 @@ import (
 // Pools of 1 and of 2, handlers that enqueue on them, all slots busy → no deadlock,
 // and the leases are renewed.
 func TestHandlersMayUseATinyPool(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for _, size := range []int32{1, 2} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
@@ -59,7 +59,7 @@ func lease(r *harness.Rig, conn *pgxpool.Conn, id int64) (until time.Time) {
 
 // A role with statement_timeout and idle_in_transaction_session_timeout of 1 s.
 func TestAWorkerWorksUnderShortTimeoutsOfItsRole(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	free := harness.NewRig(t) // a stall must not end the test's own statements
 	r := free.Another(func(c *pgxpool.Config) {

@@ -124,7 +124,6 @@ func TestOtherErrorsAreFailuresAtOnce(t *testing.T) {
 
 // Guarantee 4. In each case, the worker's own connection has broken during the job's only attempt.
 func TestWhichEndsOfAnAttemptAnOutageMakesFree(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	never := func(error) bool { return false }
@@ -328,7 +327,6 @@ func TestACommitOfCompleteTxThatAnOutageHasLostUsesNoAttempt(t *testing.T) {
 
 // The worker's own connection works, so these errors are the handler's.
 func TestAHandlersOwnTroubleWithADatabaseUsesItsAttempts(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Worker(&rebase.WorkerOptions{ShutdownTimeout: time.Second, Timeout: time.Minute})

@@ -48,7 +48,6 @@ func TestASlowHandlerOnALiveWorkerKeepsItsJob(t *testing.T) {
 // An attempt that lost its claim writes nothing, whatever it returns; the same
 // worker holds the new claim, with the same attempt number. Logged once.
 func TestAStaleAttemptWritesNothing(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, result := range map[string]error{
 		"success": nil, "failure": harness.ErrBoom, "permanent": rebase.Permanent(harness.ErrBoom), "snooze": rebase.Snooze(time.Hour), "cancelled": rebase.ErrCancelled,
@@ -181,7 +180,7 @@ func TestAClaimWhoseReplyWasLostIsGivenBack(t *testing.T) {
 // While it can't be given back, because the table refuses it or another session blocks it, the
 // results of other jobs are recorded all the same.
 func TestAClaimThatCannotBeGivenBackHoldsUpNoResult(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Refuse("status = 'pending'")
@@ -207,7 +206,6 @@ func TestAClaimThatCannotBeGivenBackHoldsUpNoResult(t *testing.T) {
 // Results are sent again after a lost reply: recorded once, one history entry,
 // no talk of a lost lease.
 func TestResultsWhoseReplyWasLostAreRecordedOnce(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, statement := range []string{"set status = 'succeeded'", "jsonb_build_object('attempt'"} {
 		r := harness.NewRig(t)
@@ -232,7 +230,6 @@ func TestResultsWhoseReplyWasLostAreRecordedOnce(t *testing.T) {
 
 // The database is away when handlers finish: the results are kept and written when it is back.
 func TestResultsAreKeptWhileTheDatabaseIsAway(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()
@@ -338,7 +335,6 @@ func TestResultsThatCannotBeWrittenKeepTheirLeases(t *testing.T) {
 // One row that a trigger of the user's refuses never blocks the rest of its batch,
 // and is written when the table takes it.
 func TestOneBadRowDoesNotBlockTheBatch(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	ids := r.EnqueueMany("x", 300, nil)

@@ -18,7 +18,7 @@ import (
 
 // A row of the ledger that can't be deleted blames no result, and is left to a reaper.
 func TestALedgerRowThatCannotGoBlocksNoResult(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec("create sequence tries")

@@ -64,7 +64,7 @@ func TestRunOnceTellsOfAResultRefusedAsIfInAnOutage(t *testing.T) {
 // A server that lets transactions begin and takes no writes refuses every result. They are recorded
 // when it takes them again.
 func TestAReadOnlyServerLosesNoResult(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	far, proxy := r.Behind()

@@ -9,13 +9,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Only the fence protects the row that another worker holds by now from a stale attempt: the
 // first worker learns of its loss only when it tries to write.
 func TestTheFenceRefusesAStaleAttemptOfAnotherWorker(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, result := range map[string]error{
 		"success": nil, "failure": harness.ErrBoom, "permanent": rebase.Permanent(harness.ErrBoom), "snooze": rebase.Snooze(time.Hour), "cancelled": rebase.ErrCancelled,

@@ -2,7 +2,7 @@
 // at one size and at ten times that. The cost may at most double, unless the row states a reason and a cap, as many
 // rows do. Each row must have a cost above zero. To print the table:
 //
-//	go test ./cmd/rebase/internal/costs -v -run Cost | grep '^|'
+//	REBASE_CHECK=1 go test ./cmd/rebase/internal/costs -v -run Cost | grep '^|'
 //
 // It is a module because it needs both the command line and package prom.
 package costs

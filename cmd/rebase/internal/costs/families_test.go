@@ -43,7 +43,7 @@ var familyRows = []row{
 }
 
 func TestTheVerdictAndThePreviewsHaveCapsAmongDeadChildren(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	pgtest.Alone(t)
 	const size = 100_000
 	for name, siblings := range map[string]int{"one child of each parent": 1, "one parent": size} {

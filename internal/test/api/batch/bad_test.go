@@ -46,17 +46,18 @@ func TestOnlyTheBadJobsBecomeDeadLetters(t *testing.T) {
 		"runtime.Goexit":            {fail: func() error { runtime.Goexit(); return nil }, status: rebase.StatusFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pgtest.InCheck(t)
-			f := setUp(t, 2000)
-			f.Start(f.worker(&rebase.WorkerOptions{Middleware: c.middleware}, &rebase.BatchOptions{Size: 500}, func(_ context.Context, b batch) error {
+			pgtest.InCheckExcept(t, "an error", "Permanent")
+			jobs := harness.Rounds(400, 2000)
+			f := setUp(t, jobs)
+			f.Start(f.worker(&rebase.WorkerOptions{Middleware: c.middleware}, &rebase.BatchOptions{Size: jobs / 4}, func(_ context.Context, b batch) error {
 				if slices.ContainsFunc(harness.Payloads(b), isBad) {
 					return c.fail()
 				}
 				return nil
 			}))
 			f.await(unfinished, 0)
-			require.Equal(t, 1980, f.Count(`status = 'succeeded'`))
-			require.Equal(t, 20, f.Count(`status = $1 and payload::int % 100 = 50`, string(c.status)))
+			require.Equal(t, jobs-jobs/100, f.Count(`status = 'succeeded'`))
+			require.Equal(t, jobs/100, f.Count(`status = $1 and payload::int % 100 = 50`, string(c.status)))
 		})
 	}
 }

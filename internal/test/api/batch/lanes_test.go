@@ -23,6 +23,9 @@ func TestByLaneNeedsOneCallForEachSmallLane(t *testing.T) {
 			if c.lanes > 40 {
 				pgtest.InCheck(t)
 			}
+			if c.workers > 1 && c.laneConcurrency == 0 {
+				pgtest.InLong(t)
+			}
 			t.Parallel()
 			f := setUp(t, 0)
 			f.enqueue(10*c.lanes, inLanes(c.lanes))

@@ -51,6 +51,9 @@ func TestBatchesAreFullInABacklog(t *testing.T) {
 	for _, c := range []struct{ lanes, workers, laneConcurrency int }{{0, 1, 0}, {0, 3, 0}, {300, 1, 0}, {300, 1, 1000}, {1000, 3, 0}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			pgtest.InCheck(t)
+			if c.workers == 1 && c.laneConcurrency == 0 {
+				pgtest.InLong(t) // the cases with three workers include these
+			}
 			f := setUp(t, 0)
 			f.enqueue(jobs, inLanes(c.lanes))
 			for range c.workers {
@@ -169,7 +172,6 @@ func TestABacklogDoesNotWaitForTheInterval(t *testing.T) {
 }
 
 func TestRunOnceIgnoresTheInterval(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	f := setUp(t, 1)
 	f.runOnce(f.worker(nil, &rebase.BatchOptions{Interval: time.Minute}, func(ctx context.Context, b batch) error {

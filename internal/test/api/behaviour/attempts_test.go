@@ -9,11 +9,9 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestThreeAttemptsFromSQLOrAScheduleOverrideTheWorker(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for given, want := range map[int]int{3: 3, 0: 25} {
 		r := harness.NewRig(t)

@@ -38,7 +38,7 @@ func (l *blockedLog) Handle(ctx context.Context, r slog.Record) error {
 }
 
 func TestABlockedLogStopsNoResultRenewalOrTimeout(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	log := newBlockedLog()
@@ -75,7 +75,7 @@ func TestABlockedLogStopsNoResultRenewalOrTimeout(t *testing.T) {
 }
 
 func TestRunReturnsWhileItsLogBlocks(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for _, database := range []string{"there", "away", "never there"} {
 		t.Run(database, func(t *testing.T) {
@@ -101,7 +101,7 @@ func TestRunReturnsWhileItsLogBlocks(t *testing.T) {
 }
 
 func TestALoggerThatKeepsUpHasAllLinesOfABurstWhenRunOnceReturns(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	log := newBlockedLog()
@@ -115,7 +115,7 @@ func TestALoggerThatKeepsUpHasAllLinesOfABurstWhenRunOnceReturns(t *testing.T) {
 }
 
 func TestABackoffThatBlocksDelaysOnlyItsOwnJob(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	called, release := make(chan struct{}, 10), make(chan struct{})

@@ -36,7 +36,6 @@ func parts(n int, opts *rebase.EnqueueOptions) (items []rebase.Item) {
 
 // A parent runs once, when all children have ended, whatever their outcome, and reads their results.
 func TestAParentRunsWhenAllItsChildrenHaveEnded(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	made, err := report.Enqueue(t.Context(), r.Q, 7, &rebase.EnqueueOptions{Children: parts(20, nil)})
@@ -173,7 +172,6 @@ func TestABatchWithChildrenReplacesAndKeepsKeys(t *testing.T) {
 
 // The next attempt continues from the checkpoint, which was committed with the work before it.
 func TestAnAttemptContinuesFromTheCheckpointOfTheLastOne(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`create table rows (n int)`)
@@ -239,7 +237,7 @@ func TestCompleteTxStoresTheResult(t *testing.T) {
 
 // Progress is stored with the next heartbeat.
 func TestProgressIsStoredWhileAHandlerRuns(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("t", nil)

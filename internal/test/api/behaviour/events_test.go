@@ -147,7 +147,7 @@ func TestAnOnEventThatCallsGoexitDoesNotEndTheEvents(t *testing.T) {
 
 // The kinds that trouble makes, and the flag of an enqueue that may roll back.
 func TestTroubleHasItsEventsToo(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		h    rebase.Handler
@@ -222,7 +222,7 @@ func TestAnEnqueuesEventSaysWhetherItIsCommitted(t *testing.T) {
 
 // A worker that died gives its job's last attempt up: the reaper's event.
 func TestADeadLetterOfTheReaperIsAnEvent(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	var d diary
 	r := harness.Observed(t, d.note)
@@ -268,7 +268,7 @@ func TestASlowOnEventLosesEventsAndTheLogSaysHowMany(t *testing.T) {
 // The events of a job that ends well contain no error, even if CompleteTx ended it or it was
 // snoozed.
 func TestEventsOfWhatIsNoFailureHaveNoError(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	events := make(chan rebase.Event, 100)
 	r := harness.Observed(t, func(ev rebase.Event) { events <- ev })
@@ -291,7 +291,7 @@ func TestEventsOfWhatIsNoFailureHaveNoError(t *testing.T) {
 
 // A program that a timer starts exits when RunOnce returns. The test is not parallel, because it reads all stacks.
 func TestRunOnceReturnsAfterOnEventHasReportedItsLastFailure(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	var d diary
 	var returned atomic.Int64 // the job of the latest call that has returned
 	r := harness.Observed(t, func(ev rebase.Event) {

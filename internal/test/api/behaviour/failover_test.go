@@ -26,7 +26,6 @@ import (
 // worker. The handler of the lost claim is notified, although the new claim is renewed under the job's
 // id.
 func TestAWorkerThatClaimsAgainWhatAFailoverLostEndsItsFirstRun(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	type run struct {

@@ -23,7 +23,7 @@ func spoil(job *rebase.Job) {
 }
 
 func TestAHandlerThatChangesItsJobChangesNothingForTheWorker(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Effects()
@@ -58,7 +58,7 @@ func TestAHandlerThatChangesItsJobChangesNothingForTheWorker(t *testing.T) {
 
 // It fails with -race if the worker reads the Job that the handler changes.
 func TestAHandlerMayChangeItsJobWhileTheWorkerRenewsTheLease(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)
@@ -94,7 +94,6 @@ func TestAMiddlewareSliceCanBeReusedAfterNewWorker(t *testing.T) {
 
 // Services distinguish "too slow" from "shutting down" by ctx.Err().
 func TestAfterItsTimeoutAContextHasExceededItsDeadline(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	type key struct{}

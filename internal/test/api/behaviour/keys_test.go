@@ -39,7 +39,6 @@ func TestReplaceChangesAWaitingJob(t *testing.T) {
 
 // The job that has the key may have read old data. One more job follows it, with the newest payload, and never at the same time.
 func TestReplaceFollowsARunningJob(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	type run struct{ n, running int }
@@ -86,7 +85,6 @@ func TestReplaceDoesNotChangeAJobThatHasEnded(t *testing.T) {
 
 // Of all enqueues within the quiet period, one run follows, after the last of them. MaxWait ends the period.
 func TestDebounceWaitsUntilNoMoreEnqueuesCome(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	quiet := &rebase.EnqueueOptions{IdempotencyKey: "k", Debounce: time.Hour}
@@ -118,7 +116,6 @@ func TestReplaceWithARunTimeMovesAWaitingJob(t *testing.T) {
 
 // The key stays taken after the end of the job, and is free after the time.
 func TestUniqueForKeepsAKeyTakenAfterItsJobHasEnded(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	hour := &rebase.EnqueueOptions{IdempotencyKey: "k", UniqueFor: time.Hour}
@@ -179,7 +176,6 @@ func TestAnEnqueueInADatabaseHandleWithoutATransactionIsRefused(t *testing.T) {
 
 // The SQL functions do the same.
 func TestSQLReplacesDebouncesAndKeepsKeys(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := harness.Ask[int64](r, `select rebase.replace('index', 'k', '1', delay => '1 hour')`)

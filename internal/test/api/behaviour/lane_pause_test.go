@@ -9,11 +9,9 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestPauseLaneStopsOneLaneAndKeepsItsLimits(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r, ctx := harness.NewRig(t), t.Context()
 	limits := rebase.Limits{Task: "mail", Lane: "acme", Slots: 2, Rate: rebase.Rate{Jobs: 100, Per: time.Second, Burst: 10}, Reason: "their plan"}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // claimedFaster returns how many jobs began earlier than the rate allows: the n-th job after any other one must begin at least
@@ -37,7 +36,6 @@ func record(r *harness.Rig) {
 }
 
 func TestARateHoldsOverAllWorkers(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	record(r)
@@ -61,7 +59,6 @@ func TestARateHoldsOverAllWorkers(t *testing.T) {
 
 // After a service has refused a call, no job of the lane begins too early, in no process. Other lanes continue, and no attempt is used.
 func TestRateLimitedStopsTheLaneAndNoOther(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	record(r)
@@ -106,7 +103,6 @@ func TestRateLimitedWithoutALaneStopsTheTask(t *testing.T) {
 
 // Slots set at run time are totals over all workers, for a task and for a lane.
 func TestSlotsSetAtRunTimeHoldOverAllWorkers(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	require.NoError(t, r.Q.SetLimits(t.Context(), rebase.Limits{Task: "t", Slots: 3, Reason: "ada: the partner is slow"}))

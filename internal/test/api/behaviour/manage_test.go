@@ -160,7 +160,6 @@ func TestCancelOfARunningJobNotifies(t *testing.T) {
 
 // Retry begins again under the same id; runs and history stay.
 func TestRetryBeginsAnewUnderTheSameID(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	for _, status := range finished {
@@ -272,7 +271,6 @@ func TestDeleteRemovesWhatIsNotRunning(t *testing.T) {
 // A paused task is claimed nowhere until it is resumed; enqueues continue, and so do other
 // tasks.
 func TestAPausedTaskWaitsUntilItIsResumed(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	nothing := func(context.Context, *rebase.Job) error { return nil }
@@ -322,7 +320,7 @@ func TestAnOperationOutlastsAShortLock(t *testing.T) {
 // An operation that has waited for a change of the row works on what the change left. It read
 // the version of its snapshot once, found it gone, and reported an untrue state.
 func TestAnOperationWorksOnTheRowThatItHasWaitedFor(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for operation, do := range map[string]func(*harness.Rig, int64) error{
 		"retry":  func(d *harness.Rig, id int64) error { return d.Q.Retry(d.T.Context(), id) },

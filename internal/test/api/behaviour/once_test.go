@@ -62,7 +62,7 @@ func TestRunOnceTakesBackWhatIsNotRenewed(t *testing.T) {
 
 // It works while it waits, and the end of its context ends the wait: then nothing is taken back.
 func TestRunOnceWorksWhileItWaitsAndItsContextEndsTheWait(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	held := r.Enqueue("x", nil)

@@ -78,7 +78,6 @@ func inLane(lane string) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{
 //
 // A rare limit of guarantee 18: a worker can start lower priorities until it notices that a job has become due.
 func TestHigherPrioritiesStartFirstAcrossTasksAndLanes(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		tasks taskOptions

@@ -53,7 +53,6 @@ func TestShutdownGivesBackWhatWasNotBegun(t *testing.T) {
 // Handlers have two thirds of the time; then ErrShutdown. In the last third, both nil and an error
 // put the job back without using an attempt.
 func TestShutdownEndsHandlersAfterTwoThirds(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Worker(&rebase.WorkerOptions{ShutdownTimeout: 9 * time.Second})
@@ -185,7 +184,7 @@ func TestRunOnceReturnsTheErrorWhenTheDatabaseGoesAway(t *testing.T) {
 
 // A second Run at the same time is refused; again after the end is fine.
 func TestRunTwiceAtOnceIsRefusedAndAgainIsFine(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	id := r.Enqueue("x", nil)

@@ -130,7 +130,7 @@ func TestWaitReturnsAnErrorThatIsNotAnOutage(t *testing.T) {
 }
 
 func TestAWorkerWarnsWhenAllItsSlotsAreInWait(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	awaited := r.Enqueue("b", nil)

@@ -73,7 +73,7 @@ func storm(t *testing.T, shape Shape, p Plan) *Report {
 // The checker sees each kind of broken promise. The broken state is in the tables, as a faulty
 // library would leave it.
 func TestTheCheckerSeesWhatIsBroken(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	base := time.Date(2026, 5, 6, 10, 0, 0, 0, time.UTC)
 	for rule, sql := range map[string]string{
@@ -109,6 +109,7 @@ select task, payload, slot, idempotency_key, key_hash, status, finished_at, atte
 
 // A run with fewer slots than were made due is no success, whatever the tables agree upon.
 func TestTheCheckerMissesSlots(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	sound(t, pool)
@@ -136,6 +137,7 @@ func joined(all []string) string { return strings.Join(all, "\n") }
 
 // A plan that can't work is refused with its field and value.
 func TestAPlanThatCannotWorkIsRefused(t *testing.T) {
+	pgtest.InLong(t)
 	t.Parallel()
 	for want, p := range map[string]Plan{
 		"-processes 2": {Processes: 2, Schedules: 1, Slots: 1},

@@ -33,7 +33,7 @@ var short = plan{Duration: 18 * time.Second, Workers: 3, Concurrency: 6, Visibil
 // Guarantees 1 to 12, all at the same time: whatever is done to processes, links, the server
 // and its tables, no promise is broken.
 func TestTortureBreaksNoPromise(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	p := short
 	p.Needs = []string{"Sequence", "Step and StepTx", "Select", "HandleBatch"} // the rarer features would need a long run
@@ -50,7 +50,7 @@ func TestTortureBreaksNoPromise(t *testing.T) {
 
 // The checker finds a fault that is planted: without a unique index of keys, two jobs with one key.
 func TestTortureFindsWhatIsPlanted(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	p := short
 	p.Duration, p.Plant = 12*time.Second, "key"

@@ -11,9 +11,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// each runs a flow in three ways: with a mouse, with the keyboard alone, and at a zoom of 200 %.
+// each runs a flow in three ways: with a mouse, with the keyboard alone, and at a zoom of 200 %. The last way also uses the
+// mouse, so only the long check runs the first.
 func each(t *testing.T, flow func(u *user)) {
 	t.Parallel()
 	chromium(t)
@@ -23,6 +25,9 @@ func each(t *testing.T, flow func(u *user)) {
 		keyboard bool
 	}{"mouse": {1280, 1, false}, "keyboard": {1280, 1, true}, "zoom of 200 %": {640, 2, false}} {
 		t.Run(name, func(t *testing.T) {
+			if name == "mouse" {
+				pgtest.InLong(t)
+			}
 			u := newUser(t, way.width, 900/int(way.scale), way.scale)
 			u.keyboard = way.keyboard
 			flow(u)

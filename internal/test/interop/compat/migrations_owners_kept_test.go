@@ -48,7 +48,7 @@ func TestAnUpgradeFromVersion26ChangesNoOwnerAndNoGrant(t *testing.T) {
 
 // In an administrator's schema, migration 26 could not give the owner a helper that a superuser had created.
 func TestAnUpgradeWorksWhereMigration26HasInlinedAHelper(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	s := arrangedSite(t, today, schema24, arrangement{sql: `alter schema rebase owner to current_user; grant all on schema rebase to :owner`})
 	s.ApplyFiles(24, 25)

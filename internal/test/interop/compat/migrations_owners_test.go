@@ -142,7 +142,7 @@ func TestAnUpgradeLeavesATableWithTheRoleThatAppliesTheFiles(t *testing.T) {
 
 // Each file commits separately, so a superuser can finish an upgrade that the owner has begun.
 func TestTheOwnerCanUseEveryTableAfterAnUpgradeThatASuperuserHasFinished(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	for _, version := range []int{5, 8, 11, 17, 19, 22} {
 		t.Run(fmt.Sprint("after migration ", version), func(t *testing.T) {

@@ -101,18 +101,15 @@ func oldRoles(r *harness.Rig, release string) (requireRights func() (fresh *harn
 func TestARoleOfEachReleaseHasTheRightsOfANewOneAfterTheUpgrade(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
-	for _, release := range releases {
-		t.Run(release, func(t *testing.T) {
-			t.Parallel()
-			r := databaseOf(t, release)
-			requireRights := oldRoles(r, release)
-			require.NoError(t, r.Q.Migrate(t.Context()))
-			fresh, oldWorker, newWorker := requireRights()
+	eachSince(t, schema3, func(t *testing.T, release string) {
+		r := databaseOf(t, release)
+		requireRights := oldRoles(r, release)
+		require.NoError(t, r.Q.Migrate(t.Context()))
+		fresh, oldWorker, newWorker := requireRights()
 
-			// A restore without privileges drops these grants.
-			r.Exec(`revoke all on all tables in schema rebase from public`)
-			fresh.Exec(`revoke all on all tables in schema rebase from public`)
-			require.Equal(t, harness.List[string](fresh, rightsSQL, newWorker), harness.List[string](r, rightsSQL, oldWorker))
-		})
-	}
+		// A restore without privileges drops these grants.
+		r.Exec(`revoke all on all tables in schema rebase from public`)
+		fresh.Exec(`revoke all on all tables in schema rebase from public`)
+		require.Equal(t, harness.List[string](fresh, rightsSQL, newWorker), harness.List[string](r, rightsSQL, oldWorker))
+	})
 }

@@ -34,11 +34,11 @@ type route struct{ library, from string }
 
 // routes returns the routes of today's code. The long form adds further schemas, and the route that is known to fail.
 func routes(fails route) []route {
-	all := []route{{today, ""}, {today, schema20}, {today, schema26}}
+	all := []route{{today, ""}, {today, schema20}}
 	if !harness.Long() {
 		return all
 	}
-	all = append(all, route{today, schema23}, route{today, schema24}, route{today, schema25})
+	all = append(all, route{today, schema23}, route{today, schema24}, route{today, schema25}, route{today, schema26})
 	if fails != (route{}) {
 		all = append(all, fails)
 	}
