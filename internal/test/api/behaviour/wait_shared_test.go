@@ -4,6 +4,7 @@ package behaviour_test
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -43,7 +44,7 @@ func TestTheStatementsOfWaitDoNotGrowWithTheCalls(t *testing.T) {
 	}
 }
 
-func TestAnotherCallOfWaitPollsWhenThePollingOneReturns(t *testing.T) {
+func TestThePollsOfWaitContinueWhenTheFirstCallReturns(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	var rounds atomic.Int32
@@ -141,4 +142,25 @@ func TestAWorkerWarnsWhenAllItsSlotsAreInWait(t *testing.T) {
 	for _, id := range ids {
 		r.Ends(id, rebase.StatusSucceeded)
 	}
+}
+
+// The polls find no job, so only the worker can wake the call.
+func TestAnEndInThisProcessWakesWaitWithoutAPoll(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	var polls atomic.Int32
+	blind := r.Another(func(c *pgxpool.Config) {
+		harness.ExecMode(c)
+		c.ConnConfig.Tracer = harness.RoundTracer(func(_ *pgx.Conn, round []*pgx.QueuedQuery) {
+			if len(round) > 2 && strings.Contains(round[2].SQL, "select j.finished_at is null from") {
+				round[2].Arguments = []any{[]int64{}}
+				polls.Add(1)
+			}
+		})
+	})
+	id, errs := r.Enqueue("t", nil), make(chan error, 1)
+	go func() { errs <- second(blind.Q.Wait(t.Context(), id)) }()
+	r.Until(func() bool { return polls.Load() > 0 }, "a poll")
+	blind.Once("t", nil, func(context.Context, *rebase.Job) error { return nil })
+	require.NoError(t, harness.Await(t, errs))
 }
