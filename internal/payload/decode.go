@@ -18,10 +18,15 @@ import (
 // becomes a json.Number. The text of the error does not quote the value. It wraps the decoder's own error, which may
 // quote it.
 func Decode(raw []byte, v any) error {
-	if err := unmarshal(raw, v); err != nil {
-		return &decodeError{text: decodeFault(err, raw, reflect.TypeOf(v)), err: err}
+	err := unmarshal(raw, v)
+	if err == nil {
+		return nil
 	}
-	return nil
+	method, _ := err.(*methodError) // errors.AsType would call methods of the user
+	if method != nil {
+		err = method.Err
+	}
+	return &decodeError{text: decodeFault(err, method, raw, reflect.TypeOf(v)), err: err}
 }
 
 // RefuseNull returns an error if raw is null, and Decode would take it for the zero of a number, a string or a bool. A
@@ -49,8 +54,8 @@ type decodeError struct {
 func (e *decodeError) Error() string { return e.text }
 func (e *decodeError) Unwrap() error { return e.err }
 
-// decodeFault describes the error of decoding raw into a value of the type target.
-func decodeFault(err error, raw []byte, target reflect.Type) (text string) {
+// decodeFault describes the error of decoding raw into a value of the type target. method may be nil.
+func decodeFault(err error, method *methodError, raw []byte, target reflect.Type) (text string) {
 	text = fmt.Sprintf("its type has rejected it with a %T", err)
 	defer func() { _ = recover() }() // in a method of the user's error or type
 	if e, ok := errors.AsType[*SealError](err); ok {
@@ -70,8 +75,12 @@ func decodeFault(err error, raw []byte, target reflect.Type) (text string) {
 	for target.Kind() == reflect.Pointer {
 		target = target.Elem()
 	}
-	if f, ok := rejectedField(raw, target, err); ok {
-		return fmt.Sprintf("the field %s of type %s has rejected its value with a %T", jsonName(f), f.Type, err)
+	if method == nil { // json.Unmarshal, which decodes the irregular types, does not report the place
+		method, _ = unmarshalOnce(raw, reflect.New(target).Interface()).(*methodError)
+	}
+	if method != nil && method.JSONPointer != "" {
+		field := declaredPath(dotted(method.JSONPointer), target)
+		return fmt.Sprintf("the field %s of type %s has rejected its value with a %T", field, method.GoType, err)
 	}
 	return fmt.Sprintf("the type %s has rejected the value with a %T", target, err)
 }
@@ -105,8 +114,9 @@ func declaredPath(path string, t reflect.Type) string {
 	names := appendFieldNames(nil, t, map[reflect.Type]bool{})
 	parts := strings.Split(path, ".")
 	for i, part := range parts {
-		if !slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, part) }) {
-			parts[i] = "…"
+		parts[i] = "…"
+		if at := slices.IndexFunc(names, func(name string) bool { return strings.EqualFold(name, part) }); at >= 0 {
+			parts[i] = names[at]
 		}
 	}
 	return strings.Join(parts, ".")
@@ -133,27 +143,4 @@ func appendFieldNames(names []string, t reflect.Type, seen map[reflect.Type]bool
 func jsonName(f reflect.StructField) string {
 	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 	return cmp.Or(name, f.Name)
-}
-
-// rejectedField returns the first field of the struct t that rejects its part of raw with an error of the type of cause.
-// encoding/json does not add the place to the error of a type's own method, so rejectedField decodes the fields again,
-// one by one.
-func rejectedField(raw []byte, t reflect.Type, cause error) (f reflect.StructField, ok bool) {
-	var members map[string]json.RawMessage
-	if t.Kind() != reflect.Struct || decodesItself(t) || json.Unmarshal(raw, &members) != nil {
-		return f, false
-	}
-	for _, f := range reflect.VisibleFields(t) {
-		for key, value := range members {
-			if !f.IsExported() || !strings.EqualFold(key, jsonName(f)) {
-				continue
-			}
-			alone, _ := json.Marshal(map[string]json.RawMessage{key: value}) // the value is valid JSON
-			err := json.Unmarshal(alone, reflect.New(t).Interface())
-			if reflect.TypeOf(unwrapped(err)) == reflect.TypeOf(cause) {
-				return f, true
-			}
-		}
-	}
-	return f, false
 }

@@ -34,7 +34,7 @@ func canReadOnce(v any) bool {
 
 func unmarshalOnce(raw []byte, v any) error {
 	options := onceOptions
-	if hasInterface(reflect.TypeOf(v)) {
+	if interfaceTypes.in(reflect.TypeOf(v)) {
 		options = onceAnyOptions
 	}
 	if err := jsonv2.Unmarshal(raw, v, options); err != nil {
@@ -152,6 +152,11 @@ var kindNames = map[jsontext.Kind]string{
 	jsontext.KindBeginObject: "object", jsontext.KindEndObject: "object",
 }
 
+// A methodError is the error of a type's own method, with its place. Decode removes this wrapper.
+type methodError struct{ *jsonv2.SemanticError }
+
+func dotted(p jsontext.Pointer) string { return strings.ReplaceAll(string(p[1:]), "/", ".") }
+
 // legacyError returns the error of json.Unmarshal for an error of json/v2, because callers match its types.
 func legacyError(err error, raw []byte, target reflect.Type) error {
 	if syntaxErr := json.Unmarshal(raw, new(json.RawMessage)); syntaxErr != nil {
@@ -162,12 +167,12 @@ func legacyError(err error, raw []byte, target reflect.Type) error {
 		return err
 	}
 	if isOfMethod(e) {
-		return e.Err
+		return &methodError{e}
 	}
 	mismatch := &json.UnmarshalTypeError{Value: kindNames[e.JSONKind], Type: e.GoType, Offset: e.ByteOffset, Err: e.Err}
 	if e.JSONPointer != "" {
 		mismatch.Struct = target.Name()
-		mismatch.Field = strings.ReplaceAll(string(e.JSONPointer[1:]), "/", ".")
+		mismatch.Field = dotted(e.JSONPointer)
 	}
 	return mismatch
 }
