@@ -101,7 +101,7 @@ func (d database) read(ctx context.Context, f func(pg.Tx) error) error {
 
 // query is read for statements.
 func (d database) query(ctx context.Context, all ...pg.Statement) error {
-	return d.read(ctx, func(tx pg.Tx) error { return execAll(ctx, tx, all...) })
+	return d.read(ctx, func(tx pg.Tx) error { return exec(ctx, tx, all...) })
 }
 
 // excludeUpkeepSQL keeps running workers from applying replacements and making passes, which the helpers do without
@@ -114,7 +114,7 @@ func (d database) change(ctx context.Context, f func(pg.Tx) error) error {
 	return pgx.BeginFunc(ctx, d.DB, func(raw pgx.Tx) error {
 		tx := d.queue.Join(raw)
 		if d.commits() {
-			if err := execAll(ctx, tx, pg.Statement{SQL: readCommittedSQL}, pg.Statement{SQL: excludeUpkeepSQL}); err != nil {
+			if err := exec(ctx, tx, pg.Statement{SQL: readCommittedSQL}, pg.Statement{SQL: excludeUpkeepSQL}); err != nil {
 				return err
 			}
 		}
@@ -135,18 +135,9 @@ func (d database) reader() pg.Reader {
 	}
 }
 
-// exec runs a worker's statement in the transaction.
-func exec(ctx context.Context, tx pg.Tx, st pg.Statement) error {
-	return tx.Schema.AdviseCaller(pg.Run(ctx, tx, st))
-}
-
-func execAll(ctx context.Context, tx pg.Tx, all ...pg.Statement) error {
-	for _, st := range all {
-		if err := exec(ctx, tx, st); err != nil {
-			return err
-		}
-	}
-	return nil
+// exec runs a worker's statements in the transaction.
+func exec(ctx context.Context, tx pg.Tx, all ...pg.Statement) error {
+	return tx.Schema.AdviseCaller(pg.Run(ctx, tx, all...))
 }
 
 // readJobs returns the jobs for which a condition on the row j holds.
@@ -171,7 +162,7 @@ func (d database) job(ctx context.Context, task string, id int64) (job *rebase.J
 // applyReplacements applies the task's enqueues with Replace or Debounce to its jobs.
 func applyReplacements(ctx context.Context, tx pg.Tx, task string) error {
 	db := replace.DB{InTest: true, Round: func(ctx context.Context, all ...pg.Statement) error {
-		return tx.Savepoint(ctx, func(tx pg.Tx) error { return execAll(ctx, tx, all...) })
+		return tx.Savepoint(ctx, func(tx pg.Tx) error { return exec(ctx, tx, all...) })
 	}}
 	var rejected error
 	_, err := db.All(ctx, task, "", func(_ string, err error) { rejected = err })

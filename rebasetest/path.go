@@ -11,8 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/pg"
 	"github.com/rebasejobs/rebase/internal/store/details"
@@ -44,11 +42,10 @@ type pathEntry struct {
 
 // readPath returns the job's version, and the lines of its path.
 func readPath(ctx context.Context, tx pg.Tx, job *rebase.Job) (version int, lines []string, err error) {
-	if err := tx.QueryRow(ctx, versionSQL, job.ID).Scan(&version); err != nil {
-		return 0, nil, err
-	}
-	rows, _ := tx.Query(ctx, pathSQL, job.ID) // CollectRows returns the error
-	entries, err := pgx.CollectRows(rows, pgx.RowToStructByPos[pathEntry])
+	var entries []pathEntry
+	err = exec(ctx, tx,
+		pg.Statement{SQL: versionSQL, Args: []any{job.ID}, Rows: pg.Scan(&version)},
+		pg.Statement{SQL: pathSQL, Args: []any{job.ID}, Rows: pg.Structs(&entries)})
 	if err != nil {
 		return 0, nil, err
 	}

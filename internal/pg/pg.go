@@ -52,6 +52,14 @@ func Column[T any](into *[]T) func(pgx.Rows) error {
 	}
 }
 
+// Structs returns a function for Statement.Rows that reads each row into the exported fields of a T, in their order.
+func Structs[T any](into *[]T) func(pgx.Rows) error {
+	return func(rows pgx.Rows) (err error) {
+		*into, err = pgx.CollectRows(rows, pgx.RowToStructByPos[T])
+		return err
+	}
+}
+
 // Each returns a function for Statement.Rows that reads each row into dest and then calls f.
 func Each(f func(), dest ...any) func(pgx.Rows) error {
 	return func(rows pgx.Rows) error {
