@@ -140,7 +140,7 @@ func (a *app) change(ctx context.Context, d *database.DB, c *change) (err error)
 		}
 	}
 	if c.Ends != "" && len(ids) > 1 {
-		if ids, err = d.SortForEnding(ctx, ids, 0); err != nil {
+		if ids, err = listing.SortForEnding(ctx, d.Pool, ids, 0); err != nil {
 			return err
 		}
 	}
@@ -169,7 +169,7 @@ func (a *app) confirmFor(ctx context.Context, d *database.DB, c *change, ids []i
 	if err != nil {
 		return nil, err
 	}
-	return c.ChangedSince(d.LimitEach(ctx), d.Queue, ids, asked)
+	return c.ChangedSince(ctx, d.Queue, ids, asked)
 }
 
 // question returns the question to confirm before the change, or "" if there is none. On a terminal, retrying a job
@@ -188,15 +188,13 @@ func (a *app) question(ctx context.Context, d *database.DB, c *change, ids []int
 	case c.families.Harms():
 		return fmt.Sprintf("This will retry only job %d.", ids[0])
 	}
-	if job, err := d.Job(ctx, ids[0]); err != nil || job.Status != rebase.StatusSucceeded {
+	if job, err := d.Queue.Job(ctx, ids[0]); err != nil || job.Status != rebase.StatusSucceeded {
 		return "" // retry reports the error
 	}
 	return fmt.Sprintf("Job %d has succeeded. This will run it again.", ids[0])
 }
 
 func (a *app) changeOne(ctx context.Context, d *database.DB, c *change, id int64) error {
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
 	var err error
 	switch left, keyless := c.keys.Leaves(id); {
 	case c.outdated.Has(id):

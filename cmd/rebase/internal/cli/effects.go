@@ -42,13 +42,11 @@ func (a *app) noteWaits(c *change, waits terminal.Waits) {
 
 // noteRepeatedSteps prints that a retry does not keep the steps of jobs that have succeeded.
 func (a *app) noteRepeatedSteps(ctx context.Context, d *database.DB, c *change, ids []int64) {
-	limited, cancel := d.Limit(ctx)
-	defer cancel()
 	for _, j := range c.among(ctx, d, ids) {
 		if j.Status != rebase.StatusSucceeded {
 			continue
 		}
-		if x, err := d.Queue.Explain(limited, j.ID); err == nil && len(x.Steps) > 0 {
+		if x, err := d.Queue.Explain(ctx, j.ID); err == nil && len(x.Steps) > 0 {
 			fmt.Fprintf(a.Err, "note: job %d has succeeded, so it starts from the beginning and repeats all its steps\n", j.ID)
 		}
 	}
@@ -79,7 +77,7 @@ func (a *app) noteClauses(clauses []string) {
 
 // noteExpiry prints that the change removes the expiry of jobs, and reports whether it does.
 func (a *app) noteExpiry(ctx context.Context, d *database.DB, c *change, ids []int64) bool {
-	warnings := c.ExpiryWarnings(d.LimitEach(ctx), d.Pool, ids)
+	warnings := c.ExpiryWarnings(ctx, d.Pool, ids)
 	a.noteClauses(warnings)
 	return warnings != nil
 }
@@ -98,7 +96,7 @@ func (a *app) noteFound(ctx context.Context, d *database.DB, c *change, f *found
 	}
 	a.noteEffects(ctx, d, c, f.ids)
 	if c.Action == action.Delete && len(f.keyed) > 0 {
-		staying, _ = c.keys.Superseding(d.LimitEach(ctx), d.Pool, f.ids) // the deletion checks again
+		staying, _ = c.keys.Superseding(ctx, d.Pool, f.ids) // the deletion checks again
 		staying = slices.DeleteFunc(staying, func(l listing.Left) bool { return c.needed[l.ID] != 0 })
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.needed)) {
@@ -122,8 +120,6 @@ func (a *app) preview(ctx context.Context, d *database.DB, c *change, ids []int6
 
 // among returns the jobs that the change accepts. It ignores errors, because the change reports them.
 func (c *change) among(ctx context.Context, d *database.DB, ids []int64) (jobs []*rebase.Job) {
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
 	for j, err := range selection.Jobs(ctx, d.Queue, rebase.Filter{IDs: rebase.IDs(ids...)}, listing.View{}) {
 		if err == nil && c.allowed(j.Status) {
 			jobs = append(jobs, j)
@@ -134,8 +130,6 @@ func (c *change) among(ctx context.Context, d *database.DB, ids []int64) (jobs [
 
 // noteJob prints what the change means for the job's handler, waits and children.
 func (a *app) noteJob(ctx context.Context, d *database.DB, c *change, j *rebase.Job) {
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
 	if c.Action == action.Mark && j.Status == rebase.StatusRunning {
 		fmt.Fprintf(a.Err, "note: this interrupts job %d. Other jobs do not wait until its handler has returned\n", j.ID)
 	}

@@ -37,8 +37,6 @@ func missingJobs(ctx context.Context, d *database.DB, ids []int64) ([]int64, err
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	ctx, cancel := d.LimitMany(ctx, 1+len(ids)/bulkBatch)
-	defer cancel()
 	found := listing.IDSet{}
 	for j, err := range selection.Jobs(ctx, d.Queue, rebase.Filter{IDs: rebase.IDs(ids...)}, listing.View{}) {
 		if err != nil {

@@ -32,12 +32,10 @@ func (a *app) outputCommand() *cobra.Command {
 
 func (a *app) output(ctx context.Context, d *database.DB, follow bool) error {
 	id := a.ids[0]
-	limited, cancel := d.Limit(ctx)
-	defer cancel()
-	pieces := d.Queue.Output(limited, id)
+	pieces := d.Queue.Output(ctx, id)
 	if follow {
 		// Follow waits through an outage, so it would not report a wrong address.
-		if _, err := d.Queue.Job(limited, id); err != nil {
+		if _, err := d.Queue.Job(ctx, id); err != nil {
 			return noJob(err, "output", id)
 		}
 		pieces = d.Queue.Follow(ctx, id)
@@ -56,7 +54,7 @@ func (a *app) output(ctx context.Context, d *database.DB, follow bool) error {
 		}
 	}
 	if follow {
-		if job, err := d.Job(ctx, id); err == nil && job.FinishedAt != nil { // the job may have been retried since
+		if job, err := d.Queue.Job(ctx, id); err == nil && job.FinishedAt != nil { // the job may have been retried since
 			printer.PrintEnd(job.Status)
 		}
 	}

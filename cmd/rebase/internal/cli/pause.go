@@ -91,16 +91,14 @@ type pauseRecord struct {
 
 func (f *pauseFlags) pause(a *app, ctx context.Context, d *database.DB, args []string) (err error) {
 	task := args[0]
-	limited, cancel := d.Limit(ctx)
-	defer cancel()
-	unused, err := action.CheckTypedLane(limited, d.Pool, task, f.lane)
+	unused, err := action.CheckTypedLane(ctx, d.Pool, task, f.lane)
 	if err != nil {
 		return err
 	}
 	if f.lane == "" {
-		err = d.Queue.PauseTask(limited, task)
+		err = d.Queue.PauseTask(ctx, task)
 	} else {
-		err = bridge.PauseLane(limited, d.Queue, task, f.lane, localUser())
+		err = bridge.PauseLane(ctx, d.Queue, task, f.lane, localUser())
 	}
 	if err != nil {
 		return err
@@ -116,13 +114,11 @@ func (f *pauseFlags) pause(a *app, ctx context.Context, d *database.DB, args []s
 
 func (f *pauseFlags) resume(a *app, ctx context.Context, d *database.DB, args []string) error {
 	task := args[0]
-	limited, cancel := d.Limit(ctx)
-	defer cancel()
 	end := endPause
 	if f.endHold {
 		end = endHold
 	}
-	record, text, err := end(limited, d, task, f.lane)
+	record, text, err := end(ctx, d, task, f.lane)
 	if err != nil {
 		return err
 	}

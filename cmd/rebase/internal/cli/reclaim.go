@@ -102,8 +102,6 @@ func (r *reclaim) onCluster(a *app, ctx context.Context, c *database.Cluster) er
 // show prints and selects the workers of one database. A restarted process has the host of its predecessor, so a host
 // selects no live worker.
 func (r *reclaim) show(a *app, ctx context.Context, d *database.DB, _ []string) error {
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
 	workers, err := health.FindWorkers(ctx, d.Pool, r.ids, r.hosts)
 	if err != nil {
 		return err
@@ -146,15 +144,18 @@ func (r *reclaim) ask(a *app, ctx context.Context) error {
 	return a.confirm(ctx, "This will reclaim "+format.Plural(jobs, "job")+" of "+format.Plural(workers, "worker")+".")
 }
 
-// apply reclaims the jobs of the workers that show has selected.
+// apply reclaims the jobs of the workers that show has selected, unless they have sent a heartbeat since.
 func (r *reclaim) apply(a *app, ctx context.Context, d *database.DB, _ []string) error {
 	code := exit.OK
 	for _, w := range r.shown[a.Node] {
-		err := a.reclaimWorker(ctx, d, w)
-		if errors.Is(err, errHeard) {
-			fmt.Fprintf(a.Err, "rebase: reclaim %s: %v\n", terminal.Label(w.ID), err)
+		heard, err := health.HeardSince(ctx, d.Pool, w.ID, w.Seen)
+		if err != nil {
+			return err
+		}
+		if heard && !a.dryRun {
+			fmt.Fprintf(a.Err, "rebase: reclaim %s: the worker has sent another heartbeat, so it keeps its jobs\n", terminal.Label(w.ID))
 			code = exit.Conflict
-		} else if err != nil {
+		} else if err := a.reclaimWorker(ctx, d, w); err != nil {
 			return err
 		}
 	}
@@ -164,9 +165,7 @@ func (r *reclaim) apply(a *app, ctx context.Context, d *database.DB, _ []string)
 func (a *app) reclaimWorker(ctx context.Context, d *database.DB, w health.Worker) (err error) {
 	jobs, done := w.Held, "would reclaim"
 	if !a.dryRun {
-		ctx, cancel := d.LimitMany(ctx, 2)
-		defer cancel()
-		if jobs, err = reclaimUnheard(ctx, d, w); err != nil {
+		if jobs, err = d.Queue.Reclaim(ctx, w.ID); err != nil {
 			return err
 		}
 		done = "reclaimed"
@@ -177,18 +176,4 @@ func (a *app) reclaimWorker(ctx context.Context, d *database.DB, w health.Worker
 		Jobs   int       `json:"jobs"`
 		DryRun bool      `json:"dry_run"`
 	}{w.ID, w.Seen.UTC(), jobs, a.dryRun}, fmt.Sprintf("%s %s of worker %s", done, format.Plural(jobs, "job"), terminal.Label(w.ID)))
-}
-
-var errHeard = errors.New("the worker has sent another heartbeat, so it keeps its jobs")
-
-// reclaimUnheard calls Queue.Reclaim, unless the worker has sent a heartbeat since it was shown.
-func reclaimUnheard(ctx context.Context, d *database.DB, shown health.Worker) (int, error) {
-	heard, err := health.HeardSince(ctx, d.Pool, shown.ID, shown.Seen)
-	switch {
-	case err != nil:
-		return 0, err
-	case heard:
-		return 0, errHeard
-	}
-	return d.Queue.Reclaim(ctx, shown.ID)
 }

@@ -19,7 +19,7 @@ func (a *app) noteNextStep(ctx context.Context, d *database.DB, c *change, err e
 	if !ok {
 		return
 	}
-	job, err := d.Job(ctx, state.ID)
+	job, err := d.Queue.Job(ctx, state.ID)
 	if err != nil || job.Status != state.Status {
 		return
 	}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/display/notation"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 	"github.com/rebasejobs/rebase/internal/store/listing"
+	"github.com/rebasejobs/rebase/internal/upkeep/schedules"
 )
 
 // The command schedules lists schedules. Its subcommands show the runs of one schedule, or change it.
@@ -50,8 +50,6 @@ func (a *app) scheduleCommand(verb, done, short, long string, do func(*rebase.Qu
 }
 
 func (a *app) changeSchedule(ctx context.Context, d *database.DB, verb, done, id string, do func(*rebase.Queue, context.Context, string) error) error {
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
 	if err := do(d.Queue, ctx, id); err != nil {
 		return noSchedule(err, verb, id)
 	}
@@ -88,7 +86,8 @@ func (a *app) fireCommand() *cobra.Command {
 		return nil
 	}
 	cmd.RunE = a.with(func(ctx context.Context, d *database.DB, args []string) error {
-		if err := a.warnOfOverlap(ctx, d, args[0]); err != nil {
+		warning, _ := action.Overlap(ctx, d.Pool, args[0]) // a scheduler's role may not read jobs, and the firing reports other errors
+		if err := a.warn(ctx, warning); err != nil {
 			return err
 		}
 		if !cmd.Flags().Changed("slot") {
@@ -105,19 +104,7 @@ func (a *app) fireCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) warnOfOverlap(ctx context.Context, d *database.DB, id string) error {
-	limited, cancel := d.Limit(ctx)
-	defer cancel()
-	warning, _ := action.Overlap(limited, d.Pool, id) // a scheduler's role may not read jobs, and the firing reports other errors
-	if warning == "" {
-		return nil
-	}
-	return a.warn(ctx, warning)
-}
-
 func (a *app) fireSlot(ctx context.Context, d *database.DB, id string, slot time.Time) error {
-	ctx, cancel := d.Limit(ctx)
-	defer cancel()
 	fired, err := d.Queue.FireScheduleAt(ctx, id, slot)
 	if err != nil {
 		return noSchedule(err, "fire", id)
@@ -140,18 +127,20 @@ func (a *app) schedules(ctx context.Context, d *database.DB, _ []string) error {
 	if err != nil {
 		return err
 	}
-	failed, err := d.FailedSchedules(ctx)
-	if err != nil { // for example, the role may read only the schedules
+	failed := map[string]schedules.Failure{}
+	if err := d.Pool.Read(ctx, schedules.ReadFailed(failed)); err != nil { // for example, the role may read only the schedules
 		fmt.Fprintln(a.Err, "note: the list does not show which last runs have failed: "+terminal.Clean(a.message(err)))
 	}
 	t := a.ScheduleTable()
 	n := 0
-	err = d.Schedules(ctx, func(s *rebase.ScheduleState) error {
+	for s, err := range d.Queue.Schedules(ctx) {
+		if err == nil {
+			err = t.Schedule(s, failed[s.ID], now)
+		}
+		if err != nil {
+			return err
+		}
 		n++
-		return t.Schedule(s, failed[s.ID], now)
-	})
-	if err != nil {
-		return err
 	}
 	t.Flush()
 	if n == 0 && !a.JSON {
@@ -183,11 +172,9 @@ func (a *app) runsCommand() *cobra.Command {
 }
 
 func (a *app) runs(ctx context.Context, d *database.DB, id string, limit int) error {
-	limited, cancel := d.Limit(ctx)
-	defer cancel()
-	schedule, err := selection.Schedule(limited, d.Queue, id)
+	schedule, err := selection.Schedule(ctx, d.Queue, id)
 	if err != nil {
-		return cmp.Or(context.Cause(limited), err)
+		return err
 	}
 	if schedule == nil {
 		return noSchedule(rebase.ErrNotFound, "runs", id)

@@ -45,6 +45,9 @@ func newSearch(ctx context.Context, d *database.DB, f *input.Filter) (*search, e
 	return &search{Search: s, flags: f, now: now}, nil
 }
 
+// rewind returns a restricted search to its first page.
+func (s *search) rewind() { s.Search = s.whole }
+
 // parts returns the whole selection of a restricted search, however far the search has come.
 func (s *search) parts() (parts []listing.Part, err error) {
 	f := s.whole.Filter

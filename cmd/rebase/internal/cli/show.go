@@ -9,6 +9,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/input"
+	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
@@ -21,14 +22,14 @@ func (a *app) showCommand() *cobra.Command {
 		Long: "Shows a job: the reason for its state, its row, its steps and signals, its attempts, and its payload.\nFor a webhook, it also shows the decoded body. With --json, each step has its whole value.",
 		Args: input.TakesIDs(&a.ids, 1, 1),
 		RunE: a.with(func(ctx context.Context, d *database.DB, _ []string) error {
-			read := func(s rebase.StepInfo) (json.RawMessage, error) { return d.WholeValue(ctx, a.ids[0], s) }
-			limited, cancel := d.Limit(ctx)
-			defer cancel()
-			x, err := d.Queue.Explain(limited, a.ids[0])
+			read := func(s rebase.StepInfo) (json.RawMessage, error) {
+				return details.WholeValue(ctx, d.Pool, a.ids[0], string(s.Kind), s.Name, s.At)
+			}
+			x, err := d.Queue.Explain(ctx, a.ids[0])
 			if err != nil {
 				return noJob(err, "show", a.ids[0])
 			}
-			children, err := listing.CountChildren(limited, d.Pool, a.ids[0])
+			children, err := listing.CountChildren(ctx, d.Pool, a.ids[0])
 			if err != nil {
 				return err
 			}

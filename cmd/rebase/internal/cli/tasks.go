@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/database"
 	"github.com/rebasejobs/rebase/cmd/rebase/internal/terminal"
 )
@@ -64,11 +63,13 @@ func (a *app) scheduleIDs(cmd *cobra.Command, args []string, _ string) ([]string
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	return a.completing(cmd, func(ctx context.Context, d *database.DB) (ids []string, err error) {
-		err = d.Schedules(ctx, func(s *rebase.ScheduleState) error {
+		for s, err := range d.Queue.Schedules(ctx) {
+			if err != nil {
+				return nil, err
+			}
 			ids = append(ids, s.ID)
-			return nil
-		})
-		return ids, err
+		}
+		return ids, nil
 	})
 }
 

@@ -46,8 +46,6 @@ func (a *app) unsubscribe(ctx context.Context, d *database.DB, topic, task strin
 		if err := a.confirm(ctx, "This will unsubscribe "+what+"."); err != nil {
 			return err
 		}
-		ctx, cancel := d.Limit(ctx)
-		defer cancel()
 		if err := d.Queue.Unsubscribe(ctx, topic, task); err != nil {
 			return err
 		}

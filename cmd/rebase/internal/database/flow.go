@@ -82,7 +82,7 @@ group by e.status, e.task`
 
 // Count counts the events since the last call.
 func (f *Flow) Count(ctx context.Context, d *DB) error {
-	return d.in(ctx, func(ctx context.Context, tx pg.Tx) error {
+	return d.in(ctx, func(tx pg.Tx) error {
 		var upto time.Time
 		if err := tx.QueryRow(ctx, flowNowSQL).Scan(&upto); err != nil {
 			return err

@@ -3,8 +3,6 @@ package database
 import (
 	"context"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -32,11 +30,7 @@ order by 1`
 
 // TaskNames returns the names of the tasks that the queue knows, in their order.
 func (d *DB) TaskNames(ctx context.Context) (names []string, err error) {
-	err = d.in(ctx, func(ctx context.Context, tx pg.Tx) error {
-		rows, _ := tx.Query(ctx, taskNamesSQL) // CollectRows returns the error
-		names, err = pgx.CollectRows(rows, pgx.RowTo[string])
-		return err
-	})
+	err = d.Pool.Read(ctx, pg.Statement{SQL: taskNamesSQL, Rows: pg.Column(&names)})
 	return names, err
 }
 
@@ -61,10 +55,6 @@ limit $3`
 
 // Stops returns the first pauses and holds that stop jobs of a lane or, if it is "", any jobs of the task.
 func (d *DB) Stops(ctx context.Context, task, lane string, limit int) (stops []Stop, err error) {
-	err = d.in(ctx, func(ctx context.Context, tx pg.Tx) error {
-		rows, _ := tx.Query(ctx, stopsSQL, task, lane, limit) // CollectRows returns the error
-		stops, err = pgx.CollectRows(rows, pgx.RowToStructByPos[Stop])
-		return err
-	})
+	err = d.Pool.Read(ctx, pg.Statement{SQL: stopsSQL, Args: []any{task, lane, limit}, Rows: pg.Structs(&stops)})
 	return stops, err
 }

@@ -4,8 +4,10 @@ import (
 	"context"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
@@ -63,4 +65,34 @@ func TestAWaitForBusyConnectionsIsNotAFailedConnection(t *testing.T) {
 	}
 	_, err := d.Stats(t.Context())
 	require.Contains(t, database.Reason(err, limit, pg.Schema{}), "increase --timeout")
+}
+
+// The caller sets no deadline, as in a bulk action.
+func TestTheTimeoutEndsEachKindOfStatementThatHangs(t *testing.T) {
+	t.Parallel()
+	d := open(t, pgtest.Empty(t).Config())
+	const hang = `select pg_sleep(3600)`
+	for name, send := range map[string]func() error{
+		"a batch": func() error { return d.Pool.Trip(t.Context(), pg.Statement{SQL: hang}) },
+		"a query": func() error { return d.Pool.QueryRow(t.Context(), hang).Scan(nil) },
+	} {
+		require.True(t, database.TooLong(send()), name)
+	}
+}
+
+func TestEachBatchOfACallHasTheWholeTimeout(t *testing.T) {
+	t.Parallel()
+	config, err := pgxpool.ParseConfig("postgres://user@unused.example/shop")
+	require.NoError(t, err)
+	open(t, config)
+	tracer := config.ConnConfig.Tracer.(pgx.BatchTracer)
+	synctest.Test(t, func(t *testing.T) {
+		for range 3 {
+			ctx := tracer.TraceBatchStart(t.Context(), nil, pgx.TraceBatchStartData{})
+			time.Sleep(limit - 1)
+			require.NoError(t, ctx.Err())
+			tracer.TraceBatchEnd(ctx, nil, pgx.TraceBatchEndData{})
+			require.ErrorIs(t, ctx.Err(), context.Canceled, "the end releases the timer")
+		}
+	})
 }
