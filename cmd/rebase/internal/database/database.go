@@ -10,7 +10,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"strconv"
 	"sync"
 	"time"
 
@@ -94,23 +93,6 @@ func (d *DB) Waits(ctx context.Context, jobs []*rebase.Job, into map[int64]listi
 	return health.Operator(d.Queue).Waits(ctx, jobs, into)
 }
 
-// settingsSQL makes a transaction independent of the role's settings. The planner then knows the parameters, which it
-// needs to use partial indexes.
-const settingsSQL = `
-select pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), pg_catalog.set_config('client_encoding', 'UTF8', true),
-  pg_catalog.set_config('jit', 'off', true), pg_catalog.set_config('plan_cache_mode', 'force_custom_plan', true), pg_catalog.set_config('lock_timeout', '2s', true),
-  pg_catalog.set_config('enable_seqscan', 'off', true), pg_catalog.set_config('statement_timeout', $1, true)`
-
-// in runs f in its own transaction, which is independent of the role's settings.
-func (d *DB) in(ctx context.Context, f func(tx pg.Tx) error) error {
-	return d.Pool.InTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pg.Tx) error {
-		if _, err := tx.Exec(ctx, settingsSQL, strconv.FormatInt(max(d.timeout.Milliseconds(), 1), 10)); err != nil {
-			return err
-		}
-		return f(tx)
-	})
-}
-
 // Now returns the time of the database server. All ages use it, because the clock of this host may be wrong.
 func (d *DB) Now(ctx context.Context) (now time.Time, err error) {
 	err = d.Pool.Read(ctx, pg.Statement{SQL: `select now()`, Rows: pg.Scan(&now)})
@@ -127,11 +109,7 @@ func (d *DB) Migrated(ctx context.Context) error {
 }
 
 // Version returns the version of the schema, or 0 if there is none.
-func (d *DB) Version(ctx context.Context) (version int, err error) {
-	err = d.in(ctx, func(tx pg.Tx) error {
-		v, err := schema.ReadVersions(ctx, tx)
-		version = v.Applied
-		return err
-	})
-	return version, err
+func (d *DB) Version(ctx context.Context) (int, error) {
+	v, err := schema.ReadVersions(ctx, d.Pool)
+	return v.Applied, err
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase/internal/pg"
 )
 
@@ -82,62 +80,55 @@ group by e.status, e.task`
 
 // Count counts the events since the last call.
 func (f *Flow) Count(ctx context.Context, d *DB) error {
-	return d.in(ctx, func(tx pg.Tx) error {
-		var upto time.Time
-		if err := tx.QueryRow(ctx, flowNowSQL).Scan(&upto); err != nil {
+	var upto time.Time
+	if err := d.Pool.Read(ctx, pg.Statement{SQL: flowNowSQL, Rows: pg.Scan(&upto)}); err != nil {
+		return err
+	}
+	s := sample{counts: map[string]map[string]float64{}}
+	if f.upto.IsZero() {
+		from := upto.Add(-10 * time.Second)
+		if err := d.Pool.Read(ctx, pg.Statement{SQL: flowBeginSQL, Args: []any{from, flowCap}, Rows: pg.Scan(&f.mark, &s.capped)}); err != nil {
 			return err
 		}
-		s := sample{counts: map[string]map[string]float64{}}
-		if f.upto.IsZero() {
-			f.upto = upto.Add(-10 * time.Second)
-			if err := tx.QueryRow(ctx, flowBeginSQL, f.upto, flowCap).Scan(&f.mark, &s.capped); err != nil {
-				return err
-			}
-		}
-		if !upto.After(f.upto) {
-			return nil // the clock was set back
-		}
-		s.seconds = upto.Sub(f.upto).Seconds()
-		if err := f.countUntil(ctx, tx, upto, &s); err != nil {
-			return err
-		}
-		f.upto = upto
-		f.samples = append(f.samples, s)
-		if len(f.samples) > flowWindow {
-			f.samples = f.samples[1:]
-		}
-		return nil
-	})
+		f.upto = from
+	}
+	if !upto.After(f.upto) {
+		return nil // the clock was set back
+	}
+	s.seconds = upto.Sub(f.upto).Seconds()
+	if err := f.countUntil(ctx, d.Pool, upto, &s); err != nil {
+		return err
+	}
+	f.upto = upto
+	f.samples = append(f.samples, s)
+	if len(f.samples) > flowWindow {
+		f.samples = f.samples[1:]
+	}
+	return nil
 }
 
-func (f *Flow) countUntil(ctx context.Context, tx pg.Tx, upto time.Time, s *sample) error {
-	rows, _ := tx.Query(ctx, flowSQL, f.mark, f.upto, upto, flowCap) // ForEachRow returns the error
+func (f *Flow) countUntil(ctx context.Context, pool pg.Pool, upto time.Time, s *sample) error {
 	var kind, task string
 	var n int
 	var edge int64
 	sums := map[string]int{}
-	_, err := pgx.ForEachRow(rows, []any{&kind, &task, &n, &edge}, func() error {
+	add := func() {
 		sums[kind] += n
 		f.mark = max(f.mark, edge)
 		if kind == "cancelled" { // these jobs only use up the limit
-			return nil
+			return
 		}
 		if s.counts[task] == nil {
 			s.counts[task] = map[string]float64{}
 		}
 		s.counts[task][kind] += float64(n)
-		return nil
-	})
-	if err != nil {
-		return err
 	}
-	if sums["enqueued"] >= flowCap { // otherwise the next queries would count the remaining rows, too late
-		if err := tx.QueryRow(ctx, flowEndSQL).Scan(&f.mark); err != nil {
-			return err
-		}
+	err := pool.Read(ctx, pg.Statement{SQL: flowSQL, Args: []any{f.mark, f.upto, upto, flowCap}, Rows: pg.Each(add, &kind, &task, &n, &edge)})
+	if err == nil && sums["enqueued"] >= flowCap { // otherwise the next queries would count the remaining rows, too late
+		err = pool.Read(ctx, pg.Statement{SQL: flowEndSQL, Rows: pg.Scan(&f.mark)})
 	}
 	s.capped = s.capped || max(sums["enqueued"], sums["succeeded"]+sums["cancelled"], sums["failed"]) >= flowCap
-	return nil
+	return err
 }
 
 // Rates are the numbers of events per second: jobs that were enqueued, that succeeded, and that failed for good.
