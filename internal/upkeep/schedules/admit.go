@@ -55,11 +55,6 @@ func (f *Firer) Admit(ctx context.Context, tx pg.Tx, handled []string) error {
 		"choose another id or, if you are renaming the task, register both names", mine, theirs)}
 }
 
-// A rowReader is a pg.Pool or a pg.Tx.
-type rowReader interface {
-	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
-}
-
 // sameSlotsSQL also runs in transactions of the caller, under any search_path. It relies on the primary key.
 const sameSlotsSQL = `
 select exists (
@@ -71,7 +66,7 @@ select exists (
 // CheckZone returns an *Error for a zone with an interval above an hour, whose author expects local times. If the
 // schedule is already stored with both, its users rely on the slots that it has. With a shorter interval, a zone is the
 // way to get a local Job.Slot.
-func (p *Planned) CheckZone(ctx context.Context, db rowReader) error {
+func (p *Planned) CheckZone(ctx context.Context, db pg.Querier) error {
 	if p.Every <= time.Hour || p.Zone == "UTC" {
 		return nil
 	}
