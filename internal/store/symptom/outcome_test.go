@@ -228,7 +228,7 @@ func TestAJobWithinTheTimeoutOfItsWorkerDoesNotHang(t *testing.T) {
 	r.Claimed(r.Enqueue(task, nil))
 	r.IdleWorker(task)
 	r.AgeJobs("40 min")
-	for timeout, hanging := range map[string]int{`'0'`: 1, `'10 min'`: 1, `'1 hour'`: 0, `null`: 0} { // null is in a row of schema version 31
+	for timeout, hanging := range map[string]int{`'0'`: 1, `'10 min'`: 1, `'1 hour'`: 0} {
 		r.Exec(`update rebase.workers set timeout = ` + timeout)
 		require.Equal(t, hanging, r.symptoms().Hanging, timeout)
 	}

@@ -174,9 +174,6 @@ func left(a, b *record.State) string {
 		if !a.Begun {
 			return unless(given && b.Status == "pending", "reaped before it began, and the attempt was not given back")
 		}
-		if b.Crashes == 1 && b.Status == "pending" { // a worker of the last release keeps the attempt
-			return unless(given || kept, how+", and the attempts changed")
-		}
 	}
 	return unless(kept, how+", and the attempts changed")
 }
