@@ -143,12 +143,14 @@ func TestANewWorkerSoonTakesBackTheJobsOfADefaultShutdown(t *testing.T) {
 	harness.Kill(d.proxy)
 	require.LessOrEqual(t, d.leaseEnds(), 18*time.Second)
 
-	r.Expire()
 	reaper := stepper.NewReaper(r.Worker(nil))
 	defer reaper.Close()
-	tokens, err := reaper.Look(t.Context(), 14*time.Second)
-	require.NoError(t, err)
-	require.Len(t, tokens, 1)
+	r.Until(func() bool { // a renewal that has already reached the server can still extend the lease
+		r.Expire()
+		tokens, err := reaper.Look(t.Context(), 14*time.Second)
+		require.NoError(t, err)
+		return len(tokens) == 1
+	}, "the reaper finds the claim")
 	d.end()
 }
 
