@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -19,7 +20,6 @@ type deadPage struct {
 	Heading string
 	Groups  [][]*selection.Group // the groups of each task
 	Counted bool                 // there are more dead letters than the groups contain
-	Risky   bool                 // a redrive may harm the parents or children of the jobs
 	Tried   *tried
 }
 
@@ -51,7 +51,6 @@ func (v *view) dead(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	p.Risky = v.Operator != "" && v.harmsFamilies(ctx, list)
 	shown := v.countDead(ctx, task, total)
 	p.Heading = v.deadHeading(task, shown, total, largest, len(byError))
 	return page{file: "dead.html", Title: format.Plural(shown, "dead letter"), Data: p}, nil
@@ -120,17 +119,10 @@ func (v *view) tried(ctx context.Context) (*tried, error) {
 		{rebase.StatusSucceeded, "has succeeded", "have succeeded"}, {rebase.StatusFailed, "has failed again", "have failed again"},
 		{rebase.StatusRunning, "is running", "are running"}, {rebase.StatusPending, "waits", "wait"}, {rebase.StatusCancelled, "was cancelled", "were cancelled"},
 	} {
-		switch n[s.status] {
-		case 0:
-		case 1:
-			parts = append(parts, "1 "+s.one)
-		default:
-			parts = append(parts, fmt.Sprintf("%d %s", n[s.status], s.many))
+		if n[s.status] > 0 {
+			parts = append(parts, format.Either(n[s.status], s.one, s.many))
 		}
 	}
-	if len(parts) == 0 {
-		parts = []string{"none exists any more"}
-	}
-	t.Text = fmt.Sprintf("Of the %s that were redriven, %s.", format.Plural(len(f.IDs.Slice()), "job"), strings.Join(parts, ", "))
+	t.Text = fmt.Sprintf("Of the %s that were redriven, %s.", format.Plural(len(f.IDs.Slice()), "job"), cmp.Or(strings.Join(parts, ", "), "none exists any more"))
 	return t, nil
 }

@@ -2,7 +2,6 @@ package dashboard
 
 import (
 	"fmt"
-	"net/url"
 	"strconv"
 	"strings"
 
@@ -53,9 +52,6 @@ var dids = map[string]string{
 	"enable":  "The endpoint is enabled. Deliveries that were cancelled while it was disabled stay cancelled.",
 }
 
-// reportOn returns the message of an action on a task, a schedule, a worker or an endpoint.
-func reportOn(did, name string) url.Values { return url.Values{"did": {did}, "name": {name}} }
-
 // Did returns nil if no action led to the page.
 func (v *view) Did() *did {
 	name := v.Query.Get("did")
@@ -89,12 +85,9 @@ func (v *view) changed() *did {
 	if verb == nil || err != nil || n < 0 {
 		return nil
 	}
-	d := &did{Mark: "succeeded", Text: format.Number(n) + " jobs were " + verb.done + "."}
-	switch n {
-	case 0:
+	d := &did{Mark: "succeeded", Text: format.Either(n, "job was ", "jobs were ") + verb.done + "."}
+	if n == 0 {
 		d = &did{Mark: "watch", Text: "No job was " + verb.done + "."}
-	case 1:
-		d.Text = "1 job was " + verb.done + "."
 	}
 	if verb.does == action.RunNow && d.Mark == "succeeded" && v.Screen != "job" { // the page of a job shows its wait
 		d.Text += " " + waitsAgain

@@ -60,9 +60,7 @@ func (v *view) jobs(ctx context.Context) (page, error) {
 	}
 	q := selection.Of(v.Query)
 	p.More = len(q) > len(selection.Of(url.Values{"task": q["task"], "status": q["status"], "state": q["state"]}))
-	if err := v.complete(ctx, p, &f); err != nil {
-		return page{}, err
-	}
+	v.complete(ctx, p, &f)
 	p.OtherID, _ = strconv.ParseInt(v.Query.Get("or-job"), 10, 64) // most addresses have none
 	p.Of = q.Encode()
 	heading := p.heading(&f, q)
@@ -100,22 +98,16 @@ order by n.task
 limit 500`
 
 // complete adds the parts without which the page is still useful.
-func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection) error {
+func (v *view) complete(ctx context.Context, p *jobsPage, f *selection.Selection) {
 	p.Tabs = v.tabs()
-	parts := []part{v.readWaits(ctx, p.Jobs)}
+	v.readWaits(ctx, p.Jobs)
 	if f.Status == rebase.StatusRunning {
-		parts = append(parts, part{"the progress of the jobs", func() (err error) {
-			p.Running, err = v.running(ctx, p.Jobs)
-			return err
-		}})
+		p.Running = v.running(ctx, "the progress of the jobs", p.Jobs...)
 	}
-	parts = append(parts, part{"the tasks that the filter suggests", func() error {
-		return v.Pool.Read(ctx, pg.Statement{SQL: taskNamesSQL, Rows: pg.Column(&p.Tasks)})
-	}})
+	v.optional(ctx, "the tasks that the filter suggests", v.Pool.Read(ctx, pg.Statement{SQL: taskNamesSQL, Rows: pg.Column(&p.Tasks)}))
 	if !p.More {
-		parts = append(parts, part{"the numbers of the tabs", func() error { return v.countTabs(ctx, p.Tabs, f.Task) }})
+		v.optional(ctx, "the numbers of the tabs", v.countTabs(ctx, p.Tabs, f.Task))
 	}
-	return v.readParts(ctx, parts...)
 }
 
 // list reads a page of jobs. Pending jobs are in the order of their index, by task, lane and run time: sorting them by

@@ -14,29 +14,24 @@ import (
 // The action that marks a job as succeeded. It interrupts a running job only if its question has announced that.
 
 func (v *view) askMark(ctx context.Context) (question, error) {
-	j, err := v.Queue.Job(ctx, v.jobID())
+	q, j, err := v.aboutJob(ctx, action.Mark, "Mark job %d of %s as succeeded?", "Mark as succeeded")
 	if err != nil {
-		return question{}, err
+		return q, err
 	}
-	q := v.aboutJob(j, "Mark job %d of %s as succeeded?", "Mark as succeeded")
 	q.Reason = true
-	switch {
-	case j.Status == rebase.StatusRunning:
+	q.Effects = []string{"The job ends without running. Do this if you have done its work by hand."}
+	if j.Status == rebase.StatusRunning {
 		q.Button = "Interrupt and mark as succeeded"
 		q.Action += "&force=1"
 		q.Effects = []string{
 			"The job is running. The context of its handler ends, and the job does not run again. Do this if you have done its work by hand.",
 			handlerMayContinue + " Other jobs do not wait until it has returned.",
 		}
-	case action.Mark.Changes(j.Status):
-		q.Effects = []string{"The job ends without running. Do this if you have done its work by hand."}
-	default:
-		return question{}, &rebase.StateError{ID: j.ID, Status: j.Status}
 	}
 	if j.WaitsForChildren() {
 		q.Effects = append(q.Effects, "Its children do not end with it.")
 	}
-	q.Others = v.effects(ctx, listing.Mark, j.ID)
+	q.Others, _ = v.effects(ctx, listing.Mark, j.ID)
 	return q, nil
 }
 

@@ -16,7 +16,8 @@ import (
 
 type overviewPage struct {
 	*health.Report
-	outlines map[string]*activity.Outline // by task; nil if they were not read in time
+	outlines map[string]*activity.Outline // by task
+	Charted  bool                         // the outlines were read in time
 	Problems []problem
 }
 
@@ -32,11 +33,10 @@ func (v *view) overview(ctx context.Context) (page, error) {
 	for _, f := range report.Findings {
 		p.Problems = append(p.Problems, problem{f})
 	}
-	outlines, err := activity.OfAll(ctx, v.Pool, v.Now)
-	if err == nil {
-		p.outlines = outlines
-	}
-	return page{file: "overview.html", Title: report.Title, Data: p}, v.optional(ctx, "the charts", err)
+	p.outlines, err = activity.OfAll(ctx, v.Pool, v.Now)
+	p.Charted = err == nil
+	v.optional(ctx, "the charts", err)
+	return page{file: "overview.html", Title: report.Title, Data: p}, nil
 }
 
 func (v *view) check(ctx context.Context) (*health.Report, error) {
@@ -65,9 +65,6 @@ func (v *view) writeVerdict(w http.ResponseWriter) {
 	}
 	_ = json.NewEncoder(w).Encode(report) // an error means that the client has gone
 }
-
-// Charted reports whether the table has charts.
-func (p *overviewPage) Charted() bool { return p.outlines != nil }
 
 // Spark returns the small chart of a task.
 func (p *overviewPage) Spark(task string) chart.Spark { return chart.SparkOf(p.outlines[task]) }

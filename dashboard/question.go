@@ -6,6 +6,7 @@ import (
 	"net/url"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/selection"
 )
 
@@ -25,13 +26,21 @@ var questions = map[string]func(*view, context.Context) (question, error){
 	"reclaim": (*view).askReclaim, "fire": (*view).askFire,
 }
 
-// aboutJob returns the question for the action of the address. Its heading contains the id and the task of the job.
-func (v *view) aboutJob(j *rebase.Job, heading, button string) question {
+// aboutJob returns the question for an action that takes a running job, and the job of the address. Its heading contains
+// the id and the task of the job.
+func (v *view) aboutJob(ctx context.Context, a *action.Action, heading, button string) (question, *rebase.Job, error) {
+	j, err := v.Queue.Job(ctx, v.jobID())
+	if err == nil && j.Status != rebase.StatusRunning && !a.Changes(j.Status) {
+		err = &rebase.StateError{ID: j.ID, Status: j.Status}
+	}
+	if err != nil {
+		return question{}, nil, err
+	}
 	address := v.jobQuery(j.ID)
 	q := question{Heading: fmt.Sprintf(heading, j.ID, v.redacted(j).Task), Button: button, Back: selection.Link("job", address)}
 	address.Set("do", v.Query.Get("do"))
 	q.Action = selection.Link("job", address)
-	return q
+	return q, j, nil
 }
 
 func (v *view) askDisable(context.Context) (question, error) {

@@ -8,16 +8,16 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
+	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/store/listing"
 )
 
-// Retries and redrives of jobs with idempotency keys. A preview counts only the jobs that will run, and warns of old
-// payloads. A button without a preview leads to one if its job may be outdated, concerns its family, has an
-// expiry, or has failed after a timeout.
+// Retries and redrives. A preview counts only the jobs that will run. It warns of old payloads, shows what the action
+// means for parents and children, and has the buttons that repair them. A button without a preview leads to one if that
+// has such a warning or note.
 
-// forecast removes the jobs that will stay from a preview, and adds the warnings.
-func (v *view) forecast(ctx context.Context, p *confirmPage) {
-	var keys listing.Keys
+// forecast removes the jobs that will stay from a preview, and adds the warnings. It returns the choices of keys.
+func (v *view) forecast(ctx context.Context, p *confirmPage) (keys listing.Keys) {
 	if p.does == action.Retry {
 		keys.Retried = p.counted
 	}
@@ -33,15 +33,31 @@ func (v *view) forecast(ctx context.Context, p *confirmPage) {
 		first := v.familiesOf(v.r.Context(), p.first())
 		p.splitsFamily = len(first.Children) > 0 || first.Err != nil
 	}
+	return keys
+}
+
+// familiesOf returns the preview for a retry of the jobs. If the time is over, the page names it as unknown.
+func (v *view) familiesOf(ctx context.Context, ids []int64) action.Families {
+	f := action.FamiliesOf(ctx, v.Pool, ids)
+	v.tooLate(ctx, "parents and children", f.Err) // the preview has a warning for any other error
+	return f
+}
+
+// Command returns the line for a terminal that takes the step of a note.
+func (v *view) Command(s action.Step) string {
+	if v.Node != "" {
+		s.Args += " --node " + format.ShellWord(v.Node)
+	}
+	return v.Pool.Schema.Command(s.Args)
 }
 
 // retryJob makes one finished job pending.
 func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error) {
-	keys := &listing.Keys{Retried: []int64{id}}
 	limited, cancel := context.WithTimeout(ctx, v.patience)
 	defer cancel()
-	f := action.ForecastOf(limited, v.Pool, keys, []int64{id})
-	if v.Screen != "confirm" && (len(f.Warnings()) > 0 || v.hasNotes(ctx, id)) {
+	p := &confirmPage{verb: verbs["retry"], counted: []int64{id}}
+	keys := v.forecast(limited, p)
+	if v.Screen != "confirm" && len(p.Effects)+len(p.Notes) > 0 {
 		v.Query.Set("do", "retry") // a redrive would leave a job that has expired, or that a newer one has superseded
 		return v.ask("id"), nil
 	}
@@ -55,12 +71,6 @@ func (v *view) retryJob(ctx context.Context, do string, id int64) (effect, error
 			Link{fmt.Sprint("See job ", taken.ID), v.Via(fmt.Sprint("job?id=", taken.ID))}, Link{fmt.Sprint("Back to job ", id), v.Via(fmt.Sprint("job?id=", id))})
 	}
 	return e, err
-}
-
-// hasNotes reports whether the preview of the job's retry concerns its family, a timeout or its expiry.
-func (v *view) hasNotes(ctx context.Context, id int64) bool {
-	ids := []int64{id}
-	return v.concernsFamily(ctx, id) || action.RepeatNotes(ctx, v.Pool, ids) != nil || action.Retry.ExpiryWarnings(ctx, v.Pool, ids) != nil
 }
 
 // unordered is the warning after a redrive that had no time to choose the job of each key.

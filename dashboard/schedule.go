@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/display/format"
@@ -21,8 +19,7 @@ import (
 
 type schedulePage struct {
 	*rebase.ScheduleState
-	Heading string
-	Runs    []slotRun // the latest first
+	Runs []slotRun // the latest first
 }
 
 // A slotRun is a slot that has fired.
@@ -49,18 +46,17 @@ func (v *view) schedule(ctx context.Context) (page, error) {
 		return page{}, cmp.Or(err, rebase.ErrNotFound)
 	}
 	p := &schedulePage{ScheduleState: s}
-	err = v.Pool.Read(ctx, pg.Statement{SQL: slotsSQL, Args: []any{id}, Rows: collect(&p.Runs, pgx.RowToStructByPos[slotRun])})
-	for i := 0; i < len(p.Runs) && err == nil; i++ {
+	err = v.Pool.Read(ctx, pg.Statement{SQL: slotsSQL, Args: []any{id}, Rows: collect(&p.Runs)})
+	for i := range p.Runs {
 		r := &p.Runs[i]
 		r.Key = selection.SlotKey(id, r.Slot)
-		err = v.findRun(ctx, r, len(p.Runs)-i)
+		v.findRun(ctx, r, len(p.Runs)-i)
 	}
-	p.Heading = p.heading()
 	return page{file: "schedule.html", Title: id, Data: p}, err
 }
 
 // findRun finds the job of a slot. left is the number of searches that share the rest of the page's time.
-func (v *view) findRun(ctx context.Context, r *slotRun, left int) error {
+func (v *view) findRun(ctx context.Context, r *slotRun, left int) {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/time.Duration(min(left, 4)))
 	defer cancel()
@@ -71,26 +67,24 @@ func (v *view) findRun(ctx context.Context, r *slotRun, left int) error {
 		}
 		f.Limit = 1
 		for j, err := range selection.Jobs(ctx, v.Queue, f, v.View(listing.NoPayloads)) {
-			if err != nil {
-				return v.optional(ctx, "the outcomes of some runs", err)
+			v.optional(ctx, "the outcomes of some runs", err)
+			if err == nil {
+				v.Hide(j)
+				r.Job = j
 			}
-			v.Hide(j)
-			r.Job = j
-			return nil
+			return
 		}
 	}
 	r.Gone = true
-	return nil
 }
 
-// heading counts the outcomes. That of a job that was deleted or not found in time is unknown.
-func (p *schedulePage) heading() string {
+// Heading counts the outcomes. That of a job that was deleted or not found in time is unknown.
+func (p *schedulePage) Heading() string {
 	count := map[rebase.Status]int{}
-	unknown := 0
+	unknown := len(p.Runs)
 	for _, r := range p.Runs {
-		if r.Job == nil {
-			unknown++
-		} else {
+		if r.Job != nil {
+			unknown--
 			count[r.Job.Status]++
 		}
 	}

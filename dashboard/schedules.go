@@ -55,8 +55,8 @@ func (v *view) schedules(ctx context.Context) (page, error) {
 			next = s.NextRunAt
 		}
 	}
-	err = v.optional(ctx, "the last outcomes", v.readOutcomes(ctx, p.List, p.Last))
-	return page{file: "schedules.html", Title: p.heading(v.Now, next), Data: p}, err
+	v.optional(ctx, "the last outcomes", v.readOutcomes(ctx, p.List, p.Last))
+	return page{file: "schedules.html", Title: p.heading(v.Now, next), Data: p}, nil
 }
 
 // heading describes the schedules. next is their earliest firing, or zero if none fires.
@@ -88,37 +88,17 @@ func (p *schedulesPage) heading(now, next time.Time) string {
 }
 
 // firedSQL finds the job that FireSchedule has made after the time $2, because that call returns no id.
-const firedSQL = `select r.id, r.created_at from ` + action.RunsSQL + ` r where r.extra and r.created_at >= $2 order by r.id desc limit 1`
+const firedSQL = `select r.id from ` + action.RunsSQL + ` r where r.extra and r.created_at > $2 order by r.id desc limit 1`
 
-// changedSQL returns the time of the latest edit of a schedule. Workers fire it without changing that time.
-const changedSQL = `select s.updated_at from rebase.schedules s where s.id = $1`
-
-// lastFiringSQL also counts a firing after the time $2, by a worker or an operator. It relies on the primary keys.
-const lastFiringSQL = `
-select coalesce(greatest((` + changedSQL + `),
-  (select k.fired_at from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 1),
-  (select f.created_at from (` + firedSQL + `) f)), 'epoch')`
-
-func (v *view) scheduleState(ctx context.Context) (state, error) {
-	return v.stateSince(ctx, "the schedule has changed", changedSQL, v.Query.Get("schedule"))
-}
-
-func (v *view) firingState(ctx context.Context) (state, error) {
-	return v.stateSince(ctx, "the schedule has fired or changed", lastFiringSQL, v.Query.Get("schedule"), v.shown)
-}
-
-// changeSchedule pauses, resumes or deletes a schedule.
-func (v *view) changeSchedule(ctx context.Context) (effect, error) {
-	do, id := v.Query.Get("do"), v.Query.Get("schedule")
-	e := effect{report: reportOn(do, id), about: []any{"schedule", id}}
-	switch do {
-	case "pause-schedule":
-		return e, v.Queue.PauseSchedule(ctx, id)
-	case "resume-schedule":
-		return e, v.Queue.ResumeSchedule(ctx, id)
-	}
-	return e, v.Queue.DeleteSchedule(ctx, id)
-}
+// Workers fire a schedule without changing its updated_at. These statements rely on the primary keys.
+var (
+	scheduleState = stateSince("the schedule has changed", `select s.updated_at > $2 from rebase.schedules s where s.id = $1`, "schedule")
+	firingState   = stateSince("the schedule has fired or changed", `
+select greatest(s.updated_at, (select k.fired_at from rebase.schedule_slots k where k.schedule_id = $1 order by k.slot desc limit 1)) > $2
+  or exists (`+firedSQL+`)
+from rebase.schedules s
+where s.id = $1`, "schedule")
+)
 
 func (v *view) askFire(ctx context.Context) (question, error) {
 	id := v.Query.Get("schedule")
@@ -130,7 +110,7 @@ func (v *view) askFire(ctx context.Context) (question, error) {
 
 func (v *view) fire(ctx context.Context) (effect, error) {
 	id := v.Query.Get("schedule")
-	e := effect{report: reportOn("fire", id), about: []any{"schedule", id}}
+	e := v.effectOn("schedule")
 	warning, err := action.Overlap(ctx, v.Pool, id)
 	if warning != "" && !v.Query.Has("asked") {
 		return v.ask("schedule"), nil
@@ -142,7 +122,7 @@ func (v *view) fire(ctx context.Context) (effect, error) {
 		return e, err
 	}
 	var job int64
-	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{id, v.Now}, Rows: pg.Scan(&job, nil)}) // only the link would be missing
+	_ = v.Pool.Read(ctx, pg.Statement{SQL: firedSQL, Args: []any{id, v.Now}, Rows: pg.Scan(&job)}) // only the link would be missing
 	e.jobs = 1
 	e.report.Set("job", fmt.Sprint(job))
 	return e, nil

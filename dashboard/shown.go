@@ -42,7 +42,7 @@ func versionOf(value any) string {
 }
 
 // requireShown returns an *outdatedError unless the page of the form has shown the state that read returns.
-func (v *view) requireShown(ctx context.Context, read func(*view, context.Context) (state, error)) error {
+func (v *view) requireShown(ctx context.Context, read stateReader) error {
 	if read == nil {
 		return nil
 	}
@@ -62,15 +62,22 @@ func (v *view) requireShown(ctx context.Context, read func(*view, context.Contex
 	return nil
 }
 
-// stateSince returns the state of a subject whose latest change a statement selects.
-func (v *view) stateSince(ctx context.Context, change, sql string, args ...any) (state, error) {
-	var at time.Time
-	err := v.Pool.Read(ctx, pg.Statement{SQL: sql, Args: args, Rows: pg.Scan(&at)})
-	return state{change: change, changed: at.After(v.shown)}, err
+// stateSince returns a reader whose statement reports a change. Its arguments are parameters of the address, and then
+// the time of the page.
+func stateSince(change, sql string, params ...string) stateReader {
+	return func(v *view, ctx context.Context) (state, error) {
+		s := state{change: change}
+		var args []any
+		for _, name := range params {
+			args = append(args, v.Query.Get(name))
+		}
+		err := v.Pool.Read(ctx, pg.Statement{SQL: sql, Args: append(args, v.shown), Rows: pg.Scan(&s.changed)})
+		return s, err
+	}
 }
 
 // jobState returns the function that reads the state of the job of the address, for an action.
-func jobState(a *action.Action) func(*view, context.Context) (state, error) {
+func jobState(a *action.Action) stateReader {
 	return func(v *view, ctx context.Context) (state, error) {
 		_, err := v.unchanged(ctx, a, []int64{v.jobID()})
 		return state{change: jobChanged}, err

@@ -50,6 +50,7 @@ type view struct {
 	follows bool                   // the page shows the output of a running job
 	waits   map[int64]listing.Wait // of the jobs that the page lists
 	unknown []string               // the parts that could not be read in time
+	broken  error                  // the first other error of such a part
 
 	typed   url.Values // the operator's input
 	Refusal *notice    // why the screen shows its form again; nil if it does not
@@ -100,8 +101,8 @@ func (b *board) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	case !storable(v.Query):
 		v.page = message(http.StatusBadRequest, "This input cannot be used", "The address contains a character that PostgreSQL cannot store.")
-	case lacksSlash(r):
-		v.page = withSlash(r)
+	case withSlash(r) != "":
+		v.next = withSlash(r)
 	case r.Method == http.MethodPost:
 		v.page = v.act()
 	case reads:
@@ -118,13 +119,13 @@ func serveStyle(w http.ResponseWriter, r *http.Request) {
 	http.ServeFileFS(w, r, files, "style.css")
 }
 
-// lacksSlash reports whether the address of the first page lacks the slash that relative links need.
-func lacksSlash(r *http.Request) bool {
-	return r.URL.Path == "" && !strings.HasSuffix(requested(r), "/")
-}
-
-func withSlash(r *http.Request) page {
-	return page{next: "./" + url.PathEscape(path.Base(requested(r))) + "/"}
+// withSlash returns the address of the first page if the request lacks the slash that relative links need, and otherwise "".
+func withSlash(r *http.Request) string {
+	requested, _, _ := strings.Cut(r.RequestURI, "?") // http.StripPrefix does not change it
+	if r.URL.Path != "" || strings.HasSuffix(requested, "/") {
+		return ""
+	}
+	return "./" + url.PathEscape(path.Base(requested)) + "/"
 }
 
 // storable reports whether PostgreSQL accepts all values of a query. No stored text contains other values.
@@ -135,12 +136,6 @@ func storable(q url.Values) bool {
 		}
 	}
 	return true
-}
-
-// requested returns the path that the client requested. http.StripPrefix does not change it.
-func requested(r *http.Request) string {
-	p, _, _ := strings.Cut(r.RequestURI, "?")
-	return p
 }
 
 // timeLimit returns the time that this request may spend in the database. A second try gets more.
@@ -155,15 +150,15 @@ func (v *view) timeLimit() time.Duration {
 func (v *view) read() page {
 	ctx, cancel := context.WithTimeout(v.r.Context(), v.timeLimit())
 	defer cancel()
-	err := v.head(ctx)
-	if err == nil {
-		var p page
-		if p, err = v.show(ctx); err == nil {
-			return p
-		}
+	if err := v.head(ctx); err != nil {
+		return v.failure(err)
 	}
-	v.unknown = nil
-	return v.failure(err)
+	p, err := v.show(ctx)
+	if err != nil {
+		v.unknown = nil
+		return v.failure(err)
+	}
+	return p
 }
 
 // headSQL relies on jobs_dead.
@@ -178,36 +173,38 @@ func (v *view) head(ctx context.Context) error {
 }
 
 // collect returns a function for pg.Statement.Rows that reads all rows into a list.
-func collect[T any](into *[]T, row pgx.RowToFunc[T]) func(pgx.Rows) error {
+func collect[T any](into *[]T) func(pgx.Rows) error {
 	return func(rows pgx.Rows) (err error) {
-		*into, err = pgx.CollectRows(rows, row)
+		*into, err = pgx.CollectRows(rows, pgx.RowToStructByPos[T])
 		return err
 	}
 }
 
 var noPage = message(http.StatusNotFound, "There is no such page", "")
 
-// screens are the pages that every user may see, by their paths.
+// screens are the pages, by their paths.
 var screens = map[string]func(*view, context.Context) (page, error){
 	"": (*view).overview, "task": (*view).task, "workers": (*view).workers, "webhooks": (*view).webhooks,
 	"jobs": (*view).jobs, "job": (*view).job, "waiting": (*view).waiting, "dead": (*view).dead,
 	"schedules": (*view).schedules, "schedule": (*view).schedule, "value": (*view).value,
+	"copy": (*view).copy, "enqueue": (*view).copy, "edit": (*view).edit, "confirm": (*view).confirm,
 }
 
-// forms are the screens of actions. Only an operator may see them.
-var forms = map[string]func(*view, context.Context) (page, error){"copy": (*view).copy, "enqueue": (*view).copy, "edit": (*view).edit, "confirm": (*view).confirm}
+// isForm reports whether the screen is that of an action. Only an operator may see it.
+func (v *view) isForm() bool {
+	return slices.Contains([]string{"copy", "enqueue", "edit", "confirm"}, v.Screen)
+}
 
 func (v *view) show(ctx context.Context) (page, error) {
-	switch screen, form := screens[v.Screen], forms[v.Screen]; {
-	case screen != nil:
-		return screen(v, ctx)
-	case form == nil:
+	screen, found := screens[v.Screen]
+	switch {
+	case !found:
 		return noPage, nil
-	case v.Operator == "":
+	case v.isForm() && v.Operator == "":
 		return readOnly, nil
-	default:
-		return form(v, ctx)
 	}
+	p, err := screen(v, ctx)
+	return p, cmp.Or(err, v.broken)
 }
 
 // Section returns the entry of the navigation to which the screen belongs.
@@ -260,7 +257,7 @@ var templates = template.Must(template.New("").Funcs(format.Funcs).Funcs(templat
 func (v *view) Reloads() bool {
 	every := v.Query.Get("every")
 	wanted := every == "5" || v.follows && every != "0"
-	return wanted && v.status == 0 && forms[v.Screen] == nil
+	return wanted && v.status == 0 && !v.isForm()
 }
 
 // OfNodes reports whether the page lists the nodes of a cluster, and so belongs to no queue.

@@ -92,11 +92,9 @@ func (*waiting) Link(task string, conditions ...string) string {
 }
 
 // readWaits reads what the jobs of a list wait for.
-func (v *view) readWaits(ctx context.Context, jobs []*rebase.Job) part {
-	return part{"what the jobs wait for", func() error {
-		v.waits = map[int64]listing.Wait{}
-		return v.Waits(ctx, jobs, v.waits)
-	}}
+func (v *view) readWaits(ctx context.Context, jobs []*rebase.Job) {
+	v.waits = map[int64]listing.Wait{}
+	v.optional(ctx, "what the jobs wait for", v.Waits(ctx, jobs, v.waits))
 }
 
 // When returns the most important time of a job, or what it waits for.

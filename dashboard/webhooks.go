@@ -61,14 +61,19 @@ const shownEndpoints = 500
 // pausedSQL returns the paused lanes of a task, and "" if the task is paused. It relies on the primary keys.
 const pausedSQL = `select l.lane from rebase.limits l where l.task = $1 and l.paused union all select '' from rebase.paused p where p.task = $1`
 
+// store returns the store of the endpoints, or nil.
+func (v *view) store() any {
+	if v.Webhooks == nil {
+		return nil
+	}
+	return bridge.Store(v.Webhooks)
+}
+
 func (v *view) webhooks(ctx context.Context) (page, error) {
 	if !v.HasWebhooks() {
 		return noPage, nil
 	}
-	var store any
-	if v.Webhooks != nil {
-		store = bridge.Store(v.Webhooks)
-	}
+	store := v.store()
 	lister, listed := store.(webhook.Lister)
 	_, enables := store.(webhook.Enabler)
 	_, disables := store.(webhook.Disabler)
@@ -94,12 +99,8 @@ func (v *view) webhooks(ctx context.Context) (page, error) {
 		p.add(v, state, byID[state.ID])
 	}
 	p.sort()
-	err = v.readParts(ctx,
-		part{"the errors of the endpoints", func() error { return v.endpointErrors(ctx, p.Shown()) }},
-		part{"the latest deliveries", func() error { return v.deliveries(ctx, p) }})
-	if err != nil {
-		return page{}, err
-	}
+	v.optional(ctx, "the errors of the endpoints", v.endpointErrors(ctx, p.Shown()))
+	v.optional(ctx, "the latest deliveries", v.deliveries(ctx, p))
 	return page{file: "webhooks.html", Title: p.heading(), Data: p}, nil
 }
 
@@ -224,38 +225,28 @@ func (v *view) endpointErrors(ctx context.Context, list []endpoint) error {
 // changeEndpoint runs an action on an endpoint or on a delivery.
 func (v *view) changeEndpoint(ctx context.Context) (effect, error) {
 	do, id := v.Query.Get("do"), v.Query.Get("endpoint")
-	e := effect{report: reportOn(do, id), about: []any{"endpoint", id}}
-	if v.Webhooks == nil {
+	e := v.effectOn("endpoint")
+	if s, ok := v.store().(webhook.Enabler); ok && do == "enable" {
+		return e, s.Enable(ctx, id)
+	}
+	if s, ok := v.store().(webhook.Disabler); ok && do == "disable" {
+		return e, s.Disable(ctx, id, v.reason("disabled"))
+	}
+	if v.Webhooks == nil || do != "ping" {
 		return e, rebase.ErrNotFound
 	}
-	store := bridge.Store(v.Webhooks)
-	switch do {
-	case "ping":
-		if err := v.Webhooks.Ping(ctx, id); err != nil {
-			e.report = nil
-			e.asks = true // a second click gets its own answer
-			e.page = message(http.StatusOK, "The endpoint "+id+" has not accepted the ping: "+err.Error(), "", Link{"Back", selection.Link(v.home())})
-		}
-		return e, nil
-	case "enable":
-		if s, ok := store.(webhook.Enabler); ok {
-			return e, s.Enable(ctx, id)
-		}
-	case "disable":
-		if s, ok := store.(webhook.Disabler); ok {
-			return e, s.Disable(ctx, id, v.reason("disabled"))
-		}
+	if err := v.Webhooks.Ping(ctx, id); err != nil {
+		e.report = nil
+		e.asks = true // a second click gets its own answer
+		e.page = message(http.StatusOK, "The endpoint "+id+" has not accepted the ping: "+err.Error(), "", Link{"Back", selection.Link(v.home())})
 	}
-	return e, rebase.ErrNotFound
+	return e, nil
 }
 
 // endpointState has the reason for which the endpoint is disabled, if its store lists it.
 func (v *view) endpointState(ctx context.Context) (state, error) {
 	s := state{change: "the endpoint has changed"}
-	if v.Webhooks == nil {
-		return s, nil
-	}
-	if lister, ok := bridge.Store(v.Webhooks).(webhook.Lister); ok {
+	if lister, ok := v.store().(webhook.Lister); ok {
 		for e, err := range lister.Endpoints(ctx, nil, "") {
 			if err != nil || e.ID == v.Query.Get("endpoint") {
 				s.values = map[string]any{"disabled": e.Disabled}

@@ -47,19 +47,14 @@ func (v *view) workers(ctx context.Context) (page, error) {
 		p.Heading = "Of the first " + format.Plural(health.MaxWorkers, "worker") + ", " + format.Number(alive) + " are alive"
 	case alive == 0:
 		p.Heading = "No worker is alive"
-	case alive == 1:
-		p.Heading = "1 worker is alive"
 	default:
-		p.Heading = format.Number(alive) + " workers are alive"
+		p.Heading = format.Either(alive, "worker is alive", "workers are alive")
 	}
 	if n := len(slices.DeleteFunc(slices.Clone(p.Alive), func(w health.Worker) bool { return !w.Stopping })); n > 0 {
 		p.Heading += " (" + format.Number(n) + " shutting down)"
 	}
-	switch {
-	case silent == 1:
-		p.Heading += ", and 1 has gone silent"
-	case silent > 1:
-		p.Heading += ", and " + format.Number(silent) + " have gone silent"
+	if silent > 0 {
+		p.Heading += ", and " + format.Either(silent, "has gone silent", "have gone silent")
 	}
 	return page{file: "workers.html", Title: format.Plural(alive, "worker"), Data: p}, nil
 }
@@ -88,9 +83,8 @@ func (v *view) workerState(ctx context.Context) (state, error) {
 }
 
 func (v *view) reclaim(ctx context.Context) (e effect, err error) {
-	id := v.Query.Get("worker")
-	e = effect{report: reportOn("reclaim", id), about: []any{"worker", id}}
-	e.jobs, err = v.Queue.Reclaim(ctx, id)
+	e = v.effectOn("worker")
+	e.jobs, err = v.Queue.Reclaim(ctx, v.Query.Get("worker"))
 	e.report.Set("n", fmt.Sprint(e.jobs))
 	return e, err
 }

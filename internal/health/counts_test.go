@@ -84,7 +84,7 @@ func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *
 	)).Tasks
 	var got []string
 	for _, row := range rows {
-		got = append(got, fmt.Sprint(row.Task, " ", row.Capped, " ", row.Retried()))
+		got = append(got, fmt.Sprint(row.Task, " ", row.Capped, " ", row.Retried))
 	}
 	require.Equal(t, []string{"a false 7", "b false 7+", "c true 7+", "d true 7+"}, got)
 }
@@ -95,8 +95,8 @@ func TestTheRowOfATaskShowsEstimatesAsSuch(t *testing.T) {
 	stats.DeadLetters = 90_000
 	stats.DeadLettersEstimated = true
 	row := newScene(t).verdictOn(stats).Tasks[0]
-	require.Equal(t, "about 11,000", row.Later().String())
-	require.Equal(t, "20,123+", row.Dead())
+	require.Equal(t, "about 11,000", row.Later.String())
+	require.Equal(t, "20,123+", row.Dead.String())
 	require.Equal(t, "In post, about 30,000 jobs wait for other jobs", row.Summary())
 }
 

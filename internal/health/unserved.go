@@ -84,12 +84,12 @@ func (st *state) deserted(due []TaskStats) []Finding {
 		f.Status = rebase.StatusPending
 		f.Strong = fmt.Sprintf("jobs of %d tasks wait", len(due)) + waited(due[0], due[0].Late)
 	case held > 0:
-		f.Strong = isAre(held, "job") + " held by workers that have gone silent"
+		f.Strong = format.Either(held, "job is", "jobs are") + " held by workers that have gone silent"
 	case schedules > 0:
 		f.Strong = "schedules of " + format.Plural(schedules, "task") + " are late, by up to " + format.Age(missed)
 	case later > 0:
 		f.Status = rebase.StatusPending
-		f.Strong = isAre(later, "job") + " due later"
+		f.Strong = format.Either(later, "job is", "jobs are") + " due later"
 	default:
 		return nil
 	}

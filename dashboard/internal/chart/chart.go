@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/rebasejobs/rebase/internal/display/format"
@@ -153,7 +152,7 @@ func SparkOf(o *activity.Outline) (s Spark) {
 		bad[x] += o.Failed[minute]
 		top = max(top, good[x]+bad[x])
 	}
-	var paths [2][]byte
+	paths := [2]*string{&s.Good, &s.Bad}
 	for x := range good {
 		s.Succeeded += good[x]
 		s.Failed += bad[x]
@@ -161,12 +160,10 @@ func SparkOf(o *activity.Outline) (s Spark) {
 		for i, n := range [2]int{good[x], bad[x]} {
 			if n > 0 {
 				h := height(float64(n), float64(top), 8)
-				paths[i] = append(paths[i], "M"+strconv.Itoa(x)+" "+strconv.Itoa(y)+"v-"+strconv.Itoa(h)...)
+				*paths[i] += fmt.Sprintf("M%d %dv-%d", x, y, h)
 				y -= h
 			}
 		}
 	}
-	s.Good = string(paths[0])
-	s.Bad = string(paths[1])
 	return s
 }

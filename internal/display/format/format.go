@@ -56,6 +56,14 @@ func Plural(n any, what string) string {
 	return fmt.Sprintf("%s %ss", n, what)
 }
 
+// Either formats a number with the words that agree with it.
+func Either(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return Number(n) + " " + many
+}
+
 // IDs formats the first ids of a list: "17, 18 and 3 more".
 func IDs(ids []int64, most int) string {
 	text := strings.ReplaceAll(strings.Trim(fmt.Sprint(ids[:min(len(ids), most)]), "[]"), " ", ", ")

@@ -94,6 +94,9 @@ var quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?`)
 
 // Pieces formats a JSON text. It cuts a text that is longer than limit bytes, and reports this.
 func Pieces(raw json.RawMessage, limit int) (list []Piece, cut bool) {
+	if raw == nil {
+		return nil, false
+	}
 	text := Indent(raw)
 	if cut = len(text) > limit; cut {
 		text = strings.ToValidUTF8(text[:limit], "")

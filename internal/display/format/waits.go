@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -39,57 +40,51 @@ func (s Style) When(now time.Time, j *rebase.Job, w listing.Wait) string {
 		return "for " + s.Age(max(now.Sub(*j.StartedAt), 0))
 	case HasExpired(now, j):
 		return "expired " + s.Age(now.Sub(*j.ExpiresAt)) + " ago"
-	case ExpiresFirst(j):
-		return s.expiring(now, j, w)
 	case !j.RunAt.After(now):
 		return "due for " + s.Age(now.Sub(j.RunAt))
 	}
 	in := "in " + s.Age(j.RunAt.Sub(now))
-	if w.Children != nil {
-		text := "after " + s.Events(w.Signals, w.Children)
-		if Endless(now, j) {
-			return text
-		}
-		return text + ", or " + in
-	}
-	switch kindOf(j, w) {
-	case listing.ForRetry:
-		if w.Stopped {
-			return "stopped, tries again " + in
-		}
-		return "retry " + in
-	case listing.ForTurn:
-		return "in its turn"
-	case listing.ForJobs:
-		return afterJobs(j.After)
-	case listing.ForChildren:
-		return "after its children"
-	case listing.ForSleep:
+	event := s.event(j, w)
+	endless := Endless(now, j) && w.Kind != listing.ForSleep
+	awaitsAllChildren := w.Kind == listing.ForChildren && w.Children == nil
+	switch {
+	case ExpiresFirst(j) && event != "":
+		return event + ", or expires in " + s.Age(j.ExpiresAt.Sub(now))
+	case ExpiresFirst(j):
+		return "expires in " + s.Age(j.ExpiresAt.Sub(now))
+	case j.Parked(), endless, awaitsAllChildren:
+		return cmp.Or(event, "when its wait ends")
+	case event != "":
+		return event + ", or " + in
+	case w.Kind == listing.ForSleep:
 		return "after sleep " + s.Name(*w.Name) + ", " + in
-	case listing.ForSignal:
-		if Endless(now, j) {
-			return "after signal " + s.Name(*w.Name)
-		}
-		return "after signal " + s.Name(*w.Name) + ", or " + in
-	}
-	if Endless(now, j) {
-		return "when its wait ends"
+	case w.Kind == listing.ForRetry && w.Stopped:
+		return "stopped, tries again " + in
+	case w.Kind == listing.ForRetry:
+		return "retry " + in
 	}
 	return "due " + in
 }
 
-// expiring is When for a job that expires before its RunAt.
-func (s Style) expiring(now time.Time, j *rebase.Job, w listing.Wait) string {
-	expires := "expires in " + s.Age(j.ExpiresAt.Sub(now))
+// event returns the words for a wait that something other than the clock ends, and otherwise "".
+func (s Style) event(j *rebase.Job, w listing.Wait) string {
 	switch {
 	case w.Children != nil:
-		return "after " + s.Events(w.Signals, w.Children) + ", or " + expires
+		return "after " + s.Events(w.Signals, w.Children)
 	case w.Kind == listing.ForSignal:
-		return "after signal " + s.Name(*w.Name) + ", or " + expires
-	case w.Kind == listing.ForChildren:
-		return "after its children, or " + expires
+		return "after signal " + s.Name(*w.Name)
+	case w.Kind == listing.ForChildren, w.Kind == "" && j.WaitsForChildren():
+		return "after its children"
+	case !j.Parked():
+		return ""
+	case w.Kind == listing.ForTurn, w.Kind == "" && j.After == nil:
+		return "in its turn"
+	case len(j.After) == 0: // Redact has removed them
+		return "after other jobs"
+	case len(j.After) == 1:
+		return fmt.Sprint("after job ", j.After[0])
 	}
-	return expires
+	return "after jobs " + IDs(j.After, 2)
 }
 
 // namedEvents is the number of events that Events names.
@@ -115,18 +110,15 @@ func Started(s rebase.StepInfo) string { return fmt.Sprint("started job ", s.Sta
 
 // Status returns the status of a job in one word. For a pending job, it uses the wait w.
 func Status(j *rebase.Job, w listing.Wait) string {
-	if j.Status != rebase.StatusPending {
+	forTime := w.Kind == "" || w.Kind == listing.ForTime
+	switch {
+	case j.Status != rebase.StatusPending, forTime && !j.Parked():
 		return string(j.Status)
-	}
-	switch kindOf(j, w) {
-	case "", listing.ForTime:
-		return string(j.Status)
-	case listing.ForRetry:
-		if w.Stopped {
-			return "stopped"
-		}
+	case w.Kind == listing.ForRetry && w.Stopped:
+		return "stopped"
+	case w.Kind == listing.ForRetry:
 		return "retrying"
-	case listing.ForSleep:
+	case w.Kind == listing.ForSleep:
 		return "sleeping"
 	}
 	return "waiting"
@@ -141,28 +133,6 @@ func (s Style) Unreceived(w listing.Wait) string {
 		return ""
 	}
 	return "was sent " + s.Name(w.Unreceived)
-}
-
-func kindOf(j *rebase.Job, w listing.Wait) string {
-	switch {
-	case w.Kind != "" || !j.Parked():
-		return w.Kind
-	case j.WaitsForChildren():
-		return listing.ForChildren
-	case j.After == nil:
-		return listing.ForTurn
-	}
-	return listing.ForJobs
-}
-
-func afterJobs(ids []int64) string {
-	switch len(ids) {
-	case 0: // Redact has removed them
-		return "after other jobs"
-	case 1:
-		return fmt.Sprint("after job ", ids[0])
-	}
-	return "after jobs " + IDs(ids, 2)
 }
 
 // Page is the style of the dashboard.

@@ -66,8 +66,5 @@ func (r *Reader) Waiting(ctx context.Context, s *rebase.Stats, task string) (*Wa
 		}
 		w.Longest = append(w.Longest, Sequence{Name: j.Sequence, Whole: j.Sequence == s.Name, First: j, Behind: s.Behind})
 	}
-	if err := listing.Waits(ctx, r.Pool, ids, w.Waits); err != nil {
-		return nil, err
-	}
-	return w, nil
+	return w, listing.Waits(ctx, r.Pool, ids, w.Waits)
 }

@@ -30,17 +30,14 @@ limit $2`
 // doomed returns the other jobs that a worker cancels, directly or indirectly, if the given jobs are cancelled or
 // deleted. sql is one of the two statements. The result is sorted. If capped, there may be more.
 func doomed(ctx context.Context, pool pg.Pool, sql string, ids []int64) (dependents []int64, capped bool, err error) {
-	seen := map[int64]bool{}
-	for _, id := range ids {
-		seen[id] = true
-	}
+	seen := SetOf(ids)
 	for open, statements := slices.Clone(ids), len(ids)/stretch+maxGenerations; len(open) > 0; statements-- {
 		if len(dependents) >= stretch || statements == 0 {
 			capped = true
 			break
 		}
 		n := min(len(open), stretch)
-		limit := len(seen) + stretch
+		limit := len(ids) + len(dependents) + stretch
 		found, err := readIDs(ctx, pool, sql, open[:n], limit)
 		if err != nil {
 			return nil, false, err
@@ -48,8 +45,8 @@ func doomed(ctx context.Context, pool pg.Pool, sql string, ids []int64) (depende
 		open = open[n:]
 		capped = capped || len(found) == limit
 		for _, id := range found {
-			if !seen[id] {
-				seen[id] = true
+			if !seen.Has(id) {
+				seen.Add(id)
 				open = append(open, id)
 				dependents = append(dependents, id)
 			}

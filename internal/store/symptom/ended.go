@@ -41,7 +41,7 @@ const endedInPeriodSQL = `
   from rebase.jobs p
   where not p.dead and p.finished_at > b.since and p.finished_at <= b.until`
 
-func (e *examination) readEnded() []pg.Statement {
+func (e *examination) readEnded() pg.Statement {
 	return collect(e, func(s *signs) *[]endedJob { return &s.ended }, func(j *endedJob) []any {
 		return []any{&j.lane, &j.created, &j.due, &j.finished, &j.cancelled, &j.byHandler}
 	}, endedSQL)

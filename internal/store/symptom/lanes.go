@@ -68,10 +68,7 @@ func (e *examination) estimateWorking(t *Task, began time.Time) {
 var silentSQL = schema.Lanes("$1", "200", false) + `
 select $1, l.lane from lanes l where l.lane is not null and ` + schema.TimesOut("l.lane")
 
-func (e *examination) readSilent() []pg.Statement {
-	if e.tasksWith(func(t *Task) bool { return t.Task == schema.DeliveryTask && (len(e.returned[t.Task]) > 0 || t.Capped) }) == nil {
-		return nil
-	}
+func (e *examination) readSilent([]string) pg.Statement {
 	return collect(e, func(s *signs) *[]string { return &s.silent }, func(lane *string) []any { return []any{lane} }, silentSQL, schema.DeliveryTask)
 }
 

@@ -46,7 +46,7 @@ cross join lateral (select p.task, p.status, p.run_at, p.expires_at, p.finished_
 where j.status = 'cancelled' and j.run_at < j.expires_at and j.expires_at <= j.finished_at
 group by j.task`
 
-func (e *examination) readLapses() []pg.Statement {
+func (e *examination) readLapses() pg.Statement {
 	tasks := e.tasksWith(func(t *Task) bool { return t.Ready+t.Retrying > 0 })
 	return collect(e, func(s *signs) *[]lapse { return &s.lapses }, func(l *lapse) []any {
 		return []any{&l.failed, &l.jobs, &l.since, &l.last}

@@ -33,14 +33,10 @@ group by x.task`
 // HasBacklog reports whether the task's ready jobs are more than a brief wait for a slot.
 func (t Task) HasBacklog() bool { return t.Ready >= 1000 || t.OldestReady >= 10*time.Second }
 
-func (e *examination) readMinute() []pg.Statement {
-	backlog := e.tasksWith((*Task).HasBacklog) != nil
-	if !backlog && e.DeadLetters == 0 {
-		return nil
-	}
+func (e *examination) readMinute(backlog bool) pg.Statement {
 	var task string
 	var m minute
-	return []pg.Statement{{SQL: minuteSQL, Args: []any{countedEnds, backlog}, Rows: pg.Each(func() { e.of(task).minute = m }, &task, &m.ended, &m.succeeded)}}
+	return pg.Statement{SQL: minuteSQL, Args: []any{countedEnds, backlog}, Rows: pg.Each(func() { e.of(task).minute = m }, &task, &m.ended, &m.succeeded)}
 }
 
 // setEnded sets Ended in the tasks that have a backlog.
