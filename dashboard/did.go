@@ -25,6 +25,7 @@ type did struct {
 var dids = map[string]string{
 	"restart":   "The job was restarted.",
 	"signal":    "The signal was sent.",
+	"end-sleep": "The sleep was ended.",
 	"edit":      "The job was edited.",
 	"copy":      "The copy was enqueued. This is its page.",
 	"enqueue":   "The job was enqueued. This is its page.",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
@@ -33,6 +34,19 @@ func (v *view) askMark(ctx context.Context) (question, error) {
 	}
 	q.Others, _ = v.effects(ctx, listing.Mark, j.ID)
 	return q, nil
+}
+
+// markState also counts a signal as a change. Further runs alone are none; see action.ChangedSince.
+func (v *view) markState(ctx context.Context) (state, error) {
+	s, x, err := v.explainedState(ctx, action.Mark)
+	if err != nil {
+		return s, err
+	}
+	s.changed = slices.ContainsFunc(x.Signals, func(sent rebase.StepInfo) bool { return sent.At.After(v.shown) })
+	for i := 1; i < len(x.Steps); i++ { // no column has the end of a wait
+		s.changed = s.changed || x.Steps[i-1].State == rebase.StepReceived && x.Steps[i].At.After(v.shown)
+	}
+	return s, nil
 }
 
 func (v *view) mark(ctx context.Context) (effect, error) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/action"
 	"github.com/rebasejobs/rebase/internal/pg"
 )
@@ -82,6 +83,14 @@ func jobState(a *action.Action) stateReader {
 		_, err := v.unchanged(ctx, a, []int64{v.jobID()})
 		return state{change: jobChanged}, err
 	}
+}
+
+// explainedState is jobState for a reader that also compares the job's waits.
+func (v *view) explainedState(ctx context.Context, a *action.Action) (s state, x *rebase.Explanation, err error) {
+	if s, err = jobState(a)(v, ctx); err == nil {
+		x, err = v.Queue.Explain(ctx, v.jobID())
+	}
+	return s, x, err
 }
 
 const jobChanged = "the job has changed"

@@ -149,3 +149,35 @@ func TestAnActionOnALockedJobBlamesTheLock(t *testing.T) {
 		create trigger busy before update on rebase.jobs execute function busy()`)
 	require.Contains(t, s.post("edit?do=edit&id=1", url.Values{"start": {"1h"}}).text(), "Nothing was changed: another session holds a lock")
 }
+
+func TestAMarkIsRefusedIfTheJobHasGotASignalSinceItsQuestion(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	approved := rebase.Signal[bool]("approved")
+	order := func(ctx context.Context, job *rebase.Job) error {
+		if _, _, err := approved.Await(ctx, job, time.Hour); err != nil {
+			return err
+		}
+		return job.Sleep(ctx, "cool-off", time.Hour)
+	}
+	id := s.Enqueue("order", nil)
+	s.Once("order", nil, order)
+	mark := func() form { return s.form(s.get("confirm?do=mark&id=1"), "Mark as succeeded", nil) }
+	outdated := mark()
+	require.NoError(t, approved.Send(t.Context(), s.Q, id, true))
+	require.Contains(t, s.send(outdated).text(), "Nothing was changed: the job has changed")
+	s.Once("order", nil, order)
+	require.Contains(t, s.send(outdated).text(), "Nothing was changed: the job has changed")
+
+	require.Equal(t, "The sleep was ended.", s.send(s.form(s.get(jobPath(id)), "End the sleep now", nil)).message())
+	require.Equal(t, "The job was marked as succeeded.", s.send(mark()).message())
+}
+
+func TestAPauseNamesThatOfAColleague(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, ann())
+	s.Enqueue("a", nil)
+	pause := s.form(s.get(""), "Pause", nil)
+	require.NoError(t, s.Q.PauseTask(t.Context(), "a"))
+	require.Contains(t, s.send(pause).heading(), "a colleague has paused the task")
+}
