@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // afterTheExpiry is the fate of a job whose expiry passes during its run, by the outcome of that run.
@@ -39,6 +40,8 @@ func TestExpiryAfterEachEndOfARun(t *testing.T) {
 	}
 	for name, c := range all {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "success", "error", "permanent", "snooze", "mismatch", "restart", "shutdown", "half-done", "killed",
+				"crash", "crash in a batch", "shutdown in a batch")
 			t.Parallel()
 			c.before += `; update rebase.jobs set expires_at = now() + '1 hour'`
 			c.during = `update rebase.jobs set expires_at = now() where expires_at is not null`

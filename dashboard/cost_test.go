@@ -76,6 +76,7 @@ func TestPagesDoNotLoadThePayloadsOfABacklog(t *testing.T) {
 }
 
 func TestAnExcerptShowsTheTextAmongCharactersOfSeveralBytes(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	long := strings.Repeat("ж", 1000)
@@ -116,6 +117,7 @@ func TestSchedulesHavePagesAndActionsReturnToThem(t *testing.T) {
 }
 
 func TestLongListsOfTopicsAndWorkersStateThatTheyAreCut(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Exec(`insert into rebase.subscriptions (topic, task) select 't' || i, 'a' from generate_series(1, 101) i`)

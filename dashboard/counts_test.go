@@ -34,6 +34,7 @@ func fillStates(r *harness.Rig) {
 }
 
 func TestTheTabsCountTheJobsOfOneTaskOrOfAll(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	fillStates(s.Rig)
@@ -47,6 +48,7 @@ func TestTheTabsCountTheJobsOfOneTaskOrOfAll(t *testing.T) {
 }
 
 func TestThePageForAnOutageHasTheLastCounts(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	fillStates(s.Rig)
@@ -57,6 +59,7 @@ func TestThePageForAnOutageHasTheLastCounts(t *testing.T) {
 }
 
 func TestTheRowOfANodeCountsEachState(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	n := newNodes(t, "eu")
 	r := harness.NewRigOn(t, n[0].Pool)
@@ -83,6 +86,7 @@ func TestTheRetriesOfALargeBacklogAreAMinimum(t *testing.T) {
 }
 
 func TestTheDeadLettersOfATaskAreAMinimumOnlyIfStatsFails(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Exec(`insert into rebase.jobs (task, status, dead, finished_at, last_error)

@@ -8,9 +8,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestThePreviewOfAParentOffersItsFamily(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	inner := &rebase.EnqueueOptions{Children: slices.Repeat([]rebase.Item{{Task: "leaf"}}, 10)}

@@ -9,9 +9,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestANumberThatIsAnIDAndAKeyOffersBoth(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	other := s.Enqueue("mail", nil)
@@ -24,6 +26,7 @@ func TestANumberThatIsAnIDAndAKeyOffersBoth(t *testing.T) {
 }
 
 func TestANumberThatIsOnlyAnIDOrOnlyAKeyOffersNoChoice(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	id := s.Enqueue("order", harness.Keyed("4711"))
@@ -36,6 +39,7 @@ func TestANumberThatIsOnlyAnIDOrOnlyAKeyOffersNoChoice(t *testing.T) {
 }
 
 func TestTheJobWithAnIDLinksToTheSearchesThatHaveNoIndex(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	number := harness.Itoa(s.Enqueue("mail", nil))
@@ -57,6 +61,7 @@ func TestTheSearchForANumberDoesNotRevealAHiddenKey(t *testing.T) {
 }
 
 func TestTheSearchFindsAPastedID(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	s.Enqueue("mail", nil)
@@ -66,6 +71,7 @@ func TestTheSearchFindsAPastedID(t *testing.T) {
 }
 
 func TestTheFilterIgnoresBlanksAroundTypedTextAndStatesThatCaseMatters(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.dead("a", "Smith", 1)

@@ -8,9 +8,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestASearchThatFindsNoKeyOffersThePayloadsAndExplainsTheirSpaces(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Exec(`insert into rebase.jobs (task, payload) values ('a', '{"email": "ada@example.org"}')`)
@@ -22,6 +24,7 @@ func TestASearchThatFindsNoKeyOffersThePayloadsAndExplainsTheirSpaces(t *testing
 }
 
 func TestThePageOfAJobWithASignalOfTheWrongTypeNamesItsOwnRepair(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("a", nil)
@@ -43,6 +46,7 @@ func TestThePageOfAJobWithASignalOfTheWrongTypeNamesItsOwnRepair(t *testing.T) {
 }
 
 func TestThePageOfAScheduleHasItsNextRunAndItsButtons(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Task: "a", Cron: "0 3 1 1 *"}))

@@ -6,9 +6,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestThePageOfAJobShowsTheSilenceOfItsWorker(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.serve("a")
@@ -32,6 +35,7 @@ func TestThePageOfAJobShowsTheSilenceOfItsWorker(t *testing.T) {
 }
 
 func TestTheHistoryOfAReclaimedJobNamesThePossibleCauses(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("a", nil)
@@ -46,6 +50,7 @@ func TestTheHistoryOfAReclaimedJobNamesThePossibleCauses(t *testing.T) {
 }
 
 func TestTheErrorOfARetryIsBelowTheHeadline(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("a", nil)

@@ -45,6 +45,7 @@ func TestTheListShowsTheDurationOfTheLastRunWithoutLaterWaits(t *testing.T) {
 }
 
 func TestASearchInPayloadsStatesThatItMissesTheBodiesOfWebhooks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("mail", nil)
@@ -68,6 +69,7 @@ func submitted(page answer) url.Values {
 }
 
 func TestTheFilterFormKeepsEachConditionOfTheAddress(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, user := range []*dashboard.Options{ann(), nil} {
 		s := newSite(t, user)
@@ -103,6 +105,7 @@ func TestTheFilterFormKeepsEachConditionOfTheAddress(t *testing.T) {
 }
 
 func TestWhiteSpaceAroundIDsAndWordsIsIgnoredButIsPartOfAName(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := harness.Itoa(s.Enqueue("mail", nil))
@@ -119,6 +122,7 @@ func TestWhiteSpaceAroundIDsAndWordsIsIgnoredButIsPartOfAName(t *testing.T) {
 }
 
 func TestOnlyAListWithErrorsShortensItsKeys(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.dead("a", "boom", 1)[0]

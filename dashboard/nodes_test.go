@@ -147,6 +147,7 @@ func TestEachNodeHasItsOwnDashboardWithTheSameRules(t *testing.T) {
 }
 
 func TestRedactAndTrustedOriginsApplyToACluster(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	n := newNodes(t, "eu")
 	require.NoError(t, n[0].Queue.PauseLane(t.Context(), "mail", "hush"))

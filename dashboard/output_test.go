@@ -65,6 +65,7 @@ func (s *site) withPieces(dropped int, texts ...string) int64 {
 }
 
 func TestThePageMakesABuildLogReadable(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.withPieces(0, "\x1b[32mok\x1b[", "0m\a\r", "\n", strings.Repeat("1%\r", 30_000), "100%")
@@ -74,6 +75,7 @@ func TestThePageMakesABuildLogReadable(t *testing.T) {
 }
 
 func TestThePageShowsOnlyTheEndOfAHugeLine(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	part := strings.Repeat("é", 15_000)
@@ -83,6 +85,7 @@ func TestThePageShowsOnlyTheEndOfAHugeLine(t *testing.T) {
 }
 
 func TestThePageNamesTheDroppedBytesAmongTheTextThatItLeavesOut(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	rows := strings.Repeat("row\n", 8<<10)

@@ -6,11 +6,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // Actions that may change only a part of their jobs.
 
 func TestAnActionReportsJobsThatStayLocked(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Hold(s.EnqueueMany("a", 3, nil)[0])
@@ -20,6 +22,7 @@ func TestAnActionReportsJobsThatStayLocked(t *testing.T) {
 }
 
 func TestAnActionWithRedactTakesAllJobsOfItsPreview(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	opts := ann()
 	opts.Redact = func(*rebase.Job) {}

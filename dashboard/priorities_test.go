@@ -36,6 +36,7 @@ func TestThePagesNameTheHigherPriority(t *testing.T) {
 }
 
 func TestThePageOfATaskNamesTheGroupThatCompetesForItsSlots(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.outranked()

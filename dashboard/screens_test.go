@@ -29,6 +29,7 @@ func (s *site) serve(tasks ...string) {
 }
 
 func TestAHealthyQueueNeedsNoAction(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.serve("a", "b")
@@ -39,6 +40,7 @@ func TestAHealthyQueueNeedsNoAction(t *testing.T) {
 }
 
 func TestAnEmptyDatabaseShowsTheNextSteps(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	a := newSite(t, nil).get("")
 	require.Equal(t, http.StatusOK, a.code)
@@ -51,6 +53,7 @@ func TestAnEmptyDatabaseShowsTheNextSteps(t *testing.T) {
 }
 
 func TestAnOldSchemaIsReported(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	s.Exec(`drop table rebase.schedules cascade`)
@@ -194,6 +197,7 @@ func TestTheOverviewNamesEachProblemWithItsNextStep(t *testing.T) {
 }
 
 func TestAJobIsFoundByItsIDAndByItsKey(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	id := s.Enqueue("a", harness.Keyed("order-7"))
@@ -283,6 +287,7 @@ func TestSelectedJobsAreChangedAndOthersAreNot(t *testing.T) {
 }
 
 func TestRunningJobsAreNotDeleted(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	ids := s.EnqueueMany("a", 3, nil)
@@ -295,6 +300,7 @@ func TestRunningJobsAreNotDeleted(t *testing.T) {
 }
 
 func TestJobsThatTheDatabaseRejectsAreReported(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	ids := s.EnqueueMany("a", 3, nil)
@@ -306,6 +312,7 @@ func TestJobsThatTheDatabaseRejectsAreReported(t *testing.T) {
 }
 
 func TestATaskIsPausedAndResumed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.serve("a")
@@ -316,6 +323,7 @@ func TestATaskIsPausedAndResumed(t *testing.T) {
 }
 
 func TestLimitsAreSetAndRemoved(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	s.Enqueue("a", nil)
@@ -330,6 +338,7 @@ func TestLimitsAreSetAndRemoved(t *testing.T) {
 }
 
 func TestActionsOnAChangedJobExplainWhyTheyFail(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("a", nil)
@@ -343,6 +352,7 @@ func TestActionsOnAChangedJobExplainWhyTheyFail(t *testing.T) {
 }
 
 func TestSchedulesAreFiredPausedAndDeleted(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	require.NoError(t, s.Q.SetSchedule(t.Context(), rebase.Schedule{ID: "s", Cron: harness.DistantCron(), Task: "a"}))
@@ -356,6 +366,7 @@ func TestSchedulesAreFiredPausedAndDeleted(t *testing.T) {
 }
 
 func TestASilentWorkerIsShownWithTheTimeWhenItsJobsRunAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	s.serve("a")
@@ -368,6 +379,7 @@ func TestASilentWorkerIsShownWithTheTimeWhenItsJobsRunAgain(t *testing.T) {
 }
 
 func TestAnOperatorReclaimsTheJobsOfAWorkerThatStaysSilent(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	s.serve("a")
@@ -397,6 +409,7 @@ func TestAnOperatorReclaimsTheJobsOfAWorkerThatStaysSilent(t *testing.T) {
 
 // The page must come although the database accepts connections and does not answer.
 func TestTheTroublePageShowsTheLastState(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	near := harness.NewRig(t)
 	var deadlines harness.Deadlines
@@ -418,6 +431,7 @@ func TestTheTroublePageShowsTheLastState(t *testing.T) {
 
 // This must not look like an outage: the database works, and handlers hold all connections.
 func TestAnExhaustedPoolIsReported(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	rig := harness.NewRig(t)
 	config := rig.Pool.Config()
@@ -436,6 +450,7 @@ func TestAnExhaustedPoolIsReported(t *testing.T) {
 }
 
 func TestTheDashboardWorksAtTheRootAndWithoutASlash(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	rig := harness.NewRig(t)
 	board := dashboard.New(rig.Q, nil)

@@ -12,10 +12,12 @@ import (
 
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A search stops before its deadline if another statement would not fit. The page has more time than its first search.
 func TestAFirstSearchThatStopsEarlyWithoutAJobIsContinued(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r, _ := harness.NewRig(t).BehindWith(func(c *pgxpool.Config) {
 		c.PrepareConn = func(ctx context.Context, _ *pgx.Conn) (bool, error) {

@@ -35,6 +35,7 @@ func TestPendingJobsHaveATabForEachState(t *testing.T) {
 }
 
 func TestAnEventIsFoundByTheKeyWithWhichItWasPublished(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	s.Enqueue("a", harness.Keyed("order.paid:order-4201"))
@@ -50,6 +51,7 @@ func (s *site) mail(to, card string) int64 {
 }
 
 func TestPayloadsAreListedAndSearched(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	bob := s.mail("bob@example.org", "4242")
@@ -65,6 +67,7 @@ func TestPayloadsAreListedAndSearched(t *testing.T) {
 }
 
 func TestSearchingAndCopyingRevealNothingThatRedactHides(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	opts := ann()
 	opts.Redact = func(j *rebase.Job) {

@@ -83,6 +83,7 @@ func TestThePageOfAJobHasItsVersionEvenIfItsErrorIsHidden(t *testing.T) {
 }
 
 func TestOnlyLongValuesAreFoldedAndOnlyOperatorsSeeThem(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	id := s.Enqueue("order", nil)
@@ -97,6 +98,7 @@ func TestOnlyLongValuesAreFoldedAndOnlyOperatorsSeeThem(t *testing.T) {
 
 // A wait stores its beginning and its deadline, but not the time of its outcome.
 func TestTheTimelineDoesNotShowTheBeginningOfAWaitAsItsEnd(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, nil)
 	id := s.Enqueue("order", nil)

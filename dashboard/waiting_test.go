@@ -125,6 +125,7 @@ func TestAFailingEndpointShowsItsErrorToOperators(t *testing.T) {
 }
 
 func TestTimesAndLongNamesInLists(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	long := strings.Repeat("x", 250)

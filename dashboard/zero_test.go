@@ -6,10 +6,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // A Filter ignores zero values, but a user who enters one does not mean every job.
 func TestAZeroIDOrUpperBoundSelectsNoJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newSite(t, ann())
 	require.NoError(t, s.Q.Cancel(t.Context(), s.Enqueue("t", nil), ""))

@@ -94,6 +94,7 @@ func TestCheckPathFailsUntilTheVersionOfAChangedHandlerIsRaised(t *testing.T) {
 }
 
 func TestCheckPathAcceptsAFileThatGitOrAnEditorHasSaved(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	const file = "testdata/paths/send-mail+paid.v0.txt"
 	job := b.ended(b.serving(stores("charge", "id")))
@@ -108,6 +109,7 @@ func TestCheckPathAcceptsAFileThatGitOrAnEditorHasSaved(t *testing.T) {
 }
 
 func TestEachTaskAndNameGetsItsOwnPortableFile(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	const task rebase.Task[int] = "../Orders: *"
 	w := rebase.NewWorker(b.queue, nil)
@@ -198,6 +200,7 @@ result {Parcel}
 }
 
 func TestCheckPathRefusesAJobThatHasNotEnded(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	b.mail("ada", nil)
 	waiting := rebasetest.WorkOne(t, b.tx, b.versioned(1, pauses), sendMail).Job
@@ -208,6 +211,7 @@ func TestCheckPathRefusesAJobThatHasNotEnded(t *testing.T) {
 }
 
 func TestAJobKeepsItsVersionAndFinishNamesAStopByALowerOne(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	var seen []int
@@ -255,6 +259,7 @@ func TestAPathNamesTheFieldsOfAValueAndHidesOnlyIDs(t *testing.T) {
 }
 
 func TestAPathKeepsTheOrderOfWaitsAndOfTheStepsAroundThem(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	job := b.ended(b.versioned(1, func(ctx context.Context, job *rebase.Job, _ mail) error {
 		return errors.Join(store(ctx, job, "z", 1), job.Sleep(ctx, "y", 0), job.Sleep(ctx, "x", 0), job.Sleep(ctx, "x", 0),
@@ -274,6 +279,7 @@ AwaitChildren
 }
 
 func TestAPathOmitsOnlyTheFailedTriesOfAStepThatHasSucceededInItsJob(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	charge := func(failures int) *rebase.Job {
 		return b.ended(b.versioned(1, func(ctx context.Context, job *rebase.Job, _ mail) error {
@@ -294,6 +300,7 @@ func TestAPathOmitsOnlyTheFailedTriesOfAStepThatHasSucceededInItsJob(t *testing.
 }
 
 func TestThePathOfAPatchedJobBelongsToTheVersionThatBeganIt(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	id := b.mail("ada", nil)
 	rebasetest.WorkAll(t, b.tx, b.versioned(1, pauses))
@@ -309,6 +316,7 @@ func TestThePathOfAPatchedJobBelongsToTheVersionThatBeganIt(t *testing.T) {
 }
 
 func TestANewPathIsComparedWithTheNextLowerVersionOfItsName(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	job := b.ended(b.versioned(11, pauses))
 	const same, longer = "payload {To}\nSleep \"pause\"\n", "payload {To}\nSleep \"pause\"\nStep \"old\"\n"
@@ -333,6 +341,7 @@ func TestANewPathIsComparedWithTheNextLowerVersionOfItsName(t *testing.T) {
 
 // Users commit these files, so a release must not rename them.
 func TestTheNamesOfPathFilesDoNotChange(t *testing.T) {
+	pgtest.InCheck(t)
 	b := newPathBench(t)
 	job := b.ended(b.versioned(1, pauses))
 	longest := strings.Repeat("x", 50)
@@ -344,6 +353,7 @@ func TestTheNamesOfPathFilesDoNotChange(t *testing.T) {
 }
 
 func TestCodeWithoutAVersionStopsANewerJobEvenIfTheTransactionFillsThePool(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBenchOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
 	id := b.mail("ada", nil)

@@ -30,6 +30,7 @@ func newPoolBench(t *testing.T, pool *pgxpool.Pool) *bench {
 }
 
 func TestAChainOfHandlersThatUseThePoolRunsOneJobAtATime(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newPoolBench(t, pgtest.New(t))
 	w := b.worker(func(ctx context.Context, job *rebase.Job, m mail) error {
@@ -53,6 +54,7 @@ func TestAChainOfHandlersThatUseThePoolRunsOneJobAtATime(t *testing.T) {
 
 // No helper holds a connection while a handler or a match function runs, or depends on the session's settings.
 func TestEachHelperWorksWithAPoolOfOneConnection(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeSimpleProtocol} {
 		b := newPoolBench(t, pgtest.NewWith(t, func(c *pgxpool.Config) {
@@ -86,6 +88,7 @@ func TestEachHelperWorksWithAPoolOfOneConnection(t *testing.T) {
 }
 
 func TestOutcomesWithAPool(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		handle  func(context.Context, *bench, *rebase.Job) error
@@ -139,6 +142,7 @@ func TestOutcomesWithAPool(t *testing.T) {
 }
 
 func TestAResultWaitsForATransactionThatEndsAfterTheHandler(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	b := newPoolBench(t, r.Pool)
@@ -163,6 +167,7 @@ func TestAHandlerThatLeavesItsTransactionOpenFailsTheTest(t *testing.T) {
 
 // Listings rely on the order of these times.
 func TestFinishWithAPoolAlsoAgesTheJobsThatHaveEnded(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newPoolBench(t, pgtest.New(t))
 	later, err := sendMail.Enqueue(t.Context(), b.queue, mail{"bob"}, &rebase.EnqueueOptions{Delay: 24 * time.Hour})
@@ -173,6 +178,7 @@ func TestFinishWithAPoolAlsoAgesTheJobsThatHaveEnded(t *testing.T) {
 }
 
 func TestInChoosesTheQueueOfAPool(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newNamedBench(t, pgtest.New(t))
 	require.NoError(t, b.tx.Commit(t.Context()))
@@ -186,6 +192,7 @@ func TestInChoosesTheQueueOfAPool(t *testing.T) {
 }
 
 func TestFailuresWithAPool(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	w := b.worker(fine, nil)

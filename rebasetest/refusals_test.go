@@ -20,6 +20,7 @@ import (
 
 // WorkOne runs only due jobs.
 func TestJobThatIsNotDueIsLeftToWorkJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	w := b.worker(fine, nil)
@@ -37,6 +38,7 @@ func TestJobThatIsNotDueIsLeftToWorkJob(t *testing.T) {
 }
 
 func TestAttemptsAndLastErrorAreToldWhenNothingIsDue(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	id := b.mail("ada", nil)
@@ -49,6 +51,7 @@ func TestAttemptsAndLastErrorAreToldWhenNothingIsDue(t *testing.T) {
 }
 
 func TestTaskWithoutJobsHasNothingToRun(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	w := b.worker(fine, nil)
@@ -58,6 +61,7 @@ func TestTaskWithoutJobsHasNothingToRun(t *testing.T) {
 }
 
 func TestDatabaseWithoutTheSchemaIsToldSo(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, f := range map[string]func(tb rebasetest.TB, b *bench){
 		"Enqueued":        func(tb rebasetest.TB, b *bench) { rebasetest.Enqueued(tb, b.tx, sendMail) },
@@ -71,6 +75,7 @@ func TestDatabaseWithoutTheSchemaIsToldSo(t *testing.T) {
 
 // Without prepared statements, the error of a statement arrives with its rows.
 func TestDatabaseWithoutTheSchemaIsToldSoWithoutPreparedStatements(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	config := pgtest.Empty(t).Config()
 	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
@@ -83,6 +88,7 @@ func TestDatabaseWithoutTheSchemaIsToldSoWithoutPreparedStatements(t *testing.T)
 }
 
 func TestPausedTaskIsNotRun(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	w := b.worker(fine, nil)
@@ -97,6 +103,7 @@ func TestPausedTaskIsNotRun(t *testing.T) {
 
 // A job that another session has locked is skipped.
 func TestJobThatAnotherTransactionHasLockedIsNotRun(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	done, err := sendMail.Enqueue(t.Context(), b.queue, mail{"ada"}, nil)
@@ -109,6 +116,7 @@ func TestJobThatAnotherTransactionHasLockedIsNotRun(t *testing.T) {
 }
 
 func TestJobOfAnotherTransactionIsNotRun(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	b.mail("ada", nil)
@@ -119,6 +127,7 @@ func TestJobOfAnotherTransactionIsNotRun(t *testing.T) {
 }
 
 func TestWorkerWithoutAHandlerForTheTaskIsNamed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	w := b.worker(fine, nil)
@@ -132,6 +141,7 @@ func TestWorkerWithoutAHandlerForTheTaskIsNamed(t *testing.T) {
 
 // If a statement is interrupted, pgx closes the connection. The test must fail, because there is no result.
 func TestTransactionThatTheHandlersTimeoutHasBrokenFailsTheTest(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	b.mail("ada", nil)
@@ -148,6 +158,7 @@ func TestTransactionThatTheHandlersTimeoutHasBrokenFailsTheTest(t *testing.T) {
 
 // A handler runs on the test's goroutine, so require in a handler ends the test.
 func TestHandlerMayEndTheTest(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	b.mail("ada", nil)
@@ -163,6 +174,7 @@ func TestHandlerMayEndTheTest(t *testing.T) {
 
 // A row that cannot be read is an error, and does not mean that there is no job.
 func TestRowThatCannotBeReadFailsTheTest(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	id := b.mail("ada", nil)
@@ -176,6 +188,7 @@ func TestRowThatCannotBeReadFailsTheTest(t *testing.T) {
 
 // A job that a worker is running does not run a second time.
 func TestJobThatAWorkerRunsIsLeftToIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newBench(t)
 	begun, end, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)

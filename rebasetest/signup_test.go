@@ -51,6 +51,7 @@ func RegisterMail(w *rebase.Worker, db DB, mailer *Mailer) {
 }
 
 func TestDocumentedTestRuns(t *testing.T) {
+	pgtest.InCheck(t)
 	pool, mailer := pgtest.New(t), Mailer{}
 	queue := rebase.New(pool, nil)
 	testSignUpSendsAWelcome(t, pool, queue, &mailer)

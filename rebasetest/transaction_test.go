@@ -43,6 +43,7 @@ func (b *bench) effects() int {
 
 // After the commit, the job has succeeded, whatever the handler returns.
 func TestCompleteTxEndsTheJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, returned := range []error{nil, errBoom} {
 		b := newEffects(t)
@@ -60,6 +61,7 @@ func TestCompleteTxEndsTheJob(t *testing.T) {
 
 // CompleteTx also accepts the test's transaction itself.
 func TestCompleteTxInTheTestsOwnTransaction(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newEffects(t)
 	result := rebasetest.WorkOne(t, b.tx, b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error {
@@ -71,6 +73,7 @@ func TestCompleteTxInTheTestsOwnTransaction(t *testing.T) {
 
 // If CompleteTx was rolled back, the attempt fails, whether the handler returns an error or nil.
 func TestCompleteTxThatIsRolledBackIsAFailure(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, returned := range []error{nil, errBoom} {
 		b := newEffects(t)
@@ -94,6 +97,7 @@ func TestCompleteTxThatIsRolledBackIsAFailure(t *testing.T) {
 
 // After the attempt, the handler no longer holds the job.
 func TestCompleteTxAfterTheAttemptIsRefused(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newEffects(t)
 	var kept *rebase.Job
@@ -106,6 +110,7 @@ func TestCompleteTxAfterTheAttemptIsRefused(t *testing.T) {
 
 // A handler that cancels its own job loses it.
 func TestHandlerThatCancelsItsOwnJobHasLostIt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newEffects(t)
 	result := rebasetest.WorkOne(t, b.tx, b.worker(func(ctx context.Context, job *rebase.Job, _ mail) error {
@@ -119,6 +124,7 @@ func TestHandlerThatCancelsItsOwnJobHasLostIt(t *testing.T) {
 
 // In PostgreSQL, a failed statement aborts the transaction. The outcome is still recorded.
 func TestFailedStatementOfTheHandlerIsAnOrdinaryFailure(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newEffects(t)
 	result := rebasetest.WorkOne(t, b.tx, b.worker(func(ctx context.Context, _ *rebase.Job, _ mail) error {
@@ -136,6 +142,7 @@ func TestFailedStatementOfTheHandlerIsAnOrdinaryFailure(t *testing.T) {
 
 // If the handler returns an error, its earlier changes stay, as on its own connection.
 func TestWritesOfAHandlerThatFailsStay(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newEffects(t)
 	rebasetest.WorkOne(t, b.tx, b.worker(func(ctx context.Context, _ *rebase.Job, _ mail) error {
@@ -146,6 +153,7 @@ func TestWritesOfAHandlerThatFailsStay(t *testing.T) {
 }
 
 func TestFollowUpOfTheHandlerIsEnqueuedInTheTransaction(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	b := newEffects(t)
 	w := b.worker(func(ctx context.Context, _ *rebase.Job, _ mail) error {
@@ -236,6 +244,7 @@ func TestEveryModeAndSettingsOfTheTestsOwnWork(t *testing.T) {
 // If two tests enqueue the same two keys in opposite order, one of them fails, as documented. With different keys, neither
 // waits.
 func TestParallelTestsNeedIdempotencyKeysOfTheirOwn(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	for name, c := range map[string]struct {

@@ -38,6 +38,7 @@ func newRole(t *testing.T, owner *pgxpool.Pool) (string, *pgxpool.Pool) {
 }
 
 func TestTheOwnerOfTheSchemaMigratesWithoutRightsOnTheDatabase(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	dba := pgtest.Empty(t)
 	role, pool := newRole(t, dba)
@@ -51,6 +52,7 @@ func TestTheOwnerOfTheSchemaMigratesWithoutRightsOnTheDatabase(t *testing.T) {
 
 // pg_dump -s copies tables without rows. A test suite may truncate all tables.
 func TestMigrateRecognisesTablesWithoutTheRowsOfTheirVersion(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	s := storeOn(pool, newSealer(t, 'k'))
@@ -75,6 +77,7 @@ func TestMigrateRecognisesTablesWithoutTheRowsOfTheirVersion(t *testing.T) {
 
 // A copy may contain only one of the tables.
 func TestMigrateSaysWhatToDoIfATableIsMissing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for missing, other := range map[string]string{"webhook_migrations": "webhook_endpoints", "webhook_endpoints": "webhook_migrations"} {
 		pool := pgtest.Empty(t)
@@ -91,6 +94,7 @@ func TestMigrateSaysWhatToDoIfATableIsMissing(t *testing.T) {
 }
 
 func TestTheErrorOfAUsersTriggerDoesNotRecommendMigrate(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	s := storeOn(pool, newSealer(t, 'k'))

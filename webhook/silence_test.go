@@ -49,6 +49,7 @@ func TestFailuresAreToldByTheirCodeAlone(t *testing.T) {
 
 // Dead letters are logged as errors and reported as events, with only the code.
 func TestDeadLettersAreToldByTheirCodeAlone(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	d := r.to(receive(t, status(503)).addr, &webhook.Options{MaxAttempts: 1})
@@ -59,6 +60,7 @@ func TestDeadLettersAreToldByTheirCodeAlone(t *testing.T) {
 
 // A ping uses the guard, a signature and the fixed phrases like any delivery, and enqueues no job.
 func TestPing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	to := receive(t, func(n int, w http.ResponseWriter) {

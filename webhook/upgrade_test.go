@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/webhook"
 )
 
@@ -36,6 +37,7 @@ func (r *rig) putVersion1(id string) {
 }
 
 func TestAStoreNamesMigrateUntilItsTablesAreMigrated(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	s := r.version1()
@@ -60,6 +62,7 @@ func TestAStoreNamesMigrateUntilItsTablesAreMigrated(t *testing.T) {
 
 // A role can have rights on the table or on its columns.
 func TestRolesKeepTheirRightsWhenTheTablesAreMigrated(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, grant := range map[string]string{
 		"table":   `grant select, insert, update, delete on rebase.webhook_endpoints to `,
@@ -90,6 +93,7 @@ func TestRolesKeepTheirRightsWhenTheTablesAreMigrated(t *testing.T) {
 // A transaction that has published an event can stay open for a long time. Migrate waits for it, and meanwhile lets other
 // sessions use the endpoints.
 func TestMigrateDoesNotBlockDeliveriesWhileItWaits(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := newRig(t)
 	s := r.version1()

@@ -14,6 +14,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/store/symptom"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 type (
@@ -56,6 +57,7 @@ func (s *scene) findingOf(stats *health.Stats, kind health.Kind) health.Finding 
 }
 
 func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	require.Empty(t, s.verdictOn(served(task{Task: "index", Ready: 4999})).Findings)
@@ -75,6 +77,7 @@ func TestABacklogIsNamedOnlyIfItIsLargeAndItsTaskHasNoOtherTrouble(t *testing.T)
 }
 
 func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	rows := newScene(t).verdictOn(served(
 		task{Task: "a", Retrying: 7, Ready: 5000},
@@ -90,6 +93,7 @@ func TestATaskThatHasOnlyExceededItsShareIsNotCappedButItsRetriesAreAMinimum(t *
 }
 
 func TestTheRowOfATaskShowsEstimatesAsSuch(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	stats := served(task{Task: "post", Capped: true, Estimated: true, Scheduled: 41_234, Parked: 30_123, DeadLetters: 20_123})
 	stats.DeadLetters = 90_000
@@ -101,6 +105,7 @@ func TestTheRowOfATaskShowsEstimatesAsSuch(t *testing.T) {
 }
 
 func TestFindingsShowEstimatesAsSuch(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.IdleWorker("post")

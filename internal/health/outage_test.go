@@ -112,6 +112,7 @@ func TestOlderDeadLettersNeitherHideAnOutageNorChooseItsLane(t *testing.T) {
 }
 
 func TestTheAdviceForDeadLettersFollowsTheStateOfTheOutage(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const long = 20 * time.Minute
 	s := newScene(t)
@@ -319,6 +320,7 @@ func TestLargerTroublesThatHaveEndedComeAfterALiveOne(t *testing.T) {
 }
 
 func TestRetriesThatAreDueGetNoAdviceToRunThem(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.EnqueueMany("sync", 3, nil)
@@ -330,6 +332,7 @@ func TestRetriesThatAreDueGetNoAdviceToRunThem(t *testing.T) {
 }
 
 func TestAnOutageThatLastsHeadsTheVerdictBeforeTheDeadLettersOfOneThatHasEnded(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.loses("mail", "", harness.ErrBoom)
@@ -346,6 +349,7 @@ func TestAnOutageThatLastsHeadsTheVerdictBeforeTheDeadLettersOfOneThatHasEnded(t
 }
 
 func TestAnOutageThatAnOperatorHasPausedDoesNotHeadTheVerdict(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	s.loses("mail", "", harness.ErrBoom)
@@ -361,6 +365,7 @@ func TestAnOutageThatAnOperatorHasPausedDoesNotHeadTheVerdict(t *testing.T) {
 }
 
 func TestASecondOutageHasItsOwnErrorAndStart(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for attempts, kind := range map[int]health.Kind{1: health.KindDeadLetters, 25: health.KindRetries} {
 		t.Run(string(kind), func(t *testing.T) {

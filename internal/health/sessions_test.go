@@ -67,6 +67,7 @@ func TestASilentWorkersFindingNamesTheSessionThatHasLockedItsJob(t *testing.T) {
 }
 
 func TestTheHolderOfASnapshotIsNamedByItsPid(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	pid := s.leavesOpen(`select pg_current_xact_id()`)
@@ -89,6 +90,7 @@ func TestTheHolderOfASnapshotIsNamedByItsPid(t *testing.T) {
 }
 
 func TestTheSlotOfALiveStandbyMustNotBeDropped(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s := newScene(t)
 	for pid, want := range map[int]string{0: "End the replication slot", 4711: "do not drop it. Find the oldest transaction on that standby"} {

@@ -50,6 +50,7 @@ func TestWithoutTheSchemaEachCallNamesMigrate(t *testing.T) {
 
 // After a failover, the connections of a process that only enqueues can stay on the old server.
 func TestInAReadOnlySessionEachEnqueueNamesTheParameterThatFindsThePrimary(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["default_transaction_read_only"] = "on" }))
 	ctx := t.Context()
@@ -96,6 +97,7 @@ func TestMigrateTellsWhoMay(t *testing.T) {
 
 // The error contains an index only for a batch, and a pause is not reported as an enqueue.
 func TestARefusalNamesWhatWasCalled(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	d := harness.NewRig(t)
 	ctx := t.Context()
@@ -113,6 +115,7 @@ func TestARefusalNamesWhatWasCalled(t *testing.T) {
 
 // RunOnce checks for unserved tasks before its own row is in the table.
 func TestRunOnceDoesNotWarnOfItsOwnTasks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Enqueue("mine", nil)
@@ -125,6 +128,7 @@ func TestRunOnceDoesNotWarnOfItsOwnTasks(t *testing.T) {
 
 // A worker that has run is not running, but takes no more tasks.
 func TestRegisterAfterRunSaysSo(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	w := r.Worker(nil)

@@ -16,6 +16,7 @@ import (
 // These tests run without Citus. They show what rebase sends and reads, and not how Citus responds.
 
 func TestMigrationsTurnOffThePropagationOfCitus(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	const sql = `create table public.seen as select coalesce(current_setting('citus.' || name, true), '') as value
@@ -67,6 +68,7 @@ func TestRunAndCheckRefuseCitusWithoutTheTriggerIfATableIsDistributed(t *testing
 }
 
 func TestFunctionsWithoutTablesAreNoSchema(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRigOn(t, pgtest.Empty(t))
 	r.Exec(`create schema rebase; create function rebase.drop_replacements() returns int return 1`)

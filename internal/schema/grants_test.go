@@ -34,6 +34,7 @@ func requireRefusal(r *harness.Rig, text string) {
 }
 
 func TestAWorkerThatLacksAGrantOnTheLimitsRunsNoJobOfAPausedLane(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	owner := harness.NewRig(t)
 	owner.EnqueueMany("t", 20, &rebase.EnqueueOptions{Lane: "paused"})
@@ -43,6 +44,7 @@ func TestAWorkerThatLacksAGrantOnTheLimitsRunsNoJobOfAPausedLane(t *testing.T) {
 }
 
 func TestAWorkerThatCannotReadConditionsDeletesNoDeadLetterThatAJobWaitsFor(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	owner := harness.NewRig(t)
 	dead := owner.Enqueue("t", nil)

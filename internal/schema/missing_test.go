@@ -63,6 +63,7 @@ func TestAMissingTriggerIsOnlyAWarningThatNamesItsSchema(t *testing.T) {
 }
 
 func TestADisabledTriggerIsAWarningWithARepair(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`alter table rebase.jobs disable trigger user`)
@@ -74,6 +75,7 @@ func TestADisabledTriggerIsAWarningWithARepair(t *testing.T) {
 }
 
 func TestANewerSchemaMayLackATrigger(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`drop trigger free_key on rebase.jobs`)

@@ -9,9 +9,11 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestAReplacementCountsForAnOperator(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const (
 		running = `update rebase.jobs set status = 'running', fence = 7`
@@ -85,6 +87,7 @@ func TestAReplacementCountsForAnOperator(t *testing.T) {
 }
 
 func TestDeletingAWaitingJobThatNeverRanFreesItsKey(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	q := as(r, "operator").Q

@@ -44,6 +44,7 @@ func TestEachKindOfUseEndsTheReportOfAnUnusedQueue(t *testing.T) {
 }
 
 func TestASurveyNamesAFewQueuesThatAProgramCanChoose(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	r := harness.NewRigOn(t, pool)
@@ -56,6 +57,7 @@ func TestASurveyNamesAFewQueuesThatAProgramCanChoose(t *testing.T) {
 }
 
 func TestASurveyWaitsForNoLockAndLeavesTheTransactionAsItWas(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	pool := pgtest.New(t)
 	r := harness.NewRigOn(t, pool)

@@ -130,6 +130,7 @@ func TestAQueueThatWorksKeepsWorkingWhoeverOwnsItsTables(t *testing.T) {
 
 // The files give the superuser some functions for a moment, which must not make its table look like the result of an upgrade.
 func TestAnUpgradeLeavesATableWithTheRoleThatAppliesTheFiles(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	admin := harness.NewRigOn(t, pgtest.Empty(t))
 	roles := admin.Migrators()
