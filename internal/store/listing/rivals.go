@@ -13,6 +13,22 @@ import (
 // and returns only the ids that it finds. A listing would need four times as long, because it sorts and numbers the
 // rows that it examines.
 
+// candidates describes the jobs whose rivals are sought.
+type candidates struct {
+	hashes  [][]byte // of their keys
+	tooMany bool     // there are more keys than each statement should send, and hashes is incomplete
+}
+
+func (c *candidates) add(j keyedJob) {
+	if j.holder != 0 { // no rival could get the key
+		return
+	}
+	c.tooMany = len(c.hashes) == stretch
+	if !c.tooMany {
+		c.hashes = append(c.hashes, j.hash)
+	}
+}
+
 // rivalStretch replaces stretch in rivalsSQL and successesSQL, which read no value that can be large.
 const rivalStretch = 50_000
 
@@ -35,15 +51,9 @@ from (
 ) j`
 }
 
-// addRivals adds the jobs of a part that compete for the keys of the choice.
-func (c *choice) addRivals(ctx context.Context, pool pg.Pool, whole Part) error {
-	visit := func(j keyedJob) {
-		if c.has(j.key) {
-			c.add(j)
-		}
-	}
-	tooMany := len(c.hashes) < len(c.holders) // to send them with each statement
-	if tooMany || whole.Filter.hasMembers() {
+// eachRival calls visit for the rivals in a part, and possibly for other jobs of that part.
+func (c *candidates) eachRival(ctx context.Context, pool pg.Pool, whole Part, visit func(keyedJob)) error {
+	if c.tooMany || whole.Filter.hasMembers() {
 		return eachKeyed(ctx, pool, []Part{whole}, math.MaxInt, visit)
 	}
 	w := whole.Filter.walks()[0]
