@@ -20,6 +20,7 @@ type deadPage struct {
 	Heading string
 	Groups  [][]*selection.Group // the groups of each task
 	Counted bool                 // there are more dead letters than the groups contain
+	Risky   bool                 // a redrive may harm the parents or children of the jobs
 	Tried   *tried
 }
 
@@ -51,9 +52,22 @@ func (v *view) dead(ctx context.Context) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
+	p.Risky = v.Operator != "" && v.harmsFamilies(ctx, list)
 	shown := v.countDead(ctx, task, total)
 	p.Heading = v.deadHeading(task, shown, total, largest, len(byError))
 	return page{file: "dead.html", Title: format.Plural(shown, "dead letter"), Data: p}, nil
+}
+
+// harmsFamilies reports whether a redrive of the groups may harm a family. It also reports true if it could not check that.
+// The page refreshes itself, so it examines only the newest jobs of its groups. The preview examines all.
+func (v *view) harmsFamilies(ctx context.Context, groups []*selection.Group) bool {
+	const ofEachGroup, inAll = 5, 50
+	var ids []int64
+	for _, g := range groups {
+		ids = append(ids, g.IDs[:min(len(g.IDs), ofEachGroup)]...)
+	}
+	f := v.familiesOf(ctx, ids[:min(len(ids), inAll)])
+	return f.Harms() || len(f.Warnings()) > 0
 }
 
 // countDead formats the number of the dead letters of a task or, if it is "", of all tasks. The groups contain grouped
