@@ -49,9 +49,21 @@ func TestANameThatDoesNotResolveInTimeIsAFailedConnection(t *testing.T) {
 		err := database.Citus(d, "orders", io.Discard).Migrate(ctx)
 		require.Equal(t, want, database.Reason(err, limit, pg.Schema{}))
 	})
+}
 
+func TestAnInterruptWhileConnectingIsNotAFailedConnection(t *testing.T) {
+	t.Parallel()
+	config, err := pgxpool.ParseConfig("postgres://user@unused.example/shop")
+	require.NoError(t, err)
 	ctx, interrupt := context.WithCancel(t.Context())
-	time.AfterFunc(limit, interrupt)
+	config.ConnConfig.LookupFunc = func(ctx context.Context, _ string) ([]string, error) {
+		interrupt()
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	d, err := database.Open(config, pg.Schema{}, time.Hour, io.Discard)
+	require.NoError(t, err)
+	defer d.Pool.Pool.Close()
 	require.Equal(t, context.Canceled, d.Pool.Pool.Ping(ctx))
 }
 
