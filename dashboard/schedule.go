@@ -46,7 +46,7 @@ func (v *view) schedule(ctx context.Context) (page, error) {
 		return page{}, cmp.Or(err, rebase.ErrNotFound)
 	}
 	p := &schedulePage{ScheduleState: s}
-	err = v.Pool.Read(ctx, pg.Statement{SQL: slotsSQL, Args: []any{id}, Rows: collect(&p.Runs)})
+	err = v.Pool.Read(ctx, pg.Statement{SQL: slotsSQL, Args: []any{id}, Rows: pg.Structs(&p.Runs)})
 	for i := range p.Runs {
 		r := &p.Runs[i]
 		r.Key = selection.SlotKey(id, r.Slot)

@@ -17,8 +17,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/display/selection"
@@ -170,14 +168,6 @@ select now(), current_database()::text,
 // head reads the data for the head of each page.
 func (v *view) head(ctx context.Context) error {
 	return v.Pool.Read(ctx, pg.Statement{SQL: headSQL, Args: []any{rebase.StatsCap, webhook.Task}, Rows: pg.Scan(&v.Now, &v.Database, &v.Dead, &v.delivers)})
-}
-
-// collect returns a function for pg.Statement.Rows that reads all rows into a list.
-func collect[T any](into *[]T) func(pgx.Rows) error {
-	return func(rows pgx.Rows) (err error) {
-		*into, err = pgx.CollectRows(rows, pgx.RowToStructByPos[T])
-		return err
-	}
 }
 
 var noPage = message(http.StatusNotFound, "There is no such page", "")
