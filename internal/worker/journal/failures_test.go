@@ -90,6 +90,35 @@ func TestARefusedRunKeepsTheHoldThatItsStepHasAskedFor(t *testing.T) {
 	require.Zero(t, r.Once(task, nil, r.flow))
 }
 
+// Guarantee 4. The handler begins its own steps without knowing that a step beside them was refused by its provider.
+func TestRateLimitedInAnotherGoroutineUsesNoAttemptAlthoughTheHandlersNextStepIsRefused(t *testing.T) {
+	t.Parallel()
+	limited := func(context.Context) (int, error) { return 0, rebase.RateLimited(5*time.Hour, errDeclined) }
+	for name, ask := range map[string]rebase.Handler{
+		"Step": func(ctx context.Context, job *rebase.Job) error {
+			return second(rebase.Step(ctx, job, "card", limited))
+		},
+		"Try": func(ctx context.Context, job *rebase.Job) error {
+			_, _, err := rebase.Try(ctx, job, "card", limited, nil)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t)
+			job := r.run(func(ctx context.Context, job *rebase.Job) error {
+				var asked error
+				var sibling sync.WaitGroup
+				sibling.Go(func() { asked = ask(ctx, job) })
+				sibling.Wait()
+				return errors.Join(r.step(ctx, job, "store"), asked)
+			}, pending)
+			require.Zero(t, job.Attempts)
+			require.Contains(t, job.LastError, `step "store" has not begun`)
+			require.Equal(t, 1, r.rows("rebase.limits where held_until > now() + interval '4 hours'"))
+		})
+	}
+}
+
 func TestARefusalLetsTheRunningStepsFinish(t *testing.T) {
 	r := newRig(t)
 	r.run(func(ctx context.Context, job *rebase.Job) error {
