@@ -106,6 +106,34 @@ func TestRedriveTakesTheNewestJobOfAKeyButTheOldestOfASequence(t *testing.T) {
 	}
 }
 
+// A success of the newer child would keep the older one from running, and its parent would fail after each redrive.
+func TestRedrivesRepairEachFamilyWhoseChildrenHaveOneKey(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	const report rebase.Workflow[int, int] = "report"
+	failure := rebase.Permanent(harness.ErrBoom)
+	work := func() {
+		w := r.Worker(nil)
+		report.Handle(w, func(context.Context, *rebase.Job, int) (int, error) { return 1, failure }, nil)
+		w.Register("parent", func(ctx context.Context, job *rebase.Job) error {
+			return second(report.Call(ctx, job, "report", 7, harness.Keyed("7")))
+		}, nil)
+		require.NoError(t, second(w.RunOnce(t.Context())))
+	}
+	for range 2 {
+		r.Enqueue("parent", nil)
+		work()
+	}
+	require.Equal(t, 4, r.Count(`status = 'failed'`))
+
+	failure = nil
+	for range 2 {
+		require.NoError(t, second(r.Q.Redrive(t.Context(), rebase.Filter{}, 0)))
+		work()
+	}
+	require.Equal(t, 4, r.Count(`status = 'succeeded'`))
+}
+
 func TestRedriveLeavesExpiredDeadLettersAndKeepsTheExpiryOfTheOthers(t *testing.T) {
 	t.Parallel()
 	for name, ctx := range map[string]context.Context{"in Go": t.Context(), "confirmed": listing.Confirmed(t.Context())} {
