@@ -62,6 +62,8 @@ func TestLanesTakeTurnsByCallsAndANewOneDoesNotWaitBehindAFlood(t *testing.T) {
 	for _, lane := range []string{"0", "1", "0", "1"} {
 		require.Equal(t, lane, harness.Await(t, calls))
 	}
+	// A poll during the enqueue could miss the lane, and the next one from the heads has no fixed time.
+	f.Until(func() bool { return len(f.sizes()) == 5 }, "the next call has the slot")
 	id := f.EnqueueIndex(0, &rebase.EnqueueOptions{Lane: "new"}).ID
 	f.Until(func() bool { return f.Count(`id = $1 and created_at < now() - interval '100 ms'`, id) == 1 }, "the worker's lanes are old")
 	var next []string
@@ -124,19 +126,15 @@ func TestALaneAtItsLimitBeginsNoInterval(t *testing.T) {
 			t.Parallel()
 			f := setUp(t, 0)
 			f.enqueue(100, inLanes(1))
-			f.Start(f.worker(nil, &rebase.BatchOptions{Interval: time.Minute, TaskOptions: options}, func(ctx context.Context, b batch) error {
-				blocksLane := len(b) == options.LaneConcurrency && b[0].Payload < 50
-				if !blocksLane {
-					return nil
+			f.Start(f.worker(nil, &rebase.BatchOptions{Interval: time.Minute, TaskOptions: options}, func(_ context.Context, b batch) error {
+				if blocksLane := len(b) == options.LaneConcurrency && b[0].Payload < 50; blocksLane {
+					// A claim takes the last job of another lane in the meantime.
+					other := f.EnqueueIndex(0, &rebase.EnqueueOptions{Lane: fmt.Sprint("after ", b[0].Payload)})
+					f.Ends(other.ID, rebase.StatusSucceeded)
 				}
-				// A claim takes the last job of another lane in the meantime.
-				other, err := Index.Enqueue(ctx, f.Q, 0, &rebase.EnqueueOptions{Lane: fmt.Sprint("after ", b[0].Payload)})
-				if err == nil {
-					_, err = f.Q.Wait(ctx, other.ID)
-				}
-				return err
+				return nil
 			}))
-			f.await(unfinished+` and lane = '0'`, 0)
+			f.await(`status = 'succeeded' and attempts = 1 and lane = '0'`, 100)
 			require.Zero(t, f.Count(`finished_at > created_at + '50 s'`))
 		})
 	}
