@@ -54,8 +54,8 @@ func replaced() *tale {
 	t.old.rows(make(2, 16*second), three, end(three, 17*second), end(four, 16*second), two)
 	again := claim(3, 14*second, 32, "p4-d")
 	again.At, again.LockedUntil = 22*second, 25*second
-	back := record.State{Op: "U", ID: 4, Status: "pending", At: 24 * second, RunAt: 25 * second, Attempts: 1, Runs: 1, Crashes: 1, Begun: true, Worker: "p3-c"}
-	last := record.State{Op: "U", ID: 4, Status: "running", At: 26 * second, RunAt: 25 * second, Fence: 42, Attempts: 2, Runs: 2, Crashes: 1, Begun: true, Worker: "p4-d", LockedUntil: 29 * second}
+	back := record.State{Op: "U", ID: 4, Status: "pending", At: 24 * second, RunAt: 25 * second, Runs: 1, Crashes: 1, Begun: true, Worker: "p3-c"}
+	last := record.State{Op: "U", ID: 4, Status: "running", At: 26 * second, RunAt: 25 * second, Fence: 42, Attempts: 1, Runs: 2, Begun: true, Worker: "p4-d", LockedUntil: 29 * second}
 	t.rows(again, end(again, 23*second), back, last, end(last, 27*second))
 
 	t.note(record.Note{Kind: record.Fault, At: promotedAt, From: killedAt, What: record.Failover, On: "server", N: start + lastKept})
@@ -138,6 +138,7 @@ func uncommitted() *tale {
 	for _, s := range t.states {
 		if s.ID == 4 && s.At > start+killedAt {
 			s.Crashes = 0
+			s.Attempts++
 			if s.Status == "pending" {
 				s.Fence = -41
 			}
@@ -218,7 +219,7 @@ func TestAHandlerMayOutliveATimeoutThatAFailoverLost(t *testing.T) {
 				s.Task = TaskTimed
 			}
 			if s.ID == 4 && s.At > start+killedAt {
-				s.Attempts, s.Crashes, s.Begun = s.Attempts-1, 0, s.Status != "pending"
+				s.Crashes, s.Begun = 0, s.Status != "pending"
 			}
 		}
 		end := story.old.state(4, "succeeded", -41)

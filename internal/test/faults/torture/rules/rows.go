@@ -174,8 +174,8 @@ func left(a, b *record.State) string {
 		if !a.Begun {
 			return unless(given && b.Status == "pending", "reaped before it began, and the attempt was not given back")
 		}
-		if b.Crashes == 1 && b.Status == "pending" { // a job's first crash need not use an attempt
-			return unless(given || kept, how+", and the attempts changed")
+		if b.Crashes == 1 && b.Status == "pending" {
+			return unless(given, "reaped for the first time, and the attempt was not given back")
 		}
 	}
 	return unless(kept, how+", and the attempts changed")

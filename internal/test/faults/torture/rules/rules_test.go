@@ -65,9 +65,9 @@ func plain() *tale {
 		record.State{Op: "I", ID: 1, Status: "pending", At: 1, RunAt: 1, Task: "short", MaxAttempts: 3, N: 7},
 		record.State{Op: "U", ID: 1, Status: "running", At: 2, RunAt: 1, Fence: 11, Attempts: 1, Runs: 1, Begun: true, Worker: "p1-a", LockedUntil: 3*second + 2},
 		record.State{Op: "U", ID: 1, Status: "running", At: second, RunAt: 1, Fence: 11, Attempts: 1, Runs: 1, Begun: true, Worker: "p1-a", LockedUntil: 4 * second},
-		record.State{Op: "U", ID: 1, Status: "pending", At: 5 * second, RunAt: 6 * second, Attempts: 1, Runs: 1, Crashes: 1, Begun: true, Worker: "p1-a"},
-		record.State{Op: "U", ID: 1, Status: "running", At: 7 * second, RunAt: 6 * second, Fence: 12, Attempts: 2, Runs: 2, Crashes: 1, Begun: true, Worker: "p2-b", LockedUntil: 10 * second},
-		record.State{Op: "U", ID: 1, Status: "succeeded", At: 8 * second, RunAt: 6 * second, Fence: -12, Attempts: 2, Runs: 2, Begun: true, Worker: "p2-b", FinishedAt: 8 * second},
+		record.State{Op: "U", ID: 1, Status: "pending", At: 5 * second, RunAt: 6 * second, Runs: 1, Crashes: 1, Begun: true, Worker: "p1-a"},
+		record.State{Op: "U", ID: 1, Status: "running", At: 7 * second, RunAt: 6 * second, Fence: 12, Attempts: 1, Runs: 2, Begun: true, Worker: "p2-b", LockedUntil: 10 * second},
+		record.State{Op: "U", ID: 1, Status: "succeeded", At: 8 * second, RunAt: 6 * second, Fence: -12, Attempts: 1, Runs: 2, Begun: true, Worker: "p2-b", FinishedAt: 8 * second},
 	)
 	t.note(record.Note{Kind: record.Start, At: -2, On: "p1", What: "slot1"})
 	t.note(record.Note{Kind: record.Start, At: -1, On: "p2", What: "slot2"})
@@ -80,6 +80,15 @@ func plain() *tale {
 	t.note(record.Note{Kind: record.Fault, At: 9*second + 1, From: 9 * second, What: "term", On: "p2"})
 	t.note(record.Note{Kind: record.Exit, At: 10 * second, On: "p2", What: "exit status 0"})
 	return t
+}
+
+// crashes sets the crashes and the attempts with which the job of plain returns from its first run.
+func (t *tale) crashes(n, attempts int) {
+	back, claim, end := t.states[3], t.states[4], t.states[5]
+	back.Crashes = n
+	back.Attempts = attempts
+	claim.Attempts = attempts + 1
+	end.Attempts = attempts + 1
 }
 
 // judge returns the rules that were broken.
@@ -131,6 +140,9 @@ func (t *tale) another(at int64, make record.State) {
 func TestRulesAcceptWhatIsRight(t *testing.T) {
 	t.Parallel()
 	require.Empty(t, plain().judge())
+	again := plain()
+	again.crashes(2, 1)
+	require.Empty(t, again.judge())
 	beside := plain()
 	beside.another(3*second, record.State{Task: "keyed", Key: "k"})
 	require.Empty(t, beside.judge())
@@ -141,9 +153,6 @@ func TestRulesAcceptWhatIsRight(t *testing.T) {
 	thawed := plain() // its first run begins when it is lost, and the second at work
 	for _, s := range thawed.states[1:4] {
 		s.Begun = false
-	}
-	for _, s := range thawed.states[3:6] {
-		s.Attempts--
 	}
 	thawed.notes[3].At, thawed.notes[3].Mono = start+7*second+2, start+7*second+2
 	thawed.notes[4] = record.Note{Kind: record.Fault, At: start + 7*second, From: start + second, What: "freeze", On: "p1"}
@@ -187,12 +196,14 @@ func TestRulesFindWhatIsWrong(t *testing.T) {
 			t.states[6].FinishedAt = t.states[5].FinishedAt
 		}},
 		{"a claim before it is due", []string{"rows"}, func(t *tale) { t.states[3].RunAt += 5 * second }},
-		{"a claim that is not counted", []string{"rows"}, func(t *tale) { t.states[4].Attempts, t.states[5].Attempts = 1, 1 }},
+		{"a claim that is not counted", []string{"rows"}, func(t *tale) { t.states[4].Attempts, t.states[5].Attempts = 0, 0 }},
 		{"a renewal of another's lease", []string{"rows"}, func(t *tale) { t.states[2].Fence = 5 }},
 		{"a release that costs an attempt", []string{"rows"}, func(t *tale) {
-			t.states[3].Crashes, t.states[4].Crashes, t.notes[3].Kind = 0, 0, record.Operate
-			t.notes[3].Job = 0
+			t.crashes(0, 1)
+			t.notes[3].Kind, t.notes[3].Job = record.Operate, 0
 		}},
+		{"a first crash that costs an attempt", []string{"rows"}, func(t *tale) { t.crashes(1, 1) }},
+		{"a second crash that costs none", []string{"rows"}, func(t *tale) { t.crashes(2, 0) }},
 		{"a ledger that is not empty", []string{"rows"}, func(t *tale) { t.claims = 1 }},
 		{"a result before the handler's end", []string{"results"}, func(t *tale) { t.find(record.End).At += 3 * second; t.find(record.End).Mono += 3 * second }},
 		{"a success that was a failure", []string{"results"}, func(t *tale) { t.find(record.End).What = record.CameFail }},
@@ -203,10 +214,12 @@ func TestRulesFindWhatIsWrong(t *testing.T) {
 		{"a run without a claim", []string{"results"}, func(t *tale) {
 			t.note(record.Note{Kind: record.Begin, At: 7 * second, Job: 1, Fence: 99, Run: 3, Process: "p1"})
 		}},
-		{"an attempt too many", []string{"attempts", "rows"}, func(t *tale) { t.states[0].MaxAttempts = 1 }},
+		{"an attempt too many", []string{"attempts", "rows"}, func(t *tale) {
+			t.crashes(2, 1)
+			t.states[0].MaxAttempts = 1
+		}},
 		{"two at work at once", []string{"overlaps", "results"}, func(t *tale) {
-			t.states[3].Crashes, t.states[4].Crashes, t.states[3].Attempts = 0, 0, 0
-			t.states[4].Attempts, t.states[5].Attempts = 1, 1
+			t.crashes(0, 0)
 			t.drop(record.Fault, "kill")
 			for i := range t.notes {
 				if t.notes[i].Kind == record.Exit && t.notes[i].On == "p1" {
@@ -238,8 +251,8 @@ func TestRulesFindWhatIsWrong(t *testing.T) {
 		}},
 		{"a lease that is said to be lost for no reason", []string{"leases"}, func(t *tale) {
 			t.find(record.End).What, t.find(record.End).On = record.CameContext, rebase.ErrLeaseLost.Error()
-			t.states[5].Status, t.states[5].Attempts, t.states[5].Setbacks, t.states[5].FinishedAt = "pending", 1, 1, 0
-			t.rows(record.State{Op: "U", ID: 1, Status: "cancelled", At: 9 * second, FinishedAt: 9 * second, Attempts: 1, Runs: 2, Setbacks: 1})
+			t.states[5].Status, t.states[5].Attempts, t.states[5].Setbacks, t.states[5].FinishedAt = "pending", 0, 1, 0
+			t.rows(record.State{Op: "U", ID: 1, Status: "cancelled", At: 9 * second, FinishedAt: 9 * second, Runs: 2, Setbacks: 1})
 			t.note(record.Note{Kind: record.Operate, At: 9*second + 1, From: 8 * second, Task: record.OpCancel, Job: 1, What: record.Committed})
 		}},
 		{"an effect of a run that did not end the job", []string{"effects"}, func(t *tale) { t.effects = append(t.effects, record.Effect{Job: 1, Fence: 11, XID: 1}) }},
