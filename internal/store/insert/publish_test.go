@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/store/insert"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -31,6 +32,27 @@ func TestAChainOfDeadLettersEndsAfterTenEvents(t *testing.T) {
 	require.NoError(t, running.Stop())
 	require.Equal(t, 22, r.Count(`true`))
 	require.Len(t, r.Log.Matching("ERROR", "a dead letter was not published", "task=b"), 2)
+}
+
+func TestNoEndedJobIsReadForSubscribersUnlessThereIsASubscription(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	ids := r.EnqueueMany("t", 3, nil)
+	scans := func() int {
+		tx := r.Begin(pgx.TxOptions{})
+		count := func() (n int) {
+			const scansSQL = `select seq_scan + idx_scan from pg_stat_xact_user_tables where relid = 'rebase.jobs'::regclass`
+			require.NoError(t, tx.QueryRow(t.Context(), scansSQL).Scan(&n))
+			return n
+		}
+		before := count()
+		_, err := tx.Exec(t.Context(), insert.Statements["endedSQL"], ids, 0)
+		require.NoError(t, err)
+		return count() - before
+	}
+	require.Zero(t, scans())
+	r.Exec(`insert into rebase.subscriptions values ('failed:t', 'subscriber')`)
+	require.GreaterOrEqual(t, scans(), len(ids))
 }
 
 func TestTopicsAndKeysThatJoinToOneTextAreOneKey(t *testing.T) {
