@@ -94,8 +94,11 @@ func TestWithPerStepACrashAfterProgressInTheLastAttemptIsNotTheEnd(t *testing.T)
 	harness.Await(t, dead)
 	running.Cancel()
 	<-running.Done
-	r.Expire()
-	r.Reap()
+	r.Until(func() bool { // a renewal that has already reached the server can still lock the claim, or extend it
+		r.Expire()
+		r.Reap()
+		return r.Count(`status = 'running'`) == 0
+	}, "the job is taken back")
 	job := r.Job(r.id)
 	require.Equal(t, []string{"crashed "}, history(job))
 	require.Equal(t, pending, job.Status)
