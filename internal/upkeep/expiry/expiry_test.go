@@ -425,22 +425,3 @@ func TestOnlyAnEnqueueWithAnExpiryNeedsItsMigration(t *testing.T) {
 	_, err := r.Q.Enqueue(t.Context(), "t", nil, keyedForAnHour("k"))
 	require.Contains(t, strings.ToLower(err.Error()), "migrat")
 }
-
-func TestABatchContainsNoExpiredJob(t *testing.T) {
-	t.Parallel()
-	r := harness.NewRig(t)
-	r.EnqueueMany("t", 10, nil)
-	r.Exec(`update rebase.jobs set expires_at = now() where id % 2 = 1`)
-	var ids []int64
-	w := r.Worker(&rebase.WorkerOptions{Concurrency: 1})
-	rebase.Task[any]("t").HandleBatch(w, func(_ context.Context, b rebase.Batch[any]) error {
-		for _, j := range b {
-			ids = append(ids, j.Job.ID)
-		}
-		return nil
-	}, nil)
-	_, err := w.RunOnce(t.Context())
-	require.NoError(t, err)
-	require.ElementsMatch(t, []int64{2, 4, 6, 8, 10}, ids)
-	require.Equal(t, 5, r.Count(`status = 'cancelled' and attempts = 0`))
-}

@@ -68,6 +68,7 @@ Replace            x*   x*       x*     x*     x*      x*    x*      r        d*
 type state struct {
 	options func(r *harness.Rig, o *options)
 	handler rebase.Handler
+	running bool // that run does not end
 	then    func(r *harness.Rig, id int64)
 }
 
@@ -93,7 +94,7 @@ var states = map[string]state{
 		r.Enqueue("first", &options{Sequence: o.Sequence})
 	}},
 	"parent":    {options: func(_ *harness.Rig, o *options) { o.Children = []rebase.Item{{Task: "child"}} }},
-	"running":   {handler: harness.UntilDone},
+	"running":   {handler: harness.UntilDone, running: true},
 	"dead":      {handler: answers(rebase.Permanent(harness.ErrBoom))},
 	"cancelled": {then: func(r *harness.Rig, id int64) { require.NoError(r.T, r.Q.Cancel(r.T.Context(), id, "unwanted")) }},
 	"succeeded": {handler: harness.Succeed},
@@ -176,9 +177,10 @@ func (s state) reach(r *harness.Rig, operations []string) (ids []int64) {
 		}
 		ids = append(ids, id)
 	}
-	if s.handler != nil {
+	switch {
+	case s.running:
 		began := make(chan struct{}, len(ids))
-		o := &rebase.WorkerOptions{Concurrency: len(ids), Backoff: harness.At(time.Hour), ShutdownTimeout: time.Millisecond}
+		o := &rebase.WorkerOptions{Concurrency: len(ids), ShutdownTimeout: time.Millisecond}
 		r.Handle("t", o, func(ctx context.Context, j *rebase.Job) error {
 			began <- struct{}{}
 			return s.handler(ctx, j)
@@ -186,6 +188,8 @@ func (s state) reach(r *harness.Rig, operations []string) (ids []int64) {
 		for range ids {
 			harness.Await(r.T, began)
 		}
+	case s.handler != nil: // a worker that remained could lock a job, which the sweep of column would then skip
+		r.Drain(map[string]rebase.Handler{"t": s.handler})
 	}
 	require.NoError(r.T, r.Q.PauseTask(r.T.Context(), "t"))
 	return ids
@@ -208,17 +212,16 @@ func TestExpiryInEachStateWithEachOperation(t *testing.T) {
 				for _, row := range rows[1:] {
 					want[row[0]] = row[place]
 				}
-				require.Equal(t, want, column(t, s, name == "running", when == "after", operations[1:]))
+				require.Equal(t, want, column(t, s, when == "after", operations[1:]))
 			})
 		}
 	}
 }
 
 // column returns the cells of a state, by operation.
-func column(t *testing.T, s state, running, expired bool, operations []string) map[string]string {
+func column(t *testing.T, s state, expired bool, operations []string) map[string]string {
 	r := harness.NewRig(t)
 	ids := s.reach(r, operations)
-	r.Until(func() bool { return running || r.Count(`status = 'running'`) == 0 }, "the results are recorded")
 	if expired {
 		// The reminders stay, so that no sweep precedes the operations.
 		r.Exec(`update rebase.jobs set expires_at = now() where task = 't'`)
@@ -229,7 +232,7 @@ func column(t *testing.T, s state, running, expired bool, operations []string) m
 	}
 	r.Until(func() bool {
 		require.NoError(t, r.Stepper().TakeOver())
-		return running || harness.Ask[int](r, `select count(*) from rebase.replacements`) == 0
+		return s.running || harness.Ask[int](r, `select count(*) from rebase.replacements`) == 0
 	}, "the replacements are applied")
 	r.Exec(`select rebase.expire(array(select job from rebase.expiry_reminders), 0)`)
 	cells := map[string]string{}
