@@ -3,10 +3,12 @@ package browser_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -62,9 +64,26 @@ insert into rebase.subscriptions (topic, task) values ('news', 'mail')`)
 	}
 	hooks := webhook.New(rig.Q, store, &webhook.Options{Client: receiver.Client()})
 	board := dashboard.New(rig.Q, &dashboard.Options{Operator: func(*http.Request) string { return "ann" }, Webhooks: hooks})
-	server := httptest.NewServer(board)
+	server := httptest.NewServer(refreshingOnce(board))
 	t.Cleanup(server.Close)
 	return (&user{Rig: rig, t: t, base: server.URL + "/"}).browse(width, 480, 1)
+}
+
+// refreshingOnce lets only the page after the first action on a list with a refresh reload itself. Any other reload could
+// meet a click.
+func refreshingOnce(board http.Handler) http.Handler {
+	var refreshed atomic.Bool
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		page := httptest.NewRecorder()
+		board.ServeHTTP(page, r)
+		query := r.URL.Query()
+		if wanted := query.Has("did") && query.Has("every"); !wanted || refreshed.Swap(true) {
+			page.Header().Del("Refresh")
+		}
+		maps.Copy(w.Header(), page.Header())
+		w.WriteHeader(page.Code)
+		fmt.Fprint(w, page.Body)
+	})
 }
 
 // control is the path of the button or the link with a text or a label.
@@ -167,7 +186,11 @@ func TestAPageKeepsItsRefreshItsMessageAndItsPlaceAfterAnAction(t *testing.T) {
 	u := longPages(t, 390)
 	u.open("schedules?every=5")
 	u.activate(control("Fire now: s25"))
-	u.leads(func() {}) // the refresh
+	u.Until(func() bool {
+		const reloaded = `performance.getEntriesByType("navigation")[0].type === "reload" && document.readyState === "complete"`
+		done, err := chromedp.Run(u.ctx, chromedp.Evaluate[bool](reloaded))
+		return err == nil && done // an error means that the old page is gone, and the new one has not begun
+	}, "the page has reloaded itself")
 	u.inView(control("Pause s25"))
 	u.activate(`//*[@class="did"]//a[starts-with(., "See job")]`)
 	u.activate(control("Back to the list"))
