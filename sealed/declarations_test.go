@@ -5,6 +5,7 @@ package sealed_test
 import (
 	"context"
 	"encoding/json"
+	"reflect"
 	"testing"
 	"time"
 
@@ -73,7 +74,8 @@ func TestATypeThatWouldLoseItsSealOrItsFieldsIsRefused(t *testing.T) {
 		"would drop its field": {beside{7, secret}, besidePointer{7, &secret}, besideStruct{ada, secret}, besideTime{time.Now(), onlyEmbeds{secret}}},
 	} {
 		for _, v := range values {
-			for _, place := range []any{v, map[string]any{"card": v}, []any{v}} {
+			typedSlice := reflect.Append(reflect.Zero(reflect.SliceOf(reflect.TypeOf(v))), reflect.ValueOf(v)).Interface()
+			for _, place := range []any{v, map[string]any{"card": v}, []any{v}, map[string]any{"cards": typedSlice}} {
 				_, err := r.Q.Enqueue(t.Context(), "pay", place, nil)
 				require.ErrorAs(t, err, new(*rebase.PayloadError), "%T", v)
 				require.ErrorContains(t, err, reason)
