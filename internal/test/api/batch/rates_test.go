@@ -95,6 +95,14 @@ func TestTheDefaultBurstGrowsByABatchWithinItsLimits(t *testing.T) {
 	}
 }
 
+func TestTheDefaultBurstOfALaneGrowsByItsOwnRate(t *testing.T) {
+	t.Parallel()
+	f := setUp(t, 0)
+	f.blocked(&rebase.BatchOptions{Rate: rebase.Rate{Jobs: 600, Per: time.Minute}, LaneRate: slowRate})
+	require.Equal(t, 11, harness.Ask[int](f.Rig,
+		`select (limits #>> '{index,lane_burst}')::int + coalesce((limits #>> '{index,lane_reserve}')::int, 0) from rebase.workers`))
+}
+
 func TestExplainNamesTheRateWhileTokensCollectForABatch(t *testing.T) {
 	t.Parallel()
 	f := setUp(t, 0)
