@@ -100,7 +100,6 @@ func TestATaskWithoutAWorkerPagesBetweenItsJobsUntilTheyStopExpiring(t *testing.
 }
 
 func TestExpiriesWithoutAnOutageDoNotPage(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	expiring := rebase.EnqueueOptions{ExpiresIn: expiresIn}
 	quiet := func(s *scene, minutes int, o rebase.EnqueueOptions, each minute) {
@@ -145,6 +144,7 @@ func TestExpiriesWithoutAnOutageDoNotPage(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "last night's expiry")
 			t.Parallel()
 			s := newScene(t)
 			s.IdleWorker("code")
