@@ -294,6 +294,6 @@ func TestTheFormCanChangeOnlyThePeriodOfARate(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, ann())
 	require.NoError(t, s.Q.SetLimits(t.Context(), rebase.Limits{Task: "a", Rate: rebase.Rate{Jobs: 100, Per: time.Minute}}))
-	s.post("task?task=a&do=limits", url.Values{"jobs": {"100"}, "per": {"hour"}})
+	s.setLimits(s.get("task?task=a"), url.Values{"per": {"hour"}})
 	require.Equal(t, time.Hour, harness.Ask[time.Duration](s.Rig, `select per from rebase.limits`))
 }
