@@ -437,7 +437,6 @@ func TestTheTimeOfAPageIsChecked(t *testing.T) {
 }
 
 func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	runs := all(executing(`update rebase.jobs set run_at = now() where id = 1`), returning(rebase.Snooze(time.Hour)))
 	for name, c := range map[string]formCase{

@@ -112,7 +112,6 @@ func advanceAndNotify(t *testing.T, r *harness.Rig, d time.Duration, task string
 }
 
 func TestAdvanceEndsEachWaitForASleepingWorker(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range hourLong {
 		t.Run(name, func(t *testing.T) {

@@ -85,7 +85,6 @@ func TestAParentStartsWithoutAPollHoweverItsLastChildEnds(t *testing.T) {
 }
 
 func TestAQueueThatNeverNotifiesEndsChildrenWithoutANotification(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, name := range []string{"success", "dead", "CompleteTx", "Cancel", "Delete", "CancelAll", "DeleteAll", "CancelTx", "reaper"} {
 		t.Run(name, func(t *testing.T) {

@@ -44,7 +44,6 @@ func dueTogether(r *harness.Rig, n int) {
 const rejectFirst = `alter table rebase.jobs add constraint poison check (idempotency_key not like 's0001@%')`
 
 func TestSchedulesThatCannotFireDelayNoOther(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	const schedules = 5000
 	const usualRounds = 2 * schedules / 100 // a query and a firing for each page

@@ -32,7 +32,6 @@ var hostileSettings = map[string]map[string]string{
 
 // Four workers under hostileSettings settings deliver each job once, and each row records this.
 func TestEachJobIsDeliveredOnceWhateverTheSettingsOfTheRole(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, settings := range hostileSettings {
 		t.Run(name, func(t *testing.T) {

@@ -132,7 +132,6 @@ func TestARedriveRepairsAParentThatHasOnlyAwaitedItsOtherChildren(t *testing.T) 
 }
 
 func TestARedriveKeepsAFailureAfterAnyOtherStepOrWait(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, react := range map[string]func(context.Context, *rebase.Job) error{
 		"a refund": func(ctx context.Context, job *rebase.Job) error {

@@ -61,7 +61,6 @@ func TestRunOnceRunsAJobItsChildrenAndItsRest(t *testing.T) {
 }
 
 func TestAWaitingJobHoldsBackItsSequenceItsParentAndTheJobsAfterIt(t *testing.T) {
-	pgtest.InCheck(t)
 	for _, how := range []string{"Sequence", "Children", "After"} {
 		t.Run(how, func(t *testing.T) {
 			pgtest.InCheckExcept(t, "Sequence")

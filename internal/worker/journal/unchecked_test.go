@@ -25,7 +25,6 @@ func hasVersion(v string) string {
 }
 
 func TestAJobIsCheckedIfItsWaitsAreMarkedOrItHasStoppedOrHadAVersion(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		rows    string

@@ -267,7 +267,6 @@ func (v *versioned) shutDownInFullPool() {
 }
 
 func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	faults := map[string]func(*versioned){
 		"a crash":                       func(v *versioned) { v.crash(2, false) },
@@ -298,7 +297,6 @@ func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *tes
 }
 
 func TestEntriesThatTheHistoryHasDroppedStillDecideTheVersion(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for first, want := range map[int]int{0: 0, 2: 3} {
 		t.Run(fmt.Sprint("the first worker has Version ", first), func(t *testing.T) {

@@ -22,7 +22,6 @@ import (
 )
 
 func TestAVersionCostsOneWriteAndNoVersionCostsAPlainJobNothing(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	ofSteps := regexp.MustCompile(`\.(read_path|store_version|store_step|tolerate)\(\$`)
 	const read, write, step = "read_path", "store_version", "store_step"

@@ -26,7 +26,6 @@ func refuseAs(r *harness.Rig, code, where string) {
 // The other results are recorded immediately. The refused result is reported, postponed, and
 // recorded when the table accepts it; its job ran once.
 func TestAResultRefusedAsIfInAnOutageBlocksNoOther(t *testing.T) {
-	pgtest.InCheck(t)
 	t.Parallel()
 	for _, code := range []string{"08001", "53300", "0A000", "25006", "57P01"} {
 		t.Run(code, func(t *testing.T) {

@@ -140,7 +140,6 @@ func letGoSlowly(s *scene) {
 
 // Each statement that can make a job due, or move it, needs a row.
 func TestNoJobHidesBehindABookmark(t *testing.T) {
-	pgtest.InCheck(t)
 	pgtest.Alone(t) // an open transaction in any database holds all bookmarks back
 	const late = "a late commit"
 	const topic rebase.Topic[int] = "event"
