@@ -118,10 +118,18 @@ func (f *fixture) requireOneLaneInEachCall() {
 	}
 }
 
-// await waits until n jobs satisfy the condition.
+// await waits until n jobs satisfy the condition. Each tenth of the way has its own deadline, so a large backlog on a busy
+// machine fails only if it stands still.
 func (f *fixture) await(where string, n int) {
 	f.T.Helper()
-	f.Until(func() bool { return f.Count(where) == n }, "%d jobs have %s", n, where)
+	distance := func() int {
+		count := f.Count(where)
+		return max(count-n, n-count)
+	}
+	for left := distance(); left > 0; {
+		next := left * 9 / 10
+		f.Until(func() bool { left = distance(); return left <= next }, "%d jobs have %s", n, where)
+	}
 }
 
 const unfinished = `finished_at is null`
