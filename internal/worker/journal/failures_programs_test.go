@@ -173,7 +173,7 @@ func play(t *testing.T, stories map[string]story) {
 	}
 	for round := 0; round < 12 && r.Count(`finished_at is null`) > 1; round++ {
 		require.NoError(t, second(w.RunOnce(t.Context())))
-		rebasetest.Advance(t, r.Pool, 2*time.Hour)
+		rebasetest.Advance(t, rebasetest.In(r.Q, nil), 2*time.Hour)
 	}
 	for name, s := range stories {
 		t.Run(name, func(t *testing.T) {

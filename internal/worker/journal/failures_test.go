@@ -86,7 +86,7 @@ func TestARefusedRunKeepsTheHoldThatItsStepHasAskedFor(t *testing.T) {
 		return errors.Join(r.charge(ctx, job, rebase.RateLimited(5*time.Hour, errDeclined)), r.step(ctx, job, "invoice"))
 	}, pending, "card")
 	require.Equal(t, []string{"failed card"}, history(job))
-	rebasetest.Advance(t, r.Pool, 4*time.Hour)
+	rebasetest.Advance(t, rebasetest.In(r.Q, nil), 4*time.Hour)
 	require.Zero(t, r.Once(task, nil, r.flow))
 }
 
