@@ -116,6 +116,7 @@ var quickStates = []string{
 }
 
 func TestEachCallTreatsANodeAccordingToItsState(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for kind, states := range map[string][]nodeState{"plain": plainStates, "citus": citusStates} {
 		for _, want := range slices.Concat(commonStates, states) {

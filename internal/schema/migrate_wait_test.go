@@ -42,6 +42,7 @@ func startMigrate(ctx context.Context, r *harness.Rig) <-chan error {
 }
 
 func TestMigrateNamesTheSessionThatItWaitsForAndBlocksNoJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct{ sql, does string }{
 		"report":    {`select from rebase.jobs`, "uses rebase.jobs"},

@@ -32,6 +32,7 @@ var odd = []string{"datestyle=German, DMY", "timezone=Asia/Kathmandu", "interval
 
 // Every function of a Queue, and a worker, in every exec mode.
 func TestHostileSessionsHaveNoEffect(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	modes := []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
 		pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol}
@@ -106,6 +107,7 @@ func TestAWorkerListensAndReapsInAHostileSession(t *testing.T) {
 
 // The same in every exec mode where nothing is hostile.
 func TestEveryExecModeWorks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
 		pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {

@@ -34,6 +34,7 @@ var rejections = map[string]string{
 }
 
 func TestAJobWhoseClaimTheDatabaseRejectsStopsNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, sql := range rejections {
 		for _, lane := range []string{"", "acme"} {
