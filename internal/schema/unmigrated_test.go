@@ -52,6 +52,19 @@ func TestAWorkerWaitsForALateMigrationAndUsesNoAttempt(t *testing.T) {
 	require.Len(t, r.Log.Matching("ERROR"), 1)
 }
 
+func TestAWorkerThatIsStoppedBeforeTheMigrationDoesNotStart(t *testing.T) {
+	t.Parallel()
+	r := harness.NewRig(t)
+	r.Enqueue("t", nil)
+	r.Exec(`delete from rebase.migrations where version = $1`, schema.NewestVersion())
+	waiting := r.Handle("t", nil, harness.Succeed)
+	r.Logged(1, "ERROR", "rebase migrate")
+
+	require.NoError(t, waiting.Stop())
+	require.Empty(t, r.Log.Matching("INFO"), "it has neither started nor reached the database")
+	require.Equal(t, 1, r.Count(`status = 'pending' and runs = 0`))
+}
+
 func errorOf[T any](_ T, err error) error { return err }
 
 func firstError[T any](all iter.Seq2[T, error]) error {
