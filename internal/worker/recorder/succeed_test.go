@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
@@ -30,6 +31,34 @@ func TestRangesOfResultsLeaveOutJobsThatStillRunOrAreLost(t *testing.T) {
 	require.Equal(t, 496, r.Count("status = 'succeeded'"))
 	require.Equal(t, 3, r.Count("status = 'running' and id in (1, 200, 400)"))
 	require.Equal(t, 1, r.Count("finished_at is null and id = 300"))
+}
+
+// Guarantee 3, for each statement that writes successes.
+func TestNoSuccessEndsAJobThatAnotherWorkerHasClaimed(t *testing.T) {
+	t.Parallel()
+	for name, claims := range map[string][]int{"a list": {2}, "a range": {150}, "several claims": {1, 1}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			stale := harness.NewStepper(t, r.Pool, nil, "x")
+			for _, n := range claims {
+				r.EnqueueMany("x", n, nil)
+				holds, err := stale.Claim("x", n, false, false)
+				require.NoError(t, err)
+				for _, h := range holds {
+					stale.Begin(h)
+					stale.Finish(h, nil)
+				}
+			}
+			r.Lose(1)
+			_, err := harness.NewStepper(t, r.Pool, nil, "x").Claim("x", 1, false, false)
+			require.NoError(t, err)
+
+			require.NoError(t, stale.Record())
+			require.Equal(t, rebase.StatusRunning, r.Job(1).Status)
+			require.Equal(t, 1, r.Count("status <> 'succeeded'"))
+		})
+	}
 }
 
 // A retry may notify, so the commit of its round waits for other notifying transactions. The 2 ms of a success in the same round
