@@ -103,6 +103,22 @@ func TestTheDefaultBurstOfALaneGrowsByItsOwnRate(t *testing.T) {
 		`select (limits #>> '{index,lane_burst}')::int + coalesce((limits #>> '{index,lane_reserve}')::int, 0) from rebase.workers`))
 }
 
+func TestTheBurstOfAnOperatorDoesNotGrowByABatch(t *testing.T) {
+	t.Parallel()
+	for name, lane := range map[string]string{"task": "", "lane": "0"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := setUp(t, 0)
+			f.enqueue(20, inLanes(1))
+			limits := rebase.Limits{Task: string(Index), Lane: lane, Rate: rebase.Rate{Jobs: 3, Per: 24 * time.Hour, Burst: 3}}
+			require.NoError(t, f.Q.SetLimits(t.Context(), limits))
+			f.blocked(&rebase.BatchOptions{Rate: slowRate, LaneRate: slowRate})
+			f.Until(func() bool { return f.Count(`runs > 0`) > 0 }, "the first claim")
+			require.Equal(t, 3, f.Count(`runs > 0`))
+		})
+	}
+}
+
 func TestExplainNamesTheRateWhileTokensCollectForABatch(t *testing.T) {
 	t.Parallel()
 	f := setUp(t, 0)
