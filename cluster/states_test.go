@@ -109,19 +109,12 @@ var citusStates = []nodeState{
 	{name: "removed later", steps: steps{seen, removed}, state: cluster.Removed, left: -1, problem: notDrained, hidden: true},
 }
 
-// quickStates are the rows of the quick tests. They include each value of State.
-var quickStates = []string{
-	"plain/down", "plain/drained with a job", "plain/removed", "plain/copy",
-	"citus/healthy", "citus/unmigrated", "citus/no metadata",
-}
-
 func TestEachCallTreatsANodeAccordingToItsState(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	for kind, states := range map[string][]nodeState{"plain": plainStates, "citus": citusStates} {
 		for _, want := range slices.Concat(commonStates, states) {
 			t.Run(kind+"/"+want.name, func(t *testing.T) {
-				pgtest.InCheckExcept(t, quickStates...)
 				t.Parallel()
 				s := newScene(t, kind == "citus")
 				for _, step := range want.steps {

@@ -13,6 +13,7 @@ import (
 )
 
 func TestAnActionReturnsToTheListThatTheOperatorCameFrom(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	of := "&of=" + url.QueryEscape("status=failed&task=a") + "&list=" + url.QueryEscape("status=failed&task=a")
 	for _, c := range []struct{ list, preview, button string }{
@@ -66,6 +67,7 @@ func TestThePageAfterRunNowExplainsWaitsOnlyInAListWithChangedJobs(t *testing.T)
 }
 
 func TestAnActionAndItsSecondClickLeadToTheScreenOfTheButton(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	s, _ := hookSite(t)
 	s.dead("a", "boom", 6)

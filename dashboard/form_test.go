@@ -29,6 +29,7 @@ func (a answer) fault() string {
 }
 
 func TestARefusedFormKeepsItsInputAndMarksItsField(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for _, c := range []struct {
 		form  string

@@ -223,9 +223,7 @@ func TestNoFormHasItsEffectTwice(t *testing.T) {
 	t.Run("form", func(t *testing.T) {
 		for name, c := range formCases() {
 			t.Run(name, func(t *testing.T) {
-				pgtest.InCheckExcept(t, "cancel", "cancel all", "copy", "delete all", "deliver again", "fire a schedule",
-					"forget a step", "pause a lane", "redrive chosen rows", "repair from the overview", "run all now",
-					"send an awaited signal", "set limits")
+				pgtest.InCheckExcept(t, "copy", "fire a schedule", "redrive chosen rows", "send an awaited signal")
 				t.Parallel()
 				f := c.requireOneEffect(t)
 				mu.Lock()
@@ -307,6 +305,7 @@ func requireACaseForEachForm(t *testing.T, sent []form) {
 
 // An operator can open two pages, and then press a button on each.
 func TestAPressDoesNotOutdateTheButtonOfAnotherSubject(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for difference, buttons := range map[string][2]string{
 		"do":       {"do=resume&task=a", "do=pause&task=a"},
@@ -437,6 +436,7 @@ func TestTheTimeOfAPageIsChecked(t *testing.T) {
 }
 
 func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	runs := all(executing(`update rebase.jobs set run_at = now() where id = 1`), returning(rebase.Snooze(time.Hour)))
 	for name, c := range map[string]formCase{
@@ -447,7 +447,6 @@ func TestAJobThatKeepsRunningCanBeRepairedFromAPageThatIsSecondsOld(t *testing.T
 	} {
 		for _, wasDead := range []bool{false, true} {
 			t.Run(name+map[bool]string{true: " of a dead letter that a colleague has retried"}[wasDead], func(t *testing.T) {
-				pgtest.InCheckExcept(t, "copy", "edit", "mark of a dead letter that a colleague has retried", "signal")
 				t.Parallel()
 				s := newSite(t, ann())
 				s.Enqueue("a", nil)

@@ -22,6 +22,7 @@ import (
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
 func TestAllDocumentsExceptTheEmptyAndTheDeletedOneAreIndexed(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	var out bytes.Buffer
 	require.NoError(t, run(t.Context(), pgtest.URL(t, pgtest.New(t)), &out, pgtest.Logger(t)))
@@ -90,6 +91,7 @@ func TestAnOutageUsesNoAttemptAndKeepsTheBatchFull(t *testing.T) {
 }
 
 func TestADocumentThatFailsTheWholeRequestIsTheOnlyDeadLetter(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	search := newSearch()
 	r, worker := indexer(t, func(ctx context.Context, changes []Change) ([]int, error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func (s *scene) failWith(n int, lane string, err error) {
@@ -31,6 +32,7 @@ func TestALateJobThatHasFailedDuringTheCheckDoesNotExplainItsBacklog(t *testing.
 }
 
 func TestAnOutageNamesThePauseBeforeJobsDieUnlessTheyUseNoAttempt(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for next, err := range map[string]error{
 		"If the outage may outlast their attempts, pause the task now.": harness.ErrBoom,

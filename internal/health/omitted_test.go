@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/health"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestTheVerdictExplainsTheWorstLateTasksAndCountsTheOthers(t *testing.T) {
@@ -27,6 +28,7 @@ func TestTheVerdictExplainsTheWorstLateTasksAndCountsTheOthers(t *testing.T) {
 }
 
 func TestEachShortenedListIsCounted(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const schedules = `insert into rebase.schedules (id, task, cron, zone, paused, error) select 's' || i, 'a', '@daily', 'UTC', `
 	for kind, sql := range map[health.Kind]string{

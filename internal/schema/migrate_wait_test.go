@@ -51,7 +51,6 @@ func TestMigrateNamesTheSessionThatItWaitsForAndBlocksNoJob(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pgtest.InCheckExcept(t, "report")
 			r := atVersion22(t)
 			tx, session := openWith(r, c.sql)
 			ctx, cancel := context.WithCancel(t.Context())

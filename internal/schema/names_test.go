@@ -39,7 +39,6 @@ func TestHostileSessionsHaveNoEffect(t *testing.T) {
 	for _, mode := range modes {
 		for _, temporary := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v, temporary %v", mode, temporary), func(t *testing.T) {
-				pgtest.InCheckExcept(t, "cache statement, temporary true")
 				t.Parallel()
 				r := harness.NewRig(t)
 				settings := odd
@@ -112,7 +111,6 @@ func TestEveryExecModeWorks(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
 		pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {
-			pgtest.InCheckExcept(t, "exec")
 			t.Parallel()
 			everyFunction(t, pgtest.NewWith(t, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode }))
 		})

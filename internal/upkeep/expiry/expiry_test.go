@@ -84,6 +84,7 @@ func TestAJobThatStillWaitsAtItsExpiryIsCancelledWhateverItWaitsFor(t *testing.T
 		}),
 	} {
 		t.Run(name, func(t *testing.T) {
+			pgtest.InCheckExcept(t, "a worker", "a retry", "its turn")
 			t.Parallel()
 			r := harness.NewRig(t)
 			id := waits(r)

@@ -11,9 +11,11 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/display/format"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestNoTextPromisesARunAfterTheExpiry(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const cancelled = `^expires in [^,]+, and is cancelled if it still waits then$`
 	for name, c := range map[string]struct {

@@ -122,6 +122,7 @@ func invoices(ctx context.Context, job *rebase.Job) error {
 }
 
 func TestRedriveAndItsPreviewsGiveTheSameAnswerOnTheFirstAndOnThe29thDay(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		oldPrice := endedWithKey(r, "price", "a", rebase.StatusFailed)
@@ -180,6 +181,7 @@ func TestOnlyTheNewestSuccessAfterADeadLetterWithItsKeyStays(t *testing.T) {
 }
 
 func TestTheAncestorsOfADeadChildStayUntilItsTimeIsOver(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		r.Enqueue("campaign", nil)
@@ -198,6 +200,7 @@ func TestTheAncestorsOfADeadChildStayUntilItsTimeIsOver(t *testing.T) {
 }
 
 func TestAParentStaysWhileItsRedrivenChildCanFailAgain(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		r.Enqueue("sale", nil)

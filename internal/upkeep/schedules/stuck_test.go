@@ -44,6 +44,7 @@ func dueTogether(r *harness.Rig, n int) {
 const rejectFirst = `alter table rebase.jobs add constraint poison check (idempotency_key not like 's0001@%')`
 
 func TestSchedulesThatCannotFireDelayNoOther(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const schedules = 5000
 	const usualRounds = 2 * schedules / 100 // a query and a firing for each page
@@ -62,7 +63,6 @@ func TestSchedulesThatCannotFireDelayNoOther(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pgtest.InCheckExcept(t, "deleted")
 			var rounds roundCounter
 			r := newRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.ConnConfig.Tracer = &rounds }))
 			dueTogether(r, schedules)

@@ -39,7 +39,6 @@ func TestAJobWhoseClaimTheDatabaseRejectsStopsNoOther(t *testing.T) {
 	for name, sql := range rejections {
 		for _, lane := range []string{"", "acme"} {
 			t.Run(fmt.Sprintf("%s, lane %q", name, lane), func(t *testing.T) {
-				pgtest.InCheckExcept(t, `constraint, lane ""`, `trigger, lane "acme"`) // the searches of all cases would compete for the CPU
 				t.Parallel()
 				r := harness.NewRig(t)
 				w := r.Worker(&rebase.WorkerOptions{Concurrency: 10})

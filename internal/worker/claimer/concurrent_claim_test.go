@@ -32,10 +32,10 @@ var hostileSettings = map[string]map[string]string{
 
 // Four workers under hostileSettings settings deliver each job once, and each row records this.
 func TestEachJobIsDeliveredOnceWhateverTheSettingsOfTheRole(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, settings := range hostileSettings {
 		t.Run(name, func(t *testing.T) {
-			pgtest.InCheckExcept(t, "serializable", "nested loops")
 			t.Parallel()
 			pool := pgtest.New(t)
 			_, err := pool.Exec(t.Context(), "alter table rebase.jobs set (autovacuum_enabled = off)")

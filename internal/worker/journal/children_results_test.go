@@ -132,6 +132,7 @@ func TestARedriveRepairsAParentThatHasOnlyAwaitedItsOtherChildren(t *testing.T) 
 }
 
 func TestARedriveKeepsAFailureAfterAnyOtherStepOrWait(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, react := range map[string]func(context.Context, *rebase.Job) error{
 		"a refund": func(ctx context.Context, job *rebase.Job) error {
@@ -144,7 +145,6 @@ func TestARedriveKeepsAFailureAfterAnyOtherStepOrWait(t *testing.T) {
 	} {
 		for _, marks := range []bool{true, false} {
 			t.Run(fmt.Sprint(name, ", kept: ", marks), func(t *testing.T) {
-				pgtest.InCheckExcept(t, "a refund, kept: true", "a sleep, kept: false")
 				f := newFamily(t, collectsFailures(react))
 				f.failFirstChild()
 				require.Equal(t, 1, harness.Ask[int](f.Rig, `select count(*) from rebase.steps where kept`))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 // together runs the handlers as errgroup.WithContext does.
@@ -59,6 +60,7 @@ func requireAdviceOnGroups(t *testing.T, job *rebase.Job) {
 }
 
 func TestAStepThatASiblingCancelsIsNotStored(t *testing.T) {
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for _, name := range []string{"Step", "StepTx", "Try", "TryTx"} {
 		t.Run(name, func(t *testing.T) {
@@ -86,6 +88,7 @@ var freeSiblings = map[string]rebase.Handler{
 }
 
 func TestARunThatDiscardsAStepUsesAnAttemptEvenIfItSnoozesOrWaits(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, sibling := range freeSiblings {
 		t.Run(name, func(t *testing.T) {
@@ -106,6 +109,7 @@ func TestARunThatDiscardsAStepUsesAnAttemptEvenIfItSnoozesOrWaits(t *testing.T) 
 }
 
 func TestASiblingsSnoozeStaysFreeUnlessTheNextRunRepeatsADiscardedStep(t *testing.T) {
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	step := importers["Step"]
 	for name, h := range map[string]importer{

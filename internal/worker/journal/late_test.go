@@ -13,9 +13,11 @@ import (
 	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/store/details"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
 func TestOnlyATimeoutToWhichAJobHasNotReactedNeedsAnEdit(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	awaiting := func(timeout time.Duration) rebase.Handler {
 		return func(ctx context.Context, job *rebase.Job) error { return third(approved.Await(ctx, job, timeout)) }

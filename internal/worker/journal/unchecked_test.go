@@ -25,6 +25,7 @@ func hasVersion(v string) string {
 }
 
 func TestAJobIsCheckedIfItsWaitsAreMarkedOrItHasStoppedOrHadAVersion(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		rows    string
@@ -42,7 +43,6 @@ func TestAJobIsCheckedIfItsWaitsAreMarkedOrItHasStoppedOrHadAVersion(t *testing.
 		"stopped during the deploy":    {byOldWorker + hasStopped, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pgtest.InCheckExcept(t, "a new job", "an older job", "an older job with a Version")
 			r := newRig(t)
 			r.continues(inOrder(func(ctx context.Context, job *rebase.Job) error { return job.Sleep(ctx, "pause", 0) }, r.flow), "ask")
 			r.Exec(c.rows)

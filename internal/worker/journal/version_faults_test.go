@@ -267,6 +267,7 @@ func (v *versioned) shutDownInFullPool() {
 }
 
 func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	faults := map[string]func(*versioned){
 		"a crash":                       func(v *versioned) { v.crash(2, false) },
@@ -285,8 +286,6 @@ func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *tes
 	for name, fault := range faults {
 		for past, c := range pasts {
 			t.Run(name+", "+past, func(t *testing.T) {
-				pgtest.InCheckExcept(t, "a crash, crashed without a Version", "a crash with a prefetched job, new",
-					"a shutdown in a full pool, failed without a Version", "a timeout in a full pool, new")
 				v := newVersioned(t)
 				c.make(v)
 				fault(v)
@@ -297,10 +296,10 @@ func TestARunOfCodeWithAVersionThatEndsBeforeItsHandlerDoesNotBeginTheJob(t *tes
 }
 
 func TestEntriesThatTheHistoryHasDroppedStillDecideTheVersion(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for first, want := range map[int]int{0: 0, 2: 3} {
 		t.Run(fmt.Sprint("the first worker has Version ", first), func(t *testing.T) {
-			pgtest.InCheckExcept(t, "the first worker has Version 2")
 			v := newVersioned(t)
 			v.crash(first, true)
 			for range 20 {

@@ -22,6 +22,7 @@ import (
 )
 
 func TestAVersionCostsOneWriteAndNoVersionCostsAPlainJobNothing(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	ofSteps := regexp.MustCompile(`\.(read_path|store_version|store_step|tolerate)\(\$`)
 	const read, write, step = "read_path", "store_version", "store_step"
@@ -37,7 +38,6 @@ func TestAVersionCostsOneWriteAndNoVersionCostsAPlainJobNothing(t *testing.T) {
 		"a patch of the job's Version": {1, following("?p"), []string{write, step}, []string{read}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pgtest.InCheckExcept(t, "plain", "steps, with a Version")
 			v := newVersioned(t)
 			var mu sync.Mutex
 			var sent []string

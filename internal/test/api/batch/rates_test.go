@@ -39,6 +39,7 @@ func TestABacklogWithARateRunsInFullBatchesOverThreeWorkers(t *testing.T) {
 
 // The worker without batches has a smaller bucket, and must not refill that of the other one.
 func TestARateHoldsWhileADeployChangesATaskToBatches(t *testing.T) {
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	const perSecond = 200
 	f := setUp(t, 400)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/history"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
@@ -60,6 +61,7 @@ func TestBatchesKeepAllLimitsAndNoDueJobWaitsForThem(t *testing.T) {
 }
 
 func TestBatchesAreFullInABacklogBesideLongJobs(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for seed := range shareOfSeeds(20) {
 		synctest.Test(t, func(t *testing.T) {
@@ -84,6 +86,7 @@ func TestBatchesAreFullInABacklogBesideLongJobs(t *testing.T) {
 }
 
 func TestABacklogWithLimitsRunsInFullBatchesAndDoesNotWaitForTheInterval(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	const size, calls = 20, 60
 	for seed := range shareOfSeeds(10) {

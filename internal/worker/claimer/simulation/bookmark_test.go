@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/bookmark"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/sleep"
@@ -218,6 +219,7 @@ func (w *world) fillLane(t *task) {
 }
 
 func TestAlongsideAFullLaneAJobGetsTheSlotOfItsOwnLaneWithoutARecheck(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for seed := range shareOfSeeds(20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

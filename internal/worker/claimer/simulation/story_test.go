@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase/internal/loop"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/planner"
 	"github.com/rebasejobs/rebase/internal/worker/claimer/throttle"
 	"github.com/rebasejobs/rebase/internal/worker/dispatch"
@@ -61,6 +62,7 @@ func TestNoDueJobWaitsForTheFallbackPollWhileASlotIsFree(t *testing.T) {
 
 // Most beats of these workers are sparse.
 func TestNoDueJobWaitsForTheFallbackPollAmongHundredsOfTasks(t *testing.T) {
+	pgtest.InCheck(t)
 	t.Parallel()
 	for seed := range shareOfSeeds(20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
