@@ -206,6 +206,42 @@ func TestALoopGetsItsKeptFailuresInTheirOrderAndThenCallsItsStep(t *testing.T) {
 	}, false, true, "card").Status)
 }
 
+// The upgrade step of the changelog. Two of the four calls have failed before the upgrade.
+func TestAPatchedLoopMakesItsRemainingCallsInATryAndGivesUp(t *testing.T) {
+	pgtest.InCheck(t)
+	r := newRig(t)
+	r.keeps(thenDeclined, func(ctx context.Context, job *rebase.Job) error {
+		return errors.Join(job.Sleep(ctx, "bank", 0), job.Sleep(ctx, "bank", time.Hour))
+	})
+	decline := func(context.Context) (int, error) { r.note("try"); return 0, errDeclined }
+	h := func(ctx context.Context, job *rebase.Job) error {
+		for left := 4; left > 0; left-- {
+			patched, err := job.Patched(ctx, fmt.Sprint("calls left: ", left))
+			if err != nil {
+				return err
+			}
+			if patched {
+				_, failed, err := rebase.Try(ctx, job, "card again", decline, &rebase.TryOptions{MaxAttempts: left, Backoff: harness.At(time.Hour)})
+				if failed == nil {
+					return err
+				}
+				break
+			}
+			if r.charge(ctx, job, errDeclined) == nil {
+				return nil
+			}
+			if err := job.Sleep(ctx, "bank", time.Hour); err != nil {
+				return err
+			}
+		}
+		return r.step(ctx, job, "give up")
+	}
+	r.wakes(h, "try")
+	job := r.wakes(h, "try", "give up")
+	require.Equal(t, succeeded, job.Status)
+	require.Equal(t, 1, job.Attempts)
+}
+
 // An operator forgets the wait after a late approval. The invoice has been paid, so the card must not be charged.
 func TestAKeptFailureOutlastsAnEditOfTheWaitsOrThePath(t *testing.T) {
 	pgtest.InCheck(t)
