@@ -2,6 +2,7 @@ package journal_test
 
 import (
 	"context"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -20,13 +21,20 @@ func (g *generator) checkpointed() *call {
 			loop.inside = append(loop.inside, g.named(&call{kind: pick(g, bareEffect, savesTx), reaction: returned}))
 		}
 	}
-	// After an ignored failure, the next step is refused, and the next attempt continues at the checkpoint.
+	// After an ignored failure, the next step is refused, and the next attempt continues at the checkpoint. A Permanent one
+	// would end the job only if no fault ended that run first.
 	search(loop.inside, func(c *call) bool {
 		if c.function == declines {
 			c.function = fails
 		}
 		if c.reaction == logged && c.mayFail() {
 			g.planned++
+			search(slices.Concat(c.inside, slices.Concat(c.branches...)), func(inner *call) bool {
+				if inner.reaction == guarded {
+					inner.reaction = returned
+				}
+				return false
+			})
 		}
 		return false
 	})
