@@ -114,7 +114,7 @@ func TestTheBurstOfAnOperatorDoesNotGrowByABatch(t *testing.T) {
 			limits := rebase.Limits{Task: string(Index), Lane: lane, Rate: rebase.Rate{Jobs: 3, Per: 24 * time.Hour, Burst: 3}}
 			require.NoError(t, f.Q.SetLimits(t.Context(), limits))
 			f.blocked(&rebase.BatchOptions{Rate: slowRate, LaneRate: slowRate})
-			f.Until(func() bool { return f.Count(`runs > 0`) > 0 }, "the first claim")
+			f.Until(func() bool { return f.Count(`runs > 0`) >= 3 }, "the burst has started")
 			require.Equal(t, 3, f.Count(`runs > 0`))
 		})
 	}
