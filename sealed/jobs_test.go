@@ -17,7 +17,6 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/dashboard"
 	"github.com/rebasejobs/rebase/internal/test/harness"
-	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	"github.com/rebasejobs/rebase/sealed"
 )
 
@@ -245,7 +244,6 @@ func snoozesAfter(t *testing.T, get func(*shop, context.Context, *rebase.Job) (l
 func TestAJobWhoseKeyIsMissingStopsUntilADeployBringsIt(t *testing.T) {
 	for name, newReader := range readers {
 		t.Run(name, func(t *testing.T) {
-			pgtest.InCheckExcept(t, "payload", "step")
 			s := newReader(t)
 			deploy(t)
 			s.requireStop(`the key "2026" is missing; pass it to sealed.SetKeys`)

@@ -122,7 +122,7 @@ func invoices(ctx context.Context, job *rebase.Job) error {
 }
 
 func TestRedriveAndItsPreviewsGiveTheSameAnswerOnTheFirstAndOnThe29thDay(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		oldPrice := endedWithKey(r, "price", "a", rebase.StatusFailed)
@@ -181,7 +181,7 @@ func TestOnlyTheNewestSuccessAfterADeadLetterWithItsKeyStays(t *testing.T) {
 }
 
 func TestTheAncestorsOfADeadChildStayUntilItsTimeIsOver(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		r.Enqueue("campaign", nil)
@@ -200,7 +200,7 @@ func TestTheAncestorsOfADeadChildStayUntilItsTimeIsOver(t *testing.T) {
 }
 
 func TestAParentStaysWhileItsRedrivenChildCanFailAgain(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	eachDeletion(t, func(r *harness.Rig, after func(int)) {
 		r.Enqueue("sale", nil)

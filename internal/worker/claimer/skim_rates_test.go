@@ -29,7 +29,7 @@ func (c *countedClaims) TraceBatchStart(ctx context.Context, _ *pgx.Conn, d pgx.
 
 // Guarantee 14. A poll can find a job before its wake-up arrives, so the test repeats until a skim has been first.
 func TestARateThatIsFarAwayNeedsNoClaimOfItsOwn(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	rate := rebase.Rate{Jobs: 1, Per: 24 * time.Hour, Burst: 1000}
 	for name, way := range map[string]struct {

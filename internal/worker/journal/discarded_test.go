@@ -88,7 +88,7 @@ var freeSiblings = map[string]rebase.Handler{
 }
 
 func TestARunThatDiscardsAStepUsesAnAttemptEvenIfItSnoozesOrWaits(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for name, sibling := range freeSiblings {
 		t.Run(name, func(t *testing.T) {

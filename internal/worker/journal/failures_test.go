@@ -246,7 +246,7 @@ func TestPassingFailuresInAGroupCostOneAttempt(t *testing.T) {
 }
 
 func TestALoopThatCollectsErrorsUsesAnAttemptForEachFailure(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for failures, sent := range map[int64]int{1: 47, always: 7} {
 		t.Run(fmt.Sprint(failures), func(t *testing.T) {

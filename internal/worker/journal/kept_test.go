@@ -244,7 +244,7 @@ func TestAPatchedLoopMakesItsRemainingCallsInATryAndGivesUp(t *testing.T) {
 
 // An operator forgets the wait after a late approval. The invoice has been paid, so the card must not be charged.
 func TestAKeptFailureOutlastsAnEditOfTheWaitsOrThePath(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for name, edit := range map[string]rebase.Edit{"a wait": {ForgetSteps: []string{"paid"}}, "the path": {NewPath: true}} {
 		t.Run(name, func(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 )
 
 func TestOnlyATimeoutToWhichAJobHasNotReactedNeedsAnEdit(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	awaiting := func(timeout time.Duration) rebase.Handler {
 		return func(ctx context.Context, job *rebase.Job) error { return third(approved.Await(ctx, job, timeout)) }

@@ -250,7 +250,7 @@ type optional struct{ Set bool }
 func (o *optional) UnmarshalJSON([]byte) error { o.Set = true; return nil }
 
 func TestATypeWithoutDataOrWithANullReceivesASignalWithoutAValue(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for _, all := range []map[string]func(*rig) rebase.Handler{
 		receiving[struct{}](), receiving[any](), receiving[*bool](), receiving[[]int](), receiving[map[string]int](),
@@ -276,7 +276,7 @@ func TestASleepAndASelectWithoutIntoNeedNoValue(t *testing.T) {
 }
 
 func TestAJobThatHasContinuedAfterASignalWithoutAValueKeepsItsZeroValue(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for call, receive := range receivers[bool]() {
 		for _, next := range []string{"step", "wait", "unknown"} {

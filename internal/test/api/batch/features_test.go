@@ -133,7 +133,7 @@ func TestABatchHasOnlyTheNextJobOfEachSequence(t *testing.T) {
 }
 
 func TestParentsAndChildrenRunInBatchesAndKeepTheirOrder(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	const families = 20
 	for name, end := range ends {

@@ -141,7 +141,7 @@ func TestALaneAtItsLimitBeginsNoInterval(t *testing.T) {
 }
 
 func TestTheBacklogOfOneLaneDoesNotEndTheIntervalOfTheOthers(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for name, options := range map[string]rebase.BatchOptions{
 		"LaneRate":        {LaneRate: rebase.Rate{Jobs: 10, Per: time.Hour, Burst: 10}},

@@ -159,7 +159,7 @@ func TestJobsCollectInTheTableDuringTheInterval(t *testing.T) {
 }
 
 func TestABacklogDoesNotWaitForTheInterval(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InRaceCheck(t)
 	t.Parallel()
 	for _, c := range []struct{ jobs, lanes int }{{1050, 0}, {1050, 70}, {4500, 4500}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
