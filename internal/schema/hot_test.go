@@ -54,15 +54,15 @@ func changes(t *testing.T, pool *pgxpool.Pool) (c change) {
 }
 
 // untilChanged waits until the statistics contain the given number of further updates, requires
-// that there are no more, except for at most maybe, and returns how many of them were HOT.
-func untilChanged(t *testing.T, pool *pgxpool.Pool, before change, updates, maybe int64) (hot int64) {
+// that there are no more, and returns how many of them were HOT.
+func untilChanged(t *testing.T, pool *pgxpool.Pool, before change, updates int64) (hot int64) {
 	t.Helper()
 	var now change
 	require.Eventually(t, func() bool {
 		now = changes(t, pool)
 		return now.updates-before.updates >= updates
 	}, harness.Patience, 50*time.Millisecond, "%d more updates", updates)
-	require.LessOrEqual(t, now.updates-before.updates, updates+maybe)
+	require.Equal(t, updates, now.updates-before.updates)
 	return now.hot - before.hot
 }
 
@@ -103,36 +103,40 @@ func TestEveryClaimAndEveryRenewalIsHOT(t *testing.T) {
 		}
 	}
 	s.Disconnect() // which makes the backend report
-	require.EqualValues(t, n, untilChanged(t, pool, before, n, 0), "claims that are HOT")
+	require.EqualValues(t, n, untilChanged(t, pool, before, n), "claims that are HOT")
 
 	before = changes(t, pool)
 	require.NoError(t, s.Renew())
 	s.Disconnect()
-	require.EqualValues(t, n, untilChanged(t, pool, before, n, 0), "renewals that are HOT")
+	require.EqualValues(t, n, untilChanged(t, pool, before, n), "renewals that are HOT")
 }
 
-// The same in a worker at work: of a drain of 4,000 jobs all claims are HOT; the results
-// aren't, since a job that has ended goes from one index to another.
+// Every claim is also HOT if the results of earlier claims have taken room on its page. The results are not HOT, because a
+// job that has ended moves from one index to another. The test takes the worker's steps one at a time: PostgreSQL does not
+// prune a page while another session reads it, so a few claims of a running worker find no room.
 func TestEveryClaimOfADrainIsHOT(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	pool := undisturbed(t)
 	const n = 4000
-	ids := harness.EnqueueMany(t, pool, "hot", n, nil)
+	harness.EnqueueMany(t, pool, "hot", n, nil)
+	s := harness.NewStepper(t, pool, nil, "hot")
+
 	before := changes(t, pool)
-	count := harness.NewTally()
-	// With LISTEN, the first ping would cause a renewal in the middle of the drain.
-	w := rebase.NewWorker(rebase.New(pool, &rebase.Options{Logger: harness.Quiet()}), &rebase.WorkerOptions{Concurrency: 10, PollOnly: true})
-	w.Register("hot", count.Handle, nil)
-	harness.Drain(t, pool, w)
-	count.Once(t, ids)
-	// Jobs that the worker gives back on a busy machine are claimed again: each claim counts as
-	// a run.
-	var claims int64
-	require.NoError(t, pool.QueryRow(t.Context(), "select sum(runs) from rebase.jobs").Scan(&claims))
-	// The worker's first renewal, right after its start, meets what has been claimed by then.
-	hot := untilChanged(t, pool, before, 2*claims, 500)
-	require.GreaterOrEqual(t, hot, claims)
+	for claimed, round := 0, 0; claimed < n; round++ {
+		size := 1 + round%40 // so that claims end at each position of a page
+		holds, err := s.Claim("hot", size, false, false)
+		require.NoError(t, err)
+		require.NotEmpty(t, holds)
+		claimed += len(holds)
+		for _, h := range holds {
+			s.Begin(h)
+			s.Finish(h, nil)
+		}
+		require.NoError(t, s.Record())
+	}
+	s.Disconnect() // which makes the backends report
+	require.EqualValues(t, n, untilChanged(t, pool, before, 2*n), "claims that are HOT")
 }
 
 // PostgreSQL reads a table's CHECK constraints from their stored text for each statement again, which
