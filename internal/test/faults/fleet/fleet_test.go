@@ -142,9 +142,12 @@ func (f *fleet) await(ctx context.Context, what, sql string, args ...any) error 
 }
 
 // reports requests a report from every process.
-func (f *fleet) reports(ctx context.Context) ([]report, error) {
+func (f *fleet) reports(ctx context.Context) ([]report, error) { return f.send(ctx, "report") }
+
+// send writes a line to every process, and returns the reports with which they answer.
+func (f *fleet) send(ctx context.Context, line string) ([]report, error) {
 	for _, p := range f.procs {
-		if _, err := io.WriteString(p.in, "report\n"); err != nil {
+		if _, err := fmt.Fprintln(p.in, line); err != nil {
 			return nil, errors.Join(err, f.alive())
 		}
 	}

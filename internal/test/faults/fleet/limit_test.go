@@ -12,6 +12,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/rebasejobs/rebase/internal/test/child"
 )
 
 // laneLimit is the limit of part limit.
@@ -34,11 +36,14 @@ func (b *bench) limitedRun(ctx context.Context) (*limited, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, err := b.laneFleet(ctx, 2, workerConfig{Slots: b.laneSlots, Handler: b.laneHandler, LaneLimit: laneLimit})
+	f, err := b.laneFleet(ctx, 2, workerConfig{Slots: b.laneSlots, Handler: b.laneHandler, LaneLimit: laneLimit, Gated: true})
 	if err != nil {
 		return nil, err
 	}
 	defer f.close()
+	if err := f.openGateAfter(ctx, b.limited*laneLimit); err != nil {
+		return nil, err
+	}
 	if err := b.drained(ctx); err != nil {
 		return nil, err
 	}
@@ -58,6 +63,24 @@ func (b *bench) limitedRun(ctx context.Context) (*limited, error) {
 		return nil, fmt.Errorf("%d runs of %d jobs", r.jobs, b.limited*b.laneJobs)
 	}
 	return r, err
+}
+
+// openGateAfter lets the handlers continue when n of them have begun. These n overlap, however slow the machine is.
+func (f *fleet) openGateAfter(ctx context.Context, n int) error {
+	for {
+		reports, err := f.reports(ctx)
+		if err != nil {
+			return err
+		}
+		begun := total(reports).Runs
+		if begun >= int64(n) {
+			_, err := f.send(ctx, openGate)
+			return err
+		}
+		if err := child.Pause(ctx, 20*time.Millisecond); err != nil {
+			return fmt.Errorf("%d of %d handlers have begun: %w", begun, n, err)
+		}
+	}
 }
 
 // A run is one run of a handler.

@@ -30,6 +30,9 @@ import (
 const (
 	// workerName is what the server knows the workers' connections by.
 	workerName = "fleet worker"
+
+	// openGate is the line of input that lets the handlers of a gated worker continue.
+	openGate = "open"
 )
 
 type workerConfig struct {
@@ -38,6 +41,7 @@ type workerConfig struct {
 	Handler   time.Duration // of taskTimed and taskLaned
 	LaneLimit int           // of taskLaned, which is served only with a limit or a rate
 	Rate      rebase.Rate
+	Gated     bool // handlers of taskLaned wait until the input has the line openGate
 	NoPolls   bool // only wake-ups and the times of jobs and tokens start jobs
 	Count     bool // count polls and rounds, at a small cost for each round
 }
@@ -70,7 +74,10 @@ func workerMain() int {
 }
 
 func serve(c workerConfig) error {
-	s := &service{out: json.NewEncoder(os.Stdout)}
+	s := &service{out: json.NewEncoder(os.Stdout), gate: make(chan struct{})}
+	if !c.Gated {
+		close(s.gate)
+	}
 	config, err := pgxpool.ParseConfig(c.URL)
 	if err != nil {
 		return err
@@ -114,6 +121,7 @@ func serve(c workerConfig) error {
 type service struct {
 	meter meter
 	runs  atomic.Int64
+	gate  chan struct{} // closed when handlers of taskLaned may continue
 
 	mu    sync.Mutex // guards the fields below
 	laned []run
@@ -139,6 +147,11 @@ func (s *service) register(w *rebase.Worker, handler time.Duration) {
 func (s *service) registerLaned(w *rebase.Worker, c workerConfig) {
 	w.Register(taskLaned, func(ctx context.Context, job *rebase.Job) error {
 		r := run{Lane: job.Lane, Began: time.Now()}
+		s.runs.Add(1)
+		select {
+		case <-s.gate:
+		case <-ctx.Done():
+		}
 		err := child.Pause(ctx, c.Handler)
 		r.Ended = time.Now()
 		s.mu.Lock()
@@ -152,6 +165,9 @@ func (s *service) registerLaned(w *rebase.Worker, c workerConfig) {
 func (s *service) answer(input io.Reader) error {
 	lines := bufio.NewScanner(input)
 	for lines.Scan() {
+		if lines.Text() == openGate {
+			close(s.gate)
+		}
 		if err := s.say(message{Report: s.report()}); err != nil {
 			return err
 		}
