@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/chromedp/cdproto/emulation"
@@ -76,6 +77,9 @@ func (u *user) colours(scheme string) {
 	require.NoError(u.t, err)
 }
 
+// mainScreens are checked in both colour schemes. Only the long form checks the other screens in the light one.
+var mainScreens = []string{"overview", "jobs", "dead", "job", "task", "confirm", "edit", "schedules", "workers", "webhooks"}
+
 func TestNoScreenHasFaultsOfAccessibility(t *testing.T) {
 	t.Parallel()
 	chromium(t)
@@ -90,6 +94,9 @@ func TestNoScreenHasFaultsOfAccessibility(t *testing.T) {
 				u.run(chromedp.EmulateViewport(width, 900))
 				u.colours(scheme)
 				for screen, path := range u.screens() {
+					if sampled := scheme == "dark" || slices.Contains(mainScreens, screen); !sampled && !harness.Long() {
+						continue
+					}
 					u.show(path)
 					require.Empty(t, u.faults(source), "%s, %s, %d px", screen, scheme, width)
 					u.sees("rebase") // and the page does not scroll sideways

@@ -48,9 +48,9 @@ func lacks(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// chromium returns the path of a browser.
+// chromium returns the path of a browser. The headless shell draws no windows, and so needs much less CPU time.
 func chromium(t testing.TB) string {
-	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
+	for _, name := range []string{"chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path
 		}
@@ -88,6 +88,7 @@ func (u *user) browse(width, height int, scale float64) *user {
 // open starts a browser that ends with the test.
 func open(t testing.TB, path string) context.Context {
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path),
+		chromedp.DisableGPU, // without a GPU, Chromium would emulate one
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // Chromium does not start as root otherwise
@@ -152,7 +153,7 @@ func (u *user) leads(action func()) {
 	action()
 	ctx, cancel := context.WithTimeout(u.ctx, patience)
 	defer cancel()
-	for {
+	for again := time.Tick(10 * time.Millisecond); ; <-again {
 		arrived, err := chromedp.Run(ctx, chromedp.Evaluate[bool](`!window.left && document.readyState === "complete"`))
 		require.NoError(u.t, ctx.Err(), "no page follows")
 		if err == nil && arrived { // an error means that the old page is gone, and the new one has not begun

@@ -6,6 +6,8 @@ import (
 
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
+
+	"github.com/rebasejobs/rebase/internal/test/harness"
 )
 
 // inView requires that an element is on the screen without scrolling.
@@ -24,7 +26,9 @@ func TestAUserCorrectsARefusedFormAtItsField(t *testing.T) {
 			u := newUser(t, width, 700, 1)
 			u.Exec(shopSQL + troubleSQL + activitySQL)
 			inspect := func(name string) {
-				require.Empty(t, u.faults(source), name)
+				if width == 390 || harness.Long() { // both widths have the same elements
+					require.Empty(t, u.faults(source), name)
+				}
 				u.photograph(fmt.Sprintf("form-%s-%d.png", name, width))
 			}
 			refused := func(field, text string) {
