@@ -48,7 +48,7 @@ var oldestOf = map[string]string{
 	"cancel":   previous,
 }
 
-// commands returns the programs that are built with a library.
+// commands returns the programs that can be built with a library.
 func commands(library string) (names []string) {
 	if library == today {
 		return []string{"worker", "flows", "tour", "orders"}
@@ -77,7 +77,7 @@ func build(t *testing.T, release, name string) (program string) {
 	defer built.Unlock()
 	key := [2]string{release, name}
 	if built.programs[key] == nil {
-		compileLocked(t, release, name == commandLine)
+		built.programs[key] = compileLocked(t, release, name)
 	}
 	program = filepath.Join(t.TempDir(), name)
 	syscall.ForkLock.RLock() // a file cannot be executed while a forked process has it open for writing
@@ -88,7 +88,7 @@ func build(t *testing.T, release, name string) (program string) {
 
 // The build cache cannot serve a new directory, so each release has a lasting one. The go command then decides what is out of
 // date, and does not link a program again that is still there.
-func compileLocked(t *testing.T, release string, ofCommandLine bool) {
+func compileLocked(t *testing.T, release, name string) (program []byte) {
 	module, dir := "../../../..", t.TempDir()
 	if release != today {
 		if cache, err := os.UserCacheDir(); err == nil {
@@ -110,23 +110,18 @@ func compileLocked(t *testing.T, release string, ofCommandLine bool) {
 	if release != today || harness.Long() { // today's packages are in the build cache, with the versions that go.work selects
 		cmd.Env = append(cmd.Environ(), "GOWORK=off")
 	}
-	names := commands(release)
-	if ofCommandLine {
+	if name == commandLine {
 		require.NotEqual(t, today, release, "cmd/rebase has its own tests")
-		names = []string{commandLine}
 		cmd.Dir = filepath.Join(module, "cmd", commandLine)
 		useOwnLibrary(t, cmd.Dir)
 	} else {
-		for _, name := range names {
-			cmd.Args = append(cmd.Args, "./internal/test/interop/compat/"+name)
-		}
+		cmd.Args = append(cmd.Args, "./internal/test/interop/compat/"+name)
 	}
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, string(out))
-	for _, name := range names {
-		built.programs[[2]string{release, name}], err = os.ReadFile(filepath.Join(dir, name))
-		require.NoError(t, err)
-	}
+	program, err = os.ReadFile(filepath.Join(dir, name))
+	require.NoError(t, err)
+	return program
 }
 
 // useOwnLibrary makes a copy of cmd/rebase use the library of its own commit, instead of the earlier one that it requires.
