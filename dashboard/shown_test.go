@@ -71,6 +71,7 @@ func TestNoFormUndoesAChangeRepeatsWorkOrAnswersAnotherQuestion(t *testing.T) {
 			t.Run(name+" after the "+by, func(t *testing.T) {
 				pgtest.InCheckExcept(t, "approve in time after the clock", "redrive all after the colleague", "resume a task after the colleague",
 					"fire a schedule after the worker", "remove a hold after the worker", "enable after the colleague")
+				pgtest.InLongUnless(t, by != "clock" || changer.stops(name)) // the worker's change also lets time pass
 				t.Parallel()
 				s, _ := hookSite(t)
 				c.prepare(s)

@@ -52,7 +52,7 @@ func TestFutureJobsAndABacklogHideNoLateJob(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
 	const size = 20_000
-	seeds := 30
+	seeds := 15
 	if os.Getenv("REBASE_LONG") != "" {
 		seeds = 200
 	}

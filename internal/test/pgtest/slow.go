@@ -35,6 +35,15 @@ func InCheckExcept(t testing.TB, names ...string) {
 	InCheck(t)
 }
 
+// InLongUnless skips a case of a table unless it is ordinary or REBASE_LONG is set. A table that crosses two lists uses it
+// to run each entry of both lists in ./check, and all their combinations in the long check.
+func InLongUnless(t testing.TB, ordinary bool) {
+	t.Helper()
+	if !ordinary {
+		InLong(t)
+	}
+}
+
 // InLong skips a test unless REBASE_LONG is set.
 func InLong(t testing.TB) {
 	t.Helper()

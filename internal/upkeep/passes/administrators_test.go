@@ -22,7 +22,7 @@ import (
 	"github.com/rebasejobs/rebase/internal/upkeep/passes"
 )
 
-var adminSeeds = flag.Int("admin-seeds", 4, "the number of seeds of TestWhatAdministratorsDo")
+var adminSeeds = flag.Int("admin-seeds", harness.Rounds(2, 4), "the number of seeds of TestWhatAdministratorsDo")
 
 func TestWhatAdministratorsDo(t *testing.T) {
 	pgtest.InCheck(t)

@@ -39,6 +39,7 @@ func TestAJobWhoseClaimTheDatabaseRejectsStopsNoOther(t *testing.T) {
 	for name, sql := range rejections {
 		for _, lane := range []string{"", "acme"} {
 			t.Run(fmt.Sprintf("%s, lane %q", name, lane), func(t *testing.T) {
+				pgtest.InLongUnless(t, lane == "" || name == "trigger")
 				t.Parallel()
 				r := harness.NewRig(t)
 				w := r.Worker(&rebase.WorkerOptions{Concurrency: 10})

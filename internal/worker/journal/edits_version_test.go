@@ -144,6 +144,7 @@ func TestWithAVersionEachEditEndsAsWithTheCodeThatBeganTheJob(t *testing.T) {
 		for round := range harness.Rounds(1, 2) {
 			old := release{edited: oldOps, version: (i + round) % raised}
 			t.Run(fmt.Sprint(deploy.name, " from Version ", old.version), func(t *testing.T) {
+				pgtest.InLongUnless(t, deploy.name != "a plain deploy") // the other two also end with the new release
 				t.Parallel()
 				var turns []release
 				for name := range strings.FieldsSeq(deploy.turns) {

@@ -138,11 +138,12 @@ func TestAFailedCallLogsOneLine(t *testing.T) {
 
 const childVariable = "REBASE_TEST_BATCH_CHILD"
 
-const killer = 1050
+const killer = 550 // in the second batch
 
 func TestOnlyTheJobThatKillsItsProcessBecomesADeadLetter(t *testing.T) {
 	pgtest.InCheck(t)
-	f := setUp(t, 2000)
+	jobs := harness.Rounds(600, 2000)
+	f := setUp(t, jobs)
 	for deaths := 0; f.Count(unfinished) > 0; deaths++ {
 		require.Less(t, deaths, 10)
 		child := exec.CommandContext(t.Context(), os.Args[0])
@@ -154,7 +155,7 @@ func TestOnlyTheJobThatKillsItsProcessBecomesADeadLetter(t *testing.T) {
 		f.Reap()
 		f.Exec(`update rebase.jobs set run_at = now() where status = 'pending' and run_at > now()`)
 	}
-	require.Equal(t, 1999, f.Count(`status = 'succeeded'`))
+	require.Equal(t, jobs-1, f.Count(`status = 'succeeded'`))
 	require.Equal(t, 1, f.Count(`status = 'failed' and payload::int = $1`, killer))
 }
 

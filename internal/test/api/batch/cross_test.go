@@ -82,23 +82,23 @@ type cell struct {
 	byLane               bool
 }
 
-// cells returns all combinations. Outside the long check, it leaves most of them out, but keeps each restriction with
-// one and three workers, with and without ByLane.
+// cells returns all combinations. Outside the long check, it leaves most of them out, but keeps each restriction twice:
+// with one and with three workers, and once with ByLane.
 func cells() (all []cell) {
 	ways := slices.Sorted(maps.Keys(failings))
-	group := 0
-	for _, r := range slices.Sorted(maps.Keys(restrictions)) {
+	for i, r := range slices.Sorted(maps.Keys(restrictions)) {
 		for _, workers := range []int{1, 3} {
+			ordinaryByLane := (i+workers/3)%2 == 0
 			for _, byLane := range []bool{false, true} {
 				var these []cell
 				for _, way := range ways {
 					these = append(these, cell{r, way, workers, time.Minute, byLane}, cell{r, way, workers, 0, byLane})
 				}
-				if !harness.Long() {
-					these = []cell{these[group*3%len(these)]}
+				if harness.Long() {
+					all = append(all, these...)
+				} else if byLane == ordinaryByLane {
+					all = append(all, these[len(all)*3%len(these)])
 				}
-				all = append(all, these...)
-				group++
 			}
 		}
 	}

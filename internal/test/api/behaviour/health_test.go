@@ -239,7 +239,7 @@ func TestRunEndsAtOnceWhenNothingRuns(t *testing.T) {
 	t.Parallel()
 	pgtest.InCheck(t)
 	r := harness.NewRig(t)
-	for range 40 {
+	for range harness.Rounds(20, 40) {
 		p := newPatient(t, r)
 		p.ready()
 		r.SkipHeartbeats()

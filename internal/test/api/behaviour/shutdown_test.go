@@ -266,7 +266,7 @@ func TestAShutdownAtAnyMomentLeavesNoRowRunning(t *testing.T) {
 	far, proxy := r.BehindWith(func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 	proxy.Delay(time.Millisecond)
 	var untilFirstJob time.Duration // in the last round that ran a job
-	for i := range harness.Rounds(60, 200) {
+	for i := range harness.Rounds(30, 200) {
 		r.EnqueueMany("x", 100, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 		began := time.Now()

@@ -35,6 +35,7 @@ func TestEveryJobThatMayStartDoesStart(t *testing.T) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			if os.Getenv("REBASE_PROGRESS_SEEDS") == "" {
 				pgtest.InCheckExcept(t, "seed=1")
+				pgtest.InLongUnless(t, seed <= 4)
 			}
 			t.Parallel()
 			var suspects []position

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -22,9 +23,10 @@ func TestTenRollingDeploysRunNothingTwice(t *testing.T) {
 	t.Parallel()
 	b := newBed(t, 5, 1)
 	procs := b.start(2)
-	made := b.produce(3000)
+	jobs := harness.Rounds(1200, 3000)
+	made := b.produce(jobs)
 	for i := range 10 {
-		b.await("some work to be done", "select count(*) > $1 from rebase.jobs where finished_at is not null", i*250)
+		b.await("some work to be done", "select count(*) > $1 from rebase.jobs where finished_at is not null", i*jobs/12)
 		next := b.replace()
 		code, err := procs[0].Terminate(b.ctx)
 		require.NoError(t, err)

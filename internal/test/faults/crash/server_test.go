@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -24,10 +25,11 @@ func TestServerRestartsCostNoAttempt(t *testing.T) {
 			t.Parallel()
 			b, server := newServerBed(t, 5, 1)
 			b.start(2)
-			made := b.produce(1500)
+			jobs := harness.Rounds(750, 1500)
+			made := b.produce(jobs)
 			// Some handlers are in the middle of a query when it happens.
 			b.make(40, Payload{For: 300 * time.Millisecond, Does: doesQuery})
-			for _, share := range []int{300, 800} {
+			for _, share := range []int{jobs / 5, jobs / 2} {
 				b.await("some work to be done", "select count(*) > $1 from rebase.jobs where finished_at is not null", share)
 				require.NoError(t, server.Restart(mode))
 			}
@@ -43,9 +45,10 @@ func TestTerminatedBackendsCostNoAttempt(t *testing.T) {
 	t.Parallel()
 	b := newBed(t, 5, 1)
 	b.start(2)
-	made := b.produce(1500)
+	jobs := harness.Rounds(750, 1500)
+	made := b.produce(jobs)
 	for i := range 8 {
-		b.await("some work to be done", "select count(*) > $1 from rebase.jobs where finished_at is not null", i*150)
+		b.await("some work to be done", "select count(*) > $1 from rebase.jobs where finished_at is not null", i*jobs/10)
 		_, err := b.pool.Exec(b.ctx, `
 select pg_terminate_backend(pid) from pg_stat_activity
 where datname = current_database() and application_name ~ '^p[0-9]+$'`)

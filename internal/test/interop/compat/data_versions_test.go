@@ -147,6 +147,7 @@ func TestJobsThatAReleaseHasPatchedOrStoppedEndAsTheyWouldHaveThere(t *testing.T
 				version int
 			}{{release, 0}, {today, 0}, {today, 2}} {
 				t.Run(fmt.Sprintf("%s code, %s, Version %d", edition, next.library, next.version), func(t *testing.T) {
+					pgtest.InLongUnless(t, next.library == today) // a release does not change
 					t.Parallel()
 					s := patchedAndStopped(t, release)
 					want := maps.Clone(want)

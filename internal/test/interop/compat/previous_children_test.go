@@ -1,6 +1,6 @@
 package compat
 
-// 400 parents have 3,200 children, and 8 workers run them. Workers that must die at an exact moment take their steps one at a time.
+// Each parent has 8 children, and 8 workers run them. Workers that must die at an exact moment take their steps one at a time.
 
 import (
 	"context"
@@ -124,7 +124,7 @@ func TestEachParentRunsOnceAfterItsChildrenAlthoughWorkersDieBeforeTheyCheckIt(t
 	pgtest.InCheck(t)
 	t.Parallel()
 	f := newFamilies(t)
-	parents := f.enqueue(harness.Rounds(100, 400))
+	parents := f.enqueue(harness.Rounds(40, 400))
 	f.work(8)
 	f.Once("job", nil, f.handle)
 	f.requireOnceAndNeverEarly(parents)

@@ -32,8 +32,8 @@ func TestJobsWithAStoredFailureEndAsTheyWouldHaveThroughADeployAndARollback(t *t
 	pgtest.InCheck(t)
 	t.Parallel()
 	const old = previous
-	for _, release := range []string{schema32, schema33} {
-		for _, edition := range []string{original, trying} { // of today's workers
+	for i, release := range []string{schema32, schema33} {
+		for j, edition := range []string{original, trying} { // of today's workers
 			for name, turns := range map[string][]string{
 				"an upgrade":               {today, today, today},
 				"an old worker goes first": {old, today, old},
@@ -41,6 +41,9 @@ func TestJobsWithAStoredFailureEndAsTheyWouldHaveThroughADeployAndARollback(t *t
 				"a rollback":               {today, old, old},
 			} {
 				t.Run(fmt.Sprint(release, ", ", edition, ", ", name), func(t *testing.T) {
+					// Each release and each edition meets each order of turns.
+					endsToday := turns[len(turns)-1] == today
+					pgtest.InLongUnless(t, (i == j) == endsToday)
 					t.Parallel()
 					orders := []string{"fallback", "paid"}
 					want := map[string]string{"fallback": sent, "paid": "succeeded: reserve charge"}

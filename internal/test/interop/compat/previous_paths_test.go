@@ -69,6 +69,9 @@ func TestWaitingJobsEndAsTheyWouldHaveThroughAnUpgradeAndARollback(t *testing.T)
 			"a rollback":               {today, today, old, old},
 		} {
 			t.Run(fmt.Sprintf("Version %d, %s", version, name), func(t *testing.T) {
+				// "no upgrade" runs only the previous release, which does not change.
+				endsToday := turns[len(turns)-1] == today
+				pgtest.InLongUnless(t, slices.Contains(turns, today) && (version == 0 || !endsToday))
 				t.Parallel()
 				s := shopOf(t, previous)
 				want := s.deploy(version, turns)
