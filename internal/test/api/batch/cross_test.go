@@ -97,7 +97,7 @@ func cells() (all []cell) {
 				if harness.Long() {
 					all = append(all, these...)
 				} else if byLane == ordinaryByLane {
-					all = append(all, these[len(all)*3%len(these)])
+					all = append(all, these[(len(all)*3+i/2)%len(these)])
 				}
 			}
 		}
