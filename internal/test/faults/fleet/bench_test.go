@@ -32,7 +32,7 @@ type bench struct {
 	processes, slots, jobs, timed int // workers
 	handler                       time.Duration
 	idlers, probes                int // idle
-	settle, idleFor               time.Duration
+	idleFor                       time.Duration
 	clients, serverConns          int // enqueuers
 	enqueueFor                    time.Duration
 

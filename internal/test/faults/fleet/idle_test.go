@@ -17,10 +17,9 @@ import (
 
 // An idleResult is what part idle came to.
 type idleResult struct {
-	connections  int
-	rounds, most int64 // of the workers while idle; most is the maximum of one worker's polls
-	looked       []int // workers that polled for a job
-	runs         int64
+	connections int
+	looked      []int // workers that polled for a job
+	runs        int64
 }
 
 func (b *bench) idleRun(ctx context.Context) (*idleResult, error) {
@@ -32,14 +31,11 @@ func (b *bench) idleRun(ctx context.Context) (*idleResult, error) {
 		return nil, err
 	}
 	defer f.close()
-	if err := f.quiet(ctx, b.settle); err != nil {
-		return nil, err
+	if err := f.awaitQuiet(ctx, b.idleFor); err != nil {
+		return nil, fmt.Errorf("the workers do not become quiet: %w", err)
 	}
 	r := new(idleResult)
 	if err := b.pool.QueryRow(ctx, connectionsSQL, workerName).Scan(&r.connections); err != nil {
-		return nil, err
-	}
-	if err := f.watch(ctx, b.idleFor, r); err != nil {
 		return nil, err
 	}
 	for i := range b.probes {
@@ -57,45 +53,33 @@ func (b *bench) idleRun(ctx context.Context) (*idleResult, error) {
 	return r, nil
 }
 
-// quiet waits until the workers poll so rarely that all of them must be idle, and at least for the time
-// settle. An idle worker polls every 30 s, so within a second a tenth of them is many. A worker that is
-// awake, or does not know yet whether it may sleep, polls more than once.
-func (f *fleet) quiet(ctx context.Context, settle time.Duration) error {
-	began := time.Now()
-	for seen := int64(-1); ; {
-		all, err := f.reports(ctx)
-		if err != nil {
-			return err
-		}
-		looks := total(all).Looks
-		if seen >= 0 && looks-seen <= int64(len(f.procs)/10) && time.Since(began) >= settle {
-			return nil
-		}
-		seen = looks
-		if err := child.Pause(ctx, time.Second); err != nil {
-			return fmt.Errorf("waiting for the workers to be idle: %w", err)
-		}
-	}
-}
-
-// watch counts what idle workers do.
-func (f *fleet) watch(ctx context.Context, d time.Duration, r *idleResult) error {
+// awaitQuiet waits for a period of the length d in which no worker polls twice, and the workers send at most three
+// rounds each on average. The duties that follow a worker's start send more rounds, and a busy machine delays them. A
+// worker that keeps polling or sending never has such a period.
+func (f *fleet) awaitQuiet(ctx context.Context, d time.Duration) error {
 	before, err := f.reports(ctx)
 	if err != nil {
 		return err
 	}
-	if err := child.Pause(ctx, d); err != nil {
-		return err
+	var rounds, polls int64
+	for {
+		if err := child.Pause(ctx, d); err != nil {
+			return fmt.Errorf("the last period had %d rounds, and %d polls of one worker: %w", rounds, polls, err)
+		}
+		after, err := f.reports(ctx)
+		if err != nil {
+			return err
+		}
+		rounds = total(after).Rounds - total(before).Rounds
+		polls = 0
+		for i := range after {
+			polls = max(polls, after[i].Looks-before[i].Looks)
+		}
+		if polls <= 1 && rounds <= int64(3*len(f.procs)) {
+			return nil
+		}
+		before = after
 	}
-	after, err := f.reports(ctx)
-	if err != nil {
-		return err
-	}
-	r.rounds = total(after).Rounds - total(before).Rounds
-	for i := range after {
-		r.most = max(r.most, after[i].Looks-before[i].Looks)
-	}
-	return nil
 }
 
 // probe enqueues a job and notes how soon it began and which workers polled for it. Workers that
