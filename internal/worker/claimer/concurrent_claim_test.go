@@ -42,7 +42,7 @@ func TestEachJobIsDeliveredOnceWhateverTheSettingsOfTheRole(t *testing.T) {
 			require.NoError(t, err)
 			_, err = pool.Exec(t.Context(), "analyze rebase.jobs, rebase.claims") // of empty tables
 			require.NoError(t, err)
-			ids := harness.EnqueueMany(t, pool, "count", harness.Rounds(500, 1500), nil)
+			ids := harness.EnqueueMany(t, pool, "count", 1500, nil)
 			count := harness.NewTally()
 			var workers []*rebase.Worker
 			for range 4 {
