@@ -38,7 +38,7 @@ jobs:
   test:
     name: PostgreSQL ${{ matrix.postgres }}
     runs-on: ubuntu-24.04
-    # On two cores, .ci/run takes about 40 minutes, and the long form several hours. A job may take at most six hours.
+    # On two cores, .ci/run takes 35 to 80 minutes, and the long form several hours. A job may take at most six hours.
     timeout-minutes: ${{ github.event_name == 'schedule' && 355 || 90 }}
     strategy:
       fail-fast: false
