@@ -36,12 +36,14 @@ func (b *bench) limitedRun(ctx context.Context) (*limited, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, err := b.laneFleet(ctx, 2, workerConfig{Slots: b.laneSlots, Handler: b.laneHandler, LaneLimit: laneLimit, Gated: true})
+	allowed := b.limited * laneLimit
+	slots := allowed * 3 / 4 // one process cannot reach the limits, and two could exceed them
+	f, err := b.laneFleet(ctx, 2, workerConfig{Slots: slots, Handler: b.laneHandler, LaneLimit: laneLimit, Gated: true})
 	if err != nil {
 		return nil, err
 	}
 	defer f.close()
-	if err := f.openGateAfter(ctx, b.limited*laneLimit); err != nil {
+	if err := f.openGateAfter(ctx, allowed); err != nil {
 		return nil, err
 	}
 	if err := b.drained(ctx); err != nil {
