@@ -67,7 +67,7 @@ func (b *bench) costOfSleeps(sleeps int) cost {
 }
 
 func TestWorkAllReadsAsMuchForEachJobWhateverTheirNumber(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	few, many := newBench(t).costOfJobs(30), newBench(t).costOfJobs(300)
 	t.Log(few, many)

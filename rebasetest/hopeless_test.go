@@ -73,7 +73,7 @@ func TestFinishReportsTheErrorOfAnEndlessTry(t *testing.T) {
 }
 
 func TestFinishLetsALongTryUseUpItsAttempts(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	b := newBench(t)
 	job := rebasetest.Finish(t, b.tx, b.worker(triesToCharge(205), nil), sendMail, b.mail("ada", nil))
@@ -97,7 +97,7 @@ func TestFinishCountsEachFailedTryOnce(t *testing.T) {
 }
 
 func TestTheFailedTriesOfSeveralJobsAreNotAddedUp(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	b := newBench(t)
 	for range 201 {

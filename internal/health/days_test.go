@@ -118,7 +118,7 @@ func (v service) live(l *life, j *simJob, fault string) {
 }
 
 func TestTheVerdictFollowsTheOutcomeOverDays(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	for seed := *firstLife; seed < *firstLife+max(*lives, len(faults)); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

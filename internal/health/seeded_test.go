@@ -230,7 +230,7 @@ func (l *life) waiting() (jobs int, longest float64) {
 }
 
 func TestTheVerdictAgreesWithTheFatesOfJobs(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	s := newScene(t)
 	seen := map[string]int{}

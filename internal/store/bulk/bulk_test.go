@@ -283,7 +283,7 @@ func TestCountStopsAtItsLimit(t *testing.T) {
 // deadlocks. The log contains the worker's rates before and during the operation.
 func TestALargeCancellationDoesNotDisturbTheWorkersOfItsTask(t *testing.T) {
 	t.Parallel()
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	r := harness.NewRig(t)
 	spam := harness.Rounds(25_000, 100_000)
 	wanted := harness.Rounds(20_000, 60_000)

@@ -43,7 +43,7 @@ func requireCountOfListing(r *harness.Rig, f rebase.Filter) {
 }
 
 func TestCountAgreesWithTheListingOverSeveralStretches(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	r := harness.NewRig(t)
 	r.Exec(`insert into rebase.jobs (id, task, lane, payload, status, dead, fence, crashes, last_error, run_at, created_at, finished_at)

@@ -108,7 +108,7 @@ func inSequence(r *harness.Rig, n int) {
 }
 
 func TestTheMemoryOfAnOperationWithALimitDoesNotFollowItsSelection(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	pgtest.Alone(t) // the heap belongs to the whole process
 	const jobs = 30_000
 	redrive := func(ctx context.Context, q *rebase.Queue) (int, error) { return q.Redrive(ctx, rebase.Filter{}, 10) }

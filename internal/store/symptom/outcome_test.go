@@ -162,7 +162,7 @@ func TestJobsThatNeedFarLongerThanUsualLingerUnlessTheySleep(t *testing.T) {
 }
 
 func TestParentsLingerOnlyIfADescendantAwaitsASignal(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	for name, c := range map[string]struct {
 		parent, child, grandchild rebase.Handler
 		lingering                 int

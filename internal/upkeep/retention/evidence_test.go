@@ -269,7 +269,7 @@ func costOfASweep(r *harness.Rig) (buffers, memory int) {
 
 // The search costs about 5,000 buffers here, and the deletion of a job about 15.
 func TestBesideManyDeadLettersASweepNeedsAtMostTwiceTheBuffersAndBoundedMemory(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	pgtest.Alone(t)
 	r := harness.NewRigOn(t, pgtest.NewWith(t, func(c *pgxpool.Config) { c.MaxConns = 1 }))
 	r.StopAutovacuum()

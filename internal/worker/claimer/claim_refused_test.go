@@ -71,7 +71,7 @@ func TestAJobWhoseClaimTheDatabaseRejectsStopsNoOther(t *testing.T) {
 
 // The test is not parallel, because the search needs 500 claims and several seconds of CPU time.
 func TestManyJobsWhoseClaimsTheDatabaseRejectsStopNoOther(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	for name, where := range map[string]string{"at the head": "old.id <= 50", "everywhere": "old.id % 20 = 0"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -260,7 +260,7 @@ func TestJobsThatAreRejectedAgainDoNotStopTheirTask(t *testing.T) {
 
 // With one slot, each search has one job, and ordinary claims take the good jobs in between.
 func TestRejectionsWithGoodClaimsInBetweenDoNotStopTheirTask(t *testing.T) { // not parallel, because it needs CPU time
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	r := harness.NewRig(t)
 	r.EnqueueMany("x", 85, &rebase.EnqueueOptions{Lane: "a"})
 	r.Exec(harness.PoisonFunction + `create trigger poison before update on rebase.jobs for each row when (old.id % 2 = 0) execute function poison('P0001')`)

@@ -84,7 +84,7 @@ func TestIdleTasksAndWorkersCostAServiceNoStatementsAndFewPages(t *testing.T) {
 }
 
 func TestIdleTasksDoNotMakeSequencesExpensive(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	pgtest.Alone(t)
 	inSequence := func(i int) *rebase.EnqueueOptions { return &rebase.EnqueueOptions{Sequence: fmt.Sprint(i)} }
 	one := runService(t, 1, 1, inSequence)

@@ -120,7 +120,7 @@ func pagesRead(r *harness.Rig) int {
 }
 
 func TestWaitingJobsAddNothingToAnIdleWorker(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	pgtest.Alone(t)
 	r := harness.NewRig(t)
 	r.StopAutovacuum()

@@ -61,7 +61,7 @@ func TestASchemaWithOtherObjectsIsRefused(t *testing.T) {
 // The names are also aliases, variables, tables and functions of the statements.
 func TestTwentyTestsCanEachMigrateASchemaOfTheirOwn(t *testing.T) {
 	t.Parallel()
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	pool := harness.NewRigOn(t, pgtest.Empty(t)).Another(func(c *pgxpool.Config) { c.MaxConns = 20 }).Pool
 	names := strings.Fields("j p c t job jobs cancel new old query task mode key _x rebase_jobs rebase2 schema item found " + strings.Repeat("a", 51))
 	require.Len(t, names, 20)

@@ -315,7 +315,7 @@ func TestTheAutoscalersQueryCountsEachDueJobOnceUpTo1000(t *testing.T) {
 // The long form has a million jobs in each case.
 func TestTheAutoscalersQueryReadsFewPagesOfALargeQueue(t *testing.T) {
 	inRoot(t)
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	jobs := harness.Rounds(50_000, 1_000_000)
 	for name, c := range map[string]struct {

@@ -28,23 +28,12 @@ var ofFunctions = []arrangement{
 	{name: "PUBLIC may not call the function", sql: `revoke all on function rebase.apply_keys from public; grant execute on function rebase.apply_keys to :user`},
 }
 
-// ordinaryUpgrades has the arrangements that ./check upgrades, each with its way. The long form, which follows each change
-// of a migration, upgrades all arrangements in all ways.
-var ordinaryUpgrades = map[string]string{
-	"one owner":                          "the script",
-	"jobs belongs to a group":            "Migrate",
-	"all tables belong to the superuser": "the script",
-	"a restore without owners":           "the files",
-	"the definers belong to a stranger":  "Migrate",
-}
-
 func TestAnUpgradeFromVersion26ChangesNoOwnerAndNoGrant(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	for _, a := range slices.Concat(arrangements, ofFunctions) {
 		for _, way := range slices.Sorted(maps.Keys(singleUpgrades)) {
 			t.Run(a.name+"/"+way, func(t *testing.T) {
-				pgtest.InLongUnless(t, ordinaryUpgrades[a.name] == way)
 				t.Parallel()
 				arrangedSite(t, today, schema26, a).upgradeFrom26(t, way)
 			})

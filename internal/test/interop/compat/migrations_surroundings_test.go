@@ -61,7 +61,7 @@ var surroundings = []struct {
 
 // Each of these surroundings has worked with a release.
 func TestTodaysCodeCompletesWhatAReleaseCompletesInTheSameSurroundings(t *testing.T) {
-	pgtest.InCheck(t)
+	pgtest.InLong(t)
 	t.Parallel()
 	for _, c := range surroundings {
 		for _, route := range routes(c.fails) {
