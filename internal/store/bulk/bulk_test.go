@@ -285,8 +285,8 @@ func TestALargeCancellationDoesNotDisturbTheWorkersOfItsTask(t *testing.T) {
 	t.Parallel()
 	pgtest.InLong(t)
 	r := harness.NewRig(t)
-	spam := harness.Rounds(25_000, 100_000)
-	wanted := harness.Rounds(20_000, 60_000)
+	spam := 100_000
+	wanted := 60_000
 	r.Exec(`insert into rebase.jobs (task, lane, run_at) select 't', 'spam', now() + interval '1 hour' from generate_series(1, $1::int)`, spam)
 	r.Exec(`insert into rebase.jobs (task, lane) select 't', 'wanted' || i % 10 from generate_series(1, $1::int) i`, wanted)
 	var done atomic.Int64

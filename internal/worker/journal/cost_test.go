@@ -152,7 +152,7 @@ func TestWaitingJobsAddNothingToAnIdleWorker(t *testing.T) {
 		return pagesPerTrip, tripsPerHour
 	}
 	fewPages, fewTrips := cost(400)
-	manyPages, manyTrips := cost(harness.Rounds(4000, 100_000))
+	manyPages, manyTrips := cost(100_000)
 	require.Less(t, manyPages, 2*fewPages, "an index can get another level")
 	require.InDelta(t, fewTrips, manyTrips, 10)
 }

@@ -312,12 +312,11 @@ func TestTheAutoscalersQueryCountsEachDueJobOnceUpTo1000(t *testing.T) {
 	require.Equal(t, 1000, a.demand())
 }
 
-// The long form has a million jobs in each case.
 func TestTheAutoscalersQueryReadsFewPagesOfALargeQueue(t *testing.T) {
 	inRoot(t)
 	pgtest.InLong(t)
 	t.Parallel()
-	jobs := harness.Rounds(50_000, 1_000_000)
+	const jobs = 1_000_000
 	for name, c := range map[string]struct {
 		lane, runAt, finishedAt string
 		demand, pages           int

@@ -32,13 +32,9 @@ import (
 // A route is a library, and the release whose schema it finds. If from is "", the database is new.
 type route struct{ library, from string }
 
-// routes returns the routes of today's code. The long form adds further schemas, and the route that is known to fail.
+// routes returns the routes of today's code, and the route that is known to fail.
 func routes(fails route) []route {
-	all := []route{{today, ""}, {today, schema20}}
-	if !harness.Long() {
-		return all
-	}
-	all = append(all, route{today, schema23}, route{today, schema24}, route{today, schema25}, route{today, schema26})
+	all := []route{{today, ""}, {today, schema20}, {today, schema23}, {today, schema24}, {today, schema25}, {today, schema26}}
 	if fails != (route{}) {
 		all = append(all, fails)
 	}
