@@ -5,6 +5,7 @@ package expiry_test
 import (
 	"context"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -15,14 +16,57 @@ import (
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
-// The jobs are stored in advance, each due at the time of its arrival, so a slow machine does not thin them out. A busy
-// machine costs any rate some tokens, so the same arrivals without an expiry give the measure.
+// overloads has the number of jobs that arrive for each token.
+var overloads = map[string]int{"twice as many": 2, "fifty times as many": 50}
+
+// A rate loses the time of each claim that takes only expired jobs. A trigger makes the overload, so it is the same on any
+// machine: whenever a living job is claimed, the next jobs expire. They have no due reminder, so no sweep removes them.
 func TestAnOverloadedTaskKeepsItsRateForLivingJobs(t *testing.T) {
 	pgtest.InCheck(t)
 	t.Parallel()
-	const rate, lifetime = 10, 2
-	seconds := harness.Rounds(6, 20)
-	for name, overload := range map[string]int{"twice as many": 2, "fifty times as many": 50} {
+	const rate, living = 10, 45
+	for name, overload := range overloads {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := harness.NewRig(t)
+			r.EnqueueMany("t", living*overload, inAnHour())
+			r.Exec(`
+create table claimed (at timestamptz, expired boolean);
+create function overload() returns trigger language plpgsql as $$
+begin
+  insert into public.claimed values (now(), new.expires_at <= now());
+  update rebase.jobs set expires_at = now() where id between new.id + 1 and new.id + tg_argv[0]::int - 1 and new.expires_at > now();
+  return null;
+end
+$$;
+create trigger overload after update on rebase.jobs for each row when (new.runs > old.runs) execute function overload(` + strconv.Itoa(overload) + `)`)
+			w := r.Worker(nil)
+			w.Register("t", harness.Succeed, &rebase.TaskOptions{Rate: rebase.Rate{Jobs: rate}})
+			r.Start(w)
+			for n := 1; n <= living; n++ {
+				r.Until(func() bool { return r.Count(`status = 'succeeded'`) >= n }, "%d jobs have run", n)
+			}
+			r.Until(func() bool { return r.Count(`finished_at is null`) == 0 }, "all jobs have ended")
+
+			require.Equal(t, living, r.Count(`status = 'succeeded'`))
+			require.Equal(t, living*(overload-1), r.Count(`status = 'cancelled' and attempts = 0`))
+			// Claims clear the head until they have found nothing there for a second, which only a stalled machine causes.
+			needless := harness.Ask[int](r, `
+select count(*)
+from (select expired, at - lag(at, 2) over (order by at) as gap from claimed) c
+where c.expired and c.gap < interval '1 s'`)
+			require.LessOrEqual(t, needless, 1, "only a claim that fails, as by a lock timeout, ends the clearing earlier")
+		})
+	}
+}
+
+// The jobs are stored in advance, each due at the time of its arrival, so a slow machine does not thin them out. A busy
+// machine costs any rate some tokens, so the same arrivals without an expiry give the measure.
+func TestAnOverloadedTaskRunsAlmostAsManyJobsAsOneWithoutAnExpiry(t *testing.T) {
+	pgtest.InLong(t)
+	pgtest.Alone(t)
+	const rate, lifetime, seconds = 10, 2, 20
+	for name, overload := range overloads {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := harness.NewRig(t)
@@ -46,6 +90,7 @@ func TestAnOverloadedTaskKeepsItsRateForLivingJobs(t *testing.T) {
 
 			t.Logf("of %d tokens, living jobs got %d, and the task without an expiry %d; %d jobs expired",
 				rate*seconds, ran("expiring"), ran("lasting"), r.Count(`status = 'cancelled'`))
+			t.Logf("PROBE claimed expired %d", r.Count(`status = 'cancelled' and runs > 0`))
 			require.GreaterOrEqual(t, 100*ran("expiring"), 80*ran("lasting"))
 			require.Positive(t, r.Count(`status = 'cancelled' and attempts = 0`))
 			require.Zero(t, r.Count(`started_at >= expires_at or status = 'cancelled' and attempts > 0`))

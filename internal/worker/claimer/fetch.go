@@ -30,12 +30,13 @@ type fetch struct {
 	claim *dispatch.Claim
 	onRow func(pgx.Rows) // reads the further columns of a skim; nil in a claim
 
-	at     time.Time                // of the claim, by the database's clock
-	runAts []time.Time              // of the jobs
-	broken []error                  // of rows that cannot be read
-	cut    bool                     // some jobs are surplus
-	tops   map[floor.Lane]floor.Key // the highest key that was claimed from each lane
-	listed []rejected.Job           // in place of the jobs, if the variant only lists them
+	at      time.Time                // of the claim, by the database's clock
+	runAts  []time.Time              // of the jobs
+	broken  []error                  // of rows that cannot be read
+	cut     bool                     // some jobs are surplus
+	tops    map[floor.Lane]floor.Key // the highest key that was claimed from each lane
+	cleared int                      // the expired jobs that clearHeads has cancelled before the fetch
+	listed  []rejected.Job           // in place of the jobs, if the variant only lists them
 }
 
 func newFetch(f *turns.Fetch) *fetch {
