@@ -11,6 +11,7 @@ import (
 
 	"github.com/rebasejobs/rebase/internal/health"
 	"github.com/rebasejobs/rebase/internal/pg"
+	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
 
@@ -80,6 +81,9 @@ func readIn(t *testing.T, tx pgx.Tx, rounds *int) pg.Reader {
 	return func(ctx context.Context, statements ...pg.Statement) error {
 		*rounds++
 		for _, st := range statements {
+			if harness.LimitsACensus(st) {
+				continue
+			}
 			rows, _ := tx.Query(ctx, st.SQL, st.Args...) // Err returns the error
 			if st.Rows != nil {
 				require.NoError(t, st.Rows(rows))
