@@ -305,7 +305,7 @@ func TestASlowRefusalKeepsNoRunOnceFromItsEnd(t *testing.T) {
 	t.Parallel()
 	r := harness.NewRig(t)
 	deadClaims(r, "x", 5)
-	r.Once("x", &harness.ShortLease, harness.Succeed)
+	r.Once("x", &harness.SteadyLease, harness.Succeed)
 	require.Equal(t, 1, r.Count("status = 'running'"))
 	require.NotEmpty(t, r.Log.Matching("taking back a job failed"))
 }
