@@ -12,7 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
+	"github.com/rebasejobs/rebase/internal/test/pgtest"
+	"github.com/rebasejobs/rebase/internal/worker/dispatch"
 )
 
 func TestEachJobHasItsOwnAnswer(t *testing.T) {
@@ -204,4 +207,28 @@ func TestABatchIsSortedByIDEvenIfMiddlewareReplacesItsJobs(t *testing.T) {
 	for _, b := range f.calls {
 		require.IsIncreasing(t, harness.Payloads(b))
 	}
+}
+
+// A busy process can start a goroutine seconds late. No middleware has delayed that job, so the call waits for it.
+func TestACallWaitsForAJobWhoseGoroutineStartsLate(t *testing.T) {
+	pgtest.InRaceCheck(t)
+	t.Parallel()
+	f := setUp(t, 0)
+	w := f.worker(nil, nil, succeed)
+	f.Start(w)
+	f.WaitForSleep(w)
+	d := bridge.CurrentRun(w).Dispatcher
+	d.Lock()
+	start := d.Start
+	d.Start = func(a *dispatch.Attempt) {
+		if a.ID == 5 {
+			time.AfterFunc(2500*time.Millisecond, func() { start(a) })
+			return
+		}
+		start(a)
+	}
+	d.Unlock()
+	f.enqueue(10, inLanes(0))
+	f.await(`status = 'succeeded'`, 10)
+	require.Equal(t, []int{10}, f.sizes())
 }
