@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/rebasejobs/rebase"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 )
@@ -20,6 +21,7 @@ func TestMain(m *testing.M) {
 	if url := os.Getenv(childVariable); url != "" {
 		runChild(url)
 	}
+	bridge.Slack = 20
 	pgtest.Main(m)
 }
 

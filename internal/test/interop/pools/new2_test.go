@@ -17,6 +17,7 @@ import (
 	"github.com/rebasejobs/rebase"
 	"github.com/rebasejobs/rebase/cluster"
 	"github.com/rebasejobs/rebase/dashboard"
+	"github.com/rebasejobs/rebase/internal/bridge"
 	"github.com/rebasejobs/rebase/internal/test/harness"
 	"github.com/rebasejobs/rebase/internal/test/pgtest"
 	rebaseotel "github.com/rebasejobs/rebase/otel"
@@ -25,7 +26,10 @@ import (
 	"github.com/rebasejobs/rebase/webhook"
 )
 
-func TestMain(m *testing.M) { pgtest.Main(m) }
+func TestMain(m *testing.M) {
+	bridge.Slack = 20
+	pgtest.Main(m)
+}
 
 const mail rebase.Task[int] = "mail"
 
