@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/rebasejobs/rebase v0.0.0-20270110130931-ba1fd3b2ddf7
+	github.com/rebasejobs/rebase v0.0.0-20270110133337-05d1b492af9e
 	github.com/stretchr/testify v1.12.1
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0

@@ -6,7 +6,7 @@ require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_model v0.6.3
-	github.com/rebasejobs/rebase v0.0.0-20270110130931-ba1fd3b2ddf7
+	github.com/rebasejobs/rebase v0.0.0-20270110133337-05d1b492af9e
 	github.com/stretchr/testify v1.12.1
 )
 

@@ -10,7 +10,7 @@ replace (
 require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/prometheus/client_golang v1.25.0
-	github.com/rebasejobs/rebase v0.0.0-20270110130931-ba1fd3b2ddf7
+	github.com/rebasejobs/rebase v0.0.0-20270110133337-05d1b492af9e
 	github.com/rebasejobs/rebase/prom v0.0.0-00010101000000-000000000000
 	github.com/stretchr/testify v1.12.1
 )
