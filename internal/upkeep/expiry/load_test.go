@@ -90,7 +90,6 @@ func TestAnOverloadedTaskRunsAlmostAsManyJobsAsOneWithoutAnExpiry(t *testing.T) 
 
 			t.Logf("of %d tokens, living jobs got %d, and the task without an expiry %d; %d jobs expired",
 				rate*seconds, ran("expiring"), ran("lasting"), r.Count(`status = 'cancelled'`))
-			t.Logf("PROBE claimed expired %d", r.Count(`status = 'cancelled' and runs > 0`))
 			require.GreaterOrEqual(t, 100*ran("expiring"), 80*ran("lasting"))
 			require.Positive(t, r.Count(`status = 'cancelled' and attempts = 0`))
 			require.Zero(t, r.Count(`started_at >= expires_at or status = 'cancelled' and attempts > 0`))
